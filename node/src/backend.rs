@@ -7,6 +7,7 @@ mod backup;
 mod containers;
 mod control;
 mod events;
+mod image_watch;
 mod images;
 mod lifecycle;
 mod logs;

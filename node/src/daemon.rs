@@ -106,10 +106,11 @@ async fn serve(settings: Arc<Settings>, matches: &ArgMatches, level: &LogLevel) 
     let (node, swarm) = SwarmNode::new(config, worker.clone(), events);
     let node = tokio::spawn(node.run());
     let engine_id = engine_id(&settings.data_root)?;
-    let (watcher, events) = SwarmEvents::new(swarm.clone());
+    let (watcher, events) = SwarmEvents::new(swarm.clone(), settings.exec_root.join("events"));
     let watcher = tokio::spawn(watcher.run());
     let backend = Arc::new(Daemon::new(Arc::clone(&settings), engine_id, swarm.clone(), worker.clone(), events));
     let stopping = CancellationToken::new();
+    let images = tokio::spawn(stopping.clone().run_until_cancelled_owned(Arc::clone(&backend).watch_images()));
     let mut listeners = Vec::new();
     for address in addresses(&settings) {
         listeners.push(address.bind().await?);
@@ -126,6 +127,7 @@ async fn serve(settings: Arc<Settings>, matches: &ArgMatches, level: &LogLevel) 
         drop(node.await);
         drop(swarm);
         drop(watcher.await);
+        drop(images.await);
         drop(api.await);
         drop(worker);
         drop(runner.await);

@@ -1,11 +1,16 @@
 //! What happened in the swarm lately, for those who watch it through this host's API.
 //!
-//! [`SwarmEvents`] follows this host's manager, for as long as it has one, whichever it is at the time, and keeps a bounded
-//! history beside a broadcast. Every manager applies the same log, so that the same events come from each; a worker has
-//! none. Events of tasks have a history of their own: there are many, and they must not push out the rest.
+//! [`SwarmEvents`] follows this host's manager, for as long as it has one, whichever it is at the time, and notes what happens
+//! in files beside a broadcast. Every manager applies the same log, so that the same events come from each; a worker has
+//! none. Events of tasks have files of their own: there are many, and they must not push out the rest.
+//!
+//! Invariant: no entry of the log is told twice, though a manager that starts again goes through the last of them anew.
 
-use std::collections::VecDeque;
+mod archive;
+
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::{fs, io};
 
 use shoal_api::types::EventMessage;
 use shoal_manager::{ChangeSet, ManagerHandle};
@@ -13,8 +18,9 @@ use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::docker::{TASK_EVENT, swarm_events};
-use crate::limits::{SWARM_EVENTS_KEPT, TASK_EVENTS_KEPT};
+use crate::limits::{EVENTS_BEHIND, SWARM_EVENT_BYTES, TASK_EVENT_BYTES};
 use crate::swarm::{SwarmHandle, now};
+use archive::{Archive, Past, Record};
 
 /// Where the swarm's events are heard. Clones are handles to the same.
 #[derive(Debug, Clone)]
@@ -25,8 +31,7 @@ pub struct EventBoard {
 /// Events before and after a moment, without gap or repetition.
 #[derive(Debug)]
 pub struct SwarmEventFeed {
-    /// Oldest first.
-    pub past: Vec<EventMessage>,
+    past: [Past; 2],
     /// Those to come; `Lagged` says how many a slow reader missed.
     pub live: broadcast::Receiver<EventMessage>,
 }
@@ -36,24 +41,32 @@ pub struct SwarmEventFeed {
 pub struct SwarmEvents {
     board: EventBoard,
     swarm: SwarmHandle,
+    folder: PathBuf,
 }
 
-/// The lock keeps histories and broadcast in step; nothing waits under it.
+/// The lock keeps past and broadcast in step; under it, files are written that nobody syncs.
 #[derive(Debug)]
 struct Shared {
-    objects: VecDeque<EventMessage>,
-    tasks: VecDeque<EventMessage>,
+    archives: Option<Archives>,
     live: broadcast::Sender<EventMessage>,
 }
 
+/// The past of one swarm.
+#[derive(Debug)]
+struct Archives {
+    objects: Archive,
+    tasks: Archive,
+    /// The last entry of the log that was told.
+    told: u64,
+}
+
 impl SwarmEvents {
-    /// The actor and its board; nothing is heard until [`SwarmEvents::run`].
+    /// The actor, which keeps the past in this folder, and its board; nothing is heard until [`SwarmEvents::run`].
     #[must_use]
-    pub fn new(swarm: SwarmHandle) -> (Self, EventBoard) {
-        let (live, _) = broadcast::channel(TASK_EVENTS_KEPT);
-        let shared = Shared { objects: VecDeque::new(), tasks: VecDeque::new(), live };
-        let board = EventBoard { shared: Arc::new(Mutex::new(shared)) };
-        (Self { board: board.clone(), swarm }, board)
+    pub fn new(swarm: SwarmHandle, folder: PathBuf) -> (Self, EventBoard) {
+        let (live, _) = broadcast::channel(EVENTS_BEHIND);
+        let board = EventBoard { shared: Arc::new(Mutex::new(Shared { archives: None, live })) };
+        (Self { board: board.clone(), swarm, folder }, board)
     }
 
     /// Follows until the swarm's actor ends.
@@ -65,6 +78,9 @@ impl SwarmEvents {
             let present = view.borrow_and_update().manager.clone();
             if !same(manager.as_ref(), present.as_ref()) {
                 changes = present.as_ref().map(ManagerHandle::subscribe_changes);
+                if let Some(present) = &present {
+                    self.board.turn_to(&self.folder, present.local_status().raft_id);
+                }
                 manager = present;
             }
             tokio::select! {
@@ -72,7 +88,7 @@ impl SwarmEvents {
                     return;
                 },
                 heard = next(&mut changes) => match heard {
-                    Ok(set) => self.board.publish(swarm_events(&set, now())),
+                    Ok(set) => self.board.publish(set.index, swarm_events(&set, now())),
                     Err(RecvError::Lagged(missed)) => tracing::warn!(missed, "changes of the swarm were missed as events"),
                     // The manager has ended; the view will show what follows.
                     Err(RecvError::Closed) => changes = None,
@@ -84,11 +100,16 @@ impl SwarmEvents {
 
 impl EventBoard {
     /// What happened lately, and what will.
-    #[must_use]
-    pub fn subscribe(&self) -> SwarmEventFeed {
+    ///
+    /// # Errors
+    /// Fails when the past can't be read.
+    pub fn subscribe(&self) -> io::Result<SwarmEventFeed> {
         let shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        let past = shared.objects.iter().chain(&shared.tasks).cloned().collect();
-        SwarmEventFeed { past, live: shared.live.subscribe() }
+        let past = match &shared.archives {
+            Some(archives) => [archives.objects.past()?, archives.tasks.past()?],
+            None => Default::default(),
+        };
+        Ok(SwarmEventFeed { past, live: shared.live.subscribe() })
     }
 
     /// How many hear what happens: each stream of events does.
@@ -97,21 +118,69 @@ impl EventBoard {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner).live.receiver_count()
     }
 
-    fn publish(&self, events: Vec<EventMessage>) {
+    /// Goes on with the past of a member of the consensus. That of another, which this host was before, is gone: a restored
+    /// swarm counts entries anew.
+    fn turn_to(&self, folder: &Path, member: u64) {
+        let archives = Archives::open(folder, member).inspect_err(|error| {
+            let folder = folder.display();
+            tracing::error!(%folder, %error, "events of the swarm are not kept: only who listens hears of them");
+        });
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner).archives = archives.ok();
+    }
+
+    fn publish(&self, index: u64, events: Vec<EventMessage>) {
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        for event in events {
-            let Shared { objects, tasks, live } = &mut *shared;
-            let (history, most) = match event.kind.as_str() {
-                TASK_EVENT => (tasks, TASK_EVENTS_KEPT),
-                _ => (objects, SWARM_EVENTS_KEPT),
-            };
-            if history.len() == most {
-                history.pop_front();
+        if let Some(archives) = &mut shared.archives {
+            if index <= archives.told {
+                return;
             }
-            history.push_back(event.clone());
-            // Nobody listening is no failure.
-            let _listeners = live.send(event);
+            archives.told = index;
+            if let Err(error) = archives.append(index, &events) {
+                tracing::warn!(%error, "events of the swarm were not kept");
+            }
         }
+        for event in events {
+            // Nobody listening is no failure.
+            let _listeners = shared.live.send(event);
+        }
+    }
+}
+
+impl SwarmEventFeed {
+    /// What has happened since a moment, in nanoseconds since 1970, and who hears of what follows. Reads files.
+    #[must_use]
+    pub fn since(self, moment: i64) -> (Vec<EventMessage>, broadcast::Receiver<EventMessage>) {
+        let events = self.past.into_iter().flat_map(Past::records).map(|record| record.event);
+        (events.filter(|event| event.time_nano >= moment).collect(), self.live)
+    }
+}
+
+impl Archives {
+    fn open(folder: &Path, member: u64) -> io::Result<Self> {
+        let own = folder.join(member.to_string());
+        if !own.exists() && folder.exists() {
+            fs::remove_dir_all(folder)?;
+        }
+        fs::create_dir_all(&own)?;
+        let objects = Archive::open(&own.join("objects"), SWARM_EVENT_BYTES)?;
+        let tasks = Archive::open(&own.join("tasks"), TASK_EVENT_BYTES)?;
+        let mut told = 0;
+        for archive in [&objects, &tasks] {
+            told = archive.past()?.records().map(|record| record.index).fold(told, u64::max);
+        }
+        Ok(Self { objects, tasks, told })
+    }
+
+    fn append(&mut self, index: u64, events: &[EventMessage]) -> io::Result<()> {
+        let record = |event: &EventMessage| Record { index, event: event.clone() };
+        let (tasks, objects): (Vec<Record>, Vec<Record>) =
+            events.iter().map(record).partition(|record| record.event.kind == TASK_EVENT);
+        for (archive, records) in [(&mut self.objects, objects), (&mut self.tasks, tasks)] {
+            if !records.is_empty() {
+                archive.append(&records)?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -136,22 +205,35 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn tasks_push_out_no_other_events_and_nothing_is_lost_between_past_and_live() {
-        let (live, _) = broadcast::channel(TASK_EVENTS_KEPT);
-        let shared = Shared { objects: VecDeque::new(), tasks: VecDeque::new(), live };
-        let board = EventBoard { shared: Arc::new(Mutex::new(shared)) };
-        let event = |kind: &str, n: usize| EventMessage {
-            kind: kind.to_owned(),
-            action: n.to_string(),
-            ..EventMessage::default()
+    async fn a_past_goes_on_after_a_restart_and_ends_with_its_swarm() {
+        let folder = tempfile::tempdir().unwrap();
+        let folder = folder.path().join("events");
+        let start = |member: u64| {
+            let (live, _) = broadcast::channel(EVENTS_BEHIND);
+            let board = EventBoard { shared: Arc::new(Mutex::new(Shared { archives: None, live })) };
+            board.turn_to(&folder, member);
+            board
         };
-        board.publish(vec![event("service", 1)]);
-        board.publish((0..TASK_EVENTS_KEPT + 5).map(|n| event(TASK_EVENT, n)).collect());
-        let mut feed = board.subscribe();
-        assert_eq!(feed.past.len(), TASK_EVENTS_KEPT + 1);
-        assert_eq!((&feed.past[0], &feed.past[1]), (&event("service", 1), &event(TASK_EVENT, 5)));
-        board.publish((0..SWARM_EVENTS_KEPT).map(|n| event("node", n)).collect());
-        assert_eq!(feed.live.recv().await.unwrap(), event("node", 0));
-        assert_eq!(board.subscribe().past[0], event("node", 0), "the oldest goes first");
+        let event =
+            |kind: &str, time: i64| EventMessage { kind: kind.to_owned(), time_nano: time, ..EventMessage::default() };
+        let board = start(1);
+        board.publish(7, vec![event("service", 1), event(TASK_EVENT, 2)]);
+        board.publish(8, vec![event(TASK_EVENT, 3)]);
+        let (past, mut live) = board.subscribe().unwrap().since(2);
+        assert_eq!(past, [event(TASK_EVENT, 2), event(TASK_EVENT, 3)]);
+
+        board.publish(8, vec![event("node", 4)]);
+        board.publish(9, vec![event("node", 5)]);
+        assert_eq!(live.recv().await.unwrap(), event("node", 5), "an entry is told once");
+
+        let board = start(1);
+        board.publish(9, vec![event("node", 6)]);
+        let times = |board: &EventBoard| -> Vec<i64> {
+            board.subscribe().unwrap().since(0).0.iter().map(|event| event.time_nano).collect()
+        };
+        assert_eq!(times(&board), [1, 5, 2, 3], "nor again after a restart");
+        let board = start(2);
+        board.publish(3, vec![event("node", 7)]);
+        assert_eq!(times(&board), [7]);
     }
 }

@@ -39,12 +39,14 @@ pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Ages that the key of encrypted networks may have: replacing one takes some seconds, and none should live for ever.
 pub const KEY_AGES: std::ops::RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_secs(720 * 60 * 60);
 
-/// Events of the swarm's objects that are kept for those who ask late: some hours of a swarm that is worked on.
-pub const SWARM_EVENTS_KEPT: usize = 1024;
+/// Bytes of a file of events of the swarm's objects, of which there are two: some weeks of a swarm that is worked on.
+pub const SWARM_EVENT_BYTES: u64 = 2 << 20;
 
-/// Events of tasks that are kept, and that one who reads slowly may lag behind: a service of a thousand tasks that
-/// starts makes some ten thousand, of which the last tell how it went.
-pub const TASK_EVENTS_KEPT: usize = 4096;
+/// The same for events of tasks: a service of a thousand tasks that starts makes some ten thousand, which have room in both.
+pub const TASK_EVENT_BYTES: u64 = 4 << 20;
+
+/// Events that one who reads slowly may lag behind.
+pub const EVENTS_BEHIND: usize = 4096;
 
 /// Bytes of a request for a simulation: ten thousand nodes with labels, and a thousand services.
 pub const SIMULATION_BYTES_MAX: u64 = 16 << 20;
@@ -55,3 +57,11 @@ pub const LEADER_LOST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long an answer waits for this host's manager to be locked as the swarm says: writing its log anew takes as long as
 /// a snapshot.
 pub const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often services that follow their image's tag are gone through: half the least time that one may say.
+pub const IMAGE_ROUND: Duration = Duration::from_secs(5);
+
+/// Registries asked side by side for new images, and how long one may take: others wait for it.
+pub const IMAGES_ASKED: usize = 8;
+/// See [`IMAGES_ASKED`].
+pub const IMAGE_ANSWER: Duration = Duration::from_secs(20);

@@ -73,10 +73,10 @@ pub use payload::{
 pub use peers::{PeerTable, Peers};
 pub use schedule::{JobRun, LeftOut, RunEnd, RunOutcome, ScheduleOutlook, Timetable};
 pub use service::{
-    Endpoint, EndpointMode, EndpointSpec, FailureAction, LogDriver, NetworkAttachmentSpec, Placement, PortConfig,
-    PortProtocol, Preference, PublishMode, ResourceLimits, ResourceReservations, Resources, RestartCondition,
-    RestartPolicy, Service, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
-    VirtualIp,
+    Endpoint, EndpointMode, EndpointSpec, FailureAction, HostBinding, LogDriver, NetworkAttachmentSpec, Placement,
+    PortConfig, PortProtocol, Preference, PublishMode, ResourceLimits, ResourceReservations, Resources,
+    RestartCondition, RestartPolicy, Service, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig, UpdateOrder,
+    UpdateState, UpdateStatus, VirtualIp,
 };
 pub use task::{NetworkAttachment, PortStatus, Task, TaskExit, TaskState, TaskStatus};
 pub use traffic::{EndpointState, TaskEndpoint, TaskTraffic};

@@ -17,6 +17,10 @@ pub(crate) const STARTS_AT_ONCE: usize = 16;
 pub(crate) const REMOVALS_AT_ONCE: usize = 32;
 /// Images pulled side by side; each fetches its layers in parallel by itself.
 pub(crate) const PULLS_AT_ONCE: usize = 4;
+/// Messages of a pull waiting to be counted; the pull itself waits for nobody.
+pub(crate) const PULL_MESSAGES: usize = 16;
+/// How often managers hear how far a pull is: each time is an entry of their log for every task that waits.
+pub(crate) const PULL_TOLD_EVERY: Duration = Duration::from_secs(10);
 /// Frames to the leader waiting for the network. Reports are coalesced before they become frames.
 pub(crate) const FRAMES_WAITING: usize = 16;
 /// Largest message from the leader: the whole set of some thousand tasks.

@@ -2,7 +2,7 @@
 
 use shoal_api::types::{
     DiscreteGenericResource, Driver, Empty, EndpointSpec, GenericResource, Limit, NetworkAttachmentConfig, Placement,
-    PlacementPreference, PortConfig, ReplicatedJob, ReplicatedService, ResourceRequirements, Resources,
+    PlacementPreference, PortConfig, PublishMode, ReplicatedJob, ReplicatedService, ResourceRequirements, Resources,
     RestartCondition, RestartPolicy, ServiceMode, ServiceSpec, SpreadOver, TaskSpec, UpdateConfig,
 };
 
@@ -189,18 +189,18 @@ fn ports(file: PortFile) -> Result<Vec<PortConfig>, PublishError> {
             ports.parse::<PublishedPorts>().map(|ports| ports.0)
         }
         PortFile::Long(port) => {
-            let Scalar(address) = &port.host_ip;
-            if !address.is_empty() && address != EVERY_ADDRESS {
-                return Err(PublishError::HostAddress(format!("{address}:{}", port.published.0)));
-            }
             let text = |name: &str, Scalar(value): &Scalar| {
                 if value.is_empty() { String::new() } else { format!(",{name}={value}") }
             };
-            let (target, published) = (text("target", &port.target), text("published", &port.published));
-            let mut ports = format!("{target}{published}")[1..].parse::<PublishedPorts>()?.0;
-            for config in &mut ports {
-                (config.protocol, config.publish_mode) = (port.protocol, port.mode);
-            }
+            let mode = if port.mode == PublishMode::Host { ",mode=host" } else { "" };
+            let written = [
+                text("target", &port.target),
+                text("published", &port.published),
+                mode.to_owned(),
+                text("host_ip", &port.host_ip),
+            ];
+            let mut ports = written.concat()[1..].parse::<PublishedPorts>()?.0;
+            ports.iter_mut().for_each(|config| config.protocol = port.protocol);
             Ok(ports)
         }
     }

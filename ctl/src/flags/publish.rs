@@ -1,4 +1,5 @@
-//! `--publish`: `8080:80/tcp`, ranges `8000-8002:80-82`, or `published=8080,target=80,protocol=tcp,mode=host`.
+//! `--publish`: `8080:80/tcp`, ranges `8000-8002:80-82`, or `published=8080,target=80,protocol=tcp,mode=host`, with
+//! `host_ip=127.0.0.1` or `host_ip=eth1` for some addresses of the task's host.
 
 use std::str::FromStr;
 
@@ -24,7 +25,8 @@ pub(crate) enum PublishError {
     #[error("the ranges {published} and {target} differ in length")]
     Ranges { published: String, target: String },
     #[error(
-        "a host address cannot be given for a service ({0}): every node answers on all its addresses; leave it out"
+        "a host address cannot be given for a port that every node answers ({0}): leave it out, or write \
+         published=PORT,target=PORT,mode=host,host_ip=ADDRESS for one address of the task's own node"
     )]
     HostAddress(String),
 }
@@ -50,7 +52,14 @@ fn long(text: &str) -> Result<PublishedPorts, PublishError> {
                 let mode = word::<PublishMode>(&value.to_ascii_lowercase());
                 port.publish_mode = mode.map_err(|_| wrong("mode", value, "use ingress or host"))?;
             }
+            "host_ip" => value.trim_matches(['[', ']']).clone_into(&mut port.host_ip),
             _ => return Err(CsvError::Key(key).into()),
+        }
+    }
+    if port.publish_mode != PublishMode::Host {
+        let address = std::mem::take(&mut port.host_ip);
+        if !matches!(address.as_str(), "" | "0.0.0.0" | "::") {
+            return Err(PublishError::HostAddress(address));
         }
     }
     if port.target_port == 0 { Err(PublishError::NoTarget) } else { Ok(PublishedPorts(vec![port])) }
@@ -95,6 +104,7 @@ fn config(published: u16, target: u16, protocol: PortProtocol) -> PortConfig {
         target_port: target.into(),
         published_port: published.into(),
         publish_mode: PublishMode::Ingress,
+        host_ip: String::new(),
     }
 }
 
@@ -138,13 +148,16 @@ mod tests {
         assert_eq!(shown("8000-8001:80"), "8000:80/tcp/ingress 8001:80/tcp/ingress");
         assert_eq!(shown("published=8080,target=80,mode=host,protocol=udp"), "8080:80/udp/host");
         assert_eq!(shown("target=80,published=0"), "0:80/tcp/ingress");
+        let PublishedPorts(ports) = "target=80,published=80,mode=host,host_ip=[::1]".parse().unwrap();
+        assert_eq!(ports[0].host_ip, "::1");
     }
 
     #[test]
     fn mistakes_are_named() {
         assert_eq!(
             shown("1.2.3.4:80:80"),
-            "a host address cannot be given for a service (1.2.3.4:80): every node answers on all its addresses; leave it out"
+            "a host address cannot be given for a port that every node answers (1.2.3.4:80): leave it out, or write \
+             published=PORT,target=PORT,mode=host,host_ip=ADDRESS for one address of the task's own node"
         );
         assert_eq!(shown("abc:80"), "\"abc\" is not a port from 1 to 65535, nor a range of them");
         assert_eq!(shown("8000:80-82"), "the ranges 8000 and 80-82 differ in length");

@@ -22,8 +22,14 @@ pub(crate) fn ingress(ports: &[PortConfig]) -> String {
 
 /// The ports that a task's own node answers.
 pub(crate) fn host(ports: &[PortConfig]) -> String {
-    let show =
-        |port: &PortConfig| format!("*:{}->{}/{}", port.published_port, port.target_port, protocol(port.protocol));
+    let show = |port: &PortConfig| {
+        let address = match port.host_ip.as_str() {
+            "" => "*".to_owned(),
+            ipv6 if ipv6.contains(':') => format!("[{ipv6}]"),
+            address => address.to_owned(),
+        };
+        format!("{address}:{}->{}/{}", port.published_port, port.target_port, protocol(port.protocol))
+    };
     ports.iter().map(show).collect::<Vec<_>>().join(",")
 }
 

@@ -1,7 +1,7 @@
 //! `shoal service endpoints`: where new connections to a service go, and what came to each of its tasks.
 
 use clap::Args;
-use shoal_api::types::TaskEndpoint;
+use shoal_api::types::{Service, TaskEndpoint};
 
 use crate::error::{EXIT_DONE, Error};
 use crate::output::console::print;
@@ -23,11 +23,23 @@ pub(crate) struct EndpointsArgs {
 }
 
 pub(crate) async fn endpoints(args: EndpointsArgs, client: &Client) -> Result<u8, Error> {
-    let path = format!("/shoal/services/{}/endpoints", args.service);
-    let found: Vec<TaskEndpoint> = client.get(path, "list the endpoints of the service").fetch().await?;
+    let found = fetch(client, &args.service).await?;
     let style = Style::new(args.format.as_deref(), args.quiet);
     print(&listing(found, args.quiet).render(&style)?)?;
     Ok(EXIT_DONE)
+}
+
+/// As a part of `service inspect --pretty`; nothing for a service that is on no network.
+pub(super) async fn section(client: &Client, service: &Service) -> Result<String, Error> {
+    if service.spec.task_template.networks.is_empty() && service.endpoint.ports.is_empty() {
+        return Ok(String::new());
+    }
+    let table = listing(fetch(client, &service.id).await?, false).render(&Style::Table)?;
+    Ok(table.lines().fold("Endpoints:\n".to_owned(), |text, line| text + " " + line + "\n"))
+}
+
+async fn fetch(client: &Client, service: &str) -> Result<Vec<TaskEndpoint>, Error> {
+    client.get(format!("/shoal/services/{service}/endpoints"), "list the endpoints of the service").fetch().await
 }
 
 fn listing(mut endpoints: Vec<TaskEndpoint>, active_only: bool) -> Listing {

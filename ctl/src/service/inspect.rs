@@ -41,6 +41,7 @@ pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Er
             let service: Service = serde_json::from_value(service)
                 .map_err(|source| Error::Answer { action: "inspect the service", source: source.into() })?;
             print(&(pretty(&service, &networks(client, &service).await?) + "\n"))?;
+            print(&super::endpoints::section(client, &service).await?)?;
         }
     } else {
         print(&inspection.render_as::<Service>(&found)?)?;

@@ -5,6 +5,7 @@
 
 mod cluster;
 mod image;
+mod image_watch;
 mod name;
 mod network;
 mod node;
@@ -17,6 +18,7 @@ mod task;
 mod templates;
 
 pub(crate) use cluster::check_cluster;
+pub use image_watch::{WATCH_IMAGE, watch_interval};
 pub(crate) use network::{check_network_removal, is_encrypted, place_network, wished_mtu};
 pub(crate) use node::{check_node_removal, check_node_update, check_only_tasks};
 pub(crate) use payload::{

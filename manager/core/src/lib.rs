@@ -32,6 +32,7 @@ mod replica;
 pub mod schedule;
 pub mod store;
 
+pub use admit::{WATCH_IMAGE, watch_interval};
 pub use config::{PlaneConfig, RestoreError, Restored};
 pub use control::{has_to_remove, removed};
 pub use dispatch::SessionView;

@@ -387,3 +387,6 @@ pub const RUNS_AT_ONCE: usize = 20;
 
 /// Missed runs that are counted off in one pass; a leader that was away for longer needs several.
 pub const RUNS_SETTLED_AT_ONCE: usize = 1000;
+
+/// The least time between two questions to a registry for a service that follows its image's tag.
+pub const IMAGE_WATCH_MIN: Duration = Duration::from_secs(10);

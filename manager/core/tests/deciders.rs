@@ -105,3 +105,8 @@ fn timetables() {
 fn leases() {
     run_script("leases.txt");
 }
+
+#[test]
+fn volumes() {
+    run_script("volumes.txt");
+}

@@ -76,8 +76,8 @@ pub trait SystemBackend: Send + Sync + 'static {
     /// Checks credentials against their registry.
     async fn authenticate(&self, auth: AuthConfig) -> Result<AuthStatus, ApiError>;
 
-    /// Recent events and those to come. The server applies filters, `since` and `until`.
-    async fn events(&self) -> Result<EventFeed, ApiError>;
+    /// Events to come and, when `since` is a time, those since then. The server applies filters and `until`.
+    async fn events(&self, since: Option<Timestamp>) -> Result<EventFeed, ApiError>;
 }
 
 /// This host's place in the swarm.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use shoal_api::types::{EventActor, EventMessage};
+use shoal_api::types::{EventActor, EventMessage, Timestamp};
 use shoal_api::{ApiError, EventFeed};
 use shoal_worker::events::{LocalEvent, LocalEventKind};
 use tokio::sync::broadcast;
@@ -13,12 +13,22 @@ use tokio::sync::broadcast::error::RecvError;
 use super::Daemon;
 
 impl Daemon {
-    pub(super) async fn event_feed(&self) -> Result<EventFeed, ApiError> {
+    pub(super) async fn event_feed(&self, since: Option<Timestamp>) -> Result<EventFeed, ApiError> {
+        let unread =
+            |error: &dyn std::error::Error| ApiError::system(format!("the events before now can't be read: {error}"));
         let local = self.worker.events();
-        let swarm = self.events.subscribe();
-        let mut past: Vec<EventMessage> = local.past.into_iter().map(local_message).chain(swarm.past).collect();
+        let swarm = self.events.subscribe().map_err(|error| unread(&error))?;
+        let (mut past, swarm) = match since {
+            None => (Vec::new(), swarm.live),
+            Some(since) => {
+                let moment = i64::try_from(since.unix_nanos()).unwrap_or(i64::MIN);
+                let read = tokio::task::spawn_blocking(move || swarm.since(moment)).await;
+                read.map_err(|error| unread(&error))?
+            }
+        };
+        past.extend(local.past.into_iter().map(local_message));
         past.sort_by_key(|event| event.time_nano);
-        let live = stream::select(messages(local.live, local_message), messages(swarm.live, |event| event)).boxed();
+        let live = stream::select(messages(local.live, local_message), messages(swarm, |event| event)).boxed();
         Ok(EventFeed { past, live })
     }
 }

@@ -42,7 +42,7 @@ impl ServiceBackend for Daemon {
         }
         spec.task.container.pull_credentials = query.registry_auth.as_ref().map(credentials);
         if query.resolve_image {
-            self.pin_image(&mut spec.task.container.image, query.registry_auth.unwrap_or_default()).await;
+            self.pin_image(&mut spec.task, query.registry_auth.unwrap_or_default()).await;
         }
         let (id, warnings) = control.create_service(ControlRequest::CreateService { spec: Box::new(spec) }).await?;
         Ok(ServiceCreateResponse { id, warnings })
@@ -60,12 +60,13 @@ impl ServiceBackend for Daemon {
     async fn update_service(
         &self,
         id: &str,
-        spec: ServiceSpec,
+        mut spec: ServiceSpec,
         query: ServiceUpdateQuery,
     ) -> Result<ServiceUpdateResponse, ApiError> {
         let control = self.control()?;
-        let mut spec = docker::service_spec(spec).map_err(bad_word)?;
         let present = control.service(id).await?.service;
+        docker::keep_bindings(&mut spec, &present.spec.endpoint);
+        let mut spec = docker::service_spec(spec).map_err(bad_word)?;
         spec.task.container.pull_credentials = match (&query.registry_auth, query.registry_auth_from) {
             (Some(auth), _) => Some(credentials(auth)),
             (None, RegistryAuthFrom::Spec) => present.spec.task.container.pull_credentials,
@@ -74,7 +75,7 @@ impl ServiceBackend for Daemon {
             }
         };
         if query.resolve_image {
-            self.pin_image(&mut spec.task.container.image, query.registry_auth.unwrap_or_default()).await;
+            self.pin_image(&mut spec.task, query.registry_auth.unwrap_or_default()).await;
         }
         let rollback = if query.rollback { Rollback::Previous } else { Rollback::No };
         let request = ControlRequest::UpdateService {
@@ -215,14 +216,26 @@ fn credentials(auth: &AuthConfig) -> PullCredentials {
 impl Daemon {
     /// Adds the digest that the registry has now, as old clients expect of the daemon. Without an answer the tag stays,
     /// and each worker finds out for itself.
-    async fn pin_image(&self, image: &mut String, auth: AuthConfig) {
-        if image.contains('@') {
-            return;
+    async fn pin_image(&self, task: &mut model::TaskSpec, auth: AuthConfig) {
+        if !task.container.image.contains('@')
+            && let Err(error) = self.resolve_image(task, auth).await
+        {
+            let image = &task.container.image;
+            tracing::warn!(%image, %error, "the image's digest could not be found; its tag is used");
         }
-        match shoal_api::ImageBackend::inspect_distribution(self, image, auth).await {
-            Ok(found) => *image = format!("{image}@{}", found.descriptor.digest),
-            Err(error) => tracing::warn!(%image, %error, "the image's digest could not be found; its tag is used"),
-        }
+    }
+
+    /// Has tasks run what their image's tag names now, on the platforms that it is made for.
+    pub(super) async fn resolve_image(&self, task: &mut model::TaskSpec, auth: AuthConfig) -> Result<(), ApiError> {
+        let tag = task.container.image.split('@').next().unwrap_or_default();
+        let found = shoal_api::ImageBackend::inspect_distribution(self, tag, auth).await?;
+        task.container.image = format!("{tag}@{}", found.descriptor.digest);
+        // As Docker's client has it: hosts call ARM's 32 bits by many names.
+        let named = |architecture: String| if architecture == "arm" { String::new() } else { architecture };
+        let platforms = found.platforms.into_iter();
+        task.placement.platforms =
+            platforms.map(|it| model::Platform { architecture: named(it.architecture), os: it.os }).collect();
+        Ok(())
     }
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use async_trait::async_trait;
 use shoal_api::types::{
     AuthConfig, AuthStatus, DiskUsage, IndexConfig, LocalNodeState, Peer, PluginsInfo, RegistryConfig, RuntimeInfo,
-    SwarmInfo, SystemInfo, SystemVersion, VersionComponent, VersionPlatform,
+    SwarmInfo, SystemInfo, SystemVersion, Timestamp, VersionComponent, VersionPlatform,
 };
 use shoal_api::{ApiError, ContainerBackend, ContainerListQuery, EventFeed, ImageBackend, ImageListQuery};
 use shoal_api::{SwarmMembership, SystemBackend};
@@ -134,8 +134,8 @@ impl SystemBackend for Daemon {
         ))
     }
 
-    async fn events(&self) -> Result<EventFeed, ApiError> {
-        self.event_feed().await
+    async fn events(&self, since: Option<Timestamp>) -> Result<EventFeed, ApiError> {
+        self.event_feed(since).await
     }
 }
 

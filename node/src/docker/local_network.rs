@@ -1,6 +1,5 @@
 //! Networks of this host: what a client asks for, and how it is shown.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use shoal_api::types;
@@ -8,7 +7,7 @@ use shoal_proto::model::{Cidr, IpamConfig, LocalDriver};
 use shoal_worker::network::MacAddress;
 use shoal_worker::persons::{LocalMember, LocalNetworkSpec, LocalNetworkView};
 
-use super::network::{families, ipam_config};
+use super::network::{families, ipam_config, reserved_addresses};
 use super::word::{WordError, timestamp};
 
 /// What a client wants of a network of this host.
@@ -31,11 +30,7 @@ pub fn local_network_spec(request: types::NetworkCreateRequest) -> Result<LocalN
         return Err(WordError::absent("IPAM.Options", option));
     }
     let configs: Vec<_> = ipam.config.into_iter().filter(|config| *config != types::IpamConfig::default()).collect();
-    let mut reserved = BTreeMap::new();
-    for (name, text) in configs.iter().flat_map(|config| &config.auxiliary_addresses) {
-        let refused = || WordError::new("IPAM.Config.AuxiliaryAddresses", text, "an IP address is expected");
-        reserved.insert(name.clone(), text.parse().map_err(|_| refused())?);
-    }
+    let reserved = reserved_addresses(&configs)?;
     let mut named: Vec<IpamConfig> = configs.into_iter().map(ipam_config).collect::<Result<_, _>>()?;
     named.sort_by_key(|config| config.subnet.address.is_ipv6());
     let mut named = named.into_iter();

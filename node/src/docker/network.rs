@@ -1,9 +1,12 @@
 //! Networks of the swarm.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
 use shoal_api::types;
 use shoal_proto::model::{
-    AddressFamilies, Cidr, EndpointState, HostState, HostVerification, IpamConfig, LocalDriver, Network, NetworkDriver,
-    NetworkSpec, PerHost, TaskEndpoint,
+    AddressFamilies, Cidr, HostState, HostVerification, IpamConfig, LocalDriver, Network, NetworkDriver, NetworkSpec,
+    PerHost, TaskEndpoint,
 };
 
 use super::word::{WordError, meta, timestamp};
@@ -42,6 +45,7 @@ pub fn network_spec(request: types::NetworkCreateRequest) -> Result<NetworkSpec,
         ingress: request.ingress,
         attachable: request.attachable,
         internal: request.internal,
+        reserved: reserved_addresses(&configs)?,
         ipam: configs.into_iter().map(ipam_config).collect::<Result<_, _>>()?,
         families,
         per_host,
@@ -59,6 +63,15 @@ pub(super) fn families(ipv4: Option<bool>, ipv6: Option<bool>) -> Result<Address
         (false, true) => Ok(AddressFamilies::Ipv6),
         (false, false) => Err(WordError::new("EnableIPv4", "false", "IPv4 or IPv6 must be enabled")),
     }
+}
+
+/// What `--aux-address` keeps from containers.
+pub(super) fn reserved_addresses(configs: &[types::IpamConfig]) -> Result<BTreeMap<String, IpAddr>, WordError> {
+    let read = |(name, text): (&String, &String)| {
+        let refused = |_| WordError::new("IPAM.Config.AuxiliaryAddresses", text, "an IP address is expected");
+        Ok((name.clone(), text.parse().map_err(refused)?))
+    };
+    configs.iter().flat_map(|config| &config.auxiliary_addresses).map(read).collect()
 }
 
 pub(super) fn ipam_config(config: types::IpamConfig) -> Result<IpamConfig, WordError> {
@@ -113,11 +126,12 @@ pub fn network_resource(network: Network) -> types::NetworkResource {
 }
 
 fn shown_ipam_config(network: &Network, subnet: Cidr) -> types::IpamConfig {
+    let reserved = network.spec.reserved.iter().filter(|(_, address)| subnet.contains(**address));
     types::IpamConfig {
         subnet: subnet.to_string(),
         ip_range: network.range(subnet).map(|range| range.to_string()).unwrap_or_default(),
         gateway: network.gateway(subnet).map(|gateway| gateway.to_string()).unwrap_or_default(),
-        ..types::IpamConfig::default()
+        auxiliary_addresses: reserved.map(|(name, address)| (name.clone(), address.to_string())).collect(),
     }
 }
 
@@ -151,12 +165,7 @@ pub fn host_verification(host: HostVerification) -> types::HostVerification {
 /// How a task stands in balancing, and what came to it.
 #[must_use]
 pub fn task_endpoint(endpoint: TaskEndpoint) -> types::TaskEndpoint {
-    let state = match endpoint.state {
-        EndpointState::Warming => "warming",
-        EndpointState::Active => "active",
-        EndpointState::Avoided => "avoided",
-        EndpointState::Draining => "draining",
-    };
+    let state = endpoint.state.word();
     let traffic = endpoint.traffic.map(|counted| types::TaskTraffic {
         accepted: counted.accepted,
         opened: counted.opened,

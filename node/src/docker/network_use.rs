@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use shoal_api::types;
 use shoal_proto::model::{
-    AssignmentSet, Cidr, Network, NetworkAssignment, NetworkId, Node, NodeId, NodeView, PublishMode, ServiceView, Task,
-    TaskState,
+    AssignmentSet, Cidr, EndpointState, Network, NetworkAssignment, NetworkId, Node, NodeId, NodeState, NodeView,
+    PublishMode, ServiceView, Task, TaskState,
 };
 use shoal_worker::container::{ContainerInterface, ContainerView};
 
@@ -71,7 +71,7 @@ pub fn network_peers(id: NetworkId, own: (NodeId, IpAddr), told: &AssignmentSet)
     own.into_iter().chain(others.map(|((_, node), endpoints)| peer(*node, endpoints.host))).collect()
 }
 
-/// The services on a network, with their tasks that run.
+/// The services on a network, with their tasks that were started.
 #[must_use]
 pub fn network_services(
     network: &Network,
@@ -79,8 +79,7 @@ pub fn network_services(
     tasks: &[Task],
     nodes: &[NodeView],
 ) -> BTreeMap<String, types::NetworkService> {
-    let addresses: BTreeMap<NodeId, &str> =
-        nodes.iter().map(|view| (view.node.id, view.node.status.address.as_str())).collect();
+    let hosts: BTreeMap<NodeId, &Node> = nodes.iter().map(|view| (view.node.id, &view.node)).collect();
     let shown = services.iter().filter(|view| is_on(view, network, tasks)).map(|view| {
         let service = &view.service;
         let vip = service.endpoint.virtual_ips.iter().find(|vip| vip.network == network.id);
@@ -92,7 +91,7 @@ pub fn network_services(
                 .map(|port| format!("Target: {}, Publish: {}", port.target_port, port.published_port))
                 .collect(),
             local_lb_index: 0,
-            tasks: of_service.filter_map(|task| network_task(task, network.id, &addresses)).collect(),
+            tasks: of_service.filter_map(|task| network_task(task, network.id, &hosts)).collect(),
         };
         (service.spec.name.clone(), shown)
     });
@@ -135,18 +134,16 @@ fn attachment(task: &Task, network: NetworkId) -> Option<Cidr> {
     task.attachments.iter().find(|attachment| attachment.network == network).map(|attachment| attachment.address)
 }
 
-fn network_task(
-    task: &Task,
-    network: NetworkId,
-    addresses: &BTreeMap<NodeId, &str>,
-) -> Option<types::NetworkServiceTask> {
-    let address = attachment(task, network).filter(|_| task.status.state == TaskState::Running)?;
-    let host = task.node.and_then(|node| addresses.get(&node)).copied().unwrap_or_default();
+fn network_task(task: &Task, network: NetworkId, hosts: &BTreeMap<NodeId, &Node>) -> Option<types::NetworkServiceTask> {
+    let is_started = matches!(task.status.state, TaskState::Starting | TaskState::Running);
+    let address = attachment(task, network).filter(|_| is_started)?;
+    let host = &hosts.get(&task.node?)?.status;
+    let state = EndpointState::of(task, host.state != NodeState::Down).word().to_owned();
     Some(types::NetworkServiceTask {
         name: task.name(),
         endpoint_id: task.status.container_id.clone().unwrap_or_default(),
         endpoint_ip: address.address.to_string(),
-        info: [("Host IP".to_owned(), host.to_owned())].into(),
+        info: [("Host IP".to_owned(), host.address.clone()), ("State".to_owned(), state)].into(),
     })
 }
 
@@ -195,11 +192,11 @@ mod tests {
             shown,
             format!(
                 "{{\"web\":{{\"VIP\":\"10.0.1.2\",\"Ports\":[],\"LocalLBIndex\":0,\"Tasks\":[{{\"Name\":\"{task}\",\
-                 \"EndpointID\":\"c1\",\"EndpointIP\":\"10.0.1.3\",\"Info\":{{\"Host IP\":\"192.0.2.7\"}}}}]}}}}"
+                 \"EndpointID\":\"c1\",\"EndpointIP\":\"10.0.1.3\",\"Info\":{{\"Host IP\":\"192.0.2.7\",\"State\":\"active\"}}}}]}}}}"
             )
         );
         let starting = [on_network(TaskState::Starting)];
-        assert!(network_services(&network(), &[on_it], &starting, &nodes)["web"].tasks.is_empty());
+        assert_eq!(network_services(&network(), &[on_it], &starting, &nodes)["web"].tasks[0].info["State"], "warming");
         assert!(network_services(&network(), &[view()], &[], &nodes).is_empty());
     }
 

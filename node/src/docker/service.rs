@@ -1,13 +1,14 @@
 //! Services, how they are published and how they are updated.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use shoal_api::types;
 use shoal_proto::model::{
-    Cidr, Endpoint, EndpointMode, EndpointSpec, FailureAction, Network, NetworkId, PortConfig, PortProtocol,
-    PublishMode, ScheduleOutlook, Service, ServiceMode, ServiceSpec, ServiceView, UpdateConfig, UpdateOrder,
-    UpdateState, UpdateStatus, VirtualIp,
+    Cidr, Endpoint, EndpointMode, EndpointSpec, FailureAction, HostBinding, Network, NetworkId, PortConfig,
+    PortProtocol, PublishMode, ScheduleOutlook, Service, ServiceMode, ServiceSpec, ServiceView, UpdateConfig,
+    UpdateOrder, UpdateState, UpdateStatus, VirtualIp,
 };
 
 use super::task_spec::{network_attachment, shown_task_spec, task_spec};
@@ -89,7 +90,42 @@ fn endpoint_spec(spec: types::EndpointSpec) -> Result<EndpointSpec, WordError> {
     })
 }
 
+/// Has ports that say nothing of addresses stay at those that they have: Docker's clients leave out what they do not know,
+/// and must not open a port to the world by that. Who wants all addresses says 0.0.0.0.
+pub fn keep_bindings(spec: &mut types::ServiceSpec, present: &EndpointSpec) {
+    let mut bound: Vec<_> = present.ports.iter().cloned().map(shown_port).collect();
+    let ports = spec.endpoint_spec.iter_mut().flat_map(|endpoint| &mut endpoint.ports);
+    for port in ports.filter(|port| port.host_ip.is_empty()) {
+        let is_same = |known: &types::PortConfig| {
+            let place = |it: &types::PortConfig| (it.publish_mode, it.protocol, it.published_port);
+            place(known) == place(port) && (port.published_port != 0 || known.target_port == port.target_port)
+        };
+        if let Some(place) = bound.iter().position(is_same) {
+            port.host_ip = bound.remove(place).host_ip;
+        }
+    }
+}
+
+fn host_binding(config: &types::PortConfig) -> Result<Option<HostBinding>, WordError> {
+    /// IFNAMSIZ, less the zero at its end.
+    const NAME_BYTES: usize = 15;
+    let text = config.host_ip.as_str();
+    let refused = |remedy| Err(WordError::new("EndpointSpec.Ports.HostIP", text, remedy));
+    let is_name = text.len() <= NAME_BYTES && text.starts_with(char::is_alphabetic) && !text.contains([':', '/', ' ']);
+    match text.parse::<IpAddr>() {
+        _ if text.is_empty() => Ok(None),
+        Ok(address) if address.is_unspecified() => Ok(None),
+        _ if config.publish_mode != types::PublishMode::Host => {
+            refused("every host answers on all its addresses: publish in mode host, or leave it out")
+        }
+        Ok(address) => Ok(Some(HostBinding::Address(address))),
+        Err(_) if is_name => Ok(Some(HostBinding::Interface(text.to_owned()))),
+        Err(_) => refused("an IP address or the name of an interface is expected"),
+    }
+}
+
 fn port_config(config: types::PortConfig) -> Result<PortConfig, WordError> {
+    let host_address = host_binding(&config)?;
     Ok(PortConfig {
         name: config.name,
         protocol: match config.protocol {
@@ -103,6 +139,7 @@ fn port_config(config: types::PortConfig) -> Result<PortConfig, WordError> {
             types::PublishMode::Ingress => PublishMode::Ingress,
             types::PublishMode::Host => PublishMode::Host,
         },
+        host_address,
     })
 }
 
@@ -241,6 +278,7 @@ pub(super) fn shown_port(port: PortConfig) -> types::PortConfig {
             PublishMode::Ingress => types::PublishMode::Ingress,
             PublishMode::Host => types::PublishMode::Host,
         },
+        host_ip: port.host_address.map(|address| address.to_string()).unwrap_or_default(),
     }
 }
 

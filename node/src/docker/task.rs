@@ -43,6 +43,7 @@ pub fn task(task: Task, networks: &BTreeMap<NetworkId, Network>) -> types::Task 
 }
 
 fn status(status: TaskStatus) -> types::TaskStatus {
+    let present = status.present_state();
     let known = status.container_id.is_some() || status.pid.is_some() || status.exit.is_some();
     let container = types::ContainerStatus {
         container_id: status.container_id.unwrap_or_default(),
@@ -51,7 +52,7 @@ fn status(status: TaskStatus) -> types::TaskStatus {
     };
     types::TaskStatus {
         timestamp: timestamp(status.timestamp),
-        state: state(status.state),
+        state: state(present),
         message: status.message,
         err: status.error,
         container_status: known.then_some(container),

@@ -4,7 +4,7 @@
 //! family. Where it has both, that address is of IPv4, and the IPv6 address ends in it ([`Cidr::beside`]): nothing else
 //! need be stored, told or kept free.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::net::IpAddr;
 
@@ -85,6 +85,8 @@ pub struct NetworkSpec {
     pub internal: bool,
     /// Addresses wished for; a family without any is served from the pools.
     pub ipam: Vec<IpamConfig>,
+    /// Addresses that nobody is given, by the names of who has them.
+    pub reserved: BTreeMap<String, IpAddr>,
     /// Which addresses it has, beside those of the subnets above.
     pub families: AddressFamilies,
     /// Each host has a network of its own by this name. Its driver is the bridge then, for those who do not know this field.

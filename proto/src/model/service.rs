@@ -4,6 +4,7 @@
 //! types here only make the impossible unsayable.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -308,6 +309,9 @@ pub struct UpdateStatus {
     /// What made old tasks stop first although new ones should start first: only one can have it. Empty: nothing did.
     #[serde(default)]
     pub stopped_first: String,
+    /// The image of the spec that a rollback went back from. Empty: it is no rollback.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub abandoned_image: String,
 }
 
 /// How far an update is.
@@ -355,6 +359,27 @@ pub struct PortConfig {
     pub published_port: u16,
     /// Where it is answered.
     pub mode: PublishMode,
+    /// Where on its host it is answered, in host mode; `None`: at all addresses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_address: Option<HostBinding>,
+}
+
+/// Some addresses of a host.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum HostBinding {
+    /// This one.
+    Address(IpAddr),
+    /// Those that the interface of this name has when a task starts.
+    Interface(String),
+}
+
+impl std::fmt::Display for HostBinding {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Address(address) => address.fmt(out),
+            Self::Interface(name) => name.fmt(out),
+        }
+    }
 }
 
 /// Transport of a port.

@@ -143,7 +143,7 @@ pub struct TaskStatus {
     /// Ports in host mode, with all numbers chosen.
     #[serde(default, skip_serializing_if = "PortStatus::is_empty")]
     pub ports: PortStatus,
-    /// It runs, and should get no new connections: its worker is about to stop it.
+    /// It runs, and should get no new connections: its worker is about to stop it, or makes it again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub draining: bool,
     /// When it began to run, once it has ended. `None`: it never ran, as far as was seen.
@@ -152,6 +152,18 @@ pub struct TaskStatus {
 }
 
 impl TaskStatus {
+    /// Whether it ran, and its worker makes its container again: the host has restarted.
+    #[must_use]
+    pub fn is_restarting(&self) -> bool {
+        self.state == TaskState::Running && self.draining && self.pid.is_none()
+    }
+
+    /// How far it is at this moment, which is less than it was while its container is made again.
+    #[must_use]
+    pub fn present_state(&self) -> TaskState {
+        if self.is_restarting() { TaskState::Starting } else { self.state }
+    }
+
     /// When the task began to run. `None`: it never did, as far as was seen.
     #[must_use]
     pub fn running_since(&self) -> Option<Timestamp> {

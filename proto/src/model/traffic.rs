@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Listening, NodeId, TaskId};
+use super::{Listening, NodeId, Task, TaskId, TaskState};
 
 /// What the kernel counted in a task's network namespace since the task began. What the task said to itself counts too,
 /// but for its bytes.
@@ -34,6 +34,34 @@ pub enum EndpointState {
     Avoided,
     /// It gets no new connections; those that it has go on until it ends.
     Draining,
+}
+
+impl EndpointState {
+    /// Of a task that has not ended.
+    #[must_use]
+    pub fn of(task: &Task, is_host_reached: bool) -> Self {
+        let is_warming = task.status.present_state() < TaskState::Running;
+        if task.desired >= TaskState::Shutdown || (task.status.draining && !is_warming) {
+            Self::Draining
+        } else if is_warming {
+            Self::Warming
+        } else if is_host_reached {
+            Self::Active
+        } else {
+            Self::Avoided
+        }
+    }
+
+    /// As people read it.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Warming => "warming",
+            Self::Active => "active",
+            Self::Avoided => "avoided",
+            Self::Draining => "draining",
+        }
+    }
 }
 
 /// A task of a service, as those see it who connect.

@@ -1,10 +1,12 @@
 //! The core itself: owns the assignments and the machines, routes each input, and collects what is to be done.
 //!
-//! Its parts in files of their own: [`leased`] keeps the lease, [`services`] says where new connections may lead.
+//! Its parts in files of their own: [`leased`] keeps the lease, [`pulls`] passes on what comes of images, [`services`] says
+//! where new connections may lead.
 //!
 //! Invariant: in the answer of `handle`, what is to be persisted comes before what is to be told.
 
 mod leased;
+mod pulls;
 mod services;
 
 use std::collections::BTreeMap;
@@ -25,7 +27,7 @@ use crate::step::{Step, Surroundings, decide};
 use crate::task::{ContainerFact, ImageFact, PortsFact, TaskMachine};
 use crate::turn::Turn;
 use crate::verifier::Verifier;
-use crate::{Action, AdoptedContainer, CoreConfig, Failure, Input, Operation, PullId, Saved};
+use crate::{Action, AdoptedContainer, CoreConfig, Input, Operation, Saved};
 
 /// All that a worker decides.
 #[derive(Debug, Clone)]
@@ -150,6 +152,7 @@ impl WorkerCore {
             Input::ReportsAcknowledged { sequence } => self.outbox.acknowledged(sequence),
             Input::NetworksFound(found) => self.datapath.adopt(found),
             Input::Adopted(found) => self.adopt(found, turn),
+            Input::ImageComes { pull, progress } => self.image_comes(pull, &progress),
             Input::ImageReady { pull, image } => self.image_ready(pull, &image, turn),
             Input::ImageFailed { pull, failure } => self.image_failed(pull, &failure, turn),
             Input::NetworkReady { network } => self.network_done(network, NetworkOutcome::Ready, turn),
@@ -290,27 +293,6 @@ impl WorkerCore {
             self.tasks.entry(id).or_insert_with(|| TaskMachine::stray(id, turn.now)).adopt(container);
         }
         turn.touched.extend(self.tasks.keys());
-    }
-
-    fn image_ready(&mut self, pull: PullId, image: &str, turn: &mut Turn) {
-        for id in self.images.ended(pull) {
-            if let Some(machine) = self.tasks.get_mut(&id) {
-                // Failures stay counted: what failed before may be what comes next.
-                machine.image = ImageFact::Ready(image.to_owned());
-                turn.touched.insert(id);
-            }
-        }
-    }
-
-    fn image_failed(&mut self, pull: PullId, failure: &Failure, turn: &mut Turn) {
-        for id in self.images.ended(pull) {
-            if let Some(machine) = self.tasks.get_mut(&id) {
-                machine.image = ImageFact::Unknown;
-                machine.note_failure(failure, turn.now, &self.config.limits);
-                self.outbox.changed(id);
-                turn.touched.insert(id);
-            }
-        }
     }
 
     fn network_done(&mut self, network: NetworkId, outcome: NetworkOutcome, turn: &mut Turn) {

@@ -54,6 +54,11 @@ impl Images {
         Some(Action::CancelPull { pull: id })
     }
 
+    /// Who waits for a pull.
+    pub(crate) fn waiting(&self, id: PullId) -> BTreeSet<TaskId> {
+        self.pulls.get(&id).map(|pull| pull.waiting.clone()).unwrap_or_default()
+    }
+
     /// A pull ended, well or not: who waited for it.
     pub(crate) fn ended(&mut self, id: PullId) -> BTreeSet<TaskId> {
         self.pulls.remove(&id).map(|pull| pull.waiting).unwrap_or_default()

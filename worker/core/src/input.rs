@@ -37,6 +37,13 @@ pub enum Input {
     NetworksFound(Vec<NetworkId>),
     /// All containers of this worker that were found at start. Comes once; nothing is done to tasks before it.
     Adopted(Vec<AdoptedContainer>),
+    /// A pull goes on.
+    ImageComes {
+        /// Of which action.
+        pull: PullId,
+        /// How far it is, for people.
+        progress: String,
+    },
     /// A pull is done; the image is on this host.
     ImageReady {
         /// Of which action.

@@ -208,6 +208,7 @@ fn input(words: &[&str]) -> Input {
         ["acknowledged", sequence] => Input::ReportsAcknowledged { sequence: sequence.parse().unwrap() },
         ["found", containers @ ..] => Input::Adopted(containers.iter().map(|text| found(text)).collect()),
         ["image", name] => Input::ImageReady { pull: pull(name), image: "sha256:1".to_owned() },
+        ["image", name, "comes", progress @ ..] => Input::ImageComes { pull: pull(name), progress: progress.join(" ") },
         ["image", name, "fails", kind, text @ ..] => {
             Input::ImageFailed { pull: pull(name), failure: failure(kind, text) }
         }

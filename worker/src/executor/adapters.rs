@@ -8,21 +8,23 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use shoal_proto::model::{
-    EndpointOptions, HostAttachment, NetworkAssignment, NetworkId, NetworkService, NetworkTask, NodeId, Peers,
-    PortConfig, PublishMode, PullCredentials, ServiceEndpoints, ServiceId, ServiceSet, TaskId, TaskTraffic,
+    EndpointOptions, HostAttachment, HostBinding, NetworkAssignment, NetworkId, NetworkService, NetworkTask, NodeId,
+    Peers, PortConfig, PublishMode, PullCredentials, ServiceEndpoints, ServiceId, ServiceSet, TaskId, TaskTraffic,
 };
 use shoal_worker_core::{EndpointInfo, EndpointPlan, Failure, Input, ProbedHost};
 use tokio::sync::mpsc;
+use tokio::time::{Instant, interval_at};
 
 use super::contract::{Endpoints, Images, StandingEndpoint};
 use super::failure::{fatal, temporary};
 use crate::container::ContainerInterface;
 use crate::events::{LocalEvent, LocalEventKind, LocalEvents, now};
-use crate::image::{ImageStore, PullOptions, Reference, RegistryAuth};
+use crate::image::{ImageStore, Progress, PullOptions, PullTally, Reference, RegistryAuth};
+use crate::limits::{PULL_MESSAGES, PULL_TOLD_EVERY};
 use crate::network::{
     Attachment, AttachmentNetwork, Backend, Endpoint, EndpointRequest, HostPort, InterfaceWish, NetworkError,
     NetworkPlanInput, Networks, Peer, PortsHeard, PublishedPort, PublishedService, TunnelEnd, VirtualService,
-    await_listeners, count_traffic,
+    await_listeners, bound_addresses, count_traffic,
 };
 use crate::persons::LocalNetworks;
 use crate::probe::Prober;
@@ -39,7 +41,12 @@ pub(crate) struct StoreImages {
 
 #[async_trait]
 impl Images for StoreImages {
-    async fn ensure(&self, image: &str, credentials: Option<&PullCredentials>) -> Result<String, Failure> {
+    async fn ensure(
+        &self,
+        image: &str,
+        credentials: Option<&PullCredentials>,
+        tell: &(dyn Fn(String) + Send + Sync),
+    ) -> Result<String, Failure> {
         let reference = Reference::parse(image).map_err(|error| fatal(&error))?;
         let local = || self.store.resolve_local(&reference).map(|record| record.id.to_string());
         // What a digest names never changes: no registry is needed for what is here.
@@ -49,7 +56,10 @@ impl Images for StoreImages {
             return Ok(id);
         }
         let auth = credentials.and_then(|credentials| RegistryAuth::decode(&credentials.registry_auth.0));
-        match self.store.pull(&reference, PullOptions { auth, platform: None }, None).await {
+        let (progress, told) = mpsc::channel(PULL_MESSAGES);
+        let pull = self.store.pull(&reference, PullOptions { auth, platform: None }, Some(progress));
+        let (pulled, ()) = tokio::join!(pull, tell_progress(told, tell));
+        match pulled {
             Ok(pulled) => {
                 if !pulled.up_to_date {
                     self.events.publish(pull_event(&pulled.name));
@@ -65,6 +75,21 @@ impl Images for StoreImages {
                 None if error.is_unreachable() => Err(temporary(&error)),
                 None => Err(fatal(&error)),
             },
+        }
+    }
+}
+
+/// Tells now and then how far a pull is, until it ends.
+async fn tell_progress(mut told: mpsc::Receiver<Progress>, tell: &(dyn Fn(String) + Send + Sync)) {
+    let mut tally = PullTally::default();
+    let mut due = interval_at(Instant::now() + PULL_TOLD_EVERY, PULL_TOLD_EVERY);
+    loop {
+        tokio::select! {
+            progress = told.recv() => match progress {
+                Some(progress) => tally.count(progress),
+                None => return,
+            },
+            _ = due.tick() => tell(tally.tell(PULL_TOLD_EVERY).to_string()),
         }
     }
 }
@@ -210,16 +235,10 @@ impl Endpoints for SwarmEndpoints {
             attachments.push(Attachment { network, address, wish: interface_wish(plan, own.network)? });
         }
         attachments.extend(plan.bridge.then(|| Attachment::plain(AttachmentNetwork::Bridge, None)));
-        let host_ports = plan.host_ports.iter().map(|port| HostPort {
-            protocol: port.protocol,
-            host_ip: None,
-            published: port.published_port,
-            target: port.target_port,
-        });
         let request = EndpointRequest {
             container_id: container.to_owned(),
             attachments,
-            host_ports: host_ports.collect(),
+            host_ports: host_ports(plan)?,
             nameservers: plan.nameservers.iter().filter_map(|text| text.parse().ok()).collect(),
             passing,
         };
@@ -291,6 +310,20 @@ fn interface_wish(plan: &EndpointPlan, network: NetworkId) -> Result<InterfaceWi
     Ok(InterfaceWish { name, settings, ..InterfaceWish::default() })
 }
 
+/// A task's ports in host mode, each once for every address that it is bound to.
+fn host_ports(plan: &EndpointPlan) -> Result<Vec<HostPort>, Failure> {
+    let mut ports = Vec::new();
+    for port in &plan.host_ports {
+        let (protocol, published, target) = (port.protocol, port.published_port, port.target_port);
+        let at = |host_ip| HostPort { protocol, host_ip, published, target };
+        match port.host_address.as_ref().map(bound_addresses).transpose().map_err(|error| fatal(&error))? {
+            None => ports.push(at(None)),
+            Some(addresses) => ports.extend(addresses.into_iter().map(Some).map(at)),
+        }
+    }
+    Ok(ports)
+}
+
 /// `names` are those of networks, as far as they are known.
 fn standing(endpoint: Endpoint, names: &BTreeMap<NetworkId, NamedNetwork>) -> StandingEndpoint {
     let ports = endpoint.host_ports.iter().map(|port| PortConfig {
@@ -299,6 +332,7 @@ fn standing(endpoint: Endpoint, names: &BTreeMap<NetworkId, NamedNetwork>) -> St
         target_port: port.target,
         published_port: port.published,
         mode: PublishMode::Host,
+        host_address: port.host_ip.map(HostBinding::Address),
     });
     let interfaces = endpoint.addresses.iter().map(|(network, address)| {
         let beside = endpoint.beside.iter().find(|(one, _)| one == network).map(|(_, address)| *address);

@@ -20,8 +20,13 @@ use crate::network::{HostPort, PortsHeard};
 /// Images, brought to this host.
 #[async_trait]
 pub(crate) trait Images: Debug + Send + Sync {
-    /// Has the image here, by the pull policy of swarm services; its id.
-    async fn ensure(&self, image: &str, credentials: Option<&PullCredentials>) -> Result<String, Failure>;
+    /// Has the image here, by the pull policy of swarm services; its id. Tells now and then how far it is.
+    async fn ensure(
+        &self,
+        image: &str,
+        credentials: Option<&PullCredentials>,
+        tell: &(dyn Fn(String) + Send + Sync),
+    ) -> Result<String, Failure>;
 }
 
 /// Networks of this host, and endpoints on them.

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::clock::Clock;
-use super::hands::Hands;
+use super::hands::{Hands, WantedImage};
 use crate::limits::{INPUTS_A_TURN, INPUTS_WAITING, LEAVE_TIMEOUT, LOG_REQUESTS_WAITING, REQUESTS_WAITING};
 use crate::network::TunnelKeys;
 use crate::persons::GuestWishes;
@@ -308,14 +308,16 @@ impl Driver {
                     running.abort();
                 }
             }
+            Action::Pull { pull, image, credentials } => {
+                tracing::debug!(image, "pull");
+                let wanted = WantedImage { pull, image, credentials };
+                let running = self.performing.spawn(self.hands.clone().pull(wanted, self.inputs.clone()));
+                self.pulls.retain(|_, running| !running.is_finished());
+                self.pulls.insert(pull, running);
+            }
             action => {
                 tracing::debug!(%action, "begin");
-                let pull = if let Action::Pull { pull, .. } = &action { Some(*pull) } else { None };
-                let running = self.performing.spawn(self.hands.clone().perform(action));
-                if let Some(pull) = pull {
-                    self.pulls.retain(|_, running| !running.is_finished());
-                    self.pulls.insert(pull, running);
-                }
+                self.performing.spawn(self.hands.clone().perform(action));
             }
         }
     }

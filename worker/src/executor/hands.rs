@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use shoal_proto::model::{NetworkId, TaskId};
+use shoal_proto::model::{NetworkId, PullCredentials, TaskId};
 use shoal_worker_core::{
     Action, AdoptedContainer, AdoptedState, EndpointPlan, Failure, FailureKind, Input, NetworkNamespace, Operation,
+    PullId,
 };
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 
 use super::contract::{Containers, Creation, Endpoints, Images, StandingEndpoint};
 use crate::limits::{PULLS_AT_ONCE, REMOVALS_AT_ONCE, STARTS_AT_ONCE};
@@ -31,6 +32,14 @@ struct Permits {
     starts: Semaphore,
     removals: Semaphore,
     pulls: Semaphore,
+}
+
+/// An image that tasks wait for.
+#[derive(Debug)]
+pub(super) struct WantedImage {
+    pub(super) pull: PullId,
+    pub(super) image: String,
+    pub(super) credentials: Option<PullCredentials>,
 }
 
 impl Hands {
@@ -70,17 +79,31 @@ impl Hands {
         Vec::new()
     }
 
+    /// Brings an image here, and tells how far it is.
+    pub(super) async fn pull(self, wanted: WantedImage, inputs: mpsc::Sender<Input>) -> Vec<Input> {
+        let WantedImage { pull, image, credentials } = wanted;
+        let tell = |progress: String| {
+            // Where others wait, this may be missed: the next says more.
+            let _full = inputs.try_send(Input::ImageComes { pull, progress });
+        };
+        let permit = match self.permits.pulls.try_acquire() {
+            Ok(permit) => Ok(permit),
+            Err(_) => {
+                tell("its image waits until others are here".to_owned());
+                self.permits.pulls.acquire().await
+            }
+        };
+        let outcome = self.images.ensure(&image, credentials.as_ref(), &tell).await;
+        drop(permit);
+        vec![match outcome {
+            Ok(image) => Input::ImageReady { pull, image },
+            Err(failure) => Input::ImageFailed { pull, failure },
+        }]
+    }
+
     /// Performs an action; the inputs that answer it, in order.
     pub(super) async fn perform(self, action: Action) -> Vec<Input> {
         match action {
-            Action::Pull { pull, image, credentials } => {
-                let _permit = self.permits.pulls.acquire().await;
-                let outcome = self.images.ensure(&image, credentials.as_ref()).await;
-                vec![match outcome {
-                    Ok(image) => Input::ImageReady { pull, image },
-                    Err(failure) => Input::ImageFailed { pull, failure },
-                }]
-            }
             Action::EnsureNetwork { network, assignment } => {
                 let outcome = self.endpoints.ensure_network(network, &assignment).await;
                 vec![network_answer(outcome, network, Input::NetworkReady { network })]

@@ -41,6 +41,7 @@ mod registry;
 mod removal;
 mod rootfs;
 mod store;
+mod tally;
 mod unpack;
 
 pub use config::{PullOptions, RegistryAuth, StoreConfig};
@@ -56,6 +57,7 @@ pub use reference::{Reference, ReferenceError};
 pub use removal::{Pruned, Removed};
 pub use rootfs::Rootfs;
 pub use store::ImageStore;
+pub use tally::{PullState, PullTally};
 
 #[cfg(test)]
 mod tests;

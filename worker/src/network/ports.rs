@@ -3,15 +3,17 @@
 //! A held port is a bound socket that never listens: the kernel's rules answer the port, the socket keeps others off.
 //! Leaves the rules to `firewall`. Invariant: a port is held as long as its [`HeldPort`] lives.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 
 use nix::errno::Errno;
 use nix::sys::socket::{
-    AddressFamily, SockFlag, SockType, SockaddrStorage, bind, getsockname, setsockopt, socket, sockopt,
+    AddressFamily, SockFlag, SockProtocol, SockType, SockaddrIn6, SockaddrStorage, bind, getsockname, setsockopt,
+    socket, sockopt,
 };
-use shoal_proto::model::PortProtocol;
+use shoal_proto::model::{HostBinding, PortProtocol};
 
 use super::{HostPort, NetworkError};
 
@@ -60,7 +62,12 @@ fn try_hold(protocol: PortProtocol, address: SocketAddr) -> Result<(OwnedFd, u16
         PortProtocol::Tcp | PortProtocol::Sctp => SockType::Stream,
         PortProtocol::Udp => SockType::Datagram,
     };
-    let held = socket(family, kind, SockFlag::SOCK_CLOEXEC, None)?;
+    let open = |own: Option<SockProtocol>| socket(family, kind, SockFlag::SOCK_CLOEXEC, own);
+    let held = match open((protocol == PortProtocol::Sctp).then_some(SockProtocol::Sctp)) {
+        // Containers may speak it by themselves where the kernel does not: the number is kept among those of TCP.
+        Err(Errno::EPROTONOSUPPORT) => open(None)?,
+        opened => opened?,
+    };
     if family == AddressFamily::Inet6 {
         setsockopt(&held, sockopt::Ipv6V6Only, &true)?;
     }
@@ -76,7 +83,7 @@ fn try_hold(protocol: PortProtocol, address: SocketAddr) -> Result<(OwnedFd, u16
     let chosen = bound
         .as_sockaddr_in()
         .map(nix::sys::socket::SockaddrIn::port)
-        .or_else(|| bound.as_sockaddr_in6().map(nix::sys::socket::SockaddrIn6::port));
+        .or_else(|| bound.as_sockaddr_in6().map(SockaddrIn6::port));
     Ok((held, chosen.unwrap_or(address.port())))
 }
 
@@ -103,10 +110,67 @@ fn process_with(protocol: PortProtocol, port: u16) -> String {
     unknown()
 }
 
-/// Whether a port is a server's of this host: root's, at all addresses. Others could take a service's clients away with it.
-pub(super) fn is_servers(protocol: PortProtocol, port: u16) -> bool {
-    let is_everywhere = |socket: &FoundSocket| socket.address.bytes().all(|digit| digit == b'0');
-    sockets_with(protocol, port).iter().any(|socket| is_everywhere(socket) && socket.user == "0")
+/// The addresses that a port is bound to here: those that an interface has now, but for those of its link alone.
+///
+/// # Errors
+/// Fails when this host has no such interface, or that has no address.
+pub(crate) fn bound_addresses(binding: &HostBinding) -> Result<Vec<IpAddr>, NetworkError> {
+    let name = match binding {
+        HostBinding::Address(address) => return Ok(vec![*address]),
+        HostBinding::Interface(name) => name,
+    };
+    let failed = |error: Errno| NetworkError::Kernel { step: "list addresses".to_owned(), source: error.into() };
+    let own = nix::ifaddrs::getifaddrs().map_err(failed)?.filter(|found| found.interface_name == *name);
+    let of_ip = |address: SockaddrStorage| {
+        let ipv6 = address.as_sockaddr_in6().map(SockaddrIn6::ip).filter(|own| !own.is_unicast_link_local());
+        ipv6.map(IpAddr::V6).or_else(|| address.as_sockaddr_in().map(|own| own.ip().into()))
+    };
+    let addresses: Vec<IpAddr> = own.filter_map(|found| of_ip(found.address?)).collect();
+    if addresses.is_empty() {
+        let remedy = "name an address of this host, or an interface that has one";
+        return Err(NetworkError::Invalid { field: "host ip of a published port", value: name.clone(), remedy });
+    }
+    Ok(addresses)
+}
+
+/// Where servers of this host have a port.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum ServedAt {
+    /// At all addresses.
+    Everywhere,
+    /// At these alone; none of them is unspecified.
+    Addresses(BTreeSet<IpAddr>),
+}
+
+/// Where servers of this host have a port: root's processes, and whoever was let have a port that not everybody may bind.
+/// Others could take a service's clients away with it.
+pub(super) fn served_at(protocol: PortProtocol, port: u16) -> ServedAt {
+    let is_privileged = port < first_free_port();
+    let sockets = sockets_with(protocol, port);
+    let served = sockets.iter().filter(|socket| is_privileged || socket.user == "0");
+    let addresses: BTreeSet<IpAddr> = served.filter_map(|socket| listed_address(&socket.address)).collect();
+    if addresses.iter().any(IpAddr::is_unspecified) { ServedAt::Everywhere } else { ServedAt::Addresses(addresses) }
+}
+
+/// The first port that any process may bind.
+fn first_free_port() -> u16 {
+    const USUALLY: u16 = 1024;
+    let told = fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start");
+    told.ok().and_then(|told| told.trim().parse().ok()).unwrap_or(USUALLY)
+}
+
+/// An address as the kernel's tables of sockets have it: words of 32 bits in the host's order, each in hexadecimal.
+fn listed_address(listed: &str) -> Option<IpAddr> {
+    let word = |place: usize| u32::from_str_radix(listed.get(place * 8..place * 8 + 8)?, 16).ok().map(u32::to_ne_bytes);
+    match listed.len() {
+        8 => Some(IpAddr::from(word(0)?)),
+        32 => {
+            let words = [word(0)?, word(1)?, word(2)?, word(3)?];
+            let bytes: [u8; 16] = std::array::from_fn(|at| words[at / 4][at % 4]);
+            Some(IpAddr::from(bytes).to_canonical())
+        }
+        _ => None,
+    }
 }
 
 /// A socket as the kernel lists it.

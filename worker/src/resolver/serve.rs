@@ -15,13 +15,13 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::answer::{Verdict, Way, answer, failure};
+use super::answer::{Verdict, Way, answer, denies, failure};
 use super::limits::{
     ACCEPT_PAUSE, COMMANDS, CONNECTION_IDLE, CONNECTIONS_A_CONTAINER, MESSAGE_BYTES, QUERIES_A_CONTAINER,
 };
-use super::upstream::Upstream;
+use super::upstream::{Servers, Upstream};
 use super::zones::Zones;
-use crate::network::ResolverSockets;
+use crate::network::{NamespaceDoor, ResolverSockets};
 
 /// The handle to the resolver; cheap to clone. When the last one goes, it ends.
 #[derive(Debug, Clone)]
@@ -112,7 +112,7 @@ impl Server {
     fn obey(&mut self, command: Command) {
         match command {
             Command::Attach(container, sockets, scope) => {
-                let ResolverSockets { udp, tcp, .. } = sockets;
+                let ResolverSockets { udp, tcp, door, .. } = sockets;
                 let opened = UdpSocket::from_std(udp).and_then(|udp| Ok((Arc::new(udp), TcpListener::from_std(tcp)?)));
                 let (udp, tcp) = match opened {
                     Ok(sockets) => sockets,
@@ -121,7 +121,7 @@ impl Server {
                         return;
                     }
                 };
-                let asker = Arc::new(Asker { shared: Arc::clone(&self.shared), scope });
+                let asker = Arc::new(Asker { shared: Arc::clone(&self.shared), scope, door });
                 let served = self.serving.spawn(Container { udp, tcp, asker, work: JoinSet::new() }.run());
                 if let Some(before) = self.containers.insert(container, served) {
                     before.abort();
@@ -140,6 +140,8 @@ impl Server {
 struct Asker {
     shared: Arc<Shared>,
     scope: Scope,
+    /// Where the container's own servers are asked from: they may be on its networks alone.
+    door: NamespaceDoor,
 }
 
 impl Asker {
@@ -148,14 +150,33 @@ impl Asker {
         let shift = self.shared.turn.fetch_add(1, Ordering::Relaxed);
         let zones = self.shared.zones.load();
         match answer(query, zones.as_deref(), &self.scope.networks, way, shift) {
-            Verdict::AskOutside if !self.scope.outside => failure(query, way),
+            Verdict::AskOutside if !self.scope.outside && self.scope.nameservers.is_empty() => failure(query, way),
             verdict => verdict,
         }
     }
 
+    /// The tasks, in turn, where this is a service's virtual address, which leads containers alone.
+    fn behind(&self, server: IpAddr) -> Vec<IpAddr> {
+        let zones = self.shared.zones.load();
+        let mut tasks = zones.as_ref().map(|zones| zones.behind(&self.scope.networks, server)).unwrap_or_default();
+        let Some(turn) = self.shared.turn.load(Ordering::Relaxed).checked_rem(tasks.len()) else { return vec![server] };
+        tasks.rotate_left(turn);
+        tasks
+    }
+
     /// What others know.
     async fn outside(&self, query: &[u8], way: Way) -> Verdict {
-        let answered = self.shared.upstream.ask(query, &self.scope.nameservers, way).await;
+        let servers = match self.scope.nameservers.as_slice() {
+            [] => Servers::OfHost,
+            own => {
+                // One on loopback is the host's, and would be a way out for who has none.
+                let allowed = own.iter().filter(|server| self.scope.outside || !server.is_loopback());
+                Servers::Own(allowed.flat_map(|server| self.behind(*server)).collect(), &self.door)
+            }
+        };
+        // Until the names of its networks are known, what others deny may be one of those.
+        let is_known = self.shared.zones.load().as_ref().is_some_and(|zones| !zones.are_awaited(&self.scope.networks));
+        let answered = self.shared.upstream.ask(query, servers, way).await.filter(|said| is_known || !denies(said));
         answered.map_or_else(|| failure(query, way), Verdict::Answer)
     }
 }

@@ -1,4 +1,4 @@
-//! Servers outside: the container's own, else the host's; asked one after the other, from the host's network.
+//! Servers outside: the container's own, asked from its network, else the host's, from the host's; one after the other.
 
 use std::collections::HashMap;
 use std::io;
@@ -8,11 +8,12 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::{TcpSocket, UdpSocket};
 use tokio::time::timeout;
 
 use super::answer::{Way, denies, gives_up, is_answer_to};
 use super::limits::{MESSAGE_BYTES, NEGATIVE_AGE, NEGATIVES, RESOLV_CONF_AGE, UPSTREAM_TIMEOUT, UPSTREAMS};
+use crate::network::NamespaceDoor;
 
 /// All that is shared between containers when others are asked.
 #[derive(Debug)]
@@ -21,6 +22,14 @@ pub(super) struct Upstream {
     host: Mutex<Option<(Instant, Vec<IpAddr>)>>,
     /// Questions that a server denied lately, with its answer.
     denied: Mutex<Denials>,
+}
+
+/// Whom a container asks.
+#[derive(Debug)]
+pub(super) enum Servers<'a> {
+    OfHost,
+    /// Its own, and the way to where they are asked from.
+    Own(Vec<IpAddr>, &'a NamespaceDoor),
 }
 
 /// When a server denied a question, and how: another may know what it does not.
@@ -37,16 +46,21 @@ impl Upstream {
     }
 
     /// What the first server says that does not give up; the last word of those who do when all do.
-    pub(super) async fn ask(&self, query: &[u8], own: &[IpAddr], way: Way) -> Option<Vec<u8>> {
-        let servers = if own.is_empty() { self.host_servers() } else { own.to_vec() };
+    pub(super) async fn ask(&self, query: &[u8], servers: Servers<'_>, way: Way) -> Option<Vec<u8>> {
+        let (servers, door) = match servers {
+            Servers::OfHost => (self.host_servers(), None),
+            Servers::Own(servers, door) => (servers, Some(door)),
+        };
         let mut last = None;
         for server in servers.into_iter().take(UPSTREAMS) {
             if let Some(known) = self.denied_lately(server, query) {
                 return Some(known);
             }
+            // A server on loopback is the host's, whoever names it.
+            let door = door.filter(|_| !server.is_loopback());
             let asked = match way {
-                Way::Datagram => timeout(UPSTREAM_TIMEOUT, by_datagram(server, query)).await,
-                Way::Connection => timeout(UPSTREAM_TIMEOUT, by_connection(server, query)).await,
+                Way::Datagram => timeout(UPSTREAM_TIMEOUT, by_datagram(server, door, query)).await,
+                Way::Connection => timeout(UPSTREAM_TIMEOUT, by_connection(server, door, query)).await,
             };
             match asked {
                 Ok(Ok(answer)) if gives_up(&answer) => last = Some(answer),
@@ -100,13 +114,18 @@ impl Upstream {
     }
 }
 
-async fn by_datagram(server: IpAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+async fn by_datagram(server: IpAddr, door: Option<&NamespaceDoor>, query: &[u8]) -> io::Result<Vec<u8>> {
     let any: SocketAddr = match server {
         IpAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         IpAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     };
     // A port of its own for each query makes forged answers unlikely (RFC 5452).
-    let socket = UdpSocket::bind(any).await?;
+    let open = move || {
+        let socket = std::net::UdpSocket::bind(any)?;
+        socket.set_nonblocking(true)?;
+        Ok(socket)
+    };
+    let socket = UdpSocket::from_std(open_by(door, open).await?)?;
     socket.connect((server, PORT)).await?;
     socket.send(query).await?;
     let mut buffer = vec![0; MESSAGE_BYTES];
@@ -119,8 +138,20 @@ async fn by_datagram(server: IpAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-async fn by_connection(server: IpAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect((server, PORT)).await?;
+/// Opens a socket behind a door, or on the host.
+async fn open_by<T: Send + 'static>(
+    door: Option<&NamespaceDoor>,
+    open: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    match door {
+        Some(door) => door.within(open).await,
+        None => open(),
+    }
+}
+
+async fn by_connection(server: IpAddr, door: Option<&NamespaceDoor>, query: &[u8]) -> io::Result<Vec<u8>> {
+    let open = move || if server.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
+    let mut stream = open_by(door, open).await?.connect((server, PORT).into()).await?;
     let length = u16::try_from(query.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
     stream.write_all(&[&length.to_be_bytes(), query].concat()).await?;
     let mut answer = vec![0; usize::from(stream.read_u16().await?)];

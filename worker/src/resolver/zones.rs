@@ -112,6 +112,16 @@ impl Zones {
         })
     }
 
+    /// The tasks of the service that has a virtual address, in its family; none where it is no such address.
+    pub(crate) fn behind(&self, on: &[NetworkId], address: IpAddr) -> Vec<IpAddr> {
+        let tasks = on.iter().filter_map(|id| self.networks.get(id)).find_map(|zone| {
+            let name = zone.reverse.get(&address)?.to_lowercase();
+            zone.names.get(&format!("tasks.{name}")).filter(|tasks| !tasks.addresses.contains(&address))
+        });
+        let tasks = tasks.into_iter().flat_map(|tasks| &tasks.addresses);
+        tasks.filter(|task| task.is_ipv4() == address.is_ipv4()).copied().collect()
+    }
+
     /// Who has an address: `NAME.NETWORK`.
     pub(crate) fn reverse(&self, on: &[NetworkId], address: IpAddr) -> Option<String> {
         on.iter().filter_map(|id| self.networks.get(id)).find_map(|zone| {
@@ -235,6 +245,15 @@ pub(super) mod tests {
         assert_eq!(found("tasks.a"), BTreeSet::new());
         assert_eq!(zones.reverse(&[network(1)], address(3)).as_deref(), Some("b.own"));
         assert_eq!(zones.find(&[network(2)], "a"), None);
+    }
+
+    #[test]
+    fn tasks_are_behind_virtual_addresses_alone() {
+        let behind = |on: u128, address: [u8; 4]| zones().behind(&[network(on)], IpAddr::from(address));
+        assert_eq!(behind(1, [10, 0, 1, 2]), [[10, 0, 1, 3], [10, 0, 1, 4]].map(IpAddr::from));
+        assert!(
+            [[10, 0, 1, 3], [10, 0, 1, 7], [10, 0, 2, 2], [9, 9, 9, 9]].iter().all(|one| behind(1, *one).is_empty())
+        );
     }
 
     #[test]

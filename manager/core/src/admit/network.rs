@@ -207,6 +207,17 @@ fn check_options(tables: &Tables, spec: &NetworkSpec, problems: &mut Problems) -
     problems.add_if(encryption(encrypted).is_none(), || {
         format!("option {OPTION_ENCRYPTED} '{encrypted}' is invalid: give it without a value, or true or false")
     });
+    // Other options that mean nothing are kept, as Docker does; this mistake would leave packets in the clear.
+    for key in spec.driver_options.keys().filter(|key| *key != OPTION_ENCRYPTED) {
+        problems.add_if(key.to_lowercase().contains("crypt"), || {
+            format!("option '{key}' encrypts nothing: write {OPTION_ENCRYPTED}")
+        });
+    }
+    for address in spec.reserved.values() {
+        problems.add_if(!spec.ipam.iter().any(|config| config.subnet.contains(*address)), || {
+            format!("no matching subnet for aux-address {address}: name one with --subnet")
+        });
+    }
     if let Some(text) = spec.driver_options.get(OPTION_MTU) {
         let fits = text.parse::<u32>().is_ok_and(|mtu| (576..=65_485).contains(&mtu));
         problems.add_if(!fits, || format!("option {OPTION_MTU} '{text}' is invalid: give 576 to 65485 bytes"));

@@ -1,6 +1,6 @@
 //! Published ports: within one service, and against those of the others.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_proto::model::{EndpointMode, EndpointSpec, PortConfig, PortProtocol, PublishMode, ServiceId};
 
@@ -14,13 +14,15 @@ pub(super) fn check_endpoint(spec: &EndpointSpec, problems: &mut Problems) {
          endpoint mode vip"
             .to_owned()
     });
-    let mut seen = BTreeSet::new();
+    let mut seen: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for port in &spec.ports {
         problems.add_if(port.target_port == 0, || {
             "EndpointSpec: target port 0 is invalid: name the container's port, 1 to 65535".to_owned()
         });
         let published = port.published_port;
-        problems.add_if(published != 0 && !seen.insert((port.protocol, published)), || {
+        let bindings = seen.entry((port.protocol, published)).or_default();
+        let is_twice = !bindings.insert(&port.host_address) || (bindings.len() > 1 && bindings.contains(&None));
+        problems.add_if(published != 0 && is_twice, || {
             format!("EndpointSpec: duplicate published ports provided: {published} is there twice; publish it once")
         });
     }

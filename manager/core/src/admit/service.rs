@@ -8,12 +8,13 @@ use shoal_proto::model::{
 };
 
 use super::Problems;
+use super::image_watch::watch_interval;
 use super::name::check_service_name;
 use super::payload_references::check_payload_references;
 use super::ports::{check_conflicts, check_endpoint, check_own_ports};
 use super::task::check_task;
 use super::templates::check_templates;
-use crate::deciders::scheduler::REBALANCE;
+use crate::deciders::scheduler::{REBALANCE, WAIT_FOR_VOLUMES};
 use crate::deciders::silence::{RESCHEDULE_AFTER, patience};
 use crate::limits::{OVERLAYS_MAX, REPLICAS_MAX};
 use crate::schedule::{SCHEDULE, Schedule};
@@ -28,8 +29,9 @@ pub(crate) fn check_service(tables: &Tables, own: Option<&Service>, spec: &Servi
     check_mode(&spec.mode, &mut problems);
     check_schedule(spec, &mut problems);
     check_at_most_one(spec, &mut problems);
-    check_rebalance(spec, &mut problems);
+    check_truths(spec, &mut problems);
     check_patience(spec, &mut problems);
+    watch_interval(spec).err().into_iter().for_each(|problem| problems.add(problem));
     check_update("update", &spec.update, &mut problems);
     check_update("rollback", &spec.rollback, &mut problems);
     check_endpoint(&spec.endpoint, &mut problems);
@@ -98,9 +100,11 @@ fn check_schedule(spec: &ServiceSpec, problems: &mut Problems) {
     }
 }
 
-fn check_rebalance(spec: &ServiceSpec, problems: &mut Problems) {
-    if let Some(value) = spec.labels.get(REBALANCE) {
-        problems.add_if(!is_truth(value), || unknown_truth(REBALANCE, value));
+fn check_truths(spec: &ServiceSpec, problems: &mut Problems) {
+    for label in [REBALANCE, WAIT_FOR_VOLUMES] {
+        if let Some(value) = spec.labels.get(label) {
+            problems.add_if(!is_truth(value), || unknown_truth(label, value));
+        }
     }
 }
 

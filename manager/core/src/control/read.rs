@@ -169,7 +169,7 @@ pub(crate) fn status(tables: &Tables, service: &Service) -> ServiceStatus {
     ServiceStatus {
         // What a lost node was last heard to run is nobody's service.
         running: count(&|task| {
-            task.status.state == TaskState::Running && !task.node.is_some_and(|node| is_gone(tables, node))
+            task.status.present_state() == TaskState::Running && !task.node.is_some_and(|node| is_gone(tables, node))
         }),
         desired,
         completed: done.len() as u64,

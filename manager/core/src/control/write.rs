@@ -265,6 +265,7 @@ fn roll_back(service: &mut Service, draft: &Draft) -> Result<(), ControlError> {
     };
     // The ports of the previous spec may be another service's by now.
     check_service(draft.tables(), Some(service), &spec)?;
+    let abandoned_image = service.spec.task.container.image.clone();
     service.previous_spec = Some(Box::new(std::mem::replace(&mut service.spec, *spec)));
     service.previous_spec_version = Some(std::mem::replace(&mut service.spec_version, version));
     // A job is executed anew, which is no update of tasks that run.
@@ -274,6 +275,7 @@ fn roll_back(service: &mut Service, draft: &Draft) -> Result<(), ControlError> {
         completed_at: None,
         message: "manually requested rollback".to_owned(),
         stopped_first: String::new(),
+        abandoned_image,
     });
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use shoal_proto::model::{
     Cluster, GenericResources, Meta, NodeId, PortStatus, PublishMode, RootCa, ServiceId, Successor, Task, TaskId,
-    TaskState, TaskStatus, Timestamp, Timetable, Version,
+    TaskState, TaskStatus, Timestamp, Timetable, UpdateStatus, Version,
 };
 
 use super::backoff;
@@ -49,9 +49,9 @@ pub(crate) fn execute(draft: &mut Draft, random: &mut Random, step: Step) {
         }
         Step::RollBack { service, status } => draft.change_service(service, |service| {
             if let (Some(spec), Some(version)) = (service.previous_spec.take(), service.previous_spec_version.take()) {
-                service.spec = *spec;
+                let abandoned_image = std::mem::replace(&mut service.spec, *spec).task.container.image;
                 service.spec_version = version;
-                service.update_status = Some(status);
+                service.update_status = Some(UpdateStatus { abandoned_image, ..status });
             }
         }),
         Step::Schedule { service, timetable } => keep(draft, service, *timetable),

@@ -15,6 +15,7 @@ use shoal_proto::model::{
 
 use super::condition::{ended_by_itself, is_current, is_live};
 use super::plan::{Plan, Step};
+use super::scheduler::is_of_host;
 use super::silence::{outlasts_silence, silent_since, successor_due};
 use crate::limits::LEFT_BEHIND_NAMES;
 use crate::store::{Slot, Tables, occupies};
@@ -158,7 +159,5 @@ fn is_on_its_way(task: &Task) -> bool {
 
 /// Whether tasks on two hosts would write the same data: the volume is of no host.
 fn is_shared(mount: &Mount) -> bool {
-    let MountKind::Volume { options, .. } = &mount.kind else { return false };
-    let is_local = matches!(options.driver.as_str(), "" | "local") && !options.driver_options.contains_key("type");
-    !mount.read_only && !is_local
+    matches!(mount.kind, MountKind::Volume { .. }) && !mount.read_only && !is_of_host(mount)
 }

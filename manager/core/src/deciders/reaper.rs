@@ -4,6 +4,7 @@ use shoal_proto::model::{Task, TaskState};
 
 use super::condition::is_live;
 use super::plan::{Plan, Step};
+use super::scheduler::has_left_data;
 use crate::store::{SlotKey, Tables};
 
 /// For one slot.
@@ -44,7 +45,9 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
     let excess = kept.len().saturating_sub(limit);
     // The newest stays whatever the limit: it tells that the slot was filled.
     let older = &kept[..kept.len().saturating_sub(1)];
-    for task in older.iter().filter(|task| is_history(task)).take(excess) {
+    // So does the one that tells where the slot's data is.
+    let home = kept.iter().rfind(|task| has_left_data(task)).map(|task| task.id);
+    for task in older.iter().filter(|task| is_history(task) && Some(task.id) != home).take(excess) {
         plan.push(Step::Forget { task: task.id });
     }
     plan

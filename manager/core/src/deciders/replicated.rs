@@ -77,7 +77,7 @@ fn scale_down_order<'a>(tables: &Tables, mut slots: Vec<SlotTasks<'a>>) -> Vec<S
 
 fn is_running(tables: &Tables, tasks: &[&Arc<Task>]) -> bool {
     let is_heard_of = |task: &Task| task.node.is_some_and(|node| !is_gone(tables, node));
-    tasks.iter().any(|task| is_live(task) && task.status.state == TaskState::Running && is_heard_of(task))
+    tasks.iter().any(|task| is_live(task) && task.status.present_state() == TaskState::Running && is_heard_of(task))
 }
 
 pub(super) fn remove_all(tasks: &[&Arc<Task>], plan: &mut Plan) {

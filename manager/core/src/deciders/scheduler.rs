@@ -7,6 +7,7 @@ mod balance;
 mod candidate;
 mod exclusion;
 mod filter;
+mod home;
 mod needs;
 mod refusal;
 mod room;
@@ -22,10 +23,12 @@ use super::memory::Memory;
 use super::plan::{Plan, Step};
 use crate::limits::PLAN_STEPS;
 use crate::store::Tables;
+use home::Home;
 use room::Room;
 
 pub use balance::{REBALANCE, rebalance, wants_balance};
 pub(crate) use exclusion::{crowding, exclusion};
+pub(crate) use home::{WAIT_FOR_VOLUMES, has_left_data, is_of_host};
 pub(crate) use tree::label_value;
 pub(crate) use verdict::verdicts;
 
@@ -52,6 +55,7 @@ pub fn decide(tables: &Tables, memory: &Memory, now: Timestamp) -> Plan {
             tasks.push(next);
         }
         room.turn_to(tables, service, &memory.failures(service, version, now));
+        tasks.retain(|task| !place_at_home(tables, task, &mut room, &mut plan));
         place(&tasks, &mut room, &mut plan);
     }
     plan
@@ -67,6 +71,22 @@ fn confirm<'a>(task: &'a Arc<Task>, room: &mut Room<'a>, plan: &mut Plan) {
         }
         Some(Err(error)) => explain(task, error, plan),
     }
+}
+
+/// A task whose data is on a node goes there, or waits for that. Whether it does either.
+fn place_at_home<'a>(tables: &'a Tables, task: &'a Arc<Task>, room: &mut Room<'a>, plan: &mut Plan) -> bool {
+    let Some(home) = Home::of(tables, task).filter(|home| home.binds || !room.fails_often(home.node.id)) else {
+        return false;
+    };
+    match room.place_at(home.node.id, task) {
+        Ok(()) => {
+            let message = "scheduler assigned task to the node that has its volumes";
+            plan.push(Step::Place { task: task.id, node: home.node.id, message });
+        }
+        Err(refusals) if home.binds => explain(task, home.explain(&refusals), plan),
+        Err(_) => return false,
+    }
+    true
 }
 
 fn place<'a>(tasks: &[&'a Arc<Task>], room: &mut Room<'a>, plan: &mut Plan) {

@@ -195,7 +195,7 @@ impl Update<'_> {
         };
         let mut waiting: Vec<_> = self.slots.iter().filter(|slot| slot.is_untouched()).collect();
         // What does not run loses nothing.
-        waiting.sort_by_key(|slot| slot.old.iter().any(|task| task.status.state == TaskState::Running));
+        waiting.sort_by_key(|slot| slot.old.iter().any(|task| task.status.present_state() == TaskState::Running));
         // Until its turn comes one old task serves there; others are of updates that this one overtook.
         for slot in &waiting {
             let kept = slot.serving().map(|task| task.id);
@@ -361,7 +361,8 @@ impl Update<'_> {
         let known = self.service.update_status.as_ref();
         let stopped_first = known.map(|status| status.stopped_first.clone()).unwrap_or_default();
         let message = with_exclusion(message.into(), &stopped_first);
-        UpdateStatus { state, started_at, completed_at: None, message, stopped_first }
+        let abandoned_image = known.map(|status| status.abandoned_image.clone()).unwrap_or_default();
+        UpdateStatus { state, started_at, completed_at: None, message, stopped_first, abandoned_image }
     }
 }
 

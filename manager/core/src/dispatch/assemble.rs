@@ -72,7 +72,7 @@ fn backends(tables: &Tables, service: ServiceId) -> impl Iterator<Item = &Arc<Ta
 
 /// Whether the task would answer for its service if it were asked.
 pub(super) fn can_answer(task: &Task) -> bool {
-    task.status.state == TaskState::Running && !task.attachments.is_empty()
+    task.status.present_state() == TaskState::Running && !task.attachments.is_empty()
 }
 
 /// The networks and addresses that a placed task holds, and where.

@@ -40,14 +40,6 @@ impl Dispatcher {
     }
 
     fn endpoint_state(&self, task: &Task, tables: &Tables) -> EndpointState {
-        if task.desired >= TaskState::Shutdown || task.status.draining {
-            EndpointState::Draining
-        } else if task.status.state < TaskState::Running {
-            EndpointState::Warming
-        } else if task.node.is_some_and(|node| self.suspects.contains(&node) || is_gone(tables, node)) {
-            EndpointState::Avoided
-        } else {
-            EndpointState::Active
-        }
+        EndpointState::of(task, !task.node.is_some_and(|node| self.suspects.contains(&node) || is_gone(tables, node)))
     }
 }

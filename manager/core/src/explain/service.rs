@@ -73,8 +73,9 @@ impl<'a> Place<'a> {
 /// The task of a slot that is to be told of: the one that is wanted and does not run, or the last that ended by itself
 /// where none is wanted any more.
 fn told<'a>(tables: &Tables, service: &Service, tasks: &[&'a Arc<Task>]) -> Option<&'a Arc<Task>> {
-    let runs =
-        |task: &Task| task.status.state == TaskState::Running && !task.node.is_some_and(|node| is_gone(tables, node));
+    let runs = |task: &Task| {
+        task.status.present_state() == TaskState::Running && !task.node.is_some_and(|node| is_gone(tables, node))
+    };
     let newest = tasks.last()?;
     let is_of_now = newest.job_iteration == service.job_iteration;
     let has_done_its_job = newest.status.state == TaskState::Complete && service.spec.mode.is_job();

@@ -21,7 +21,7 @@ pub fn task(tables: &Tables, task: &Task, now: Timestamp) -> TaskExplanation {
         name: name(task),
         service: task.service,
         node: task.node,
-        state: task.status.state,
+        state: task.status.present_state(),
         since: task.status.timestamp,
         desired: task.desired,
         stage: stand.stage,
@@ -77,7 +77,7 @@ fn stand(tables: &Tables, task: &Task, now: Timestamp) -> Stand {
     match state {
         TaskState::New => unaddressed(task),
         TaskState::Pending => unplaced(tables, task),
-        TaskState::Running => running(tables, task),
+        TaskState::Running if !task.status.is_restarting() => running(tables, task),
         _ => held(tables, task, now).unwrap_or_else(|| starting(tables, task)),
     }
 }
@@ -162,9 +162,12 @@ fn starting(tables: &Tables, task: &Task) -> Stand {
             .with_remedy(remedy);
     }
     let mut reason = match task.status.state {
+        TaskState::Running => format!("{node} makes it again: its host has restarted"),
         TaskState::Assigned => format!("was given to {node}, which has not taken it up yet"),
         TaskState::Accepted | TaskState::Preparing => {
-            format!("{node} prepares it: image {}, networks, secrets and configs", task.spec.container.image)
+            let progress =
+                task.status.message.strip_prefix("preparing: ").map_or_else(String::new, |it| format!(" ({it})"));
+            format!("{node} prepares it: image {}{progress}, networks, secrets and configs", task.spec.container.image)
         }
         TaskState::Ready => format!("is prepared on {node} and about to start"),
         _ if task.spec.container.health_check.is_some() => format!("was started on {node} and is not healthy yet"),

@@ -146,6 +146,9 @@ impl Reign {
     fn report(&mut self, node: NodeId, mut report: TaskReport) {
         let Some(task) = self.draft.tables().task(report.task) else { return };
         claims::bound_status(&mut report.status, task);
+        if task.status.state == TaskState::Running && is_on_its_way(report.status.state) {
+            report.status = restarting(report.status);
+        }
         // A worker speaks for its own tasks only, and no observed state sinks.
         if task.node != Some(node) || !is_news(task, &report.status) {
             return;
@@ -181,11 +184,22 @@ fn is_news(task: &Task, status: &TaskStatus) -> bool {
     status.state > known.state || (status.state == known.state && !same)
 }
 
+fn is_on_its_way(state: TaskState) -> bool {
+    (TaskState::Accepted..TaskState::Running).contains(&state)
+}
+
+/// How a task stands that ran, when its worker is on the way to that again. Whatever comes of it, clients have nobody there
+/// until it runs.
+fn restarting(told: TaskStatus) -> TaskStatus {
+    let message = "starting again: its host has restarted".to_owned();
+    TaskStatus { state: TaskState::Running, draining: true, pid: None, message, ..told }
+}
+
 /// When the task came into its state: the worker's word, within what this manager's clock allows. Clocks of workers may
 /// be wrong, and restarts and updates are reckoned from here.
 fn timestamp(task: &Task, status: &TaskStatus, now: Timestamp) -> Timestamp {
     let known = &task.status;
-    if status.state == known.state {
+    if status.state == known.state && status.is_restarting() == known.is_restarting() {
         return known.timestamp;
     }
     if status.timestamp < known.timestamp || status.timestamp > now { now } else { status.timestamp }

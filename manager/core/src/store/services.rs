@@ -61,7 +61,8 @@ mod tests {
     /// A service named web, with port 80.
     fn web(number: u128) -> Arc<Service> {
         let (protocol, mode) = (PortProtocol::Tcp, PublishMode::Ingress);
-        let port = PortConfig { name: String::new(), protocol, target_port: 80, published_port: 80, mode };
+        let port =
+            PortConfig { name: String::new(), protocol, target_port: 80, published_port: 80, mode, host_address: None };
         Arc::new(Service {
             id: ServiceId::from_random(number),
             meta: Meta::default(),

@@ -14,14 +14,14 @@ use shoal_manager_core::deciders::{
 use shoal_manager_core::store::{Draft, Slot, Tables};
 use shoal_manager_core::{explain, foresight};
 use shoal_proto::model::{
-    Availability, Cluster, ClusterId, ClusterSpec, Endpoint, GenericAmount, GenericResources, Guest, GuestId,
-    GuestPlace, GuestWish, Id as _, IpamConfig, JoinTokens, ManagerStatus, Meta, Network, NetworkAttachment, NetworkId,
-    NetworkSpec, Node, NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, Platform, Plugin, PortConfig,
-    PortStatus, PublishMode, ResourceReservations, Role, RootCa, Sensitive, Service, ServiceId, ServiceMode, Shortage,
-    Task, TaskId, TaskState, TaskStatus, Timestamp, Timetable, UpdateState, UpdateStatus, Version, WhatIf,
+    Availability, Cluster, ClusterId, ClusterSpec, Endpoint, Guest, GuestId, GuestPlace, GuestWish, Id as _,
+    IpamConfig, JoinTokens, ManagerStatus, Meta, Network, NetworkAttachment, NetworkId, NetworkSpec, Node,
+    NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, Platform, Plugin, PortConfig, PortStatus, PublishMode,
+    ResourceReservations, Role, RootCa, Sensitive, Service, ServiceId, ServiceMode, Shortage, Task, TaskId, TaskState,
+    TaskStatus, Timestamp, Timetable, UpdateState, UpdateStatus, Version, WhatIf,
 };
 
-use super::spec::service_spec;
+use super::spec::{generic, service_spec};
 use super::words::Words;
 use super::{explained, foreseen};
 
@@ -367,8 +367,14 @@ impl Stage {
         self.draft.change_service(id, |service| {
             let message = state_text(state);
             let stopped_first = String::new();
-            service.update_status =
-                Some(UpdateStatus { state, started_at, completed_at: None, message, stopped_first });
+            service.update_status = Some(UpdateStatus {
+                state,
+                started_at,
+                completed_at: None,
+                message,
+                stopped_first,
+                abandoned_image: String::new(),
+            });
         });
         Ok(())
     }
@@ -486,14 +492,4 @@ fn state_named(word: &str) -> Option<TaskState> {
 fn host_ports(service: Option<&Arc<Service>>) -> Vec<PortConfig> {
     let ports = service.into_iter().flat_map(|service| &service.spec.endpoint.ports);
     ports.filter(|port| port.mode == PublishMode::Host).cloned().collect()
-}
-
-/// `has=gpu:4` are four alike, `has=gpu:a+b` two with names.
-fn generic(words: &Words<'_>) -> GenericResources {
-    let amount = |text: &str| {
-        let names = || GenericAmount::Names(text.split('+').map(str::to_owned).collect());
-        text.parse().map_or_else(|_| names(), GenericAmount::Count)
-    };
-    let all = words.all("has");
-    all.iter().filter_map(|text| text.split_once(':')).map(|(kind, text)| (kind.to_owned(), amount(text))).collect()
 }

@@ -1,10 +1,11 @@
-//! A service's spec from the words of a line.
+//! A service's spec, and what a node has, from the words of a line.
 
 use std::time::Duration;
 
 use shoal_proto::model::{
-    EndpointMode, FailureAction, Labels, Mount, MountKind, NetworkAttachmentSpec, Platform, PortConfig, PortProtocol,
-    Preference, PublishMode, RestartCondition, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder, VolumeOptions,
+    EndpointMode, FailureAction, GenericAmount, GenericResources, Labels, Mount, MountKind, NetworkAttachmentSpec,
+    Platform, PortConfig, PortProtocol, Preference, PublishMode, RestartCondition, ServiceMode, ServiceSpec,
+    UpdateConfig, UpdateOrder, VolumeOptions,
 };
 
 use super::words::Words;
@@ -23,7 +24,10 @@ pub(crate) fn service_spec(words: &Words<'_>) -> Result<ServiceSpec, String> {
         spec.mode = ServiceMode::GlobalJob;
     }
     spec.task.container.image = words.get("image").unwrap_or("web:1").to_owned();
-    spec.task.container.mounts = words.all("volume-driver").iter().map(|driver| volume(driver)).collect();
+    let driven = words.all("volume-driver");
+    let named = words.all("volume");
+    let driven = driven.iter().map(|driver| volume("data", driver));
+    spec.task.container.mounts = driven.chain(named.iter().map(|name| volume(name, ""))).collect();
     spec.task.restart.condition = match words.get("restart") {
         Some("none") => RestartCondition::None,
         Some("on-failure") => RestartCondition::OnFailure,
@@ -50,8 +54,14 @@ pub(crate) fn service_spec(words: &Words<'_>) -> Result<ServiceSpec, String> {
             let (published, target) = text.split_once(':').ok_or("a port is written PUBLISHED:TARGET")?;
             let number = |text: &str| text.parse::<u16>().map_err(|_| format!("{text} is no port"));
             let (published_port, target_port) = (number(published)?, number(target)?);
-            let port =
-                PortConfig { name: String::new(), protocol: PortProtocol::Tcp, target_port, published_port, mode };
+            let port = PortConfig {
+                name: String::new(),
+                protocol: PortProtocol::Tcp,
+                target_port,
+                published_port,
+                mode,
+                host_address: None,
+            };
             spec.endpoint.ports.push(port);
         }
     }
@@ -73,9 +83,9 @@ fn owned((key, value): (&str, &str)) -> (String, String) {
     (key.to_owned(), value.replace('_', " "))
 }
 
-fn volume(driver: &str) -> Mount {
+fn volume(name: &str, driver: &str) -> Mount {
     let options = VolumeOptions { driver: driver.to_owned(), ..VolumeOptions::default() };
-    let kind = MountKind::Volume { source: "data".to_owned(), options };
+    let kind = MountKind::Volume { source: name.to_owned(), options };
     Mount::new(kind, "/data")
 }
 
@@ -92,4 +102,14 @@ fn update_config(words: &Words<'_>) -> Result<UpdateConfig, String> {
         max_failure_ratio: words.get("ratio").and_then(|text| text.parse().ok()).unwrap_or(0.0),
         order: if words.has("start-first") { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst },
     })
+}
+
+/// `has=gpu:4` are four alike, `has=gpu:a+b` two with names.
+pub(crate) fn generic(words: &Words<'_>) -> GenericResources {
+    let amount = |text: &str| {
+        let names = || GenericAmount::Names(text.split('+').map(str::to_owned).collect());
+        text.parse().map_or_else(|_| names(), GenericAmount::Count)
+    };
+    let all = words.all("has");
+    all.iter().filter_map(|text| text.split_once(':')).map(|(kind, text)| (kind.to_owned(), amount(text))).collect()
 }

@@ -51,6 +51,25 @@ fn creates_scales_updates_and_removes() {
 }
 
 #[test]
+fn a_host_that_restarted_gets_no_connections_until_its_tasks_run_again() {
+    let mut host = Host::swarm();
+    host.ask(ControlRequest::CreateService { spec: Box::new(web(2)) }).unwrap();
+    host.report(TaskState::Running);
+    let served = |host: &Host| host.told.services.values().next().unwrap().backends.len();
+    let since = |host: &Host| host.plane.tables().tasks().map(|task| task.status.timestamp).max();
+    let first = (served(&host), since(&host));
+    host.pass(Duration::from_secs(1));
+    for state in [TaskState::Accepted, TaskState::Preparing, TaskState::Starting] {
+        host.report(state);
+        assert_eq!((served(&host), get(&mut host).status.running), (0, 0), "{state:?}");
+    }
+    assert_eq!(host.running(), 2, "nobody takes their places");
+    host.report(TaskState::Running);
+    assert_eq!((served(&host), get(&mut host).status.running), (2, 2));
+    assert!(first.0 == 2 && since(&host) > first.1, "they run since then");
+}
+
+#[test]
 fn a_task_may_stop_when_every_host_shows_that_it_left() {
     let mut host = Host::swarm();
     host.ask(ControlRequest::CreateService { spec: Box::new(web(2)) }).unwrap();
@@ -74,7 +93,7 @@ fn a_task_may_stop_when_every_host_shows_that_it_left() {
     host.show();
     let task = host.told.tasks.values().find(|it| it.task.desired == TaskState::Running).unwrap().task.clone();
     let stored = host.plane.tables().task(task.id).unwrap();
-    let status = TaskStatus { draining: true, ..stored.status.clone() };
+    let status = TaskStatus { draining: true, pid: Some(7), ..stored.status.clone() };
     let reports = vec![TaskReport { task: task.id, status }];
     host.input(Input::Reports { node: node(), session: SESSION, reports });
     assert!(host.told.services.values().next().unwrap().backends.is_empty());

@@ -218,6 +218,7 @@ pub(crate) fn web(replicas: u64) -> ServiceSpec {
         target_port: 80,
         published_port: 8080,
         mode: PublishMode::Ingress,
+        host_address: None,
     };
     let mut spec = ServiceSpec { name: "web".to_owned(), ..ServiceSpec::default() };
     spec.task.container.image = "reg.example/web:1".to_owned();

@@ -4,6 +4,7 @@
 
 mod changes;
 mod control;
+mod cycles;
 mod foresight;
 mod host;
 mod limits;

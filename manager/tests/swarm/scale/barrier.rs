@@ -60,6 +60,7 @@ fn published(name: &str) -> ServiceSpec {
         target_port: 80,
         published_port: 8080,
         mode: PublishMode::Ingress,
+        host_address: None,
     }];
     spec
 }

@@ -22,7 +22,7 @@ pub(super) async fn stream(State(app): State<App>, params: Params) -> Answer {
             "`since` time ({since}) cannot be after `until` time ({until})"
         )));
     }
-    let feed = app.backend.events().await?;
+    let feed = app.backend.events(since).await?;
 
     let past: Vec<_> = feed.past.into_iter().filter(|event| since.is_some() && within(event, since, until)).collect();
     let live = match until {

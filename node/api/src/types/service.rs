@@ -150,6 +150,9 @@ pub struct PortConfig {
     #[serde(skip_serializing_if = "unset")]
     pub published_port: u32,
     pub publish_mode: PublishMode,
+    /// Beyond Docker's: the address or interface of the task's host that it is answered on, in host mode.
+    #[serde(rename = "HostIP", skip_serializing_if = "unset")]
+    pub host_ip: String,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

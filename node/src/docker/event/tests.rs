@@ -41,6 +41,7 @@ fn objects_come_change_and_go() {
     let started_at = Timestamp(0);
     let status = |state| {
         Some(UpdateStatus {
+            abandoned_image: String::new(),
             state,
             started_at,
             completed_at: None,

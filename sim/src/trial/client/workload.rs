@@ -145,7 +145,14 @@ pub(super) fn publish(ports: &mut Vec<PortConfig>) {
         return;
     }
     let (protocol, mode) = (PortProtocol::Tcp, PublishMode::Ingress);
-    ports.push(PortConfig { name: String::new(), protocol, target_port: 80, published_port: 0, mode });
+    ports.push(PortConfig {
+        name: String::new(),
+        protocol,
+        target_port: 80,
+        published_port: 0,
+        mode,
+        host_address: None,
+    });
 }
 
 /// Few numbers, so that clients meet: a port that another service has is refused.
@@ -158,7 +165,7 @@ fn port(draw: &mut Draw, mode: PublishMode, client: usize) -> PortConfig {
         PublishMode::Host => 9_000 + u16::try_from(client as u64 * 3 + draw.number(0..3)).unwrap_or(0),
     };
     let protocol = if draw.happens(100) { PortProtocol::Udp } else { PortProtocol::Tcp };
-    PortConfig { name: String::new(), protocol, target_port: 80, published_port, mode }
+    PortConfig { name: String::new(), protocol, target_port: 80, published_port, mode, host_address: None }
 }
 
 /// Some are to be spread anew when hosts come back, and some wait for silent ones.

@@ -135,6 +135,7 @@ pub(crate) fn publish_port(set: &mut AssignmentSet, port: u16) {
         target_port: port,
         published_port: port,
         mode: PublishMode::Ingress,
+        host_address: None,
     };
     set.services.values_mut().for_each(|service| Arc::make_mut(service).ports.push(config.clone()));
 }

@@ -82,7 +82,13 @@ impl FakeImages {
 
 #[async_trait]
 impl Images for FakeImages {
-    async fn ensure(&self, _image: &str, _credentials: Option<&PullCredentials>) -> Result<String, Failure> {
+    async fn ensure(
+        &self,
+        _image: &str,
+        _credentials: Option<&PullCredentials>,
+        tell: &(dyn Fn(String) + Send + Sync),
+    ) -> Result<String, Failure> {
+        tell("half of it".to_owned());
         *self.pulls.lock().unwrap() += 1;
         match &*self.refusal.lock().unwrap() {
             Some(message) => Err(Failure { message: message.clone(), kind: FailureKind::Fatal }),

@@ -1,9 +1,11 @@
 //! Published ports of the host: held against other processes, and left to the host's own servers.
 //!
 //! A port is held only after nobody else has had it for a while: a server of the host that starts again, or later than this
-//! daemon, finds it free. One that was another's is led to its service from then on.
+//! daemon, finds it free. One that was another's is led to its service from then on. What a server has at one address of
+//! the host, such as a resolver for virtual machines, stays its own there, and the service has the port at the others.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use shoal_proto::model::PortProtocol;
@@ -12,7 +14,7 @@ use tokio::sync::watch;
 use super::Actor;
 use crate::network::error::protocol_name;
 use crate::network::firewall::PortKey;
-use crate::network::ports::{HeldPort, hold, is_servers};
+use crate::network::ports::{HeldPort, ServedAt, hold, served_at};
 use crate::network::{HostPort, NetworkError};
 
 /// Who has the ports that services publish.
@@ -21,10 +23,48 @@ pub(super) struct Fronts {
     held: BTreeMap<PortKey, HeldPort>,
     /// Since when nobody was found to have others.
     free: BTreeMap<PortKey, Instant>,
-    /// Ports of others, and whose.
-    taken: BTreeMap<PortKey, String>,
+    /// Ports of others.
+    taken: BTreeMap<PortKey, Taken>,
     /// The same for people.
     told: watch::Sender<BTreeSet<String>>,
+}
+
+/// A port that a server of the host has.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Taken {
+    at: ServedAt,
+    /// Its process, for people.
+    holder: String,
+}
+
+impl Taken {
+    fn warn(&self, (protocol, port): PortKey) {
+        let (protocol, holder) = (protocol_name(protocol), &self.holder);
+        match &self.at {
+            ServedAt::Everywhere => {
+                tracing::warn!(port, protocol, holder, "a published port is another's on this host, and stays so");
+            }
+            ServedAt::Addresses(addresses) if addresses.is_empty() => {
+                tracing::warn!(port, protocol, holder, "a published port leads past a process without privileges");
+            }
+            ServedAt::Addresses(addresses) => {
+                tracing::warn!(port, protocol, holder, ?addresses, "a published port is another's at some addresses");
+            }
+        }
+    }
+
+    /// For whoever looks at the node from elsewhere.
+    fn told(&self, (protocol, port): PortKey) -> Option<String> {
+        let (protocol, holder) = (protocol_name(protocol), &self.holder);
+        match &self.at {
+            ServedAt::Everywhere => Some(format!("{port}/{protocol} ({holder})")),
+            ServedAt::Addresses(addresses) => {
+                let outer = addresses.iter().filter(|address| !address.is_loopback());
+                let outer: Vec<String> = outer.map(IpAddr::to_string).collect();
+                (!outer.is_empty()).then(|| format!("{port}/{protocol} at {} ({holder})", outer.join(", ")))
+            }
+        }
+    }
 }
 
 impl Fronts {
@@ -32,9 +72,18 @@ impl Fronts {
         Self { held: BTreeMap::new(), free: BTreeMap::new(), taken: BTreeMap::new(), told }
     }
 
-    /// Whether somebody else has the port.
+    /// Whether somebody else has the port at all addresses.
     pub(super) fn is_taken(&self, key: &PortKey) -> bool {
-        self.taken.contains_key(key)
+        self.taken.get(key).is_some_and(|taken| taken.at == ServedAt::Everywhere)
+    }
+
+    /// Ports that somebody else has at some addresses.
+    pub(super) fn taken_addresses(&self) -> impl Iterator<Item = (IpAddr, PortKey)> {
+        let addresses = |taken: &Taken| match &taken.at {
+            ServedAt::Everywhere => BTreeSet::new(),
+            ServedAt::Addresses(addresses) => addresses.clone(),
+        };
+        self.taken.iter().flat_map(move |(key, taken)| addresses(taken).into_iter().map(|address| (address, *key)))
     }
 
     /// Gives a port up for a container that is to have it alone.
@@ -66,11 +115,11 @@ impl Fronts {
                     self.rested(*key);
                     taken.extend(self.taken.get(key).map(|holder| (*key, holder.clone())));
                 }
-                Err(NetworkError::PortTaken { holder, .. }) if is_servers(protocol, published) => {
+                Err(NetworkError::PortTaken { holder, .. }) => {
                     self.free.remove(key);
-                    taken.insert(*key, holder);
+                    taken.insert(*key, Taken { at: served_at(protocol, published), holder });
                 }
-                // It is led all the same: what has it is no server of the host, or it could not be held for want of something.
+                // It is led all the same.
                 Err(error) => {
                     tracing::debug!(
                         published,
@@ -80,15 +129,12 @@ impl Fronts {
                 }
             }
         }
-        for ((protocol, port), holder) in taken.iter().filter(|(key, _)| !self.taken.contains_key(key)) {
-            let protocol = protocol_name(*protocol);
-            tracing::warn!(port, protocol, holder, "a published port is another's on this host, and stays so");
+        for (key, taken) in taken.iter().filter(|(key, taken)| self.taken.get(key) != Some(taken)) {
+            taken.warn(*key);
         }
-        let told =
-            taken.iter().map(|((protocol, port), holder)| format!("{port}/{} ({holder})", protocol_name(*protocol)));
-        let told: BTreeSet<String> = told.collect();
+        let told: BTreeSet<String> = taken.iter().filter_map(|(key, taken)| taken.told(*key)).collect();
         self.told.send_if_modified(|known| std::mem::replace(known, told.clone()) != told);
-        let differs = !taken.keys().eq(self.taken.keys());
+        let differs = taken != self.taken;
         self.taken = taken;
         differs
     }

@@ -436,32 +436,24 @@ fn bridged_packets_are_filtered() -> bool {
 
 /// The ports that programs can lead, by the rules that would.
 fn published_sets(rules: &HostRules, link_of: impl Fn(&Target) -> Option<u32>) -> PublishedSets {
-    let mut sets = PublishedSets::new();
-    let mut add = |front: Front, targets: &[Target]| {
-        let Some(port) = MeshPort::new(front) else { return };
-        let Some((_, target)) = targets.first() else { return };
-        let Some(link) = targets.first().and_then(&link_of) else { return };
+    let led = |targets: &[Target]| {
+        let first = targets.first()?;
+        let says = PortSays { target: first.1, link: link_of(first)? };
         // One port of all tasks, on one bridge: others are left to rules.
-        if targets.iter().all(|one| one.1 == *target && link_of(one) == Some(link)) {
-            let tasks = targets.iter().map(|(address, _)| *address).collect();
-            sets.insert(port, (PortSays { target: *target, link }, tasks));
-        }
+        let are_alike = targets.iter().all(|one| one.1 == says.target && link_of(one) == Some(says.link));
+        are_alike.then(|| (says, targets.iter().map(|(address, _)| *address).collect()))
     };
-    rules.services.iter().for_each(|(key, targets)| add(*key, targets));
-    let everywhere = rules.host_ports.iter().filter(|((address, _), _)| address.is_none());
-    everywhere.for_each(|((_, key), target)| add(*key, &[*target]));
-    for (front, _) in rules.verdicts.iter().filter(|(_, verdicts)| !can_be_kept(verdicts)) {
-        if let Some(port) = MeshPort::new(*front) {
-            sets.remove(&port);
-        }
-    }
-    // A port that one address of the host leads elsewhere is for rules, which look at the address first.
-    for (address, front) in rules.host_ports.keys() {
-        if let (Some(_), Some(port)) = (address, MeshPort::new(*front)) {
-            sets.remove(&port);
-        }
-    }
-    sets
+    let of_services = rules.services.iter().map(|(front, targets)| ((None, *front), targets.as_slice()));
+    let of_containers = rules.host_ports.iter().map(|(place, target)| (*place, std::slice::from_ref(target)));
+    let entry = |((address, front), targets): ((Option<IpAddr>, Front), &[Target])| {
+        let is_judged = rules.verdicts.get(&front).is_none_or(|verdicts| can_be_kept(verdicts));
+        // No client of loopback comes by a link.
+        let port = MeshPort::new(front).filter(|_| is_judged && !address.is_some_and(|own| own.is_loopback()))?;
+        // An address whose port is left to rules must not count as one of all.
+        let set = led(targets).or_else(|| address.map(|_| Default::default()))?;
+        Some((MeshPort { address, ..port }, set))
+    };
+    of_services.chain(of_containers).filter_map(entry).collect()
 }
 
 /// Whether the programs can judge senders so: they know some subnets of IPv4, and everybody.

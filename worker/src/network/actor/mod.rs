@@ -95,6 +95,7 @@ impl Actor {
                     Some(command) => self.serve(command),
                     None => return,
                 },
+                Ok(()) = self.names.needed() => self.serve_needs(),
                 _ = verify.tick() => {
                     self.verify_quietly();
                     self.tend_keys();

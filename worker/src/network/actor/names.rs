@@ -16,6 +16,7 @@ use shoal_proto::model::NetworkId;
 
 use super::Actor;
 use crate::network::config::Mechanism;
+use crate::network::ebpf::Bell;
 use crate::network::executor::Executor;
 use crate::network::firewall::ResolverPorts;
 use crate::network::netlink::namespace_cookie;
@@ -30,6 +31,7 @@ pub(super) type Vips = BTreeMap<IpAddr, Vec<IpAddr>>;
 pub(super) struct Names {
     wished: WishedNames,
     way: Box<dyn Translation>,
+    bell: Option<Bell>,
     /// Virtual addresses that have their first tasks, and sockets may wait for them.
     served: Vec<IpAddr>,
 }
@@ -74,6 +76,8 @@ pub(super) trait Translation: fmt::Debug + Send {
     fn verify(&mut self, names: &WishedNames, executor: &mut Executor) -> Result<Vec<String>, NetworkError>;
     /// What the kernel shows, for each container.
     fn shown(&mut self, names: &WishedNames, executor: &mut Executor) -> Result<BTreeMap<String, Vips>, NetworkError>;
+    /// What rings when a namespace needs more than it was given: virtual addresses are to be led anew then.
+    fn bell(&self) -> Result<Option<Bell>, NetworkError>;
     /// Leaves nothing in the kernel but what goes with namespaces and bridges.
     fn remove(&mut self) -> Result<(), NetworkError>;
 }
@@ -98,7 +102,16 @@ impl Names {
                 }
             },
         };
-        Ok(Self { wished: WishedNames { inherited, ..WishedNames::default() }, way, served: Vec::new() })
+        let wished = WishedNames { inherited, ..WishedNames::default() };
+        Ok(Self { wished, bell: way.bell()?, way, served: Vec::new() })
+    }
+
+    /// Returns when a namespace needs more than it was given. May be cancelled.
+    pub(super) async fn needed(&mut self) -> std::io::Result<()> {
+        match self.bell.as_mut().filter(|_| self.wished.vips_known) {
+            Some(bell) => bell.rung().await,
+            None => std::future::pending().await,
+        }
     }
 }
 
@@ -123,6 +136,13 @@ impl Actor {
             self.executor.lead_waiting(std::mem::take(&mut self.names.served), namespaces);
         }
         Ok(())
+    }
+
+    /// Gives namespaces what they have come to need. The next comparison makes up for a failure.
+    pub(super) fn serve_needs(&mut self) {
+        if let Err(error) = self.names.way.set_vips(&self.names.wished, &mut self.executor) {
+            tracing::warn!(error = &error as &dyn std::error::Error, "virtual addresses are not led for SCTP yet");
+        }
     }
 
     /// Opens the sockets of a container's resolver and leads port 53 there. Called again, it opens others.

@@ -11,9 +11,12 @@ use super::verify::compare;
 use crate::network::config::{NetworkScope, stable_hash};
 use crate::network::error::protocol_name;
 use crate::network::firewall::{
-    FoundTable, Front, HostRules, IpFamily, PortKey, REFUSED_PORTS, SERVICES, SourceRange, Target, verdicts,
+    FoundTable, Front, HOST_ADDRESS_PORTS, HOST_PORTS, HostRules, IpFamily, PortKey, REFUSED_PORTS, SERVICES,
+    SourceRange, Target, verdicts,
 };
-use crate::network::netlink::{FoundChain, chains, generation, input_rules, published};
+use crate::network::netlink::{
+    FoundChain, LegacyFilter, chains, generation, host_ports, input_rules, legacy_filters, published,
+};
 use crate::network::plan::{Interface, NetworkPlan, PlacedNetwork, Step};
 use crate::network::{Backend, NetworkError, NetworkKind, PublishedService};
 
@@ -31,6 +34,8 @@ pub(super) struct KnownRules {
     trusted: bool,
     /// Rules of others for what is for the host itself.
     filters: Vec<FoundTable>,
+    /// As they were found last: they have no generation.
+    legacy: Vec<LegacyFilter>,
     /// Of all tables, when this one was last found well.
     generation: Option<u32>,
 }
@@ -50,7 +55,8 @@ impl KnownRules {
 impl Actor {
     /// Takes over the table of a former run as it is, or makes it.
     pub(super) fn start_rules(&mut self) -> Result<(), NetworkError> {
-        let found = chains(self.executor.firewall()).map_err(kernel("list nftables chains"))?;
+        self.look_at_legacy();
+        let found = self.found_chains()?;
         warn_of_drops(&found);
         self.rules.filters = self.found_filters(&found)?;
         warn_of_unkept(&self.rules.filters);
@@ -128,6 +134,7 @@ impl Actor {
         if self.rules.services_known && self.hold_fronts() {
             self.update_rules()?;
         }
+        self.look_at_legacy();
         let now = generation(self.executor.firewall()).map_err(kernel("read the nftables generation"))?;
         if now == self.rules.generation || !self.rules.services_known {
             return Ok(Vec::new());
@@ -153,13 +160,31 @@ impl Actor {
         Ok(())
     }
 
+    /// What can't be read, as while somebody replaces it, stays as it was found before.
+    fn look_at_legacy(&mut self) {
+        match legacy_filters() {
+            Ok(found) if found == self.rules.legacy => {}
+            Ok(found) => (self.rules.legacy, self.rules.generation) = (found, None),
+            Err(error) => tracing::warn!(%error, "the filters of iptables-legacy can't be read"),
+        }
+    }
+
+    fn found_chains(&mut self) -> Result<Vec<FoundChain>, NetworkError> {
+        let mut found = chains(self.executor.firewall()).map_err(kernel("list nftables chains"))?;
+        found.extend(self.rules.legacy.iter().map(|filter| filter.forward.clone()));
+        Ok(found)
+    }
+
     fn found_filters(&mut self, chains: &[FoundChain]) -> Result<Vec<FoundTable>, NetworkError> {
-        input_rules(self.executor.firewall(), chains).map_err(kernel("read the rules of the host's filters"))
+        let found = input_rules(self.executor.firewall(), chains);
+        let mut found = found.map_err(kernel("read the rules of the host's filters"))?;
+        found.extend(self.rules.legacy.iter().map(|filter| filter.input.clone()));
+        Ok(found)
     }
 
     fn differences_of_rules(&mut self) -> Result<Vec<String>, NetworkError> {
         let table = self.tag.table();
-        let found = chains(self.executor.firewall()).map_err(kernel("list nftables chains"))?;
+        let found = self.found_chains()?;
         self.weigh_filters(&found)?;
         self.check_homing(&found);
         // What is found now is what this table was told before it takes up the host's other rules.
@@ -177,21 +202,32 @@ impl Actor {
             differences.push(format!("nftables table {table} was changed by someone else"));
         }
         if !found.is_empty() {
-            let mut shown: BTreeMap<Front, Vec<Target>> = BTreeMap::new();
-            for (family, sets) in IpFamily::BOTH.into_iter().zip(SERVICES.into_iter().zip(REFUSED_PORTS)) {
-                let found = published(self.executor.firewall(), &table, sets);
-                let found = found.map_err(kernel("read the published ports"))?;
-                shown.extend(found.into_iter().map(|(key, targets)| ((family, key), targets)));
-            }
-            let mut wished = self.rules.rules.services.clone();
-            wished.values_mut().for_each(|targets| targets.sort_unstable());
-            let name = |(family, (protocol, port)): &Front| {
-                let clients = if *family == IpFamily::V6 { " for IPv6" } else { "" };
-                format!("published port {port}/{}{clients}", protocol_name(*protocol))
-            };
-            let target = |(address, port): &Target| SocketAddr::new(*address, *port).to_string();
-            differences.extend(compare(&wished, &shown, name, target));
+            differences.extend(self.differences_of_ports().map_err(kernel("read the published ports"))?);
         }
+        Ok(differences)
+    }
+
+    fn differences_of_ports(&mut self) -> std::io::Result<Vec<String>> {
+        let (table, firewall) = (self.tag.table(), self.executor.firewall());
+        let (mut services, mut singles) = (BTreeMap::new(), BTreeMap::new());
+        for (place, family) in IpFamily::BOTH.into_iter().enumerate() {
+            let found = published(firewall, &table, (SERVICES[place], REFUSED_PORTS[place]))?;
+            services.extend(found.into_iter().map(|(key, targets)| ((family, key), targets)));
+            for map in [HOST_PORTS[place], HOST_ADDRESS_PORTS[place]] {
+                let found = host_ports(firewall, &table, map)?.into_iter();
+                singles.extend(found.map(|(address, key, target)| ((address, (family, key)), vec![target])));
+            }
+        }
+        let name = |(family, (protocol, port)): &Front| {
+            let clients = if *family == IpFamily::V6 { " for IPv6" } else { "" };
+            format!("published port {port}/{}{clients}", protocol_name(*protocol))
+        };
+        let target = |(address, port): &Target| SocketAddr::new(*address, *port).to_string();
+        let mut wished = self.rules.rules.services.clone();
+        wished.values_mut().for_each(|targets| targets.sort_unstable());
+        let mut differences = compare(&wished, &services, name, target);
+        let wished = self.rules.rules.host_ports.iter().map(|(key, target)| (*key, vec![*target])).collect();
+        differences.extend(compare(&wished, &singles, |(_, front)| name(front), target));
         Ok(differences)
     }
 
@@ -225,8 +261,15 @@ impl Actor {
     }
 
     fn wished_rules(&self) -> HostRules {
-        let services = self.led_services();
-        let host_ports = self.led_host_ports();
+        let mut services = self.led_services();
+        let mut host_ports = self.led_host_ports();
+        for (address, key) in self.fronts.taken_addresses() {
+            let front = (IpFamily::of(address), key);
+            // Led where they went, before any service has them.
+            host_ports.insert((Some(address), front), (address, key.1));
+            // A refusal goes by the port alone, and would meet the server's clients too.
+            services.retain(|other, targets| *other != front || !targets.is_empty());
+        }
         let overlay_port = self.networks.values().map(|network| network.wish.data_path_port).next();
         let fronts = services.keys().chain(host_ports.keys().map(|(_, front)| front));
         let verdicts = fronts.map(|front| (*front, verdicts(&self.rules.filters, *front)));

@@ -33,12 +33,12 @@ pub(in crate::network) fn start(
 ) -> Result<(), NetworkError> {
     let (ready, started) = sync_channel(1);
     let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
+        .enable_all()
         .build()
         .map_err(|source| NetworkError::Kernel { step: "start the network thread".to_owned(), source })?;
     std::thread::Builder::new()
         .name("network".to_owned())
-        .spawn(move || match Actor::open(config, inbox, news) {
+        .spawn(move || match runtime.block_on(async { Actor::open(config, inbox, news) }) {
             Ok(actor) => {
                 if ready.send(Ok(())).is_ok() {
                     runtime.block_on(actor.run());

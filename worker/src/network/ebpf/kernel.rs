@@ -11,15 +11,14 @@ use std::path::{Path, PathBuf};
 
 use aya::Ebpf;
 use aya::maps::{HashMap, MapData, MapError};
-use aya::programs::cgroup_sock_addr::CgroupSockAddrLink;
 use aya::programs::links::{CgroupAttachMode, FdLink};
 use aya::programs::tc::{NlOptions, TcAttachOptions, qdisc_add_clsact, qdisc_detach_program};
-use aya::programs::{CgroupSockAddr, ProgramError, SchedClassifier, TcAttachType};
+use aya::programs::{CgroupSock, CgroupSockAddr, ProgramError, SchedClassifier, TcAttachType};
 
-use super::NetworkNumber;
 use super::pins::{EbpfError, Maps, Pins, file, gone, pin_classifier, program};
 use super::sets::{SetChange, SlotKey, address_bytes, address_of, slot_task};
 use super::tables::{SPACE_BYTES, ServiceEntry, Space, TableChange, TablePlan, VipTables, bridge_value, chosen_task};
+use super::{Bell, NetworkNumber};
 use crate::network::MacAddress;
 
 /// The programs of one daemon, and the doors to their maps.
@@ -29,6 +28,7 @@ pub(in crate::network) struct VipPrograms {
     services: HashMap<MapData, [u8; 16], [u8; 32]>,
     slots: HashMap<MapData, [u8; 8], [u8; 24]>,
     spaces: HashMap<MapData, u64, [u8; SPACE_BYTES]>,
+    sctp_spaces: HashMap<MapData, u64, u8>,
     bridges: HashMap<MapData, u32, [u8; 16]>,
     answer: SchedClassifier,
 }
@@ -46,9 +46,11 @@ pub(super) static OBJECT: &[u8] = aya::include_bytes_aligned!("program/vip.bpf.o
 const HOOKS: [&str; 8] =
     ["connect4", "sendmsg4", "recvmsg4", "getpeername4", "connect6", "sendmsg6", "recvmsg6", "getpeername6"];
 const MAPS: Maps = Maps {
-    names: &["services", "slots", "spaces", "bridges", "choices", "senders", "peers"],
-    lasting: &[("choices", 32, 32), ("senders", 32, 16), ("peers", 4, 36)],
+    names: &["services", "slots", "spaces", "bridges", "choices", "senders", "peers", "sctp_spaces", "sctp_bell"],
+    lasting: &[("choices", 32, 32), ("senders", 32, 16), ("peers", 4, 36), ("sctp_spaces", 8, 1)],
 };
+/// The program that sees sockets opened.
+const OPENED: &str = "opened";
 /// The program on bridges.
 const ANSWER: &str = "answer";
 
@@ -60,6 +62,7 @@ impl VipPrograms {
             services: pins.map("services")?,
             slots: pins.map("slots")?,
             spaces: pins.map("spaces")?,
+            sctp_spaces: pins.map("sctp_spaces")?,
             bridges: pins.map("bridges")?,
             answer: pins.classifier(ANSWER)?,
             pins,
@@ -83,7 +86,9 @@ impl VipPrograms {
             }
             TableChange::Vip(SetChange::Forgotten { key }) => gone(self.services.remove(&address_bytes(*key))),
             TableChange::Space { cookie, space } => self.spaces.insert(cookie, space.value(), 0),
-            TableChange::SpaceRemoved { cookie } => gone(self.spaces.remove(cookie)),
+            TableChange::SpaceRemoved { cookie } => {
+                gone(self.spaces.remove(cookie)).and(gone(self.sctp_spaces.remove(cookie)))
+            }
         }
     }
 
@@ -107,6 +112,17 @@ impl VipPrograms {
     pub(in crate::network) fn spaces(&self) -> Result<BTreeMap<u64, Space>, EbpfError> {
         let read = |source| EbpfError::Map { what: "read the namespaces".to_owned(), source };
         self.spaces.iter().map(|entry| entry.map(|(cookie, value)| (cookie, Space::of(value))).map_err(read)).collect()
+    }
+
+    /// The namespaces in which a socket of SCTP was opened, by cookie.
+    pub(in crate::network) fn sctp_spaces(&self) -> Result<BTreeSet<u64>, EbpfError> {
+        let read = |source| EbpfError::Map { what: "read the namespaces".to_owned(), source };
+        self.sctp_spaces.keys().collect::<Result<_, _>>().map_err(read)
+    }
+
+    /// Rings when there is one more of them.
+    pub(in crate::network) fn sctp_bell(&self) -> Result<Bell, EbpfError> {
+        Bell::watch(self.pins.map("sctp_bell")?).map_err(file("listen to the programs"))
     }
 
     /// A door of its own to the flows of datagrams.
@@ -173,11 +189,18 @@ fn fill(mut object: Ebpf, directory: &Path) -> Result<(), EbpfError> {
         hook.load().map_err(failed("load"))?;
         // A link is always one of several: programs of others stay.
         let attached = hook.attach(&cgroup, CgroupAttachMode::Single).map_err(failed("attach"))?;
-        let link: CgroupSockAddrLink = hook.take_link(attached).map_err(failed("attach"))?;
-        let link = FdLink::try_from(link).map_err(|_| EbpfError::Missing("this kernel has no links of programs"))?;
-        link.pin(directory.join(name)).map_err(|source| EbpfError::Pin { name: name.to_owned(), source })?;
+        pin_link(hook.take_link(attached).map_err(failed("attach"))?, name, directory)?;
     }
-    Ok(())
+    let failed = |what| move |source| EbpfError::Program { what, name: OPENED, source };
+    let hook: &mut CgroupSock = program(&mut object, OPENED)?;
+    hook.load().map_err(failed("load"))?;
+    let attached = hook.attach(&cgroup, CgroupAttachMode::Single).map_err(failed("attach"))?;
+    pin_link(hook.take_link(attached).map_err(failed("attach"))?, OPENED, directory)
+}
+
+fn pin_link(link: impl TryInto<FdLink>, name: &str, directory: &Path) -> Result<(), EbpfError> {
+    let link = link.try_into().map_err(|_| EbpfError::Missing("this kernel has no links of programs"))?;
+    link.pin(directory.join(name)).map(drop).map_err(|source| EbpfError::Pin { name: name.to_owned(), source })
 }
 
 /// Where the one tree of cgroups is mounted that programs attach to.

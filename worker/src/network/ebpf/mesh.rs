@@ -17,8 +17,9 @@ use aya::programs::{ProgramError, SchedClassifier, TcAttachType};
 use nix::time::{ClockId, clock_gettime};
 
 use super::mesh_tables::{
-    FACE_BYTES, FLOW_BYTES, Face, Hosts, Judgements, MeshFlow, MeshPort, MeshTables, PUBLISHED_BYTES, PortSays, Relays,
-    TUNNEL_BYTES, TUPLE_BYTES, VERDICTS_BYTES, judged_bytes, port_value, station_bytes, verdicts_value,
+    FACE_BYTES, FLOW_BYTES, FRONT_BYTES, Face, Hosts, Judgements, MeshFlow, MeshPort, MeshTables, PUBLISHED_BYTES,
+    PortSays, Relays, TUNNEL_BYTES, TUPLE_BYTES, VERDICTS_BYTES, judged_bytes, port_value, station_bytes,
+    verdicts_value,
 };
 use super::pins::{EbpfError, Maps, Pins, gone, pin_classifier, program};
 use super::sets::{SetChange, SetEntry, SlotKey, slot_task};
@@ -29,7 +30,7 @@ use crate::network::limits::{FLOW_IDLE_OPENING, FLOW_IDLE_OPENING_CROWDED, FLOWS
 #[derive(Debug)]
 pub(in crate::network) struct MeshPrograms {
     pins: Pins,
-    published: HashMap<MapData, [u8; 4], [u8; PUBLISHED_BYTES]>,
+    published: HashMap<MapData, [u8; FRONT_BYTES], [u8; PUBLISHED_BYTES]>,
     slots: HashMap<MapData, [u8; 8], [u8; 24]>,
     judgements: HashMap<MapData, [u8; 8], [u8; VERDICTS_BYTES]>,
     faces: HashMap<MapData, u32, [u8; FACE_BYTES]>,
@@ -128,8 +129,8 @@ impl MeshPrograms {
             let done = match change {
                 SetChange::Slot { key, task } => self.slots.insert(key.bytes(), key.value(*task), 0),
                 SetChange::SlotRemoved(key) => gone(self.slots.remove(&key.bytes())),
-                SetChange::Led { key, entry } => self.published.insert(key.bytes(), entry.value(*key), 0),
-                SetChange::Forgotten { key } => gone(self.published.remove(&key.bytes())),
+                SetChange::Led { key, entry } => self.published.insert(key.key(), entry.value(*key), 0),
+                SetChange::Forgotten { key } => gone(self.published.remove(&key.key())),
             };
             done.map_err(|source| EbpfError::Map { what: change.to_string(), source })?;
         }

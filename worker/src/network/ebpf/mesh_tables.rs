@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use shoal_proto::model::{Cidr, PortProtocol};
 
-#[cfg(test)]
-use super::sets::address_bytes;
-use super::sets::{SetEntry, SetTables, WishedSets, address_of, joined, part};
+use super::sets::{SetEntry, SetTables, WishedSets, address_bytes, address_of, joined, part};
 use crate::network::MacAddress;
 use crate::network::error::protocol_name;
 use crate::network::firewall::{Front, IpFamily};
@@ -23,10 +21,12 @@ pub(in crate::network) struct MeshPort {
     pub(in crate::network) family: IpFamily,
     pub(in crate::network) protocol: PortProtocol,
     pub(in crate::network) port: u16,
+    /// Of the host; `None`: all that have no entry of their own.
+    pub(in crate::network) address: Option<IpAddr>,
 }
 
 /// What is said of a port beside its tasks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::network) struct PortSays {
     /// Where its tasks listen.
     pub(in crate::network) target: u16,
@@ -34,7 +34,7 @@ pub(in crate::network) struct PortSays {
     pub(in crate::network) link: u32,
 }
 
-/// Port -> where its tasks listen, and who they are. Never none: rules refuse those.
+/// Port -> where its tasks listen, and who they are. None: it is left to rules.
 pub(in crate::network) type PublishedSets = WishedSets<MeshPort, PortSays>;
 
 /// What the maps hold of published ports.
@@ -49,7 +49,8 @@ pub(super) struct MeshFlow {
 
 pub(super) const TUPLE_BYTES: usize = 40;
 pub(super) const FLOW_BYTES: usize = 48;
-pub(super) const PUBLISHED_BYTES: usize = 24;
+pub(super) const PUBLISHED_BYTES: usize = 40;
+pub(super) const FRONT_BYTES: usize = 20;
 pub(super) const FACE_BYTES: usize = 40;
 pub(super) const TUNNEL_BYTES: usize = 20;
 
@@ -66,7 +67,7 @@ const THIS_HOST: [u8; 2] = [0xff; 2];
 impl MeshPort {
     /// None for what the programs don't carry.
     pub(in crate::network) fn new((family, (protocol, port)): Front) -> Option<Self> {
-        protocol_byte(protocol).map(|_| Self { family, protocol, port })
+        protocol_byte(protocol).map(|_| Self { family, protocol, port, address: None })
     }
 
     pub(super) fn bytes(self) -> [u8; 4] {
@@ -74,11 +75,17 @@ impl MeshPort {
         [high, low, protocol_byte(self.protocol).unwrap_or_default(), u8::from(self.family == IpFamily::V6)]
     }
 
-    pub(super) fn of([high, low, protocol, is_ipv6]: [u8; 4]) -> Option<Self> {
+    /// With its address.
+    pub(super) fn key(self) -> [u8; FRONT_BYTES] {
+        joined(&[&self.bytes(), &self.address.map(address_bytes).unwrap_or_default()])
+    }
+
+    pub(super) fn of([high, low, protocol, is_ipv6, address @ ..]: [u8; FRONT_BYTES]) -> Option<Self> {
+        let address = Some(address_of(address)).filter(|address| !address.is_unspecified());
         let protocols = [PortProtocol::Tcp, PortProtocol::Udp];
         let protocol = protocols.into_iter().find(|one| protocol_byte(*one) == Some(protocol))?;
         let family = if is_ipv6 == 0 { IpFamily::V4 } else { IpFamily::V6 };
-        Some(Self { family, protocol, port: u16::from_be_bytes([high, low]) })
+        Some(Self { family, protocol, port: u16::from_be_bytes([high, low]), address })
     }
 }
 
@@ -93,7 +100,8 @@ fn protocol_byte(protocol: PortProtocol) -> Option<u8> {
 impl SetEntry<PortSays> {
     pub(super) fn value(self, port: MeshPort) -> [u8; PUBLISHED_BYTES] {
         let PortSays { target, link } = self.says;
-        joined(&[&self.number().to_ne_bytes(), &port.bytes(), &target.to_be_bytes(), &[0; 2], &link.to_ne_bytes()])
+        let (number, key) = (self.number().to_ne_bytes(), port.key());
+        joined(&[&number, &key[..4], &target.to_be_bytes(), &[0; 2], &link.to_ne_bytes(), &[0; 4], &key[4..]])
     }
 
     pub(super) fn of_value(value: [u8; PUBLISHED_BYTES]) -> Self {
@@ -344,7 +352,8 @@ pub(super) fn flow_of(
 impl fmt::Display for MeshPort {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let family = if self.family == IpFamily::V6 { " over IPv6" } else { "" };
-        write!(out, "{}/{}{family}", self.port, protocol_name(self.protocol))
+        write!(out, "{}/{}{family}", self.port, protocol_name(self.protocol))?;
+        self.address.map_or(Ok(()), |address| write!(out, " at {address}"))
     }
 }
 

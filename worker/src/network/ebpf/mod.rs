@@ -9,8 +9,10 @@
 //! cgroup: what runs in a namespace is translated whatever started it, as with rules in that namespace, wherever its
 //! cgroup is and on hosts whose containers are in cgroups of version 1 alone. For all other sockets of the host a
 //! program ends after one look-up. Links and maps are pinned below the exec-root: they outlive the daemon, and the next
-//! one takes them over. Not served: SCTP and other transports (rules serve them), and sockets of multipath TCP.
+//! one takes them over. SCTP passes no such program: `bell` tells who speaks it, for rules to serve. Not served: sockets of
+//! multipath TCP.
 
+mod bell;
 mod kernel;
 mod mesh;
 mod mesh_tables;
@@ -21,6 +23,7 @@ mod tables;
 #[cfg(test)]
 mod tests;
 
+pub(super) use bell::Bell;
 pub(super) use kernel::{FlowTable, VipPrograms};
 pub(super) use mesh::{MeshFlows, MeshPlace, MeshPrograms, leave_link};
 pub(super) use mesh_tables::{

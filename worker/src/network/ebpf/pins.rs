@@ -9,7 +9,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use aya::maps::{HashMap, Map, MapData, MapError};
+use aya::maps::{Map, MapData, MapError};
 use aya::programs::{ProgramError, SchedClassifier};
 use aya::{Ebpf, EbpfLoader};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -117,9 +117,8 @@ impl Pins {
         })
     }
 
-    pub(super) fn map<K: aya::Pod, V: aya::Pod>(&self, name: &str) -> Result<HashMap<MapData, K, V>, EbpfError> {
-        let opened =
-            MapData::from_pin(self.directory.join(name)).and_then(Map::from_map_data).and_then(HashMap::try_from);
+    pub(super) fn map<M: TryFrom<Map, Error = MapError>>(&self, name: &str) -> Result<M, EbpfError> {
+        let opened = MapData::from_pin(self.directory.join(name)).and_then(Map::from_map_data).and_then(M::try_from);
         opened.map_err(|source| EbpfError::Map { what: format!("open map {name}"), source })
     }
 

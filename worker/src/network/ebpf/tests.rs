@@ -141,7 +141,9 @@ fn the_objects_are_what_the_sources_give() {
 #[test]
 fn a_published_port_comes_back_as_it_was_put() {
     let port = MeshPort::new((IpFamily::V6, (PortProtocol::Udp, 0x1f90))).unwrap();
-    assert_eq!((port.bytes(), MeshPort::of(port.bytes())), ([0x1f, 0x90, 17, 1], Some(port)));
+    assert_eq!((port.bytes(), MeshPort::of(port.key())), ([0x1f, 0x90, 17, 1], Some(port)));
+    let at_one = MeshPort { address: "fd00::7".parse().ok(), ..port };
+    assert_eq!(MeshPort::of(at_one.key()), Some(at_one));
     assert_eq!(MeshPort::new((IpFamily::V4, (PortProtocol::Sctp, 1))), None);
     let entry = SetEntry { says: PortSays { target: 80, link: 7 }, set: 3, count: 2 };
     let value = entry.value(port);

@@ -21,6 +21,13 @@ pub(in crate::network) struct FoundRule {
     pub(in crate::network) verdict: FoundVerdict,
 }
 
+impl FoundRule {
+    /// Whether it refuses all that comes to it, as a policy may.
+    pub(in crate::network) fn refuses_all(&self) -> bool {
+        self.verdict == FoundVerdict::Refuse && self.asks == Asks { family: self.asks.family, ..Asks::default() }
+    }
+}
+
 /// What a rule asks of a packet; `None`: nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::network) struct Asks {

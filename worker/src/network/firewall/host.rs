@@ -68,8 +68,9 @@ pub(in crate::network) struct TunnelGuard {
 /// Published ports that lead somewhere, and those that are refused, for each family.
 pub(in crate::network) const SERVICES: [&str; 2] = ["services", "services6"];
 pub(in crate::network) const REFUSED_PORTS: [&str; 2] = ["refused", "refused6"];
-const HOST_PORTS: [&str; 2] = ["host_ports", "host_ports6"];
-const HOST_ADDRESS_PORTS: [&str; 2] = ["host_address_ports", "host_address_ports6"];
+/// Ports of single containers, at all addresses of the host and at one.
+pub(in crate::network) const HOST_PORTS: [&str; 2] = ["host_ports", "host_ports6"];
+pub(in crate::network) const HOST_ADDRESS_PORTS: [&str; 2] = ["host_address_ports", "host_address_ports6"];
 const PUBLISHED: [&str; 2] = ["published", "published6"];
 /// After the connection is known, before its destination is translated.
 const REFUSING_SOME: &str = "refusing-some";

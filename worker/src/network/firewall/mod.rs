@@ -20,7 +20,10 @@ use batch::ElementBatch;
 pub(super) use container::container_rules;
 pub(super) use denials::{Asks, FoundRule, FoundTable, FoundVerdict, PortVerdict, verdicts};
 pub(super) use homing::{homing_rules, homing_table};
-pub(super) use host::{Front, HostRules, PortKey, REFUSED_PORTS, SERVICES, SourceRange, Target, TunnelGuard};
+pub(super) use host::{
+    Front, HOST_ADDRESS_PORTS, HOST_PORTS, HostRules, PortKey, REFUSED_PORTS, SERVICES, SourceRange, Target,
+    TunnelGuard,
+};
 pub(super) use local::LocalRange;
 pub(super) use names::{NAMES_TABLE, NameRules, REFUSED, ResolverPorts, VIPS};
 pub(super) use statement::{

@@ -23,7 +23,10 @@ mod tun;
 pub(super) use channel::{Channel, Refusal};
 pub(super) use cookie::{cookie_of, namespace_cookie};
 pub(super) use namespace::{Namespace, SparePool, in_throw_away_thread, mount_namespace, unmount_namespace};
-pub(super) use nftables::{FoundChain, chains, commit, generation, input_rules, published, translations};
+pub(super) use nftables::{
+    FoundChain, LegacyFilter, chains, commit, generation, host_ports, input_rules, legacy_filters, published,
+    translations,
+};
 pub use packet::FrameSocket;
 pub use path::PathSocket;
 pub(super) use path::TunnelForm;

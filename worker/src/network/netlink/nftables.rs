@@ -18,13 +18,15 @@ use crate::network::limits::ELEMENTS_A_MESSAGE;
 mod denials;
 mod expression;
 mod intervals;
+mod legacy;
 mod survey;
 mod translation;
 mod xtables;
 
 pub(in crate::network) use denials::input_rules;
+pub(in crate::network) use legacy::{LegacyFilter, legacy_filters};
 pub(in crate::network) use survey::{FoundChain, chains, generation};
-pub(in crate::network) use translation::{published, translations};
+pub(in crate::network) use translation::{host_ports, published, translations};
 
 /// Performs a transaction; on a refusal the position is that of the change.
 pub(in crate::network) fn commit(channel: &mut Channel, transaction: &Transaction) -> Result<(), Refusal> {

@@ -12,5 +12,6 @@ mod names;
 mod names_measure;
 mod names_restart;
 mod paths;
+mod sctp;
 mod single;
 mod verify;

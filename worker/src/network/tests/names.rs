@@ -29,7 +29,7 @@ pub(super) fn overlay() -> NetworkId {
     NetworkId::from_random(91)
 }
 
-fn task(number: u8) -> IpAddr {
+pub(super) fn task(number: u8) -> IpAddr {
     IpAddr::from([10, 91, 1, number])
 }
 
@@ -56,7 +56,7 @@ pub(super) fn wish(id: NetworkId, third: u8) -> NetworkPlanInput {
     }
 }
 
-fn request(container: &str, network: NetworkId, address: IpAddr) -> EndpointRequest {
+pub(super) fn request(container: &str, network: NetworkId, address: IpAddr) -> EndpointRequest {
     let address = Some(Cidr { address, prefix: 24 });
     EndpointRequest {
         container_id: container.to_owned(),
@@ -91,7 +91,7 @@ impl Stage {
         &self.fabric.hosts[0]
     }
 
-    async fn lead(&self, tasks: &[u8]) {
+    pub(super) async fn lead(&self, tasks: &[u8]) {
         self.networks.set_services(Vec::new(), vec![vip(tasks)]).await.unwrap();
     }
 

@@ -43,7 +43,7 @@ impl<'a> Pools<'a> {
     pub(super) fn take(&mut self, network: NetworkId, cursor: &mut Cursor) -> Option<Cidr> {
         let stored = self.tables.network(network)?;
         let parts = parts(stored);
-        let kept: Vec<u32> = gateways(stored).map(address_tail).collect();
+        let kept: Vec<u32> = kept(stored).map(address_tail).collect();
         let is_held = |address: IpAddr| {
             self.tables.addresses().is_held(network, address) || self.given.contains(&(network, address))
         };
@@ -75,8 +75,8 @@ impl<'a> Pools<'a> {
         };
         let is_held = |other: IpAddr| self.tables.addresses().is_held(id, other) || self.given.contains(&(id, other));
         let mut alike = network.subnets().filter_map(|subnet| subnet.ending_as(address));
-        let is_gateway = gateways(network).any(|gateway| address_tail(gateway) == address_tail(address));
-        if is_gateway || is_held(address) || alike.any(|other| is_held(other.address)) {
+        let is_kept = kept(network).any(|other| address_tail(other) == address_tail(address));
+        if is_kept || is_held(address) || alike.any(|other| is_held(other.address)) {
             return Err(format!("Address already in use: {address} is another's on network {name}"));
         }
         self.given.insert((id, address));
@@ -131,15 +131,16 @@ fn parts(network: &Network) -> Vec<Part> {
     network.subnets().filter(is_given).filter_map(part).collect()
 }
 
-fn gateways(network: &Network) -> impl Iterator<Item = IpAddr> {
-    network.subnets().filter_map(|subnet| network.gateway(subnet))
+/// What nobody is given: gateways, and what the user has reserved.
+fn kept(network: &Network) -> impl Iterator<Item = IpAddr> {
+    network.subnets().filter_map(|subnet| network.gateway(subnet)).chain(network.spec.reserved.values().copied())
 }
 
 /// How many addresses a network has for services and tasks.
 fn size(network: &Network) -> u128 {
     let of_part = |part: &Part| {
-        let gateway = network.gateway(part.subnet).map(number_of);
-        part.last - part.first + 1 - u128::from(gateway.is_some_and(|it| (part.first..=part.last).contains(&it)))
+        let kept: BTreeSet<u128> = kept(network).map(number_of).collect();
+        part.last - part.first + 1 - kept.range(part.first..=part.last).count() as u128
     };
     parts(network).iter().map(of_part).sum()
 }

@@ -118,6 +118,29 @@ impl<'a> Room<'a> {
         Some(Err(refused.to_string()))
     }
 
+    /// Takes up a place on this node for a task of the service at hand.
+    ///
+    /// # Errors
+    /// Why there is none.
+    pub(super) fn place_at(&mut self, id: NodeId, task: &'a Task) -> Result<(), String> {
+        let mut refused = Refusals::default();
+        let Ok(place) = self.ids.binary_search(&id) else { return Err(refused.to_string()) };
+        let node = &mut self.nodes[place];
+        if refusal(task, node).is_some() {
+            refused.add(node.node, refusals(task, node));
+            return Err(refused.to_string());
+        }
+        node.take(task);
+        self.known.push(place);
+        self.placed += 1;
+        Ok(())
+    }
+
+    /// Whether tasks of the service at hand fail there again and again.
+    pub(super) fn fails_often(&self, id: NodeId) -> bool {
+        self.ids.binary_search(&id).is_ok_and(|place| !self.nodes[place].fails_seldom())
+    }
+
     /// Finds places for up to `count` tasks like this one, and takes them up.
     pub(super) fn place(&mut self, count: usize, task: &'a Task) -> Vec<NodeId> {
         let preferences = &task.spec.placement.preferences;

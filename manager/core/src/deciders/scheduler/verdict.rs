@@ -4,6 +4,7 @@ use shoal_proto::model::{NodeRefusal, NodeVerdict, Task};
 
 use super::candidate::Candidate;
 use super::filter::refusals;
+use super::home::Home;
 use super::refusal::Refusals;
 use crate::deciders::condition::name_of;
 use crate::store::Tables;
@@ -19,12 +20,14 @@ pub(crate) struct Verdicts {
     pub(crate) remedy: String,
 }
 
-/// Of every node, or of the one that the task is bound to.
+/// Of every node, or of the one that the task or its data is bound to.
 pub(crate) fn verdicts(tables: &Tables, task: &Task) -> Verdicts {
     let mut refused = Refusals::default();
     let mut fits = false;
     let mut verdicts = Vec::new();
-    for node in tables.nodes().filter(|node| task.node.is_none_or(|bound| bound == node.id)) {
+    let home = Home::of(tables, task).filter(|home| home.binds);
+    let bound = task.node.or(home.as_ref().map(|home| home.node.id));
+    for node in tables.nodes().filter(|node| bound.is_none_or(|bound| bound == node.id)) {
         let load = tables.load(node.id);
         let mut candidate = Candidate::new(node, Some(&load));
         candidate.of_service = tables.active_on(task.service, node.id);
@@ -40,6 +43,7 @@ pub(crate) fn verdicts(tables: &Tables, task: &Task) -> Verdicts {
         verdicts.push(NodeVerdict { node: node.id, hostname: name_of(node), refusal: first });
     }
     verdicts.sort_by(|left, right| (&left.hostname, left.node).cmp(&(&right.hostname, right.node)));
+    let reason = home.map_or_else(|| refused.reason(), |home| home.explain(&refused.reason()));
     let remedy = if fits { String::new() } else { refused.remedy().to_owned() };
-    Verdicts { nodes: verdicts, refusal: (!fits).then(|| refused.reason()), remedy }
+    Verdicts { nodes: verdicts, refusal: (!fits).then_some(reason), remedy }
 }

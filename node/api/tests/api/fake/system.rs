@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use shoal_api::types::{
     AuthConfig, AuthStatus, Commit, DiskUsage, LocalNodeState, Peer, PluginsInfo, RuntimeInfo, SwarmInfo, SystemInfo,
-    SystemVersion, VersionComponent,
+    SystemVersion, Timestamp, VersionComponent,
 };
 use shoal_api::{ApiError, EventFeed, SwarmMembership, SystemBackend};
 use tokio::sync::broadcast::error::RecvError;
@@ -86,7 +86,7 @@ impl SystemBackend for Fake {
         Ok(AuthStatus { status: "Login Succeeded".into(), ..AuthStatus::default() })
     }
 
-    async fn events(&self) -> Result<EventFeed, ApiError> {
+    async fn events(&self, _since: Option<Timestamp>) -> Result<EventFeed, ApiError> {
         let state = self.noted("events()".into());
         let live = futures_util::stream::unfold(self.events.subscribe(), |mut receiver| async move {
             match receiver.recv().await {

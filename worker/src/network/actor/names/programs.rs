@@ -2,6 +2,9 @@
 //!
 //! A namespace is admitted with one entry and costs nothing when virtual addresses change. What the maps hold is read
 //! from the kernel at the start and after every failure. Leaves layouts and order to `ebpf`.
+//!
+//! No program sees where SCTP connects, so a namespace gets rules too once a socket of it was opened there. Its very first
+//! INIT may be faster than they are, and is sent again then (RFC 9260, section 5.1).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,9 +14,10 @@ use std::path::{Path, PathBuf};
 use shoal_proto::model::NetworkId;
 
 use super::super::verify::compare;
+use super::rules::RulesWay;
 use super::{NamedSpace, Translation, Vips, WishedNames};
 use crate::network::ebpf::{
-    Answerers, EbpfError, NetworkNumber, Space, TableChange, TablePlan, VipPrograms, VipTables, remove_programs,
+    Answerers, Bell, EbpfError, NetworkNumber, Space, TableChange, TablePlan, VipPrograms, VipTables, remove_programs,
 };
 use crate::network::executor::Executor;
 use crate::network::firewall::NameRules;
@@ -31,6 +35,8 @@ pub(super) struct ProgramsWay {
     former_left: bool,
     /// Containers in whose namespaces a former run made a table of names.
     tables_left: BTreeSet<String>,
+    /// For namespaces that speak SCTP.
+    rules: RulesWay,
     /// Bridges that answer, by the index of their links.
     answering: BTreeMap<u32, (MacAddress, NetworkId)>,
 }
@@ -46,6 +52,7 @@ impl ProgramsWay {
             told: Some(told),
             former_left: true,
             tables_left: BTreeSet::new(),
+            rules: RulesWay::new(exec_root.to_owned()),
             answering: BTreeMap::new(),
         })
     }
@@ -59,6 +66,19 @@ impl ProgramsWay {
         self.programs.perform(&changes.into())?;
         self.told = Some(newer);
         Ok(())
+    }
+
+    /// Makes the tables of namespaces that speak SCTP as wished. All are tried, whatever comes of one.
+    fn serve_sctp(&mut self, names: &WishedNames, executor: &mut Executor) -> Result<(), NetworkError> {
+        let speaking = self.programs.sctp_spaces().map_err(failed("find who speaks SCTP"))?;
+        let mut outcome = Ok(());
+        for (container, space) in &names.spaces {
+            if space.cookie.is_some_and(|cookie| speaking.contains(&cookie)) {
+                self.tables_left.remove(container);
+                outcome = outcome.and(self.rules.update((container, space), names, executor));
+            }
+        }
+        outcome
     }
 
     /// Takes the virtual addresses out of tables that a former run made: its connections go on by what is left.
@@ -97,6 +117,7 @@ impl ProgramsWay {
 impl Translation for ProgramsWay {
     fn set_vips(&mut self, names: &WishedNames, executor: &mut Executor) -> Result<(), NetworkError> {
         self.lead(&answerers(names)).map_err(failed("lead virtual addresses to tasks"))?;
+        self.serve_sctp(names, executor)?;
         self.empty_tables(names, executor)?;
         if self.former_left {
             self.programs.remove_former().map_err(failed("remove the programs of a former build"))?;
@@ -127,16 +148,17 @@ impl Translation for ProgramsWay {
             } else {
                 executor.close_inside(container);
             }
-            if names.vips_known {
-                self.empty_tables(names, executor)?;
-            }
+        }
+        if names.vips_known {
+            self.serve_sctp(names, executor)?;
+            self.empty_tables(names, executor)?;
         }
         Ok(())
     }
 
     fn close_space(&mut self, container: &str, space: Option<&NamedSpace>, executor: &mut Executor) {
         self.tables_left.remove(container);
-        executor.close_inside(container);
+        self.rules.close_space(container, space, executor);
         let Some(cookie) = space.and_then(|space| space.cookie) else { return };
         let plan = TablePlan { changes: vec![TableChange::SpaceRemoved { cookie }] };
         if let Err(error) = self.programs.perform(&plan) {
@@ -180,7 +202,7 @@ impl Translation for ProgramsWay {
         }
     }
 
-    fn verify(&mut self, names: &WishedNames, _: &mut Executor) -> Result<Vec<String>, NetworkError> {
+    fn verify(&mut self, names: &WishedNames, executor: &mut Executor) -> Result<Vec<String>, NetworkError> {
         let read = || failed("read the virtual addresses");
         let found = self.programs.vips().map_err(read())?;
         let (shown, wished) = (found.sets(), answerers(names));
@@ -203,6 +225,8 @@ impl Translation for ProgramsWay {
             }
         }
         self.programs.perform(&missing).map_err(failed("admit namespaces"))?;
+        self.serve_sctp(names, executor)?;
+        differences.extend(self.rules.verify(names, executor)?);
         Ok(differences)
     }
 
@@ -219,6 +243,10 @@ impl Translation for ProgramsWay {
             (container.clone(), reached.collect())
         };
         Ok(names.spaces.iter().map(of_space).collect())
+    }
+
+    fn bell(&self) -> Result<Option<Bell>, NetworkError> {
+        self.programs.sctp_bell().map(Some).map_err(failed("listen for sockets of SCTP"))
     }
 
     fn remove(&mut self) -> Result<(), NetworkError> {

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use super::super::verify::compare;
 use super::{NamedSpace, Translation, Vips, WishedNames};
 use crate::network::NetworkError;
-use crate::network::ebpf::remove_programs;
+use crate::network::ebpf::{Bell, remove_programs};
 use crate::network::executor::Executor;
 use crate::network::firewall::NameRules;
 use crate::network::plan::PlacedNetwork;
@@ -31,7 +31,8 @@ impl RulesWay {
         Self { exec_root, told: HashMap::new(), generations: HashMap::new(), programs_left: true }
     }
 
-    fn update(
+    /// Makes the table of one namespace as wished.
+    pub(super) fn update(
         &mut self,
         (container, space): (&str, &NamedSpace),
         names: &WishedNames,
@@ -132,6 +133,10 @@ impl Translation for RulesWay {
             Ok((container.clone(), shown))
         };
         names.spaces.iter().map(of_space).collect()
+    }
+
+    fn bell(&self) -> Result<Option<Bell>, NetworkError> {
+        Ok(None)
     }
 
     fn remove(&mut self) -> Result<(), NetworkError> {

@@ -28,6 +28,7 @@ enum {
 	PROGRAMS = 3,
 	LRU_HASH = 9,
 	SK_STORAGE = 24,
+	RING = 27,
 	NO_PREALLOC = 1,
 	ANY = 0,
 	NOEXIST = 1,
@@ -35,6 +36,9 @@ enum {
 	TCP = 6,
 	UDP = 17,
 	ICMP6 = 58,
+	SCTP = 132,
+	/* Of ICMPv6: who has an address. */
+	SOLICITATION = 135,
 	ETHERNET = 14,
 	/* Reading a set again after it was changed meanwhile: each time takes another change of that very set. */
 	TRIES_MAX = 4,
@@ -98,6 +102,7 @@ FUNCTION long (*store_bytes)(struct __sk_buff *packet, u32 at, const void *from,
 FUNCTION long (*replace_in_header_sum)(struct __sk_buff *packet, u32 at, u64 from, u64 to, u64 flags) = (void *)10;
 FUNCTION long (*replace_in_sum)(struct __sk_buff *packet, u32 at, u64 from, u64 to, u64 flags) = (void *)11;
 FUNCTION long (*go_on_with)(void *context, void *programs, u32 index) = (void *)12;
+FUNCTION long (*send_copy)(struct __sk_buff *packet, u32 link, u64 flags) = (void *)13;
 FUNCTION long (*redirect)(u32 link, u64 flags) = (void *)23;
 FUNCTION long (*load_bytes)(const struct __sk_buff *packet, u32 at, void *to, u32 length) = (void *)26;
 FUNCTION long (*sum_difference)(const void *from, u32 from_length, const void *to, u32 to_length, u32 seed) = (void *)28;
@@ -111,6 +116,7 @@ FUNCTION long (*change_room)(struct __sk_buff *packet, int bytes, u32 mode, u64 
 FUNCTION long (*find_route)(void *context, void *wanted, int length, u32 flags) = (void *)69;
 FUNCTION void *(*socket_storage)(void *map, void *socket, void *value, u64 flags) = (void *)107;
 FUNCTION u64 (*namespace_cookie)(void *context) = (void *)122;
+FUNCTION long (*ring_write)(void *ring, const void *from, u64 length, u64 flags) = (void *)130;
 FUNCTION long (*redirect_to_neighbour)(u32 link, void *neighbour, int length, u64 flags) = (void *)152;
 FUNCTION long (*redirect_into_peer)(u32 link, u64 flags) = (void *)155;
 FUNCTION u64 (*coarse_time)(void) = (void *)160;

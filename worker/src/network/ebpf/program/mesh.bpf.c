@@ -333,8 +333,8 @@ SECTION("classifier") int arrive(struct __sk_buff *packet)
 	struct flow *known = flow_in(&flows, &tuple);
 	int opens = tuple.protocol == UDP || (tuple.protocol == TCP && (flags & (SYN | ACK | RST | FIN)) == SYN);
 	if (known && opens && tuple.protocol == TCP) {
-		struct port port = port_of_host(&tuple);
-		struct published *place = map_lookup(&published, &port);
+		struct front front;
+		struct published *place = published_at(&tuple, &front);
 		/* A new connection of the same port, or one whose task may have gone before it answered. One that stands
 		 * is not ended by whoever guesses its port: its task answers to that, as to any SYN in its midst. */
 		if (known->state & FINISHED ||
@@ -380,9 +380,13 @@ SECTION("classifier") int relay(struct __sk_buff *packet)
 	u32 link = packet->ifindex;
 	struct port_of *port = map_lookup(&ports, &link);
 	struct station station = {};
-	/* Frames for many are the bridge's. */
-	if (!port || load_bytes(packet, 0, station.mac, 6) || station.mac[0] & 1)
+	if (!port || load_bytes(packet, 0, station.mac, 6))
 		return NEXT;
+	/* Frames for many are the bridge's. */
+	if (station.mac[0] & 1) {
+		pass_solicitation(packet, port->network);
+		return NEXT;
+	}
 	station.network = port->network;
 	u32 is_tunnel = port->is_tunnel;
 	u32 *container = map_lookup(&stations, &station);

@@ -221,15 +221,28 @@ INLINE struct port port_of_host(const struct tuple *tuple)
 	return port;
 }
 
-/* Draws the next task. */
-INLINE int draw(struct published *place, const struct port *port, struct flow *flow)
+/* What is published where a packet goes, and under which key. */
+INLINE struct published *published_at(const struct tuple *tuple, struct front *front)
 {
+	front->port = port_of_host(tuple);
+	front->address = tuple->to;
+	struct published *place = map_lookup(&published, front);
+	if (place)
+		return place;
+	front->address = (struct address){};
+	return map_lookup(&published, front);
+}
+
+/* Draws the next task. */
+INLINE int draw(struct published *place, const struct front *front, struct flow *flow)
+{
+	const struct port *port = &front->port;
 	u64 set = READ_ONCE(place->set);
 	u32 count = (u32)set;
 	flow->port = place->target;
 	flow->link = place->link;
 	if (READ_ONCE(place->port.port) != port->port || place->port.protocol != port->protocol ||
-	    place->port.is_ipv6 != port->is_ipv6 || !count)
+	    place->port.is_ipv6 != port->is_ipv6 || !same(&place->address, &front->address) || !count)
 		return 0;
 	struct slot_key key = { .set = set >> 32, .index = __sync_fetch_and_add(&place->turn, 1) % count };
 	struct slot *slot = map_lookup(&slots, &key);
@@ -246,16 +259,16 @@ enum opening { NONE, OPEN, NO_ROOM };
 /* Opens a connection to the next task that has none of the same client and port. */
 INLINE enum opening open(struct __sk_buff *packet, const struct tuple *tuple, struct flow *flow)
 {
-	struct port port = port_of_host(tuple);
+	struct front front;
 	/* Rules refuse whom the host's filters do. */
-	if (!map_lookup(&published, &port) || !is_for_host(packet, tuple) || is_refused(packet, tuple, &port))
+	if (!published_at(tuple, &front) || !is_for_host(packet, tuple) || is_refused(packet, tuple, &front.port))
 		return NONE;
 	u64 now = coarse_time();
 	for (u32 tries = 0; tries < TRIES_MAX; tries++) {
-		struct published *place = map_lookup(&published, &port);
-		if (!place)
+		struct published *place = map_lookup(&published, &front);
+		if (!place || !(u32)READ_ONCE(place->set))
 			return NONE;
-		if (!draw(place, &port, flow))
+		if (!draw(place, &front, flow))
 			continue;
 		flow->seal = seal_of(tuple);
 		flow->used = now;

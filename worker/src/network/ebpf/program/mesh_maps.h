@@ -45,6 +45,8 @@ enum {
 	TO_UDP_SUM = 6,
 	TO_ERROR_SUM = 2,
 	TO_ECHO = 4,
+	/* The last four bytes of the address that a solicitation asks for. */
+	TO_TARGETS_END = 20,
 	/* The packet that an error is about. */
 	TO_ABOUT = 8,
 	/* Kinds of ICMP: RFC 792 and 4443. Neither has messages of its own under the other's numbers for echoes. */
@@ -164,8 +166,14 @@ struct port {
 	u8 is_ipv6;
 };
 
+/* A port at one address of the host; all zero: at those that have no entry of their own. */
+struct front {
+	struct port port;
+	struct address address;
+};
+
 struct published {
-	/* Number of the set, and below it how many tasks. */
+	/* Number of the set, and below it how many tasks; none: it is left to rules. */
 	u64 set;
 	struct port port;
 	/* Of its tasks. */
@@ -175,6 +183,8 @@ struct published {
 	u32 link;
 	/* Connections so far. */
 	u32 turn;
+	/* Of its front. */
+	struct address address;
 };
 
 struct face {
@@ -277,7 +287,7 @@ struct {
 	NUMBER(type, HASH);
 	NUMBER(map_flags, NO_PREALLOC);
 	NUMBER(max_entries, 8192);
-	TYPE(key, struct port);
+	TYPE(key, struct front);
 	TYPE(value, struct published);
 } published SECTION(".maps");
 

@@ -8,7 +8,6 @@
  */
 
 enum {
-	SCTP = 132,
 	FRAGMENT6 = 44,
 	/* Of pieces' headers. */
 	NOT_WHOLE = NET16(0x3fff),

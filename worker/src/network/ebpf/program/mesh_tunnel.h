@@ -92,6 +92,24 @@ INLINE int beyond(struct __sk_buff *packet, const struct station *station)
 	return next == NEXT ? redirect(tunnel->link, 0) : next;
 }
 
+/* Hands a copy of a neighbour solicitation (RFC 4861, section 4.3) to who can answer it: the container that has the address,
+ * or the tunnel. Unlike ARP it is a packet of IP, which the host's filters may drop on the bridge. */
+INLINE void pass_solicitation(struct __sk_buff *packet, u32 network)
+{
+	struct station station = { .network = network, .mac = { 0x02, 0x42 } };
+	u8 protocol, kind;
+	if (packet->protocol != NET16(0x86dd) || load_bytes(packet, ETHERNET + 6, &protocol, 1) || protocol != ICMP6 ||
+	    load_bytes(packet, AT_INNER6, &kind, 1) || kind != SOLICITATION ||
+	    load_bytes(packet, AT_INNER6 + TO_TARGETS_END, station.mac + 2, 4))
+		return;
+	u32 *container = map_lookup(&stations, &station);
+	struct tunnel_key key = { .network = network };
+	struct tunnel *tunnel = container ? 0 : map_lookup(&tunnels, &key);
+	u32 link = container ? *container & ~RECALLS : tunnel ? tunnel->link : 0;
+	if (link && link != packet->ifindex)
+		send_copy(packet, link, 0);
+}
+
 /* The tunnel of a packet between hosts. */
 INLINE struct tunnel *tunnel_of(struct __sk_buff *packet, u32 to, u16 to_port)
 {

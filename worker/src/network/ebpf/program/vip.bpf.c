@@ -4,8 +4,8 @@
  * The cgroup programs see every socket of the host and act for those whose network namespace is in `spaces`: a VIP of a
  * network that the namespace is on becomes the address of one of its tasks, port 53 of 127.0.0.11 becomes the
  * namespace's resolver, and what a socket is told of its peer is the address that it asked for. `answer` stands on the
- * bridges of overlay networks and answers for VIPs: ARP, neighbour discovery, ping. The daemon fills the maps but `senders`, `choices` and
- * `peers` (tables.rs has the same layouts); it alone decides.
+ * bridges of overlay networks and answers for VIPs: ARP, neighbour discovery, ping. The daemon fills the maps but
+ * `senders`, `choices`, `peers` and `sctp_spaces` (tables.rs has the same layouts); it alone decides.
  *
  * Readers never see half of a change: tasks stand in `slots` under a number before the service's entry names it, in
  * one store of eight bytes, and go after it does not. Elements of a hash map are used again while a reader holds them,
@@ -82,7 +82,14 @@ struct bpf_sock_addr {
 	void *sk __attribute__((aligned(8)));
 };
 
-/* Bounds: the kernel reserves 16 bytes for each entry that there may be, 2.6 MiB in all, and the rest as it is used; of
+struct bpf_sock {
+	u32 bound_dev_if;
+	u32 family;
+	u32 type;
+	u32 protocol;
+};
+
+/* Bounds: the kernel reserves 16 bytes for each entry that there may be, 2.9 MiB in all, and the rest as it is used; of
  * `choices` and `senders` it reserves the whole, 2 MiB each. */
 
 /* By the cookie of a network namespace: more than containers fit a host. */
@@ -144,6 +151,21 @@ struct {
 	TYPE(key, int);
 	TYPE(value, struct peer);
 } peers SECTION(".maps");
+
+/* Those of `spaces` in which a socket of SCTP was opened. */
+struct {
+	NUMBER(type, HASH);
+	NUMBER(map_flags, NO_PREALLOC);
+	NUMBER(max_entries, 16384);
+	TYPE(key, u64);
+	TYPE(value, u8);
+} sctp_spaces SECTION(".maps");
+
+/* Wakes the daemon when there is one more of them. What it holds means nothing, so it may be full. */
+struct {
+	NUMBER(type, RING);
+	NUMBER(max_entries, 4096);
+} sctp_bell SECTION(".maps");
 
 INLINE struct space *space_of(void *context)
 {
@@ -358,6 +380,18 @@ PROGRAM6(sendmsg6, sent)
 PROGRAM6(recvmsg6, received)
 PROGRAM6(getpeername6, named)
 
+/* The kernel shows no program where SCTP connects: the daemon gives such a namespace rules. */
+SECTION("cgroup/sock_create") int opened(struct bpf_sock *socket)
+{
+	if (socket->protocol != SCTP)
+		return PROCEED;
+	u64 cookie = namespace_cookie(socket);
+	u8 nothing = 0;
+	if (map_lookup(&spaces, &cookie) && !map_update(&sctp_spaces, &cookie, &nothing, NOEXIST))
+		ring_write(&sctp_bell, &nothing, sizeof(nothing), 0);
+	return PROCEED;
+}
+
 /* Frames that reach a bridge itself: those for VIPs are answered here or go no further. */
 
 enum {
@@ -376,7 +410,6 @@ enum {
 	NO_PORT = 3,
 	NO_PORT6 = 4,
 	HOPS = 64,
-	SOLICITATION = 135,
 	ADVERTISEMENT = 136,
 	/* Bytes of either with one option, which bears the MAC of its sender or of its target. */
 	DISCOVERY = 32,

@@ -33,16 +33,24 @@ pub(in crate::network) fn input_rules(channel: &mut Channel, chains: &[FoundChai
         tables.entry((base.family, &base.table)).or_default().input.push(base.name.clone());
     }
     for ((family, name), table) in &mut tables {
-        let wanted = RuleMessage { attributes: vec![RuleAttribute::Table((*name).to_owned())] };
-        let mut message = question(NfTablesMessage::GetRule(wanted));
-        message.header.family = (*family).into();
-        for message in channel.dump(message)? {
-            if let Some((chain, rule)) = read_rule(channel, (*family, name), &message)? {
-                table.chains.entry(chain).or_default().push(rule);
-            }
+        for (chain, rule) in rules_of(channel, (*family, name), None)? {
+            table.chains.entry(chain).or_default().push(rule);
         }
     }
     Ok(tables.into_values().collect())
+}
+
+/// The rules of a table, or of one chain of it, each with its chain.
+pub(super) fn rules_of(
+    channel: &mut Channel,
+    table: (u8, &str),
+    chain: Option<&str>,
+) -> io::Result<Vec<(String, FoundRule)>> {
+    let mut attributes = vec![RuleAttribute::Table(table.1.to_owned())];
+    attributes.extend(chain.map(|chain| RuleAttribute::Chain(chain.to_owned())));
+    let mut message = question(NfTablesMessage::GetRule(RuleMessage { attributes }));
+    message.header.family = table.0.into();
+    channel.dump(message)?.iter().filter_map(|message| read_rule(channel, table, message).transpose()).collect()
 }
 
 fn read_rule(

@@ -8,6 +8,7 @@ use netlink_packet_netfilter::nftables::{
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 
 use super::super::channel::Channel;
+use super::denials::rules_of;
 
 /// A chain that is there, whoever made it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,6 +21,8 @@ pub(in crate::network) struct FoundChain {
     pub(in crate::network) drops_forwarded: bool,
     /// It may refuse packets that arrive or are forwarded, if it has rules.
     pub(in crate::network) filters: bool,
+    /// It filters forwarded packets.
+    pub(in crate::network) forward: bool,
     /// It filters what is for the host itself.
     pub(in crate::network) input: bool,
     /// Lower is earlier.
@@ -31,7 +34,7 @@ pub(in crate::network) struct FoundChain {
 /// All chains of the namespace.
 pub(in crate::network) fn chains(channel: &mut Channel) -> io::Result<Vec<FoundChain>> {
     let found = channel.dump(question(NfTablesMessage::GetChain(ChainMessage { attributes: Vec::new() })))?;
-    Ok(found
+    let mut found: Vec<FoundChain> = found
         .iter()
         .filter_map(|message| match &message.inner {
             NetfilterMessageInner::NfTables(NfTablesMessage::NewChain(chain)) => {
@@ -39,7 +42,13 @@ pub(in crate::network) fn chains(channel: &mut Channel) -> io::Result<Vec<FoundC
             }
             _ => None,
         })
-        .collect())
+        .collect();
+    // firewalld's has the policy accept, and ends with a rule that refuses the rest.
+    for chain in found.iter_mut().filter(|chain| chain.forward && chain.uses > 0 && !chain.drops_forwarded) {
+        let rules = rules_of(channel, (chain.family, &chain.table), Some(&chain.name))?;
+        chain.drops_forwarded = rules.iter().any(|(_, rule)| rule.refuses_all());
+    }
+    Ok(found)
 }
 
 /// A number that changes whenever anyone changes a table of the namespace.
@@ -67,7 +76,13 @@ fn of_family(family: u8, chain: FoundChain) -> FoundChain {
     const IPV6: u8 = 10;
     let is_ours = matches!(family, INET | IPV4);
     let input = chain.input && (is_ours || family == IPV6);
-    FoundChain { family, input, drops_forwarded: chain.drops_forwarded && is_ours, ..chain }
+    FoundChain {
+        family,
+        input,
+        forward: chain.forward && is_ours,
+        drops_forwarded: chain.drops_forwarded && is_ours,
+        ..chain
+    }
 }
 
 fn found_chain(message: &ChainMessage) -> FoundChain {
@@ -90,6 +105,7 @@ fn found_chain(message: &ChainMessage) -> FoundChain {
             _ => {}
         }
     }
+    found.forward = forwarded;
     found.drops_forwarded = forwarded && drops;
     found.filters = is_filter && (forwarded || arriving);
     found.input = is_filter && entering;

@@ -35,6 +35,20 @@ pub(in crate::network) fn published(
     led(channel, table, sets, (port_of, target_of))
 }
 
+/// Where a map leads ports of single containers, each with the host's address if the map knows such.
+pub(in crate::network) fn host_ports(
+    channel: &mut Channel,
+    table: &str,
+    map: &str,
+) -> io::Result<Vec<(Option<IpAddr>, PortKey, Target)>> {
+    let read = |(key, data): (DataAttribute, Option<DataAttribute>)| {
+        let DataAttribute::Value(bytes) = &key else { return None };
+        let (address, _) = bytes.split_last_chunk::<8>()?;
+        Some((address_in(address), port_of(&key)?, target_of(&data?)?))
+    };
+    Ok(elements(channel, table, map)?.into_iter().filter_map(read).collect())
+}
+
 /// Understands what a set's element has.
 type Read<T> = fn(&DataAttribute) -> Option<T>;
 
@@ -161,18 +175,21 @@ fn address_of(data: &DataAttribute) -> Option<IpAddr> {
     address_in(bytes)
 }
 
-fn address_in(bytes: &[u8]) -> Option<IpAddr> {
+pub(super) fn address_in(bytes: &[u8]) -> Option<IpAddr> {
     let short = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     short.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
-/// Protocol and port, as keys have them.
+/// Protocol and port, as keys end in them.
 fn port_of(data: &DataAttribute) -> Option<PortKey> {
     let DataAttribute::Value(bytes) = data else { return None };
-    let [number, _, _, _, high, low, _, _] = <[u8; 8]>::try_from(bytes.as_slice()).ok()?;
+    let [number, _, _, _, high, low, _, _] = *bytes.last_chunk()?;
+    Some((protocol_of(number)?, u16::from_be_bytes([high, low])))
+}
+
+pub(super) fn protocol_of(number: u8) -> Option<PortProtocol> {
     let protocols = [PortProtocol::Tcp, PortProtocol::Udp, PortProtocol::Sctp];
-    let protocol = protocols.into_iter().find(|protocol| protocol_number(*protocol) == number)?;
-    Some((protocol, u16::from_be_bytes([high, low])))
+    protocols.into_iter().find(|protocol| protocol_number(*protocol) == number)
 }
 
 /// Address and port of a task, as balancing maps have them.
