@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 
 missing=()
 for pair in cc:gcc cc:libc6-dev docker-registry:docker-registry docker:docker.io ip:iproute2 nft:nftables \
-    iptables:iptables curl:curl cfssl:golang-cfssl; do
+    iptables:iptables curl:curl cfssl:golang-cfssl strace:strace; do
     PATH=$PATH:/usr/sbin:/sbin command -v "${pair%%:*}" >/dev/null || missing+=("${pair##*:}")
 done
 # Containers hold nothing else, so it must be the static one.

@@ -1,6 +1,7 @@
 //! One test host: a folder, a namespace and a `shoald` in it.
 
 use std::fs::File;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
@@ -116,6 +117,24 @@ impl Host {
         let mut daemon = self.daemon.take().expect("the daemon runs");
         daemon.kill().expect("the daemon can be killed");
         daemon.wait().expect("the daemon can be waited for");
+    }
+
+    /// Starts the daemon again if it has ended; whether it had.
+    pub fn revive(&mut self) -> bool {
+        let has_ended = self.daemon.as_mut().is_none_or(|daemon| !matches!(daemon.try_wait(), Ok(None)));
+        if has_ended {
+            self.up();
+        }
+        has_ended
+    }
+
+    /// A port of the host.
+    ///
+    /// # Panics
+    /// Never: its address is one.
+    #[must_use]
+    pub fn port(&self, port: u16) -> SocketAddr {
+        format!("{}:{port}", self.address()).parse().expect("hosts have addresses")
     }
 
     /// SIGTERM, and its exit status.

@@ -7,6 +7,7 @@
 
 #![expect(clippy::expect_used, reason = "a test that can't go on has failed")]
 
+pub mod caller;
 pub mod follow;
 pub mod host;
 pub mod lan;
@@ -16,10 +17,11 @@ pub mod swarm;
 mod sweep;
 pub mod wire;
 
+pub use caller::{Call, Caller, Echo, answer_of, resolve, server_named};
 pub use follow::Follow;
 pub use host::{Client, Engine, Host, binary};
 pub use lan::Lan;
 pub use registry::Registry;
-pub use run::{Finished, run, wait_for};
+pub use run::{Finished, hold_for, run, sized, wait_for, wait_until_is};
 pub use swarm::Swarm;
 pub use wire::{Seen, Wire, forged_vxlan, send_from, within};

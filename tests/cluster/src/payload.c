@@ -16,7 +16,7 @@
 #include <unistd.h>
 
 /* A datagram of a connected socket is told to be too long, or lost, before the sender knows better. */
-enum { STREAM_BYTES = 200000, TRIES = 4 };
+enum { STREAM_BYTES = 10000000, TRIES = 4 };
 
 static char bytes[65536];
 

@@ -1,5 +1,6 @@
 //! Programs run to their end, and conditions waited for.
 
+use std::fmt::Debug;
 use std::io::Read;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -102,6 +103,37 @@ pub fn wait_for<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> R
             Err(_) => std::thread::park_timeout(Duration::from_millis(20)),
         }
     }
+}
+
+/// Waits until what is looked at is `wanted`, for at most `limit`.
+///
+/// # Panics
+/// When it is not in time, with what it was last.
+#[track_caller]
+pub fn wait_until_is<T: PartialEq<W> + Debug, W: Debug>(
+    what: &str,
+    limit: Duration,
+    wanted: &W,
+    mut look: impl FnMut() -> T,
+) {
+    wait_for(&format!("{what} is {wanted:#?}"), limit, || {
+        let found = look();
+        if found == *wanted { Ok(()) } else { Err(format!("{found:#?}")) }
+    });
+}
+
+/// Lets time pass where that is what is tried, and checks some times a second meanwhile.
+pub fn hold_for(time: Duration, mut check: impl FnMut()) {
+    let started = Instant::now();
+    while started.elapsed() < time {
+        check();
+        std::thread::park_timeout(Duration::from_millis(100));
+    }
+}
+
+/// A size of a long test: the short one, unless `SHOAL_WHOLE` is set.
+pub fn sized<T>(short: T, whole: T) -> T {
+    if std::env::var_os("SHOAL_WHOLE").is_some() { whole } else { short }
 }
 
 fn read_all(pipe: Option<impl Read>) -> String {

@@ -1,7 +1,7 @@
 //! A swarm of test hosts with a registry beside them.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -119,17 +119,39 @@ impl Swarm {
         self.hosts[host].client(self.client, arguments)
     }
 
+    /// Asks the first host for what must succeed, in words that spaces part. Gives what it said.
+    #[track_caller]
+    pub fn order(&self, words: &str) -> String {
+        self.ask(0, &words.split_whitespace().collect::<Vec<_>>()).ok().to_owned()
+    }
+
     /// Runs a script in the container that a host has of a service whose image has a shell.
     ///
     /// # Panics
     /// When there is none in time.
     pub fn within(&self, service: &str, host: usize, script: &str) -> Finished {
+        self.ask(host, &["exec", &self.container(service, host), "sh", "-c", script])
+    }
+
+    /// The network namespace of the container that a host has of a service.
+    #[must_use]
+    pub fn namespace(&self, service: &str, host: usize) -> PathBuf {
+        let found = self.ask(host, &["inspect", "--format", "{{.State.Pid}}", &self.container(service, host)]);
+        PathBuf::from(format!("/proc/{}/ns/net", found.ok()))
+    }
+
+    /// The network namespace of the host that is in no swarm.
+    #[must_use]
+    pub fn outside(&self) -> PathBuf {
+        self.lan.namespace(self.hosts.len() + 1)
+    }
+
+    fn container(&self, service: &str, host: usize) -> String {
         let label = format!("label=com.docker.swarm.service.name={service}");
-        let container = wait_for("the shell's container runs", Duration::from_secs(40), || {
+        wait_for("the service's container runs", Duration::from_secs(40), || {
             let list = self.ask(host, &["ps", "-q", "--filter", &label]);
             list.out.lines().next().map(str::to_owned).ok_or(list.err)
-        });
-        self.ask(host, &["exec", &container, "sh", "-c", script])
+        })
     }
 
     fn hosts_apart(engine: Engine, client: Client, hosts: usize, flags: &[&str]) -> Self {

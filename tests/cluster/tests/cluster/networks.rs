@@ -137,8 +137,8 @@ fn nothing_is_lost_in_an_update(house: &House) {
     });
     let failed = house.within(1, "cat /bad");
     assert_eq!(failed.ok(), "", "no request failed");
-    let good = house.within(1, "cut -d' ' -f3 /good | sort | uniq -c");
-    assert!(good.ok().contains(" 1") && good.out.contains(" 2"), "both versions answered: {}", good.out);
+    let good = house.within(1, "cut -d' ' -f3 /good | sort -u");
+    assert_eq!(good.ok(), "1\n2", "both versions answered");
 }
 
 fn a_daemon_that_died_takes_up_where_it_was(house: &mut House, vip: &str) {

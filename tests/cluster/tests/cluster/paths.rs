@@ -87,7 +87,7 @@ fn payloads_pass(lan: Lan, mtus: &[u32], is_published: bool) {
     for mtu in mtus {
         swarm.hosts[1].narrow(*mtu);
         for length in ["1472", "8900"] {
-            let expected = format!("stream 200000 short 10 long {length}");
+            let expected = format!("stream 10000000 short 10 long {length}");
             let passed = |said: String| if said.trim() == expected { Ok(()) } else { Err(said) };
             wait_for(&format!("{length} bytes pass from a container, where packets have {mtu}"), SOON, || {
                 passed(swarm.ask(0, &["exec", &near, "/program", &far, "80", length]).out)
