@@ -7,7 +7,8 @@
 mod guests;
 mod pool;
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_proto::model::{
@@ -157,6 +158,8 @@ pub fn decide_nodes(tables: &Tables, cursor: &mut Cursor) -> Plan {
 pub fn decide_tasks(tables: &Tables, cursor: &mut Cursor) -> Plan {
     let mut plan = Plan::default();
     let mut pools = Pools::new(tables);
+    // What one task lacks, all of its spec do.
+    let mut shortages = BTreeMap::new();
     for task in tables.fresh_tasks().filter(|task| super::condition::is_live(task)) {
         if plan.is_full() {
             break;
@@ -165,10 +168,18 @@ pub fn decide_tasks(tables: &Tables, cursor: &mut Cursor) -> Plan {
             plan.push(Step::Admit { task: task.id, attachments: Vec::new() });
             continue;
         };
-        match attachments(tables, (service, task), &mut pools, cursor) {
-            Ok(attachments) => plan.push(Step::Admit { task: task.id, attachments }),
-            Err(shortage) if shortage == task.status.error => {}
-            Err(error) => plan.push(Step::Explain { task: task.id, error }),
+        let shortage = match shortages.entry((task.service, task.spec_version)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unknown) => match attachments(tables, (service, task), &mut pools, cursor) {
+                Ok(attachments) => {
+                    plan.push(Step::Admit { task: task.id, attachments });
+                    continue;
+                }
+                Err(shortage) => unknown.insert(shortage),
+            },
+        };
+        if *shortage != task.status.error {
+            plan.push(Step::Explain { task: task.id, error: shortage.clone() });
         }
     }
     plan

@@ -9,8 +9,10 @@ use shoal_proto::model::{
 
 use super::host::{Host, web};
 
-/// More than there are ports to choose from, and than addresses in a subnet.
-const CYCLES: usize = 3000;
+/// More than there are ports to choose from, and than addresses in a subnet; whole, than subnets in the pool.
+fn cycles() -> usize {
+    if std::env::var_os("SHOAL_WHOLE").is_some() { 100_000 } else { 3000 }
+}
 
 /// All that is taken of what the swarm has to give.
 #[derive(Debug, PartialEq)]
@@ -34,7 +36,7 @@ fn services_and_networks_come_and_go_without_a_trace() {
     let mut host = Host::swarm();
     host.pass(Duration::from_millis(100));
     let empty = Holdings::of(&host);
-    for cycle in 0..CYCLES {
+    for cycle in 0..cycles() {
         let network = NetworkSpec { name: "back".to_owned(), ..NetworkSpec::default() };
         let created = host.ask(ControlRequest::CreateNetwork { spec: Box::new(network) }).unwrap();
         assert!(matches!(created, ControlReply::NetworkCreated { .. }));

@@ -93,12 +93,14 @@ fn much_at_once_makes_several_entries() {
 #[test]
 fn a_large_service_goes_little_by_little() {
     let mut host = Host::swarm();
-    let mut huge = web(30_000);
+    let mut huge = web(100_000);
     huge.task.resources.reservations.memory_bytes = 1 << 40;
     host.ask(ControlRequest::CreateService { spec: Box::new(huge) }).unwrap();
-    while host.plane.tables().unplaced_tasks().count() < 30_000 {
-        host.pass(Duration::from_millis(50));
+    while host.plane.tables().tasks().filter(|task| !task.status.error.is_empty()).count() < 100_000 {
+        host.pass(Duration::from_millis(500));
     }
+    // The mesh's network has addresses for two thirds of them.
+    assert!(host.plane.tables().fresh_tasks().next().unwrap().status.error.starts_with("no free address"));
     let request = ControlRequest::RemoveService { reference: "web".to_owned() };
     let mut inputs = vec![Input::Request { id: RequestId(1), request }];
     while host.plane.tables().task_count() > 0 {

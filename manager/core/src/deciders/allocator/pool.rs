@@ -25,6 +25,8 @@ pub struct Cursor {
 pub(super) struct Pools<'a> {
     tables: &'a Tables,
     given: BTreeSet<(NetworkId, IpAddr)>,
+    /// Parts, by their first number, that were searched in vain: a large one takes milliseconds.
+    full: BTreeSet<(NetworkId, u128)>,
 }
 
 /// Addresses of one subnet that may be given, as numbers.
@@ -36,7 +38,7 @@ struct Part {
 
 impl<'a> Pools<'a> {
     pub(super) fn new(tables: &'a Tables) -> Self {
-        Self { tables, given: BTreeSet::new() }
+        Self { tables, given: BTreeSet::new(), full: BTreeSet::new() }
     }
 
     /// The next free address after the one that was given last, going round; of the first subnet that has one.
@@ -55,8 +57,12 @@ impl<'a> Pools<'a> {
         };
         let last = cursor.addresses.get(&network).copied();
         let found = parts.iter().find_map(|part| {
-            let address = part.after(last).find(is_free)?;
-            Some(Cidr { address, prefix: part.subnet.prefix })
+            if self.full.contains(&(network, part.first)) {
+                return None;
+            }
+            let address = part.after(last).find(is_free);
+            self.full.extend(address.is_none().then_some((network, part.first)));
+            Some(Cidr { address: address?, prefix: part.subnet.prefix })
         })?;
         cursor.addresses.insert(network, found.address);
         self.given.insert((network, found.address));
@@ -110,7 +116,7 @@ impl Part {
     fn after(&self, last: Option<IpAddr>) -> impl Iterator<Item = IpAddr> {
         let last = last.filter(|last| self.subnet.contains(*last));
         let next = last.map_or(self.first, |address| number_of(address) + 1);
-        let in_turn = (next.max(self.first)..=self.last).chain(self.first..=self.last);
+        let in_turn = (next.max(self.first)..=self.last).chain(self.first..next.min(self.last + 1));
         in_turn.filter_map(|number| self.subnet.numbered(number))
     }
 }
