@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 
 missing=()
 for pair in cc:gcc cc:libc6-dev docker-registry:docker-registry docker:docker.io ip:iproute2 nft:nftables \
-    iptables:iptables curl:curl cfssl:golang-cfssl strace:strace; do
+    iptables:iptables curl:curl cfssl:golang-cfssl strace:strace python3:python3; do
     PATH=$PATH:/usr/sbin:/sbin command -v "${pair%%:*}" >/dev/null || missing+=("${pair##*:}")
 done
 # Containers hold nothing else, so it must be the static one.
@@ -22,6 +22,7 @@ step() { printf '\n== %s (after %d s)\n' "$*" "$SECONDS"; }
 
 step format
 cargo fmt --all --check
+tests/scripts/mistakes/try --check
 # Clippy's compiler lints what it builds, so nothing is compiled once for each. It takes its arguments as cargo-clippy
 # gives them.
 export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__

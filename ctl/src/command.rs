@@ -19,6 +19,7 @@ use crate::swarm::SwarmCommand;
 use crate::system::{EventsArgs, FormatArgs, InspectArgs, SystemCommand, client_text};
 use crate::transport::Client;
 use crate::transport::host::{Host, Origin};
+use crate::volume::VolumeCommand;
 
 /// Drives shoald, and any daemon that speaks Docker's Engine API.
 #[derive(Debug, Parser)]
@@ -60,6 +61,9 @@ pub(crate) enum Command {
     /// Manage networks
     #[command(subcommand)]
     Network(NetworkCommand),
+    /// Manage volumes
+    #[command(subcommand)]
+    Volume(VolumeCommand),
     /// See the daemon as a whole
     #[command(subcommand)]
     System(SystemCommand),
@@ -126,6 +130,7 @@ impl Command {
             Self::Container(command) => command.run(client).await,
             Self::Image(command) => command.run(client).await,
             Self::Network(command) => command.run(client).await,
+            Self::Volume(command) => command.run(client).await,
             Self::System(command) => command.run(client).await,
             Self::Explain(args) => explain(args, client).await,
             Self::Plan(args) => plan(*args, client).await,

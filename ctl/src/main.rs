@@ -23,6 +23,7 @@ mod stack;
 mod swarm;
 mod system;
 mod transport;
+mod volume;
 
 use std::process::ExitCode;
 

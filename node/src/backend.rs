@@ -17,6 +17,7 @@ mod services;
 mod swarm;
 mod system;
 mod usage;
+mod volume_orders;
 mod volumes;
 
 use std::future::Future;
@@ -73,6 +74,11 @@ impl Daemon {
             (None, Membership::Pending) => Err(ApiError::unavailable(STARTING)),
             (None, Membership::Inactive) => Err(ApiError::unavailable(NOT_IN_SWARM)),
         }
+    }
+
+    /// The same, while its manager leads.
+    fn leading(&self) -> Option<Control> {
+        self.control().ok().filter(|control| control.manager().local_status().is_leader)
     }
 
     fn images(&self) -> &ImageStore {

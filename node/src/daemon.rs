@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use clap::ArgMatches;
 use nix::fcntl::{Flock, FlockArg};
-use shoal_proto::model::{LogDriver, NodeDescription};
+use shoal_proto::model::NodeDescription;
+use shoal_worker::csi::CsiPlugins;
 use shoal_worker::network::host_routes;
 use shoal_worker::{Worker, WorkerConfig, WorkerError, WorkerHandle};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -111,6 +112,8 @@ async fn serve(settings: Arc<Settings>, matches: &ArgMatches, level: &LogLevel) 
     let backend = Arc::new(Daemon::new(Arc::clone(&settings), engine_id, swarm.clone(), worker.clone(), events));
     let stopping = CancellationToken::new();
     let images = tokio::spawn(stopping.clone().run_until_cancelled_owned(Arc::clone(&backend).watch_images()));
+    let volumes = Arc::clone(&backend).control_volumes(CsiPlugins::new(settings.csi_plugins.clone()));
+    let volumes = tokio::spawn(stopping.clone().run_until_cancelled_owned(volumes));
     let mut listeners = Vec::new();
     for address in addresses(&settings) {
         listeners.push(address.bind().await?);
@@ -128,6 +131,7 @@ async fn serve(settings: Arc<Settings>, matches: &ArgMatches, level: &LogLevel) 
         drop(swarm);
         drop(watcher.await);
         drop(images.await);
+        drop(volumes.await);
         drop(api.await);
         drop(worker);
         drop(runner.await);
@@ -152,8 +156,6 @@ async fn serve_clients(
 }
 
 fn worker_config(settings: &Settings, description: NodeDescription) -> WorkerConfig {
-    let log_driver =
-        LogDriver { name: "json-file".to_owned(), options: settings.log_options.iter().cloned().collect() };
     let usual = WorkerConfig::new(&settings.data_root, &settings.exec_root, runtime_binary());
     WorkerConfig {
         description,
@@ -162,7 +164,8 @@ fn worker_config(settings: &Settings, description: NodeDescription) -> WorkerCon
         cgroup_parent: settings.cgroup_parent.clone(),
         vip_translation: settings.vip_translation,
         mesh_forwarding: settings.mesh_forwarding,
-        default_log_driver: Some(log_driver),
+        csi_plugins: CsiPlugins::new(settings.csi_plugins.clone()),
+        default_log_driver: Some(settings.log_driver.clone()),
         prefer_offline_image: std::env::var("DOCKER_SERVICE_PREFER_OFFLINE_IMAGE").is_ok_and(|wish| wish == "1"),
         tunnel_key_age: settings.tunnel_key_age.unwrap_or(usual.tunnel_key_age),
         ..usual

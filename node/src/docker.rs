@@ -27,6 +27,7 @@ mod task_spec;
 #[cfg(test)]
 mod testing;
 mod usage;
+mod volume;
 mod word;
 
 pub use authority::{Roots, root_wish};
@@ -47,4 +48,5 @@ pub use service::{insert_defaults, keep_bindings, service, service_spec};
 pub use simulation::{script, simulation};
 pub use task::task;
 pub use usage::container_stats;
+pub use volume::{cluster_volume, task_volumes, volume_spec};
 pub use word::{WordError, timestamp};

@@ -4,7 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use nix::sys::utsname::uname;
-use shoal_proto::model::{GenericResources, NodeCertificate, NodeDescription, Platform, Plugin, ResourceReservations};
+use shoal_proto::model::{
+    GenericResources, LOG_DRIVERS, NodeCertificate, NodeDescription, Platform, Plugin, ResourceReservations,
+};
 
 /// What this host is and has. Found out at the start; a host's name may change later.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -48,6 +50,8 @@ impl HostFacts {
     #[must_use]
     pub fn description(&self, engine_labels: &[(String, String)]) -> NodeDescription {
         let plugin = |kind: &str, name: &str| Plugin { kind: kind.to_owned(), name: name.to_owned() };
+        let logs = LOG_DRIVERS.map(|name| plugin("Log", name));
+        let networks = ["bridge", "host", "ipvlan", "macvlan", "overlay"].map(|name| plugin("Network", name));
         NodeDescription {
             hostname: self.hostname.clone(),
             platform: Platform { architecture: self.machine.clone(), os: "linux".to_owned() },
@@ -59,18 +63,12 @@ impl HostFacts {
             generic: GenericResources::new(),
             engine_version: env!("CARGO_PKG_VERSION").to_owned(),
             engine_labels: engine_labels.iter().cloned().collect(),
-            plugins: vec![
-                plugin("Log", "json-file"),
-                plugin("Log", "none"),
-                plugin("Network", "bridge"),
-                plugin("Network", "host"),
-                plugin("Network", "overlay"),
-                plugin("Volume", "local"),
-            ],
+            plugins: logs.into_iter().chain(networks).chain([plugin("Volume", "local")]).collect(),
             // The worker's session knows them.
             tunnel_keys: Vec::new(),
             certificate: NodeCertificate::default(),
             routes: Vec::new(),
+            csi: Default::default(),
         }
     }
 }

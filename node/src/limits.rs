@@ -65,3 +65,14 @@ pub const IMAGE_ROUND: Duration = Duration::from_secs(5);
 pub const IMAGES_ASKED: usize = 8;
 /// See [`IMAGES_ASKED`].
 pub const IMAGE_ANSWER: Duration = Duration::from_secs(20);
+
+/// Calls of CSI controllers side by side: clouds limit how fast they are asked.
+pub const VOLUME_CALLS: usize = 16;
+
+/// From one that failed to the next for its volume, doubling each time; also how soon a new leader takes them up.
+pub const VOLUME_RETRY: Duration = Duration::from_secs(1);
+/// See [`VOLUME_RETRY`].
+pub const VOLUME_RETRY_MAX: Duration = Duration::from_secs(30);
+
+/// Things that are wrong with one request and are told: people read no more.
+pub const REFUSALS_TOLD: usize = 20;

@@ -17,7 +17,7 @@ use flags::{FLAGS, Use};
 pub use flags::{SIMULATE, command};
 use value::Values;
 
-use shoal_proto::model::{Cidr, GenericAmount, GenericResources};
+use shoal_proto::model::{Cidr, GenericAmount, GenericResources, LogDriver, LogWish};
 use shoal_worker::network::Mechanism;
 
 use crate::limits::KEY_AGES;
@@ -57,8 +57,10 @@ pub struct Settings {
     pub labels: Vec<(String, String)>,
     /// What the host has beside processors and memory.
     pub generic: GenericResources,
-    /// Default options of container logs.
-    pub log_options: Vec<(String, String)>,
+    /// The sockets of CSI plugins, by name.
+    pub csi_plugins: Vec<(String, PathBuf)>,
+    /// For containers that name none.
+    pub log_driver: LogDriver,
     /// Age at which the key of encrypted networks is replaced; `None`: the worker's own.
     pub tunnel_key_age: Option<Duration>,
     /// What to warn about once logging is set up.
@@ -113,6 +115,7 @@ impl Settings {
             (true, _) => "debug".to_owned(),
             (false, level) => parse_log_level(level.unwrap_or("info"))?,
         };
+        let mut warnings = warnings(values)?;
         Ok(Self {
             data_root: path("data-root", "/var/lib/shoal"),
             exec_root: path("exec-root", "/run/shoal"),
@@ -134,9 +137,10 @@ impl Settings {
             advertise_default: values.last("swarm-default-advertise-addr").map(str::to_owned),
             labels: parse_pairs("--label", &values.all("label"))?,
             generic: parse_generic(&values.all("node-generic-resource"))?,
-            log_options: parse_pairs("--log-opt", &values.all("log-opt"))?,
+            csi_plugins: parse_sockets("--csi-plugin", &values.all("csi-plugin"))?,
+            log_driver: parse_log_driver(values, &mut warnings)?,
             tunnel_key_age: values.last("tunnel-key-age").map(parse_key_age).transpose()?,
-            warnings: warnings(values)?,
+            warnings,
         })
     }
 }
@@ -245,6 +249,20 @@ fn parse_pairs(name: &str, pairs: &[String]) -> Result<Vec<(String, String)>, Se
         }),
     };
     pairs.iter().map(parse).collect()
+}
+
+/// A file that was written for dockerd may name a driver or an option that is not here; the daemon starts all the same.
+fn parse_log_driver(values: &Values, warnings: &mut Vec<String>) -> Result<LogDriver, SettingsError> {
+    let name = values.last("log-driver").unwrap_or("json-file").to_owned();
+    let driver = LogDriver { name, options: parse_pairs("--log-opt", &values.all("log-opt"))?.into_iter().collect() };
+    let Err(wrong) = LogWish::read(&driver) else { return Ok(driver) };
+    warnings.push(format!("logs of containers are kept by the driver local: {}", wrong.join("; ")));
+    Ok(LogDriver { name: "local".to_owned(), ..LogDriver::default() })
+}
+
+fn parse_sockets(name: &str, pairs: &[String]) -> Result<Vec<(String, PathBuf)>, SettingsError> {
+    let socket = |(key, place): (String, String)| (key, PathBuf::from(place.trim_start_matches("unix://")));
+    Ok(parse_pairs(name, pairs)?.into_iter().map(socket).collect())
 }
 
 /// `gpu=2` says how many there are, `gpu=GPU-1a` names one; several may stand in one word, apart by commas.

@@ -29,4 +29,9 @@ pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 )]
 pub mod grpc {
     tonic::include_proto!("shoal.v1");
+
+    /// Those of `proto/csi.proto`, for plugins of storage.
+    pub mod csi {
+        tonic::include_proto!("csi.v1");
+    }
 }

@@ -17,6 +17,7 @@ mod guest;
 mod id;
 mod lease;
 mod log;
+mod log_options;
 mod meta;
 mod network;
 mod node;
@@ -28,6 +29,7 @@ mod task;
 mod traffic;
 mod tunnel;
 mod verification;
+mod volume;
 
 pub use assignment::{
     AssignmentDiff, AssignmentSet, Drained, GuestDiff, HostAttachment, NetworkAssignment, NetworkService, NetworkTask,
@@ -54,9 +56,10 @@ pub use foresight::{
 };
 pub use generic::{GenericAmount, GenericResources};
 pub use guest::{Guest, GuestPlace, GuestWish};
-pub use id::{ClusterId, GuestId, Id, IdError, NetworkId, NodeId, PayloadId, ServiceId, TaskId};
+pub use id::{ClusterId, GuestId, Id, IdError, NetworkId, NodeId, PayloadId, ServiceId, TaskId, VolumeId};
 pub use lease::{AT_MOST_ONE, LEASE, LEASE_OVER};
 pub use log::{LogOptions, LogRequest, LogRequestId, LogResume, LogTarget};
+pub use log_options::{LOG_DRIVERS, LOG_FILES_MAX, LogAddress, LogFormat, LogWish, SyslogHeader};
 pub use meta::{Labels, Meta, Timestamp, Version};
 pub use network::{
     AddressFamilies, IpamConfig, Listening, LocalDriver, LocalNetwork, Network, NetworkDriver, NetworkSpec, PathFaults,
@@ -82,3 +85,8 @@ pub use task::{NetworkAttachment, PortStatus, Task, TaskExit, TaskState, TaskSta
 pub use traffic::{EndpointState, TaskEndpoint, TaskTraffic};
 pub use tunnel::{TunnelKey, TunnelKeyError};
 pub use verification::{EndpointDigest, HostState, HostVerification, Verification};
+pub use volume::{
+    CsiNode, Publication, PublicationState, ReleasedVolumes, Topology, Volume, VolumeAccess, VolumeAssignment,
+    VolumeBrief, VolumeFileSystem, VolumeInfo, VolumeOrder, VolumeOutcome, VolumeScope, VolumeSharing, VolumeSpec,
+    VolumeUse,
+};

@@ -100,6 +100,7 @@ fn change(change: &shoal_manager_core::Change) -> String {
         },
         Change::Network(_) => "network".to_owned(),
         Change::Payload(_) => "payload".to_owned(),
+        Change::Volume(_) => "volume".to_owned(),
         Change::Cluster(_) => "cluster".to_owned(),
     }
 }

@@ -18,8 +18,8 @@ use std::time::Duration;
 use shoal_manager_core::store::Tables;
 use shoal_manager_core::{Answer, Output, RequestId};
 use shoal_proto::model::{
-    ClusterSpec, GenericAmount, GenericResources, Id, NodeCertificate, NodeDescription, NodeId, NodeState, Platform,
-    Plugin, ResourceReservations, ServiceId, Task, TaskId, Timestamp,
+    ClusterSpec, GenericAmount, GenericResources, Id, NodeDescription, NodeId, NodeState, Platform, Plugin,
+    ResourceReservations, ServiceId, Task, TaskId, Timestamp,
 };
 use shoal_worker_core::{Action, WorkerCore};
 
@@ -220,10 +220,8 @@ fn description(number: usize) -> NodeDescription {
         },
         engine_version: "1".to_owned(),
         engine_labels: [("disk", disk), ("rack", rack)].map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
-        plugins: vec![Plugin { kind: "Network".to_owned(), name: "overlay".to_owned() }],
-        tunnel_keys: Vec::new(),
-        certificate: NodeCertificate::default(),
-        routes: Vec::new(),
+        plugins: ["host", "overlay"].map(|name| Plugin { kind: "Network".to_owned(), name: name.to_owned() }).into(),
+        ..NodeDescription::default()
     }
 }
 

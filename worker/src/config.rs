@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use shoal_proto::model::{LogDriver, NodeDescription, Ulimit};
 
+use crate::csi::CsiPlugins;
 use crate::limits::TUNNEL_KEY_AGE;
 use crate::network::Mechanism;
 
@@ -31,6 +32,8 @@ pub struct WorkerConfig {
     pub mesh_forwarding: Mechanism,
     /// Resource limits of containers whose spec does not name them.
     pub default_ulimits: Vec<Ulimit>,
+    /// Who mounts cluster volumes.
+    pub csi_plugins: CsiPlugins,
     /// Where output goes when the spec does not say; json-file without rotation when absent.
     pub default_log_driver: Option<LogDriver>,
     /// Ask a local image before the registry (`DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1`).
@@ -58,6 +61,7 @@ impl WorkerConfig {
             vip_translation: Mechanism::default(),
             mesh_forwarding: Mechanism::default(),
             default_ulimits: Vec::new(),
+            csi_plugins: CsiPlugins::default(),
             default_log_driver: None,
             prefer_offline_image: false,
             tunnel_key_age: TUNNEL_KEY_AGE,

@@ -10,6 +10,7 @@
 
 pub mod config;
 pub mod container;
+pub mod csi;
 mod disk;
 mod error;
 pub mod events;

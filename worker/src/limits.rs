@@ -60,8 +60,6 @@ pub(crate) const EXECS_REMEMBERED: usize = 1024;
 pub(crate) const LOG_CHUNK_BYTES: usize = 64 << 10;
 /// Longest line of a log file that is read: 16 KiB of output, each byte escaped to six, and its attributes.
 pub(crate) const LOG_LINE_BYTES_MAX: usize = 256 << 10;
-/// Rotated log files that are looked for.
-pub(crate) const LOG_FILES_MAX: u32 = 1000;
 /// Requests for logs that wait for the publisher, which takes them at once; what finds no room is asked for again.
 pub(crate) const LOG_REQUESTS_WAITING: usize = 64;
 /// Readings of logs at a time: each holds a connection, and some open files for each container.
@@ -122,3 +120,30 @@ pub(crate) const PROBE_FRAMES_A_TURN: usize = 320;
 
 /// Age at which the key of encrypted networks is replaced: dockerd's.
 pub(crate) const TUNNEL_KEY_AGE: Duration = Duration::from_secs(12 * 60 * 60);
+
+/// How long a CSI plugin may take: a cloud attaches a disk, or a file system is made, in a minute or two.
+pub(crate) const CSI_ANSWER: Duration = Duration::from_secs(120);
+
+/// Bytes of its answer, which enters the managers' log: CSI allows 4 KiB a map.
+pub(crate) const CSI_ANSWER_BYTES: usize = 16 << 10;
+
+/// From a call of it that failed to the next.
+pub(crate) const CSI_RETRY: Duration = Duration::from_secs(2);
+
+/// How often it is looked whether containers still have a volume that another host waits for.
+pub(crate) const CSI_LOOK: Duration = Duration::from_millis(100);
+
+/// How long a task waits for a cluster volume before its status says so. It can't be stopped meanwhile.
+pub(crate) const VOLUME_AWAITED: Duration = Duration::from_secs(20);
+
+/// How often a log is looked at where the kernel has no more watchers to give: 128 a user, unless that is raised.
+pub(crate) const LOG_POLL: Duration = Duration::from_millis(250);
+
+/// How long a collector of logs may take for a connection or a line.
+pub(crate) const LOG_SINK_ANSWER: Duration = Duration::from_secs(30);
+
+/// From a line that it did not take to the next attempt.
+pub(crate) const LOG_SINK_RETRY: Duration = Duration::from_secs(1);
+
+/// How often it is noted which lines were sent: after a kill, those of so long are sent again.
+pub(crate) const LOG_CURSOR_SAVED: Duration = Duration::from_secs(1);

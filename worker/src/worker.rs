@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::container::{ContainerDefaults, LocalContainers, LocalContainersParts};
+use crate::csi::{ClusterVolumes, Mounter, VOLUMES_FOLDER};
 use crate::events::{LocalEventFeed, LocalEvents};
 use crate::executor::{Driver, DriverHandle, DriverParts, Hands, StoreImages, SwarmEndpoints};
 use crate::image::{ImageStore, StoreConfig};
@@ -47,6 +48,7 @@ struct Parts {
     images: ImageStore,
     containers: LocalContainers,
     volumes: Volumes,
+    cluster_volumes: ClusterVolumes,
     persons: Persons,
     events: LocalEvents,
     /// What the managers said last; empty outside a swarm.
@@ -79,6 +81,8 @@ impl Worker {
     /// Serves until all handles are gone. Containers live on.
     pub async fn run(self) {
         let Self { config, parts, mut requests, events, swarm, driver, persons } = self;
+        let (volumes, plugins) = (parts.cluster_volumes.clone(), config.csi_plugins.clone());
+        let mounter = Mounter::new(volumes, plugins, parts.containers.clone(), config.exec_root.join(VOLUMES_FOLDER));
         let mut membership = Membership { config, parts, events, swarm, driver };
         let serving = async {
             while let Some(request) = requests.recv().await {
@@ -88,6 +92,7 @@ impl Worker {
         // What follows the ends of persons' containers goes on beside, as long as the worker is served.
         tokio::select! {
             () = serving => {}
+            () = mounter.run() => {}
             () = async { persons.run().await; std::future::pending().await } => {}
         }
     }
@@ -149,7 +154,12 @@ impl Membership {
         let guests = self.parts.persons.join_swarm(networks.clone(), &told).await.map_err(WorkerError::Networks)?;
         let own = self.parts.persons.networks().clone();
         let endpoints = SwarmEndpoints::new(networks, session.node, Resolver::spawn(), own);
-        let hands = Hands::new(Arc::new(images), Arc::new(endpoints.clone()), Arc::new(self.parts.containers.clone()));
+        let hands = Hands::new(
+            Arc::new(images),
+            Arc::new(endpoints.clone()),
+            Arc::new(self.parts.containers.clone()),
+            self.parts.cluster_volumes.clone(),
+        );
         let parts = DriverParts {
             config: CoreConfig::new(session.node, self.config.description.clone()),
             hands,
@@ -174,6 +184,7 @@ impl Membership {
         };
         self.parts.persons.networks().leave_swarm().await.map_err(WorkerError::Networks)?;
         driver.leave().await?;
+        self.parts.cluster_volumes.leave();
         self.swarm = None;
         // The driver ends with what it answered.
         while self.driver.join_next().await.is_some() {}
@@ -221,7 +232,18 @@ impl Parts {
         let told = (events.clone(), assignments.clone());
         let (persons, keeper) =
             Persons::open(containers.clone(), images.clone(), roots, told).map_err(WorkerError::Persons)?;
-        Ok((Self { images, containers, volumes, persons, events, assignments }, keeper))
+        Ok((
+            Self {
+                images,
+                containers,
+                volumes,
+                cluster_volumes: ClusterVolumes::default(),
+                persons,
+                events,
+                assignments,
+            },
+            keeper,
+        ))
     }
 }
 

@@ -9,7 +9,7 @@ use crate::error::{EXIT_DONE, Error};
 use crate::flags::FlagError;
 use crate::flags::pair::{Pair, label, to_map};
 use crate::flags::word::word;
-use crate::output::console::print_line;
+use crate::output::console::{note, print_line};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
@@ -60,6 +60,11 @@ pub(crate) async fn change_roles(client: &Client, names: &[String], role: NodeRo
             NodeRole::Manager => format!("Node {name} promoted to a manager in the swarm."),
             NodeRole::Worker => format!("Manager {name} demoted in the swarm."),
         })?;
+    }
+    // The daemon that was asked may be no manager any more.
+    let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await.unwrap_or_default();
+    if nodes.iter().filter(|node| node.spec.role == NodeRole::Manager).count() == 2 {
+        note("WARNING: the swarm has two managers: the loss of either stops all changes; promote a third");
     }
     Ok(EXIT_DONE)
 }

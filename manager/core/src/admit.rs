@@ -16,6 +16,7 @@ mod service;
 mod subnets;
 mod task;
 mod templates;
+mod volume;
 
 pub(crate) use cluster::check_cluster;
 pub use image_watch::{WATCH_IMAGE, watch_interval};
@@ -26,6 +27,7 @@ pub(crate) use payload::{
     is_payload_outlived,
 };
 pub(crate) use service::{check_service, check_service_change};
+pub(crate) use volume::{check_volume, check_volume_removal};
 
 use serde::Serialize;
 use shoal_proto::codec;

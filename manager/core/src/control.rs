@@ -5,6 +5,7 @@ mod lookup;
 mod payloads;
 mod read;
 mod removal;
+mod volumes;
 mod write;
 
 pub(crate) use lookup::{find_network, find_node, find_payload, find_service, find_task, find_task_in_slot};

@@ -30,6 +30,7 @@ pub mod succession;
 pub mod suspicion;
 pub mod timetable;
 pub mod update;
+pub mod volumes;
 
 pub(crate) use execute::execute;
 pub use plan::{Plan, Step};

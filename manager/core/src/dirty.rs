@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use shoal_proto::model::{Node, NodeId, Service, ServiceId, Task, TaskState};
+use shoal_proto::model::{Node, NodeId, Service, ServiceId, Task, TaskState, VolumeId};
 
 use crate::deciders::scheduler::wants_balance;
 use crate::limits::SWEEP_WORK;
@@ -21,6 +21,8 @@ pub(crate) struct Dirty {
     pub(crate) slots: BTreeSet<SlotKey>,
     /// See whether their tasks still fit.
     pub(crate) nodes: BTreeSet<NodeId>,
+    /// See who has these cluster volumes, and where they should be.
+    pub(crate) volumes: BTreeSet<VolumeId>,
     /// Give out ports and addresses.
     pub(crate) allocate: bool,
     /// To all services, also to those that have not changed: the networks have.
@@ -38,6 +40,7 @@ impl Dirty {
         self.services.is_empty()
             && self.slots.is_empty()
             && self.nodes.is_empty()
+            && self.volumes.is_empty()
             && !self.allocate
             && !self.place
             && !self.balance
@@ -61,6 +64,10 @@ impl Dirty {
             Change::Node(node) => self.mark_node(node, tables),
             Change::Service(service) => self.mark_service(service, tables),
             Change::Network(_) => (self.allocate, self.serve_all) = (true, true),
+            Change::Volume(volume) => {
+                self.volumes.extend(volume.id(|volume| volume.id));
+                self.place = true;
+            }
             // Nothing is decided by them.
             Change::Payload(_) => {}
             Change::Cluster(cluster) => {
@@ -92,6 +99,7 @@ impl Dirty {
         }
         self.services.insert(task.service);
         self.slots.insert((task.service, Slot::of(task)));
+        self.volumes.extend(tables.task_volumes(task).map(|volume| volume.id));
         let state = after.map(|task| task.status.state);
         self.allocate |= state == Some(TaskState::New);
         // It waits for a node, or has made room for another.
@@ -115,6 +123,7 @@ impl Dirty {
             return;
         }
         self.nodes.insert(id);
+        self.volumes.extend(tables.node_volumes(id).map(|volume| volume.id));
         self.place = true;
         self.balance = true;
         self.services.extend(tables.global_services());
@@ -162,6 +171,7 @@ impl Sweep {
                     }
                     None => {
                         dirty.balance = true;
+                        dirty.volumes.extend(tables.volumes().map(|volume| volume.id));
                         Self::Nodes(None)
                     }
                 },

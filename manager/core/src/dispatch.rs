@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    NetworkId, Node, NodeId, NodeState, PayloadId, Revision, Service, ServiceId, Task, Timestamp,
+    NetworkId, Node, NodeId, NodeState, PayloadId, Revision, Service, ServiceId, Task, Timestamp, Volume,
 };
 
 use crate::output::{Change, CloseReason, Difference};
@@ -174,9 +174,20 @@ impl Dispatcher {
             Change::Network(_) | Change::Cluster(_) => self.directory.stale.networks = true,
             // The data never changes, and one that tasks refer to stays.
             Change::Payload(_) => {}
+            Change::Volume(volume) => self.follow_volume(volume),
             Change::Node(node) => return self.follow_node(node, tables),
         }
         None
+    }
+
+    fn follow_volume(&mut self, volume: &Difference<Volume>) {
+        let versions = [volume.before.as_deref(), volume.after.as_deref()];
+        for node in versions.into_iter().flatten().flat_map(|volume| volume.publications.keys()) {
+            let [was, is] = versions.map(|volume| volume?.publications.get(node));
+            if was != is {
+                self.stir(*node, |stale| stale.volumes = true);
+            }
+        }
     }
 
     fn follow_node(&mut self, node: &Difference<Node>, tables: &Tables) -> Option<Output> {

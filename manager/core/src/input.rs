@@ -7,8 +7,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{
     Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, GuestId, GuestWish, JoinTokens, NodeDescription,
-    NodeId, PathFaults, PayloadId, Revision, Role, RootCa, Sensitive, SensitiveBytes, Shortage, TaskReport, Timestamp,
-    Verification,
+    NodeId, PathFaults, PayloadId, ReleasedVolumes, Revision, Role, RootCa, Sensitive, SensitiveBytes, Shortage,
+    TaskReport, Timestamp, Verification,
 };
 
 use crate::Member;
@@ -119,6 +119,15 @@ pub enum Input {
         session: SessionId,
         /// All of it.
         shortage: Shortage,
+    },
+    /// A worker has unmounted cluster volumes.
+    VolumesReleased {
+        /// Which.
+        node: NodeId,
+        /// On which session.
+        session: SessionId,
+        /// All that it was told to, and has.
+        volumes: ReleasedVolumes,
     },
     /// The node got a certificate with this role.
     CertificateRole {

@@ -390,3 +390,18 @@ pub const RUNS_SETTLED_AT_ONCE: usize = 1000;
 
 /// The least time between two questions to a registry for a service that follows its image's tag.
 pub const IMAGE_WATCH_MIN: Duration = Duration::from_secs(10);
+
+/// Cluster volumes of a swarm: a list of all is one answer.
+pub const VOLUMES_MAX: usize = 10_000;
+
+/// Tasks that have one cluster volume at once: they stand in its record, which is written whole.
+pub const VOLUME_USERS_MAX: usize = 2000;
+
+/// Bytes of the name of a cluster volume, and of its group: CSI's limit of strings.
+pub const VOLUME_NAME_LENGTH: usize = 128;
+
+/// Bytes of all secrets of a cluster volume: CSI's limit of maps.
+pub const VOLUME_SECRET_BYTES: usize = 4096;
+
+/// Addresses that a status names of a port which is bound to an interface: one of each family.
+pub const ADDRESSES_A_PORT: usize = 2;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use shoal_proto::codec::CodecError;
 use shoal_proto::model::{
     AssignmentDiff, Cluster, ClusterId, ControlError, ControlReply, Network, NetworkId, Node, NodeId, Payload,
-    PayloadId, Role, Service, ServiceId, Task, TaskId,
+    PayloadId, Role, Service, ServiceId, Task, TaskId, Volume, VolumeId,
 };
 
 use crate::store::Image;
@@ -252,6 +252,8 @@ pub enum Change {
     Network(Difference<Network>),
     /// A secret or a config.
     Payload(Difference<Payload>),
+    /// A cluster volume.
+    Volume(Difference<Volume>),
     /// A task.
     Task(Difference<Task>),
 }
@@ -275,4 +277,5 @@ pub enum ObjectKey {
     Service(ServiceId),
     Task(TaskId),
     Payload(PayloadId),
+    Volume(VolumeId),
 }

@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_proto::model::{NodeId, Service, ServiceId, ServiceMode, TaskState, Timestamp};
+use shoal_proto::model::{NodeId, Service, ServiceId, ServiceMode, TaskState, Timestamp, Volume, VolumeId};
 
 use crate::deciders::allocator::Cursor;
 use crate::deciders::memory::Memory;
 use crate::deciders::{
-    Plan, Step, allocator, enforcer, global, job, reaper, replicated, restart, scheduler, timetable, update,
+    Plan, Step, allocator, enforcer, global, job, reaper, replicated, restart, scheduler, timetable, update, volumes,
 };
 use crate::dirty::Dirty;
 use crate::limits::PLAN_STEPS;
@@ -73,11 +73,15 @@ pub(crate) fn pass<F: Field>(field: &mut F, dirty: &mut Dirty) -> Result<(), F::
         // Services that are left have perhaps changed, too.
         dirty.allocate = !allocate(field, changed)? || !dirty.services.is_empty();
     }
+    // Around the scheduler: a volume stays on its node for a task that follows another there.
+    let changed_volumes = std::mem::take(&mut dirty.volumes);
+    tend(field, &changed_volumes, volumes::decide_users)?;
     if place {
         let plan = scheduler::decide(field.tables(), field.memory(), field.now());
         dirty.place = plan.is_full();
         field.perform(plan)?;
     }
+    tend(field, &changed_volumes, volumes::decide_publications)?;
     if std::mem::take(&mut dirty.balance) {
         let plan = scheduler::rebalance(field.tables(), field.memory(), field.now());
         field.perform(plan)?;
@@ -99,8 +103,26 @@ pub(crate) fn replace_lost<F: Field>(field: &mut F, services: BTreeSet<ServiceId
         }
     }
     give(field, allocator::decide_tasks)?;
-    let plan = scheduler::decide(field.tables(), field.memory(), field.now());
-    field.perform(plan)
+    loop {
+        let waiting = |field: &F| field.tables().unplaced_tasks().filter(|task| task.has_cluster_volumes()).count();
+        let (before, plan) = (waiting(field), scheduler::decide(field.tables(), field.memory(), field.now()));
+        field.perform(plan)?;
+        if waiting(field) == before {
+            return Ok(());
+        }
+    }
+}
+
+fn tend<F: Field>(
+    field: &mut F,
+    volumes: &BTreeSet<VolumeId>,
+    decide: fn(&Tables, &Volume) -> Plan,
+) -> Result<(), F::Stop> {
+    for id in volumes {
+        let plan = field.tables().volume(*id).map(|volume| decide(field.tables(), volume));
+        field.perform(plan.unwrap_or_default())?;
+    }
+    Ok(())
 }
 
 /// Brings one service to what is wished of it, as far as that can be done now. False: there was more than one plan holds.

@@ -18,6 +18,7 @@ mod shared;
 mod slot;
 mod standing;
 mod tables;
+mod volumes;
 
 pub use command::{Command, TaskPatch, TaskRecord, Write};
 pub use draft::{Draft, Sealed};

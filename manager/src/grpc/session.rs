@@ -187,6 +187,11 @@ impl Session {
                 let shortage = Shortage { processors: told.processors, memory: told.memory, disk: told.disk };
                 Input::Shortage { node, session, shortage }
             }
+            WorkerKind::VolumesReleased(released) => {
+                let volumes = decode(&released.volumes)
+                    .map_err(|error| Status::invalid_argument(format!("released volumes can't be read: {error}")))?;
+                Input::VolumesReleased { node, session, volumes }
+            }
             WorkerKind::Verified(verified) => {
                 let verification: Verification = decode(&verified.verification)
                     .map_err(|error| Status::invalid_argument(format!("a verification can't be read: {error}")))?;

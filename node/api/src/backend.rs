@@ -23,10 +23,11 @@ use crate::types::{
     AuthConfig, AuthStatus, BackupRequest, BackupSummary, Config, ConfigSpec, ContainerInspect, ContainerSummary,
     DiskUsage, DistributionInspect, EventMessage, ExecCreateRequest, ExecInspect, ExecStartRequest, Filters, Forecast,
     HostVerification, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageSummary, InitRequest, JoinRequest,
-    LocalNodeState, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse, NetworkResource, Node, NodeSpec,
-    PlanRequest, ProgressMessage, RestoreQuery, Secret, SecretSpec, Service, ServiceCreateResponse, ServiceExplanation,
-    ServiceSpec, ServiceUpdateResponse, StringMap, Survival, Swarm, SwarmSpec, SystemInfo, SystemVersion, Task,
-    TaskEndpoint, TaskExplanation, Timestamp, Volume, VolumeCreateRequest, VolumeListResponse,
+    LocalNodeState, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse, NetworkResource, Node,
+    NodeAvailability, NodeSpec, PlanRequest, ProgressMessage, RestoreQuery, Secret, SecretSpec, Service,
+    ServiceCreateResponse, ServiceExplanation, ServiceSpec, ServiceUpdateResponse, StringMap, Survival, Swarm,
+    SwarmSpec, SystemInfo, SystemVersion, Task, TaskEndpoint, TaskExplanation, Timestamp, Volume, VolumeCreateRequest,
+    VolumeListResponse,
 };
 use crate::usage::{PruneQuery, UsageBackend};
 
@@ -285,6 +286,9 @@ pub trait NetworkBackend: Send + Sync + 'static {
 
     /// One that is there already is the answer.
     async fn create_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError>;
+
+    /// Of a cluster volume that was read at `version`.
+    async fn update_volume(&self, name: &str, version: u64, availability: NodeAvailability) -> Result<(), ApiError>;
 
     /// With `force`, one that is not there is no error.
     async fn remove_volume(&self, name: &str, force: bool) -> Result<(), ApiError>;

@@ -7,7 +7,8 @@ use shoal_manager::{LogLines, ManagerHandle};
 use shoal_proto::model::{
     Cluster, ControlError, ControlErrorKind, ControlReply, ControlRequest, Forecast, HostVerification, LogOptions,
     LogTarget, Network, NetworkId, NodeView, Payload, PayloadId, PayloadKind, ServiceExplanation, ServiceId,
-    ServiceView, Survival, Task, TaskEndpoint, TaskExplanation, TaskFilter, WhatIf,
+    ServiceView, Survival, Task, TaskEndpoint, TaskExplanation, TaskFilter, Volume, VolumeBrief, VolumeOrder,
+    VolumeSpec, WhatIf,
 };
 
 use crate::docker::{Roots, WordError};
@@ -182,6 +183,27 @@ impl Control {
     pub(super) async fn create_payload(&self, request: ControlRequest) -> Result<PayloadId, ApiError> {
         match self.ask(request).await? {
             ControlReply::PayloadCreated { payload } => Ok(payload),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(super) async fn volumes(&self) -> Result<Vec<Volume>, ApiError> {
+        match self.ask(ControlRequest::ListVolumes).await? {
+            ControlReply::Volumes(volumes) => Ok(volumes),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(super) async fn create_volume(&self, spec: VolumeSpec) -> Result<Volume, ApiError> {
+        match self.ask(ControlRequest::CreateVolume { spec: Box::new(spec) }).await? {
+            ControlReply::Volume(volume) => Ok(*volume),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(super) async fn volume_orders(&self) -> Result<Vec<(VolumeBrief, VolumeOrder)>, ApiError> {
+        match self.ask(ControlRequest::ListVolumeOrders).await? {
+            ControlReply::VolumeOrders(orders) => Ok(orders),
             other => Err(unexpected(&other)),
         }
     }

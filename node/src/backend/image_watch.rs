@@ -27,8 +27,7 @@ impl Daemon {
         round.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             round.tick().await;
-            let control = self.control().ok().filter(|control| control.manager().local_status().is_leader);
-            let Some(control) = control else {
+            let Some(control) = self.leading() else {
                 looked.clear();
                 continue;
             };

@@ -124,6 +124,21 @@ impl ImageBackend for Daemon {
     }
 }
 
+impl Daemon {
+    /// Has a registry check credentials. Clients name it as a host or by a URL; none: the usual one.
+    pub(super) async fn log_in(&self, auth: AuthConfig) -> Result<(), ApiError> {
+        let host = auth.server_address.rsplit("://").next().and_then(|rest| rest.split('/').next()).unwrap_or_default();
+        // Before a repository, a name without a dot or a port would count as a part of it.
+        if !host.is_empty() && !host.contains(['.', ':']) && host != "localhost" {
+            return Err(ApiError::invalid_parameter(format!(
+                "{host} is no registry's name: add its domain or its port"
+            )));
+        }
+        let there = parse(format!("{host}/any").trim_start_matches('/'))?;
+        self.images().log_in(&there, registry_auth(auth)).await.map_err(|error| image_error(&error))
+    }
+}
+
 fn parse(text: &str) -> Result<Reference, ApiError> {
     Reference::parse(text).map_err(|error| ApiError::invalid_parameter(chain(&error)))
 }

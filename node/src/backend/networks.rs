@@ -5,10 +5,12 @@ use std::net::{IpAddr, Ipv4Addr};
 use async_trait::async_trait;
 use shoal_api::types::{
     Filters, HostVerification, IpamConfig, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse,
-    NetworkResource, Volume, VolumeCreateRequest, VolumeListResponse,
+    NetworkResource, NodeAvailability, Volume, VolumeCreateRequest, VolumeListResponse,
 };
 use shoal_api::{ApiError, ErrorKind, NetworkBackend, NetworkInspectQuery, PruneQuery};
-use shoal_proto::model::{Cidr, ControlRequest, LocalDriver, Network, NetworkAssignment, NetworkId, TaskFilter};
+use shoal_proto::model::{
+    Cidr, ControlRequest, LocalDriver, Network, NetworkAssignment, NetworkId, TaskFilter, Version,
+};
 use shoal_worker::persons::PersonsError;
 
 use super::Daemon;
@@ -144,15 +146,31 @@ impl NetworkBackend for Daemon {
     }
 
     async fn create_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
-        self.create_local_volume(request)
+        if request.cluster_volume_spec.is_none() {
+            return self.create_local_volume(request);
+        }
+        let spec = docker::volume_spec(request).map_err(bad_word)?;
+        self.control()?.create_volume(spec).await.map(docker::cluster_volume)
+    }
+
+    async fn update_volume(&self, name: &str, version: u64, availability: NodeAvailability) -> Result<(), ApiError> {
+        let (reference, version, availability) =
+            (name.to_owned(), Version(version), docker::availability(availability));
+        self.control()?.done(ControlRequest::UpdateVolume { reference, version, availability }).await
     }
 
     async fn remove_volume(&self, name: &str, force: bool) -> Result<(), ApiError> {
-        self.remove_local_volume(name, force).await
+        let removed = match (self.remove_local_volume(name).await, self.control()) {
+            (Err(error), Ok(control)) if error.kind == ErrorKind::NotFound => {
+                control.done(ControlRequest::RemoveVolume { reference: name.to_owned(), force }).await
+            }
+            (removed, _) => removed,
+        };
+        removed.or_else(|error| if force && error.kind == ErrorKind::NotFound { Ok(()) } else { Err(error) })
     }
 
     async fn list_volumes(&self, filters: Filters) -> Result<VolumeListResponse, ApiError> {
-        self.local_volumes(&filters).await
+        self.all_volumes(&filters).await
     }
 }
 

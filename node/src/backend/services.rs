@@ -18,7 +18,7 @@ use shoal_proto::model::{
 };
 
 use super::Daemon;
-use super::control::bad_word;
+use super::control::{Control, bad_word};
 use crate::docker;
 
 #[async_trait]
@@ -111,14 +111,13 @@ impl ServiceBackend for Daemon {
             let labels = task.service_labels.clone().into_iter().collect();
             filters.matches_labels("label", &labels)
         });
-        let networks = control.networks().await?;
-        Ok(tasks.into_iter().map(|task| docker::task(task, &networks)).collect())
+        shown_tasks(&control, tasks).await
     }
 
     async fn inspect_task(&self, id: &str) -> Result<Task, ApiError> {
         let control = self.control()?;
         let task = control.task(id).await?;
-        Ok(docker::task(task, &control.networks().await?))
+        Ok(shown_tasks(&control, vec![task]).await?.remove(0))
     }
 
     async fn explain_task(&self, id: &str) -> Result<TaskExplanation, ApiError> {
@@ -204,6 +203,14 @@ fn desired_state(word: &str) -> Result<TaskState, ApiError> {
 fn is_current(task: &model::Task, service: &model::Service) -> bool {
     let host_ports = || service.spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
     task.spec_version == service.spec_version || (*task.spec == service.spec.task && host_ports().eq(&task.host_ports))
+}
+
+async fn shown_tasks(control: &Control, tasks: Vec<model::Task>) -> Result<Vec<Task>, ApiError> {
+    let networks = control.networks().await?;
+    let volumes =
+        if tasks.iter().any(model::Task::has_cluster_volumes) { control.volumes().await? } else { Vec::new() };
+    let shown = |task| Task { volumes: docker::task_volumes(&task, &volumes), ..docker::task(task, &networks) };
+    Ok(tasks.into_iter().map(shown).collect())
 }
 
 /// Credentials as the workers will show them to the registry.

@@ -9,7 +9,7 @@ use shoal_api::types::{
 };
 use shoal_api::{ApiError, ContainerBackend, ContainerListQuery, EventFeed, ImageBackend, ImageListQuery};
 use shoal_api::{SwarmMembership, SystemBackend};
-use shoal_proto::model::{Cluster, NodeView};
+use shoal_proto::model::{Cluster, LOG_DRIVERS, NodeView};
 use tokio::runtime::Handle;
 
 use super::Daemon;
@@ -75,7 +75,7 @@ impl SystemBackend for Daemon {
             plugins: PluginsInfo {
                 volume: names(&["local"]),
                 network: names(&["bridge", "host", "null", "overlay"]),
-                log: names(&["json-file", "none"]),
+                log: names(&LOG_DRIVERS),
                 ..PluginsInfo::default()
             },
             memory_limit: true,
@@ -91,7 +91,7 @@ impl SystemBackend for Daemon {
             // Tasks of the runtime are what goroutines are there.
             n_goroutines: u64::try_from(Handle::current().metrics().num_alive_tasks()).unwrap_or(u64::MAX),
             n_events_listener: u64::try_from(self.events.listeners()).unwrap_or(u64::MAX),
-            logging_driver: "json-file".to_owned(),
+            logging_driver: self.settings.log_driver.name.clone(),
             cgroup_driver: "cgroupfs".to_owned(),
             cgroup_version: facts.cgroup_version.to_string(),
             kernel_version: facts.kernel,
@@ -128,10 +128,9 @@ impl SystemBackend for Daemon {
         Ok(DiskUsage { layers_size, images, containers, volumes, ..DiskUsage::default() })
     }
 
-    async fn authenticate(&self, _auth: AuthConfig) -> Result<AuthStatus, ApiError> {
-        Err(ApiError::not_implemented(
-            "credentials can't be checked by this release: write them to the client's config.json; pulls use them from there",
-        ))
+    async fn authenticate(&self, auth: AuthConfig) -> Result<AuthStatus, ApiError> {
+        self.log_in(auth).await?;
+        Ok(AuthStatus { status: "Login Succeeded".to_owned(), ..AuthStatus::default() })
     }
 
     async fn events(&self, since: Option<Timestamp>) -> Result<EventFeed, ApiError> {

@@ -1,5 +1,7 @@
 //! Volumes of this host.
 
+use std::collections::BTreeSet;
+
 use shoal_api::types::{Filters, Volume, VolumeCreateRequest, VolumeListResponse, VolumeUsage};
 use shoal_api::{ApiError, ErrorKind};
 use shoal_worker::volumes::{self, DriverOptions, VolumeError};
@@ -11,15 +13,25 @@ use super::images::bytes;
 use crate::docker;
 
 impl Daemon {
-    pub(super) async fn local_volumes(&self, filters: &Filters) -> Result<VolumeListResponse, ApiError> {
+    /// On a manager the swarm's too, as far as the leader says them.
+    pub(super) async fn all_volumes(&self, filters: &Filters) -> Result<VolumeListResponse, ApiError> {
         let volumes = self.worker.volumes().list().map_err(|error| container_error(error.into()))?;
-        let shown = volumes.into_iter().map(shown);
+        let of_swarm = match self.control() {
+            Ok(control) if filters.matches("driver", |driver| driver != "local") => control.volumes().await,
+            _ => Ok(Vec::new()),
+        };
+        let warnings = of_swarm.as_ref().err().map(|error| vec![format!("cluster volumes are left out: {error}")]);
+        let of_swarm = of_swarm.unwrap_or_default();
+        let taken = of_swarm.iter().filter(|volume| !volume.users.is_empty()).map(|volume| volume.spec.name.clone());
+        let used: BTreeSet<String> = self.used_volumes().map(|(name, _)| name).chain(taken).collect();
+        let shown = volumes.into_iter().map(shown).chain(of_swarm.into_iter().map(docker::cluster_volume));
         let wanted = |volume: &Volume| {
             filters.matches_name("name", &volume.name)
                 && filters.matches_exact("driver", &volume.driver)
                 && filters.matches_labels("label", &volume.labels)
+                && filters.matches("dangling", |word| matches!(word, "true" | "1") != used.contains(&volume.name))
         };
-        Ok(VolumeListResponse { volumes: shown.filter(wanted).collect(), warnings: None })
+        Ok(VolumeListResponse { volumes: shown.filter(wanted).collect(), warnings })
     }
 
     /// All, with how many containers use them and how large they are.
@@ -39,12 +51,6 @@ impl Daemon {
     }
 
     pub(super) fn create_local_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
-        if request.cluster_volume_spec.is_some() {
-            return Err(ApiError::not_implemented(
-                "volumes of the whole swarm (CSI) are not part of Shoal yet: leave out --group, --scope, --sharing and the like; \
-                 -o type=nfs mounts a server's folder on whatever host needs it",
-            ));
-        }
         if !matches!(request.driver.as_str(), "" | "local") {
             return Err(volume_error(VolumeError::Driver(request.driver)));
         }
@@ -53,11 +59,8 @@ impl Daemon {
         self.worker.volumes().create(&request.name, &labels, options).map(shown).map_err(volume_error)
     }
 
-    pub(super) async fn remove_local_volume(&self, name: &str, force: bool) -> Result<(), ApiError> {
-        match self.worker.volumes().inspect(name) {
-            Err(VolumeError::NotFound(_)) if force => return Ok(()),
-            found => drop(found.map_err(volume_error)?),
-        }
+    pub(super) async fn remove_local_volume(&self, name: &str) -> Result<(), ApiError> {
+        self.worker.volumes().inspect(name).map_err(volume_error)?;
         let users: Vec<String> = self.used_volumes().filter(|(used, _)| used == name).map(|(_, user)| user).collect();
         if !users.is_empty() {
             let message = format!("remove {name}: volume is in use - [{}]", users.join(", "));

@@ -7,12 +7,13 @@ use shoal_proto::model::{
 };
 
 use super::secret::{references, shown_references};
-use super::word::{WordError, duration, nanoseconds, said};
+use super::word::{Refusals, WordError, duration, nanoseconds, said};
 
 /// The container that a client wants.
 pub(super) fn container_spec(spec: types::ContainerSpec) -> Result<ContainerSpec, WordError> {
-    refuse_absent(&spec)?;
-    Ok(ContainerSpec {
+    let mut wrong = Refusals::default();
+    wrong.take(refuse_absent(&spec));
+    let whole = ContainerSpec {
         image: spec.image,
         labels: spec.labels.into_iter().collect(),
         command: spec.command,
@@ -22,18 +23,19 @@ pub(super) fn container_spec(spec: types::ContainerSpec) -> Result<ContainerSpec
         dir: said(spec.dir),
         user: said(spec.user),
         groups: spec.groups,
-        privileges: privileges(spec.privileges)?,
+        privileges: wrong.take(privileges(spec.privileges)),
         init: spec.init,
         stop_signal: said(spec.stop_signal),
         tty: spec.tty,
         open_stdin: spec.open_stdin,
         read_only: spec.read_only,
-        mounts: spec.mounts.into_iter().map(mount).collect::<Result<_, _>>()?,
-        stop_grace_period: spec
-            .stop_grace_period
-            .map(|period| duration("TaskTemplate.ContainerSpec.StopGracePeriod", period))
-            .transpose()?,
-        health_check: spec.healthcheck.map(health_check).transpose()?,
+        mounts: wrong.all(spec.mounts.into_iter().map(mount)),
+        stop_grace_period: wrong.take(
+            spec.stop_grace_period
+                .map(|period| duration("TaskTemplate.ContainerSpec.StopGracePeriod", period))
+                .transpose(),
+        ),
+        health_check: wrong.take(spec.healthcheck.map(health_check).transpose()),
         hosts: spec.hosts,
         dns: spec.dns_config.map(dns).unwrap_or_default(),
         sysctls: spec.sysctls.into_iter().collect(),
@@ -44,12 +46,13 @@ pub(super) fn container_spec(spec: types::ContainerSpec) -> Result<ContainerSpec
             .into_iter()
             .map(|limit| Ulimit { name: limit.name, soft: limit.soft, hard: limit.hard })
             .collect(),
-        oom_score_adj: i32::try_from(spec.oom_score_adj).map_err(|_| {
+        oom_score_adj: wrong.take(i32::try_from(spec.oom_score_adj).map_err(|_| {
             WordError::new("TaskTemplate.ContainerSpec.OomScoreAdj", spec.oom_score_adj, "-1000 to 1000 is expected")
-        })?,
+        })),
         pull_credentials: None,
-        payloads: references(spec.secrets, spec.configs)?,
-    })
+        payloads: wrong.take(references(spec.secrets, spec.configs)),
+    };
+    wrong.or(whole)
 }
 
 fn refuse_absent(spec: &types::ContainerSpec) -> Result<(), WordError> {
@@ -113,9 +116,10 @@ pub(super) fn mount(mount: types::Mount) -> Result<Mount, WordError> {
             }
             MountKind::Tmpfs { options: tmpfs_options(mount.tmpfs_options.unwrap_or_default())? }
         }
+        Some(types::MountType::Cluster) => MountKind::Cluster { source: mount.source },
         Some(other) => {
             let name = format!("{other:?}").to_lowercase();
-            return Err(WordError::new(&format!("{FIELD}.Type"), name, "bind, volume or tmpfs is expected"));
+            return Err(WordError::new(&format!("{FIELD}.Type"), name, "bind, volume, tmpfs or cluster is expected"));
         }
     };
     let consistency = MountConsistency::of_word(&mount.consistency).ok_or_else(|| {
@@ -263,6 +267,7 @@ fn shown_mount(mount: Mount) -> types::Mount {
             volume_options: (options != VolumeOptions::default()).then(|| shown_volume_options(options)),
             ..shown
         },
+        MountKind::Cluster { source } => types::Mount { kind: Some(types::MountType::Cluster), source, ..shown },
         MountKind::Tmpfs { options } => types::Mount {
             kind: Some(types::MountType::Tmpfs),
             tmpfs_options: (options != TmpfsOptions::default()).then(|| types::TmpfsOptions {

@@ -7,7 +7,7 @@ use std::fmt::{Debug, Display};
 use shoal_api::types::{EventActor, EventMessage, StringMap};
 use shoal_manager::{Change, ChangeSet, Difference};
 use shoal_proto::model::{
-    Labels, Meta, Network, Node, Payload, Service, ServiceMode, Task, TaskState, Timestamp, UpdateState,
+    Labels, Meta, Network, Node, Payload, Service, ServiceMode, Task, TaskState, Timestamp, UpdateState, Volume,
 };
 
 /// The type of events that are shown only when they are asked for.
@@ -42,6 +42,7 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
             let payload = difference.after.as_deref().or(difference.before.as_deref())?;
             Some(event(payload.kind.word(), difference, now, (payload_facts, |_, _| ()), |_, _, _| ()))
         }
+        Change::Volume(difference) => Some(event("volume", difference, now, (volume_facts, |_, _| ()), |_, _, _| ())),
         Change::Cluster(_) => None,
     };
     set.changes.iter().filter_map(event).collect()
@@ -157,6 +158,10 @@ fn update_state(state: UpdateState) -> String {
 fn network_facts(network: &Network) -> Facts<'_> {
     let name = network.spec.name.clone();
     Facts { id: network.id.to_string(), name, labels: &network.spec.labels, meta: network.meta }
+}
+
+fn volume_facts(volume: &Volume) -> Facts<'_> {
+    Facts { id: volume.id.to_string(), name: volume.spec.name.clone(), labels: &volume.spec.labels, meta: volume.meta }
 }
 
 fn payload_facts(payload: &Payload) -> Facts<'_> {

@@ -79,5 +79,6 @@ fn filter(filter: PlacementFilter) -> &'static str {
         PlacementFilter::Platform => "platform",
         PlacementFilter::HostPort => "host-port",
         PlacementFilter::MaxReplicas => "max-replicas",
+        PlacementFilter::Volumes => "volumes",
     }
 }

@@ -103,7 +103,7 @@ pub fn network_resource(network: Network) -> types::NetworkResource {
     let config = network.subnets().map(|subnet| shown_ipam_config(&network, subnet)).collect();
     let has = |ipv4: bool| network.subnets().any(|subnet| subnet.address.is_ipv4() == ipv4);
     let is_users = network.is_users() || network.spec.ingress;
-    let driver = driver_name(&network.spec).to_owned();
+    let driver = network.spec.driver_name().to_owned();
     let (enable_ipv4, enable_ipv6) = (has(true) || network.subnet.is_none(), has(false));
     let configuration = network.spec.per_host.map(|own| own.configuration).unwrap_or_default();
     types::NetworkResource {
@@ -132,15 +132,6 @@ fn shown_ipam_config(network: &Network, subnet: Cidr) -> types::IpamConfig {
         ip_range: network.range(subnet).map(|range| range.to_string()).unwrap_or_default(),
         gateway: network.gateway(subnet).map(|gateway| gateway.to_string()).unwrap_or_default(),
         auxiliary_addresses: reserved.map(|(name, address)| (name.clone(), address.to_string())).collect(),
-    }
-}
-
-fn driver_name(spec: &NetworkSpec) -> &'static str {
-    match (&spec.per_host, spec.driver) {
-        (Some(own), _) => own.driver.name(),
-        (None, NetworkDriver::Overlay) => "overlay",
-        (None, NetworkDriver::Host) => "host",
-        (None, NetworkDriver::Bridge) => "bridge",
     }
 }
 
@@ -188,7 +179,7 @@ pub fn task_endpoint(endpoint: TaskEndpoint) -> types::TaskEndpoint {
 /// A network as tasks show what they are attached to.
 pub(super) fn attached_network(network: &Network) -> types::SwarmNetwork {
     let shown = meta(network.meta);
-    let driver = types::Driver { name: driver_name(&network.spec).to_owned(), ..types::Driver::default() };
+    let driver = types::Driver { name: network.spec.driver_name().to_owned(), ..types::Driver::default() };
     let config =
         |subnet: Cidr| types::SwarmIpamConfig { subnet: subnet.to_string(), ..types::SwarmIpamConfig::default() };
     let ipam = types::SwarmIpamOptions {

@@ -5,6 +5,7 @@ use shoal_proto::model::{Availability, NodeSpec, NodeState, NodeView, Reachabili
 
 use super::authority::Roots;
 use super::generic::shown_generic;
+use super::volume::shown_csi;
 use super::word::meta;
 
 /// What a client wants of a node.
@@ -56,13 +57,10 @@ pub fn node(view: NodeView, roots: &Roots) -> types::Node {
                 Role::Worker => types::NodeRole::Worker,
                 Role::Manager => types::NodeRole::Manager,
             },
-            availability: match node.spec.availability {
-                Availability::Active => types::NodeAvailability::Active,
-                Availability::Pause => types::NodeAvailability::Pause,
-                Availability::Drain => types::NodeAvailability::Drain,
-            },
+            availability: shown_availability(node.spec.availability),
         },
         description: types::NodeDescription {
+            csi_info: description.csi.into_iter().map(shown_csi).collect(),
             hostname: description.hostname,
             platform: types::Platform { architecture: description.platform.architecture, os: description.platform.os },
             resources: types::Resources {
@@ -99,4 +97,12 @@ pub fn node(view: NodeView, roots: &Roots) -> types::Node {
 fn short_of(shortage: Shortage) -> Vec<String> {
     let all = [("processors", shortage.processors), ("memory", shortage.memory), ("disk", shortage.disk)];
     all.iter().filter(|(_, is_short)| *is_short).map(|(name, _)| (*name).to_owned()).collect()
+}
+
+pub(super) fn shown_availability(availability: Availability) -> types::NodeAvailability {
+    match availability {
+        Availability::Active => types::NodeAvailability::Active,
+        Availability::Pause => types::NodeAvailability::Pause,
+        Availability::Drain => types::NodeAvailability::Drain,
+    }
 }

@@ -12,30 +12,32 @@ use shoal_proto::model::{
 };
 
 use super::task_spec::{network_attachment, shown_task_spec, task_spec};
-use super::word::{WordError, duration, meta, nanoseconds, port, timestamp, version};
+use super::word::{Refusals, WordError, duration, meta, nanoseconds, port, timestamp, version};
 
 /// What a client wants of a service.
 ///
 /// # Errors
 /// [`WordError`], naming the field.
 pub fn service_spec(spec: types::ServiceSpec) -> Result<ServiceSpec, WordError> {
-    let mut task = task_spec(spec.task_template)?;
-    let mode = mode(spec.mode)?;
+    let mut wrong = Refusals::default();
+    let mut task = wrong.take(task_spec(spec.task_template));
+    let mode = wrong.take(mode(spec.mode));
     if mode.is_job() && spec.update_config.is_some() {
-        return Err(WordError::new("UpdateConfig", "of a job", "Jobs may not have an update config"));
+        wrong.take::<()>(Err(WordError::new("UpdateConfig", "of a job", "Jobs may not have an update config")));
     }
     if task.networks.is_empty() {
         task.networks = spec.networks.into_iter().map(network_attachment).collect();
     }
-    Ok(ServiceSpec {
+    let whole = ServiceSpec {
         name: spec.name,
         labels: spec.labels.into_iter().collect(),
         task,
         mode,
-        update: update_config("UpdateConfig", spec.update_config)?,
-        rollback: update_config("RollbackConfig", spec.rollback_config)?,
-        endpoint: endpoint_spec(spec.endpoint_spec.unwrap_or_default())?,
-    })
+        update: wrong.take(update_config("UpdateConfig", spec.update_config)),
+        rollback: wrong.take(update_config("RollbackConfig", spec.rollback_config)),
+        endpoint: endpoint_spec(spec.endpoint_spec.unwrap_or_default(), &mut wrong),
+    };
+    wrong.or(whole)
 }
 
 fn mode(mode: types::ServiceMode) -> Result<ServiceMode, WordError> {
@@ -80,14 +82,14 @@ fn update_config(field: &str, config: Option<types::UpdateConfig>) -> Result<Upd
     })
 }
 
-fn endpoint_spec(spec: types::EndpointSpec) -> Result<EndpointSpec, WordError> {
-    Ok(EndpointSpec {
+fn endpoint_spec(spec: types::EndpointSpec, wrong: &mut Refusals) -> EndpointSpec {
+    EndpointSpec {
         mode: match spec.mode {
             None | Some(types::EndpointMode::Vip) => EndpointMode::Vip,
             Some(types::EndpointMode::Dnsrr) => EndpointMode::DnsRoundRobin,
         },
-        ports: spec.ports.into_iter().map(port_config).collect::<Result<_, _>>()?,
-    })
+        ports: wrong.all(spec.ports.into_iter().map(port_config)),
+    }
 }
 
 /// Has ports that say nothing of addresses stay at those that they have: Docker's clients leave out what they do not know,

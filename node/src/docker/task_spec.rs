@@ -8,7 +8,7 @@ use shoal_proto::model::{
 
 use super::container::{container_spec, shown_container_spec};
 use super::generic::{discrete, reserved_generic};
-use super::word::{WordError, duration, nanoseconds};
+use super::word::{Refusals, WordError, duration, nanoseconds};
 
 /// What a client wants each task to be.
 pub(super) fn task_spec(spec: types::TaskSpec) -> Result<TaskSpec, WordError> {
@@ -18,17 +18,19 @@ pub(super) fn task_spec(spec: types::TaskSpec) -> Result<TaskSpec, WordError> {
     if spec.network_attachment_spec.is_some() || !matches!(spec.runtime.as_str(), "" | "container") {
         return Err(WordError::new("TaskTemplate.Runtime", spec.runtime, "container is expected"));
     }
-    Ok(TaskSpec {
-        container: container_spec(spec.container_spec.unwrap_or_default())?,
-        resources: resources(spec.resources.unwrap_or_default())?,
-        restart: restart(spec.restart_policy)?,
+    let mut wrong = Refusals::default();
+    let whole = TaskSpec {
+        container: wrong.take(container_spec(spec.container_spec.unwrap_or_default())),
+        resources: wrong.take(resources(spec.resources.unwrap_or_default())),
+        restart: wrong.take(restart(spec.restart_policy)),
         placement: placement(spec.placement.unwrap_or_default()),
         networks: spec.networks.into_iter().map(network_attachment).collect(),
         log_driver: spec
             .log_driver
             .map(|driver| LogDriver { name: driver.name, options: driver.options.into_iter().collect() }),
         force_update: spec.force_update,
-    })
+    };
+    wrong.or(whole)
 }
 
 fn resources(resources: types::ResourceRequirements) -> Result<Resources, WordError> {

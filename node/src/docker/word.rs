@@ -5,27 +5,46 @@ use std::time::Duration;
 use shoal_api::types;
 use shoal_proto::model::{Meta, Timestamp, Version};
 
+use crate::limits::REFUSALS_TOLD;
+
 /// Something a client said can't be taken up.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid value '{value}' for {field}: {remedy}")]
-pub struct WordError {
-    /// Docker's name of the field, with its path.
-    pub field: String,
-    /// What was said.
-    pub value: String,
-    /// What to say instead.
-    pub remedy: String,
-}
+#[error("{}", .0.join("; "))]
+pub struct WordError(Vec<String>);
 
 impl WordError {
-    /// A refusal of `value`.
+    /// A refusal of `value`, in the field that Docker calls so.
     pub(super) fn new(field: &str, value: impl ToString, remedy: impl Into<String>) -> Self {
-        Self { field: field.to_owned(), value: value.to_string(), remedy: remedy.into() }
+        Self(vec![format!("invalid value '{}' for {field}: {}", value.to_string(), remedy.into())])
     }
 
     /// A refusal of something that Shoal does not have.
     pub(super) fn absent(field: &str, value: impl ToString) -> Self {
         Self::new(field, value, "this release of Shoal does not have it; leave it out")
+    }
+}
+
+/// Refusals of the parts of a request, to be told at once.
+#[derive(Debug, Default)]
+pub(super) struct Refusals(Vec<String>);
+
+impl Refusals {
+    /// The part, or anything in its place.
+    pub(super) fn take<T: Default>(&mut self, part: Result<T, WordError>) -> T {
+        self.all([part]).pop().unwrap_or_default()
+    }
+
+    /// The parts that were not refused.
+    pub(super) fn all<T>(&mut self, parts: impl IntoIterator<Item = Result<T, WordError>>) -> Vec<T> {
+        let taken =
+            parts.into_iter().filter_map(|part| part.map_err(|refusal| self.0.extend(refusal.0)).ok()).collect();
+        self.0.truncate(REFUSALS_TOLD);
+        taken
+    }
+
+    /// The whole, unless a part was refused.
+    pub(super) fn or<T>(self, whole: T) -> Result<T, WordError> {
+        if self.0.is_empty() { Ok(whole) } else { Err(WordError(self.0)) }
     }
 }
 

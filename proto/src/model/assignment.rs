@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Cidr, EndpointDigest, Guest, GuestId, Listening, LocalNetwork, NetworkId, NodeId, PayloadId, PayloadKind,
     PeerTable, PerHost, PortConfig, SensitiveBytes, ServiceId, Task, TaskId, TaskStatus, TemplateDriver, TunnelKey,
+    VolumeAssignment, VolumeId,
 };
 
 /// Numbers the sets that one session was told, from 1.
@@ -232,6 +233,9 @@ pub struct AssignmentDiff {
     /// Secrets and configs that tasks refer to; `None` takes the entry away. They are no part of [`AssignmentSet`]:
     /// whoever applies the difference takes them out first.
     pub payloads: BTreeMap<PayloadId, Option<Arc<PayloadAssignment>>>,
+    /// Cluster volumes; `None` takes the entry away. They hold secrets, and are no part of [`AssignmentSet`] either.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub volumes: BTreeMap<VolumeId, Option<Arc<VolumeAssignment>>>,
     /// The log's index that the resulting set reflects.
     pub index: u64,
     /// The host is to compare its kernel with this set and say what differs, under this number.
@@ -263,12 +267,26 @@ impl AssignmentDiff {
             && self.guests.attachable.is_empty()
             && self.verify.is_none()
             && self.payloads.is_empty()
+            && self.volumes.is_empty()
     }
 
     /// Has this difference lead as far as `next`, which begins where it ends.
     pub fn extend(&mut self, next: Self) {
-        let Self { base: _, result, tasks, networks, peers, services, names, drained, guests, payloads, index, verify } =
-            next;
+        let Self {
+            base: _,
+            result,
+            tasks,
+            networks,
+            peers,
+            services,
+            names,
+            drained,
+            guests,
+            payloads,
+            volumes,
+            index,
+            verify,
+        } = next;
         (self.result, self.index) = (result, index);
         self.tasks.extend(tasks);
         self.networks.extend(networks);
@@ -279,6 +297,7 @@ impl AssignmentDiff {
         self.guests.placed.extend(guests.placed);
         self.guests.attachable.extend(guests.attachable);
         self.payloads.extend(payloads);
+        self.volumes.extend(volumes);
         self.verify = verify.or(self.verify);
     }
 }
@@ -301,6 +320,7 @@ impl AssignmentSet {
                 attachable: map_difference(&self.attachable, &newer.attachable),
             }),
             payloads: BTreeMap::new(),
+            volumes: BTreeMap::new(),
             index: 0,
             verify: None,
         }

@@ -149,6 +149,12 @@ impl Mount {
     pub fn new(kind: MountKind, target: impl Into<String>) -> Self {
         Self { kind, target: target.into(), read_only: false, consistency: MountConsistency::default() }
     }
+
+    /// Whether it is of a cluster volume.
+    #[must_use]
+    pub fn is_cluster(&self) -> bool {
+        matches!(self.kind, MountKind::Cluster { .. })
+    }
 }
 
 /// Docker's words for what matters where containers run in a virtual machine; on Linux all see the same.
@@ -205,6 +211,11 @@ pub enum MountKind {
         source: String,
         /// How.
         options: VolumeOptions,
+    },
+    /// A cluster volume.
+    Cluster {
+        /// Its name, or `group:NAME`. Workers are told the identity of the one that was chosen.
+        source: String,
     },
     /// Memory.
     Tmpfs {

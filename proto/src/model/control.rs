@@ -7,9 +7,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Cluster, ClusterSpec, Forecast, HostVerification, Network, NetworkId, NetworkSpec, Node, NodeId, NodeSpec, Payload,
-    PayloadId, PayloadKind, PayloadSpec, Reachability, Rotation, ScheduleOutlook, Service, ServiceExplanation,
-    ServiceId, ServiceSpec, Survival, Task, TaskEndpoint, TaskExplanation, TaskState, Version, WhatIf,
+    Availability, Cluster, ClusterSpec, Forecast, HostVerification, Network, NetworkId, NetworkSpec, Node, NodeId,
+    NodeSpec, Payload, PayloadId, PayloadKind, PayloadSpec, Reachability, Rotation, ScheduleOutlook, Service,
+    ServiceExplanation, ServiceId, ServiceSpec, Survival, Task, TaskEndpoint, TaskExplanation, TaskState, Version,
+    Volume, VolumeBrief, VolumeId, VolumeOrder, VolumeOutcome, VolumeSpec, WhatIf,
 };
 
 /// What people write for an object: its id, its name, or an unambiguous prefix of its id.
@@ -78,6 +79,18 @@ pub enum ControlRequest {
     ListPayloads { kind: PayloadKind },
     /// A secret comes without its data. Answer: `Payload`.
     GetPayload { kind: PayloadKind, reference: Reference },
+    /// Answer: `Volume`.
+    CreateVolume { spec: Box<VolumeSpec> },
+    /// Answer: `Done`.
+    UpdateVolume { reference: Reference, version: Version, availability: Availability },
+    /// By force it is forgotten, and its plugin is not told. Answer: `Done`.
+    RemoveVolume { reference: Reference, force: bool },
+    /// Answer: `Volumes`.
+    ListVolumes,
+    /// What the controllers of plugins are to do. Answer: `VolumeOrders`.
+    ListVolumeOrders,
+    /// What came of one of them. Answer: `Done`.
+    ReportVolume { volume: VolumeId, outcome: Box<VolumeOutcome> },
 }
 
 /// Which spec an update brings.
@@ -144,6 +157,9 @@ pub enum ControlReply {
     },
     Payloads(Vec<Payload>),
     Payload(Box<Payload>),
+    Volumes(Vec<Volume>),
+    Volume(Box<Volume>),
+    VolumeOrders(Vec<(VolumeBrief, VolumeOrder)>),
 }
 
 /// A node with what only the leader knows.

@@ -76,6 +76,8 @@ pub enum PlacementFilter {
     HostPort,
     /// The most replicas on one node.
     MaxReplicas,
+    /// Cluster volumes.
+    Volumes,
 }
 
 /// What the scheduler finds of a node for a task.

@@ -156,6 +156,8 @@ identifiers! {
     NetworkId,
     /// Names a secret or a config.
     PayloadId,
+    /// Names a cluster volume.
+    VolumeId,
     /// Names a container of a person on a network of the swarm; drawn by its worker, never used twice.
     GuestId,
 }

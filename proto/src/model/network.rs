@@ -93,6 +93,19 @@ pub struct NetworkSpec {
     pub per_host: Option<PerHost>,
 }
 
+impl NetworkSpec {
+    /// Docker's name of what carries it.
+    #[must_use]
+    pub fn driver_name(&self) -> &'static str {
+        match (&self.per_host, self.driver) {
+            (Some(own), _) => own.driver.name(),
+            (None, NetworkDriver::Overlay) => "overlay",
+            (None, NetworkDriver::Host) => "host",
+            (None, NetworkDriver::Bridge) => "bridge",
+        }
+    }
+}
+
 /// How each host makes its own of a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PerHost {

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Cidr, GenericResources, Guest, GuestId, Labels, Meta, NetworkId, NodeId, ResourceReservations, Timestamp, TunnelKey,
+    Cidr, CsiNode, GenericResources, Guest, GuestId, Labels, Meta, NetworkId, NodeId, ResourceReservations, Timestamp,
+    TunnelKey,
 };
 
 /// A node in the store.
@@ -104,6 +105,9 @@ pub struct NodeDescription {
     /// Where its host has other ways to than the default, networks of containers left out.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<HostRoute>,
+    /// Its plugins of cluster volumes, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub csi: BTreeMap<String, CsiNode>,
 }
 
 /// A route of a host.

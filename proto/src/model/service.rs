@@ -146,9 +146,9 @@ pub struct NetworkAttachmentSpec {
 }
 
 /// Where output goes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogDriver {
-    /// json-file or none.
+    /// One of [`LOG_DRIVERS`](super::LOG_DRIVERS).
     pub name: String,
     /// Options, such as max-size.
     pub options: Labels,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Cidr, GenericResources, Labels, Listening, Meta, NetworkId, NodeId, PortConfig, ServiceId, TaskId, TaskSpec,
+    Cidr, GenericResources, Labels, Listening, Meta, Mount, NetworkId, NodeId, PortConfig, ServiceId, TaskId, TaskSpec,
     Timestamp, Version,
 };
 
@@ -57,6 +57,12 @@ impl Task {
             (0, Some(node)) => format!("{}.{node}.{}", self.service_name, self.id),
             _ => format!("{}.{}.{}", self.service_name, self.slot, self.id),
         }
+    }
+
+    /// Whether it mounts a cluster volume.
+    #[must_use]
+    pub fn has_cluster_volumes(&self) -> bool {
+        self.spec.container.mounts.iter().any(Mount::is_cluster)
     }
 
     /// The slot as people see it: from 1, of a replicated job from 0.

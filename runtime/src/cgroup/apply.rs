@@ -55,9 +55,10 @@ fn do_step(step: &Step) -> io::Result<()> {
         },
         Step::InheritCpuset(path) => inherit_cpuset(path),
         Step::Write { file, value, .. } => write(file, value),
-        Step::DeviceProgram(path) => {
+        Step::DeviceProgram(path, further) => {
+            let rules: Vec<_> = DEVICE_RULES.iter().copied().chain(further.iter().map(Into::into)).collect();
             let directory = File::open(path)?;
-            sys::attach_device_program(directory, sys::load_device_program(&program(DEVICE_RULES))?)
+            sys::attach_device_program(directory, sys::load_device_program(&program(&rules))?)
         }
     }
 }

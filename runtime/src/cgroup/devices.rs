@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::spec::BlockDevice;
+
 /// A device, or a family of them, and what may be done with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DeviceRule {
@@ -18,6 +20,12 @@ impl fmt::Display for DeviceRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let number = |number: Option<u32>| number.map_or_else(|| "*".to_owned(), |number| number.to_string());
         write!(f, "{} {}:{} {}", self.kind, number(self.major), number(self.minor), self.access)
+    }
+}
+
+impl From<&BlockDevice> for DeviceRule {
+    fn from(device: &BlockDevice) -> Self {
+        rule('b', Some(device.major), Some(device.minor), if device.writable { "rw" } else { "r" })
     }
 }
 

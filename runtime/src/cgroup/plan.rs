@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::cgroup::devices::DEVICE_RULES;
+use crate::cgroup::devices::{DEVICE_RULES, DeviceRule};
 use crate::cgroup::{Controllers, Hierarchy};
 use crate::failure::Failure;
-use crate::spec::Resources;
+use crate::spec::{BlockDevice, Resources};
 
 /// Everything to do for one cgroup, in order: the ancestors, its own directories, its limits, then entering.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,8 +44,8 @@ pub(crate) enum Step {
     InheritCpuset(PathBuf),
     /// Write a value. An optional one may be impossible on this kernel (swap accounting, a controller not handed down).
     Write { file: PathBuf, value: String, optional: bool },
-    /// v2: attach the program that decides about devices.
-    DeviceProgram(PathBuf),
+    /// v2: attach the program that decides about devices, and allows these too.
+    DeviceProgram(PathBuf, Vec<BlockDevice>),
 }
 
 impl CgroupPlan {
@@ -149,6 +149,9 @@ fn v1_limits(controller: &str, directory: &Path, resources: &Resources) -> Vec<S
             add("cpuset.cpus", resources.cpuset_cpus.clone());
             add("cpuset.mems", resources.cpuset_mems.clone());
         }
+        "devices" => {
+            resources.block_devices.iter().for_each(|it| add("devices.allow", Some(DeviceRule::from(it).to_string())))
+        }
         "pids" => add("pids.max", pids(resources)),
         _ => {}
     }
@@ -203,7 +206,10 @@ fn v2(mount: &Path, controllers: &[&str], path: String, resources: &Resources) -
         let optional = resources.memory_swap.is_none();
         limits.push(Step::Write { file: directory.join("memory.swap.max"), value, optional });
     }
-    let own = vec![Step::MakeDirectory(directory.clone()), Step::DeviceProgram(directory.clone())];
+    let own = vec![
+        Step::MakeDirectory(directory.clone()),
+        Step::DeviceProgram(directory.clone(), resources.block_devices.clone()),
+    ];
     CgroupPlan {
         ancestors,
         own,
@@ -337,7 +343,7 @@ impl fmt::Display for Step {
             Self::Write { file, value, optional } => {
                 write!(f, "write {value:?} {}{}", file.display(), if *optional { " (optional)" } else { "" })
             }
-            Self::DeviceProgram(path) => write!(f, "attach devices {}", path.display()),
+            Self::DeviceProgram(path, _) => write!(f, "attach devices {}", path.display()),
         }
     }
 }

@@ -105,17 +105,13 @@ impl Log {
     /// The current file becomes the youngest of the old ones, and the oldest goes.
     fn rotate(&mut self) -> io::Result<()> {
         let path = &self.spec.path;
-        if self.spec.max_files <= 1 {
-            self.file.set_len(0)?;
-        } else {
-            for n in (1..self.spec.max_files - 1).rev() {
-                rename_if_there(&numbered(path, n), &numbered(path, n + 1))?;
-            }
-            rename_if_there(path, &numbered(path, 1))?;
-            self.file = open(path)?;
+        for n in (1..self.spec.max_files.saturating_sub(1)).rev() {
+            rename_if_there(&numbered(path, n), &numbered(path, n + 1))?;
         }
-        self.size = 0;
-        Ok(())
+        // Also an only one is not emptied: who follows it reads it to its end, and knows the next by its inode.
+        rename_if_there(path, &numbered(path, 1))?;
+        (self.file, self.size) = (open(path)?, 0);
+        if self.spec.max_files <= 1 { fs::remove_file(numbered(path, 1)) } else { Ok(()) }
     }
 }
 

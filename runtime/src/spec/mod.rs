@@ -15,5 +15,5 @@ pub use exec::ExecSpec;
 pub use log::LogSpec;
 pub use mount::{BindMount, Mount, MountKind, Propagation, TmpfsMount};
 pub use process::{ProcessSpec, Rlimit, RlimitKind};
-pub use resources::Resources;
+pub use resources::{BlockDevice, Resources};
 pub use rootfs::{Layers, RootFs};

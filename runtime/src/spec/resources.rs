@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Resources {
+    /// What it may open beside the devices that every container may.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub block_devices: Vec<BlockDevice>,
     /// Hard limit of memory, bytes.
     pub memory: Option<u64>,
     /// Hard limit of memory and swap together, bytes; `-1` is no limit of swap. Needs `memory`.
@@ -28,4 +31,15 @@ pub struct Resources {
     pub cpuset_mems: Option<String>,
     /// How many processes and threads there may be; `-1` and `0` are no limit.
     pub pids: Option<i64>,
+}
+
+/// A block device of the host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlockDevice {
+    /// Its driver's number.
+    pub major: u32,
+    /// Its own.
+    pub minor: u32,
+    /// It may be opened for writing too.
+    pub writable: bool,
 }

@@ -6,6 +6,8 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt::TcpCongestion;
 use shoal_cluster_tests::{Client, Engine, Swarm, wait_for, within};
 
 use crate::measure::{Measurement, PATIENCE};
@@ -16,6 +18,7 @@ pub(crate) const ENCRYPTION: Measurement = Measurement { name: "encryption", run
 const CLEAR: Row = Row { name: "throughput between hosts, clear network", unit: "Gbit/s", wanted: "-" };
 const SEALED: Row = Row { name: "throughput between hosts, encrypted network", unit: "Gbit/s", wanted: "-" };
 const RATIO: Row = Row { name: "encrypted / clear", unit: "", wanted: "at least 0.5, aim 0.6" };
+const RATIO_ON_LINKS: Row = Row { name: "encrypted / clear on links of 10 Gbit/s", ..RATIO };
 const CLEAR_TIME: Row = Row { name: "processor time a byte, clear network", unit: "ns", wanted: "-" };
 const SEALED_TIME: Row = Row { name: "processor time a byte, encrypted network", unit: "ns", wanted: "-" };
 const CLEAR_TRIP: Row = Row { name: "round trip between hosts, clear network, median", unit: "us", wanted: "-" };
@@ -39,20 +42,15 @@ fn encryption(engine: Engine) -> Vec<(Row, f64)> {
     }
     let pair = Pair::new();
     let [clear, sealed] = ["10.8.", "10.7."].map(|prefix| pair.address(prefix));
-    let (mut of_clear, mut of_sealed) = (Vec::new(), Vec::new());
-    for round in 0..ROUNDS {
-        let port = 7000 + round as u16;
-        of_clear.push(pair.throughput(SocketAddr::new(clear, port)));
-        of_sealed.push(pair.throughput(SocketAddr::new(sealed, port)));
-    }
+    let [(of_clear, clear_time), (of_sealed, sealed_time)] = pair.in_turns([clear, sealed]);
     let trips = [clear, sealed].map(|address| pair.round_trip(SocketAddr::new(address, 7100)));
-    let [clear_time, sealed_time] =
-        [&of_clear, &of_sealed].map(|rounds| median(rounds.iter().map(|one| one.1).collect()));
-    let [of_clear, of_sealed] = [&of_clear, &of_sealed].map(|rounds| median(rounds.iter().map(|one| one.0).collect()));
+    pair.swarm.lan.limit_links(10);
+    let [(clear_on_links, _), (sealed_on_links, _)] = pair.in_turns([clear, sealed]);
     vec![
         (CLEAR, of_clear),
         (SEALED, of_sealed),
         (RATIO, of_sealed / of_clear),
+        (RATIO_ON_LINKS, sealed_on_links / clear_on_links),
         (CLEAR_TIME, clear_time),
         (SEALED_TIME, sealed_time),
         (CLEAR_TRIP, trips[0]),
@@ -89,6 +87,16 @@ impl Pair {
             let found = self.swarm.hosts[1].docker(&["inspect", "--format", format, list.ok()]);
             let word = found.out.split_whitespace().find(|word| word.starts_with(prefix));
             word.and_then(|word| word.parse().ok()).ok_or(found.out)
+        })
+    }
+
+    /// Medians of [`Pair::throughput`].
+    fn in_turns(&self, addresses: [IpAddr; 2]) -> [(f64, f64); 2] {
+        let round = |port| addresses.map(|address| self.throughput(SocketAddr::new(address, port)));
+        let rounds: Vec<_> = (7000..).take(ROUNDS).map(round).collect();
+        [0, 1].map(|side| {
+            let (rates, times) = rounds.iter().map(|round| round[side]).unzip();
+            (median(rates), median(times))
         })
     }
 
@@ -143,6 +151,9 @@ impl Pair {
                 end.set_nodelay(true).map_err(|error| error.to_string())
             });
         }
+        wait_for("congestion is controlled as Linux comes", PATIENCE, || {
+            setsockopt(&near, TcpCongestion, &"cubic".into()).map_err(|error| error.to_string())
+        });
         work(near, far)
     }
 }

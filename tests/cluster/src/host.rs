@@ -109,6 +109,13 @@ impl Host {
         path
     }
 
+    /// Stops the daemon, and starts it with one more flag.
+    pub fn restart_with(&mut self, flag: String) {
+        self.stop();
+        self.flags.push(flag);
+        self.up();
+    }
+
     /// SIGKILL.
     ///
     /// # Panics

@@ -33,28 +33,37 @@ impl Registry {
             folder.join("registry").display()
         );
         std::fs::write(&config, text).expect("the configuration can be written");
-        let log = std::fs::File::create(folder.join("registry.log")).expect("the log can be made");
-        let child = lan
-            .command(number, "docker-registry")
-            .arg("serve")
-            .arg(&config)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("the log can be shared"))
-            .stderr(log)
-            .spawn()
-            .expect("docker-registry can be started");
+        let child = serve(&mut lan.command(number, "docker-registry"), folder);
         compile(&demo().join("web.c"), &folder.join("web"));
         for name in ["idle", "payload", "checksums"] {
             let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("src/{name}.c"));
             compile(&source, &folder.join(name));
         }
         let registry = Self { lan: Rc::clone(lan), number, address, folder: folder.to_owned(), child };
+        registry.wait_answering();
+        registry
+    }
+
+    /// From now on it serves `user` with the password `right`, and nobody else.
+    ///
+    /// # Panics
+    /// When it does not answer again.
+    pub fn lock(&mut self) {
+        let users = self.folder.join("htpasswd");
+        let written = std::fs::write(&users, "user:$2b$04$vjXQ6u9LIg959D5WMP4E0OJR2TCKPi8UtJLAULiLFwgZ2YtemxNHu\n");
+        written.and_then(|()| self.child.kill()).and_then(|()| self.child.wait()).expect("the registry can be ended");
+        let mut command = self.command("docker-registry");
+        command.env("REGISTRY_AUTH_HTPASSWD_REALM", "tests").env("REGISTRY_AUTH_HTPASSWD_PATH", users);
+        self.child = serve(&mut command, &self.folder);
+        self.wait_answering();
+    }
+
+    fn wait_answering(&self) {
         wait_for("the registry answers", Duration::from_secs(20), || {
-            let url = format!("http://{}/v2/", registry.address);
-            let answer = run(registry.command("curl").args(["-sf", "--noproxy", "*", &url]), Duration::from_secs(5));
+            let url = format!("http://{}/", self.address);
+            let answer = run(self.command("curl").args(["-sf", "--noproxy", "*", &url]), Duration::from_secs(5));
             if answer.code == 0 { Ok(()) } else { Err(answer.err) }
         });
-        registry
     }
 
     /// Makes `NAME:TAG` of the web server, which answers `HOSTNAME SLOT TAG`, and pushes it.
@@ -109,6 +118,13 @@ impl Drop for Registry {
             eprintln!("the registry could not be ended: {error}");
         }
     }
+}
+
+fn serve(command: &mut Command, folder: &Path) -> Child {
+    let log = std::fs::File::create(folder.join("registry.log")).expect("the log can be made");
+    command.arg("serve").arg(folder.join("registry.yml")).stdin(Stdio::null());
+    command.stdout(log.try_clone().expect("the log can be shared")).stderr(log);
+    command.spawn().expect("docker-registry can be started")
 }
 
 /// The demonstration's image is the tests' too.

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Writes an OCI archive of Debian's static busybox, tagged shell:1. Usage: archive.sh FILE
+# Writes an OCI archive of Debian's static busybox and sctp.c, tagged shell:1. Usage: archive.sh FILE
 set -euo pipefail
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$work/root/bin" "$work/root/tmp" "$work/oci/blobs/sha256"
 cp /bin/busybox "$work/root/bin/"
 for applet in $(/bin/busybox --list); do [ "$applet" = busybox ] || ln -s busybox "$work/root/bin/$applet"; done
+cc -static -O2 -o "$work/root/bin/sctp" "$(dirname "$0")/sctp.c"
 tar --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner -C "$work/root" -cf "$work/layer" .
 # Stores a blob; prints its descriptor's size and digest.
 blob() {

@@ -232,6 +232,8 @@ pub struct Failure {
 pub enum FailureKind {
     /// It may: the cause is outside and may pass.
     Temporary,
+    /// It will, when something has come that is under way: attempts are not counted.
+    Early,
     /// It will not: the request itself can't be served here.
     Fatal,
 }

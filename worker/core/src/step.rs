@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use shoal_proto::model::{AssignmentSet, LocalNetwork, PortProtocol, TaskState, Timestamp};
+use shoal_proto::model::{AssignmentSet, LocalNetwork, PortProtocol, Task, TaskState, Timestamp};
 
 use crate::datapath::DataPath;
 use crate::lease::Lease;
@@ -197,6 +197,10 @@ fn decide_down(machine: &TaskMachine, around: &Surroundings<'_>) -> Step {
         return Step::Perform(Operation::RemoveEndpoint);
     }
     match machine.container {
+        // One that never started has no logs, and keeps its volumes from other hosts.
+        ContainerFact::Created if machine.task().is_some_and(Task::has_cluster_volumes) => {
+            Step::Perform(Operation::RemoveContainer)
+        }
         // Kept for its logs until the managers forget the task.
         _ if !machine.withdrawn => Step::Wait,
         ContainerFact::Absent => Step::Forget,

@@ -305,6 +305,9 @@ impl TaskMachine {
 
     /// Counts a failure; on the way up one that trying again will not mend, or one too many, condemns the task.
     pub(crate) fn note_failure(&mut self, failure: &Failure, now: Timestamp, limits: &CoreLimits) {
+        if failure.kind == FailureKind::Early {
+            self.retry.succeeded();
+        }
         self.retry.failed(now, limits);
         let hopeless = failure.kind == FailureKind::Fatal || self.retry.is_exhausted(limits);
         if self.is_wanted() && hopeless {

@@ -55,7 +55,8 @@ impl Inner {
     pub(super) fn make(&self, id: &str, creation: &Creation) -> Result<(), ContainerError> {
         let image = self.images.inspect(&creation.image)?;
         let folder = self.roots.folder(id);
-        let planned = self.plan(id, creation, &image, &folder)?;
+        let mut planned = self.plan(id, creation, &image, &folder)?;
+        planned.spec.resources.block_devices = self.block_volumes(&planned.record);
         self.write_etc_files(creation, &folder, &planned)?;
         lay_out(&folder.payloads(), &creation.files)?;
         folder.save_record(&planned.record)?;

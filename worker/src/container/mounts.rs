@@ -68,7 +68,7 @@ pub(super) fn check(mounts: &[Mount]) -> Result<(), ContainerError> {
         match &mount.kind {
             MountKind::Bind { source, options } => check_bind(source, options)?,
             MountKind::Volume { options, .. } => check_volume(options)?,
-            MountKind::Tmpfs { .. } => {}
+            MountKind::Tmpfs { .. } | MountKind::Cluster { .. } => {}
         }
     }
     Ok(())
@@ -97,6 +97,10 @@ fn mounted(mount: &Mount, context: MountContext<'_>) -> Result<Mounted, Containe
         MountKind::Bind { source, options } => bind(mount, source, options),
         MountKind::Volume { source, options } => volume(mount, source, options, context),
         MountKind::Tmpfs { options } => Ok(tmpfs(mount, options)),
+        // Those of tasks have become binds.
+        MountKind::Cluster { source } => {
+            Err(ContainerError::invalid("cluster volume", source, "only services mount such"))
+        }
     }
 }
 

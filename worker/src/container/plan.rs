@@ -12,6 +12,7 @@ use shoal_worker_core::ContainerFile;
 
 use super::files::file_mounts;
 use super::health::Check;
+use super::logs::plan_log;
 use super::mounts::Mounted;
 use super::process::{merge, process, seccomp, stop_signal};
 use super::record::Folder;
@@ -89,7 +90,6 @@ pub(super) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
     }
     let process = process(&merged, spec, &input.defaults.ulimits)?;
     Check::of(merged.healthcheck.as_ref())?;
-    let log = log_settings(&input)?;
     let id = runtime::ContainerId::new(input.id)
         .map_err(|error| ContainerError::invalid("container id", error.value, "this is a mistake of shoald"))?;
     let rootfs = runtime::RootFs {
@@ -115,10 +115,9 @@ pub(super) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
     container.resources = resources(&input.task.spec.resources)?;
     container.cgroup_parent.clone_from(&input.defaults.cgroup_parent);
     container.init = spec.init.unwrap_or(false);
-    container.log = log_spec(&log)?;
     container.stop_signal = stop_signal(&merged)?;
     container.leased = input.task.is_at_most_one();
-    let record = ContainerRecord {
+    let mut record = ContainerRecord {
         id: input.id.to_owned(),
         name: input.personal.map_or_else(|| input.task.name(), |personal| personal.name.clone()),
         task: input.task.id,
@@ -138,9 +137,11 @@ pub(super) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
         options: ContainerOptions::of(spec),
         mounts: input.mounts.into_iter().map(|mounted| mounted.point).collect(),
         network: network_settings(input.task, input.endpoint, input.personal),
-        log,
+        log: LogSettings::default(),
         stop_timeout_s: spec.stop_grace_period.map_or(10, |grace| grace.as_secs()),
     };
+    let driver = input.task.spec.log_driver.as_ref().or(input.defaults.log_driver.as_ref());
+    (record.log, container.log) = plan_log(driver.cloned(), &record, input.folder)?;
     Ok(ContainerPlan { spec: container, record })
 }
 
@@ -228,73 +229,12 @@ fn resources(wished: &Wished) -> Result<runtime::Resources, ContainerError> {
     })
 }
 
-fn log_settings(input: &PlanInput<'_>) -> Result<LogSettings, ContainerError> {
-    let chosen = input.task.spec.log_driver.as_ref().or(input.defaults.log_driver.as_ref());
-    let (driver, options) = match chosen {
-        None => ("json-file".to_owned(), Default::default()),
-        Some(driver) if driver.name.is_empty() => ("json-file".to_owned(), driver.options.clone()),
-        Some(driver) => (driver.name.clone(), driver.options.clone()),
-    };
-    let path = match driver.as_str() {
-        "json-file" => Some(input.folder.file(&format!("{}-json.log", input.id))),
-        "none" => None,
-        other => return Err(ContainerError::invalid("log driver", other, "use json-file or none")),
-    };
-    Ok(LogSettings { driver, options, path, attributes: Default::default() })
-}
-
-fn log_spec(log: &LogSettings) -> Result<Option<runtime::LogSpec>, ContainerError> {
-    let Some(path) = log.path.clone() else { return Ok(None) };
-    let mut spec = runtime::LogSpec { path, max_size: None, max_files: 1, attributes: log.attributes.clone() };
-    for (option, value) in &log.options {
-        match option.as_str() {
-            "max-size" if value == "-1" => {}
-            "max-size" => spec.max_size = Some(size(value)?),
-            "max-file" => {
-                let files = value.parse().ok().filter(|files| (1..=crate::limits::LOG_FILES_MAX).contains(files));
-                spec.max_files = files.ok_or_else(|| {
-                    ContainerError::invalid("log option max-file", value, "give a number from 1 to 1000")
-                })?;
-            }
-            other => {
-                let field = format!("log option {other}");
-                return Err(ContainerError::invalid(field, value, "json-file takes max-size and max-file here"));
-            }
-        }
-    }
-    Ok(Some(spec))
-}
-
-/// `10m`, `512k`, `1g`, or bytes.
-fn size(text: &str) -> Result<u64, ContainerError> {
-    let lower = text.to_ascii_lowercase();
-    let lower = lower.strip_suffix('b').unwrap_or(&lower);
-    let (digits, shift) = match lower.strip_suffix(['k', 'm', 'g']) {
-        Some(digits) if lower.ends_with('k') => (digits, 10),
-        Some(digits) if lower.ends_with('m') => (digits, 20),
-        Some(digits) => (digits, 30),
-        None => (lower, 0),
-    };
-    let bytes = digits.parse::<u64>().ok().and_then(|number| number.checked_mul(1 << shift)).filter(|bytes| *bytes > 0);
-    bytes.ok_or_else(|| ContainerError::invalid("log option max-size", text, "give a size such as 10m"))
-}
-
 /// Files made for each container.
 pub(super) const ETC_FILES: [&str; 3] = ["hosts", "hostname", "resolv.conf"];
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn sizes_are_read_as_docker_reads_them() {
-        for (text, bytes) in [("10m", 10 << 20), ("512K", 512 << 10), ("1g", 1 << 30), ("1gb", 1 << 30), ("77", 77)] {
-            assert_eq!(size(text).unwrap(), bytes, "{text}");
-        }
-        for text in ["", "m", "-1m", "1t", "0", "99999999999g"] {
-            assert!(size(text).is_err(), "{text}");
-        }
-    }
 
     #[test]
     fn limits_become_the_runtimes() {

@@ -202,11 +202,11 @@ impl ContainerInterface {
 /// Where a container's output goes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogSettings {
-    /// json-file or none.
+    /// As Docker names it.
     pub driver: String,
     /// Options as given.
     pub options: Labels,
-    /// The current file of json-file.
+    /// The current file; none with the driver none.
     pub path: Option<PathBuf>,
     /// Written with every line.
     pub attributes: BTreeMap<String, String>,

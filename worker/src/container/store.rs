@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 use super::exec::Execs;
 use super::files::clear_away;
 use super::health::{HealthBook, HealthStatus, was_healthy};
+use super::logs::Shippers;
 use super::observer::Observer;
 use super::plan::{ETC_FILES, container_id};
 use super::process::parse_signal;
@@ -65,6 +66,7 @@ pub(super) struct Inner {
     pub(super) registry: Registry,
     pub(super) execs: Execs,
     pub(super) health: HealthBook,
+    pub(super) shippers: Shippers,
     /// The core, while the worker is in a swarm.
     watcher: Mutex<Option<mpsc::Sender<Input>>>,
     /// Who sees to the containers of persons.
@@ -94,6 +96,7 @@ impl LocalContainers {
             registry: Registry::default(),
             execs: Execs::default(),
             health: HealthBook::default(),
+            shippers: Shippers::default(),
             watcher: Mutex::new(None),
             persons: Mutex::new(None),
         });
@@ -105,6 +108,9 @@ impl LocalContainers {
             .map_err(|error| ContainerError::file("start the observer of", &inner.roots.data, error))?;
         let containers = Self { inner };
         containers.resume_monitors()?;
+        for view in containers.list() {
+            containers.spawn_shipper(&view.record.id);
+        }
         Ok(containers)
     }
 
@@ -171,6 +177,7 @@ impl Containers for LocalContainers {
 
     async fn start(&self, container: &str) -> Result<Started, Failure> {
         let id = container.to_owned();
+        self.spawn_shipper(container);
         let pid = self.blocking(move |inner| inner.start(&id)).await.map_err(|error| error.failure())?;
         let awaits_health = self.spawn_monitor(container, false).map_err(|error| error.failure())?;
         Ok(Started { pid, awaits_health })

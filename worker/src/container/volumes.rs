@@ -1,14 +1,19 @@
 //! File systems that a container's volumes have of their own: mounted before it is made, since a server that is away may
 //! keep whoever mounts them waiting, and given up when it ends.
 
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::Path;
 use std::sync::Arc;
 
+use rustix::fs::{major, minor};
 use shoal_proto::model::{ContainerSpec, MountKind, Task, TaskId};
+use shoal_runtime::spec::BlockDevice;
 
 use super::mounts::{check, volume_name};
 use super::plan::container_id;
 use super::store::Inner;
-use super::{ContainerError, ContainerLife, LocalContainers};
+use super::{ContainerError, ContainerLife, ContainerRecord, LocalContainers, MountPoint};
+use crate::csi::VOLUMES_FOLDER;
 use crate::volumes::{DriverOptions, MountWish, Wanted};
 
 impl LocalContainers {
@@ -31,6 +36,12 @@ impl LocalContainers {
         Ok(())
     }
 
+    /// Whether a container that has not ended has something of this folder.
+    pub(crate) fn mount_below(&self, folder: &Path) -> bool {
+        let mut standing = self.inner.registry.all().into_iter().filter(|view| !view.life.is_over());
+        standing.any(|view| view.record.mounts.iter().any(|mount| mount.source.starts_with(folder)))
+    }
+
     /// The container is not made after all.
     pub(crate) fn release_volumes(&self, id: &str) {
         self.inner.volumes.release(id);
@@ -38,6 +49,17 @@ impl LocalContainers {
 }
 
 impl Inner {
+    /// The cluster volumes of a container that are devices. What a spec binds by itself stays closed, as in Docker.
+    pub(super) fn block_volumes(&self, record: &ContainerRecord) -> Vec<BlockDevice> {
+        let root = self.roots.exec.join(VOLUMES_FOLDER);
+        let is_below = |path: &Path| path.ancestors().nth(2) == Some(&root);
+        let device = |mount: &MountPoint| {
+            let number = mount.source.metadata().ok().filter(|found| found.file_type().is_block_device())?.rdev();
+            Some(BlockDevice { major: major(number), minor: minor(number), writable: mount.writable })
+        };
+        record.mounts.iter().filter(|mount| is_below(&mount.source)).filter_map(device).collect()
+    }
+
     /// Volumes that have options, here or in the spec; they are there then.
     fn volumes_to_mount(
         &self,

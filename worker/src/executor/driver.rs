@@ -187,6 +187,7 @@ impl Driver {
                 let parts = SessionParts {
                     description: NodeDescription { certificate: session.certificate, ..self.description.clone() },
                     tunnel_keys: self.tunnel_keys.clone(),
+                    volumes: self.hands.volumes.clone(),
                     data_path_address: session.data_path_address,
                     connect: session.connect,
                     outgoing: Arc::clone(&self.outgoing),

@@ -13,6 +13,7 @@ use shoal_worker_core::{
 use tokio::sync::{Semaphore, mpsc};
 
 use super::contract::{Containers, Creation, Endpoints, Images, StandingEndpoint};
+use crate::csi::ClusterVolumes;
 use crate::limits::{PULLS_AT_ONCE, REMOVALS_AT_ONCE, STARTS_AT_ONCE};
 use crate::network::PortsHeard;
 
@@ -22,6 +23,7 @@ pub(crate) struct Hands {
     pub(super) images: Arc<dyn Images>,
     pub(super) endpoints: Arc<dyn Endpoints>,
     pub(super) containers: Arc<dyn Containers>,
+    pub(super) volumes: ClusterVolumes,
     /// Endpoints that stand, for the containers that are made in them.
     standing: Arc<Mutex<HashMap<TaskId, StandingEndpoint>>>,
     permits: Arc<Permits>,
@@ -43,13 +45,18 @@ pub(super) struct WantedImage {
 }
 
 impl Hands {
-    pub(crate) fn new(images: Arc<dyn Images>, endpoints: Arc<dyn Endpoints>, containers: Arc<dyn Containers>) -> Self {
+    pub(crate) fn new(
+        images: Arc<dyn Images>,
+        endpoints: Arc<dyn Endpoints>,
+        containers: Arc<dyn Containers>,
+        volumes: ClusterVolumes,
+    ) -> Self {
         let permits = Permits {
             starts: Semaphore::new(STARTS_AT_ONCE),
             removals: Semaphore::new(REMOVALS_AT_ONCE),
             pulls: Semaphore::new(PULLS_AT_ONCE),
         };
-        Self { images, endpoints, containers, standing: Arc::default(), permits: Arc::new(permits) }
+        Self { images, endpoints, containers, volumes, standing: Arc::default(), permits: Arc::new(permits) }
     }
 
     /// What the kernel and the disk hold already, for the core's start.
@@ -180,8 +187,9 @@ impl Hands {
         }))
     }
 
-    async fn create(&self, creation: Creation) -> Result<Input, Failure> {
+    async fn create(&self, mut creation: Creation) -> Result<Input, Failure> {
         // Without a permit: those who wait for a server that is away hold up nobody else.
+        let _held = self.volumes.bind(&mut creation.task).await?;
         self.containers.mount_volumes(&creation.task, &creation.image).await?;
         let _permit = self.permits.starts.acquire().await;
         let task = creation.task.id;

@@ -51,7 +51,8 @@ impl Host {
     async fn start(&self, managers: &[&FakeManager]) -> Process {
         let state = self.state();
         let saved = state.load().unwrap();
-        let hands = Hands::new(self.images.clone(), self.endpoints.clone(), self.containers.clone());
+        let hands =
+            Hands::new(self.images.clone(), self.endpoints.clone(), self.containers.clone(), Default::default());
         let (events_in, events) = mpsc::channel(16);
         let parts = DriverParts {
             config: shoal_worker_core::CoreConfig::new(node(), Default::default()),

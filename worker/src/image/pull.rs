@@ -130,6 +130,14 @@ impl ImageStore {
         })
     }
 
+    /// Shows credentials to the registry of a reference.
+    ///
+    /// # Errors
+    /// When it refuses them, or can't be asked.
+    pub async fn log_in(&self, reference: &Reference, auth: Option<RegistryAuth>) -> Result<(), ImageError> {
+        self.session(reference, auth).await.log_in().await
+    }
+
     async fn session(&self, reference: &Reference, auth: Option<RegistryAuth>) -> Session {
         let auth = auth.filter(|auth| !auth.is_empty());
         Session::new(Arc::clone(&self.inner.transport), self.policy(), reference, auth).await

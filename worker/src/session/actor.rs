@@ -13,6 +13,7 @@ use super::candidates::Candidates;
 use super::outgoing::Outgoing;
 use super::silence::Silence;
 use super::stream::{SessionEnd, Stream};
+use crate::csi::ClusterVolumes;
 use crate::limits::{REDIRECTS_MAX, REMOVALS_BELIEVED, REMOVED_RETRY};
 use crate::network::TunnelKeys;
 use crate::{Authority, Connect, WorkerEvent};
@@ -31,6 +32,8 @@ pub(crate) struct SessionParts {
     pub(crate) description: NodeDescription,
     /// Its keys of the tunnel, which are told with the description.
     pub(crate) tunnel_keys: TunnelKeys,
+    /// Its cluster volumes, and their plugins.
+    pub(crate) volumes: ClusterVolumes,
     /// Where the other hosts send overlay traffic for this one.
     pub(crate) data_path_address: IpAddr,
     /// Makes connections.

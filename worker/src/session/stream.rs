@@ -1,6 +1,6 @@
 //! One session, from `Register` to its end.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use shoal_proto::codec;
@@ -9,11 +9,11 @@ use shoal_proto::grpc::manager_frame::Kind as FromManager;
 use shoal_proto::grpc::worker_frame::Kind as ToManager;
 use shoal_proto::grpc::{
     Applied, Cluster, Guests, Heartbeat, ManagerFrame, PathFaults, Register, Shortage, TaskStatuses, Verified,
-    WorkerFrame,
+    VolumesReleased, WorkerFrame,
 };
-use shoal_proto::model::{self, AssignmentDiff, HostRoute, NodeDescription, Role, TunnelKey};
+use shoal_proto::model::{self, AssignmentDiff, CsiNode, HostRoute, NodeDescription, ReleasedVolumes, Role, TunnelKey};
 use shoal_worker_core::Input;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
@@ -50,6 +50,8 @@ pub(super) enum SessionEnd {
     Keys,
     #[error("this host's routes have changed: the managers are told anew")]
     Routes,
+    #[error("a CSI plugin has come: the managers are told anew")]
+    Plugins,
     #[error("the worker stops")]
     Stopped,
 }
@@ -87,6 +89,8 @@ pub(super) struct Stream {
     told: Vec<TunnelKey>,
     /// The host's routes that it told.
     routes: Vec<HostRoute>,
+    /// Has seen what it told of CSI plugins.
+    plugins: watch::Receiver<BTreeMap<String, CsiNode>>,
     pressure: PressureGauge,
 }
 
@@ -104,8 +108,10 @@ impl Stream {
         let (frames, outbound) = mpsc::channel(FRAMES_WAITING);
         let told = parts.tunnel_keys.wished();
         let routes = tokio::task::spawn_blocking(host_routes).await.map_err(|_| SessionEnd::Stopped)?;
+        let mut plugins = parts.volumes.described();
+        let csi = plugins.borrow_and_update().clone();
         let description =
-            NodeDescription { tunnel_keys: told.clone(), routes: routes.clone(), ..parts.description.clone() };
+            NodeDescription { tunnel_keys: told.clone(), routes: routes.clone(), csi, ..parts.description.clone() };
         let register = Register {
             description: codec::encode(&description)?.into(),
             data_path_address: parts.data_path_address.to_string(),
@@ -122,6 +128,7 @@ impl Stream {
             ahead_ns_max: None,
             told,
             routes,
+            plugins,
             pressure: PressureGauge::default(),
         };
         match stream.next().await? {
@@ -141,6 +148,8 @@ impl Stream {
         let mut tunnel_keys = parts.tunnel_keys.clone();
         let (told, routes) = (self.told.clone(), self.routes.clone());
         let mut other_routes = std::pin::pin!(host_routes_changed_from(&routes));
+        let (mut plugins, mut released) = (self.plugins.clone(), parts.volumes.released());
+        released.mark_changed();
         loop {
             let silence = heard + self.period * HEARTBEATS_MISSED;
             let outcome = tokio::select! {
@@ -165,6 +174,11 @@ impl Stream {
                 // A session tells them at its beginning.
                 () = tunnel_keys.changed_from(&told) => Err(SessionEnd::Keys),
                 () = &mut other_routes => Err(SessionEnd::Routes),
+                Ok(()) = plugins.changed() => Err(SessionEnd::Plugins),
+                Ok(()) = released.changed() => {
+                    let volumes = released.borrow_and_update().clone();
+                    self.send_released(&volumes).await
+                }
             };
             if let Err(end) = outcome {
                 return end;
@@ -203,7 +217,8 @@ impl Stream {
         match frame {
             FromManager::Welcome(_) => Err(SessionEnd::Protocol("a second welcome")),
             FromManager::Assignments(assignments) => {
-                let diff: AssignmentDiff = codec::decode(&assignments.diff)?;
+                let mut diff: AssignmentDiff = codec::decode(&assignments.diff)?;
+                parts.volumes.take_from(&mut diff);
                 parts.input(Input::Assignments(diff)).await
             }
             FromManager::Heartbeat(reply) => {
@@ -225,6 +240,14 @@ impl Stream {
                 Ok(())
             }
         }
+    }
+
+    async fn send_released(&mut self, volumes: &ReleasedVolumes) -> Result<(), SessionEnd> {
+        if volumes.is_empty() {
+            return Ok(());
+        }
+        let volumes = codec::encode(volumes)?.into();
+        send(&self.frames, ToManager::VolumesReleased(VolumesReleased { volumes })).await
     }
 
     async fn send_waiting(&mut self, waiting: Waiting) -> Result<(), SessionEnd> {

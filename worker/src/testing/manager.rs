@@ -220,7 +220,11 @@ impl Leading {
                 }
             }
             FromWorker::Applied(applied) => self.applied = applied.revision,
-            FromWorker::PathFaults(_) | FromWorker::Shortage(_) | FromWorker::Verified(_) | FromWorker::Guests(_) => {}
+            FromWorker::PathFaults(_)
+            | FromWorker::Shortage(_)
+            | FromWorker::Verified(_)
+            | FromWorker::Guests(_)
+            | FromWorker::VolumesReleased(_) => {}
         }
     }
 

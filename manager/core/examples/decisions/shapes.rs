@@ -5,13 +5,13 @@ use std::fmt;
 
 use shoal_manager_core::store::{Draft, Tables};
 use shoal_proto::model::{
-    Availability, Cluster, ClusterId, ClusterSpec, Endpoint, GenericResources, Id as _, JoinTokens, Meta, Mount,
-    MountKind, Node, NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, Plugin, PortStatus,
-    ResourceReservations, Role, RootCa, Sensitive, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskId,
-    TaskState, TaskStatus, Timestamp, Version, VolumeOptions,
+    Availability, Cluster, ClusterId, ClusterSpec, Endpoint, GenericResources, Id as _, JoinTokens, Meta, Network,
+    NetworkAttachmentSpec, NetworkDriver, NetworkId, NetworkSpec, Node, NodeDescription, NodeId, NodeSpec, NodeState,
+    NodeStatus, Plugin, PortStatus, ResourceReservations, Role, RootCa, Sensitive, Service, ServiceId, ServiceMode,
+    ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp, Version,
 };
 
-/// A swarm: every third node has a plugin.
+/// A swarm: every third node has a network plugin.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Shape {
     pub(crate) nodes: u64,
@@ -57,6 +57,8 @@ impl fmt::Display for Shape {
     }
 }
 
+/// The name of the plugin, and of the network that needs it.
+const PLUGIN: &str = "bridge";
 const NOW: Timestamp = Timestamp(1_000_000_000);
 
 impl Shape {
@@ -74,6 +76,11 @@ impl Shape {
 
     /// Adds the swarm's nodes, services and tasks to what there is.
     pub(crate) fn fill(&self, draft: &mut Draft) {
+        if self.needs_plugin && draft.tables().network_named(PLUGIN).is_none() {
+            let spec = NetworkSpec { name: PLUGIN.to_owned(), driver: NetworkDriver::Bridge, ..NetworkSpec::default() };
+            let (meta, subnet, further_subnets, vni) = Default::default();
+            draft.put_network(Network { id: NetworkId::from_random(4), meta, spec, subnet, further_subnets, vni });
+        }
         for number in 0..self.nodes {
             draft.put_node(node(number));
         }
@@ -98,9 +105,8 @@ impl Shape {
         spec.task.container.image = "registry.example/web:1".to_owned();
         spec.mode = ServiceMode::Replicated { replicas: self.replicas };
         if self.needs_plugin {
-            let options = VolumeOptions { driver: "fast".to_owned(), ..VolumeOptions::default() };
-            let kind = MountKind::Volume { source: "data".to_owned(), options };
-            spec.task.container.mounts.push(Mount::new(kind, "/data"));
+            let (aliases, driver_options) = Default::default();
+            spec.task.networks.push(NetworkAttachmentSpec { target: PLUGIN.to_owned(), aliases, driver_options });
         }
         Service {
             id: ServiceId::from_random(scattered(2, number)),
@@ -167,7 +173,7 @@ fn cluster() -> Cluster {
 }
 
 fn node(number: u64) -> Node {
-    let plugins = number.is_multiple_of(3).then(|| Plugin { kind: "Volume".to_owned(), name: "fast".to_owned() });
+    let name = if number.is_multiple_of(3) { PLUGIN } else { "overlay" }.to_owned();
     Node {
         id: NodeId::from_random(scattered(1, number)),
         meta: Meta { created_at: NOW, ..Meta::default() },
@@ -176,7 +182,7 @@ fn node(number: u64) -> Node {
         description: NodeDescription {
             hostname: format!("host{number}"),
             resources: ResourceReservations { nano_cpus: 64_000_000_000, memory_bytes: 1 << 40 },
-            plugins: plugins.into_iter().collect(),
+            plugins: vec![Plugin { kind: "Network".to_owned(), name }],
             ..NodeDescription::default()
         },
         status: NodeStatus {

@@ -94,6 +94,10 @@ pub(crate) fn check_payload_removal(tables: &Tables, payload: &Payload) -> Resul
             users.join(", ")
         ));
     }
+    let is_it = |secret: &String| kind == PayloadKind::Secret && secret.eq_ignore_ascii_case(name);
+    if let Some(volume) = tables.volumes().find(|volume| volume.spec.secrets.values().any(is_it)) {
+        return refuse(format!("secret '{name}' is in use by volume {}: remove that first", volume.spec.name));
+    }
     let mut wanted = tables.tasks().filter(|task| task.desired <= TaskState::Complete && refers(&task.spec));
     let wanted = wanted.find(|task| !task.status.state.is_terminal());
     match wanted {

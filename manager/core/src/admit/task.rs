@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use shoal_proto::model::{ContainerSpec, HealthCheck, MountKind, Resources, TaskSpec};
+use shoal_proto::model::{ContainerSpec, HealthCheck, LogWish, MountKind, Resources, TaskSpec};
 
 use super::Problems;
 use super::image::is_reference;
@@ -18,11 +18,8 @@ pub(super) fn check_task(spec: &TaskSpec, problems: &mut Problems) {
             problems.add(error.to_string());
         }
     }
-    if let Some(driver) = &spec.log_driver {
-        let known = ["", "json-file", "none"].contains(&driver.name.as_str());
-        problems.add_if(!known, || {
-            format!("log driver '{}' is not one that nodes have: use json-file or none", driver.name)
-        });
+    if let Some(Err(wrong)) = spec.log_driver.as_ref().map(LogWish::read) {
+        wrong.into_iter().for_each(|problem| problems.add(problem));
     }
 }
 

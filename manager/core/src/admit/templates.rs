@@ -20,7 +20,7 @@ pub(super) fn check_templates(spec: &ServiceSpec, problems: &mut Problems) {
     for mount in &container.mounts {
         check("Mounts.Target", &mount.target);
         match &mount.kind {
-            MountKind::Bind { source, .. } => check("Mounts.Source", source),
+            MountKind::Bind { source, .. } | MountKind::Cluster { source } => check("Mounts.Source", source),
             MountKind::Volume { source, options } => {
                 check("Mounts.Source", source);
                 options.labels.values().for_each(|text| check("Mounts.VolumeOptions.Labels", text));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{ControlError, ControlErrorKind, Network, Node, Payload, PayloadKind, Service, Task};
+use shoal_proto::model::{ControlError, ControlErrorKind, Network, Node, Payload, PayloadKind, Service, Task, Volume};
 
 use crate::admit::brief;
 use crate::deciders::condition::{is_live, node_name};
@@ -40,6 +40,14 @@ pub(crate) fn find_payload<'a>(
             by_prefix(&kind.to_string(), reference, all.map(|it| (it.id.to_string(), it)))
         }
     }
+}
+
+/// Not by a prefix: a name that a host's own volume had must not come to mean another's data.
+pub(super) fn find_volume<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Volume>, ControlError> {
+    let exact = reference.parse().ok().and_then(|id| tables.volume(id));
+    let named = || tables.volumes_called(reference).find(|volume| volume.spec.name == reference);
+    let unknown = || ControlError::new(ControlErrorKind::NotFound, brief(format!("get {reference}: no such volume")));
+    exact.or_else(named).ok_or_else(unknown)
 }
 
 /// A node's name is its host's, unless it was given one; several may have the same.

@@ -11,6 +11,7 @@ use shoal_proto::model::{
 use super::{find_network, find_node, find_payload, find_service, find_task, find_task_in_slot, payloads};
 use crate::deciders::condition::is_gone;
 use crate::deciders::membership::MembersView;
+use crate::deciders::volumes;
 use crate::explain;
 use crate::schedule::outlook;
 use crate::store::{Slot, Tables};
@@ -30,6 +31,8 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Ask::ExplainService { .. }
         | Ask::ListNetworks
         | Ask::GetNetwork { .. }
+        | Ask::ListVolumes
+        | Ask::ListVolumeOrders
         | Ask::ListPayloads { .. }
         | Ask::GetPayload { .. } => true,
         Ask::UpdateCluster { .. }
@@ -44,6 +47,10 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Ask::ListEndpoints { .. }
         | Ask::Plan { .. }
         | Ask::Survive { .. }
+        | Ask::CreateVolume { .. }
+        | Ask::UpdateVolume { .. }
+        | Ask::RemoveVolume { .. }
+        | Ask::ReportVolume { .. }
         | Ask::CreatePayload { .. }
         | Ask::UpdatePayload { .. }
         | Ask::RemovePayload { .. } => false,
@@ -103,6 +110,8 @@ impl Reader<'_> {
             ControlRequest::GetPayload { kind, reference } => {
                 ControlReply::Payload(Box::new(payloads::shown(find_payload(tables, *kind, reference)?)))
             }
+            ControlRequest::ListVolumes => ControlReply::Volumes(tables.volumes().map(|it| (**it).clone()).collect()),
+            ControlRequest::ListVolumeOrders => ControlReply::VolumeOrders(volumes::orders(tables)),
             write => {
                 debug_assert!(is_read(write), "writes go elsewhere");
                 ControlReply::Done

@@ -2,6 +2,7 @@
 
 use shoal_proto::model::{ControlReply, ControlRequest};
 
+use super::lookup::find_volume;
 use super::{find_network, find_node, find_payload, find_service};
 use crate::store::Tables;
 
@@ -12,6 +13,7 @@ pub fn removed(request: &ControlRequest) -> Option<ControlReply> {
         ControlRequest::RemoveService { .. } => Some(ControlReply::ServiceRemoved { warnings: Vec::new() }),
         ControlRequest::RemoveNode { .. }
         | ControlRequest::RemoveNetwork { .. }
+        | ControlRequest::RemoveVolume { .. }
         | ControlRequest::RemovePayload { .. } => Some(ControlReply::Done),
         _ => None,
     }
@@ -25,6 +27,7 @@ pub fn has_to_remove(tables: &Tables, request: &ControlRequest) -> bool {
         ControlRequest::RemoveNode { reference, .. } => find_node(tables, reference).is_ok(),
         ControlRequest::RemoveNetwork { reference } => find_network(tables, reference).is_ok(),
         ControlRequest::RemovePayload { kind, reference } => find_payload(tables, *kind, reference).is_ok(),
+        ControlRequest::RemoveVolume { reference, .. } => find_volume(tables, reference).is_ok(),
         _ => false,
     }
 }

@@ -6,7 +6,7 @@ use shoal_proto::model::{
     Timetable, UpdateState, UpdateStatus, Version,
 };
 
-use super::{edits, find_network, find_node, find_service, payloads};
+use super::{edits, find_network, find_node, find_service, payloads, volumes};
 use crate::ObjectKey;
 use crate::admit::{
     check_cluster, check_network_removal, check_node_removal, check_node_update, check_only_tasks, check_service,
@@ -57,6 +57,15 @@ pub(crate) fn write(
             payloads::update(draft, random, (kind, &reference), version, *spec)
         }
         ControlRequest::RemovePayload { kind, reference } => payloads::remove(draft, kind, &reference),
+        ControlRequest::CreateVolume { spec } => volumes::create(draft, random, *spec),
+        ControlRequest::UpdateVolume { reference, version, availability } => {
+            volumes::update(draft, &reference, version, availability)
+        }
+        ControlRequest::RemoveVolume { reference, force } => volumes::remove(draft, &reference, force),
+        ControlRequest::ReportVolume { volume, outcome } => {
+            volumes::report(draft, volume, *outcome);
+            Ok(ControlReply::Done)
+        }
         read => {
             debug_assert!(!super::is_read(&read), "reads go elsewhere");
             Ok(ControlReply::Done)

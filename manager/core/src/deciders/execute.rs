@@ -7,8 +7,8 @@ use shoal_proto::model::{
     TaskState, TaskStatus, Timestamp, Timetable, UpdateStatus, Version,
 };
 
-use super::backoff;
 use super::plan::Step;
+use super::{backoff, scheduler};
 use crate::ObjectKey;
 use crate::random::Random;
 use crate::store::{Draft, Slot};
@@ -36,11 +36,18 @@ pub(crate) fn execute(draft: &mut Draft, random: &mut Random, step: Step) {
         }),
         Step::Place { task, node, message } => {
             let generic = share(draft, task, node);
+            for (volume, using) in scheduler::chosen_volumes(draft.tables(), task, node) {
+                draft.change_volume(volume, |volume| drop(volume.users.insert(task, using)));
+            }
             draft.change_task(task, |task| {
                 task.node = Some(node);
                 task.generic = generic;
                 task.status = status(TaskState::Assigned, message, now);
             });
+        }
+        Step::Release { volume, task } => draft.change_volume(volume, |volume| drop(volume.users.remove(&task))),
+        Step::Attach { volume, node, publication } => {
+            draft.change_volume(volume, |volume| drop(volume.publications.insert(node, *publication)));
         }
         Step::Forget { task } => draft.remove(ObjectKey::Task(task)),
         Step::Publish { service, endpoint } => draft.change_service(service, |service| service.endpoint = *endpoint),

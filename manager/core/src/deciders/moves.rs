@@ -159,5 +159,5 @@ fn is_on_its_way(task: &Task) -> bool {
 
 /// Whether tasks on two hosts would write the same data: the volume is of no host.
 fn is_shared(mount: &Mount) -> bool {
-    matches!(mount.kind, MountKind::Volume { .. }) && !mount.read_only && !is_of_host(mount)
+    mount.is_cluster() || (matches!(mount.kind, MountKind::Volume { .. }) && !mount.read_only && !is_of_host(mount))
 }

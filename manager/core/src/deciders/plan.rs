@@ -3,8 +3,8 @@
 use std::fmt;
 
 use shoal_proto::model::{
-    Cidr, Endpoint, GuestId, GuestPlace, NetworkAttachment, NodeId, NodeState, ServiceId, TaskId, TaskState, Timestamp,
-    Timetable, UpdateStatus, Version,
+    Cidr, Endpoint, GuestId, GuestPlace, NetworkAttachment, NodeId, NodeState, Publication, ServiceId, TaskId,
+    TaskState, Timestamp, Timetable, UpdateStatus, Version, VolumeId,
 };
 
 use crate::limits::PLAN_STEPS;
@@ -147,9 +147,32 @@ pub enum Step {
         /// Its fingerprint.
         root: String,
     },
+    /// A task has a cluster volume no more.
+    Release {
+        /// Which.
+        volume: VolumeId,
+        /// Who had it.
+        task: TaskId,
+    },
+    /// A cluster volume is on its way to a node, or back.
+    Attach {
+        /// Which.
+        volume: VolumeId,
+        /// Where.
+        node: NodeId,
+        /// How far.
+        publication: Box<Publication>,
+    },
 }
 
 impl Plan {
+    /// Has more decided; whether a task is placed by that.
+    pub(crate) fn places(&mut self, decide: impl FnOnce(&mut Self)) -> bool {
+        let known = self.steps.len();
+        decide(self);
+        self.steps[known..].iter().any(|step| matches!(step, Step::Place { .. }))
+    }
+
     /// Nothing to do.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -237,6 +260,10 @@ impl fmt::Display for Step {
             },
             Step::Dismiss { node } => write!(out, "dismiss guests of {node}"),
             Step::Remark { node, message } => write!(out, "remark {node}: {message}"),
+            Step::Release { volume, task } => write!(out, "release {volume} of {task}"),
+            Step::Attach { volume, node, publication } => {
+                write!(out, "attach {volume} on {node}: {:?}", publication.state)
+            }
             Step::Succeed { root } => write!(out, "succeed {root}"),
             Step::Believe { node, state, message } => write!(out, "believe {node} {state:?}: {message}"),
         }

@@ -14,6 +14,7 @@ mod room;
 mod tree;
 mod units;
 mod verdict;
+mod volumes;
 
 use std::sync::Arc;
 
@@ -31,8 +32,10 @@ pub(crate) use exclusion::{crowding, exclusion};
 pub(crate) use home::{WAIT_FOR_VOLUMES, has_left_data, is_of_host};
 pub(crate) use tree::label_value;
 pub(crate) use verdict::verdicts;
+pub(crate) use volumes::{chosen_volumes, volume_name};
 
-/// For tasks that wait for a node: all of them, unless the plan is full before.
+/// For tasks that wait for a node: all of them, unless the plan is full before. Of those with cluster volumes one is
+/// placed: what it takes is known once that is done, which calls for the next pass.
 #[must_use]
 pub fn decide(tables: &Tables, memory: &Memory, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
@@ -40,8 +43,13 @@ pub fn decide(tables: &Tables, memory: &Memory, now: Timestamp) -> Plan {
         return plan;
     }
     let mut room = Room::new(tables);
+    let mut are_volumes_taken = false;
     for task in tables.bound_tasks() {
-        confirm(task, &mut room, &mut plan);
+        if !task.has_cluster_volumes() {
+            confirm(task, &mut room, &mut plan);
+        } else if !are_volumes_taken {
+            are_volumes_taken = plan.places(|plan| confirm(task, &mut room, plan));
+        }
     }
     let mut waiting = tables.free_tasks().peekable();
     while !plan.is_full()
@@ -55,6 +63,11 @@ pub fn decide(tables: &Tables, memory: &Memory, now: Timestamp) -> Plan {
             tasks.push(next);
         }
         room.turn_to(tables, service, &memory.failures(service, version, now));
+        if first.has_cluster_volumes() {
+            let mut is_placed = |task| plan.places(|plan| place_with_volumes(tables, task, &mut room, plan));
+            are_volumes_taken = are_volumes_taken || tasks.into_iter().any(&mut is_placed);
+            continue;
+        }
         tasks.retain(|task| !place_at_home(tables, task, &mut room, &mut plan));
         place(&tasks, &mut room, &mut plan);
     }
@@ -79,14 +92,22 @@ fn place_at_home<'a>(tables: &'a Tables, task: &'a Arc<Task>, room: &mut Room<'a
         return false;
     };
     match room.place_at(home.node.id, task) {
-        Ok(()) => {
-            let message = "scheduler assigned task to the node that has its volumes";
-            plan.push(Step::Place { task: task.id, node: home.node.id, message });
-        }
+        Ok(()) => plan.push(Step::Place { task: task.id, node: home.node.id, message: AT_VOLUMES }),
         Err(refusals) if home.binds => explain(task, home.explain(&refusals), plan),
         Err(_) => return false,
     }
     true
+}
+
+fn place_with_volumes<'a>(tables: &'a Tables, task: &'a Arc<Task>, room: &mut Room<'a>, plan: &mut Plan) {
+    if place_at_home(tables, task, room, plan) {
+        return;
+    }
+    let takes = |node: &NodeId| !room.fails_often(*node) && room.place_at(*node, task).is_ok();
+    match volumes::idle_at(tables, task).into_iter().find(takes) {
+        Some(node) => plan.push(Step::Place { task: task.id, node, message: AT_VOLUMES }),
+        None => place(&[task], room, plan),
+    }
 }
 
 fn place<'a>(tasks: &[&'a Arc<Task>], room: &mut Room<'a>, plan: &mut Plan) {
@@ -109,6 +130,8 @@ fn explain(task: &Task, error: String, plan: &mut Plan) {
         plan.push(Step::Explain { task: task.id, error });
     }
 }
+
+const AT_VOLUMES: &str = "scheduler assigned task to the node that has its volumes";
 
 /// Where a task was put.
 type Place = NodeId;

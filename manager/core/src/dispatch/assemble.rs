@@ -5,14 +5,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    HostAttachment, LocalNetwork, NetworkAssignment, NetworkDriver, NetworkId, NetworkService, NetworkTask, Node,
-    NodeId, NodeState, PeerEndpoints, PublishMode, Service, ServiceBackend, ServiceEndpoints, ServiceId, Task,
-    TaskAssignment, TaskId, TaskState,
+    HostAttachment, LocalNetwork, MountKind, NetworkAssignment, NetworkDriver, NetworkId, NetworkService, NetworkTask,
+    Node, NodeId, NodeState, PeerEndpoints, PublicationState, PublishMode, Service, ServiceBackend, ServiceEndpoints,
+    ServiceId, Task, TaskAssignment, TaskId, TaskState, Volume, VolumeAssignment, VolumeId,
 };
 
 use crate::admit::{is_encrypted, wished_mtu};
 use crate::deciders::allocator::overlays;
 use crate::deciders::condition::is_gone;
+use crate::deciders::volumes::brief;
 use crate::store::Tables;
 
 /// The task, when it is the node's affair: from its placement until it is forgotten. A node that was given up for a
@@ -24,7 +25,25 @@ pub(super) fn task(tables: &Tables, node: NodeId, id: TaskId) -> Option<&Arc<Tas
 /// What the node is told of a task.
 pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
     let per_host: Vec<HostAttachment> = per_host(tables, task).collect();
-    TaskAssignment { task: task.clone(), local_network: local_network(tables, task, &per_host), per_host }
+    let mut told = task.clone();
+    for volume in tables.task_volumes(task) {
+        let mounts = Arc::make_mut(&mut told.spec).container.mounts.iter_mut().enumerate();
+        for (_, mount) in mounts.filter(|(place, _)| volume.users[&task.id].mounts.contains(place)) {
+            mount.kind = MountKind::Cluster { source: volume.id.to_string() };
+        }
+    }
+    TaskAssignment { task: told, local_network: local_network(tables, task, &per_host), per_host }
+}
+
+/// The cluster volumes that a node is to mount, or to unmount.
+pub(super) fn volumes(tables: &Tables, node: NodeId) -> BTreeMap<VolumeId, Arc<VolumeAssignment>> {
+    let told = |volume: &Arc<Volume>| {
+        let publication = volume.publications.get(&node)?;
+        let is_attached =
+            matches!(publication.state, PublicationState::Published | PublicationState::PendingNodeUnpublish);
+        is_attached.then(|| (volume.id, Arc::new((brief(tables, volume), publication.clone()))))
+    };
+    tables.node_volumes(node).filter_map(told).collect()
 }
 
 /// The networks that a task is on, and that each host has for itself.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use shoal_proto::model::{
     AssignmentDiff, Drained, Guest, GuestId, NetworkAssignment, NetworkAttachment, NetworkId, NodeId,
-    PayloadAssignment, PayloadId, Revision, ServiceId, Task, TaskId, TaskState,
+    PayloadAssignment, PayloadId, Revision, ServiceId, Task, TaskId, TaskState, VolumeAssignment, VolumeId,
 };
 
 use super::assemble::{self, is_assigned};
@@ -29,6 +29,7 @@ pub(super) struct Session {
     tasks: BTreeMap<TaskId, SentTask>,
     networks: BTreeMap<NetworkId, NetworkAssignment>,
     payloads: PayloadsTold,
+    volumes: BTreeMap<VolumeId, Arc<VolumeAssignment>>,
     guests: BTreeMap<GuestId, Guest>,
     attachable: Arc<BTreeMap<NetworkId, String>>,
 }
@@ -39,6 +40,7 @@ pub(super) struct Stale {
     pub(super) tasks: BTreeSet<TaskId>,
     pub(super) drained: BTreeSet<TaskId>,
     pub(super) networks: bool,
+    pub(super) volumes: bool,
     /// A comparison that the worker is to be asked for.
     pub(super) verify: Option<u64>,
 }
@@ -79,6 +81,7 @@ impl Session {
             tasks: BTreeMap::new(),
             networks: BTreeMap::new(),
             payloads: PayloadsTold::default(),
+            volumes: BTreeMap::new(),
             guests: BTreeMap::new(),
             attachable: Arc::default(),
         }
@@ -163,6 +166,10 @@ impl Session {
         } else {
             flush.news.tell(node, |network| self.networks.contains_key(network), diff);
         }
+        if stale.volumes {
+            let before = std::mem::replace(&mut self.volumes, assemble::volumes(flush.tables, node));
+            diff.volumes = changes(&before, &self.volumes);
+        }
         for id in stale.tasks {
             self.tell_task(flush, (node, id), diff);
         }
@@ -233,5 +240,5 @@ fn everything(flush: &Flush<'_>, node: NodeId) -> Stale {
     let assigned = flush.tables.node_tasks(node).filter(|task| is_assigned(task, node));
     let tasks: BTreeSet<TaskId> = assigned.map(|task| task.id).collect();
     let drained = tasks.iter().copied().filter(|task| flush.drains.drained(*task).is_some()).collect();
-    Stale { tasks, drained, networks: true, verify: None }
+    Stale { tasks, drained, networks: true, volumes: true, verify: None }
 }

@@ -10,6 +10,7 @@ use shoal_proto::model::{
 use crate::deciders::condition::{ended_by_itself, is_current, is_gone, is_live, node_name};
 use crate::deciders::restart::{hold, is_settled};
 use crate::deciders::scheduler::{crowding, verdicts};
+use crate::deciders::volumes;
 use crate::store::{Slot, Tables};
 
 /// Where `task` stands at `now`.
@@ -160,6 +161,9 @@ fn starting(tables: &Tables, task: &Task) -> Stand {
         let remedy = format!("update the service to a {kind} that is there: service update --{kind}-rm {name} ...");
         return Stand::new(Stage::Start, format!("{kind} {name}, which it refers to, is not there"))
             .with_remedy(remedy);
+    }
+    if let Some((reason, remedy)) = volumes::delay(tables, task) {
+        return Stand::new(Stage::Start, reason).with_remedy(remedy);
     }
     let mut reason = match task.status.state {
         TaskState::Running => format!("{node} makes it again: its host has restarted"),

@@ -6,7 +6,6 @@ use shoal_proto::model::{
     ControlError, ControlErrorKind, DomainSurvival, HostName, MountKind, NodeId, ServiceId, ServiceLoss, ServiceMode,
     Stage, Survival, Task,
 };
-use shoal_proto::template::{Allowance, Scope, TaskContext, Template};
 
 use super::course::{Budget, Course};
 use super::outlook::host;
@@ -15,7 +14,7 @@ use crate::deciders::allocator::Cursor;
 use crate::deciders::condition::{is_live, name_of};
 use crate::deciders::membership::MembersView;
 use crate::deciders::memory::Memory;
-use crate::deciders::scheduler::label_value;
+use crate::deciders::scheduler::{label_value, volume_name};
 use crate::explain;
 use crate::limits::LOSSES_MAX;
 use crate::store::Tables;
@@ -192,11 +191,7 @@ pub fn lonely_volumes(tables: &Tables, lost: &BTreeSet<NodeId>) -> Vec<String> {
 /// A volume's name, which may be a template.
 fn volume_of(tables: &Tables, task: &Task, source: &str) -> String {
     let node = task.node.and_then(|node| tables.node(node));
-    let context = TaskContext::new(task, &node.map(|node| node.description.clone()).unwrap_or_default());
-    let template = Template::parse(source, Scope::Spec);
-    let expanded = template.and_then(|template| template.expand(&context, &mut Allowance::of_spec()));
-    // Its worker refuses a task of which that is no name.
-    expanded.unwrap_or_else(|_| source.to_owned())
+    volume_name(task, &node.map(|node| node.description.clone()).unwrap_or_default(), source)
 }
 
 fn domains(tables: &Tables, by: &str) -> VecDeque<Domain> {

@@ -9,8 +9,8 @@ use shoal_proto::model::{
 };
 
 use crate::limits::{
-    GUEST_BYTES_A_NODE, GUEST_NAMES_MAX, GUESTS_A_NODE, NODE_MEMORY_MAX, NODE_NANO_CPUS_MAX, ROUTES_A_NODE,
-    STATUS_TEXT_BYTES, TAKEN_PORTS_A_NODE,
+    ADDRESSES_A_PORT, GUEST_BYTES_A_NODE, GUEST_NAMES_MAX, GUESTS_A_NODE, NODE_MEMORY_MAX, NODE_NANO_CPUS_MAX,
+    ROUTES_A_NODE, STATUS_TEXT_BYTES, TAKEN_PORTS_A_NODE,
 };
 use crate::store::Tables;
 
@@ -27,7 +27,7 @@ pub(super) fn description(told: NodeDescription) -> NodeDescription {
 
 /// How a task stands, in texts that fit into an entry beside those of others.
 pub(super) fn bound_status(told: &mut TaskStatus, task: &Task) {
-    told.ports.ports.truncate(task.host_ports.len());
+    told.ports.ports.truncate(task.host_ports.len() * ADDRESSES_A_PORT);
     let names = told.ports.ports.iter_mut().map(|port| &mut port.name);
     let texts = [&mut told.message, &mut told.error].into_iter().chain(&mut told.container_id).chain(names);
     texts.for_each(|text| text.truncate(text.floor_char_boundary(STATUS_TEXT_BYTES)));

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use shoal_proto::model::{
-    Guest, GuestId, GuestPlace, GuestWish, NodeDescription, NodeId, NodeState, PathFaults, Revision, Shortage, Task,
-    TaskReport, TaskState, TaskStatus, Timestamp,
+    Guest, GuestId, GuestPlace, GuestWish, NodeDescription, NodeId, NodeState, PathFaults, PublicationState,
+    ReleasedVolumes, Revision, Shortage, Task, TaskReport, TaskState, TaskStatus, Timestamp,
 };
 
 use super::{Reign, claims};
@@ -95,6 +95,26 @@ impl Reign {
         let known = self.draft.tables().node(node).map(|node| node.status.shortage);
         if refusal.is_none() && known != Some(shortage) {
             self.draft.change_node(node, |node| node.status.shortage = shortage);
+        }
+        refusal
+    }
+
+    /// A worker has unmounted cluster volumes: they may be detached.
+    pub(crate) fn volumes_released(
+        &mut self,
+        node: NodeId,
+        session: SessionId,
+        volumes: ReleasedVolumes,
+    ) -> Option<Output> {
+        let refusal = self.heartbeat(node, session);
+        for (id, since) in volumes.into_iter().filter(|_| refusal.is_none()) {
+            self.draft.change_volume(id, |volume| {
+                if let Some(publication) = volume.publications.get_mut(&node)
+                    && (publication.state, publication.since) == (PublicationState::PendingNodeUnpublish, since)
+                {
+                    publication.state = PublicationState::PendingUnpublish;
+                }
+            });
         }
         refusal
     }

@@ -101,6 +101,7 @@ impl ControlPlane {
             Input::Applied { node, session, revision } => reign.applied(node, session, revision),
             Input::PathFaults { node, session, faults } => reign.path_faults(node, session, faults),
             Input::Shortage { node, session, shortage } => reign.shortage(node, session, shortage),
+            Input::VolumesReleased { node, session, volumes } => reign.volumes_released(node, session, volumes),
             Input::Clock { node, session, ahead_ms } => reign.clock(node, session, ahead_ms),
             Input::Guests { node, session, wishes } => reign.guests(node, session, wishes),
             Input::Verified { node, session, verification } => reign.verified(node, session, verification),
@@ -148,6 +149,7 @@ fn session_of(input: &Input) -> Option<(NodeId, SessionId)> {
         | Input::Applied { node, session, .. }
         | Input::PathFaults { node, session, .. }
         | Input::Shortage { node, session, .. }
+        | Input::VolumesReleased { node, session, .. }
         | Input::Clock { node, session, .. }
         | Input::Guests { node, session, .. }
         | Input::Verified { node, session, .. }

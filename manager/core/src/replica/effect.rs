@@ -9,6 +9,7 @@ use crate::store::{Command, Image};
 
 /// One thing to do. Those that are [`Output`]s go out as they are.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly all are outputs")]
 pub(crate) enum Effect {
     /// For the shell.
     Output(Output),

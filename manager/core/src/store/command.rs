@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{
     Cluster, GenericResources, Labels, Meta, Network, NetworkAttachment, Node, NodeId, Payload, PortConfig, Service,
-    ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
+    ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version, Volume,
 };
 
 use super::{Slot, Tables};
@@ -33,6 +33,7 @@ pub enum Write {
     Network { expected: Option<Version>, object: Arc<Network> },
     Node { expected: Option<Version>, object: Arc<Node> },
     Payload { expected: Option<Version>, object: Arc<Payload> },
+    Volume { expected: Option<Version>, object: Arc<Volume> },
     Service { expected: Option<Version>, object: Arc<Service> },
     Task { expected: Option<Version>, record: Box<TaskRecord> },
     TaskPatch(Box<TaskPatch>),
@@ -211,6 +212,7 @@ impl Write {
             Write::Network { object, .. } => ObjectKey::Network(object.id),
             Write::Node { object, .. } => ObjectKey::Node(object.id),
             Write::Payload { object, .. } => ObjectKey::Payload(object.id),
+            Write::Volume { object, .. } => ObjectKey::Volume(object.id),
             Write::Service { object, .. } => ObjectKey::Service(object.id),
             Write::Task { record, .. } => ObjectKey::Task(record.id),
             Write::TaskPatch(patch) => ObjectKey::Task(patch.id),
@@ -224,6 +226,7 @@ impl Write {
             | Write::Network { expected, .. }
             | Write::Node { expected, .. }
             | Write::Payload { expected, .. }
+            | Write::Volume { expected, .. }
             | Write::Service { expected, .. }
             | Write::Task { expected, .. } => *expected,
             Write::TaskPatch(patch) => patch.expected,
@@ -252,6 +255,7 @@ impl Tables {
                 Change::Network(it) => drop(it.id(|n| n.id).map(|id| self.set_network(id, it.after.clone()))),
                 Change::Node(it) => drop(it.id(|n| n.id).map(|id| self.set_node(id, it.after.clone()))),
                 Change::Payload(it) => drop(it.id(|p| p.id).map(|id| self.set_payload(id, it.after.clone()))),
+                Change::Volume(it) => drop(it.id(|v| v.id).map(|id| self.set_volume(id, it.after.clone()))),
                 Change::Service(it) => drop(it.id(|s| s.id).map(|id| self.set_service(id, it.after.clone()))),
                 Change::Task(it) => drop(it.id(|t| t.id).map(|id| self.set_task(id, it.after.clone()))),
             }
@@ -277,6 +281,10 @@ impl Tables {
                 let (id, after) = (object.id, Some(stamp.on(object, |object| &mut object.meta)));
                 Change::Payload(Difference { before: self.set_payload(id, after.clone()), after })
             }
+            Write::Volume { object, .. } => {
+                let (id, after) = (object.id, Some(stamp.on(object, |object| &mut object.meta)));
+                Change::Volume(Difference { before: self.set_volume(id, after.clone()), after })
+            }
             Write::Service { object, .. } => {
                 let (id, after) = (object.id, Some(stamp.on(object, |object| &mut object.meta)));
                 Change::Service(Difference { before: self.set_service(id, after.clone()), after })
@@ -301,6 +309,7 @@ impl Tables {
             ObjectKey::Node(id) => Change::Node(Difference { before: self.set_node(id, None), after: None }),
             ObjectKey::Network(id) => Change::Network(Difference { before: self.set_network(id, None), after: None }),
             ObjectKey::Payload(id) => Change::Payload(Difference { before: self.set_payload(id, None), after: None }),
+            ObjectKey::Volume(id) => Change::Volume(Difference { before: self.set_volume(id, None), after: None }),
             ObjectKey::Service(id) => Change::Service(Difference { before: self.set_service(id, None), after: None }),
             ObjectKey::Task(id) => Change::Task(Difference { before: self.set_task(id, None), after: None }),
         }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use shoal_proto::model::{
     Cluster, Meta, Network, NetworkId, Node, NodeId, Payload, Service, ServiceId, Task, TaskId, Timestamp, Version,
+    Volume, VolumeId,
 };
 
 use super::Tables;
@@ -39,6 +40,7 @@ enum Stored {
     Node(Option<Arc<Node>>),
     Network(Option<Arc<Network>>),
     Payload(Option<Arc<Payload>>),
+    Volume(Option<Arc<Volume>>),
     Service(Option<Arc<Service>>),
     Task(Option<Arc<Task>>),
 }
@@ -150,6 +152,18 @@ impl Draft {
         self.news.push(Change::Payload(Difference { before, after }));
     }
 
+    /// Writes a cluster volume.
+    pub fn put_volume(&mut self, mut volume: Volume) {
+        let id = volume.id;
+        if self.tables.volume(id).is_some_and(|old| is_same(old, &mut volume, old.meta, |it| &mut it.meta)) {
+            return;
+        }
+        let after = Some(self.stamp().on(Arc::new(volume), |object| &mut object.meta));
+        let before = self.tables.set_volume(id, after.clone());
+        self.note(ObjectKey::Volume(id), Stored::Volume(before.clone()));
+        self.news.push(Change::Volume(Difference { before, after }));
+    }
+
     /// Writes a service.
     pub fn put_service(&mut self, mut service: Service) {
         let id = service.id;
@@ -185,6 +199,7 @@ impl Draft {
             Change::Node(it) => Stored::Node(it.before.clone()),
             Change::Network(it) => Stored::Network(it.before.clone()),
             Change::Payload(it) => Stored::Payload(it.before.clone()),
+            Change::Volume(it) => Stored::Volume(it.before.clone()),
             Change::Service(it) => Stored::Service(it.before.clone()),
             Change::Task(it) => Stored::Task(it.before.clone()),
         };
@@ -215,6 +230,7 @@ impl Draft {
                 (ObjectKey::Node(id), Stored::Node(before)) => drop(self.tables.set_node(id, before)),
                 (ObjectKey::Network(id), Stored::Network(before)) => drop(self.tables.set_network(id, before)),
                 (ObjectKey::Payload(id), Stored::Payload(before)) => drop(self.tables.set_payload(id, before)),
+                (ObjectKey::Volume(id), Stored::Volume(before)) => drop(self.tables.set_volume(id, before)),
                 (ObjectKey::Service(id), Stored::Service(before)) => drop(self.tables.set_service(id, before)),
                 (ObjectKey::Task(id), Stored::Task(before)) => drop(self.tables.set_task(id, before)),
                 (_, Stored::Cluster(before)) => drop(self.tables.set_cluster(before)),
@@ -240,7 +256,7 @@ impl Draft {
         let Entry::Vacant(untouched) = self.touched.entry(key) else { return };
         untouched.insert(before);
         self.weight += match key {
-            ObjectKey::Service(_) | ObjectKey::Network(_) | ObjectKey::Cluster => SERVICE_WEIGHT,
+            ObjectKey::Service(_) | ObjectKey::Network(_) | ObjectKey::Volume(_) | ObjectKey::Cluster => SERVICE_WEIGHT,
             ObjectKey::Payload(_) => PAYLOAD_WEIGHT,
             ObjectKey::Node(_) => NODE_WEIGHT,
             ObjectKey::Task(_) => 1,
@@ -262,6 +278,9 @@ impl Draft {
             }
             (ObjectKey::Payload(id), Stored::Payload(before)) => {
                 Change::Payload(Difference { before, after: tables.payload(id).cloned() })
+            }
+            (ObjectKey::Volume(id), Stored::Volume(before)) => {
+                Change::Volume(Difference { before, after: tables.volume(id).cloned() })
             }
             (ObjectKey::Service(id), Stored::Service(before)) => {
                 Change::Service(Difference { before, after: tables.service(id).cloned() })
@@ -290,6 +309,9 @@ impl Draft {
             }
             Change::Payload(Difference { before, after: Some(object) }) => {
                 Write::Payload { expected: version(before.as_ref(), |it| it.meta.version), object: object.clone() }
+            }
+            Change::Volume(Difference { before, after: Some(object) }) => {
+                Write::Volume { expected: version(before.as_ref(), |it| it.meta.version), object: object.clone() }
             }
             Change::Service(Difference { before, after: Some(object) }) => {
                 Write::Service { expected: version(before.as_ref(), |it| it.meta.version), object: object.clone() }
@@ -323,10 +345,11 @@ fn rank(change: &Change) -> u8 {
         Change::Node(it) if it.after.is_none() => 2,
         Change::Network(it) if it.after.is_none() => 3,
         Change::Payload(it) if it.after.is_none() => 4,
+        Change::Volume(it) if it.after.is_none() => 4,
         Change::Cluster(_) => 5,
         Change::Network(_) => 6,
         Change::Node(_) => 7,
-        Change::Payload(_) => 8,
+        Change::Payload(_) | Change::Volume(_) => 8,
         Change::Service(_) => 9,
         Change::Task(_) => 10,
     }
@@ -351,6 +374,7 @@ impl Change {
             Change::Node(it) => id(it, |node| node.id, ObjectKey::Node),
             Change::Network(it) => id(it, |network| network.id, ObjectKey::Network),
             Change::Payload(it) => id(it, |payload| payload.id, ObjectKey::Payload),
+            Change::Volume(it) => id(it, |volume| volume.id, ObjectKey::Volume),
             Change::Service(it) => id(it, |service| service.id, ObjectKey::Service),
             Change::Task(it) => id(it, |task| task.id, ObjectKey::Task),
         }
@@ -362,6 +386,7 @@ impl Change {
             Change::Node(it) => it.before.as_ref().map(|object| object.meta.version),
             Change::Network(it) => it.before.as_ref().map(|object| object.meta.version),
             Change::Payload(it) => it.before.as_ref().map(|object| object.meta.version),
+            Change::Volume(it) => it.before.as_ref().map(|object| object.meta.version),
             Change::Service(it) => it.before.as_ref().map(|object| object.meta.version),
             Change::Task(it) => it.before.as_ref().map(|object| object.meta.version),
         }
@@ -373,6 +398,7 @@ impl Change {
             Change::Node(it) => it.is_something(),
             Change::Network(it) => it.is_something(),
             Change::Payload(it) => it.is_something(),
+            Change::Volume(it) => it.is_something(),
             Change::Service(it) => it.is_something(),
             Change::Task(it) => it.is_something(),
         }
@@ -414,6 +440,15 @@ impl Draft {
             let mut service = (**service).clone();
             change(&mut service);
             self.put_service(service);
+        }
+    }
+
+    /// Changes a cluster volume, if it is there.
+    pub fn change_volume(&mut self, id: VolumeId, change: impl FnOnce(&mut Volume)) {
+        if let Some(volume) = self.tables.volume(id) {
+            let mut volume = (**volume).clone();
+            change(&mut volume);
+            self.put_volume(volume);
         }
     }
 

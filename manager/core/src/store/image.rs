@@ -6,7 +6,9 @@ use std::sync::Arc;
 use serde::ser::{SerializeSeq as _, SerializeStruct as _};
 use serde::{Deserialize, Serialize, Serializer};
 use shoal_proto::codec::{self, CodecError};
-use shoal_proto::model::{Cluster, ClusterId, Network, Node, Payload, Service, ServiceId, Task, TaskSpec, Version};
+use shoal_proto::model::{
+    Cluster, ClusterId, Network, Node, Payload, Service, ServiceId, Task, TaskSpec, Version, Volume,
+};
 
 use super::Tables;
 use super::columns::{Block, Writing};
@@ -37,6 +39,8 @@ struct Written {
     nodes: Vec<Arc<Node>>,
     #[serde(default)]
     payloads: Vec<Arc<Payload>>,
+    #[serde(default)]
+    volumes: Vec<Arc<Volume>>,
     services: Vec<Arc<Service>>,
     specs: Vec<(ServiceId, Version, Arc<TaskSpec>)>,
     tasks: Vec<Block>,
@@ -97,7 +101,7 @@ impl Serialize for Image {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let tables = &self.tables;
         let specs = || tables.task_index.specs.iter().map(|((service, version), (spec, _))| (service, version, spec));
-        let mut image = serializer.serialize_struct("Image", 11)?;
+        let mut image = serializer.serialize_struct("Image", 12)?;
         image.serialize_field("index", &tables.index)?;
         image.serialize_field("voters", &self.voters)?;
         image.serialize_field("learners", &self.learners)?;
@@ -105,6 +109,7 @@ impl Serialize for Image {
         image.serialize_field("networks", &Each(|| tables.networks()))?;
         image.serialize_field("nodes", &Each(|| tables.nodes()))?;
         image.serialize_field("payloads", &Each(|| tables.payloads()))?;
+        image.serialize_field("volumes", &Each(|| tables.volumes()))?;
         image.serialize_field("services", &Each(|| tables.services()))?;
         image.serialize_field("specs", &Each(specs))?;
         image.serialize_field("tasks", &Each(|| blocks(tables)))?;
@@ -142,6 +147,7 @@ impl TryFrom<Written> for Image {
         tables.set_cluster(written.cluster);
         written.networks.into_iter().for_each(|it| drop(tables.set_network(it.id, Some(it))));
         written.payloads.into_iter().for_each(|it| drop(tables.set_payload(it.id, Some(it))));
+        written.volumes.into_iter().for_each(|it| drop(tables.set_volume(it.id, Some(it))));
         written.nodes.into_iter().for_each(|it| drop(tables.set_node(it.id, Some(it))));
         written.services.into_iter().for_each(|it| drop(tables.set_service(it.id, Some(it))));
         let specs: BTreeMap<_, _> =

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use shoal_proto::model::{Labels, Payload, PayloadId, PayloadKind, PayloadSpec};
 
-use super::folded;
 use super::shared::SharedMap;
+use super::{Tables, folded};
 
 /// The table of secrets and configs.
 #[derive(Debug, Clone, Default)]
@@ -59,4 +59,29 @@ pub(crate) fn label_bytes(labels: &Labels) -> usize {
 
 fn name_of(payload: &Payload) -> (PayloadKind, String) {
     (payload.kind, folded(&payload.spec.name))
+}
+
+impl Tables {
+    /// One secret or config.
+    #[must_use]
+    pub fn payload(&self, id: PayloadId) -> Option<&Arc<Payload>> {
+        self.payloads.get(id)
+    }
+
+    /// All secrets and configs, in the order of their ids.
+    pub fn payloads(&self) -> impl Iterator<Item = &Arc<Payload>> {
+        self.payloads.all()
+    }
+
+    /// How much all secrets and configs hold together.
+    #[must_use]
+    pub fn payload_bytes(&self) -> usize {
+        self.payloads.bytes
+    }
+
+    /// The secret or config of that name, letter case aside.
+    #[must_use]
+    pub fn payload_named(&self, kind: PayloadKind, name: &str) -> Option<&Arc<Payload>> {
+        self.payloads.named(kind, name)
+    }
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Cluster, Id, Meta, Network, NetworkId, Node, NodeId, Payload, PayloadId, PayloadKind, PortProtocol, Role, Service,
-    ServiceId, Task, TaskId, TaskSpec, Timestamp, Version,
+    Cluster, Id, Meta, Network, NetworkId, Node, NodeId, Payload, PayloadId, PortProtocol, Role, Service, ServiceId,
+    Task, TaskId, TaskSpec, Timestamp, Version,
 };
 
 use super::index::{Addresses, TaskIndex};
@@ -13,6 +13,7 @@ use super::nodes::Nodes;
 use super::payloads::Payloads;
 use super::services::Services;
 use super::shared::SharedMap;
+use super::volumes::Volumes;
 use super::{NodeLoad, Slot, SlotKey};
 use crate::{Member, ObjectKey};
 
@@ -23,7 +24,8 @@ pub struct Tables {
     cluster: Option<Arc<Cluster>>,
     nodes: Nodes,
     networks: Networks,
-    payloads: Payloads,
+    pub(super) payloads: Payloads,
+    pub(super) volumes: Volumes,
     services: Services,
     tasks: SharedMap<TaskId, Arc<Task>>,
     pub(super) task_index: TaskIndex,
@@ -134,29 +136,6 @@ impl Tables {
     #[must_use]
     pub fn ingress(&self) -> Option<&Arc<Network>> {
         self.networks.ingress()
-    }
-
-    /// One secret or config.
-    #[must_use]
-    pub fn payload(&self, id: PayloadId) -> Option<&Arc<Payload>> {
-        self.payloads.get(id)
-    }
-
-    /// All secrets and configs, in the order of their ids.
-    pub fn payloads(&self) -> impl Iterator<Item = &Arc<Payload>> {
-        self.payloads.all()
-    }
-
-    /// How much all secrets and configs hold together.
-    #[must_use]
-    pub fn payload_bytes(&self) -> usize {
-        self.payloads.bytes
-    }
-
-    /// The secret or config of that name, letter case aside.
-    #[must_use]
-    pub fn payload_named(&self, kind: PayloadKind, name: &str) -> Option<&Arc<Payload>> {
-        self.payloads.named(kind, name)
     }
 
     /// One service.
@@ -365,6 +344,7 @@ impl Tables {
             ObjectKey::Node(id) => self.node(id).map(|object| object.meta.version),
             ObjectKey::Network(id) => self.network(id).map(|object| object.meta.version),
             ObjectKey::Payload(id) => self.payload(id).map(|object| object.meta.version),
+            ObjectKey::Volume(id) => self.volume(id).map(|object| object.meta.version),
             ObjectKey::Service(id) => self.service(id).map(|object| object.meta.version),
             ObjectKey::Task(id) => self.task(id).map(|object| object.meta.version),
         }
@@ -484,7 +464,7 @@ impl Tables {
         self.written_at = self.written_at.max(written.unwrap_or_default().updated_at);
     }
 
-    fn note_spec(&mut self, key: ObjectKey) {
+    pub(super) fn note_spec(&mut self, key: ObjectKey) {
         match self.version(key) {
             Some(version) => self.spec_written.insert(key, version),
             None => self.spec_written.remove(&key),

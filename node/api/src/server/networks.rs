@@ -9,7 +9,7 @@ use super::request_body::JsonBody;
 use super::serve::App;
 use crate::error::ApiError;
 use crate::query::NetworkInspectQuery;
-use crate::types::{Filters, NetworkCreateRequest, VolumeCreateRequest};
+use crate::types::{Filters, NetworkCreateRequest, Volume, VolumeCreateRequest, VolumeUpdateRequest};
 
 pub(super) async fn list(State(app): State<App>, params: Params) -> Answer {
     let filters = params.filters(&["dangling", "driver", "id", "label", "name", "scope", "type"])?;
@@ -46,15 +46,35 @@ pub(super) async fn create_volume(State(app): State<App>, JsonBody(request): Jso
     answer::json_with(StatusCode::CREATED, &app.backend.create_volume(request).await?)
 }
 
+pub(super) async fn update_volume(
+    State(app): State<App>,
+    Path(name): Path<String>,
+    params: Params,
+    JsonBody(request): JsonBody<VolumeUpdateRequest>,
+) -> Answer {
+    let version = params.object_version("volume")?;
+    let spec = request.spec.ok_or_else(|| ApiError::invalid_parameter("Spec is missing: send the volume's"))?;
+    app.backend.update_volume(&name, version, spec.availability).await?;
+    answer::empty(StatusCode::OK)
+}
+
 pub(super) async fn remove_volume(State(app): State<App>, Path(name): Path<String>, params: Params) -> Answer {
     app.backend.remove_volume(&name, params.flag("force")).await?;
     answer::empty(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn inspect_volume(State(app): State<App>, Path(name): Path<String>) -> Answer {
-    let listed = app.backend.list_volumes(Filters::default()).await?;
-    match listed.volumes.iter().find(|volume| volume.name == name) {
-        Some(volume) => answer::json(volume),
-        None => Err(ApiError::not_found(format!("get {name}: no such volume"))),
+    let is_it = |it: &&Volume| it.name == name || it.cluster_volume.as_ref().is_some_and(|it| it.id == name);
+    // These are known without a leader.
+    let mut local = Filters::default();
+    local.insert("driver", "local");
+    let mut said = vec![format!("get {name}: no such volume")];
+    for filters in [local, Filters::default()] {
+        let listed = app.backend.list_volumes(filters).await?;
+        if let Some(volume) = listed.volumes.iter().find(is_it) {
+            return answer::json(volume);
+        }
+        said.extend(listed.warnings.unwrap_or_default());
     }
+    Err(ApiError::not_found(said.join("; ")))
 }

@@ -126,7 +126,10 @@ fn network_routes() -> Router<App> {
         .route("/volumes/create", post(networks::create_volume))
         .route("/volumes/prune", post(usage::prune_volumes))
         .route("/build/prune", post(usage::prune_build_cache))
-        .route("/volumes/{name}", get(networks::inspect_volume).delete(networks::remove_volume))
+        .route(
+            "/volumes/{name}",
+            get(networks::inspect_volume).put(networks::update_volume).delete(networks::remove_volume),
+        )
 }
 
 async fn page_not_found() -> ApiError {

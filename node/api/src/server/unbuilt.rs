@@ -28,8 +28,8 @@ fn matches(pattern: &str, path: &str) -> bool {
 const CONTAINERS: &str = "stop, remove and create it anew instead";
 const READING: &str = "use exec and logs";
 const IMAGES: &str = "images are pulled, loaded and removed here; build and publish them elsewhere";
-const VOLUMES: &str = "remove the volume and create it anew";
-const PLUGINS: &str = "drivers are built in";
+const PLUGINS: &str =
+    "run a plugin as a service of its host, and name the socket of one for CSI with shoald --csi-plugin";
 const BUILDING: &str = "build elsewhere, then pull or load the image";
 
 /// Method, path, and what to do instead.
@@ -56,7 +56,6 @@ const UNBUILT: &[(&str, &str, &str)] = &[
     ("POST", "/build/cancel", BUILDING),
     ("POST", "/session", BUILDING),
     ("POST", "/grpc", BUILDING),
-    ("PUT", "/volumes/{}", VOLUMES),
     ("GET", "/plugins/privileges", PLUGINS),
     ("POST", "/plugins/{*}", PLUGINS),
     ("DELETE", "/plugins/{*}", PLUGINS),

@@ -102,7 +102,11 @@ pub use usage::{
     BlkioEntry, BlkioStats, BuildCachePruneResponse, ContainerStats, ContainersPruneResponse, CpuStats, CpuUsage,
     ImagesPruneResponse, InterfaceStats, MemoryStats, PidsStats, ProcessList, ThrottlingData, VolumesPruneResponse,
 };
-pub use volume::{Volume, VolumeCreateRequest, VolumeListResponse, VolumeUsage};
+pub use volume::{
+    AccessMode, CapacityRange, ClusterVolume, ClusterVolumeInfo, ClusterVolumeSpec, MountVolume, NodeCsiInfo,
+    PublishStatus, Topology, TopologyRequirement, Volume, VolumeCreateRequest, VolumeListResponse, VolumeScope,
+    VolumeSecret, VolumeSharing, VolumeUpdateRequest, VolumeUsage,
+};
 
 use std::collections::BTreeMap;
 

@@ -71,6 +71,8 @@ pub enum NodeAvailability {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeDescription {
+    #[serde(rename = "CSIInfo", skip_serializing_if = "unset")]
+    pub csi_info: Vec<super::NodeCsiInfo>,
     #[serde(skip_serializing_if = "unset")]
     pub hostname: String,
     pub platform: Platform,

@@ -1,14 +1,15 @@
-//! Volumes of this host.
+//! Volumes of this host, and of the whole swarm.
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
-use super::StringMap;
 use super::json::unset;
+use super::{Empty, NodeAvailability, StringMap, Timestamp, Version};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Volume {
+    #[serde(skip_serializing_if = "unset")]
+    pub cluster_volume: Option<ClusterVolume>,
     /// RFC 3339.
     #[serde(skip_serializing_if = "unset")]
     pub created_at: String,
@@ -19,6 +20,9 @@ pub struct Volume {
     pub options: Option<StringMap>,
     /// `local` or `global`.
     pub scope: String,
+    /// `Error`: what the plugin of a cluster volume said last.
+    #[serde(skip_serializing_if = "unset")]
+    pub status: StringMap,
     #[serde(skip_serializing_if = "unset")]
     pub usage_data: Option<VolumeUsage>,
 }
@@ -54,5 +58,149 @@ pub struct VolumeCreateRequest {
     pub labels: StringMap,
     /// What is wished of a volume of the whole swarm, which a CSI plugin makes.
     #[serde(skip_serializing_if = "unset")]
-    pub cluster_volume_spec: Option<Value>,
+    pub cluster_volume_spec: Option<ClusterVolumeSpec>,
+}
+
+/// `PUT /volumes/{name}`; only the availability counts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeUpdateRequest {
+    pub spec: Option<ClusterVolumeSpec>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ClusterVolume {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub version: Version,
+    pub created_at: Timestamp,
+    pub updated_at: Timestamp,
+    pub spec: ClusterVolumeSpec,
+    #[serde(skip_serializing_if = "unset")]
+    pub publish_status: Vec<PublishStatus>,
+    /// Once its plugin has made it.
+    #[serde(skip_serializing_if = "unset")]
+    pub info: Option<ClusterVolumeInfo>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ClusterVolumeSpec {
+    #[serde(skip_serializing_if = "unset")]
+    pub group: String,
+    pub access_mode: AccessMode,
+    #[serde(skip_serializing_if = "unset")]
+    pub accessibility_requirements: TopologyRequirement,
+    #[serde(skip_serializing_if = "unset")]
+    pub capacity_range: CapacityRange,
+    #[serde(skip_serializing_if = "unset")]
+    pub secrets: Vec<VolumeSecret>,
+    pub availability: NodeAvailability,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct AccessMode {
+    pub scope: VolumeScope,
+    pub sharing: VolumeSharing,
+    #[serde(skip_serializing_if = "unset")]
+    pub mount_volume: Option<MountVolume>,
+    #[serde(skip_serializing_if = "unset")]
+    pub block_volume: Option<Empty>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum VolumeScope {
+    #[default]
+    Single,
+    Multi,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum VolumeSharing {
+    #[default]
+    None,
+    ReadOnly,
+    OneWriter,
+    All,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct MountVolume {
+    #[serde(skip_serializing_if = "unset")]
+    pub fs_type: String,
+    #[serde(skip_serializing_if = "unset")]
+    pub mount_flags: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct TopologyRequirement {
+    #[serde(skip_serializing_if = "unset")]
+    pub requisite: Vec<Topology>,
+    #[serde(skip_serializing_if = "unset")]
+    pub preferred: Vec<Topology>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Topology {
+    pub segments: StringMap,
+}
+
+/// Zero: not said.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CapacityRange {
+    pub required_bytes: i64,
+    pub limit_bytes: i64,
+}
+
+/// A secret of the swarm, and the key that the plugin gets it under.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeSecret {
+    pub key: String,
+    pub secret: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct PublishStatus {
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    /// `pending-publish`, `published`, `pending-node-unpublish` or `pending-controller-unpublish`.
+    pub state: String,
+    #[serde(skip_serializing_if = "unset")]
+    pub publish_context: StringMap,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ClusterVolumeInfo {
+    #[serde(skip_serializing_if = "unset")]
+    pub capacity_bytes: i64,
+    #[serde(skip_serializing_if = "unset")]
+    pub volume_context: StringMap,
+    #[serde(rename = "VolumeID")]
+    pub volume_id: String,
+    #[serde(skip_serializing_if = "unset")]
+    pub accessible_topology: Vec<Topology>,
+}
+
+/// What a CSI plugin says of a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NodeCsiInfo {
+    pub plugin_name: String,
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    #[serde(skip_serializing_if = "unset")]
+    pub max_volumes_per_node: u64,
+    #[serde(skip_serializing_if = "unset")]
+    pub accessible_topology: Topology,
 }

@@ -135,7 +135,7 @@ impl Claims {
             Change::Cluster(difference) => self.cluster.clone_from(&difference.after),
             Change::Network(difference) => follow(&mut self.networks, difference, |network| network.id),
             // What of them matters is with the workers: see `payloads`.
-            Change::Payload(_) => {}
+            Change::Payload(_) | Change::Volume(_) => {}
             Change::Node(difference) => return self.node(difference, book),
             Change::Service(difference) => {
                 book.service(difference.before.as_deref(), difference.after.as_deref())?;
@@ -156,7 +156,7 @@ impl Claims {
             Change::Node(difference) => difference.after.as_ref().map(|node| node.meta),
             Change::Service(difference) => difference.after.as_ref().map(|service| service.meta),
             Change::Task(difference) => difference.after.as_ref().map(|task| task.meta),
-            Change::Cluster(_) | Change::Network(_) | Change::Payload(_) => None,
+            Change::Cluster(_) | Change::Network(_) | Change::Payload(_) | Change::Volume(_) => None,
         };
         let Some(now) = meta.map(|meta| meta.updated_at) else { return Ok(()) };
         let before = std::mem::replace(&mut self.written, now);

@@ -66,6 +66,7 @@ impl History {
         tables.nodes().for_each(|it| replica.put(ObjectKey::Node(it.id), Some(digest(it.as_ref()))));
         tables.networks().for_each(|it| replica.put(ObjectKey::Network(it.id), Some(digest(it.as_ref()))));
         tables.payloads().for_each(|it| replica.put(ObjectKey::Payload(it.id), Some(digest(it.as_ref()))));
+        tables.volumes().for_each(|it| replica.put(ObjectKey::Volume(it.id), Some(digest(it.as_ref()))));
         tables.services().for_each(|it| replica.put(ObjectKey::Service(it.id), Some(digest(it.as_ref()))));
         tables.tasks().for_each(|it| replica.put(ObjectKey::Task(it.id), Some(digest(it.as_ref()))));
         let outcome = self.compare(host, &mut replica);
@@ -120,6 +121,7 @@ impl History {
             Change::Node(difference) => difference.after.as_deref().map(digest),
             Change::Network(difference) => difference.after.as_deref().map(digest),
             Change::Payload(difference) => difference.after.as_deref().map(digest),
+            Change::Volume(difference) => difference.after.as_deref().map(digest),
             Change::Service(difference) => difference.after.as_deref().map(digest),
             Change::Task(difference) => difference.after.as_deref().map(digest),
         };

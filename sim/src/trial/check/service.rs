@@ -1,6 +1,6 @@
 //! How updates and runs of jobs end, and what a service keeps through all changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_manager_core::schedule::CONCURRENCY;
@@ -34,7 +34,7 @@ fn keeps_addresses(before: &Service, after: &Service) -> Fault {
     changed.map(|(was, is)| ("a service keeps its address", format!("{was:?} became {is:?}")))
 }
 
-/// An update is done when its last tasks were watched for a while, and none of them failed.
+/// An update is done when its last tasks were watched for a while, and no more of them failed than it bears.
 fn ends_its_update(claims: &Claims, before: &Service, after: &Service) -> Fault {
     let status = after.update_status.as_ref().filter(|status| before.update_status.as_ref() != Some(status))?;
     let config = match status.state {
@@ -71,10 +71,12 @@ fn ends_its_update(claims: &Claims, before: &Service, after: &Service) -> Fault 
         ended_by_itself(task) && is_early
     };
     let may_fail = config.failure_action == FailureAction::Continue
-        || config.max_failure_ratio > 0.0
         // There is nothing to go back to.
         || (config.failure_action == FailureAction::Rollback && after.previous_spec.is_none());
-    let failed = made.into_iter().filter(|_| !may_fail).find(is_failure)?;
+    let slots: BTreeSet<Slot> =
+        claims.tasks.values().filter(|task| task.service == after.id).map(|task| Slot::of(task)).collect();
+    let borne = (f64::from(config.max_failure_ratio) * slots.len() as f64) as usize;
+    let failed = made.into_iter().filter(|_| !may_fail).filter(is_failure).nth(borne)?;
     Some(("an update of which tasks fail is not completed", format!("task {} is {:?}", failed.id, failed.status.state)))
 }
 

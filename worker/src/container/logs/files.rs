@@ -7,11 +7,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::inotify;
+use shoal_proto::model::LOG_FILES_MAX;
 use tokio::fs::File;
 use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
-use crate::limits::{LOG_CHUNK_BYTES, LOG_FILES_MAX};
+use crate::limits::{LOG_CHUNK_BYTES, LOG_POLL};
 
 /// An open log file, by its inode: a name may stand for another one a moment later.
 #[derive(Debug)]
@@ -119,12 +120,16 @@ fn numbered(path: &Path, number: u32) -> PathBuf {
 /// Hears of changes in the log's folder.
 #[derive(Debug)]
 pub(super) struct Changes {
-    watch: AsyncFd<OwnedFd>,
+    /// `None`: the kernel had none to give.
+    watch: Option<AsyncFd<OwnedFd>>,
 }
 
 impl Changes {
     pub(super) fn of(path: &Path) -> io::Result<Self> {
-        let watch = inotify::init(inotify::CreateFlags::CLOEXEC | inotify::CreateFlags::NONBLOCK)?;
+        let watch = match inotify::init(inotify::CreateFlags::CLOEXEC | inotify::CreateFlags::NONBLOCK) {
+            Err(rustix::io::Errno::MFILE) => return Ok(Self { watch: None }),
+            watch => watch?,
+        };
         let folder = path.parent().unwrap_or(Path::new("/"));
         let kinds = inotify::WatchFlags::MODIFY | inotify::WatchFlags::CREATE | inotify::WatchFlags::MOVED_TO;
         inotify::add_watch(&watch, folder, kinds)?;
@@ -133,12 +138,16 @@ impl Changes {
             reason = "its successor is unsafe for the sake of types that lend descriptors; an `OwnedFd` owns its own"
         )]
         let watch = AsyncFd::new(watch)?;
-        Ok(Self { watch })
+        Ok(Self { watch: Some(watch) })
     }
 
     /// Waits until something changed since the last call.
     pub(super) async fn next(&mut self) -> io::Result<()> {
-        let mut ready = self.watch.readable().await?;
+        let Some(watch) = &self.watch else {
+            tokio::time::sleep(LOG_POLL).await;
+            return Ok(());
+        };
+        let mut ready = watch.readable().await?;
         let mut buffer = [0; 4096];
         // What changed does not matter: the files are looked at.
         loop {

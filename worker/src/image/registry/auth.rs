@@ -111,7 +111,7 @@ impl Asker<'_> {
             _ => return Err(self.broken(format!("credentials are not sent to {realm:?}, which is not HTTPS"))),
         }
         let own_scope = format!("repository:{}:pull", self.repository);
-        let scope = if scope.is_empty() { own_scope.as_str() } else { scope };
+        let scope = if scope.is_empty() && !self.repository.is_empty() { own_scope.as_str() } else { scope };
         let refresh = self.auth.map(|auth| auth.identity_token.as_str()).filter(|token| !token.is_empty());
         let response = match refresh {
             Some(refresh) => {
@@ -128,6 +128,7 @@ impl Asker<'_> {
             }
             None => {
                 let mut pairs = vec![("service", service), ("scope", scope)];
+                pairs.retain(|pair| *pair != ("scope", ""));
                 let mut headers = HeaderMap::new();
                 if let Some(auth) = self.user() {
                     pairs.push(("account", &auth.username));

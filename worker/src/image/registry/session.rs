@@ -124,6 +124,12 @@ impl Session {
         Err(last.unwrap_or(ImageError::Cancelled))
     }
 
+    /// Asks the registry itself for its root, which is of no repository.
+    pub(in crate::image) async fn log_in(mut self) -> Result<(), ImageError> {
+        self.repository.clear();
+        self.retrying(|| self.ask(self.endpoints.len() - 1, "/v2/".to_owned(), HeaderMap::new(), None)).await.map(drop)
+    }
+
     async fn manifest_at(&self, at: usize, reference: &Reference) -> Result<Content, Failure> {
         let registry = self.endpoints[at].0.authority.as_str();
         let wanted = match (reference.digest(), reference.tag()) {

@@ -40,7 +40,7 @@ pub fn rebalance(tables: &Tables, memory: &Memory, now: Timestamp) -> Plan {
         return plan;
     }
     let mut nodes: Vec<Candidate<'_>> =
-        tables.loaded_nodes().map(|(_, node, load)| Candidate::new(node, load)).collect();
+        tables.loaded_nodes().map(|(_, node, load)| Candidate::new(tables, node, load)).collect();
     let mut places = REBALANCED_AT_ONCE;
     let mut resting = Vec::new();
     for service in services {

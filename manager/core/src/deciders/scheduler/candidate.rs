@@ -5,11 +5,12 @@ use std::borrow::Cow;
 use shoal_proto::model::{Node, NodeId, Task};
 
 use crate::limits::FAILURES_MAX;
-use crate::store::NodeLoad;
+use crate::store::{NodeLoad, Tables};
 
 /// A node, its load, and how it stands with the service at hand.
 #[derive(Debug)]
 pub(super) struct Candidate<'a> {
+    pub(super) tables: &'a Tables,
     pub(super) node: &'a Node,
     pub(super) load: Cow<'a, NodeLoad>,
     /// Active tasks of the service at hand.
@@ -25,9 +26,9 @@ pub(super) type Rank = (usize, u64, Weight, NodeId);
 
 impl<'a> Candidate<'a> {
     /// Without any service in mind; no load: nothing is there.
-    pub(super) fn new(node: &'a Node, load: Option<&'a NodeLoad>) -> Self {
+    pub(super) fn new(tables: &'a Tables, node: &'a Node, load: Option<&'a NodeLoad>) -> Self {
         let load = load.map_or_else(|| Cow::Owned(NodeLoad::default()), Cow::Borrowed);
-        Self { node, load, of_service: 0, failures: 0 }
+        Self { tables, node, load, of_service: 0, failures: 0 }
     }
 
     /// Turns away from the service at hand.

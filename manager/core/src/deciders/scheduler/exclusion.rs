@@ -6,13 +6,14 @@ use super::candidate::Candidate;
 use super::filter::refusals;
 use super::refusal::Refusal;
 use super::units::{Cpus, Mebibytes};
+use super::volumes::Cause;
 use crate::store::{Tables, occupies};
 
 /// What keeps `task` from the node of `holder` and would not once `holder` is gone, when nothing else is in the way there.
 pub(crate) fn exclusion(tables: &Tables, task: &Task, holder: &Task) -> Option<String> {
     let node = tables.node(holder.node?)?;
     let load = tables.load(node.id);
-    let mut candidate = Candidate::new(node, Some(&load));
+    let mut candidate = Candidate::new(tables, node, Some(&load));
     candidate.of_service = tables.active_on(task.service, node.id);
     let holds = |refusal: &Refusal<'_>| match *refusal {
         Refusal::HostPort { protocol, port } => {
@@ -23,6 +24,7 @@ pub(crate) fn exclusion(tables: &Tables, task: &Task, holder: &Task) -> Option<S
         Refusal::Generic { kind, needed, free, .. } => {
             free + holder.generic.get(kind).map_or(0, GenericAmount::count) >= needed
         }
+        Refusal::Volume(obstacle) => obstacle.cause == Cause::InUse && tables.task_volumes(holder).next().is_some(),
         _ => false,
     };
     let first = refusals(task, &candidate).next()?;
@@ -34,7 +36,7 @@ pub(crate) fn exclusion(tables: &Tables, task: &Task, holder: &Task) -> Option<S
 pub(crate) fn crowding(tables: &Tables, task: &Task, holder: &Task) -> Option<String> {
     let node = tables.node(holder.node.filter(|_| occupies(holder))?)?;
     let mut load = tables.load(node.id);
-    let lacking = refusals(task, &Candidate::new(node, Some(&load))).find_map(|refusal| match refusal {
+    let lacking = refusals(task, &Candidate::new(tables, node, Some(&load))).find_map(|refusal| match refusal {
         Refusal::Cpus { needed, free, .. } => Some(format!("{} CPUs", Cpus(needed - free))),
         Refusal::Memory { needed, free, .. } => {
             let whole = needed - free + (1 << 20) - 1;
@@ -43,7 +45,7 @@ pub(crate) fn crowding(tables: &Tables, task: &Task, holder: &Task) -> Option<St
         _ => None,
     })?;
     load.subtract(holder);
-    let mut without = Candidate::new(node, Some(&load));
+    let mut without = Candidate::new(tables, node, Some(&load));
     without.of_service = tables.active_on(task.service, node.id).saturating_sub(1);
     refusals(task, &without).next().is_none().then_some(lacking)
 }

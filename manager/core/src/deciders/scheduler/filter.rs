@@ -4,13 +4,14 @@ use shoal_proto::model::{Availability, GenericAmount, MountKind, NodeState, Plat
 
 use super::candidate::Candidate;
 use super::refusal::Refusal;
+use super::volumes::choose;
 use crate::deciders::constraint::first_unmet;
 
 /// Answers what is in the way.
 type Check = for<'a> fn(&'a Task, &'a Candidate<'_>) -> Option<Refusal<'a>>;
 
 /// The filters, in the order in which they are asked.
-const CHECKS: [Check; 7] = [ready, resources, plugin, constraint, platform, host_port, max_replicas];
+const CHECKS: [Check; 8] = [ready, resources, plugin, constraint, platform, host_port, max_replicas, volumes];
 
 /// Why the node can't take the task; `None`: it can.
 pub(super) fn refusal<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<Refusal<'a>> {
@@ -61,9 +62,15 @@ fn plugin<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<Refusal<'a>> {
             }
         }
     }
+    let knows = |kind: &str| plugins.iter().any(|plugin| plugin.kind == kind);
+    for network in task.spec.networks.iter().filter_map(|wish| node.tables.network_wished(&wish.target)) {
+        let driver = network.spec.driver_name();
+        if knows("Network") && lacks("Network", driver) {
+            return Some(Refusal::NetworkDriver(driver));
+        }
+    }
     let log = task.spec.log_driver.as_ref().map_or("", |driver| driver.name.as_str());
-    let knows_logs = plugins.iter().any(|plugin| plugin.kind == "Log");
-    (knows_logs && !log.is_empty() && log != "none" && lacks("Log", log)).then_some(Refusal::LogDriver(log))
+    (!log.is_empty() && log != "none" && knows("Log") && lacks("Log", log)).then_some(Refusal::LogDriver(log))
 }
 
 fn constraint<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<Refusal<'a>> {
@@ -100,4 +107,8 @@ fn host_port<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<Refusal<'a>>
 fn max_replicas<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<Refusal<'a>> {
     let most = task.spec.placement.max_replicas;
     (most > 0 && node.of_service >= most).then_some(Refusal::MaxReplicas { most, has: node.of_service })
+}
+
+fn volumes<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<Refusal<'a>> {
+    choose(node.tables, task, node.node).err().map(Refusal::Volume)
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use shoal_proto::model::{MountKind, Placement, Platform, PortConfig, ResourceReservations, Task};
+use shoal_proto::model::{MountKind, Placement, Platform, PortConfig, ResourceReservations, Task, TaskId};
 
 /// A task as the filters see it.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,6 +16,9 @@ pub(super) struct Needs<'a> {
     platforms: &'a [Platform],
     host_ports: &'a [PortConfig],
     volume_drivers: Vec<&'a str>,
+    networks: Vec<&'a str>,
+    /// Cluster volumes may be named by slot: no other task has the same needs.
+    alone: Option<TaskId>,
     log_driver: &'a str,
 }
 
@@ -26,7 +29,7 @@ impl<'a> Needs<'a> {
         let Placement { constraints, preferences: _, max_replicas: _, platforms } = &task.spec.placement;
         let driver = |kind: &'a MountKind| match kind {
             MountKind::Volume { options, .. } => Some(options.driver.as_str()),
-            MountKind::Bind { .. } | MountKind::Tmpfs { .. } => None,
+            MountKind::Bind { .. } | MountKind::Tmpfs { .. } | MountKind::Cluster { .. } => None,
         };
         Self {
             resources: (nano_cpus, memory_bytes),
@@ -35,6 +38,8 @@ impl<'a> Needs<'a> {
             platforms,
             host_ports: &task.host_ports,
             volume_drivers: task.spec.container.mounts.iter().filter_map(|mount| driver(&mount.kind)).collect(),
+            networks: task.spec.networks.iter().map(|wish| wish.target.as_str()).collect(),
+            alone: task.has_cluster_volumes().then_some(task.id),
             log_driver: task.spec.log_driver.as_ref().map_or("", |driver| driver.name.as_str()),
         }
     }

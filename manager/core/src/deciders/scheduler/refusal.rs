@@ -12,6 +12,7 @@ use std::fmt;
 use shoal_proto::model::{Node, NodeId, PlacementFilter, Platform, PortProtocol};
 
 use super::units::{Cpus, Mebibytes};
+use super::volumes::{Cause, Obstacle};
 use crate::deciders::condition::name_of;
 use crate::deciders::constraint::{self, Constraint, Remedy};
 
@@ -39,6 +40,7 @@ pub(super) enum Refusal<'a> {
         all: u64,
     },
     VolumeDriver(&'a str),
+    NetworkDriver(&'a str),
     LogDriver(&'a str),
     /// The first that is not met, of all.
     Constraint {
@@ -57,6 +59,7 @@ pub(super) enum Refusal<'a> {
         most: u64,
         has: u64,
     },
+    Volume(Obstacle<'a>),
 }
 
 /// From a word to a machine.
@@ -76,7 +79,8 @@ impl Refusal<'_> {
         match self {
             Self::Down | Self::NotHeardOf | Self::Paused | Self::Drained => PlacementFilter::Ready,
             Self::Cpus { .. } | Self::Memory { .. } | Self::Generic { .. } => PlacementFilter::Resources,
-            Self::VolumeDriver(_) | Self::LogDriver(_) => PlacementFilter::Plugin,
+            Self::VolumeDriver(_) | Self::NetworkDriver(_) | Self::LogDriver(_) => PlacementFilter::Plugin,
+            Self::Volume(_) => PlacementFilter::Volumes,
             Self::Constraint { .. } => PlacementFilter::Constraint,
             Self::Platform { .. } => PlacementFilter::Platform,
             Self::HostPort { .. } => PlacementFilter::HostPort,
@@ -95,6 +99,8 @@ impl Refusal<'_> {
             Self::Memory { needed, .. } => format!("less than {} MiB of memory free", needed >> 20),
             Self::Generic { kind, needed, .. } => format!("less than {needed} {kind} free"),
             Self::VolumeDriver(driver) => format!("no volume driver {driver}"),
+            Self::Volume(obstacle) => obstacle.detail(),
+            Self::NetworkDriver(driver) => format!("no network driver {driver}"),
             Self::LogDriver(driver) => format!("no log driver {driver}"),
             Self::Constraint { unmet, .. } => format!("'{unmet}' is not met"),
             Self::Platform { own, .. } => format!("it is {}", Name(own)),
@@ -118,6 +124,8 @@ impl Refusal<'_> {
                 (format!("{needed} {kind}"), format!("{free} of {all} {kind}"))
             }
             Self::VolumeDriver(driver) => (format!("volume driver {driver}"), drivers(node, "Volume")),
+            Self::Volume(obstacle) => (format!("volume {}", obstacle.source), obstacle.detail()),
+            Self::NetworkDriver(driver) => (format!("network driver {driver}"), drivers(node, "Network")),
             Self::LogDriver(driver) => (format!("log driver {driver}"), drivers(node, "Log")),
             Self::Constraint { unmet, .. } => {
                 let constraint = Constraint::parse(unmet).ok();
@@ -147,9 +155,13 @@ impl Refusal<'_> {
             Self::Generic { all, .. } if *all > 0 => (Effort::Spec, 0),
             Self::Constraint { .. } | Self::MaxReplicas { .. } | Self::HostPort { .. } => (Effort::Spec, 0),
             Self::NotHeardOf | Self::Down => (Effort::Repair, 0),
-            Self::Generic { .. } | Self::VolumeDriver(_) | Self::LogDriver(_) | Self::Platform { .. } => {
-                (Effort::Install, 0)
-            }
+            Self::Volume(obstacle) if obstacle.cause > Cause::OutOfReach => (Effort::Room, 0),
+            Self::Generic { .. }
+            | Self::Volume(_)
+            | Self::NetworkDriver(_)
+            | Self::VolumeDriver(_)
+            | Self::LogDriver(_)
+            | Self::Platform { .. } => (Effort::Install, 0),
         }
     }
 
@@ -177,6 +189,8 @@ impl Refusal<'_> {
             Self::NotHeardOf => format!("see whether the daemon on {name} runs"),
             Self::Down => format!("bring {name} back"),
             Self::VolumeDriver(driver) => format!("install volume driver {driver} on {name}"),
+            Self::Volume(obstacle) => obstacle.remedy(&name),
+            Self::NetworkDriver(driver) => format!("upgrade {name} to a release with network driver {driver}"),
             Self::LogDriver(driver) => format!("choose another log driver than {driver}"),
             Self::Platform { own, .. } => format!("use an image that is there for {}", Name(own)),
         }
@@ -300,5 +314,6 @@ fn swarm_text(filter: PlacementFilter, count: usize) -> String {
         PlacementFilter::Platform => format!("unsupported platform on {nodes}"),
         PlacementFilter::HostPort => format!("host-mode port already in use on {nodes}"),
         PlacementFilter::MaxReplicas => "max replicas per node limit exceed".to_owned(),
+        PlacementFilter::Volumes => format!("cannot fulfill requested CSI volume mounts on {nodes}"),
     }
 }

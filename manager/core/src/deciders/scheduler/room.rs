@@ -74,7 +74,7 @@ impl Class {
 impl<'a> Room<'a> {
     pub(super) fn new(tables: &'a Tables) -> Self {
         let (ids, nodes): (Vec<NodeId>, Vec<Candidate<'a>>) =
-            tables.loaded_nodes().map(|(id, node, load)| (id, Candidate::new(node, load))).unzip();
+            tables.loaded_nodes().map(|(id, node, load)| (id, Candidate::new(tables, node, load))).unzip();
         let mut order: Vec<Load> = nodes.iter().enumerate().map(|(place, node)| (node.weight(), place)).collect();
         order.sort_unstable();
         Self { nodes, ids, order, classes: BTreeMap::new(), service: None, known: Vec::new(), placed: 0 }

@@ -29,7 +29,7 @@ pub(crate) fn verdicts(tables: &Tables, task: &Task) -> Verdicts {
     let bound = task.node.or(home.as_ref().map(|home| home.node.id));
     for node in tables.nodes().filter(|node| bound.is_none_or(|bound| bound == node.id)) {
         let load = tables.load(node.id);
-        let mut candidate = Candidate::new(node, Some(&load));
+        let mut candidate = Candidate::new(tables, node, Some(&load));
         candidate.of_service = tables.active_on(task.service, node.id);
         let all = refusals(task, &candidate);
         refused.add(node, all.clone());

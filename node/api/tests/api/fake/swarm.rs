@@ -160,6 +160,10 @@ impl NetworkBackend for Fake {
         Ok(Volume { name: request.name, driver: "local".into(), scope: "local".into(), ..Volume::default() })
     }
 
+    async fn update_volume(&self, name: &str, _: u64, _: shoal_api::types::NodeAvailability) -> Result<(), ApiError> {
+        Err(ApiError::not_found(format!("get {name}: no such volume")))
+    }
+
     async fn remove_volume(&self, name: &str, force: bool) -> Result<(), ApiError> {
         self.note(format!("remove_volume({name}, {force})"));
         Ok(())

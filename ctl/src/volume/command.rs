@@ -1,0 +1,121 @@
+//! The commands, and those of them that are one request a volume.
+
+use clap::Subcommand;
+use hyper::Method;
+use serde_json::Value;
+use shoal_api::types::{ClusterVolumeSpec, NodeAvailability, Volume, VolumeUpdateRequest, VolumesPruneResponse};
+
+use super::create::{CreateArgs, create};
+use super::list::{ListArgs, list};
+use crate::error::{EXIT_DONE, Error};
+use crate::flags::pair::{Filter, to_filters};
+use crate::flags::word::word;
+use crate::output::console::{confirmed, print, print_line};
+use crate::output::{Inspection, human};
+use crate::transport::Client;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum VolumeCommand {
+    /// Create a volume
+    Create(Box<CreateArgs>),
+    /// Display detailed information on one or more volumes
+    Inspect {
+        /// Format output: 'json' or a Go template
+        #[arg(short, long, value_name = "string")]
+        format: Option<String>,
+        /// Names
+        #[arg(required = true, value_name = "VOLUME")]
+        volumes: Vec<String>,
+    },
+    /// List volumes
+    #[command(visible_alias = "list")]
+    Ls(ListArgs),
+    /// Remove unused local volumes
+    Prune {
+        /// Remove all unused volumes, not just anonymous ones
+        #[arg(short, long)]
+        all: bool,
+        /// Provide filter values (e.g. "label=tier=front")
+        #[arg(long, value_name = "filter")]
+        filter: Vec<Filter>,
+        /// Do not prompt for confirmation
+        #[arg(short, long)]
+        force: bool,
+    },
+    /// Remove one or more volumes
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// Pass over those that are not there; forget a cluster volume without telling its plugin
+        #[arg(short, long)]
+        force: bool,
+        /// Names
+        #[arg(required = true, value_name = "VOLUME")]
+        volumes: Vec<String>,
+    },
+    /// Update a cluster volume
+    Update {
+        /// "active", "pause" or "drain"
+        #[arg(long, value_name = "string", value_parser = word::<NodeAvailability>)]
+        availability: NodeAvailability,
+        /// Its name
+        volume: String,
+    },
+}
+
+impl VolumeCommand {
+    pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
+        let done = match self {
+            Self::Create(args) => create(*args, client).await,
+            Self::Inspect { format, volumes } => inspect(client, format.as_deref(), &volumes).await,
+            Self::Ls(args) => list(args, client).await,
+            Self::Prune { force: false, .. } if !confirmed("WARNING! This will remove volumes that nobody uses.")? => {
+                Ok(())
+            }
+            Self::Prune { all, filter, .. } => prune(client, all, filter).await,
+            Self::Rm { force, volumes } => remove(client, force, &volumes).await,
+            Self::Update { availability, volume } => update(client, &volume, availability).await,
+        };
+        done.map(|()| EXIT_DONE)
+    }
+}
+
+async fn inspect(client: &Client, format: Option<&str>, names: &[String]) -> Result<(), Error> {
+    let inspection = Inspection::new(format)?;
+    let (mut found, mut failures) = (Vec::<Value>::new(), Vec::new());
+    for name in names {
+        let asked = client.get(format!("/volumes/{name}"), "inspect the volume").fetch().await;
+        found.extend(asked.map_err(|error| failures.push(error)));
+    }
+    print(&inspection.render_as::<Volume>(&found)?)?;
+    Error::all(failures)
+}
+
+async fn prune(client: &Client, all: bool, mut filters: Vec<Filter>) -> Result<(), Error> {
+    filters.extend("all=true".parse().ok().filter(|_| all));
+    let call = client.post("/volumes/prune", "prune the volumes").filters(&to_filters(&filters));
+    let pruned: VolumesPruneResponse = call.fetch().await?;
+    if let Some(names) = pruned.volumes_deleted.filter(|names| !names.is_empty()) {
+        print_line(&format!("Deleted Volumes:\n{}\n", names.join("\n")))?;
+    }
+    let bytes = i64::try_from(pruned.space_reclaimed).unwrap_or(i64::MAX);
+    print_line(&format!("Total reclaimed space: {}", human::size(bytes, 4)))
+}
+
+async fn remove(client: &Client, force: bool, names: &[String]) -> Result<(), Error> {
+    let mut failures = Vec::new();
+    for name in names {
+        let call = client.delete(format!("/volumes/{name}"), "remove the volume").query("force", force.to_string());
+        failures.extend(call.done().await.and_then(|()| print_line(name)).err());
+    }
+    Error::all(failures)
+}
+
+async fn update(client: &Client, name: &str, availability: NodeAvailability) -> Result<(), Error> {
+    let path = format!("/volumes/{name}");
+    let found: Volume = client.get(&path, "inspect the volume").fetch().await?;
+    // One of the host's own is for the managers to refuse.
+    let volume = found.cluster_volume.unwrap_or_default();
+    let request = VolumeUpdateRequest { spec: Some(ClusterVolumeSpec { availability, ..volume.spec }) };
+    let call = client.call(Method::PUT, path, "update the cluster volume");
+    call.query("version", volume.version.index.to_string()).json(&request).done().await
+}

@@ -1,0 +1,105 @@
+//! `shoal volume create`.
+
+use clap::Args;
+use shoal_api::types::{
+    AccessMode, CapacityRange, ClusterVolumeSpec, Empty, MountVolume, NodeAvailability, Topology, TopologyRequirement,
+    Volume, VolumeCreateRequest, VolumeScope, VolumeSecret, VolumeSharing,
+};
+
+use crate::error::Error;
+use crate::flags::pair::{Pair, PairError, label, to_map};
+use crate::flags::quantity::Bytes;
+use crate::flags::word::word;
+use crate::output::console::print_line;
+use crate::transport::Client;
+
+#[derive(Args, Debug)]
+pub(crate) struct CreateArgs {
+    /// "local", or the CSI plugin of a cluster volume
+    #[arg(short, long, value_name = "string", default_value = "local")]
+    driver: String,
+    /// Set metadata for a volume
+    #[arg(long, value_name = "list", value_parser = label)]
+    label: Vec<Pair>,
+    /// Set driver specific options
+    #[arg(short, long, value_name = "map", value_parser = label)]
+    opt: Vec<Pair>,
+    /// Its name; a local one without gets a random one
+    volume: Option<String>,
+    #[command(flatten, next_help_heading = "Cluster volumes")]
+    cluster: Option<ClusterFlags>,
+}
+
+#[derive(Args, Debug, Default)]
+struct ClusterFlags {
+    /// "active" (default), "pause" or "drain"
+    #[arg(long, value_name = "string", value_parser = word::<NodeAvailability>)]
+    availability: Option<NodeAvailability>,
+    /// Mounts of "group:NAME" take any volume of a group
+    #[arg(long, value_name = "string")]
+    group: Option<String>,
+    /// Maximum size
+    #[arg(long, value_name = "bytes")]
+    limit_bytes: Option<Bytes>,
+    /// Minimum size
+    #[arg(long, value_name = "bytes")]
+    required_bytes: Option<Bytes>,
+    /// Nodes that may have it at once: "single" (default) or "multi"
+    #[arg(long, value_name = "string", value_parser = word::<VolumeScope>)]
+    scope: Option<VolumeScope>,
+    /// A secret of the swarm for the plugin: KEY=SECRET
+    #[arg(long, value_name = "map", value_parser = label)]
+    secret: Vec<Pair>,
+    /// Tasks that may have it at once: "none" (default), "readonly", "onewriter" or "all"
+    #[arg(long, value_name = "string", value_parser = word::<VolumeSharing>)]
+    sharing: Option<VolumeSharing>,
+    /// Where it had better be reached from: "region=a,zone=b"
+    #[arg(long, value_name = "list", value_parser = topology)]
+    topology_preferred: Vec<Topology>,
+    /// Where it must be reached from
+    #[arg(long, value_name = "list", value_parser = topology)]
+    topology_required: Vec<Topology>,
+    /// "mount" or "block" (default)
+    #[arg(long = "type", value_name = "string", value_parser = ["mount", "block"])]
+    kind: Option<String>,
+}
+
+pub(super) async fn create(args: CreateArgs, client: &Client) -> Result<(), Error> {
+    let request = VolumeCreateRequest {
+        name: args.volume.unwrap_or_default(),
+        driver: args.driver,
+        driver_opts: to_map(&args.opt),
+        labels: to_map(&args.label),
+        cluster_volume_spec: args.cluster.map(ClusterFlags::into_spec),
+    };
+    let created: Volume = client.post("/volumes/create", "create the volume").json(&request).fetch().await?;
+    print_line(&created.name)
+}
+
+impl ClusterFlags {
+    fn into_spec(self) -> ClusterVolumeSpec {
+        let is_mounted = self.kind.as_deref() == Some("mount");
+        let [required_bytes, limit_bytes] = [self.required_bytes, self.limit_bytes].map(|it| it.map_or(0, |it| it.0));
+        ClusterVolumeSpec {
+            group: self.group.unwrap_or_default(),
+            access_mode: AccessMode {
+                scope: self.scope.unwrap_or_default(),
+                sharing: self.sharing.unwrap_or_default(),
+                mount_volume: is_mounted.then(MountVolume::default),
+                block_volume: (!is_mounted).then_some(Empty {}),
+            },
+            accessibility_requirements: TopologyRequirement {
+                requisite: self.topology_required,
+                preferred: self.topology_preferred,
+            },
+            capacity_range: CapacityRange { required_bytes, limit_bytes },
+            secrets: to_map(&self.secret).into_iter().map(|(key, secret)| VolumeSecret { key, secret }).collect(),
+            availability: self.availability.unwrap_or_default(),
+        }
+    }
+}
+
+fn topology(text: &str) -> Result<Topology, PairError> {
+    let pairs: Vec<Pair> = text.split(',').map(label).collect::<Result<_, _>>()?;
+    Ok(Topology { segments: to_map(&pairs) })
+}

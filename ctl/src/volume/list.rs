@@ -1,0 +1,58 @@
+//! `shoal volume ls`.
+
+use clap::Args;
+use shoal_api::types::{ClusterVolume, Volume, VolumeListResponse};
+
+use crate::error::Error;
+use crate::flags::ListFlags;
+use crate::output::console::{note, print};
+use crate::output::order::natural;
+use crate::output::{Listing, Row};
+use crate::transport::Client;
+
+#[derive(Args, Debug)]
+pub(crate) struct ListArgs {
+    /// Display only cluster volumes, with how they stand
+    #[arg(long)]
+    cluster: bool,
+    #[command(flatten)]
+    flags: ListFlags,
+}
+
+pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {
+    let call = client.get("/volumes", "list the volumes").filters(&args.flags.filters());
+    let VolumeListResponse { mut volumes, warnings } = call.fetch().await?;
+    warnings.iter().flatten().for_each(|warning| note(warning));
+    volumes.retain(|volume| !args.cluster || volume.cluster_volume.is_some());
+    volumes.sort_by(|left, right| natural(&left.name, &right.name));
+    let (name, driver) = (("Name", "VOLUME NAME"), ("Driver", "DRIVER"));
+    let of_cluster = vec![name, ("Group", "GROUP"), driver, ("Availability", "AVAILABILITY"), ("Status", "STATUS")];
+    let further = [&of_cluster[..], &[("Scope", "SCOPE"), ("Mountpoint", "MOUNTPOINT"), ("Labels", "LABELS")]].concat();
+    let table = if args.cluster { of_cluster } else { vec![driver, name] };
+    let listing = Listing { table, further, identifier: "Name", rows: volumes.iter().map(row).collect() };
+    print(&listing.render(&args.flags.style())?)
+}
+
+fn row(volume: &Volume) -> Row {
+    let of_cluster = |text: fn(&ClusterVolume) -> String| volume.cluster_volume.as_ref().map_or("N/A".to_owned(), text);
+    let labels: Vec<String> = volume.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let error = volume.status.get("Error").map(|error| format!(": {error}")).unwrap_or_default();
+    Row::default()
+        .with("Name", &volume.name)
+        .with("Driver", &volume.driver)
+        .with("Scope", &volume.scope)
+        .with("Mountpoint", &volume.mountpoint)
+        .with("Labels", labels.join(","))
+        .with("Group", of_cluster(|it| it.spec.group.clone()))
+        .with("Availability", of_cluster(|it| format!("{:?}", it.spec.availability).to_lowercase()))
+        .with("Status", of_cluster(status) + &error)
+}
+
+fn status(volume: &ClusterVolume) -> String {
+    match volume.publish_status.len() {
+        _ if volume.info.is_none() => "pending creation".to_owned(),
+        0 => "created".to_owned(),
+        1 => "in use (1 node)".to_owned(),
+        nodes => format!("in use ({nodes} nodes)"),
+    }
+}

@@ -1,0 +1,57 @@
+//! Cluster volumes.
+
+use shoal_proto::model::{ControlError, ControlErrorKind, PayloadKind, Volume, VolumeSpec};
+
+use super::Problems;
+use crate::limits::{VOLUME_NAME_LENGTH, VOLUME_SECRET_BYTES, VOLUMES_MAX};
+use crate::store::Tables;
+
+/// Whether the spec may be that of a new volume.
+pub(crate) fn check_volume(tables: &Tables, spec: &VolumeSpec) -> Result<(), ControlError> {
+    let mut problems = Problems::default();
+    let is_name = |text: &str| {
+        let is_plain = text.chars().all(|char| char.is_ascii_alphanumeric() || "_.-".contains(char));
+        is_plain && (1..=VOLUME_NAME_LENGTH).contains(&text.len())
+    };
+    let group = Some(("group", &spec.group)).filter(|_| !spec.group.is_empty());
+    for (field, text) in group.into_iter().chain([("name", &spec.name)]).filter(|(_, text)| !is_name(text)) {
+        problems.add(format!(
+            "{field} '{text}' is invalid: use 1 to {VOLUME_NAME_LENGTH} letters, digits, '_', '.' and '-'"
+        ));
+    }
+    problems.add_if(matches!(spec.driver.as_str(), "" | "local"), || {
+        "driver must be specified: name a plugin that daemons were given with --csi-plugin".to_owned()
+    });
+    let (least, most) = (spec.required_bytes, spec.limit_bytes);
+    problems.add_if(least < 0 || (most != 0 && most < least), || {
+        format!("a capacity of {least} to {most} bytes is invalid: require no more than the limit")
+    });
+    let mut bytes = 0;
+    for name in spec.secrets.values() {
+        match tables.payload_named(PayloadKind::Secret, name).filter(|secret| secret.spec.driver.is_none()) {
+            Some(secret) => bytes += secret.spec.data.len(),
+            None => problems.add(format!("secret {name} not found: create it first, without a driver")),
+        }
+    }
+    problems.add_if(bytes > VOLUME_SECRET_BYTES, || {
+        format!("its secrets have {bytes} bytes: plugins take {VOLUME_SECRET_BYTES} at most")
+    });
+    problems.add_if(tables.volumes().count() >= VOLUMES_MAX, || {
+        format!("the swarm has {VOLUMES_MAX} cluster volumes: remove some")
+    });
+    problems.check_size("volume", spec, "shorten its options and labels");
+    problems.into_result()?;
+    let Some(other) = tables.volumes_called(&spec.name).next() else { return Ok(()) };
+    let remedy = if other.removed { "wait until its plugin has deleted it" } else { "choose another name" };
+    Err(ControlError::new(ControlErrorKind::Conflict, format!("volume {} already exists: {remedy}", spec.name)))
+}
+
+/// Whether its plugin may delete it.
+pub(crate) fn check_volume_removal(tables: &Tables, volume: &Volume) -> Result<(), ControlError> {
+    let Some(task) = volume.users.keys().find_map(|task| tables.task(*task)) else { return Ok(()) };
+    let (name, task) = (&volume.spec.name, task.name());
+    let text = format!(
+        "volume {name} is still in use by task {task}: remove its service, or volume update --availability drain {name}"
+    );
+    Err(ControlError::new(ControlErrorKind::FailedPrecondition, text))
+}

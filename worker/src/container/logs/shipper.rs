@@ -1,0 +1,186 @@
+//! Sends the lines of a container's log to its collector, and notes how far it has come.
+//!
+//! A line is tried until the collector's socket takes it, so what was written while that or this daemon was away is sent
+//! later, as long as the files have it. Lines that a connection had taken when it broke are lost: no collector says which.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+
+use futures_util::StreamExt;
+use serde::{Deserialize, Serialize};
+use shoal_proto::model::{LogAddress, LogDriver, LogFormat, LogWish, Timestamp};
+use tokio::io::AsyncWriteExt;
+use tokio::net::{TcpStream, UdpSocket, UnixDatagram, UnixStream, lookup_host};
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+
+use super::message::{Message, Origin};
+use super::reader::LogReader;
+use super::{LogQuery, LogRecord};
+use crate::container::{ContainerLife, LocalContainers};
+use crate::limits::{LOG_CURSOR_SAVED, LOG_SINK_ANSWER, LOG_SINK_RETRY};
+
+/// Those at work, by container.
+#[derive(Debug, Default)]
+pub(in crate::container) struct Shippers(Mutex<HashMap<String, AbortHandle>>);
+
+impl LocalContainers {
+    /// Sends a container's lines until it has ended, if it has a collector, in place of whoever did before.
+    pub(in crate::container) fn spawn_shipper(&self, id: &str) -> Option<()> {
+        let (record, life) = (self.inner.registry.get(id)?.record, self.inner.registry.watch(id)?);
+        let driver = LogDriver { name: record.log.driver.clone(), options: record.log.options.clone() };
+        let (sink, log) = (LogWish::read(&driver).ok()??.sink?, record.log.path.clone()?);
+        let host = self.inner.defaults.hostname.clone();
+        let origin = Origin { host, id: id.to_owned(), name: record.name.clone(), image: record.image.clone() };
+        let shipper = Shipper { origin, sink, log, life, connection: None };
+        let mut all = self.inner.shippers.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, shipper| !shipper.is_finished());
+        all.remove(id).inspect(AbortHandle::abort);
+        all.insert(id.to_owned(), tokio::spawn(shipper.run()).abort_handle());
+        Some(())
+    }
+}
+
+struct Shipper {
+    origin: Origin,
+    sink: (LogFormat, LogAddress),
+    log: PathBuf,
+    life: watch::Receiver<ContainerLife>,
+    connection: Option<Connection>,
+}
+
+/// A place in a log: behind so many lines of one time.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Cursor(Timestamp, u64);
+
+impl Shipper {
+    async fn run(mut self) {
+        if let Err(error) = self.ship().await {
+            tracing::warn!(container = self.origin.name, %error, "not all of its log was sent");
+        }
+    }
+
+    async fn ship(&mut self) -> io::Result<()> {
+        let query = LogQuery { follow: true, stdout: true, stderr: true, ..LogQuery::default() };
+        let mut lines = LogReader::open(self.log.clone(), query, self.life.clone()).await?.stream();
+        let noted = tokio::fs::read(self.log.with_file_name(CURSOR)).await;
+        let before: Cursor = noted.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        let (mut read, mut sent, mut saved) = (Cursor::default(), before, before);
+        let mut saving = interval(LOG_CURSOR_SAVED);
+        saving.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let line = tokio::select! {
+                line = lines.next() => line.transpose().map_err(io::Error::other)?,
+                _ = saving.tick(), if sent != saved => {
+                    saved = self.save(sent).await;
+                    continue;
+                }
+            };
+            let Some(record) = line else { break };
+            read = Cursor(record.time, if record.time == read.0 { read.1 + 1 } else { 1 });
+            // Once it has caught up times do not matter: the clock may be set back.
+            if sent != before || read > before {
+                self.deliver(&record).await?;
+                sent = read;
+            }
+        }
+        self.save(sent).await;
+        Ok(())
+    }
+
+    /// Where that fails lines may be sent twice, which is better than to stop.
+    async fn save(&self, cursor: Cursor) -> Cursor {
+        let [path, fresh] = [CURSOR, "shipped.new"].map(|name| self.log.with_file_name(name));
+        let written = async {
+            tokio::fs::write(&fresh, serde_json::to_vec(&cursor)?).await?;
+            tokio::fs::rename(&fresh, path).await
+        };
+        if let Err(error) = written.await {
+            tracing::debug!(container = self.origin.name, %error, "it is not noted how much of its log was sent");
+        }
+        cursor
+    }
+
+    /// Gives up when the container is removed.
+    async fn deliver(&mut self, record: &LogRecord) -> io::Result<()> {
+        let packets = Message { origin: &self.origin, record }.packets(&self.sink)?;
+        for attempt in 0_u64.. {
+            let Err(error) =
+                timeout(LOG_SINK_ANSWER, self.send(&packets)).await.unwrap_or_else(|late| Err(late.into()))
+            else {
+                break;
+            };
+            if matches!(*self.life.borrow(), ContainerLife::Removed) {
+                return Err(error);
+            }
+            if attempt == 0 {
+                tracing::warn!(container = self.origin.name, to = ?self.sink.1, %error, "its collector did not take a line");
+            }
+            if error.raw_os_error() == Some(libc::EMSGSIZE) {
+                break;
+            }
+            sleep(LOG_SINK_RETRY).await;
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, packets: &[Vec<u8>]) -> io::Result<()> {
+        let mut connection = match self.connection.take().filter(Connection::stands) {
+            Some(connection) => connection,
+            None => Connection::open(&self.sink.1).await?,
+        };
+        for packet in packets {
+            connection.send(packet).await?;
+        }
+        self.connection = Some(connection);
+        Ok(())
+    }
+}
+
+enum Connection {
+    Tcp(TcpStream),
+    Udp(UdpSocket),
+    Unix(UnixStream),
+    Unixgram(UnixDatagram),
+}
+
+impl Connection {
+    async fn open(address: &LogAddress) -> io::Result<Self> {
+        match address {
+            LogAddress::Tcp(host) => TcpStream::connect(host).await.map(Self::Tcp),
+            LogAddress::Unix(path) => UnixStream::connect(path).await.map(Self::Unix),
+            LogAddress::Udp(host) => {
+                let to = lookup_host(host).await?.min().ok_or(io::ErrorKind::NotFound)?;
+                let any: IpAddr =
+                    if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+                let socket = UdpSocket::bind((any, 0)).await?;
+                socket.connect(to).await.map(|()| Self::Udp(socket))
+            }
+            LogAddress::Unixgram(path) => {
+                let socket = UnixDatagram::unbound()?;
+                socket.connect(path).map(|()| Self::Unixgram(socket))
+            }
+        }
+    }
+
+    /// TCP would take one more line for a collector that has closed its end.
+    fn stands(&self) -> bool {
+        !matches!(self, Self::Tcp(stream) if matches!(stream.try_read(&mut [0]), Ok(0)))
+    }
+
+    async fn send(&mut self, packet: &[u8]) -> io::Result<()> {
+        match self {
+            Self::Tcp(stream) => stream.write_all(packet).await,
+            Self::Unix(stream) => stream.write_all(packet).await,
+            Self::Udp(socket) => socket.send(packet).await.map(drop),
+            Self::Unixgram(socket) => socket.send(packet).await.map(drop),
+        }
+    }
+}
+
+/// Beside the log.
+const CURSOR: &str = "shipped";
