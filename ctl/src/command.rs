@@ -44,8 +44,13 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Service(ServiceCommand),
     /// Manage the services of stack files together
-    #[command(subcommand)]
-    Stack(StackCommand),
+    Stack {
+        /// Scripts written for older clients say it; there is only swarm mode
+        #[arg(long = "orchestrator", global = true, hide = true)]
+        _orchestrator: Option<String>,
+        #[command(subcommand)]
+        command: StackCommand,
+    },
     /// Manage swarm secrets
     #[command(subcommand)]
     Secret(SecretCommand),
@@ -124,7 +129,7 @@ impl Command {
             Self::Swarm(command) => command.run(client).await,
             Self::Node(command) => command.run(client).await,
             Self::Service(command) => command.run(client).await,
-            Self::Stack(command) => command.run(client).await,
+            Self::Stack { command, .. } => command.run(client).await,
             Self::Secret(command) => command.run(client).await,
             Self::Config(command) => command.run(client).await,
             Self::Container(command) => command.run(client).await,

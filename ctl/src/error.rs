@@ -244,7 +244,10 @@ fn api_hint(action: &str, status: u16, message: &str) -> Option<String> {
             "not a swarm manager",
             "run the command on a manager, or make this host one: `shoal swarm init` for a new swarm, `shoal node promote` from a manager",
         ),
-        ("does not have a leader", "more than half of the managers must run: start them, then repeat the command"),
+        (
+            "does not have a leader",
+            "more than half of the managers must run: start them; if they are lost for good, `shoal swarm recover` goes on with this one",
+        ),
         ("is not down and can't be removed", "stop the daemon there first, or add --force"),
         ("must be demoted", "`shoal node demote NODE` first"),
         ("attempting to demote the last manager", "promote another node first: `shoal node promote NODE`"),

@@ -55,7 +55,7 @@ async fn run(arguments: Arguments) -> Result<u8, Error> {
     match arguments.command {
         // These need no daemon, wherever one may be.
         Command::Simulate(args) => return simulate(*args),
-        Command::Stack(StackCommand::Config(args)) => return config(&args),
+        Command::Stack { command: StackCommand::Config(args), .. } => return config(&args),
         _ => {}
     }
     let (origin, host) = Host::choose(arguments.host, |name| std::env::var(name).ok());

@@ -7,7 +7,7 @@ mod text;
 use std::path::PathBuf;
 
 use clap::Args;
-use shoal_api::types::{ServiceSpec, SimulatedAct, SimulatedNode, Simulation, SimulationRequest};
+use shoal_api::types::{NetworkCreateRequest, ServiceSpec, SimulatedAct, SimulatedNode, Simulation, SimulationRequest};
 
 use crate::compose::StackService;
 use crate::error::{EXIT_DONE, EXIT_FAILED, Error};
@@ -34,6 +34,9 @@ pub(crate) struct SimulateArgs {
     /// Memory of each node
     #[arg(long, value_name = "bytes", default_value = "8G")]
     memory: Bytes,
+    /// Name the first nodes; the others are node2, node3 and so on
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    hostname: Vec<String>,
     /// Label nodes: rack=a,b,c in turn; disk=ssd:2 the first two
     #[arg(long, value_name = "KEY=VALUE[:COUNT],...")]
     label: Vec<NodeLabel>,
@@ -87,6 +90,10 @@ impl SimulateArgs {
             return Err(FlagError::NoneLeft { kill: self.kill, nodes: self.nodes }.into());
         }
         let stack = load(std::slice::from_ref(&self.file), STACK)?;
+        let external =
+            stack.external_networks.into_iter().filter(|name| !matches!(name.as_str(), "host" | "bridge" | "none"));
+        let overlay =
+            |name| NetworkCreateRequest { name, driver: "overlay".to_owned(), ..NetworkCreateRequest::default() };
         Ok(SimulationRequest {
             seed: self.seed,
             nodes: self.swarm()?,
@@ -94,7 +101,7 @@ impl SimulateArgs {
             pull: self.pull.0,
             start: self.start.0,
             stop: self.stop.0,
-            networks: stack.networks,
+            networks: stack.networks.into_iter().chain(external.map(overlay)).collect(),
             services: stack.services.into_iter().map(as_simulated).collect(),
             kill: self.kill,
             kill_by: self.kill_by.clone().unwrap_or_default(),
@@ -109,6 +116,7 @@ impl SimulateArgs {
             ..SimulatedNode::default()
         };
         let mut nodes: Vec<SimulatedNode> = (1..=self.nodes).map(node).collect();
+        nodes.iter_mut().zip(&self.hostname).for_each(|(node, name)| node.hostname.clone_from(name));
         self.label.iter().try_for_each(|label| label.write_on(&mut nodes))?;
         Ok(nodes)
     }

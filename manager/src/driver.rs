@@ -249,7 +249,12 @@ impl Driver {
     fn standing(&self, node: NodeId) -> Option<Standing> {
         let tables = self.core.tables();
         let role = tables.certificate_role(node)?;
-        Some(Standing { role, certificate_since: tables.node(node)?.description.certificate.since })
+        let node = tables.node(node)?;
+        Some(Standing {
+            role,
+            certificate_since: node.description.certificate.since,
+            was_heard: !node.status.address.is_empty(),
+        })
     }
 
     fn take_event(&mut self, event: PeerEvent, inputs: &mut Vec<Input>) {
@@ -352,8 +357,9 @@ impl Driver {
         tokio::task::spawn_blocking(move || {
             priority::lower();
             let written = snapshot.record().map_err(LogError::Encode).and_then(|record| {
-                writer.write(&record)?;
-                Ok((writer, Input::SnapshotSaved { index: record.index, bytes: record.bytes.len() }))
+                let saved = Input::SnapshotSaved { index: record.index, bytes: record.bytes.len() };
+                writer.write(record)?;
+                Ok((writer, saved))
             });
             // Fails only when the driver has ended.
             let _ = done.send(written);

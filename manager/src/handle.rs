@@ -123,6 +123,12 @@ impl ManagerHandle {
         is_there.is_ok_and(|is_there| is_there).then_some(reply)
     }
 
+    /// Whether a node has ever had a session with this swarm, as far as this manager knows. Those that a backup names have
+    /// had none with what was restored from it.
+    pub async fn has_heard(&self, node: NodeId) -> bool {
+        matches!(self.0.mailbox.standing(node).await, Ok(Some(standing)) if standing.was_heard)
+    }
+
     /// The tables as a whole, with all that was acknowledged before: for a backup.
     ///
     /// # Errors

@@ -17,7 +17,6 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tonic::Status;
 
 use crate::config::{InitParameters, ManagerConfig};
 use crate::driver::{Ask, Message, STOP_TIMEOUT};
@@ -95,7 +94,7 @@ pub enum ManagerError {
         remotes: String,
         /// What the last one said.
         #[source]
-        source: Box<Status>,
+        source: ControlError,
     },
     /// A thread could not be started.
     #[error("start a thread")]

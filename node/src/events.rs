@@ -18,7 +18,7 @@ use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::docker::{TASK_EVENT, swarm_events};
-use crate::limits::{EVENTS_BEHIND, SWARM_EVENT_BYTES, TASK_EVENT_BYTES};
+use crate::limits::{EVENT_AHEAD_NANOS_MAX, EVENTS_BEHIND, SWARM_EVENT_BYTES, TASK_EVENT_BYTES};
 use crate::swarm::{SwarmHandle, now};
 use archive::{Archive, Past, Record};
 
@@ -72,6 +72,7 @@ impl SwarmEvents {
     /// Follows until the swarm's actor ends.
     pub async fn run(self) {
         let mut view = self.swarm.watch();
+        let mut last = 0;
         let mut manager: Option<ManagerHandle> = None;
         let mut changes: Option<broadcast::Receiver<Arc<ChangeSet>>> = None;
         loop {
@@ -88,7 +89,11 @@ impl SwarmEvents {
                     return;
                 },
                 heard = next(&mut changes) => match heard {
-                    Ok(set) => self.board.publish(set.index, swarm_events(&set, now())),
+                    Ok(set) => {
+                        let mut events = swarm_events(&set, now());
+                        events.iter_mut().for_each(|event| last = stamp(event, last, now().0));
+                        self.board.publish(set.index, events);
+                    }
                     Err(RecvError::Lagged(missed)) => tracing::warn!(missed, "changes of the swarm were missed as events"),
                     // The manager has ended; the view will show what follows.
                     Err(RecvError::Closed) => changes = None,
@@ -184,6 +189,15 @@ impl Archives {
     }
 }
 
+/// Gives an event a time that `--since` can go on from: later than the last one's, and not that of a leader whose clock
+/// was far ahead. All are nanoseconds since 1970.
+fn stamp(event: &mut EventMessage, last: i64, now: i64) -> i64 {
+    let credible = |time: i64| if time > now + EVENT_AHEAD_NANOS_MAX { now } else { time };
+    event.time_nano = credible(event.time_nano).max(credible(last) + 1);
+    event.time = event.time_nano.div_euclid(1_000_000_000);
+    event.time_nano
+}
+
 /// The next change; for ever none where there is no manager.
 async fn next(changes: &mut Option<broadcast::Receiver<Arc<ChangeSet>>>) -> Result<Arc<ChangeSet>, RecvError> {
     match changes {
@@ -203,6 +217,16 @@ fn same(one: Option<&ManagerHandle>, other: Option<&ManagerHandle>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn times_rise_and_stay_near_the_clock() {
+        let mut last = 0;
+        let times = [5, 5, 3, i64::MAX, i64::MAX].map(|time_nano| {
+            last = stamp(&mut EventMessage { time_nano, ..EventMessage::default() }, last, 100);
+            last
+        });
+        assert_eq!(times, [5, 6, 7, 100, 101]);
+    }
 
     #[tokio::test]
     async fn a_past_goes_on_after_a_restart_and_ends_with_its_swarm() {

@@ -76,3 +76,6 @@ pub const VOLUME_RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// Things that are wrong with one request and are told: people read no more.
 pub const REFUSALS_TOLD: usize = 20;
+
+/// How far an event's time may be ahead of this host's clock: as far as clocks may differ before a node is remarked on.
+pub const EVENT_AHEAD_NANOS_MAX: i64 = 5_000_000_000;

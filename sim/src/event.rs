@@ -66,6 +66,8 @@ pub(crate) enum Daemon {
     Saved,
     /// A worker's operation is done, or has failed.
     Done { operation: u64 },
+    /// The health of a container is checked.
+    HealthCheck { task: TaskId, start: u64 },
     /// The tick that a worker asked for.
     Timer { at: Timestamp },
     /// The worker asks the next manager.

@@ -19,7 +19,7 @@ use shoal_manager_core::store::Tables;
 use shoal_manager_core::{Answer, Output, RequestId};
 use shoal_proto::model::{
     ClusterSpec, GenericAmount, GenericResources, Id, NodeDescription, NodeId, NodeState, Platform, Plugin,
-    ResourceReservations, ServiceId, Task, TaskId, Timestamp,
+    ResourceReservations, Task, TaskId, Timestamp,
 };
 use shoal_worker_core::{Action, WorkerCore};
 
@@ -226,9 +226,9 @@ fn description(number: usize) -> NodeDescription {
 }
 
 /// Tasks that run on a host and are to be the only ones of their service.
-fn only_tasks(host: &Host) -> impl Iterator<Item = (TaskId, ServiceId)> {
+fn only_tasks(host: &Host) -> impl Iterator<Item = (TaskId, &str)> {
     let running = host.kernel.containers.iter().filter(|(_, container)| container.is_running());
-    running.filter_map(|(task, container)| Some((*task, container.only?)))
+    running.filter_map(|(task, container)| Some((*task, container.only.as_deref()?)))
 }
 
 impl Scene for Trial {

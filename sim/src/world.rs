@@ -8,6 +8,7 @@ mod agents;
 pub(crate) mod climate;
 mod doors;
 mod executors;
+mod health;
 mod managers;
 mod nodes;
 mod streams;
@@ -170,6 +171,7 @@ impl<S: Scene> World<S> {
             Daemon::Adopt => self.adopt(host),
             Daemon::Saved => self.saved(host),
             Daemon::Done { operation } => self.operation_done(host, operation),
+            Daemon::HealthCheck { task, start } => self.try_health(host, task, start),
             Daemon::Timer { at } => self.agent_timer(host, at),
             Daemon::Seek { attempt } => self.seek(host, attempt),
             Daemon::SeekFailed { attempt } => self.seek_failed(host, attempt),

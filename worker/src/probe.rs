@@ -61,6 +61,8 @@ struct Actor {
     sums: Sums,
     /// Hosts that answer nothing in the tunnel of encrypted networks, by the tunnel's own word.
     unheard: watch::Receiver<BTreeSet<IpAddr>>,
+    /// A filter of this host drops what comes out of that tunnel.
+    filtered: watch::Receiver<bool>,
     /// Published ports that are others' here.
     taken: watch::Receiver<BTreeSet<String>>,
     beats: u64,
@@ -83,6 +85,7 @@ impl Prober {
         let token = rand::rng().next_u64();
         let actor = Actor {
             unheard: networks.unheard(),
+            filtered: networks.filtered(),
             taken: networks.taken_ports(),
             networks,
             wish: wishes,
@@ -124,6 +127,7 @@ impl Actor {
                     Err(_) => return,
                 },
                 Ok(()) = self.unheard.changed() => {}
+                Ok(()) = self.filtered.changed() => {}
                 Ok(()) = self.taken.changed() => {}
                 _ = beat.tick(), if self.has_work() => self.beat().await,
                 received = next_frames(frames, FrameSocket::receive) => self.take(received),
@@ -131,7 +135,7 @@ impl Actor {
             }
             let (silent, narrow, garbled) = (self.pulse.silent(), self.path_mtus.narrow(), self.sums.garbled());
             let (unsealed, taken) = (self.unsealed(), self.taken.borrow().clone());
-            let faults = PathFaults { silent, narrow, garbled, unsealed, taken };
+            let faults = PathFaults { silent, narrow, garbled, unsealed, filtered: *self.filtered.borrow(), taken };
             if faults != self.told {
                 self.told.clone_from(&faults);
                 if self.inputs.send(Input::PathFaults(faults)).await.is_err() {

@@ -115,5 +115,9 @@ pub(super) fn tmpfs(text: &str) -> Result<Mount, <MountFlag as std::str::FromStr
         flag.push_str(",tmpfs-");
         flag.push_str(option);
     }
-    flag.parse::<MountFlag>().map(|flag| flag.0)
+    let MountFlag(mut mount) = flag.parse()?;
+    if options.split(',').any(|option| option == "exec") {
+        mount.tmpfs_options.get_or_insert_default().options.push(vec!["exec".to_owned()]);
+    }
+    Ok(mount)
 }

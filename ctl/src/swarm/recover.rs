@@ -33,7 +33,8 @@ pub(crate) async fn recover(args: RecoverArgs, client: &Client) -> Result<(), Er
     let node: String = client.post("/swarm/init", "recover the swarm").json(&request).fetch().await?;
     print_line(&format!(
         "Swarm recovered: current node ({node}) is now its only manager. Services run on.\n\n\
-         Managers of before that come back become workers; promote them with 'shoal node promote'.\n"
+         Managers of before that come back become workers, and what they decided meanwhile is void;\n\
+         promote them with 'shoal node promote'.\n"
     ))?;
     let swarm = fetch(client).await?;
     print(&join_text(client, &node, JoinRole::Manager, &swarm).await?)

@@ -28,10 +28,10 @@ pub struct PlaneConfig {
 }
 
 impl PlaneConfig {
-    /// Timing that gives a new leader well under a second: ticks of 50 ms, elections after 10 to 16.
+    /// Timing that gives a new leader well under a second: ticks of 50 ms, elections after 9 to 14.
     #[must_use]
     pub fn new(raft_id: u64, node: NodeId, seed: [u64; 4]) -> Self {
-        Self { raft_id, node, seed, tick: Duration::from_millis(50), election_ticks: 10, heartbeat_ticks: 2 }
+        Self { raft_id, node, seed, tick: Duration::from_millis(50), election_ticks: 9, heartbeat_ticks: 2 }
     }
 }
 

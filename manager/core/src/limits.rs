@@ -374,7 +374,7 @@ pub const CLOCK_CHANGES_MAX: usize = 20;
 pub const RUNS_FOLDED_MAX: usize = 24 * 60 + 1;
 
 /// A run that begins so soon after its time is in time: a new leader takes a second.
-pub const RUN_IN_TIME: Duration = Duration::from_secs(60);
+pub const RUN_IN_TIME: Duration = Duration::from_secs(10);
 
 /// Runs of a scheduled job that are kept, unless it says otherwise.
 pub const RUNS_KEPT: usize = 3;

@@ -6,15 +6,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_proto::model::{NodeId, Service, ServiceId, ServiceMode, TaskState, Timestamp, Volume, VolumeId};
+use shoal_proto::model::{NodeId, Service, ServiceId, ServiceMode, Timestamp, Volume, VolumeId};
 
 use crate::deciders::allocator::Cursor;
 use crate::deciders::memory::Memory;
 use crate::deciders::{
-    Plan, Step, allocator, enforcer, global, job, reaper, replicated, restart, scheduler, timetable, update, volumes,
+    Plan, allocator, enforcer, global, job, reaper, replicated, restart, scheduler, timetable, update, volumes,
 };
 use crate::dirty::Dirty;
-use crate::limits::PLAN_STEPS;
 use crate::store::{SlotKey, Tables};
 
 /// What passes are made over.
@@ -98,7 +97,7 @@ pub(crate) fn replace_lost<F: Field>(field: &mut F, services: BTreeSet<ServiceId
         field.perform(plan)?;
         if service.spec.mode.is_global() {
             // It is replaced by being on other nodes.
-            let plan = fill(field.tables(), &service, field.now());
+            let plan = fill(field.tables(), &service);
             field.perform(plan)?;
         }
     }
@@ -130,16 +129,14 @@ fn orchestrate<F: Field>(field: &mut F, id: ServiceId) -> Result<bool, F::Stop> 
     field.set_timer(id, None);
     let now = field.now();
     let Some(service) = field.tables().service(id).cloned() else {
-        let live = field.tables().service_tasks(id).filter(|task| task.desired < TaskState::Remove).take(PLAN_STEPS);
-        let steps = live.map(|task| Step::Desire { task: task.id, state: TaskState::Remove }).collect();
-        let plan = Plan { steps, wake: None };
+        let plan = reaper::decide_removed(field.tables(), id);
         let is_whole = !plan.is_full();
         return field.perform(plan).map(|()| is_whole);
     };
     let plan = restart::decide(field.tables(), &service, now);
     perform_for(field, id, plan)?;
     let service = if service.timetable.is_some() { schedule(field, &service)? } else { service };
-    let plan = fill(field.tables(), &service, now);
+    let plan = fill(field.tables(), &service);
     let is_whole = !plan.is_full();
     perform_for(field, id, plan)?;
     if !service.spec.mode.is_job() {
@@ -167,10 +164,10 @@ fn schedule<F: Field>(field: &mut F, service: &Arc<Service>) -> Result<Arc<Servi
     Ok(field.tables().service(service.id).unwrap_or(service).clone())
 }
 
-fn fill(tables: &Tables, service: &Arc<Service>, now: Timestamp) -> Plan {
+fn fill(tables: &Tables, service: &Arc<Service>) -> Plan {
     match service.spec.mode {
-        ServiceMode::Replicated { replicas } => replicated::decide(tables, service, replicas, now),
-        ServiceMode::Global => global::decide(tables, service, now),
+        ServiceMode::Replicated { replicas } => replicated::decide(tables, service, replicas),
+        ServiceMode::Global => global::decide(tables, service),
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
             job::decide_replicated(tables, service, max_concurrent, total_completions)
         }

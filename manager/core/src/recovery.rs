@@ -118,7 +118,8 @@ pub fn refound(tables: &[u8], founder: &Founder, now: Timestamp) -> Result<Recov
     let others: Vec<Node> = draft.tables().nodes().map(|node| Node::clone(node)).collect();
     for node in others {
         let message = "not heard of since the swarm was restored from a backup".to_owned();
-        let status = NodeStatus { state: NodeState::Down, message, since: now, ..node.status.clone() };
+        let status =
+            NodeStatus { state: NodeState::Down, message, address: String::new(), since: now, ..node.status.clone() };
         draft.put_node(Node { status, ..node });
     }
     let mut own = new_node(founder.manager.node, Role::Manager, founder.availability, now);

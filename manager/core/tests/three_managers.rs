@@ -200,5 +200,5 @@ fn a_member_with_more_in_its_log_does_not_wait_for_its_turn() {
     let fallen = managers.now;
     managers.pass_until(|managers| managers.planes[&others[1]].is_leader());
     let took = managers.now.since(fallen);
-    assert_eq!(took, Duration::from_millis(600), "the shortest timeout, the first one's question, and an election");
+    assert_eq!(took, Duration::from_millis(550), "the shortest timeout, the first one's question, and an election");
 }

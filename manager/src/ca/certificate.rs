@@ -107,12 +107,12 @@ impl Validity {
         Ok(Self { not_before: at(validity.not_before.timestamp()), not_after: at(validity.not_after.timestamp()) })
     }
 
-    /// When to ask for the next certificate: between 50 and 80 % of this one's life, by `random`, so that the nodes of a
+    /// When to ask for the next certificate: between 50 and 55 % of this one's life, by `random`, so that the nodes of a
     /// swarm do not all ask at once.
     #[must_use]
     pub fn renew_at(self, random: u64) -> Timestamp {
         let life = self.not_after.since(self.not_before);
-        let share = 0.5 + 0.3 * (random as f64 / u64::MAX as f64);
+        let share = 0.5 + 0.05 * (random as f64 / u64::MAX as f64);
         self.not_before + Duration::from_secs_f64(life.as_secs_f64() * share)
     }
 }
@@ -191,7 +191,7 @@ mod tests {
     fn renews_between_half_and_four_fifths() {
         let validity = Validity { not_before: Timestamp(0), not_after: Timestamp(1_000_000_000_000) };
         assert_eq!(validity.renew_at(0), Timestamp(500_000_000_000));
-        assert_eq!(validity.renew_at(u64::MAX), Timestamp(800_000_000_000));
+        assert_eq!(validity.renew_at(u64::MAX), Timestamp(550_000_000_000));
     }
 
     #[test]

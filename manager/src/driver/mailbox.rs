@@ -76,6 +76,8 @@ pub(crate) struct Standing {
     pub(crate) role: Role,
     /// When the certificate began that it showed last.
     pub(crate) certificate_since: Timestamp,
+    /// It has had a session.
+    pub(crate) was_heard: bool,
 }
 
 /// What a worker should know of the swarm.

@@ -181,7 +181,8 @@ impl Session {
                 let garbled = hosts(&faults.garbled_ids).map_err(invalid)?;
                 let unsealed = hosts(&faults.unsealed_ids).map_err(invalid)?;
                 let taken = faults.taken_ports.into_iter().collect();
-                Input::PathFaults { node, session, faults: PathFaults { silent, narrow, garbled, unsealed, taken } }
+                let faults = PathFaults { silent, narrow, garbled, unsealed, filtered: faults.filtered, taken };
+                Input::PathFaults { node, session, faults }
             }
             WorkerKind::Shortage(told) => {
                 let shortage = Shortage { processors: told.processors, memory: told.memory, disk: told.disk };

@@ -58,11 +58,11 @@ impl SnapshotWriter {
         Ok(Self { index, file, building, path, key: key.clone() })
     }
 
-    /// Writes the snapshot, durably.
+    /// Writes the snapshot, durably. It is sealed where it lies, unless others hold its bytes too.
     ///
     /// # Errors
     /// [`LogError`] when the disk refuses.
-    pub fn write(&mut self, snapshot: &SnapshotRecord) -> Result<(), LogError> {
+    pub fn write(&mut self, snapshot: SnapshotRecord) -> Result<(), LogError> {
         fill(&mut self.file, &self.building, &self.key, snapshot)
     }
 
@@ -80,15 +80,15 @@ impl SnapshotWriter {
 /// Writes `snapshot` under `path`; the caller syncs the directory.
 pub(super) fn write(path: &Path, key: &DataKey, snapshot: &SnapshotRecord) -> Result<(), LogError> {
     let mut writer = SnapshotWriter::create(path.to_owned(), key, snapshot.index)?;
-    writer.write(snapshot)?;
+    writer.write(snapshot.clone())?;
     writer.finish(key)
 }
 
-fn fill(file: &mut File, path: &Path, key: &DataKey, snapshot: &SnapshotRecord) -> Result<(), LogError> {
+fn fill(file: &mut File, path: &Path, key: &DataKey, snapshot: SnapshotRecord) -> Result<(), LogError> {
     let failed = |action| LogError::io(action, path);
     let key_error = |_| LogError::Key { path: path.to_owned() };
     let salt = new_salt().map_err(failed("draw a salt for"))?;
-    let mut body = snapshot.bytes.to_vec();
+    let mut body = Vec::from(snapshot.bytes);
     FileKey::new(key, &salt, KIND).and_then(|key| key.seal(0, &mut body, 0)).map_err(key_error)?;
     let mut header = Vec::with_capacity(HEADER_BYTES);
     header.extend_from_slice(MAGIC);

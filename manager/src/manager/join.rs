@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use shoal_proto::grpc::JoinRequest;
 use shoal_proto::grpc::raft_client::RaftClient;
+use shoal_proto::model::{ControlError, ControlErrorKind};
 use tokio::time::sleep;
 use tonic::{Code, Request, Status};
 
@@ -32,7 +33,11 @@ pub(super) async fn ask_to_join(
         let passes =
             matches!(last.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Unknown | Code::Cancelled);
         if !passes || Instant::now() >= until {
-            return Err(ManagerError::Join { remotes: remotes.join(", "), source: Box::new(last) });
+            let kind = if passes { ControlErrorKind::Unavailable } else { ControlErrorKind::FailedPrecondition };
+            return Err(ManagerError::Join {
+                remotes: remotes.join(", "),
+                source: ControlError::new(kind, last.message()),
+            });
         }
         sleep(JOIN_RETRY).await;
     }

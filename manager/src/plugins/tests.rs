@@ -11,8 +11,8 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use shoal_proto::model::{
-    GenericResources, Id, Labels, Meta, NodeId, Payload, PayloadId, PayloadKind, PayloadSpec, PortStatus, ServiceId,
-    Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
+    GenericResources, Id, Labels, Meta, NodeId, Payload, PayloadId, PayloadKind, PayloadSpec, ServiceId, Task, TaskId,
+    TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
 use tokio::net::UnixListener;
 
@@ -21,18 +21,7 @@ use super::*;
 fn question(driver: &str) -> DriverQuestion {
     let mut spec = TaskSpec::default();
     spec.container.image = "web:1".to_owned();
-    let status = TaskStatus {
-        timestamp: Timestamp::default(),
-        state: TaskState::Assigned,
-        message: String::new(),
-        error: String::new(),
-        container_id: None,
-        pid: None,
-        exit: None,
-        ports: PortStatus::default(),
-        draining: false,
-        ran_from: None,
-    };
+    let status = TaskStatus::new(TaskState::Assigned, "", Timestamp::default());
     let task = Task {
         id: TaskId::from_random(5),
         meta: Meta::default(),

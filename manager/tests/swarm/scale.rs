@@ -3,6 +3,7 @@
 //!
 //! All of it runs on one machine: the managers, their disks and the workers share its processors.
 
+mod abuse;
 mod barrier;
 mod falls;
 mod fleet;

@@ -8,8 +8,8 @@ use shoal_proto::grpc::manager_frame::Kind;
 use shoal_proto::grpc::worker_frame::Kind as WorkerKind;
 use shoal_proto::grpc::{Heartbeat, TaskStatuses, WorkerFrame};
 use shoal_proto::model::{
-    ControlReply, ControlRequest, NodeId, NodeState, PortStatus, Revision, ServiceMode, ServiceSpec, TaskFilter,
-    TaskReport, TaskState, TaskStatus,
+    ControlReply, ControlRequest, NodeId, NodeState, Revision, ServiceMode, ServiceSpec, TaskFilter, TaskReport,
+    TaskState, TaskStatus,
 };
 use tonic::Code;
 
@@ -198,15 +198,8 @@ async fn ends(worker: &mut Worker) -> tonic::Status {
 
 pub(crate) fn running() -> TaskStatus {
     TaskStatus {
-        timestamp: wall_clock(),
-        state: TaskState::Running,
-        message: "started".to_owned(),
-        error: String::new(),
         container_id: Some("c1".to_owned()),
         pid: Some(1),
-        exit: None,
-        ports: PortStatus::default(),
-        draining: false,
-        ran_from: None,
+        ..TaskStatus::new(TaskState::Running, "started", wall_clock())
     }
 }

@@ -9,7 +9,7 @@ use shoal_api::types::{
 };
 use shoal_api::{ApiError, ContainerBackend, ContainerListQuery, EventFeed, ImageBackend, ImageListQuery};
 use shoal_api::{SwarmMembership, SystemBackend};
-use shoal_proto::model::{Cluster, LOG_DRIVERS, NodeView};
+use shoal_proto::model::{Cluster, LOG_DRIVERS, NodeState, NodeView};
 use tokio::runtime::Handle;
 
 use super::Daemon;
@@ -63,6 +63,7 @@ impl SystemBackend for Daemon {
         let running = containers.iter().filter(|container| container.state == "running").count();
         let images = self.list_images(ImageListQuery::default()).await?.len();
         let names = |list: &[&str]| list.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
+        let swarm = self.swarm_info().await;
         Ok(SystemInfo {
             id: self.engine_id.to_string(),
             containers: count(containers.len()),
@@ -108,7 +109,8 @@ impl SystemBackend for Daemon {
             runtimes: [("shoal".to_owned(), RuntimeInfo { path: "shoal-runtime".to_owned(), ..Default::default() })]
                 .into(),
             default_runtime: "shoal".to_owned(),
-            swarm: self.swarm_info().await,
+            warnings: Some(swarm.warnings.iter().map(|warning| format!("WARNING: {warning}")).collect()),
+            swarm,
             live_restore_enabled: true,
             security_options: names(&["name=seccomp,profile=builtin", "name=cgroupns"]),
             system_time: docker::timestamp(crate::swarm::now()).to_string(),
@@ -182,6 +184,7 @@ impl Daemon {
             Ok(((cluster, roots), nodes)) => {
                 info.cluster = Some(docker::cluster_info(&cluster, roots.wanted()));
                 info.warnings.extend(rotation_waits(&cluster, &nodes));
+                info.warnings.extend(nodes.iter().filter_map(remark).take(HOSTS_NAMED));
                 info.nodes = nodes.len() as u64;
                 info.managers = nodes.iter().filter(|node| node.node.manager.is_some()).count() as u64;
                 let peer = |node: &NodeView| {
@@ -199,6 +202,12 @@ impl Daemon {
         }
         info
     }
+}
+
+/// What is amiss with a node that is ready: its clock, or its ways to others.
+fn remark(NodeView { node, .. }: &NodeView) -> Option<String> {
+    let is_amiss = node.status.state == NodeState::Ready && !node.status.message.is_empty();
+    is_amiss.then(|| format!("{}: {}", node.description.hostname, node.status.message))
 }
 
 /// Who keeps the rotation of the root from its end.

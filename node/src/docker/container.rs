@@ -159,13 +159,15 @@ fn volume_options(options: types::VolumeOptions) -> VolumeOptions {
 
 fn tmpfs_options(options: types::TmpfsOptions) -> Result<TmpfsOptions, WordError> {
     const FIELD: &str = "TaskTemplate.ContainerSpec.Mounts.TmpfsOptions";
-    if let Some(option) = options.options.first() {
-        return Err(WordError::absent(&format!("{FIELD}.Options"), option.join("=")));
-    }
+    let exec = options.options.iter().try_fold(false, |_, option| match option.join("=").as_str() {
+        "exec" => Ok(true),
+        "noexec" => Ok(false),
+        other => Err(WordError::new(&format!("{FIELD}.Options"), other, "exec or noexec is expected")),
+    })?;
     let size_bytes = u64::try_from(options.size_bytes).map_err(|_| {
         WordError::new(&format!("{FIELD}.SizeBytes"), options.size_bytes, "zero or more bytes are expected")
     })?;
-    Ok(TmpfsOptions { size_bytes, mode: (options.mode != 0).then_some(options.mode) })
+    Ok(TmpfsOptions { size_bytes, mode: (options.mode != 0).then_some(options.mode), exec })
 }
 
 pub(super) fn health_check(check: types::HealthConfig) -> Result<HealthCheck, WordError> {
@@ -273,7 +275,7 @@ fn shown_mount(mount: Mount) -> types::Mount {
             tmpfs_options: (options != TmpfsOptions::default()).then(|| types::TmpfsOptions {
                 size_bytes: i64::try_from(options.size_bytes).unwrap_or(i64::MAX),
                 mode: options.mode.unwrap_or(0),
-                options: Vec::new(),
+                options: Vec::from_iter(options.exec.then(|| vec!["exec".to_owned()])),
             }),
             ..shown
         },

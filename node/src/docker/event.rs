@@ -173,10 +173,11 @@ fn task_facts(task: &Task) -> Facts<'_> {
     Facts { id: task.id.to_string(), name: task.name(), labels: &task.service_labels, meta: task.meta }
 }
 
-/// Where a task belongs; by these it is found when a service or a node is asked for.
+/// How far a task is, and where it belongs: by that it is found when a service or a node is asked for.
 fn task_place(attributes: &mut Attributes, task: &Task) {
     attributes.say("service", &task.service_name);
     attributes.say("service.id", task.service);
+    attributes.say("state", word(task.status.state));
     if let Some(node) = task.node {
         attributes.say("node.id", node);
     }

@@ -329,8 +329,9 @@ fn tmpfs_options(text: &str) -> Result<TmpfsOptions, WordError> {
     const FIELD: &str = "HostConfig.Tmpfs";
     let mut options = TmpfsOptions::default();
     for option in text.split(',').filter(|option| !matches!(*option, "" | "rw" | "nosuid" | "nodev" | "noexec")) {
-        let refused = || WordError::new(FIELD, option, "size=BYTES and mode=OCTAL are expected");
+        let refused = || WordError::new(FIELD, option, "size=BYTES, mode=OCTAL and exec are expected");
         match option.split_once('=') {
+            None if option == "exec" => options.exec = true,
             Some(("mode", mode)) => options.mode = Some(u32::from_str_radix(mode, 8).map_err(|_| refused())?),
             Some(("size", size)) => {
                 let lower = size.to_ascii_lowercase();

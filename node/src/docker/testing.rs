@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    GenericResources, Id, Labels, Meta, Node, NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, PortStatus,
-    Role, Service, ServiceId, ServiceSpec, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
+    GenericResources, Id, Labels, Meta, Node, NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, Role, Service,
+    ServiceId, ServiceSpec, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
 
 fn meta() -> Meta {
@@ -65,18 +65,7 @@ pub(super) fn task(state: TaskState) -> Task {
         service_labels: Labels::default(),
         slot: 1,
         node: Some(NodeId::from_random(1)),
-        status: TaskStatus {
-            timestamp: Timestamp(0),
-            state,
-            message: String::new(),
-            error: String::new(),
-            container_id: None,
-            pid: None,
-            exit: None,
-            ports: PortStatus::default(),
-            draining: false,
-            ran_from: None,
-        },
+        status: TaskStatus::new(state, "", Timestamp(0)),
         desired: TaskState::Running,
         host_ports: Vec::new(),
         attachments: Vec::new(),

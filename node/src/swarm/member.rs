@@ -118,8 +118,7 @@ impl Member {
             Start::Resume if is_member => Manager::start(config).await?,
             Start::Join | Start::Resume => Manager::join(config, &self.state.managers).await?,
         };
-        let cluster = self.identity.current().holder.cluster;
-        let beacon = Beacon::open(cluster, manager.listen_address().port()).await;
+        let beacon = Beacon::open(manager.handle(), manager.listen_address().port()).await;
         if let Err(error) = &beacon {
             tracing::warn!(%error, "hosts that lose their managers will not find this one by themselves");
         }

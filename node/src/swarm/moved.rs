@@ -66,10 +66,12 @@ impl SwarmNode {
         let mut ports: Vec<u16> = known.chain([member.state.listen.port()]).collect();
         ports.sort_unstable();
         ports.dedup();
-        let cluster = member.identity.current().holder.cluster;
+        let holder = member.identity.current().holder;
+        let seeker = beacon::Seeker { cluster: holder.cluster, node: holder.node };
         let manager = member.manager.as_ref().map(shoal_manager::Manager::handle);
         self.seeking.spawn(async move {
-            let found = beacon::seek(cluster, &ports, &host_addresses()).await;
+            let found = beacon::seek(seeker, &ports, &host_addresses()).await;
+            tracing::info!(?found, "no leader is heard of: searched this host's links for managers");
             if let Some(manager) = manager {
                 meet(&manager, found.iter().map(ToString::to_string)).await;
             }
@@ -86,7 +88,6 @@ impl SwarmNode {
         if managers.is_empty() {
             return;
         }
-        tracing::info!(?managers, "found managers on this host's links");
         managers.append(&mut member.state.managers);
         managers.truncate(MANAGERS_KEPT);
         member.state.managers = managers;

@@ -273,4 +273,6 @@ pub struct TmpfsOptions {
     pub size_bytes: u64,
     /// Permission bits; 0o1777 unless said.
     pub mode: Option<u32>,
+    /// Programs in it may be run.
+    pub exec: bool,
 }

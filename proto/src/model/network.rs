@@ -231,6 +231,9 @@ pub struct PathFaults {
     /// Hosts of encrypted networks that answer nothing there.
     #[serde(default)]
     pub unsealed: BTreeSet<NodeId>,
+    /// Its own filters drop what comes out of the tunnel of encrypted networks.
+    #[serde(default)]
+    pub filtered: bool,
     /// Ports that services publish and others had before on this host: `PORT/PROTOCOL (HOLDER)`.
     #[serde(default)]
     pub taken: BTreeSet<String>,

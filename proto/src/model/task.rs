@@ -155,9 +155,30 @@ pub struct TaskStatus {
     /// When it began to run, once it has ended. `None`: it never ran, as far as was seen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ran_from: Option<Timestamp>,
+    /// It has passed a health check, its service's or its image's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_healthy: bool,
 }
 
 impl TaskStatus {
+    /// With nothing known of a container.
+    #[must_use]
+    pub fn new(state: TaskState, message: impl Into<String>, timestamp: Timestamp) -> Self {
+        Self {
+            timestamp,
+            state,
+            message: message.into(),
+            error: String::new(),
+            container_id: None,
+            pid: None,
+            exit: None,
+            ports: PortStatus::default(),
+            draining: false,
+            ran_from: None,
+            was_healthy: false,
+        }
+    }
+
     /// Whether it ran, and its worker makes its container again: the host has restarted.
     #[must_use]
     pub fn is_restarting(&self) -> bool {

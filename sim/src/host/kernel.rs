@@ -45,8 +45,10 @@ pub(crate) struct Container {
     pub(crate) service: Option<ServiceId>,
     /// It ends by itself.
     pub(crate) is_job: bool,
-    /// The service of which it is the only task, which needs a lease.
-    pub(crate) only: Option<ServiceId>,
+    /// It has a health check.
+    pub(crate) is_checked: bool,
+    /// The name of the service of which it is the only task, which needs a lease.
+    pub(crate) only: Option<String>,
 }
 
 /// A network in the kernel.
@@ -152,14 +154,15 @@ impl Kernel {
             stopping: false,
             service: None,
             is_job: false,
+            is_checked: false,
             only: None,
         };
         self.containers.entry(task).or_insert(fresh);
         Ok(Ok(()))
     }
 
-    /// Answers the process and which start this was.
-    pub(crate) fn start_container(&mut self, task: TaskId, now: Timestamp) -> Effect<(i32, u64)> {
+    /// Answers the process, and whether it has a health check.
+    pub(crate) fn start_container(&mut self, task: TaskId, now: Timestamp) -> Effect<(i32, bool)> {
         let Some(container) = self.containers.get_mut(&task) else {
             return Ok(Err(fatal(format!("no container of task {task}"))));
         };
@@ -168,9 +171,9 @@ impl Kernel {
         }
         self.starts += 1;
         let pid = i32::try_from(1000 + self.starts % 30_000).unwrap_or(1);
-        container.state = AdoptedState::Running { pid, started_at: now, healthy: true };
+        container.state = AdoptedState::Running { pid, started_at: now, healthy: !container.is_checked };
         container.start = self.starts;
-        Ok(Ok((pid, self.starts)))
+        Ok(Ok((pid, container.is_checked)))
     }
 
     /// A running container ends; `None` when it does not run, or another start does.

@@ -28,6 +28,7 @@ impl<S: Scene> World<S> {
 
     pub(crate) fn adopt(&mut self, host: HostId) {
         let (networks, containers) = self.hosts[host.0].kernel.adopt();
+        containers.iter().for_each(|found| self.plan_health_check(host, found.task));
         self.tell_guests(host);
         self.tell_agent(host, Input::NetworksFound(networks));
         self.tell_agent(host, Input::Adopted(containers));
@@ -84,6 +85,7 @@ impl<S: Scene> World<S> {
             }
             match action {
                 Action::Report { sequence, reports } => {
+                    self.check_health(host, &reports);
                     let session = self.hosts[host.0].agent.as_mut().and_then(|agent| agent.session.as_mut());
                     if let Some(live) = session {
                         live.last_report = Some(sequence);

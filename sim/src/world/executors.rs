@@ -92,6 +92,7 @@ impl<S: Scene> World<S> {
         if let Action::StartContainer { task, .. } = action {
             self.job_ends(host, *task);
             self.leased_begins(host, *task);
+            self.plan_health_check(host, *task);
             self.scene.containers_change();
             S::task_begins(self, host, *task);
         }
@@ -213,14 +214,16 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
             let created = kernel.create_container(id, image, endpoint);
             if let Some(container) = kernel.containers.get_mut(&id) {
                 container.service = Some(task.service);
-                container.only = task.is_at_most_one().then_some(task.service);
+                container.is_checked =
+                    task.spec.container.health_check.as_ref().is_some_and(|check| check.test.len() > 1);
+                container.only = task.is_at_most_one().then(|| task.service_name.clone());
             }
             let container = Kernel::container_id(id);
             answer(id, Operation::CreateContainer, created, |()| Input::ContainerCreated { task: id, container })?
         }
         Action::StartContainer { task, .. } => {
             let started = kernel.start_container(*task, now);
-            let ready = |(pid, _)| Input::ContainerStarted { task: *task, pid, awaits_health: false };
+            let ready = |(pid, awaits_health)| Input::ContainerStarted { task: *task, pid, awaits_health };
             answer(*task, Operation::StartContainer, started, ready)?
         }
         Action::Verify { number } => {

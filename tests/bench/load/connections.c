@@ -1,4 +1,5 @@
-/* New connections: connect, a byte each way, closed by the server first; as many as can be, or so many a second. */
+/* New connections: connect, a byte each way, closed by the server first; as many as can be, or so many a second.
+ * Targets behind the word "beside" take turns with those before it, and their openings are told apart. */
 #define _GNU_SOURCE
 #include "load.h"
 
@@ -13,11 +14,12 @@
 enum {
     TIMEOUT_US = 5000000, /* above two repeated openings of the kernel's (1 s, 3 s) */
     SWEEP_US = 50000,     /* between two looks for what timed out */
+    TURN_US = 20000,      /* a hundred connections long, and short beside what else the machine does */
 };
 
 struct attempt {
     int descriptor; /* -1: free */
-    bool open, answered;
+    bool open, answered, beside;
     int64_t begun;
 };
 
@@ -25,7 +27,7 @@ static struct {
     struct attempt attempts[ATTEMPTS_MAX];
     int free[ATTEMPTS_MAX], free_count;
     int events, active;
-    struct samples opening, whole;
+    struct samples opening, opening_beside, whole;
     unsigned long long done, done_in_time, failed[FAILURES], answers[256];
 } load;
 
@@ -41,13 +43,14 @@ static void fail(struct attempt *attempt, enum failure failure) {
     finish(attempt);
 }
 
-static void begin(const struct sockaddr_in *to) {
+static void begin(const struct sockaddr_in *to, bool beside) {
     struct attempt *attempt = &load.attempts[load.free[--load.free_count]];
     struct epoll_event event = {.events = EPOLLIN | EPOLLOUT | EPOLLET, .data.ptr = attempt};
     *attempt = (struct attempt){.descriptor = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0)};
     if (attempt->descriptor < 0)
         give_up("socket");
     load.active++;
+    attempt->beside = beside;
     attempt->begun = now_us();
     if (connect(attempt->descriptor, (const struct sockaddr *)to, sizeof *to) && errno != EINPROGRESS)
         fail(attempt, failure_of(errno));
@@ -64,7 +67,7 @@ static void opened(struct attempt *attempt) {
         return;
     }
     attempt->open = true;
-    samples_add(&load.opening, now_us() - attempt->begun);
+    samples_add(attempt->beside ? &load.opening_beside : &load.opening, now_us() - attempt->begun);
     if (write(attempt->descriptor, "?", 1) != 1)
         fail(attempt, failure_of(errno));
 }
@@ -111,26 +114,32 @@ static void report(int64_t us, struct repeats repeats) {
         if (load.answers[i])
             printf("answers_%d %llu\n", i, load.answers[i]);
     samples_print(&load.opening, "connect");
+    samples_print(&load.opening_beside, "connect_beside");
     samples_print(&load.whole, "whole");
     repeats_print(repeats);
 }
 
 int connections(int count, char **words) {
-    int at_once = (int)number(words[0], 1, ATTEMPTS_MAX), target_count = count - 4;
+    int at_once = (int)number(words[0], 1, ATTEMPTS_MAX), target_count[2] = {0, 0};
     long a_second = number(words[1], 0, 1000000), most = number(words[3], 0, 100000000);
     int64_t seconds_us = number(words[2], 1, 600) * 1000000, begun, swept, now, in_time = 0;
-    struct sockaddr_in targets[TARGETS_MAX];
+    struct sockaddr_in targets[2][TARGETS_MAX];
     struct epoll_event events[256];
     struct repeats repeats = repeats_now();
     unsigned long long started = 0;
-    for (int i = 0; i < target_count && i < TARGETS_MAX; i++)
-        targets[i] = target(words[4 + i]);
+    for (int i = 4, side = 0; i < count && target_count[side] < TARGETS_MAX; i++) {
+        if (i > 4 && !strcmp(words[i], "beside"))
+            side = 1;
+        else
+            targets[side][target_count[side]++] = target(words[i]);
+    }
     for (int i = 0; i < at_once; i++) {
         load.attempts[i].descriptor = -1;
         load.free[load.free_count++] = i;
     }
     raise_descriptors();
     samples_make(&load.opening);
+    samples_make(&load.opening_beside);
     samples_make(&load.whole);
     load.events = epoll_create1(EPOLL_CLOEXEC);
     begun = swept = now = now_us();
@@ -145,7 +154,9 @@ int connections(int count, char **words) {
         if (!more && load.active == 0)
             break;
         while (more && load.free_count > 0 && (a_second == 0 || (now_us() - begun) * a_second / 1000000 > (int64_t)started)) {
-            begin(&targets[started++ % (unsigned)target_count]);
+            /* Turns are drawn (Fibonacci hashing): daemons work at whole tenths of seconds, and would meet one side alone. */
+            bool beside = target_count[1] > 0 && (uint32_t)((now - begun) / TURN_US) * 2654435769u >> 31;
+            begin(&targets[beside][started++ % (unsigned)target_count[beside]], beside);
             more = most == 0 || started < (unsigned long long)most;
         }
         if (more && a_second > 0) {

@@ -28,7 +28,7 @@ int main(int count, char **words) {
         {"serve", "PORT", 1, serve},
         {"wait", "", 0, wait_for_end},
         {"stream", "STREAMS SECONDS ADDRESS:PORT...", 3, stream},
-        {"connections", "AT-ONCE A-SECOND SECONDS COUNT ADDRESS:PORT...", 5, connections},
+        {"connections", "AT-ONCE A-SECOND SECONDS COUNT ADDRESS:PORT... [beside ADDRESS:PORT...]", 5, connections},
         {"requests", "A-SECOND SECONDS TIMEOUT-MS NAME ADDRESS:PORT...", 5, requests},
         {"resolve", "AT-ONCE A-SECOND SECONDS SERVER NAME", 5, resolve},
     };

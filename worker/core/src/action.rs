@@ -279,11 +279,14 @@ impl fmt::Display for Action {
                 Ok(differences) => write!(out, "tell verified {number}: {} differences", differences.len()),
                 Err(reason) => write!(out, "tell verified {number}: {reason}"),
             },
-            Self::TellPathFaults(PathFaults { silent, narrow, garbled, unsealed, taken }) => {
+            Self::TellPathFaults(PathFaults { silent, narrow, garbled, unsealed, filtered, taken }) => {
                 write!(out, "tell silent {}", Hosts(silent.iter()))?;
                 let others = [("narrow", narrow), ("garbled", garbled), ("unsealed", unsealed)];
                 let mut others = others.iter().filter(|(_, hosts)| !hosts.is_empty());
                 others.try_for_each(|(fault, hosts)| write!(out, " {fault} {}", Hosts(hosts.iter())))?;
+                if *filtered {
+                    write!(out, " filtered")?;
+                }
                 taken.iter().try_for_each(|port| write!(out, "; {port}"))
             }
             Self::TellGuests(wishes) => {

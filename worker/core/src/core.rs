@@ -218,6 +218,7 @@ impl WorkerCore {
             Input::Healthy { .. } => {
                 if let ContainerFact::Running { healthy } = &mut machine.container {
                     *healthy = true;
+                    machine.status.was_healthy = true;
                 }
             }
             Input::Unhealthy { reason, .. } if machine.is_wanted() && machine.is_running() => {

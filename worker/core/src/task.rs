@@ -408,16 +408,5 @@ pub(crate) struct Ending {
 }
 
 fn initial_status(now: Timestamp) -> TaskStatus {
-    TaskStatus {
-        timestamp: now,
-        state: TaskState::Accepted,
-        message: "accepted".to_owned(),
-        error: String::new(),
-        container_id: None,
-        pid: None,
-        exit: None,
-        ports: PortStatus::default(),
-        draining: false,
-        ran_from: None,
-    }
+    TaskStatus::new(TaskState::Accepted, "accepted", now)
 }

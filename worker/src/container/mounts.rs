@@ -162,11 +162,11 @@ fn volume(
 }
 
 fn tmpfs(mount: &Mount, options: &TmpfsOptions) -> Mounted {
-    let read_only = mount.read_only.then(|| "ro".to_owned());
+    let words = [mount.read_only.then_some("ro"), options.exec.then_some("exec")];
     let tmpfs = runtime::TmpfsMount {
         size: (options.size_bytes > 0).then_some(options.size_bytes),
         mode: options.mode,
-        options: read_only.into_iter().collect(),
+        options: words.into_iter().flatten().map(str::to_owned).collect(),
     };
     let point = MountPoint {
         kind: "tmpfs".to_owned(),
@@ -219,7 +219,8 @@ mod tests {
         let layers = [root.path().to_owned()];
         let context = MountContext { task: TaskId::from_random(1), volumes: &volumes, layers: &layers };
         let named = Mount::new(MountKind::Volume { source: "db".into(), options: VolumeOptions::default() }, "/db/");
-        let tmpfs = Mount::new(MountKind::Tmpfs { options: TmpfsOptions { size_bytes: 5, mode: None } }, "/tmp");
+        let tmpfs =
+            Mount::new(MountKind::Tmpfs { options: TmpfsOptions { size_bytes: 5, mode: None, exec: false } }, "/tmp");
         let spec = spec(vec![named, tmpfs, bind_of("/etc", "/host")]);
         let made = mounts(&spec, &["/db".into(), "/cache".into()], context).unwrap();
         let shown: Vec<_> = made.iter().map(|made| (made.point.kind.as_str(), made.point.target.as_str())).collect();

@@ -24,6 +24,7 @@ pub struct Networks {
     commands: mpsc::Sender<Command>,
     tunnel_keys: TunnelKeys,
     unheard: watch::Receiver<BTreeSet<IpAddr>>,
+    filtered: watch::Receiver<bool>,
     taken: watch::Receiver<BTreeSet<String>>,
 }
 
@@ -36,9 +37,10 @@ impl Networks {
         let (commands, inbox) = mpsc::channel(COMMANDS_WAITING);
         let (keys, tunnel_keys) = tunnel_keys();
         let (unheard_told, unheard) = watch::channel(BTreeSet::new());
+        let (filtered_told, filtered) = watch::channel(false);
         let (taken_told, taken) = watch::channel(BTreeSet::new());
-        actor::start(config, inbox, News { keys, unheard: unheard_told, taken: taken_told })?;
-        Ok(Self { commands, tunnel_keys, unheard, taken })
+        actor::start(config, inbox, News { keys, unheard: unheard_told, filtered: filtered_told, taken: taken_told })?;
+        Ok(Self { commands, tunnel_keys, unheard, filtered, taken })
     }
 
     /// This node's public keys of the tunnel that encrypted networks go through.
@@ -50,6 +52,11 @@ impl Networks {
     /// Hosts that answer nothing in the tunnel that encrypted networks go through.
     pub(crate) fn unheard(&self) -> watch::Receiver<BTreeSet<IpAddr>> {
         self.unheard.clone()
+    }
+
+    /// Whether a filter of this host drops what comes out of that tunnel.
+    pub(crate) fn filtered(&self) -> watch::Receiver<bool> {
+        self.filtered.clone()
     }
 
     /// Ports that services publish and others had before on this host: `PORT/PROTOCOL (HOLDER)`.

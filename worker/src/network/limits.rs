@@ -81,6 +81,9 @@ pub(super) const TUNNEL_STOP_WAIT: Duration = Duration::from_millis(200);
 /// How often the tunnel's sessions are tended: a quarter of what their library asks for at most.
 pub(super) const TUNNEL_TEND: Duration = Duration::from_millis(250);
 
+/// Between two tries whether the host's filters let in what comes out of the tunnel: people hear of it after two.
+pub(super) const TUNNEL_KNOCK: Duration = Duration::from_secs(3);
+
 /// From the first handshake that was not answered to the next: a daemon that restarts is back within it.
 pub(super) const TUNNEL_HANDSHAKE_FIRST: Duration = Duration::from_millis(500);
 

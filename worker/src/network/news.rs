@@ -13,6 +13,8 @@ pub(super) struct News {
     pub(super) keys: KeyTeller,
     /// Hosts that answer nothing in the tunnel.
     pub(super) unheard: watch::Sender<BTreeSet<IpAddr>>,
+    /// A filter of this host drops what comes out of the tunnel.
+    pub(super) filtered: watch::Sender<bool>,
     /// Published ports that are others' on this host, and whose.
     pub(super) taken: watch::Sender<BTreeSet<String>>,
 }

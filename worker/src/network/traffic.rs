@@ -27,6 +27,13 @@ pub async fn count_traffic(namespaces: BTreeMap<TaskId, PathBuf>) -> BTreeMap<Ta
     }
 }
 
+/// Of a link of the calling thread's namespace.
+pub(super) fn bytes_received(link: &str) -> io::Result<u64> {
+    let links = read_to_string(LINKS)?;
+    let (_, received, _) = link_bytes(&links).find(|(name, ..)| *name == link).ok_or(io::ErrorKind::NotFound)?;
+    Ok(received)
+}
+
 fn count_all(namespaces: &BTreeMap<TaskId, PathBuf>) -> BTreeMap<TaskId, TaskTraffic> {
     let mut counted = BTreeMap::new();
     for (task, namespace) in namespaces {
@@ -42,7 +49,7 @@ fn count_all(namespaces: &BTreeMap<TaskId, PathBuf>) -> BTreeMap<TaskId, TaskTra
 fn count(namespace: &Path) -> io::Result<TaskTraffic> {
     setns(File::open(namespace)?, CloneFlags::CLONE_NEWNET)?;
     let protocols = read_to_string("/proc/thread-self/net/snmp")?;
-    let links = read_to_string("/proc/thread-self/net/dev")?;
+    let links = read_to_string(LINKS)?;
     Ok(traffic(&protocols, &links))
 }
 
@@ -54,14 +61,9 @@ fn traffic(protocols: &str, links: &str) -> TaskTraffic {
     let tcp: BTreeMap<&str, u64> = names.zip(values).collect();
     let count = |name: &str| tcp.get(name).copied().unwrap_or(0);
     let (mut bytes_received, mut bytes_sent) = (0, 0);
-    for (name, counts) in links.lines().filter_map(|line| line.split_once(':')) {
-        let counts: Vec<u64> = counts.split_whitespace().map(|count| count.parse().unwrap_or(0)).collect();
-        if let (Some(received), Some(sent)) = (counts.first(), counts.get(FIRST_SENT))
-            && name.trim() != "lo"
-        {
-            bytes_received += received;
-            bytes_sent += sent;
-        }
+    for (_, received, sent) in link_bytes(links).filter(|(name, ..)| *name != "lo") {
+        bytes_received += received;
+        bytes_sent += sent;
     }
     TaskTraffic {
         accepted: count("PassiveOpens"),
@@ -71,6 +73,17 @@ fn traffic(protocols: &str, links: &str) -> TaskTraffic {
         bytes_sent,
     }
 }
+
+/// Each link, with the bytes that it has received and sent.
+fn link_bytes(links: &str) -> impl Iterator<Item = (&str, u64, u64)> {
+    links.lines().filter_map(|line| {
+        let (name, counts) = line.split_once(':')?;
+        let count = |place| counts.split_whitespace().nth(place)?.parse().ok();
+        Some((name.trim(), count(0)?, count(FIRST_SENT)?))
+    })
+}
+
+const LINKS: &str = "/proc/thread-self/net/dev";
 
 /// Counts of what was received come before those of what was sent.
 const FIRST_SENT: usize = 8;

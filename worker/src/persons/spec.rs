@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{
-    GenericResources, Id, Labels, Meta, PortProtocol, PortStatus, ServiceId, Task, TaskId, TaskSpec, TaskState,
-    TaskStatus, Timestamp, Version,
+    GenericResources, Id, Labels, Meta, PortProtocol, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus,
+    Timestamp, Version,
 };
 
 use super::PersonsError;
@@ -135,18 +135,7 @@ impl PersonSpec {
 impl Kept {
     /// What runs, in the words of a task: no manager knows of it.
     pub(super) fn task(&self) -> Task {
-        let status = TaskStatus {
-            timestamp: now(),
-            state: TaskState::New,
-            message: String::new(),
-            error: String::new(),
-            container_id: None,
-            pid: None,
-            exit: None,
-            ports: PortStatus::default(),
-            draining: false,
-            ran_from: None,
-        };
+        let status = TaskStatus::new(TaskState::New, "", now());
         Task {
             id: self.task,
             meta: Meta {

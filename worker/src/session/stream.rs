@@ -263,7 +263,14 @@ impl Stream {
             let [silent_ids, narrow_ids, garbled_ids, unsealed_ids] =
                 kinds.map(|hosts| hosts.iter().map(ToString::to_string).collect());
             let taken_ports = faults.taken.iter().cloned().collect();
-            let faults = PathFaults { silent_ids, narrow_ids, garbled_ids, unsealed_ids, taken_ports };
+            let faults = PathFaults {
+                silent_ids,
+                narrow_ids,
+                garbled_ids,
+                unsealed_ids,
+                taken_ports,
+                filtered: faults.filtered,
+            };
             send(&self.frames, ToManager::PathFaults(faults)).await?;
         }
         if let Some(verification) = &waiting.verified {

@@ -7,8 +7,8 @@ use shoal_manager_core::store::{Draft, Tables};
 use shoal_proto::model::{
     Availability, Cluster, ClusterId, ClusterSpec, Endpoint, GenericResources, Id as _, JoinTokens, Meta, Network,
     NetworkAttachmentSpec, NetworkDriver, NetworkId, NetworkSpec, Node, NodeDescription, NodeId, NodeSpec, NodeState,
-    NodeStatus, Plugin, PortStatus, ResourceReservations, Role, RootCa, Sensitive, Service, ServiceId, ServiceMode,
-    ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp, Version,
+    NodeStatus, Plugin, ResourceReservations, Role, RootCa, Sensitive, Service, ServiceId, ServiceMode, ServiceSpec,
+    Task, TaskId, TaskState, TaskStatus, Timestamp, Version,
 };
 
 /// A swarm: every third node has a network plugin.
@@ -137,16 +137,9 @@ impl Shape {
             slot: (number - 1) % self.replicas + 1,
             node,
             status: TaskStatus {
-                timestamp: NOW,
-                state,
-                message: if self.runs { "started" } else { "pending task scheduling" }.to_owned(),
-                error: String::new(),
                 container_id: self.runs.then(|| format!("{number:064x}")),
                 pid: self.runs.then_some(4711),
-                exit: None,
-                ports: PortStatus::default(),
-                draining: false,
-                ran_from: None,
+                ..TaskStatus::new(state, if self.runs { "started" } else { "pending task scheduling" }, NOW)
             },
             desired: TaskState::Running,
             host_ports: Vec::new(),

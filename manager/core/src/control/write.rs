@@ -222,6 +222,15 @@ fn update_service(
     let fresh = draft.version();
     let before = service.spec.clone();
     match rollback {
+        // The update goes on, and what it would go back to stays.
+        Rollback::No if scales_an_update(&service, &named) => {
+            service
+                .previous_spec
+                .iter_mut()
+                .filter(|previous| !previous.is_at_most_one())
+                .for_each(|previous| previous.mode = named.mode.clone());
+            service.spec = named;
+        }
         Rollback::No => {
             service.previous_spec = Some(Box::new(std::mem::replace(&mut service.spec, named)));
             service.previous_spec_version = Some(std::mem::replace(&mut service.spec_version, fresh));
@@ -234,6 +243,14 @@ fn update_service(
     }
     draft.put_service(service);
     Ok(ControlReply::Done)
+}
+
+/// Whether an update is under way, and the spec asks for the same tasks in another number.
+fn scales_an_update(service: &Service, spec: &ServiceSpec) -> bool {
+    let present = &service.spec;
+    service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Updating)
+        && spec.mode != present.mode
+        && *present == ServiceSpec { mode: present.mode.clone(), labels: present.labels.clone(), ..spec.clone() }
 }
 
 /// A changed job is executed again. One with a schedule waits for its time, unless the update is forced.

@@ -30,8 +30,7 @@ pub(super) fn delay(task: &Task) -> Duration {
 
 /// Whether a task that ended had been healthy, or had run for a while.
 fn ran_well(task: &Task) -> bool {
-    let checked = task.spec.container.health_check.as_ref().is_some_and(|check| check.test.len() > 1);
-    task.status.ran_from.is_some_and(|from| checked || task.status.timestamp.since(from) >= RUN_WELL)
+    task.status.was_healthy || task.status.ran_from.is_some_and(|from| task.status.timestamp.since(from) >= RUN_WELL)
 }
 
 /// Beyond which any first delay is above the longest.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use shoal_proto::model::{
-    Cluster, GenericResources, Meta, NodeId, PortStatus, PublishMode, RootCa, ServiceId, Successor, Task, TaskId,
-    TaskState, TaskStatus, Timestamp, Timetable, UpdateStatus, Version,
+    Cluster, GenericResources, Meta, NodeId, PublishMode, RootCa, ServiceId, Successor, Task, TaskId, TaskState,
+    TaskStatus, Timestamp, Timetable, UpdateStatus, Version,
 };
 
 use super::plan::Step;
@@ -153,16 +153,5 @@ fn fresh_id(draft: &Draft, random: &mut Random) -> TaskId {
 }
 
 fn status(state: TaskState, message: &str, timestamp: Timestamp) -> TaskStatus {
-    TaskStatus {
-        timestamp,
-        state,
-        message: message.to_owned(),
-        error: String::new(),
-        container_id: None,
-        pid: None,
-        exit: None,
-        ports: PortStatus::default(),
-        draining: false,
-        ran_from: None,
-    }
+    TaskStatus::new(state, message, timestamp)
 }

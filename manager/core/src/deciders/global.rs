@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{Availability, NodeState, Service, TaskState, Timestamp, UpdateState};
+use shoal_proto::model::{Availability, NodeState, Service, TaskState, UpdateState};
 
 use super::condition::{is_live, takes_tasks, would_be_eligible};
 use super::plan::{Plan, Step};
@@ -13,7 +13,7 @@ use crate::store::{Slot, Tables};
 
 /// For one service.
 #[must_use]
-pub fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
+pub fn decide(tables: &Tables, service: &Service) -> Plan {
     let mut plan = Plan::default();
     // The node is no more, or the slot is none of a global service's.
     let is_misplaced = |slot: &Slot| !matches!(slot, Slot::Node(node) if tables.node(*node).is_some());
@@ -49,7 +49,7 @@ pub fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
             waiting.for_each(|task| plan.push(Step::Desire { task: task.id, state: TaskState::Shutdown }));
             continue;
         }
-        let occupied = live.count() > 0 || (is_settled(service, &tasks, now) && !rolling_back);
+        let occupied = live.count() > 0 || (is_settled(service, &tasks) && !rolling_back);
         if !occupied {
             plan.push(Step::Create { service: service.id, slot, run: None, desired: TaskState::Running });
         }

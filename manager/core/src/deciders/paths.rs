@@ -25,6 +25,7 @@ struct Complaint {
     narrow: BTreeSet<NodeId>,
     garbled: BTreeSet<NodeId>,
     unsealed: BTreeSet<NodeId>,
+    filtered: bool,
     taken: BTreeSet<String>,
 }
 
@@ -37,8 +38,8 @@ impl Complaints {
         }
         let since = |host: &NodeId| known.silent.get(host).copied().unwrap_or(now);
         let silent = faults.silent.iter().map(|host| (*host, since(host))).collect();
-        let PathFaults { narrow, garbled, unsealed, taken, .. } = faults;
-        self.of.insert(by, Complaint { silent, narrow, garbled, unsealed, taken });
+        let PathFaults { narrow, garbled, unsealed, filtered, taken, .. } = faults;
+        self.of.insert(by, Complaint { silent, narrow, garbled, unsealed, filtered, taken });
     }
 
     /// Forgets what a worker found.
@@ -82,6 +83,12 @@ impl Complaint {
             let port = port.saturating_add(1);
             parts.push(format!(
                 "no packet of encrypted networks is answered by {hosts}: let UDP port {port} pass between the hosts"
+            ));
+        }
+        if self.filtered {
+            let port = port.saturating_sub(1);
+            parts.push(format!(
+                "this host's firewall drops packets of encrypted networks once they are decrypted: let UDP port {port} in, over IPv6"
             ));
         }
         if let Some(hosts) = narrow {

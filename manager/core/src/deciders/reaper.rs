@@ -1,10 +1,11 @@
 //! Forgets tasks: removed ones once they are down, and the oldest of a slot when there are too many.
 
-use shoal_proto::model::{Task, TaskState};
+use shoal_proto::model::{ServiceId, Task, TaskState};
 
 use super::condition::is_live;
 use super::plan::{Plan, Step};
-use super::scheduler::has_left_data;
+use super::scheduler::{has_left_data, waits_for_data};
+use crate::limits::PLAN_STEPS;
 use crate::store::{SlotKey, Tables};
 
 /// For one slot.
@@ -12,6 +13,10 @@ use crate::store::{SlotKey, Tables};
 pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
     let mut plan = Plan::default();
     let tasks = tables.slot_tasks(slot);
+    let service = tables.service(slot.0);
+    // It tells where the slot's data is, also while the slot is scaled away.
+    let home = tasks.iter().rfind(|task| has_left_data(task)).map(|task| task.id);
+    let binds = |task: &Task| Some(task.id) == home && service.is_some_and(|it| waits_for_data(it, &task.spec));
     for task in &tasks {
         let state = task.status.state;
         // What never reached a node has nobody to stop it.
@@ -26,12 +31,12 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
         if node_is_gone && state >= TaskState::Assigned && !state.is_terminal() {
             plan.push(Step::Observe { task: task.id, state: TaskState::Orphaned, message: "its node was removed" });
         }
-        if task.desired == TaskState::Remove && (state.is_terminal() || state < TaskState::Assigned || node_is_gone) {
+        let is_over = state.is_terminal() && !binds(task);
+        if task.desired == TaskState::Remove && (is_over || state < TaskState::Assigned || node_is_gone) {
             plan.push(Step::Forget { task: task.id });
         }
     }
-    let service = tables.service(slot.0);
-    let Some(service) = service.filter(|service| !service.spec.mode.is_job()) else { return plan };
+    let Some(service) = service else { return plan };
     let retention = tables.cluster().map_or(-1, |cluster| cluster.spec.task_history_retention_limit);
     let attempts = service.spec.task.restart.max_attempts;
     let limit = if attempts > 0 {
@@ -41,19 +46,33 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
     } else {
         return plan;
     };
-    let kept: Vec<_> = tasks.iter().filter(|task| task.desired != TaskState::Remove).collect();
+    // Of a job, the attempts of its last run: earlier runs go as a whole.
+    let run = tasks.last().and_then(|task| task.job_iteration);
+    let kept: Vec<_> =
+        tasks.iter().filter(|task| task.desired != TaskState::Remove && task.job_iteration == run).collect();
     let excess = kept.len().saturating_sub(limit);
     // The newest stays whatever the limit: it tells that the slot was filled.
     let older = &kept[..kept.len().saturating_sub(1)];
-    // So does the one that tells where the slot's data is.
-    let home = kept.iter().rfind(|task| has_left_data(task)).map(|task| task.id);
     for task in older.iter().filter(|task| is_history(task) && Some(task.id) != home).take(excess) {
         plan.push(Step::Forget { task: task.id });
     }
     plan
 }
 
+/// For a service that is gone: its tasks go, also those that were kept to tell where data is.
+#[must_use]
+pub fn decide_removed(tables: &Tables, service: ServiceId) -> Plan {
+    let steps = tables.service_tasks(service).filter_map(|task| {
+        if task.desired < TaskState::Remove {
+            return Some(Step::Desire { task: task.id, state: TaskState::Remove });
+        }
+        task.status.state.is_terminal().then_some(Step::Forget { task: task.id })
+    });
+    Plan { steps: steps.take(PLAN_STEPS).collect(), wake: None }
+}
+
 /// Whether the task is but a memory.
 fn is_history(task: &Task) -> bool {
-    !is_live(task) && (task.status.state.is_terminal() || task.status.state < TaskState::Assigned)
+    let is_completion = task.job_iteration.is_some() && task.status.state == TaskState::Complete;
+    !is_live(task) && !is_completion && (task.status.state.is_terminal() || task.status.state < TaskState::Assigned)
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_proto::model::{NodeId, Service, Task, TaskState, Timestamp};
+use shoal_proto::model::{NodeId, Service, Task, TaskState};
 
 use super::condition::{first_wish, is_gone, is_live};
 use super::plan::{Plan, Step};
@@ -13,9 +13,9 @@ use crate::store::{Slot, Tables};
 
 /// For one service with so many replicas.
 #[must_use]
-pub fn decide(tables: &Tables, service: &Service, replicas: u64, now: Timestamp) -> Plan {
+pub fn decide(tables: &Tables, service: &Service, replicas: u64) -> Plan {
     let mut plan = Plan::default();
-    let is_kept = |tasks: &[&Arc<Task>]| tasks.iter().any(|task| is_live(task)) || is_settled(service, tasks, now);
+    let is_kept = |tasks: &[&Arc<Task>]| tasks.iter().any(|task| is_live(task)) || is_settled(service, tasks);
     let mut kept: usize = tables.steady_slots(service.id).map(|(_, count)| count).sum();
     let mut dead = BTreeSet::new();
     for slot in tables.open_slots(service.id) {

@@ -57,13 +57,14 @@ fn by_run<'a>(service: &Service, tasks: Vec<&'a Arc<Task>>) -> Vec<Vec<&'a Arc<T
 }
 
 /// Whether a slot whose newest task ended by itself stays as it is: its restart policy says so.
-pub(crate) fn is_settled(service: &Service, tasks: &[&Arc<Task>], now: Timestamp) -> bool {
+pub(crate) fn is_settled(service: &Service, tasks: &[&Arc<Task>]) -> bool {
     let Some(newest) = tasks.last() else { return false };
-    newest.desired != TaskState::Remove && ended_by_itself(newest) && !may_restart(service, tasks, newest, now)
+    newest.desired != TaskState::Remove && ended_by_itself(newest) && !may_restart(service, tasks, newest)
 }
 
-/// Whether the policy allows a successor of `ended`, which ended by itself.
-fn may_restart(service: &Service, tasks: &[&Arc<Task>], ended: &Task, now: Timestamp) -> bool {
+/// Whether the policy allows a successor of `ended`, which ended by itself. The window ends with that task, so a slot that
+/// has given up stays so.
+fn may_restart(service: &Service, tasks: &[&Arc<Task>], ended: &Task) -> bool {
     let policy = &ended.spec.restart;
     let condition = match (policy.condition, service.spec.mode.is_job()) {
         // A job that ended well is done.
@@ -78,11 +79,12 @@ fn may_restart(service: &Service, tasks: &[&Arc<Task>], ended: &Task, now: Times
     if policy.max_attempts == 0 {
         return true;
     }
-    let mut same = tasks.iter().filter(|task| same_spec(&task.spec, &ended.spec));
+    let mut same = tasks.iter().filter(|task| task.desired != TaskState::Remove && same_spec(&task.spec, &ended.spec));
     // The first is no restart.
     same.next();
-    let in_window =
-        |task: &&&Arc<Task>| policy.window == Duration::ZERO || now.since(task.meta.created_at) < policy.window;
+    let in_window = |task: &&&Arc<Task>| {
+        policy.window == Duration::ZERO || ended.status.timestamp.since(task.meta.created_at) < policy.window
+    };
     (same.filter(in_window).count() as u64) < policy.max_attempts
 }
 
@@ -133,7 +135,7 @@ impl SlotView<'_> {
             let stays_away = homeless && matches!(self.slot, Slot::Node(_));
             let goes_on = |run| self.service.executions().any(|execution| execution == run);
             let outdated = self.service.spec.mode.is_job() && !task.job_iteration.is_some_and(goes_on);
-            let allowed = homeless || may_restart(self.service, &self.tasks, task, now);
+            let allowed = homeless || may_restart(self.service, &self.tasks, task);
             if !succeeded && !stays_away && !outdated && allowed && !self.is_served_before(place) {
                 self.succeed(task, plan);
             }
@@ -202,7 +204,7 @@ impl SlotView<'_> {
         (now < until && !stopping.is_empty()).then_some(Hold { until, stopping })
     }
 
-    /// As long as any other task of the service may run, however long that takes.
+    /// As long as any other task of the service may run, or of a removed one of its name, however long that takes.
     fn hold_back(&self, task: &Task, now: Timestamp) -> Option<Hold> {
         let mut until = now + HELD_BACK_LOOK;
         let mut may_run = |other: &&Arc<Task>| {
@@ -212,7 +214,8 @@ impl SlotView<'_> {
             ends.is_err()
         };
         let others = self.tables.service_tasks(self.service.id).filter(|other| other.id != task.id);
-        let stopping: Vec<TaskId> = others.filter(|other| may_run(other)).map(|other| other.id).collect();
+        let former = self.tables.leased_tasks(&self.service.spec.name).filter(|other| other.service != task.service);
+        let stopping: Vec<TaskId> = others.chain(former).filter(|other| may_run(other)).map(|other| other.id).collect();
         (!stopping.is_empty()).then_some(Hold { until, stopping })
     }
 
@@ -225,7 +228,7 @@ impl SlotView<'_> {
             let was_taken_away = !ended_by_itself(before) && !is_current(tables, service, before);
             let differs = !same_spec(&before.spec, &task.spec) || was_taken_away;
             let updated = differs && is_current(tables, service, task);
-            let at_once = updated || self.is_followed_at_once(before);
+            let at_once = updated || before.desired == TaskState::Remove || self.is_followed_at_once(before);
             if at_once { Duration::ZERO } else { before.spec.restart.delay.unwrap_or_else(|| backoff::delay(task)) }
         });
         task.meta.created_at + delay

@@ -29,7 +29,7 @@ use room::Room;
 
 pub use balance::{REBALANCE, rebalance, wants_balance};
 pub(crate) use exclusion::{crowding, exclusion};
-pub(crate) use home::{WAIT_FOR_VOLUMES, has_left_data, is_of_host};
+pub(crate) use home::{WAIT_FOR_VOLUMES, has_left_data, is_of_host, waits_for_data};
 pub(crate) use tree::label_value;
 pub(crate) use verdict::verdicts;
 pub(crate) use volumes::{chosen_volumes, volume_name};

@@ -2,7 +2,7 @@
 //!
 //! Until then all trust the old root, which vouches for the new one; so no connection depends on who has which.
 
-use shoal_proto::model::Node;
+use shoal_proto::model::{Node, NodeState};
 
 use super::plan::{Plan, Step};
 use crate::store::Tables;
@@ -13,15 +13,17 @@ pub fn decide(tables: &Tables) -> Plan {
     let mut plan = Plan::default();
     let successor = tables.cluster().and_then(|cluster| cluster.root_ca.successor.as_ref());
     if let Some(successor) = successor
-        && tables.nodes().all(|node| has_certificate_of(node, &successor.fingerprint))
+        && !tables.nodes().any(|node| holds_back(node, &successor.fingerprint))
     {
         plan.push(Step::Succeed { root: successor.fingerprint.clone() });
     }
     plan
 }
 
-fn has_certificate_of(node: &Node, fingerprint: &str) -> bool {
-    node.description.certificate.issuer == fingerprint
+/// Whether the root of this fingerprint waits for the node. It does not for one whose joining failed.
+fn holds_back(node: &Node, fingerprint: &str) -> bool {
+    let issuer = &node.description.certificate.issuer;
+    issuer != fingerprint && !(issuer.is_empty() && node.status.state == NodeState::Down)
 }
 
 #[cfg(test)]
@@ -70,6 +72,9 @@ mod tests {
             node.description.certificate.issuer = issuer.to_owned();
             draft.put_node(node);
         }
+        let mut failed = new_node(NodeId::from_random(3), Role::Manager, Availability::Active, Timestamp(1));
+        failed.status.state = NodeState::Down;
+        draft.put_node(failed);
         assert!(decide(draft.tables()).is_empty());
         draft.change_node(NodeId::from_random(2), |node| node.description.certificate.issuer = "f2".to_owned());
         let plan = decide(draft.tables());

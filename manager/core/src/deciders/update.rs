@@ -1,7 +1,8 @@
 //! Rolls a new spec out, slot by slot: how many at once, in which order, and what a failure leads to.
 //!
 //! All of it is read from the tables: a slot is dirty while no task of the new spec is wanted there; it occupies one of
-//! the update's places until its new task has run, and for the delay after that.
+//! the update's places until its new task has run, and for the delay after that. The first tasks are canaries: they
+//! keep their places until one of them was monitored to the end.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +38,7 @@ pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Tim
         return Plan::default();
     }
     let config = if rolling_back { &service.spec.rollback } else { &service.spec.update };
-    let slots = tables.service_slots(service.id).filter_map(|of_slot| SlotView::of(tables, service, of_slot, now));
+    let slots = tables.service_slots(service.id).filter_map(|of_slot| SlotView::of(tables, service, of_slot));
     let slots = slots.collect();
     let mut update = Update { tables, service, config, lagging, now, slots, started: Timestamp::default() };
     if !underway {
@@ -100,18 +101,13 @@ struct SlotView<'a> {
 }
 
 impl<'a> SlotView<'a> {
-    fn of(
-        tables: &'a Tables,
-        service: &Service,
-        (slot, tasks): (Slot, Vec<&'a Arc<Task>>),
-        now: Timestamp,
-    ) -> Option<Self> {
+    fn of(tables: &'a Tables, service: &Service, (slot, tasks): (Slot, Vec<&'a Arc<Task>>)) -> Option<Self> {
         // What a silent node has is followed elsewhere or waited for, whatever its spec.
         let counts = |task: &&Arc<Task>| is_live(task) && !outlasts_silence(tables, service, task);
         let live = tasks.iter().copied().filter(counts);
         let (current, old): (Vec<_>, Vec<_>) = live.partition(|task| is_current(tables, service, task));
         let settled = current.is_empty() && old.is_empty();
-        if settled && !is_settled(service, &tasks, now) {
+        if settled && !is_settled(service, &tasks) {
             return None;
         }
         let ended_old = settled && tasks.last().is_some_and(|newest| !is_current(tables, service, newest));
@@ -155,13 +151,19 @@ impl<'a> SlotView<'a> {
 
     /// Whether it takes one of the update's places.
     fn is_under_way(&self, update: &Update<'_>) -> bool {
-        if self.is_out_of_reach() || self.made(update).next().is_none() {
+        if self.is_out_of_reach() || (self.made(update).next().is_none() && !self.is_taken_over(update)) {
             return false;
         }
         match self.reached(update) {
             None => !self.is_served() && self.tasks.last().is_some_and(|newest| is_live(newest)),
             Some(at) => update.now < at + update.config.delay,
         }
+    }
+
+    /// Whether an earlier update has begun there what this one wants, as when a label was changed meanwhile.
+    fn is_taken_over(&self, update: &Update<'_>) -> bool {
+        let before = self.tasks.iter().nth_back(1);
+        !self.current.is_empty() && before.is_some_and(|task| !is_current(update.tables, update.service, task))
     }
 
     /// Whether a task of the new spec runs.
@@ -195,7 +197,8 @@ impl Update<'_> {
         };
         let mut waiting: Vec<_> = self.slots.iter().filter(|slot| slot.is_untouched()).collect();
         // What does not run loses nothing.
-        waiting.sort_by_key(|slot| slot.old.iter().any(|task| task.status.present_state() == TaskState::Running));
+        let runs = |slot: &&SlotView<'_>| slot.old.iter().any(|task| task.status.present_state() == TaskState::Running);
+        waiting.sort_by_key(runs);
         // Until its turn comes one old task serves there; others are of updates that this one overtook.
         for slot in &waiting {
             let kept = slot.serving().map(|task| task.id);
@@ -203,13 +206,34 @@ impl Update<'_> {
                 plan.push(Step::Desire { task: old.id, state: TaskState::Shutdown });
             }
         }
-        for slot in waiting.into_iter().take(places) {
-            self.begin(slot, plan);
+        let canaries = self.canaries();
+        for (turn, slot) in waiting.into_iter().take(places).enumerate() {
+            match canaries.iter().min().filter(|_| runs(&slot) && turn + canaries.len() >= places) {
+                Some(end) => plan.wake_at(*end),
+                None => self.begin(slot, plan),
+            }
         }
         let ends = self.slots.iter().filter_map(|slot| slot.reached(self)).map(|at| at + self.config.delay);
         if let Some(next) = ends.filter(|end| *end > self.now).min() {
             plan.wake_at(next);
         }
+    }
+
+    /// Until when each canary keeps its place; there are none once a new task has outlasted the monitored time. One that
+    /// failed makes room for the next. A rollback goes to what has run before, and does not wait.
+    fn canaries(&self) -> Vec<Timestamp> {
+        let end = |slot: &SlotView<'_>| {
+            let running = slot.current.iter().find(|task| task.status.state == TaskState::Running)?;
+            Some(running.status.timestamp + self.config.monitor)
+        };
+        let goes_back = self.service.update_status.as_ref().is_some_and(|it| it.state == UpdateState::RollbackStarted);
+        let is_proven = self.slots.iter().filter_map(end).any(|end| end <= self.now);
+        if goes_back || is_proven || self.config.failure_action == FailureAction::Continue {
+            return Vec::new();
+        }
+        let is_watched =
+            |slot: &&SlotView<'_>| !slot.is_under_way(self) && !slot.made(self).any(|task| self.is_failure(task));
+        self.slots.iter().filter(is_watched).filter_map(end).collect()
     }
 
     fn begin(&self, slot: &SlotView<'_>, plan: &mut Plan) {
@@ -232,6 +256,11 @@ impl Update<'_> {
             for old in &slot.old {
                 plan.push(Step::Desire { task: old.id, state: TaskState::Shutdown });
             }
+        }
+        // A place among a node's replicas is free as soon as its task is told to stop: one that waits for the end takes it.
+        if exclusion.is_some() && new.spec.placement.max_replicas > 0 {
+            plan.push(Step::Desire { task: new.id, state: TaskState::Remove });
+            plan.push(Step::Create { service: self.service.id, slot: slot.slot, run: None, desired: TaskState::Ready });
         }
         exclusion
     }
@@ -257,7 +286,7 @@ impl Update<'_> {
             return None;
         }
         let failed: Vec<_> =
-            self.slots.iter().flat_map(|slot| slot.made(self)).filter(|task| self.is_failure(task)).collect();
+            self.slots.iter().filter_map(|slot| slot.made(self).find(|task| self.is_failure(task))).collect();
         let touched = |slot: &&SlotView<'_>| slot.is_dirty() || slot.made(self).next().is_some();
         let total = self.slots.iter().filter(touched).count().max(1);
         #[expect(clippy::cast_precision_loss, reason = "a share of far fewer than 2^23 slots")]

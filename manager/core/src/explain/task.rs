@@ -247,7 +247,7 @@ fn ended(tables: &Tables, task: &Task, now: Timestamp) -> Stand {
     if !is_last || !ended_by_itself(task) || status.state == TaskState::Complete && service.spec.mode.is_job() {
         return Stand::new(Stage::Ended, how);
     }
-    if !is_settled(service, &tasks, now) {
+    if !is_settled(service, &tasks) {
         let waits = hold(tables, service, task, now).filter(|_| task.desired == TaskState::Ready);
         let when = if waits.is_some() { "after the delay before a restart" } else { "in the next pass" };
         let stand = Stand::new(Stage::Ended, format!("{how}; a task that takes its place is made {when}"));

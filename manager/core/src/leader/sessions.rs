@@ -175,7 +175,9 @@ impl Reign {
         }
         let timestamp = timestamp(task, &report.status, self.now);
         let ran_from = task.status.running_since().filter(|_| report.status.state.is_terminal());
-        let status = TaskStatus { timestamp, ran_from, ..report.status };
+        // A worker that has restarted no longer knows.
+        let was_healthy = task.status.was_healthy || report.status.was_healthy;
+        let status = TaskStatus { timestamp, ran_from, was_healthy, ..report.status };
         self.draft.change_task(report.task, |task| task.status = status);
     }
 

@@ -48,6 +48,7 @@ struct Columns {
     ports: Column<PortStatus>,
     draining: Column<bool>,
     ran_from: Column<Option<Timestamp>>,
+    healthy: Column<bool>,
 }
 
 /// Values in the order of their tasks, each with how many tasks in a row have it.
@@ -130,8 +131,19 @@ impl Columns {
     }
 
     fn push_status(&mut self, status: &TaskStatus) {
-        let TaskStatus { timestamp, state, message, error, container_id, pid, exit, ports, draining, ran_from } =
-            status;
+        let TaskStatus {
+            timestamp,
+            state,
+            message,
+            error,
+            container_id,
+            pid,
+            exit,
+            ports,
+            draining,
+            ran_from,
+            was_healthy,
+        } = status;
         self.observed.push(timestamp);
         self.states.push(state);
         self.messages.push(message);
@@ -142,6 +154,7 @@ impl Columns {
         self.ports.push(ports);
         self.draining.push(draining);
         self.ran_from.push(ran_from);
+        self.healthy.push(was_healthy);
     }
 }
 
@@ -195,6 +208,7 @@ impl Columns {
             ports: self.ports.pop()?,
             draining: self.draining.pop()?,
             ran_from: self.ran_from.pop()?,
+            was_healthy: self.healthy.pop().unwrap_or_default(),
         })
     }
 }
@@ -220,18 +234,7 @@ pub(super) fn some_task(number: u64) -> Task {
         service_labels: Labels::new(),
         slot: number % 30 + 1,
         node: (!number.is_multiple_of(3)).then(|| NodeId::from_random(u128::from(number % 5))),
-        status: TaskStatus {
-            timestamp: Timestamp(number as i64),
-            state: states[number as usize / 7 % 4],
-            message: "made".to_owned(),
-            error: String::new(),
-            container_id: None,
-            pid: None,
-            exit: None,
-            ports: PortStatus::default(),
-            draining: false,
-            ran_from: None,
-        },
+        status: TaskStatus::new(states[number as usize / 7 % 4], "made", Timestamp(number as i64)),
         desired: if number.is_multiple_of(11) { TaskState::Shutdown } else { TaskState::Running },
         host_ports: Vec::new(),
         attachments: (0..number % 3).map(attachment).collect(),

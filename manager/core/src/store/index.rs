@@ -28,6 +28,8 @@ pub(super) struct TaskIndex {
     pub(super) unplaced: SharedMap<(ServiceId, Version, u64, TaskId), Arc<Task>>,
     /// Running, and about to be stopped.
     pub(super) leaving: SharedMap<TaskId, Arc<Task>>,
+    /// Under a lease and not ended, by the name of their service.
+    pub(super) leased: SharedMap<(String, TaskId), Arc<Task>>,
     pub(super) loads: SharedMap<NodeId, NodeLoad>,
     /// Active tasks of a service on a node.
     pub(super) active: SharedMap<(ServiceId, NodeId), u64>,
@@ -56,6 +58,7 @@ impl TaskIndex {
         self.bound = those_with(tasks, if_bound);
         self.unplaced = those_with(tasks, if_unplaced);
         self.leaving = those_with(tasks, if_leaving);
+        self.leased = those_with(tasks, if_leased);
         self.by_node = tasks.iter().filter_map(|task| Some(((task.node?, task.id), ()))).collect();
         for (task, node) in tasks.iter().filter(|task| occupies(task)).filter_map(|task| Some((task, task.node?))) {
             self.loads.entry(node).add(task);
@@ -77,6 +80,7 @@ impl TaskIndex {
         move_task(&mut self.bound, versions, if_bound);
         move_task(&mut self.unplaced, versions, if_unplaced);
         move_task(&mut self.leaving, versions, if_leaving);
+        move_task(&mut self.leased, versions, if_leased);
         let [was, is] = versions.map(|task| task.and_then(|task| Some((task.node?, task.id))));
         if was != is {
             if let Some(key) = was {
@@ -189,6 +193,10 @@ fn waits(task: &Task) -> bool {
 fn if_leaving(task: &Task) -> Option<TaskId> {
     let leaves = task.desired >= TaskState::Shutdown || task.status.draining;
     (leaves && task.status.state == TaskState::Running).then_some(task.id)
+}
+
+fn if_leased(task: &Task) -> Option<(String, TaskId)> {
+    (task.is_at_most_one() && !task.status.state.is_terminal()).then(|| (task.service_name.clone(), task.id))
 }
 
 /// Has the newer version of a task where its key says, and the older one nowhere.

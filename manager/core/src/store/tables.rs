@@ -275,6 +275,12 @@ impl Tables {
         self.task_index.unplaced.values()
     }
 
+    /// Tasks under a lease that have not ended, of all services that bear or bore this name.
+    pub fn leased_tasks(&self, name: &str) -> impl Iterator<Item = &Arc<Task>> {
+        let from = self.task_index.leased.iter_from((name.to_owned(), TaskId::from_random(0)));
+        from.take_while(move |((of, _), _)| of == name).map(|(_, task)| task)
+    }
+
     /// Tasks that run and are about to be stopped.
     pub fn leaving_tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
         self.task_index.leaving.values()

@@ -339,6 +339,7 @@ impl Stage {
                 ports: PortStatus::default(),
                 draining: false,
                 ran_from: words.seconds("ran")?.map(|time| Timestamp(0) + time).or(ran_from),
+                was_healthy: false,
             },
             desired,
             host_ports: host_ports(stored.as_ref()),
@@ -423,9 +424,9 @@ impl Stage {
             "replicated" => {
                 let service = service()?;
                 let ServiceMode::Replicated { replicas } = service.spec.mode else { return Err("no replicas".into()) };
-                replicated::decide(tables, &service, replicas, self.now)
+                replicated::decide(tables, &service, replicas)
             }
-            "global" => global::decide(tables, &*service()?, self.now),
+            "global" => global::decide(tables, &*service()?),
             "job" => {
                 let service = service()?;
                 match service.spec.mode {

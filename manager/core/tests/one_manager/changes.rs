@@ -5,7 +5,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    ControlErrorKind, ControlRequest, Rollback, ServiceMode, ServiceSpec, Task, TaskState, UpdateOrder, UpdateState,
+    AT_MOST_ONE, ControlErrorKind, ControlRequest, Mount, MountKind, Rollback, ServiceMode, ServiceSpec, Task,
+    TaskState, TaskStatus, UpdateOrder, UpdateState, VolumeOptions,
 };
 
 use super::host::{Host, get, web};
@@ -13,6 +14,62 @@ use super::host::{Host, get, web};
 fn update(host: &mut Host, spec: ServiceSpec, version: shoal_proto::model::Version) -> ControlRequest {
     let service = get(host).service.id;
     ControlRequest::UpdateService { service, version, spec: Box::new(spec), rollback: Rollback::No }
+}
+
+fn change(host: &mut Host, edit: impl FnOnce(&mut ServiceSpec)) {
+    let mut service = get(host).service;
+    edit(&mut service.spec);
+    let request = update(host, service.spec, service.meta.version);
+    host.ask(request).unwrap();
+}
+
+#[test]
+fn scaling_leaves_an_update_its_way_back() {
+    let mut host = Host::swarm();
+    host.ask(ControlRequest::CreateService { spec: Box::new(web(2)) }).unwrap();
+    host.report(TaskState::Running);
+    change(&mut host, |spec| spec.task.force_update = 1);
+    let before = get(&mut host).service;
+    change(&mut host, |spec| spec.mode = web(3).mode);
+    let after = get(&mut host).service;
+    assert_eq!((after.previous_spec, after.update_status), (Some(Box::new(web(3))), before.update_status));
+    assert!(host.plane.tables().tasks().any(|task| task.slot == 3));
+    let late = update(&mut host, web(5), before.meta.version);
+    assert_eq!(host.ask(late).unwrap_err().kind, ControlErrorKind::OutOfSequence);
+}
+
+#[test]
+fn a_slot_remembers_its_volume_until_its_service_goes() {
+    let (mut host, mut spec) = (Host::swarm(), web(1));
+    let volume = MountKind::Volume { source: "data{{.Task.Slot}}".to_owned(), options: VolumeOptions::default() };
+    spec.task.container.mounts.push(Mount::new(volume, "/data"));
+    host.ask(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    host.report(TaskState::Running);
+    for replicas in [0, 1, 0] {
+        change(&mut host, |spec| spec.mode = web(replicas).mode);
+        host.report(TaskState::Running);
+        host.pass(Duration::from_secs(60));
+        assert_eq!((host.plane.tables().task_count(), host.running() as u64), (1, replicas));
+    }
+    host.ask(ControlRequest::RemoveService { reference: "web".to_owned() }).unwrap();
+    assert_eq!(host.plane.tables().task_count(), 0);
+}
+
+#[test]
+fn the_only_task_waits_for_that_of_a_removed_service_of_its_name() {
+    let (mut host, mut spec) = (Host::swarm(), Box::new(web(1)));
+    spec.labels.insert(AT_MOST_ONE.to_owned(), "true".to_owned());
+    host.ask(ControlRequest::CreateService { spec: spec.clone() }).unwrap();
+    host.report(TaskState::Running);
+    host.ask(ControlRequest::RemoveService { reference: "web".to_owned() }).unwrap();
+    host.ask(ControlRequest::CreateService { spec }).unwrap();
+    let begins = |host: &mut Host| {
+        host.pass(Duration::from_secs(2));
+        host.plane.tables().tasks().any(|task| task.desired == TaskState::Running)
+    };
+    assert!(!begins(&mut host));
+    host.report(TaskState::Ready);
+    assert!(begins(&mut host));
 }
 
 #[test]
@@ -151,6 +208,12 @@ fn a_slot_whose_tasks_keep_ending_waits_longer_each_time() {
     host.report(TaskState::Failed);
     let failures = host.plane.tables().tasks().max_by_key(|task| task.meta.created_at).unwrap().failures;
     assert_eq!(failures, 0, "it ran for a while");
+
+    host.pass(Duration::from_secs(6));
+    host.report_status(&TaskStatus { was_healthy: true, ..TaskStatus::new(TaskState::Running, "", host.now) });
+    host.report(TaskState::Failed);
+    let failures = host.plane.tables().tasks().max_by_key(|task| task.meta.created_at).unwrap().failures;
+    assert_eq!(failures, 0, "it passed its image's health check");
 }
 
 #[test]

@@ -34,9 +34,9 @@ fn creates_scales_updates_and_removes() {
     spec.update.parallelism = 4;
     let version = get(&mut host).service.meta.version;
     host.ask(ControlRequest::UpdateService { service, version, spec, rollback: Rollback::No }).unwrap();
-    for _ in 0..8 {
+    for _ in 0..12 {
         host.report(TaskState::Running);
-        host.pass(Duration::from_millis(100));
+        host.pass(Duration::from_secs(1));
     }
     let second = |it: &&std::sync::Arc<shoal_proto::model::Task>| it.spec.container.image.ends_with(":2");
     let tasks = host.plane.tables().tasks();

@@ -10,9 +10,8 @@ use shoal_manager_core::{
 };
 use shoal_proto::model::{
     AssignmentSet, Availability, ClusterId, ClusterSpec, ControlError, ControlReply, ControlRequest, Id, JoinTokens,
-    NodeDescription, NodeId, PayloadAssignment, PayloadId, PortConfig, PortProtocol, PortStatus, PublishMode,
-    ResourceReservations, Revision, RootCa, Sensitive, ServiceMode, ServiceSpec, TaskReport, TaskState, TaskStatus,
-    Timestamp,
+    NodeDescription, NodeId, PayloadAssignment, PayloadId, PortConfig, PortProtocol, PublishMode, ResourceReservations,
+    Revision, RootCa, Sensitive, ServiceMode, ServiceSpec, TaskReport, TaskState, TaskStatus, Timestamp,
 };
 
 /// A plane, a disk, and one worker that does what it is told.
@@ -180,17 +179,14 @@ impl Host {
     }
 
     pub(crate) fn report(&mut self, state: TaskState) {
+        self.report_status(&TaskStatus::new(state, "", self.now));
+    }
+
+    /// Of all tasks but those that are to stop, which have.
+    pub(crate) fn report_status(&mut self, status: &TaskStatus) {
         let status = |task: &shoal_proto::model::Task| TaskStatus {
-            timestamp: self.now,
-            state: if task.desired > TaskState::Running { TaskState::Shutdown } else { state },
-            message: String::new(),
-            error: String::new(),
-            container_id: None,
-            pid: None,
-            exit: None,
-            ports: PortStatus::default(),
-            draining: false,
-            ran_from: None,
+            state: if task.desired > TaskState::Running { TaskState::Shutdown } else { status.state },
+            ..status.clone()
         };
         let tasks = self.told.tasks.values();
         let reports = tasks.map(|it| TaskReport { task: it.task.id, status: status(&it.task) }).collect();

@@ -125,16 +125,10 @@ fn a_worker_speaks_briefly_and_for_its_own_tasks() {
     host.report(TaskState::Running);
     let task = host.plane.tables().tasks().next().unwrap().id;
     let status = TaskStatus {
-        timestamp: host.now,
-        state: TaskState::Failed,
-        message: "x".repeat(3 << 20),
         error: "\u{e9}".repeat(3 << 20),
         container_id: Some("c".repeat(1 << 20)),
-        pid: None,
-        exit: None,
         ports: PortStatus { ports: vec![web(1).endpoint.ports[0].clone(); 10_000], ..PortStatus::default() },
-        draining: false,
-        ran_from: None,
+        ..TaskStatus::new(TaskState::Failed, "x".repeat(3 << 20), host.now)
     };
     let reports = vec![TaskReport { task, status }];
     let (stranger, session) = (NodeId::from_random(99), SessionId(77));

@@ -21,7 +21,7 @@ fn entries(indexes: std::ops::RangeInclusive<u64>, term: u64) -> Persist {
 
 fn save(log: &mut FileLog, snapshot: &SnapshotRecord) {
     let mut writer = log.begin_snapshot(snapshot.index).unwrap();
-    writer.write(snapshot).unwrap();
+    writer.write(snapshot.clone()).unwrap();
     log.keep_snapshot(writer, 0).unwrap();
 }
 
@@ -225,7 +225,7 @@ fn keeps_as_many_former_snapshots_as_is_wished() {
     log.append(entries(1..=9, 1)).unwrap();
     for index in 1..=5 {
         let mut writer = log.begin_snapshot(index).unwrap();
-        writer.write(&snapshot(index, 1)).unwrap();
+        writer.write(snapshot(index, 1)).unwrap();
         log.keep_snapshot(writer, 2).unwrap();
     }
     assert_eq!(list(directory.path()).unwrap().snapshots, [3, 4, 5]);
@@ -282,13 +282,13 @@ fn a_snapshot_is_written_while_the_log_goes_on() {
     let mut slow = log.begin_snapshot(3).unwrap();
     // The leader's takes the log's place before it is done, and lets older ones go.
     log.append(Persist { snapshot: Some(snapshot(9, 2)), ..Persist::default() }).unwrap();
-    slow.write(&snapshot(3, 1)).unwrap();
+    slow.write(snapshot(3, 1)).unwrap();
     log.append(entries(10..=11, 2)).unwrap();
     log.keep_snapshot(slow, 0).unwrap();
     assert_eq!(list(directory.path()).unwrap().snapshots, [9]);
     // One that was never finished is no snapshot.
     let mut cut_off = log.begin_snapshot(11).unwrap();
-    cut_off.write(&snapshot(11, 2)).unwrap();
+    cut_off.write(snapshot(11, 2)).unwrap();
     drop((log, cut_off));
     let (_, contents) = open(directory.path());
     assert_eq!(contents.snapshot, Some(snapshot(9, 2)));

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    GenericResources, Id, NodeDescription, NodeSpec, NodeStatus, PortStatus, Role, ServiceId, TaskSpec, TaskStatus,
-    Version,
+    GenericResources, Id, NodeDescription, NodeSpec, NodeStatus, Role, ServiceId, TaskSpec, TaskStatus, Version,
 };
 
 use super::*;
@@ -44,18 +43,7 @@ fn task(n: u128, on: u128, state: TaskState) -> Task {
         service_labels: Default::default(),
         slot: 1,
         node: Some(NodeId::from_random(on)),
-        status: TaskStatus {
-            timestamp: Timestamp(0),
-            state,
-            message: String::new(),
-            error: String::new(),
-            container_id: None,
-            pid: None,
-            exit: None,
-            ports: PortStatus::default(),
-            draining: false,
-            ran_from: None,
-        },
+        status: TaskStatus::new(state, "", Timestamp(0)),
         desired: TaskState::Running,
         host_ports: Vec::new(),
         attachments: Vec::new(),

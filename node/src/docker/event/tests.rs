@@ -91,7 +91,7 @@ fn of_tasks_the_transitions_are_told() {
         Change::Task(difference(Some(one), Some(two))),
     ];
     let told = format!(
-        "2 task update 3 (name={name}, node.id={node}, service=web, service.id={service}, state.new=running, \
+        "2 task update 3 (name={name}, node.id={node}, service=web, service.id={service}, state=running, state.new=running, \
          state.old=starting)"
     );
     assert_eq!(lines(changes, false), [told]);

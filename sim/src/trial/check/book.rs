@@ -64,8 +64,12 @@ impl Book {
     }
 }
 
-/// Whether the service's spec is an earlier one because an update failed.
+/// Whether the service's spec is an earlier one. A job has no status that would say so.
 pub(crate) fn is_rolled_back(service: &Service) -> bool {
     let state = service.update_status.as_ref().map(|status| status.state);
-    matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted))
+    service.previous_spec_version > Some(service.spec_version)
+        || matches!(
+            state,
+            Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted)
+        )
 }

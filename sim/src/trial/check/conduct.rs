@@ -11,8 +11,8 @@ use shoal_manager_core::deciders::scheduler::REBALANCE;
 use shoal_manager_core::limits::STOP_WAIT_MAX;
 use shoal_manager_core::store::{Slot, SlotKey, is_active, occupies};
 use shoal_proto::model::{
-    Availability, Node, NodeId, NodeState, PublishMode, Service, ServiceId, ServiceMode, Task, TaskId, TaskState,
-    Timestamp, UpdateConfig, UpdateOrder, UpdateState,
+    Availability, Node, NodeId, NodeState, Service, ServiceId, ServiceMode, Task, TaskId, TaskState, Timestamp,
+    UpdateConfig, UpdateOrder, UpdateState,
 };
 
 use super::Violation;
@@ -254,8 +254,8 @@ impl<'a> View<'a> {
             return (moves > spec.update.parallelism).then_some(("so many tasks of a service move at once", found));
         }
         let (config, started) = update_of(self.service)?;
-        // What follows a new task that ended is a restart, though the old one goes on until one of them runs.
-        let is_restart = self.earlier().next().is_some_and(|last| ended_by_itself(last));
+        // What follows a new task that ended, or lost its node, is a restart, though the old one goes on until one of them runs.
+        let is_restart = self.earlier().next().is_some_and(|last| ended_by_itself(last) || !self.has_its_node(last));
         let is_change = !is_restart && self.earlier().any(|it| self.gives_way(it, self.task));
         if !is_change || self.is_trimmed(self.task) || config.parallelism == 0 || spec.mode.is_job() {
             return None;
@@ -333,7 +333,7 @@ impl<'a> View<'a> {
             return Some(("a node has so many tasks of a service", found));
         }
         let spec = &self.service.spec;
-        let has_host_ports = spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Host);
+        let has_host_ports = !self.task.host_ports.is_empty();
         let is_plain = matches!(spec.mode, ServiceMode::Replicated { .. })
             && !has_host_ports
             && spec.task.resources.generic.is_empty()

@@ -86,6 +86,8 @@ pub(crate) enum Change {
     Scale(u64),
     Image(u64),
     Force,
+    /// Back to the spec before.
+    Rollback,
     /// On this network alone, or on none.
     Network(Option<String>),
     /// With a port that the swarm chooses, or without any.
@@ -222,6 +224,8 @@ impl Client {
         let work = self.work.as_ref().filter(|work| attempt >= work.first_attempt)?;
         let operation = work.operation;
         match (answer, &work.wish) {
+            // The spec that comes back bears an earlier operation.
+            (_, Wish::Change { change: Change::Rollback, .. }) => None,
             (Answer::Control(ControlReply::ServiceCreated { .. }), Wish::Create { name, .. })
             | (Answer::Control(ControlReply::Done), Wish::Change { name, .. }) => {
                 Some(Promise::Service { name: name.clone(), operation })
@@ -302,13 +306,14 @@ impl Client {
         let Some(work) = &mut self.work else { return Next::Over };
         let done = written_by(&spec.labels) >= work.operation;
         let Wish::Change { change, .. } = &work.wish else { return self.over() };
-        if done {
+        let rollback = if matches!(change, Change::Rollback) { Rollback::Previous } else { Rollback::No };
+        if done || (work.doubtful && rollback == Rollback::Previous) {
             return self.over();
         }
         spec.labels.insert(OPERATION.to_owned(), work.operation.to_string());
         change.apply(&mut spec);
         let spec = Box::new(spec);
-        let request = ControlRequest::UpdateService { service, version, spec, rollback: Rollback::No };
+        let request = ControlRequest::UpdateService { service, version, spec, rollback };
         work.step = Step::Write(Box::new(request));
         Next::Now
     }
@@ -381,7 +386,8 @@ impl Client {
             (None, _) => self.draw_creation(),
             (Some(_), 0..25) if room => self.draw_creation(),
             (Some(name), 25..33) => Wish::Remove { name },
-            (Some(name), 33..62) => Wish::Change { name, change: Change::Scale(workload::replicas(&mut self.draw)) },
+            (Some(name), 33..38) => Wish::Change { name, change: Change::Rollback },
+            (Some(name), 38..62) => Wish::Change { name, change: Change::Scale(workload::replicas(&mut self.draw)) },
             (Some(name), 62..65) => Wish::Change { name, change: Change::Force },
             (Some(name), 65..69) => Wish::Change { name, change: Change::Ports },
             (Some(name), 69..76) => {
@@ -447,6 +453,7 @@ impl Change {
             }
             Self::Image(version) => workload::run(&mut spec.task, *version),
             Self::Force => spec.task.force_update += 1,
+            Self::Rollback => {}
             Self::Network(network) => {
                 if spec.task.networks.iter().all(|wish| wish.target != "host") {
                     spec.task.networks = network.iter().cloned().map(workload::on_network).collect();

@@ -7,10 +7,10 @@ use shoal_manager_core::deciders::scheduler::REBALANCE;
 use shoal_manager_core::deciders::silence::RESCHEDULE_AFTER;
 use shoal_manager_core::schedule::{CONCURRENCY, MISSED, SCHEDULE};
 use shoal_proto::model::{
-    AT_MOST_ONE, EndpointMode, EndpointSpec, FailureAction, FileTarget, Labels, NetworkAttachmentSpec, PayloadId,
-    PayloadKind, PayloadReference, PayloadSpec, PayloadTarget, Placement, PortConfig, PortProtocol, PublishMode,
-    ResourceReservations, Resources, RestartPolicy, SecretDriver, ServiceMode, ServiceSpec, Task, TaskSpec,
-    UpdateConfig, UpdateOrder,
+    AT_MOST_ONE, EndpointMode, EndpointSpec, FailureAction, FileTarget, HealthCheck, Labels, NetworkAttachmentSpec,
+    PayloadId, PayloadKind, PayloadReference, PayloadSpec, PayloadTarget, Placement, PortConfig, PortProtocol,
+    PublishMode, ResourceReservations, Resources, RestartPolicy, SecretDriver, ServiceMode, ServiceSpec, Task,
+    TaskSpec, UpdateConfig, UpdateOrder,
 };
 
 use crate::draw::Draw;
@@ -23,10 +23,13 @@ pub(super) fn replicas(draw: &mut Draw) -> u64 {
 }
 
 /// Gives tasks the image of this number. Two of the eight fail now and then, as new versions do, where that is soon made up for.
+/// Three have a health check.
 pub(super) fn run(task: &mut TaskSpec, version: u64) {
     let is_shaky = version >= 6 && task.restart.delay.is_some();
     let name = if is_shaky { SHAKY } else { "registry.example/web" };
     task.container.image = format!("{name}:{version}");
+    let check = || HealthCheck { test: vec!["CMD".to_owned(), "/healthy".to_owned()], ..HealthCheck::default() };
+    task.container.health_check = version.is_multiple_of(3).then(check);
 }
 
 /// Whether the task ends soon, whatever is wished.

@@ -20,6 +20,11 @@ pub(super) fn in_turns(pairs: usize, mut beside: impl FnMut() -> f64, mut shoal:
             (beside(), first)
         });
     }
+    of_pairs(&figures)
+}
+
+/// Of pairs of what is beside, and Shoal.
+pub(super) fn of_pairs(figures: &[(f64, f64)]) -> Compared {
     Compared {
         beside: median(figures.iter().map(|(beside, _)| *beside)),
         shoal: median(figures.iter().map(|(_, shoal)| *shoal)),

@@ -2,10 +2,10 @@
 //! half of the highest rate.
 
 use super::Extent;
-use super::compare::in_turns;
+use super::compare::{in_turns, of_pairs};
 use super::field::{Field, Port};
 use super::haproxy::Proxy;
-use super::limits::{AT_ONCE, AT_ONCE_STEADY, PAIRS, PAIRS_SHORT, RUN_SECONDS, STEADY_TRIES};
+use super::limits::{AT_ONCE, AT_ONCE_STEADY, PAIRS, PAIRS_SHORT, RUN_SECONDS, STEADY_SECONDS, STEADY_TRIES};
 use super::load::{Said, run_client};
 use super::path::{Side, Target, Way};
 use super::table::{Figure, Figures};
@@ -58,8 +58,7 @@ impl Measurement<'_> {
 
     /// Compares the 99th percentiles of the opening at one rate.
     fn opening_time(&self, way: Way, rate: f64, figures: &mut Figures) {
-        let run = |side| self.steady(way, side, rate);
-        let compared = in_turns(self.pairs, || run(Side::Direct), || run(Side::Shoal));
+        let compared = of_pairs(&(0..self.pairs).map(|_| self.steady(way, rate)).collect::<Vec<_>>());
         figures.add(Figure {
             name: format!("99th percentile of connect at {rate:.0}/s, {}", way.name()),
             unit: "us",
@@ -70,18 +69,21 @@ impl Measurement<'_> {
         });
     }
 
+    /// Directly and by Shoal, which take turns within the run.
     /// Runs that did not come near their rate, for want of processors, say nothing and are made again.
-    fn steady(&self, way: Way, side: Side, rate: f64) -> f64 {
+    fn steady(&self, way: Way, rate: f64) -> (f64, f64) {
         let rate_text = format!("{rate:.0}");
-        let words = ["connections", &AT_ONCE_STEADY.to_string(), &rate_text, &RUN_SECONDS.to_string(), "0"];
+        let words = ["connections", &AT_ONCE_STEADY.to_string(), &rate_text, &STEADY_SECONDS.to_string(), "0"];
         for _ in 0..STEADY_TRIES {
-            let said = run_client(&mut self.target.client(way, side, port(side), &words), RUN_SECONDS);
-            check_shares(&said, &format!("{way:?} {side:?} at {rate:.0}/s"));
+            let mut client = self.target.client(way, Side::Shoal, Port::Byte, &words);
+            client.arg("beside").args(self.target.addresses(way, Side::Direct, Port::ByteDirect));
+            let said = run_client(&mut client, STEADY_SECONDS);
+            assert!(said.failed() < 1.0, "{way:?} at {rate:.0}/s: connections failed:\n{}", said.text());
             if said.rate("done_in_time") > rate * 0.9 {
-                return said.value("connect_p99_us");
+                return (said.value("connect_beside_p99_us"), said.value("connect_p99_us"));
             }
         }
-        panic!("{way:?} {side:?} did not make {rate:.0} connections a second, half of what was its highest rate");
+        panic!("{way:?} did not make {rate:.0} connections a second, half of what was its highest rate");
     }
 
     /// HAProxy on the same host as the published port that it is compared with, before the servers of the tasks' host.

@@ -31,6 +31,9 @@ pub(super) const AT_ONCE: u32 = 32;
 /// Connections at once of a steady rate: what is late must not hold back the next.
 pub(super) const AT_ONCE_STEADY: u32 = 1024;
 
+/// Seconds of a run at a steady rate: a hundred connections of each side lie above its 99th percentile.
+pub(super) const STEADY_SECONDS: u32 = 4;
+
 /// Runs at a steady rate until one comes near it: others use the machine for a second or two at a time.
 pub(super) const STEADY_TRIES: usize = 5;
 

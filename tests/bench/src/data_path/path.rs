@@ -107,7 +107,7 @@ impl<'a> Target<'a> {
         }
     }
 
-    fn addresses(&self, way: Way, side: Side, port: Port) -> Vec<String> {
+    pub(super) fn addresses(&self, way: Way, side: Side, port: Port) -> Vec<String> {
         let host = |index: usize| self.field.swarm.hosts[index].address();
         match (way.by_vip(), side) {
             (true, Side::Direct) => {

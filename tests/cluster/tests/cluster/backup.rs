@@ -70,8 +70,13 @@ fn a_swarm_is_restored_on_another_host() {
         assert_eq!(swarm.ask(FRESH, &["exec", container, "cat", "/run/secrets/key"]).ok(), SECRET);
     }
     assert!(swarm.hosts[FRESH].shoal(&restore).refused().contains("already part of a swarm"));
-    // A node of before leaves what was, and joins what is.
+    // A node of before is not drawn to the copy. It leaves what was, and joins what is.
     swarm.hosts[1].up();
+    let search = wait_for("it searches its link", SOON, || {
+        let log = std::fs::read_to_string(swarm.hosts[1].log()).unwrap_or_default();
+        log.lines().rfind(|line| line.contains("searched this host's links")).map(str::to_owned).ok_or(log)
+    });
+    assert!(!search.contains(&own), "{search}");
     swarm.ask(1, &["swarm", "leave", "--force"]).ok();
     let token = swarm.ask(FRESH, &["swarm", "join-token", "-q", "worker"]).ok().to_owned();
     swarm.ask(1, &["swarm", "join", "--token", &token, &format!("{own}:2377")]).ok();

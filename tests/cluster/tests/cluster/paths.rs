@@ -50,6 +50,13 @@ fn faults_of_ways_are_named() {
     assert!(nft("delete table inet wall").success());
     wait_message(&swarm, "", SOON);
 
+    // And by another within its tunnel, which only the host's own filters see.
+    let own = |rules: &str| swarm.hosts[0].command("nft").arg(rules).status().unwrap();
+    assert!(own("table inet wall { chain in { type filter hook input priority 0; udp dport 4788 drop; }; }").success());
+    wait_message(&swarm, "once they are decrypted: let UDP port 4788 in", SOON);
+    assert!(own("delete table inet wall").success());
+    wait_message(&swarm, "", SOON);
+
     // Too little for IPv6, and IPv4 passes all the same.
     swarm.hosts[1].narrow(1300);
     wait_message(&swarm, "packets to host2 may not be as long as IPv6 needs", SOON);

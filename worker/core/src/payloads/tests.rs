@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use shoal_proto::model::{
-    FileTarget, GenericResources, Id, Labels, Meta, Mount, NodeId, PortStatus, ServiceId, TaskId, TaskSpec, TaskState,
-    TaskStatus, TemplateDriver, Timestamp, Version, VolumeOptions,
+    FileTarget, GenericResources, Id, Labels, Meta, Mount, NodeId, ServiceId, TaskId, TaskSpec, TaskState, TaskStatus,
+    TemplateDriver, Timestamp, Version, VolumeOptions,
 };
 
 use super::*;
@@ -20,18 +20,7 @@ fn task(container: ContainerSpec) -> Task {
         service_labels: Labels::from([("tier".to_owned(), "front".to_owned())]),
         slot: 3,
         node: Some(NodeId::from_random(9)),
-        status: TaskStatus {
-            timestamp: Timestamp::default(),
-            state: TaskState::Assigned,
-            message: String::new(),
-            error: String::new(),
-            container_id: None,
-            pid: None,
-            exit: None,
-            ports: PortStatus::default(),
-            draining: false,
-            ran_from: None,
-        },
+        status: TaskStatus::new(TaskState::Assigned, "", Timestamp::default()),
         desired: TaskState::Running,
         host_ports: Vec::new(),
         attachments: Vec::new(),

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use shoal_proto::model::{
     AssignmentSet, Cidr, FileTarget, GenericResources, Id, Listening, LocalNetwork, Meta, NetworkAssignment,
     NetworkAttachment, NetworkId, NodeDescription, NodeId, PayloadAssignment, PayloadId, PayloadKind, PayloadReference,
-    PayloadTarget, PortConfig, PortProtocol, PortStatus, PublishMode, SensitiveBytes, ServiceBackend, ServiceEndpoints,
-    ServiceId, Task, TaskAssignment, TaskExit, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
+    PayloadTarget, PortConfig, PortProtocol, PublishMode, SensitiveBytes, ServiceBackend, ServiceEndpoints, ServiceId,
+    Task, TaskAssignment, TaskExit, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
 use shoal_worker_core::ContainerExit;
 
@@ -151,16 +151,5 @@ fn address(n: u8) -> IpAddr {
 }
 
 fn assigned() -> TaskStatus {
-    TaskStatus {
-        timestamp: Timestamp::default(),
-        state: TaskState::Assigned,
-        message: String::new(),
-        error: String::new(),
-        container_id: None,
-        pid: None,
-        exit: None,
-        ports: PortStatus::default(),
-        draining: false,
-        ran_from: None,
-    }
+    TaskStatus::new(TaskState::Assigned, "", Timestamp::default())
 }

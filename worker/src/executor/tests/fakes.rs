@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use shoal_proto::model::{
-    GenericResources, Id, LocalNetwork, Meta, NetworkAssignment, NetworkId, NodeId, Peers, PortStatus, PullCredentials,
-    ServiceId, ServiceSet, Task, TaskAssignment, TaskExit, TaskId, TaskSpec, TaskState, TaskStatus, TaskTraffic,
-    Timestamp, Version,
+    GenericResources, Id, LocalNetwork, Meta, NetworkAssignment, NetworkId, NodeId, Peers, PullCredentials, ServiceId,
+    ServiceSet, Task, TaskAssignment, TaskExit, TaskId, TaskSpec, TaskState, TaskStatus, TaskTraffic, Timestamp,
+    Version,
 };
 use shoal_worker_core::{
     AdoptedState, ContainerExit, EndpointInfo, EndpointPlan, Failure, FailureKind, Input, ProbedHost,
@@ -28,18 +28,7 @@ pub(super) fn node() -> NodeId {
 pub(super) fn task(n: u128, desired: TaskState) -> TaskAssignment {
     let mut spec = TaskSpec::default();
     spec.container.image = "web:1".to_owned();
-    let status = TaskStatus {
-        timestamp: Timestamp::default(),
-        state: TaskState::Assigned,
-        message: String::new(),
-        error: String::new(),
-        container_id: None,
-        pid: None,
-        exit: None,
-        ports: PortStatus::default(),
-        draining: false,
-        ran_from: None,
-    };
+    let status = TaskStatus::new(TaskState::Assigned, "", Timestamp::default());
     TaskAssignment {
         local_network: if n % 2 == 1 { LocalNetwork::Host } else { LocalNetwork::Bridge },
         per_host: Vec::new(),

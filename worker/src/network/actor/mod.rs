@@ -33,6 +33,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::config::Tag;
 use super::executor::Executor;
 use super::handle::Command;
+use super::limits::TUNNEL_KNOCK;
 use super::plan::{PeerTable, PlacedNetwork};
 use super::ports::HeldPort;
 use super::state::{NetworkState, PlacedEndpoint, StateFiles};
@@ -89,6 +90,8 @@ impl Actor {
     pub(super) async fn run(mut self) {
         let mut verify = interval(self.config.verify_period);
         verify.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut knock = interval(TUNNEL_KNOCK);
+        knock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 command = self.inbox.recv() => match command {
@@ -96,6 +99,7 @@ impl Actor {
                     None => return,
                 },
                 Ok(()) = self.names.needed() => self.serve_needs(),
+                _ = knock.tick() => self.try_filters(),
                 _ = verify.tick() => {
                     self.verify_quietly();
                     self.tend_keys();

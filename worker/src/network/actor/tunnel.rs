@@ -12,6 +12,7 @@ use crate::network::firewall::TunnelGuard;
 use crate::network::limits::{IPV6_MTU, TUNNEL_OVERHEAD_V4, TUNNEL_OVERHEAD_V6, VXLAN_OVERHEAD_V6};
 use crate::network::news::News;
 use crate::network::plan::{TunnelPlace, Underlay, tunnel_plan, tunnel_removal};
+use crate::network::traffic::bytes_received;
 use crate::network::tunnel::{KeyStep, Keyring, Tunnel, TunnelConfig, TunnelPeer};
 use crate::network::{NetworkConfig, NetworkError, Peer};
 
@@ -23,6 +24,8 @@ pub(super) struct TunnelState {
     engine: Option<Tunnel>,
     /// Who is on which encrypted network.
     ends: BTreeMap<NetworkId, Vec<TunnelPeer>>,
+    /// The network of the last knock, and the bytes that its device had received before.
+    knocked: Option<(u32, u64)>,
 }
 
 impl TunnelState {
@@ -32,7 +35,7 @@ impl TunnelState {
         let keyring = Keyring::open(path, now());
         let keyring = keyring.map_err(|source| NetworkError::File { path: path.clone(), source })?;
         news.keys.tell(keyring.public());
-        Ok(Self { keyring, news, engine: None, ends: BTreeMap::new() })
+        Ok(Self { keyring, news, engine: None, ends: BTreeMap::new(), knocked: None })
     }
 
     /// Whether the tunnel is up.
@@ -111,6 +114,18 @@ impl Actor {
         let network = self.networks.values().find(|network| network.wish.encrypted && network.tunnel.is_some())?;
         let port = TunnelPlace::inner_port(network.wish.data_path_port);
         Some(TunnelGuard { device: self.tag.tunnel(), port })
+    }
+
+    /// Tells whether the last knock was kept out by a filter of this host's, and knocks again.
+    pub(super) fn try_filters(&mut self) {
+        let mut encrypted = self.networks.values().filter(|network| network.wish.encrypted);
+        let carried = encrypted.find_map(|network| Some((network.wish.vni, network.tunnel.as_ref()?)));
+        let knocked = carried.zip(self.tunnel.engine.as_ref()).and_then(|((vni, device), engine)| {
+            let knocked = bytes_received(device).and_then(|bytes| engine.knock(vni).map(|()| (vni, bytes)));
+            knocked.inspect_err(|error| tracing::debug!(%error, "the host's filters can't be tried")).ok()
+        });
+        let filtered = std::mem::replace(&mut self.tunnel.knocked, knocked) == knocked && knocked.is_some();
+        self.tunnel.news.filtered.send_if_modified(|known| std::mem::replace(known, filtered) != filtered);
     }
 
     /// Sets who is on an encrypted network.

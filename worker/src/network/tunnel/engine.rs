@@ -15,6 +15,7 @@ use arc_swap::ArcSwap;
 use shoal_proto::model::TunnelKey;
 use tokio::sync::watch;
 
+use super::knock::knock;
 use super::link::{MESSAGE_MAX, OwnKey};
 use super::socket::TunnelSocket;
 use super::table::Table;
@@ -41,6 +42,7 @@ pub(in crate::network) struct TunnelConfig {
 #[derive(Debug)]
 pub(in crate::network) struct Tunnel {
     shared: Arc<Shared>,
+    queues: Vec<Arc<TunQueue>>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -82,11 +84,12 @@ impl Tunnel {
             stopping: AtomicBool::new(false),
             unheard,
         });
-        let mut tunnel = Self { shared: Arc::clone(&shared), threads: Vec::new() };
+        let mut tunnel = Self { shared: Arc::clone(&shared), queues: Vec::new(), threads: Vec::new() };
         let mut sockets = Vec::new();
         for number in 0..count {
             let queue = Arc::new(TunQueue::open(&config.device)?);
             let socket = Arc::new(TunnelSocket::bind(config.listen)?);
+            tunnel.queues.push(Arc::clone(&queue));
             sockets.push(Arc::clone(&socket));
             let parts = (Arc::clone(&shared), Arc::clone(&queue), Arc::clone(&socket));
             tunnel.spawn(format!("tunnel-out{number}"), move || outbound::carry(&parts.0, &parts.1, &parts.2))?;
@@ -109,6 +112,12 @@ impl Tunnel {
     /// Whether every peer can be spoken to under a key of this node.
     pub(in crate::network) fn is_ready_under(&self, own: TunnelKey) -> bool {
         self.shared.table().peers().all(|peer| peer.links.iter().any(|link| link.own == own && link.is_ready()))
+    }
+
+    /// Hands the kernel a packet for a network, as if a peer had sent it.
+    pub(in crate::network) fn knock(&self, vni: u32) -> io::Result<()> {
+        let queue = self.queues.first().ok_or(io::ErrorKind::NotConnected)?;
+        queue.write(&knock(self.shared.address, self.shared.vxlan_port, vni))
     }
 
     /// Has new sessions begun at once.

@@ -31,7 +31,7 @@ pub(super) const GSO_UDP: u8 = 5;
 pub(super) const GSO_TUNNEL_IPV6: u8 = 0x40;
 
 const PROTOCOL_TCP: u8 = 6;
-const PROTOCOL_UDP: u8 = 17;
+pub(super) const PROTOCOL_UDP: u8 = 17;
 
 /// What the kernel says of a packet, or is told. Offsets count from the packet's first byte.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

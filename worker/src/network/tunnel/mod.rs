@@ -15,6 +15,7 @@ mod engine;
 mod frame;
 mod inbound;
 mod keyring;
+mod knock;
 mod link;
 mod outbound;
 mod segment;

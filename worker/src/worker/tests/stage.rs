@@ -11,8 +11,8 @@ use std::time::Duration;
 use nix::sched::{CloneFlags, unshare};
 use sha2::{Digest, Sha256};
 use shoal_proto::model::{
-    GenericResources, Id, LocalNetwork, Meta, NodeId, PortStatus, ServiceId, Task, TaskAssignment, TaskSpec, TaskState,
-    TaskStatus, Timestamp, Version,
+    GenericResources, Id, LocalNetwork, Meta, NodeId, ServiceId, Task, TaskAssignment, TaskSpec, TaskState, TaskStatus,
+    Timestamp, Version,
 };
 use shoal_runtime::client::Keeper;
 use tokio::task::JoinHandle;
@@ -84,18 +84,7 @@ pub(super) fn task(n: u128, words: &[&str], program: Option<&[&str]>) -> TaskAss
             service_labels: BTreeMap::new(),
             slot: 1,
             node: Some(NodeId::from_random(1)),
-            status: TaskStatus {
-                timestamp: Timestamp::default(),
-                state: TaskState::Assigned,
-                message: String::new(),
-                error: String::new(),
-                container_id: None,
-                pid: None,
-                exit: None,
-                ports: PortStatus::default(),
-                draining: false,
-                ran_from: None,
-            },
+            status: TaskStatus::new(TaskState::Assigned, "", Timestamp::default()),
             desired: TaskState::Running,
             host_ports: Vec::new(),
             attachments: Vec::new(),

@@ -35,7 +35,7 @@ impl<'a> Home<'a> {
         })?;
         // Data goes with a host that has left the swarm.
         let node = tables.node(before.node?)?;
-        Some(Self { node, binds: waits(service, &task.spec), volume, service: &service.spec.name })
+        Some(Self { node, binds: waits_for_data(service, &task.spec), volume, service: &service.spec.name })
     }
 
     /// Why the task has no host yet, given what its own has against it.
@@ -77,7 +77,8 @@ pub(crate) fn is_of_host(mount: &Mount) -> bool {
     matches!(options.driver.as_str(), "" | "local") && !options.driver_options.contains_key("type")
 }
 
-fn waits(service: &Service, spec: &TaskSpec) -> bool {
+/// Whether such tasks wait for the host that has their data.
+pub(crate) fn waits_for_data(service: &Service, spec: &TaskSpec) -> bool {
     match service.spec.labels.get(WAIT_FOR_VOLUMES).map(String::as_str) {
         Some(word) => word == "true",
         // Whose volumes are named by slot has data that others can't do without.
