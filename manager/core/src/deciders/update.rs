@@ -200,7 +200,7 @@ impl Update<'_> {
         let runs = |slot: &&SlotView<'_>| slot.old.iter().any(|task| task.status.present_state() == TaskState::Running);
         waiting.sort_by_key(runs);
         // Until its turn comes one old task serves there; others are of updates that this one overtook.
-        for slot in &waiting {
+        for slot in self.slots.iter().filter(|slot| slot.current.is_empty()) {
             let kept = slot.serving().map(|task| task.id);
             for old in slot.old.iter().filter(|old| Some(old.id) != kept) {
                 plan.push(Step::Desire { task: old.id, state: TaskState::Shutdown });

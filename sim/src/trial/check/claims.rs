@@ -50,7 +50,7 @@ pub(crate) struct Claims {
     sent_away: Vec<TaskId>,
     /// Tasks that were forgotten, and not looked for on hosts yet.
     pub(super) forgotten: Vec<Arc<Task>>,
-    conduct: Conduct,
+    pub(super) conduct: Conduct,
     /// When anything was written last, by the swarm's time.
     written: Timestamp,
     /// Services that the entry changes, as they were.

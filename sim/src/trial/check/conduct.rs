@@ -29,7 +29,7 @@ pub(super) struct Conduct {
     /// Nodes that the entry changed.
     nodes: BTreeSet<NodeId>,
     /// Slots of which the entry forgets a task: it may have ended just before.
-    trimmed: BTreeSet<SlotKey>,
+    pub(super) trimmed: BTreeSet<SlotKey>,
     /// Where tasks of a service have failed: others come first then.
     failed: BTreeSet<(ServiceId, NodeId)>,
 }

@@ -60,6 +60,8 @@ fn ends_its_update(claims: &Claims, before: &Service, after: &Service) -> Fault 
     for (slot, at) in made.clone().filter_map(|task| Some((Slot::of(task), reached(task)?))) {
         firsts.entry(slot).and_modify(|first| *first = at.min(*first)).or_insert(at);
     }
+    // The true first may have been forgotten after the decision.
+    firsts.retain(|slot, _| !claims.conduct.trimmed.contains(&(after.id, *slot)));
     if let Some(last) = firsts.into_values().max()
         && end < last + config.monitor
     {
