@@ -145,7 +145,12 @@ impl SlotView<'_> {
     /// Whether an earlier task runs on as it should: the one at this place was only to stand better.
     fn is_served_before(&self, place: usize) -> bool {
         let (tables, service) = (self.tables, self.service);
-        let serves = |task: &Task| task.status.state == TaskState::Running && is_live(task);
+        // After a rollback, one that is still on its way will do.
+        let is_abandoned = !is_current(tables, service, self.tasks[place]);
+        let serves = |task: &Task| {
+            is_live(task)
+                && (task.status.state == TaskState::Running || (is_abandoned && !task.status.state.is_terminal()))
+        };
         self.tasks[..place]
             .iter()
             .any(|task| serves(task) && !lost_its_node(tables, task) && is_current(tables, service, task))

@@ -182,6 +182,7 @@ impl<'a> View<'a> {
         let last = self.earlier().next()?;
         // An update does not wait, and one of ports or networks leaves the spec of tasks as it was.
         let is_updated = last.spec != self.task.spec
+            || self.is_given_another_try()
             || (last.spec_version != self.task.spec_version && update_of(self.service).is_some());
         let delay = last.spec.restart.delay.filter(|_| ended_by_itself(last) && !is_updated)?;
         // Long after, where nothing could come meanwhile, there is nothing to wait for.
@@ -213,6 +214,13 @@ impl<'a> View<'a> {
         Some(("the next task of a slot is made once", format!("{} is on its way", twin.id)))
     }
 
+    /// A rollback fills the slots of a global service that had given up.
+    fn is_given_another_try(&self) -> bool {
+        let state = self.service.update_status.as_ref().map(|status| status.state);
+        self.service.spec.mode.is_global()
+            && matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused))
+    }
+
     fn is_tried_too_often(&self) -> Fault {
         let most = self.task.spec.restart.max_attempts;
         let before: Vec<_> = self.earlier().filter(|task| task.desired != TaskState::Remove).collect();
@@ -220,7 +228,7 @@ impl<'a> View<'a> {
         // The first is no restart.
         let attempts = before.iter().filter(|task| task.spec == last.spec).count() as u64;
         let found = || format!("after {attempts} before it, with {most} restarts");
-        let is_over = most > 0 && attempts > most && self.has_its_node(last);
+        let is_over = most > 0 && attempts > most && !self.is_given_another_try() && self.has_its_node(last);
         is_over.then(|| ("a slot is filled again so often", found()))
     }
 

@@ -244,14 +244,17 @@ impl Swarm<'_> {
     }
 
     /// Whether the task runs on a drained node because nothing else takes the one that is to follow it, or those that were to
-    /// have ended by themselves as often as may be.
+    /// have ended by themselves as often as may be, or moves that wait take all places.
     fn is_stranded(&self, task: &Task) -> bool {
         let drained = self.node_of(task).is_some_and(|node| node.spec.availability == Availability::Drain);
         let waits = |other: &Task| is_wanted(other) && other.status.state < TaskState::Assigned;
         let failed = |other: &Task| other.spec.restart.max_attempts > 0 && ended_by_itself(other);
         let follows = |other: &&Task| other.slot == task.slot && other.meta.created_at > task.meta.created_at;
         let mut later = self.tasks_of(task.service).filter(follows);
-        drained && task.slot > 0 && runs(task) && later.any(|other| waits(other) || failed(other))
+        let places = self.claims().services.get(&task.service).map_or(0, |service| service.spec.update.parallelism);
+        let is_queued =
+            || places > 0 && self.tasks_of(task.service).filter(|other| waits(other)).count() as u64 >= places;
+        drained && task.slot > 0 && runs(task) && (later.any(|other| waits(other) || failed(other)) || is_queued())
     }
 
     /// A task that is wanted where nothing may be wanted, or that should be gone.

@@ -78,7 +78,9 @@ fn ends_its_update(claims: &Claims, before: &Service, after: &Service) -> Fault 
     let slots: BTreeSet<Slot> =
         claims.tasks.values().filter(|task| task.service == after.id).map(|task| Slot::of(task)).collect();
     let borne = (f64::from(config.max_failure_ratio) * slots.len() as f64) as usize;
-    let failed = made.into_iter().filter(|_| !may_fail).filter(is_failure).nth(borne)?;
+    let failed: BTreeMap<_, _> =
+        made.filter(|_| !may_fail).filter(is_failure).map(|task| (Slot::of(task), task)).collect();
+    let failed = failed.into_values().nth(borne)?;
     Some(("an update of which tasks fail is not completed", format!("task {} is {:?}", failed.id, failed.status.state)))
 }
 
