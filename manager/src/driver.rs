@@ -383,7 +383,7 @@ impl Driver {
     }
 
     fn set_members(&mut self, members: Vec<Member>) {
-        self.peers.set_members(&members);
+        self.peers.set_members(&members, &self.view.borrow().reachable);
         self.view.send_modify(|view| {
             view.reachable.retain(|raft_id| members.iter().any(|member| member.raft_id == *raft_id));
             view.members = members;

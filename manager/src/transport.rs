@@ -8,7 +8,7 @@ mod install;
 mod peer;
 mod runtime;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -65,7 +65,7 @@ pub(crate) struct Peers {
 #[derive(Debug)]
 struct Learned {
     member: Member,
-    /// What the log said then: whatever it says next is newer.
+    /// What the log said then: whatever it says next is newer, unless the member still answers here.
     instead_of: Option<String>,
 }
 
@@ -105,9 +105,16 @@ impl Peers {
     }
 
     /// Makes the peers those of `members`: new ones are connected to, changed ones anew, the others are let go.
-    pub(crate) fn set_members(&mut self, members: &[Member]) {
+    pub(crate) fn set_members(&mut self, members: &[Member], reachable: &BTreeSet<u64>) {
         self.members = members.to_vec();
-        self.learned.retain(|id, learned| address_of(members, *id) == learned.instead_of.as_deref());
+        self.learned.retain(|id, learned| {
+            let logged = address_of(members, *id);
+            // A new leader commits what the last one left, which may be an address of before.
+            if reachable.contains(id) && logged.is_some_and(|logged| logged != learned.member.address) {
+                learned.instead_of = logged.map(str::to_owned);
+            }
+            logged == learned.instead_of.as_deref()
+        });
         let others = members.iter().filter(|member| member.raft_id != self.own.raft_id);
         let learned = self.learned.values().map(|learned| &learned.member);
         let wanted: BTreeMap<u64, Member> =

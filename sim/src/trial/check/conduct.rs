@@ -187,7 +187,9 @@ impl<'a> View<'a> {
         let delay = last.spec.restart.delay.filter(|_| ended_by_itself(last) && !is_updated)?;
         // Long after, where nothing could come meanwhile, there is nothing to wait for.
         let is_early = now < self.task.meta.created_at + delay && now < last.status.timestamp + delay;
-        (is_early && self.has_its_node(last)).then(|| {
+        // What follows a task that has just lost its node does not wait, whatever was tried meanwhile.
+        let is_uprooted = self.earlier().any(|task| self.did(task, Step::Stops) && !self.has_its_node(task));
+        (is_early && !is_uprooted && self.has_its_node(last)).then(|| {
             let passed = now.since(self.task.meta.created_at);
             ("a task that ended is followed after a delay", format!("{passed:?} of {delay:?} after {}", last.id))
         })
