@@ -19,6 +19,7 @@ use crate::swarm::SwarmCommand;
 use crate::system::{EventsArgs, FormatArgs, InspectArgs, SystemCommand, client_text};
 use crate::transport::Client;
 use crate::transport::host::{Host, Origin};
+use crate::usage::refusal;
 use crate::volume::VolumeCommand;
 
 /// Drives shoald, and any daemon that speaks Docker's Engine API.
@@ -105,11 +106,18 @@ pub(crate) enum Command {
 }
 
 impl Arguments {
-    /// Reads the arguments of this process.
-    pub(crate) fn read() -> Result<Self, clap::Error> {
+    /// Reads the arguments of this process, which ends here when they ask for help or the version.
+    pub(crate) fn read() -> Result<Self, Error> {
         let mut definition = definition();
-        let matches = definition.try_get_matches_from_mut(std::env::args_os())?;
-        Self::from_arg_matches(&matches).map_err(|error| error.format(&mut definition))
+        let matches = definition.try_get_matches_from_mut(std::env::args_os());
+        matches.and_then(|matches| Self::from_arg_matches(&matches)).map_err(|problem| {
+            if !problem.use_stderr() {
+                problem.exit();
+            }
+            definition.build();
+            let words: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into()).collect();
+            refusal(&problem, &definition, &words).unwrap_or(Error::Arguments(problem))
+        })
     }
 }
 

@@ -87,6 +87,8 @@ pub(crate) enum StackError {
     NoFile { section: &'static str, name: String },
     #[error("it is longer than 4 MiB: split it, and name each part with -c")]
     TooLong,
+    #[error("top-level object must be a mapping, with services in it")]
+    NoMapping,
     #[error("it has no services")]
     NoServices,
 }
@@ -121,7 +123,7 @@ pub(crate) fn merged(documents: Vec<Value>) -> Value {
 
 /// Makes a stack of a document.
 pub(crate) fn read(document: Value, origin: Origin<'_>) -> Result<Stack, StackError> {
-    let Value::Object(mut sections) = document else { return Err(StackError::NoServices) };
+    let Value::Object(mut sections) = document else { return Err(StackError::NoMapping) };
     check_keys("the file", &sections, STACK_KEYS)?;
     check_version(sections.remove("version"))?;
     let mut section = |name: &str| match sections.remove(name) {

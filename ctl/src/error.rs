@@ -8,17 +8,22 @@ use std::fmt::Write;
 use std::io;
 use std::path::PathBuf;
 
+use clap::error::ErrorKind;
+
 use crate::compose::StackError;
 use crate::flags::FlagError;
+use crate::flags::pair::PairError;
 use crate::output::template::TemplateError;
 use crate::transport::host::{HostError, Origin};
 use crate::transport::stream::FrameError;
 
 /// The command did what was asked.
 pub(crate) const EXIT_DONE: u8 = 0;
-/// The command failed, or a service did not converge.
+/// The command failed, its arguments do not go together, or a service did not converge.
 pub(crate) const EXIT_FAILED: u8 = 1;
-/// The arguments make no sense; nothing was sent. Docker's code; `exec` keeps lower ones for the command it runs.
+/// `info` and `events`: the template cannot be read. Docker's code.
+pub(crate) const EXIT_FORMAT: u8 = 64;
+/// A flag cannot be read; nothing was sent. Docker's code; `exec` keeps lower ones for the command it runs.
 pub(crate) const EXIT_USAGE: u8 = 125;
 /// `exec`: the command exists and cannot be run.
 pub(crate) const EXIT_NOT_EXECUTABLE: u8 = 126;
@@ -30,13 +35,19 @@ pub(crate) const EXIT_INTERRUPTED: u8 = 130;
 /// Everything that can go wrong, by cause.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
+    #[error("{message}")]
+    Unreadable { message: String, hint: String },
+    #[error("{message}")]
+    Misused { message: String, hint: String },
+    #[error(transparent)]
+    Arguments(clap::Error),
     #[error("failed to use {value:?} as the address of a daemon")]
     Host { value: String, origin: Origin, source: HostError },
     #[error("failed to connect to {host}")]
     Connect { host: String, origin: Origin, source: io::Error },
     #[error("the daemon speaks API version {server}, older than any that shoal speaks")]
     VersionTooOld { server: String },
-    #[error("failed to {action}: error response from daemon: {message}")]
+    #[error("failed to {action}: Error response from daemon: {message}")]
     Api { action: &'static str, status: u16, message: String },
     #[error("failed to {action}: the daemon answered {status} where it should have given over the connection")]
     NotTakenOver { action: &'static str, status: u16 },
@@ -56,10 +67,20 @@ pub(crate) enum Error {
     Stream { action: &'static str, message: String },
     #[error(transparent)]
     Flag(#[from] FlagError),
-    #[error("failed to use the --format template")]
+    #[error("template parsing error")]
     Template(#[from] TemplateError),
-    #[error("failed to read {path}")]
+    #[error("Error parsing format: template parsing error")]
+    Format(#[source] TemplateError),
+    #[error("open {path}")]
     ReadFile { path: PathBuf, source: io::Error },
+    #[error("invalid env file ({path})")]
+    EnvironmentFile { path: PathBuf, source: PairError },
+    #[error("error reading from {origin}")]
+    Content { origin: String, source: Box<Error> },
+    #[error("Error reading content from {path:?}")]
+    ConfigContent { path: PathBuf, source: Box<Error> },
+    #[error("data is empty")]
+    NoContent,
     #[error("failed to write {}", .path.display())]
     WriteFile { path: PathBuf, source: io::Error },
     #[error("failed to read the service spec in {path}")]
@@ -68,7 +89,9 @@ pub(crate) enum Error {
     Stack { path: PathBuf, source: StackError },
     #[error("the stack can't be written as YAML")]
     Yaml { source: Box<dyn std::error::Error + Send + Sync> },
-    #[error("the stack's network {name} is external, and the swarm has none of that name")]
+    #[error(
+        "network {name:?} is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed"
+    )]
     ExternalNetwork { name: String },
     #[error("failed to run {}", .program.display())]
     Simulator { program: PathBuf, source: io::Error },
@@ -86,6 +109,14 @@ pub(crate) enum Error {
     Signals { source: io::Error },
     #[error("no such {kind}: {name}")]
     NotFound { kind: &'static str, name: String },
+    #[error("{kind} not found: {name}")]
+    Reference { kind: &'static str, name: String },
+    #[error("nothing found in stack: {name}")]
+    EmptyStack { name: String },
+    #[error("swarm is not locked")]
+    NotLocked,
+    #[error("This node is not part of a swarm")]
+    NoSwarm,
     #[error("no unlock key is set: the swarm is not locked")]
     NoUnlockKey,
     #[error("cannot rotate because autolock is not turned on")]
@@ -120,10 +151,27 @@ impl Error {
         }
     }
 
+    /// Words the daemon's "not found" as docker's client does for some commands.
+    pub(crate) fn or_no_such(self, kind: &'static str, name: &str) -> Self {
+        match self {
+            Self::Api { status: 404, .. } => Self::NotFound { kind, name: name.to_owned() },
+            other => other,
+        }
+    }
+
     /// The exit code that tells scripts what kind of failure this is.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
-            Self::Flag(_) | Self::Host { .. } | Self::Template(_) => EXIT_USAGE,
+            Self::Arguments(help) if help.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => EXIT_DONE,
+            Self::Arguments(_) | Self::Unreadable { .. } => EXIT_USAGE,
+            // To `plan` and `simulate`, code 1 is an answer.
+            Self::Flag(
+                FlagError::ServiceWithoutImage
+                | FlagError::MoreManagers { .. }
+                | FlagError::NoneLeft { .. }
+                | FlagError::MoreLabels { .. },
+            ) => EXIT_USAGE,
+            Self::Format(_) => EXIT_FORMAT,
             Self::Interrupted { .. } => EXIT_INTERRUPTED,
             // `shoal ps | head` is no failure of either.
             Self::OutputClosed => EXIT_DONE,
@@ -136,6 +184,7 @@ impl Error {
     pub(crate) fn report(&self) -> String {
         match self {
             Self::OutputClosed => return String::new(),
+            Self::Arguments(problem) => return problem.to_string(),
             Self::Several(errors) => return errors.iter().map(Self::report).collect(),
             Self::Interrupted { service } => {
                 return format!(
@@ -147,7 +196,7 @@ impl Error {
         let mut text = format!("error: {self}");
         let mut cause = self.source();
         while let Some(error) = cause {
-            let _infallible = write!(text, ": {error}");
+            let _infallible = write!(text, ": {}", reason(error));
             cause = error.source();
         }
         text.push('\n');
@@ -173,7 +222,9 @@ impl Error {
             }
             Self::Api { action, status, message } => return api_hint(action, *status, message),
             Self::Stream { message, .. } => return image_hint(message),
-            Self::Template(_) => "`--format json` prints every field".into(),
+            Self::Unreadable { hint, .. } | Self::Misused { hint, .. } => hint.clone(),
+Self::EmptyStack { .. } => "`shoal stack ls` shows what there is".into(),
+Self::Template(_) | Self::Format(_) => "`--format json` prints every field".into(),
             Self::Paused { service, .. } => format!(
                 "see why with `shoal service ps --no-trunc {service}`, then `shoal service update` with a mended spec, or `shoal service rollback {service}`"
             ),
@@ -200,10 +251,19 @@ impl Error {
             Self::NothingToRecover => {
                 "`shoal swarm init` makes a new swarm; look whether shoald's --data-root is right".into()
             }
-            Self::NotFound { kind, .. } => return listing_of(kind).map(|list| format!("`{list}` shows what there is")),
+            Self::NotFound { kind, .. } | Self::Reference { kind, .. } => return listing_of(kind).map(|list| format!("`{list}` shows what there is")),
             Self::Flag(error) => return error.hint(),
             _ => return None,
         })
+    }
+}
+
+/// A cause as text; one of the system's as docker writes it, in lower case and without its number.
+pub(crate) fn reason(cause: &(dyn std::error::Error + 'static)) -> String {
+    let text = cause.to_string();
+    match text.split_once(" (os error ") {
+        Some((words, _)) if cause.is::<io::Error>() => words.to_lowercase(),
+        _ => text,
     }
 }
 
@@ -295,14 +355,13 @@ fn image_hint(message: &str) -> Option<String> {
 
 fn listing_of(kind: &str) -> Option<&'static str> {
     Some(match kind {
-        "service" | "task" => "shoal service ls",
+        "service" | "task" | "task or service" => "shoal service ls",
         "node" => "shoal node ls",
         "network" => "shoal network ls",
         "image" => "shoal image ls",
         "container" => "shoal ps --all",
         "secret" => "shoal secret ls",
         "config" => "shoal config ls",
-        "stack" => "shoal stack ls",
         _ => return None,
     })
 }

@@ -23,12 +23,13 @@ mod stack;
 mod swarm;
 mod system;
 mod transport;
+mod usage;
 mod volume;
 
 use std::process::ExitCode;
 
 use command::{Arguments, Command};
-use error::{EXIT_DONE, EXIT_USAGE, Error};
+use error::Error;
 use simulate::simulate;
 use stack::{StackCommand, config};
 use transport::host::Host;
@@ -36,7 +37,7 @@ use transport::host::Host;
 fn main() -> ExitCode {
     let arguments = match Arguments::read() {
         Ok(arguments) => arguments,
-        Err(problem) => return refuse(&problem),
+        Err(problem) => return report(&problem),
     };
     let runtime = match tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build() {
         Ok(runtime) => runtime,
@@ -61,13 +62,6 @@ async fn run(arguments: Arguments) -> Result<u8, Error> {
     let (origin, host) = Host::choose(arguments.host, |name| std::env::var(name).ok());
     let host = host.map_err(|(value, source)| Error::Host { value, origin, source })?;
     arguments.command.run(host, origin).await
-}
-
-/// Help and version go to standard output and are no failure; every other refusal of clap's is.
-fn refuse(problem: &clap::Error) -> ExitCode {
-    // Without a stream to print on, the code still tells.
-    let _gone = problem.print();
-    ExitCode::from(if problem.use_stderr() { EXIT_USAGE } else { EXIT_DONE })
 }
 
 fn report(error: &Error) -> ExitCode {

@@ -150,3 +150,32 @@ fn is_well(told: &Simulation) -> bool {
 /// What the stack is called, which its networks' names begin with.
 const STACK: &str = "stack";
 const PREFIX: &str = "stack_";
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches;
+
+    use super::*;
+
+    fn request(flags: &[&str], stack: &str) -> SimulationRequest {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, stack).unwrap();
+        let words = [&["simulate", file.path().to_str().unwrap()], flags].concat();
+        let matches = SimulateArgs::augment_args(clap::Command::new("simulate")).try_get_matches_from(words).unwrap();
+        SimulateArgs::from_arg_matches(&matches).unwrap().request().unwrap()
+    }
+
+    #[test]
+    fn the_first_nodes_get_the_names_given() {
+        let nodes = request(&["--hostname", "db,edge"], "services: {web: {image: web}}").nodes;
+        assert_eq!(Vec::from_iter(nodes.into_iter().map(|node| node.hostname)), ["db", "edge", "node3"]);
+    }
+
+    #[test]
+    fn external_networks_are_taken_for_overlays_unless_every_host_has_them() {
+        let stack = "services: {web: {image: web, networks: [proxy]}, agent: {image: agent, networks: [host]}}\n\
+                     networks: {proxy: {external: true}, host: {external: true}}";
+        let networks = request(&[], stack).networks;
+        assert_eq!(Vec::from_iter(networks.iter().map(|one| (&*one.name, &*one.driver))), [("proxy", "overlay")]);
+    }
+}

@@ -121,3 +121,16 @@ pub(super) fn tmpfs(text: &str) -> Result<Mount, <MountFlag as std::str::FromStr
     }
     Ok(mount)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn programs_run_from_a_tmpfs_only_where_it_says_exec() {
+        let options = |text| tmpfs(text).unwrap().tmpfs_options.unwrap();
+        assert_eq!(options("/run:exec").options, [["exec"]]);
+        assert_eq!(options("/run:exec,size=1k").size_bytes, 1024);
+        assert!(options("/run:noexec,size=1k").options.is_empty());
+    }
+}

@@ -124,7 +124,7 @@ fn what_services_come_to() {
 #[test]
 fn what_is_wrong_on_this_side() {
     let text = shown(vec![
-        Error::Flag(FlagError::NothingToChange),
+        Error::Flag(FlagError::NoComposeFile),
         Error::Template(TemplateError::Unclosed),
         Error::ReadFile { path: "/x.env".into(), source: io_error(io::ErrorKind::NotFound) },
         Error::WriteFile { path: "/x.backup".into(), source: io_error(io::ErrorKind::StorageFull) },
@@ -140,7 +140,7 @@ fn what_is_wrong_on_this_side() {
         Error::NotFound { kind: "object", name: "x".into() },
         Error::NotFound { kind: "node", name: "self".into() },
         Error::Several(vec![
-            Error::NotFound { kind: "secret", name: "s".into() },
+            Error::Reference { kind: "secret", name: "s".into() },
             api("remove the service", 404, "service x not found"),
         ]),
     ]);
@@ -161,8 +161,7 @@ fn every_refusal_of_flags() {
         FlagError::NoGenericResource("gpu".into()),
         FlagError::RollbackAlone,
         FlagError::NoLabel { node: "host1".into(), label: "zone".into() },
-        FlagError::NotScalable("agent".into(), "global"),
-        FlagError::NothingToChange,
+        FlagError::NotScalable("agent".into()),
         FlagError::Scale("web".into()),
         FlagError::Time { flag: "since", value: "yesterday".into() },
         FlagError::TtyLogs,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use super::csv::{CsvError, fields, key_value, required, wrong};
+use super::csv::{CsvError, fields, key_value, required};
 
 /// A network and how the service is attached to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,10 +29,20 @@ pub(crate) struct FileFlag {
 pub(crate) enum AttachmentError {
     #[error(transparent)]
     Csv(#[from] CsvError),
-    #[error("the name is missing: add source=NAME")]
+    #[error("source is required: add source=NAME")]
     NoSource,
-    #[error("the network's name is missing: add name=NETWORK")]
+    #[error("invalid field in {kind} request: {key}: use source, target, uid, gid or mode")]
+    FileKey { kind: &'static str, key: String },
+    #[error("invalid mode specified: {0}: write an octal mode, as 0444")]
+    Mode(String),
+    #[error("network name/id is not specified: add name=NETWORK")]
     NoName,
+    #[error("invalid field {0}: write key=value")]
+    Field(String),
+    #[error("invalid field key {0}: use name, alias or driver-opt")]
+    Key(String),
+    #[error("invalid key value pair format in driver options")]
+    DriverOption,
     #[error("{0:?} cannot be chosen for a service: its tasks get addresses of the network's own pool")]
     Address(String),
 }
@@ -48,29 +58,34 @@ impl FromStr for NetworkFlag {
         }
         for field in fields(text)? {
             let (key, value) = key_value(&field);
-            let value = required(&field, value)?;
+            let value = value.ok_or_else(|| AttachmentError::Field(field.clone()))?;
             match key.as_str() {
                 "name" => network.target = value.to_owned(),
                 "alias" => network.aliases.push(value.to_owned()),
                 "driver-opt" => {
-                    let (key, value) =
-                        value.split_once('=').ok_or_else(|| wrong("driver-opt", value, "write key=value"))?;
+                    let (key, value) = value.split_once('=').ok_or(AttachmentError::DriverOption)?;
                     network.driver_options.insert(key.trim().to_ascii_lowercase(), value.trim().to_owned());
                 }
                 "ip" | "ip6" | "mac-address" | "link-local-ip" | "gw-priority" => {
                     return Err(AttachmentError::Address(key));
                 }
-                _ => return Err(CsvError::Key(key).into()),
+                _ => return Err(AttachmentError::Key(key)),
             }
         }
         if network.target.is_empty() { Err(AttachmentError::NoName) } else { Ok(network) }
     }
 }
 
-impl FromStr for FileFlag {
-    type Err = AttachmentError;
+impl FileFlag {
+    pub(crate) fn secret(text: &str) -> Result<Self, AttachmentError> {
+        Self::read("secret", text)
+    }
 
-    fn from_str(text: &str) -> Result<Self, AttachmentError> {
+    pub(crate) fn config(text: &str) -> Result<Self, AttachmentError> {
+        Self::read("config", text)
+    }
+
+    fn read(kind: &'static str, text: &str) -> Result<Self, AttachmentError> {
         let mut file =
             Self { source: String::new(), target: String::new(), uid: "0".into(), gid: "0".into(), mode: 0o444 };
         for field in fields(text)? {
@@ -87,7 +102,7 @@ impl FromStr for FileFlag {
                 "uid" => file.uid = value.to_owned(),
                 "gid" => file.gid = value.to_owned(),
                 "mode" => file.mode = mode(value)?,
-                _ => return Err(CsvError::Key(key).into()),
+                _ => return Err(AttachmentError::FileKey { kind, key }),
             }
         }
         if file.source.is_empty() {
@@ -101,13 +116,13 @@ impl FromStr for FileFlag {
 }
 
 /// A file mode in C's notation: `0444` is octal, `292` decimal.
-fn mode(text: &str) -> Result<u32, CsvError> {
+fn mode(text: &str) -> Result<u32, AttachmentError> {
     let digits = text.strip_prefix("0o").or_else(|| text.strip_prefix('0').filter(|rest| !rest.is_empty()));
     let parsed = match digits {
         Some(octal) => u32::from_str_radix(octal, 8),
         None => text.parse(),
     };
-    parsed.map_err(|_| wrong("mode", text, "write an octal mode, as 0444"))
+    parsed.map_err(|_| AttachmentError::Mode(text.to_owned()))
 }
 
 #[cfg(test)]
@@ -126,14 +141,10 @@ mod tests {
 
     #[test]
     fn files_in_short_and_long_form() {
-        let short: FileFlag = "s1".parse().unwrap();
+        let short = FileFlag::secret("s1").unwrap();
         assert_eq!((short.target.as_str(), short.uid.as_str(), short.mode), ("s1", "0", 0o444));
-        let long: FileFlag = "source=s1,target=/run/x,uid=5,mode=0440".parse().unwrap();
+        let long = FileFlag::secret("source=s1,target=/run/x,uid=5,mode=0440").unwrap();
         assert_eq!((long.target.as_str(), long.uid.as_str(), long.mode), ("/run/x", "5", 0o440));
-        assert_eq!(
-            "source=s1,mode=9z".parse::<FileFlag>().unwrap_err().to_string(),
-            "the value \"9z\" of mode is wrong: write an octal mode, as 0444"
-        );
-        assert!(matches!("target=x".parse::<FileFlag>(), Err(AttachmentError::NoSource)));
+        assert!(matches!(FileFlag::secret("target=x"), Err(AttachmentError::NoSource)));
     }
 }

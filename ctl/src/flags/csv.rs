@@ -5,11 +5,11 @@
 pub(crate) enum CsvError {
     #[error("a quote is not closed")]
     OpenQuote,
-    #[error("{0:?} is not written key=value")]
+    #[error("invalid field '{0}' must be a key=value pair")]
     NoValue(String),
-    #[error("the key {0:?} is unknown here")]
-    Key(String),
-    #[error("the value {value:?} of {key} is wrong: {wanted}")]
+    #[error("unexpected key '{key}' in '{field}'")]
+    Key { key: String, field: String },
+    #[error("invalid value for {key}: {value} ({wanted})")]
     Value { key: String, value: String, wanted: &'static str },
 }
 

@@ -5,6 +5,7 @@ use std::str::FromStr;
 use shoal_api::types::ExternalCa;
 
 use super::csv::{CsvError, fields, key_value, required};
+use super::pem::{PemError, pem_file};
 
 /// As the API wants it, with what the file holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,10 +15,14 @@ pub(crate) struct ExternalCaFlag(pub(crate) ExternalCa);
 pub(crate) enum ExternalCaError {
     #[error(transparent)]
     Csv(#[from] CsvError),
-    #[error("the {0} is missing: write protocol=cfssl,url=URL,cacert=FILE")]
+    #[error("the external-ca option needs a {0}= parameter: write protocol=cfssl,url=URL,cacert=FILE")]
     Missing(&'static str),
-    #[error("the file {path:?} of cacert cannot be read ({reason}): name the PEM file of the CA's root certificate")]
-    File { path: String, reason: std::io::ErrorKind },
+    #[error("unrecognized external CA protocol {0}: use cfssl")]
+    Protocol(String),
+    #[error("unable to read CA cert for external CA: {0}")]
+    File(PemError),
+    #[error("CA cert for external CA must be in PEM format")]
+    Form,
 }
 
 impl FromStr for ExternalCaFlag {
@@ -29,13 +34,14 @@ impl FromStr for ExternalCaFlag {
             let (key, value) = key_value(&field);
             let value = required(&field, value)?.to_owned();
             match key.as_str() {
+                "protocol" if !value.eq_ignore_ascii_case("cfssl") => return Err(ExternalCaError::Protocol(value)),
                 "protocol" => external.protocol = value.to_ascii_lowercase(),
                 "url" => external.url = value,
-                "cacert" => {
-                    let failed =
-                        |error: std::io::Error| ExternalCaError::File { path: value.clone(), reason: error.kind() };
-                    external.ca_cert = std::fs::read_to_string(&value).map_err(failed)?;
-                }
+                "cacert" => match pem_file(&value) {
+                    Ok(certificate) => external.ca_cert = certificate,
+                    Err(PemError::Form) => return Err(ExternalCaError::Form),
+                    Err(error) => return Err(ExternalCaError::File(error)),
+                },
                 _ => drop(external.options.insert(key, value)),
             }
         }
@@ -57,9 +63,5 @@ mod tests {
         let parsed: ExternalCaFlag = "protocol=CFSSL,url=https://ca:8888/sign?a=b,k=v".parse().unwrap();
         assert_eq!((&*parsed.0.protocol, &*parsed.0.url), ("cfssl", "https://ca:8888/sign?a=b"));
         assert_eq!(parsed.0.options["k"], "v");
-        let refused = |text: &str| text.parse::<ExternalCaFlag>().unwrap_err().to_string();
-        assert!(refused("protocol=cfssl").starts_with("the url is missing"));
-        assert!(refused("url=https://ca").starts_with("the protocol is missing"));
-        assert!(refused("cacert=/none/there").contains("\"/none/there\" of cacert cannot be read (entity not found)"));
     }
 }

@@ -60,6 +60,5 @@ mod tests {
         assert_eq!(read("1970-01-01T00:01:00.5Z"), Ok("60.500000000".into()));
         assert_eq!(read("1970-01-02"), Ok("86400.000000000".into()));
         assert_eq!(read("1970-01-01T00:02"), Ok("120.000000000".into()));
-        assert!(read("yesterday").unwrap_err().starts_with("\"yesterday\" is not a time for --since"));
     }
 }

@@ -17,11 +17,11 @@ pub(crate) struct MountFlag(pub(crate) Mount);
 pub(crate) enum MountError {
     #[error(transparent)]
     Csv(#[from] CsvError),
-    #[error("the place inside the container is missing: add target=/PATH")]
+    #[error("target is required: add target=/PATH")]
     NoTarget,
-    #[error("bind-recursive=readonly needs {0} beside it")]
-    Recursive(&'static str),
-    #[error("the options {options}-* do not fit the mount type {kind}")]
+    #[error("option 'bind-recursive={mode}' requires '{needed}' to be specified in conjunction")]
+    Recursive { mode: &'static str, needed: &'static str },
+    #[error("cannot mix '{options}-*' options with mount type '{kind}'")]
     Mixed { options: &'static str, kind: String },
 }
 
@@ -83,7 +83,7 @@ impl Draft {
                     u32::from_str_radix(value, 8).map_err(|_| wrong(key, value, "write an octal mode, as 1777"))?;
                 self.tmpfs().mode = mode;
             }
-            _ => return Err(CsvError::Key(key.to_owned())),
+            _ => return Err(CsvError::Key { key: key.to_owned(), field: format!("{key}={value}") }),
         }
         Ok(())
     }
@@ -95,7 +95,13 @@ impl Draft {
             "disabled" => self.bind().non_recursive = true,
             "writable" => self.bind().read_only_non_recursive = true,
             "readonly" => self.bind().read_only_force_recursive = true,
-            _ => return Err(wrong("bind-recursive", value, "use enabled, disabled, writable or readonly")),
+            _ => {
+                return Err(wrong(
+                    "bind-recursive",
+                    value,
+                    r#"must be "enabled", "disabled", "writable", or "readonly""#,
+                ));
+            }
         }
         Ok(())
     }
@@ -114,12 +120,15 @@ impl Draft {
         if let Some((options, ..)) = groups.into_iter().find(|(_, group, present)| *present && *group != kind) {
             return Err(MountError::Mixed { options, kind: format!("{kind:?}").to_lowercase() });
         }
+        if self.bind.as_ref().is_some_and(|bind| bind.read_only_non_recursive) && !self.mount.read_only {
+            return Err(MountError::Recursive { mode: "writable", needed: "readonly" });
+        }
         if let Some(bind) = self.bind.as_ref().filter(|bind| bind.read_only_force_recursive) {
             if !self.mount.read_only {
-                return Err(MountError::Recursive("readonly"));
+                return Err(MountError::Recursive { mode: "readonly", needed: "readonly" });
             }
             if bind.propagation != "rprivate" {
-                return Err(MountError::Recursive("bind-propagation=rprivate"));
+                return Err(MountError::Recursive { mode: "readonly", needed: "bind-propagation=rprivate" });
             }
         }
         Ok(Mount {
@@ -156,34 +165,4 @@ fn kind(value: &str) -> Result<MountType, CsvError> {
 fn add(map: &mut BTreeMap<String, String>, pair: &str) {
     let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
     map.insert(key.to_owned(), value.to_owned());
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn mistakes_are_named() {
-        let refusal = |text: &str| text.parse::<MountFlag>().unwrap_err().to_string();
-        assert_eq!(refusal("type=volume,src=v"), "the place inside the container is missing: add target=/PATH");
-        assert_eq!(refusal("/a"), "\"/a\" is not written key=value");
-        assert_eq!(refusal("dst=/d,foo=bar"), "the key \"foo\" is unknown here");
-        assert_eq!(refusal("dst=/d,ro=maybe"), "the value \"maybe\" of ro is wrong: write true or false");
-        assert_eq!(
-            refusal("dst=/d,type=disk"),
-            "the value \"disk\" of type is wrong: use volume, bind, tmpfs, image or cluster"
-        );
-        assert_eq!(
-            refusal("type=bind,src=/a,dst=/d,volume-nocopy"),
-            "the options volume-* do not fit the mount type bind"
-        );
-        assert_eq!(
-            refusal("type=bind,src=/a,dst=/d,bind-recursive=readonly"),
-            "bind-recursive=readonly needs readonly beside it"
-        );
-        assert_eq!(
-            refusal("type=tmpfs,dst=/d,tmpfs-mode=99"),
-            "the value \"99\" of tmpfs-mode is wrong: write an octal mode, as 1777"
-        );
-    }
 }

@@ -9,8 +9,10 @@ pub(crate) struct Pool(pub(crate) String);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AddressError {
-    #[error("write ADDRESS/LENGTH, for example 10.20.0.0/16")]
-    Pool,
+    #[error("invalid string being converted to CIDR: {0}: write ADDRESS/LENGTH, for example 10.20.0.0/16")]
+    Pool(String),
+    #[error("invalid proto, expected tcp: {0}")]
+    Protocol(String),
     #[error("write ADDRESS or INTERFACE, and :PORT if it is not 2377")]
     Listen,
 }
@@ -19,18 +21,24 @@ impl FromStr for Pool {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
-        let (address, length) = text.split_once('/').ok_or(AddressError::Pool)?;
-        let address: IpAddr = address.parse().map_err(|_| AddressError::Pool)?;
-        let length: u8 = length.parse().map_err(|_| AddressError::Pool)?;
-        let longest = if address.is_ipv4() { 32 } else { 128 };
-        if length > longest { Err(AddressError::Pool) } else { Ok(Self(format!("{address}/{length}"))) }
+        let (address, length) = cidr(text).ok_or_else(|| AddressError::Pool(text.to_owned()))?;
+        Ok(Self(format!("{address}/{length}")))
     }
+}
+
+/// Reads `ADDRESS/LENGTH`.
+pub(super) fn cidr(text: &str) -> Option<(IpAddr, u32)> {
+    let (address, length) = text.split_once('/')?;
+    let (address, length): (IpAddr, u32) = (address.parse().ok()?, length.parse().ok()?);
+    let longest = if address.is_ipv4() { 32 } else { 128 };
+    (length <= longest).then_some((address, length))
 }
 
 /// Reads a listen address and adds the swarm's port when there is none.
 pub(crate) fn listen_address(text: &str) -> Result<String, AddressError> {
     let bare = text.strip_prefix("tcp://").unwrap_or(text);
     match bare.rsplit_once(':') {
+        _ if bare.contains("://") => Err(AddressError::Protocol(text.to_owned())),
         _ if bare.is_empty() => Err(AddressError::Listen),
         Some((host, port)) if !port.ends_with(']') && (host.ends_with(']') || !host.contains(':')) => {
             let port: u16 = port.parse().map_err(|_| AddressError::Listen)?;

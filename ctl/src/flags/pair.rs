@@ -21,12 +21,18 @@ pub(crate) struct Filter(Pair);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PairError {
-    #[error("no name stands before the =")]
-    NoKey,
-    #[error("a filter is written key=value")]
+    #[error("invalid label '{0}': empty name")]
+    Label(String),
+    #[error("label '{0}' contains whitespaces")]
+    LabelBlank(String),
+    #[error("invalid environment variable: {0}")]
+    Variable(String),
+    #[error("no variable name on line '{0}'")]
+    Line(String),
+    #[error("bad format of filter (expected name=value)")]
     NoValue,
-    #[error("a name cannot hold blanks")]
-    Blank,
+    #[error("variable '{0}' contains whitespaces")]
+    Blank(String),
 }
 
 impl FromStr for Pair {
@@ -47,21 +53,25 @@ impl FromStr for Filter {
     }
 }
 
-/// Reads a label: any text, but with a name.
+/// Reads a label: any text, but with a name of one word.
 pub(crate) fn label(text: &str) -> Result<Pair, PairError> {
-    named(text).map(|()| match text.parse() {
-        Ok(pair) => pair,
-        Err(never) => match never {},
-    })
+    let Ok(pair) = text.parse::<Pair>();
+    match pair.key.trim_start() {
+        "" => Err(PairError::Label(text.to_owned())),
+        key if key.contains([' ', '\t']) => Err(PairError::LabelBlank(key.to_owned())),
+        _ => Ok(pair),
+    }
+}
+
+/// Reads an option of a log driver, which to docker is a variable.
+pub(crate) fn log_option(text: &str) -> Result<Pair, PairError> {
+    let Ok(pair) = completed(&variable(text)?).parse::<Pair>();
+    Ok(pair)
 }
 
 /// Reads an environment variable; one without a value takes the caller's, which happens in `completed`.
 pub(crate) fn variable(text: &str) -> Result<String, PairError> {
-    named(text).map(|()| text.to_owned())
-}
-
-fn named(text: &str) -> Result<(), PairError> {
-    if text.is_empty() || text.starts_with('=') { Err(PairError::NoKey) } else { Ok(()) }
+    if variable_name(text).is_empty() { Err(PairError::Variable(text.to_owned())) } else { Ok(text.to_owned()) }
 }
 
 /// Pairs as a map, the last of a key winning.
@@ -117,12 +127,12 @@ fn environment_file(path: &Path) -> Result<Vec<String>, Error> {
         }
         let name = variable_name(line);
         let problem = if name.is_empty() {
-            Some(PairError::NoKey)
+            Some(PairError::Line(line.to_owned()))
         } else {
-            name.contains(char::is_whitespace).then_some(PairError::Blank)
+            name.contains(char::is_whitespace).then(|| PairError::Blank(name.to_owned()))
         };
-        if let Some(problem) = problem {
-            return Err(failed(std::io::Error::new(std::io::ErrorKind::InvalidData, problem)));
+        if let Some(source) = problem {
+            return Err(Error::EnvironmentFile { path: path.to_owned(), source });
         }
         variables.extend(if line.contains('=') { Some(line.to_owned()) } else { inherited(line) });
     }
@@ -154,7 +164,5 @@ mod tests {
         let filters: Vec<Filter> = ["Name=web", "name=db", "label=a=b"].map(|text| text.parse().unwrap()).into();
         let text = serde_json::to_string(&to_filters(&filters)).unwrap();
         assert_eq!(text, r#"{"label":{"a=b":true},"name":{"db":true,"web":true}}"#);
-        assert_eq!("name".parse::<Filter>().unwrap_err().to_string(), "a filter is written key=value");
-        assert_eq!(label("=x").unwrap_err().to_string(), "no name stands before the =");
     }
 }

@@ -15,12 +15,20 @@ pub(crate) struct GenericAmount {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PlacementError {
-    #[error("write spread=LABEL, for example spread=node.labels.zone")]
+    #[error("placement preference must be of the format \"<strategy>=<arg>\", for example spread=node.labels.zone")]
     Form,
-    #[error("the strategy {0:?} is unknown: only spread is")]
+    #[error("unsupported placement preference {0} (only spread is supported)")]
     Strategy(String),
-    #[error("write kind=amount with a whole number, for example gpu=2")]
-    Amount,
+    #[error("invalid generic-resource format `{0}` expected `name=value`, for example gpu=2")]
+    Amount(String),
+    #[error(
+        "invalid generic-resource request `{0}`, Named Generic Resources is not supported for service create or update"
+    )]
+    Named(String),
+    #[error(
+        "invalid generic resource specification: could not parse GenericResource: cannot ask for negative resource {0}"
+    )]
+    Negative(String),
 }
 
 impl FromStr for SpreadFlag {
@@ -41,10 +49,12 @@ impl FromStr for GenericAmount {
     type Err = PlacementError;
 
     fn from_str(text: &str) -> Result<Self, PlacementError> {
-        let (kind, value) = text.split_once('=').ok_or(PlacementError::Amount)?;
+        let (kind, value) = text.split_once('=').ok_or_else(|| PlacementError::Amount(text.to_owned()))?;
         match value.parse() {
-            Ok(value) if !kind.is_empty() && value >= 0 => Ok(Self { kind: kind.to_owned(), value }),
-            _ => Err(PlacementError::Amount),
+            Err(_) => Err(PlacementError::Named(text.to_owned())),
+            Ok(value) if value < 0 => Err(PlacementError::Negative(kind.to_owned())),
+            Ok(value) if !kind.is_empty() => Ok(Self { kind: kind.to_owned(), value }),
+            Ok(_) => Err(PlacementError::Amount(text.to_owned())),
         }
     }
 }
@@ -56,10 +66,6 @@ mod tests {
     #[test]
     fn preferences_and_amounts() {
         assert_eq!("spread=node.labels.zone".parse::<SpreadFlag>().unwrap().0, "node.labels.zone");
-        assert_eq!(
-            "pack=x".parse::<SpreadFlag>().unwrap_err().to_string(),
-            "the strategy \"pack\" is unknown: only spread is"
-        );
         assert_eq!("gpu=2".parse::<GenericAmount>().unwrap(), GenericAmount { kind: "gpu".into(), value: 2 });
         assert!("gpu=UUID1".parse::<GenericAmount>().is_err());
     }

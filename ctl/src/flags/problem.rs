@@ -1,5 +1,7 @@
 //! Flags that are well written and make no sense together, or with the object that they meet.
 
+use super::subnets::SubnetError;
+
 /// Why a command cannot begin. Nothing has been sent.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FlagError {
@@ -15,25 +17,49 @@ pub(crate) enum FlagError {
     JobUpdate,
     #[error("--no-healthcheck conflicts with --health-* options")]
     Healthcheck,
-    #[error("two --mount-add have the target {0}")]
+    #[error("duplicate mount target: {0}")]
     MountTarget(String),
+    #[error("duplicate {kind} target for {name} not allowed")]
+    FileTarget { kind: &'static str, name: String },
     #[error("the service is already attached to network {0}")]
     Attached(String),
-    #[error("the service reserves no generic resource {0}, so it cannot be removed")]
+    #[error("could not find generic-resource `{0}` to remove it")]
     NoGenericResource(String),
     #[error("other flags may not be combined with --rollback")]
     RollbackAlone,
-    #[error("the label {label} is not on node {node}, so it cannot be removed")]
+    #[error("key {label} doesn't exist in node's labels")]
     NoLabel { node: String, label: String },
-    #[error("{0} is a {1} service, and only replicated and replicated-job services can be scaled")]
-    NotScalable(String, &'static str),
-    #[error("nothing to change: give at least one flag")]
-    NothingToChange,
-    #[error("{0:?} is not SERVICE=REPLICAS with a whole number of replicas")]
-    Scale(String),
+    #[error("{0}: scale can only be used with replicated or replicated-job mode")]
+    NotScalable(String),
+    #[error("--replicas can only be used with replicated mode")]
+    NotReplicated,
+    #[error("--format is incompatible with human friendly format")]
+    PrettyFormat,
+    #[error("`--{0}` flag requires the `--rotate` flag to update the CA")]
+    NoRotation(&'static str),
+    #[error("the --ca-cert flag requires that a --ca-key flag and/or --external-ca flag be provided as well")]
+    NoSigner,
+    #[error("the --ca-key flag requires that a --ca-cert flag be provided as well")]
+    KeyAlone,
     #[error(
-        "{value:?} is not a time for --{flag}: write 2006-01-02T15:04:05Z, seconds since 1970, or an age such as 10m"
+        "rotating to an external CA requires the `--ca-cert` flag to specify the external CA's cert - to add an external CA with the current root CA certificate, use the `update` command instead"
     )]
+    ExternalCaAlone,
+    #[error("Specify a Compose file (with --compose-file)")]
+    NoComposeFile,
+    #[error("secret file is required")]
+    NoSecretFile,
+    #[error("When using secret driver secret data must be empty")]
+    DriverAndFile,
+    #[error("conflicting options: cannot specify a volume-name through both --name and as a positional arg")]
+    TwoNames,
+    #[error(transparent)]
+    Subnet(#[from] SubnetError),
+    #[error("invalid scale specifier '{0}'.")]
+    Scale(String),
+    #[error("{service}: invalid replicas value {value}: write a whole number")]
+    ScaleValue { service: String, value: String },
+    #[error("invalid value for {flag:?}: failed to parse value as time or duration: {value:?}")]
     Time { flag: &'static str, value: String },
     #[error("tty service logs only supported with --raw")]
     TtyLogs,
@@ -63,7 +89,8 @@ impl FlagError {
             }
             Self::RollbackAlone => "`shoal service rollback SERVICE` does only that".into(),
             Self::NoLabel { node, .. } => format!("`shoal node inspect {node}` shows its labels"),
-            Self::NothingToChange => "--help lists the flags".into(),
+            Self::Scale(_) => "write SERVICE=REPLICAS".into(),
+            Self::Time { .. } => "write 2006-01-02T15:04:05Z, seconds since 1970, or an age such as 10m".into(),
             Self::TtyLogs => "add --raw".into(),
             Self::ServiceWithoutImage => "write IMAGE at the end, as for `shoal service create`".into(),
             Self::MoreManagers { .. } => "managers are nodes too: have more --nodes, or fewer --managers".into(),

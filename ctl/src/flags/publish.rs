@@ -1,11 +1,12 @@
 //! `--publish`: `8080:80/tcp`, ranges `8000-8002:80-82`, or `published=8080,target=80,protocol=tcp,mode=host`, with
 //! `host_ip=127.0.0.1` or `host_ip=eth1` for some addresses of the task's host.
 
+use std::num::IntErrorKind;
 use std::str::FromStr;
 
 use shoal_api::types::{PortConfig, PortProtocol, PublishMode};
 
-use super::csv::{CsvError, fields, key_value, required, wrong};
+use super::csv::{CsvError, fields, key_value};
 use super::word::word;
 
 /// The ports that one flag publishes: several for a range.
@@ -16,16 +17,28 @@ pub(crate) struct PublishedPorts(pub(crate) Vec<PortConfig>);
 pub(crate) enum PublishError {
     #[error(transparent)]
     Csv(#[from] CsvError),
-    #[error("a port inside the container is missing: write PUBLISHED:TARGET or target=PORT")]
+    #[error("invalid field: {0}: write key=value")]
+    Field(String),
+    #[error("invalid field key: {0}: use published, target, protocol, mode or host_ip")]
+    Key(String),
+    #[error("missing mandatory field 'target'")]
     NoTarget,
-    #[error("{0:?} is not a port from 1 to 65535, nor a range of them")]
-    Port(String),
-    #[error("{0:?} is not a protocol: use tcp, udp or sctp")]
+    #[error("invalid {key} port ({value}): value must be an integer: {reason}")]
+    Number { key: String, value: String, reason: &'static str },
+    #[error("invalid publish mode value ({0}): must be either 'ingress' or 'host'")]
+    Mode(String),
+    #[error("invalid protocol value '{0}': use tcp, udp or sctp")]
+    ProtocolField(String),
+    #[error("no port specified: {0}<empty>")]
+    NoPort(String),
+    #[error("invalid {side}Port: {text}: write a port from 1 to 65535, or a range of them")]
+    Port { side: &'static str, text: String },
+    #[error("invalid proto: {0}: use tcp, udp or sctp")]
     Protocol(String),
-    #[error("the ranges {published} and {target} differ in length")]
+    #[error("invalid ranges specified for container and host Ports: {target} and {published}")]
     Ranges { published: String, target: String },
     #[error(
-        "a host address cannot be given for a port that every node answers ({0}): leave it out, or write \
+        "hostip is not supported for a port that every node answers ({0}): leave it out, or write \
          published=PORT,target=PORT,mode=host,host_ip=ADDRESS for one address of the task's own node"
     )]
     HostAddress(String),
@@ -43,17 +56,17 @@ fn long(text: &str) -> Result<PublishedPorts, PublishError> {
     let mut port = config(0, 0, PortProtocol::Tcp);
     for field in fields(text)? {
         let (key, value) = key_value(&field);
-        let value = required(&field, value)?;
+        let value = value.ok_or_else(|| PublishError::Field(field.clone()))?;
         match key.as_str() {
-            "target" => port.target_port = number(value)?.into(),
-            "published" => port.published_port = if value == "0" { 0 } else { number(value)?.into() },
-            "protocol" => port.protocol = protocol(value)?,
+            "target" => port.target_port = number(&key, value)?.into(),
+            "published" => port.published_port = number(&key, value)?.into(),
+            "protocol" => port.protocol = protocol(value).map_err(|_| PublishError::ProtocolField(value.to_owned()))?,
             "mode" => {
                 let mode = word::<PublishMode>(&value.to_ascii_lowercase());
-                port.publish_mode = mode.map_err(|_| wrong("mode", value, "use ingress or host"))?;
+                port.publish_mode = mode.map_err(|_| PublishError::Mode(value.to_owned()))?;
             }
             "host_ip" => value.trim_matches(['[', ']']).clone_into(&mut port.host_ip),
-            _ => return Err(CsvError::Key(key).into()),
+            _ => return Err(PublishError::Key(key)),
         }
     }
     if port.publish_mode != PublishMode::Host {
@@ -78,14 +91,14 @@ fn short(text: &str) -> Result<PublishedPorts, PublishError> {
         return Err(PublishError::HostAddress(published.to_owned()));
     }
     if target.is_empty() {
-        return Err(PublishError::NoTarget);
+        return Err(PublishError::NoPort(text.to_owned()));
     }
-    let targets = range(target)?;
+    let targets = range("container", target)?;
     // Port 0 asks the swarm to choose, as no port does.
     if matches!(published, "" | "0") {
         return Ok(PublishedPorts(targets.map(|target| config(0, target, proto)).collect()));
     }
-    let publishes = range(published)?;
+    let publishes = range("host", published)?;
     if publishes.len() != targets.len() && targets.len() != 1 {
         return Err(PublishError::Ranges { published: published.to_owned(), target: target.to_owned() });
     }
@@ -112,14 +125,19 @@ fn protocol(text: &str) -> Result<PortProtocol, PublishError> {
     word(&text.to_ascii_lowercase()).map_err(|_| PublishError::Protocol(text.to_owned()))
 }
 
-fn range(text: &str) -> Result<std::ops::RangeInclusive<u16>, PublishError> {
+fn range(side: &'static str, text: &str) -> Result<std::ops::RangeInclusive<u16>, PublishError> {
     let (start, end) = text.split_once('-').unwrap_or((text, text));
-    let (start, end) = (number(start)?, number(end)?);
-    if end < start { Err(PublishError::Port(text.to_owned())) } else { Ok(start..=end) }
+    match (start.parse(), end.parse()) {
+        (Ok(start), Ok(end)) if 0 < start && start <= end => Ok(start..=end),
+        _ => Err(PublishError::Port { side, text: text.to_owned() }),
+    }
 }
 
-fn number(text: &str) -> Result<u16, PublishError> {
-    text.parse().ok().filter(|port| *port > 0).ok_or_else(|| PublishError::Port(text.to_owned()))
+fn number(key: &str, value: &str) -> Result<u16, PublishError> {
+    value.parse::<u16>().map_err(|error| {
+        let reason = if *error.kind() == IntErrorKind::PosOverflow { "value out of range" } else { "invalid syntax" };
+        PublishError::Number { key: key.to_owned(), value: value.to_owned(), reason }
+    })
 }
 
 #[cfg(test)]
@@ -150,25 +168,5 @@ mod tests {
         assert_eq!(shown("target=80,published=0"), "0:80/tcp/ingress");
         let PublishedPorts(ports) = "target=80,published=80,mode=host,host_ip=[::1]".parse().unwrap();
         assert_eq!(ports[0].host_ip, "::1");
-    }
-
-    #[test]
-    fn mistakes_are_named() {
-        assert_eq!(
-            shown("1.2.3.4:80:80"),
-            "a host address cannot be given for a port that every node answers (1.2.3.4:80): leave it out, or write \
-             published=PORT,target=PORT,mode=host,host_ip=ADDRESS for one address of the task's own node"
-        );
-        assert_eq!(shown("abc:80"), "\"abc\" is not a port from 1 to 65535, nor a range of them");
-        assert_eq!(shown("8000:80-82"), "the ranges 8000 and 80-82 differ in length");
-        assert_eq!(shown("9-8:80-81"), "\"9-8\" is not a port from 1 to 65535, nor a range of them");
-        assert_eq!(shown("8080:80/icmp"), "\"icmp\" is not a protocol: use tcp, udp or sctp");
-        assert_eq!(
-            shown("published=80"),
-            "a port inside the container is missing: write PUBLISHED:TARGET or target=PORT"
-        );
-        assert_eq!(shown("target=80,mode=swarm"), "the value \"swarm\" of mode is wrong: use ingress or host");
-        assert_eq!(shown("target=80,prot=tcp"), "the key \"prot\" is unknown here");
-        assert_eq!(shown("70000:80"), "\"70000\" is not a port from 1 to 65535, nor a range of them");
     }
 }

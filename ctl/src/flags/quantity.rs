@@ -16,11 +16,13 @@ pub(crate) struct NanoCpus(pub(crate) i64);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum QuantityError {
-    #[error("not an amount of memory: write a number and b, k, m, g, t or p, for example 64M")]
-    Bytes,
-    #[error("not a number of CPUs: write for example 0.5 or 2")]
-    Cpus,
-    #[error("too precise: the smallest part of a CPU is 0.000000001")]
+    #[error("invalid size: '{0}': write for example 64M")]
+    Bytes(String),
+    #[error("invalid suffix: '{0}': write a number and b, k, m, g, t or p, for example 64M")]
+    Suffix(String),
+    #[error("failed to parse {0} as a rational number: write for example 0.5 or 2")]
+    Cpus(String),
+    #[error("value is too precise: the smallest part of a CPU is 0.000000001")]
     TooPrecise,
     #[error("too large")]
     TooLarge,
@@ -32,11 +34,8 @@ impl FromStr for Bytes {
     type Err = QuantityError;
 
     fn from_str(text: &str) -> Result<Self, QuantityError> {
-        if text.starts_with('-') {
-            return Err(QuantityError::Negative);
-        }
         let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-        let number: f64 = text[..end].parse().map_err(|_| QuantityError::Bytes)?;
+        let number: f64 = text[..end].parse().map_err(|_| QuantityError::Bytes(text.to_owned()))?;
         let unit = text[end..].strip_prefix(' ').unwrap_or(&text[end..]).to_ascii_lowercase();
         let power = match unit.as_str() {
             "" | "b" => 0,
@@ -45,7 +44,7 @@ impl FromStr for Bytes {
             "g" | "gb" | "gib" => 3,
             "t" | "tb" | "tib" => 4,
             "p" | "pb" | "pib" => 5,
-            _ => return Err(QuantityError::Bytes),
+            _ => return Err(QuantityError::Suffix(unit)),
         };
         let bytes = number * 1024f64.powi(power);
         if bytes >= i64::MAX as f64 {
@@ -74,7 +73,7 @@ impl FromStr for NanoCpus {
         let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
         let digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
         if whole.len() + fraction.len() == 0 || !digits(whole) || !digits(fraction) {
-            return Err(QuantityError::Cpus);
+            return Err(QuantityError::Cpus(text.to_owned()));
         }
         let fraction = fraction.trim_end_matches('0');
         if fraction.len() > 9 {
@@ -94,11 +93,10 @@ mod tests {
         for (text, bytes) in [("64M", 64 << 20), ("1.5GiB", 3 << 29), ("10", 10), ("2kb", 2048), ("1 g", 1 << 30)] {
             assert_eq!(text.parse::<Bytes>().unwrap(), Bytes(bytes), "{text}");
         }
-        assert_eq!("-1m".parse::<Bytes>().unwrap_err().to_string(), "cannot be negative");
-        assert!(matches!("64X".parse::<Bytes>(), Err(QuantityError::Bytes)));
+        assert!(matches!("64X".parse::<Bytes>(), Err(QuantityError::Suffix(_))));
         assert!(matches!("99999999p".parse::<Bytes>(), Err(QuantityError::TooLarge)));
         assert_eq!(["-1", "1k"].map(|text| text.parse::<SwapBytes>().unwrap().0), [-1, 1024]);
-        assert!(matches!("-2".parse::<SwapBytes>(), Err(QuantityError::Negative)));
+        assert!(matches!("-2".parse::<SwapBytes>(), Err(QuantityError::Bytes(_))));
     }
 
     #[test]
@@ -108,7 +106,7 @@ mod tests {
         }
         assert!(matches!("0.0000000001".parse::<NanoCpus>(), Err(QuantityError::TooPrecise)));
         assert!(matches!("-1".parse::<NanoCpus>(), Err(QuantityError::Negative)));
-        assert!(matches!("1e3".parse::<NanoCpus>(), Err(QuantityError::Cpus)));
-        assert!(matches!("".parse::<NanoCpus>(), Err(QuantityError::Cpus)));
+        assert!(matches!("1e3".parse::<NanoCpus>(), Err(QuantityError::Cpus(_))));
+        assert!(matches!("".parse::<NanoCpus>(), Err(QuantityError::Cpus(_))));
     }
 }

@@ -8,9 +8,9 @@ pub(crate) struct Words(pub(crate) Vec<String>);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WordsError {
-    #[error("a quote is not closed")]
+    #[error("EOF found when expecting closing quote")]
     OpenQuote,
-    #[error("nothing follows the last backslash")]
+    #[error("EOF found after escape character")]
     TrailingBackslash,
 }
 

@@ -1,14 +1,12 @@
 //! `shoal network create` and `rm`.
 
-use std::net::IpAddr;
-
 use clap::{ArgAction, Args};
-use shoal_api::types::{
-    ConfigReferenceName, Ipam, IpamConfig, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse,
-};
+use shoal_api::types::{ConfigReferenceName, Ipam, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse};
 
 use crate::error::{EXIT_DONE, Error};
+use crate::flags::FlagError;
 use crate::flags::pair::{Filter, Pair, label, to_filters, to_map};
+use crate::flags::subnets::SubnetFlags;
 use crate::output::console::{confirmed, print_line};
 use crate::transport::Client;
 
@@ -26,23 +24,13 @@ pub(crate) struct NetworkCreateArgs {
     /// Create a configuration only network
     #[arg(long)]
     config_only: bool,
-    /// Subnet in CIDR format that represents a network segment; repeatable
-    #[arg(long, value_name = "strings")]
-    subnet: Vec<String>,
-    /// IPv4 or IPv6 gateway for the subnet of the same place
-    #[arg(long, value_name = "strings")]
-    gateway: Vec<IpAddr>,
-    /// Allocate container addresses from a part of the subnet of the same place
-    #[arg(long, value_name = "strings")]
-    ip_range: Vec<String>,
-    /// Addresses that containers do not get by themselves ("name=address")
-    #[arg(long, value_name = "map", value_parser = label)]
-    aux_address: Vec<Pair>,
+    #[command(flatten)]
+    subnets: SubnetFlags,
     /// IP Address Management Driver
     #[arg(long, value_name = "string", default_value = "default")]
     ipam_driver: String,
     /// Set IPAM driver specific options ("key=value")
-    #[arg(long, value_name = "map", value_parser = label)]
+    #[arg(long, value_name = "map")]
     ipam_opt: Vec<Pair>,
     /// Enable manual container attachment
     #[arg(long)]
@@ -64,7 +52,7 @@ pub(crate) struct NetworkCreateArgs {
     #[arg(long, value_name = "list", value_parser = label)]
     label: Vec<Pair>,
     /// Set driver specific options ("key=value")
-    #[arg(short, long = "opt", value_name = "map", value_parser = label)]
+    #[arg(short, long = "opt", value_name = "map")]
     option: Vec<Pair>,
     /// The network's name
     #[arg(value_name = "NETWORK")]
@@ -93,7 +81,7 @@ pub(crate) struct NetworkPruneArgs {
 
 pub(super) async fn create(args: NetworkCreateArgs, client: &Client) -> Result<u8, Error> {
     let call = client.post("/networks/create", "create the network");
-    let created: NetworkCreateResponse = call.json(&args.into_request()).fetch().await?;
+    let created: NetworkCreateResponse = call.json(&args.into_request()?).fetch().await?;
     if !created.warning.is_empty() {
         crate::output::console::note(&created.warning);
     }
@@ -130,36 +118,16 @@ pub(super) async fn prune(args: NetworkPruneArgs, client: &Client) -> Result<u8,
 }
 
 impl NetworkCreateArgs {
-    fn into_request(self) -> NetworkCreateRequest {
-        let mut configs: Vec<IpamConfig> =
-            self.subnet.into_iter().map(|subnet| IpamConfig { subnet, ..IpamConfig::default() }).collect();
-        // One without a subnet is for the daemon to refuse: it knows what it would choose.
-        configs.resize_with(configs.len().max(self.gateway.len()).max(self.ip_range.len()), IpamConfig::default);
-        for (config, gateway) in configs.iter_mut().zip(&self.gateway) {
-            config.gateway = gateway.to_string();
-        }
-        for (config, range) in configs.iter_mut().zip(self.ip_range) {
-            config.ip_range = range;
-        }
-        for (name, address) in to_map(&self.aux_address) {
-            let is_ipv6 = address.contains(':');
-            // The daemon finds the subnet that it is of.
-            let of_family = configs.iter().position(|config| config.subnet.contains(':') == is_ipv6);
-            if of_family.is_none() {
-                configs.push(IpamConfig::default());
-            }
-            let place = of_family.unwrap_or(configs.len() - 1);
-            configs[place].auxiliary_addresses.insert(name, address);
-        }
+    fn into_request(self) -> Result<NetworkCreateRequest, FlagError> {
         let options = to_map(&self.ipam_opt).into_iter().collect();
         let options = (!self.ipam_opt.is_empty()).then_some(options);
-        NetworkCreateRequest {
+        Ok(NetworkCreateRequest {
             name: self.name,
             driver: self.driver,
             scope: self.scope.unwrap_or_default(),
             enable_ipv4: (!self.ipv4).then_some(false),
             enable_ipv6: self.ipv6.then_some(true),
-            ipam: Some(Ipam { driver: self.ipam_driver, options, config: configs }),
+            ipam: Some(Ipam { driver: self.ipam_driver, options, config: self.subnets.into_configs()? }),
             config_only: self.config_only,
             config_from: self.config_from.map(|network| ConfigReferenceName { network }),
             internal: self.internal,
@@ -167,6 +135,6 @@ impl NetworkCreateArgs {
             ingress: self.ingress,
             options: to_map(&self.option).into_iter().collect(),
             labels: to_map(&self.label).into_iter().collect(),
-        }
+        })
     }
 }

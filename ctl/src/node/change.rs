@@ -7,7 +7,7 @@ use super::command::resolve;
 use super::drain::wait_for_drain;
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::FlagError;
-use crate::flags::pair::{Pair, label, to_map};
+use crate::flags::pair::{Pair, to_map};
 use crate::flags::word::word;
 use crate::output::console::{note, print_line};
 use crate::transport::Client;
@@ -18,7 +18,7 @@ pub(crate) struct UpdateArgs {
     #[arg(long, value_name = "string", value_parser = word::<NodeAvailability>)]
     availability: Option<NodeAvailability>,
     /// Add or update a node label ("key=value")
-    #[arg(long, value_name = "list", value_parser = label)]
+    #[arg(long, value_name = "list")]
     label_add: Vec<Pair>,
     /// Remove a node label if exists
     #[arg(long, value_name = "list")]

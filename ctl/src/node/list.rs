@@ -6,7 +6,7 @@ use crate::error::{EXIT_DONE, Error};
 use crate::flags::ListFlags;
 use crate::output::console::{note, print};
 use crate::output::order::natural;
-use crate::output::{Listing, Row};
+use crate::output::{Listing, Row, Style};
 use crate::transport::Client;
 
 pub(crate) async fn list(flags: ListFlags, client: &Client) -> Result<u8, Error> {
@@ -14,32 +14,37 @@ pub(crate) async fn list(flags: ListFlags, client: &Client) -> Result<u8, Error>
     let nodes: Vec<Node> = call.fetch().await?;
     let info: SystemInfo = client.get("/info", "find this node").fetch().await?;
     let wanted = info.swarm.cluster.map(|cluster| cluster.tls_info).unwrap_or_default();
-    print(&listing(nodes, &info.swarm.node_id, &wanted).render(&flags.style())?)?;
+    let style = flags.style();
+    print(&listing(nodes, &info.swarm.node_id, &wanted, &style).render(&style)?)?;
     info.warnings.iter().flatten().for_each(|warning| note(warning));
     Ok(EXIT_DONE)
 }
 
-fn listing(mut nodes: Vec<Node>, own: &str, wanted: &TlsInfo) -> Listing {
+fn listing(mut nodes: Vec<Node>, own: &str, wanted: &TlsInfo, style: &Style) -> Listing {
     nodes.sort_by(|left, right| natural(&left.description.hostname, &right.description.hostname));
     Listing {
         table: vec![
-            ("MarkedID", "ID"),
+            ("ID", "ID"),
             ("Hostname", "HOSTNAME"),
             ("Status", "STATUS"),
             ("Availability", "AVAILABILITY"),
             ("ManagerStatus", "MANAGER STATUS"),
             ("EngineVersion", "ENGINE VERSION"),
         ],
-        further: vec![("ID", "ID"), ("Self", ""), ("TLSStatus", "TLS STATUS")],
+        further: vec![("Self", ""), ("TLSStatus", "TLS STATUS")],
         identifier: "ID",
-        rows: nodes.iter().map(|node| row(node, node.id == own, wanted)).collect(),
+        rows: nodes.iter().map(|node| row(node, node.id == own, wanted, style)).collect(),
     }
 }
 
-fn row(node: &Node, own: bool, wanted: &TlsInfo) -> Row {
+fn row(node: &Node, own: bool, wanted: &TlsInfo, style: &Style) -> Row {
+    let mark = match style {
+        Style::Table if own => " *",
+        Style::Table => "  ",
+        _ => "",
+    };
     Row::default()
-        .with("MarkedID", format!("{} {}", node.id, if own { "*" } else { " " }))
-        .with("ID", &node.id)
+        .with("ID", format!("{}{mark}", node.id))
         .with_flag("Self", own)
         .with("Hostname", &node.description.hostname)
         .with("Status", state(node.status.state))
@@ -96,7 +101,6 @@ mod tests {
     use shoal_api::types::ManagerStatus;
 
     use super::*;
-    use crate::output::Style;
 
     fn nodes() -> Vec<Node> {
         ["host10", "host2"]
@@ -117,12 +121,12 @@ mod tests {
 
     #[test]
     fn the_table_has_dockers_layout() {
-        let listing = listing(nodes(), "aaaaaaaaaaaaaaaaaaaaaaaaa", &TlsInfo::default());
-        insta::assert_snapshot!(listing.render(&Style::Table).unwrap(), @r"
+        let shown = |style| listing(nodes(), "aaaaaaaaaaaaaaaaaaaaaaaaa", &TlsInfo::default(), style).render(style);
+        insta::assert_snapshot!(shown(&Style::Table).unwrap(), @r"
         ID                            HOSTNAME   STATUS    AVAILABILITY   MANAGER STATUS   ENGINE VERSION
         aaaaaaaaaaaaaaaaaaaaaaaaa *   host2      Ready     Active         Leader           0.1.0
         bbbbbbbbbbbbbbbbbbbbbbbbb     host10     Ready     Active                          0.1.0
         ");
-        assert_eq!(listing.render(&Style::Quiet).unwrap(), "aaaaaaaaaaaaaaaaaaaaaaaaa\nbbbbbbbbbbbbbbbbbbbbbbbbb\n");
+        assert_eq!(shown(&Style::Quiet).unwrap(), "aaaaaaaaaaaaaaaaaaaaaaaaa\nbbbbbbbbbbbbbbbbbbbbbbbbb\n");
     }
 }

@@ -1,12 +1,13 @@
 //! `create` and `rm` of secrets and configs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use shoal_api::types::{Driver, SecretSpec, UpperIdResponse};
 
 use super::command::Kind;
 use crate::error::{EXIT_DONE, Error};
+use crate::flags::FlagError;
 use crate::flags::pair::{Pair, label, to_map};
 use crate::input;
 use crate::limits::PAYLOAD_BYTES_MAX;
@@ -29,12 +30,12 @@ pub(super) struct CreateArgs {
 #[derive(Args, Debug)]
 pub(crate) struct SecretArgs {
     /// Secret driver: the plugin on the managers' hosts that has the content
-    #[arg(short, long, value_name = "string", conflicts_with = "file")]
+    #[arg(short, long, value_name = "string")]
     driver: Option<String>,
     #[command(flatten)]
     payload: CreateArgs,
     /// The file that holds its content; - is the standard input
-    #[arg(value_name = "file|-", required_unless_present = "driver")]
+    #[arg(value_name = "file|-")]
     file: Option<PathBuf>,
 }
 
@@ -55,21 +56,38 @@ pub(crate) struct RemoveArgs {
 }
 
 pub(super) async fn create_secret(args: SecretArgs, client: &Client) -> Result<u8, Error> {
-    create(Kind::Secret, args.payload, (args.file, args.driver), client).await
+    let data = match (&args.file, &args.driver) {
+        (Some(file), None) => content(file)?,
+        (None, Some(_)) => Vec::new(),
+        (Some(_), Some(_)) => return Err(FlagError::DriverAndFile.into()),
+        (None, None) => return Err(FlagError::NoSecretFile.into()),
+    };
+    create(Kind::Secret, args.payload, data, args.driver, client).await
 }
 
 pub(super) async fn create_config(args: ConfigArgs, client: &Client) -> Result<u8, Error> {
-    create(Kind::Config, args.payload, (Some(args.file), None), client).await
+    let data = content(&args.file).map_err(|source| Error::ConfigContent { path: args.file, source: source.into() })?;
+    create(Kind::Config, args.payload, data, None, client).await
+}
+
+fn content(file: &Path) -> Result<Vec<u8>, Error> {
+    // A little more than may be sent: the daemon says what is too much.
+    let source = match input::read(file, PAYLOAD_BYTES_MAX) {
+        Ok(data) if data.is_empty() => Error::NoContent,
+        Ok(data) => return Ok(data),
+        Err(error) => error,
+    };
+    let origin = if file == Path::new("-") { "STDIN".to_owned() } else { file.display().to_string() };
+    Err(Error::Content { origin, source: source.into() })
 }
 
 async fn create(
     kind: Kind,
     args: CreateArgs,
-    (file, holder): (Option<PathBuf>, Option<String>),
+    data: Vec<u8>,
+    holder: Option<String>,
     client: &Client,
 ) -> Result<u8, Error> {
-    // A little more than may be sent: the daemon says what is too much.
-    let data = file.map(|file| input::read(&file, PAYLOAD_BYTES_MAX)).transpose()?.unwrap_or_default();
     let driver = |name| Driver { name, ..Driver::default() };
     // A config is sent in the same words: it has no others.
     let spec = SecretSpec {

@@ -18,7 +18,7 @@ use crate::transport::Client;
 #[derive(Args, Debug)]
 pub(crate) struct InspectArgs {
     /// Format output: 'json' or a Go template
-    #[arg(short, long, value_name = "string", conflicts_with = "pretty")]
+    #[arg(short, long, value_name = "string")]
     format: Option<String>,
     /// Print the information in a human friendly format
     #[arg(long)]

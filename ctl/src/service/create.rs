@@ -31,7 +31,7 @@ pub(crate) struct CreateArgs {
     #[command(flatten)]
     shared: SharedFlags,
     /// Specify configurations to expose to the service
-    #[arg(long, value_name = "config")]
+    #[arg(long, value_name = "config", value_parser = FileFlag::config)]
     config: Vec<FileFlag>,
     /// Placement constraints
     #[arg(long, value_name = "list")]
@@ -88,7 +88,7 @@ pub(crate) struct CreateArgs {
     #[arg(short, long, value_name = "port")]
     publish: Vec<PublishedPorts>,
     /// Specify secrets to expose to the service
-    #[arg(long, value_name = "secret")]
+    #[arg(long, value_name = "secret", value_parser = FileFlag::secret)]
     secret: Vec<FileFlag>,
     /// Sysctl options
     #[arg(long, value_name = "list")]
@@ -278,7 +278,7 @@ pub(crate) fn credential_spec(text: &str) -> Result<CredentialSpec, CredentialSp
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CredentialSpecError {
-    #[error("write file://NAME or registry://NAME")]
+    #[error("invalid credential spec: value must be prefixed with \"config://\", \"file://\", or \"registry://\"")]
     Form,
     #[error("credential specs from configs are for Windows nodes, and are not supported")]
     Config,

@@ -5,7 +5,7 @@ use clap::Args;
 use shoal_api::types::{EndpointMode, FailureAction, RestartCondition, UpdateOrder};
 
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
-use crate::flags::pair::Pair;
+use crate::flags::pair::{Pair, log_option};
 use crate::flags::quantity::{Bytes, NanoCpus, SwapBytes};
 use crate::flags::word::word;
 use crate::flags::words::Words;
@@ -88,7 +88,7 @@ pub(crate) struct ContainerFlags {
     #[arg(long, value_name = "string")]
     pub(crate) log_driver: Option<String>,
     /// Logging driver options
-    #[arg(long, value_name = "list", requires = "log_driver")]
+    #[arg(long, value_name = "list", value_parser = log_option, requires = "log_driver")]
     pub(crate) log_opt: Vec<Pair>,
 }
 

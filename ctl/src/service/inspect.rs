@@ -8,6 +8,7 @@ use shoal_api::types::{NetworkResource, Service};
 
 use super::pretty::pretty;
 use crate::error::{EXIT_DONE, Error};
+use crate::flags::FlagError;
 use crate::output::Inspection;
 use crate::output::console::print;
 use crate::transport::Client;
@@ -15,7 +16,7 @@ use crate::transport::Client;
 #[derive(Args, Debug)]
 pub(crate) struct InspectArgs {
     /// Format output: 'json' or a Go template
-    #[arg(short, long, value_name = "string", conflicts_with = "pretty")]
+    #[arg(short, long, value_name = "string")]
     format: Option<String>,
     /// Print the information in a human friendly format
     #[arg(long)]
@@ -26,6 +27,9 @@ pub(crate) struct InspectArgs {
 }
 
 pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Error> {
+    if args.pretty && args.format.is_some() {
+        return Err(FlagError::PrettyFormat.into());
+    }
     let inspection = Inspection::new(args.format.as_deref())?;
     let mut found = Vec::new();
     let mut failures = Vec::new();
@@ -33,7 +37,7 @@ pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Er
         let call = client.get(format!("/services/{name}"), "inspect the service").query("insertDefaults", "true");
         match call.fetch::<Value>().await {
             Ok(service) => found.push(service),
-            Err(error) => failures.push(error),
+            Err(error) => failures.push(error.or_no_such("service", name)),
         }
     }
     if args.pretty {

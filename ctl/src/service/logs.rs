@@ -77,7 +77,8 @@ async fn find(client: &Client, target: &str) -> Result<(String, bool), Error> {
     match super::update::fetch(client, target).await {
         Ok(service) => Ok((format!("/services/{target}/logs"), has_tty(&service.spec.task_template))),
         Err(Error::Api { status: 404, .. }) => {
-            let task = client.get(format!("/tasks/{target}"), "find the service or task").fetch::<Task>().await?;
+            let task = client.get(format!("/tasks/{target}"), "find the service or task").fetch::<Task>().await;
+            let task = task.map_err(|error| error.or_no_such("task or service", target))?;
             Ok((format!("/tasks/{target}/logs"), has_tty(&task.spec)))
         }
         Err(other) => Err(other),

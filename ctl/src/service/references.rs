@@ -1,6 +1,8 @@
 //! What a service spec refers to, looked up before it is sent: networks, secrets and configs by name, the image by the
 //! digest that its registry has for it now.
 
+use std::collections::BTreeSet;
+
 use shoal_api::types::{
     Config, ConfigReference, ContainerSpec, DistributionInspect, FileTarget, NetworkAttachmentConfig, NetworkResource,
     OciPlatform, Placement, Platform, Secret, SecretReference, ServiceSpec,
@@ -9,6 +11,7 @@ use shoal_api::types::{
 use super::flags::DeliveryFlags;
 use super::spec::container;
 use crate::error::Error;
+use crate::flags::FlagError;
 use crate::flags::attachment::{FileFlag, NetworkFlag};
 use crate::output::console::note;
 use crate::transport::{Client, Filters, registry_auth};
@@ -45,6 +48,8 @@ pub(crate) async fn attach_files(
     configs: &[FileFlag],
     spec: &mut ServiceSpec,
 ) -> Result<(), Error> {
+    check_targets("secret", secrets)?;
+    check_targets("config", configs)?;
     let container: &mut ContainerSpec = container(&mut spec.task_template);
     if !secrets.is_empty() {
         let known: Vec<Secret> = client.get("/secrets", "find the secrets").filters(&named(secrets)).fetch().await?;
@@ -76,6 +81,12 @@ pub(crate) async fn attach_files(
     Ok(())
 }
 
+fn check_targets(kind: &'static str, flags: &[FileFlag]) -> Result<(), FlagError> {
+    let mut targets = BTreeSet::new();
+    let second = flags.iter().find(|flag| !targets.insert(&flag.target));
+    second.map_or(Ok(()), |flag| Err(FlagError::FileTarget { kind, name: flag.source.clone() }))
+}
+
 fn file(flag: &FileFlag) -> FileTarget {
     FileTarget { name: flag.target.clone(), uid: flag.uid.clone(), gid: flag.gid.clone(), mode: flag.mode }
 }
@@ -86,7 +97,7 @@ fn named(flags: &[FileFlag]) -> Filters {
 }
 
 fn not_found(kind: &'static str, flag: &FileFlag) -> Error {
-    Error::NotFound { kind, name: flag.source.clone() }
+    Error::Reference { kind, name: flag.source.clone() }
 }
 
 /// Writes the image with its tag and, when the registry answers, its digest and platforms, so that every task runs the

@@ -49,7 +49,9 @@ pub(crate) async fn scale(args: ScaleArgs, client: &Client) -> Result<u8, Error>
 fn parse(target: &str) -> Result<(&str, u64), FlagError> {
     let wrong = || FlagError::Scale(target.to_owned());
     let (service, replicas) = target.split_once('=').ok_or_else(wrong)?;
-    let replicas = replicas.parse().map_err(|_| wrong())?;
+    let replicas = replicas
+        .parse()
+        .map_err(|_| FlagError::ScaleValue { service: service.to_owned(), value: replicas.to_owned() })?;
     if service.is_empty() { Err(wrong()) } else { Ok((service, replicas)) }
 }
 
@@ -62,8 +64,7 @@ async fn scale_one(client: &Client, name: &str, replicas: u64) -> Result<(), Err
 
 pub(super) fn set_replicas(mode: &mut ServiceMode, name: &str, replicas: u64) -> Result<(), FlagError> {
     if mode.global.is_some() || mode.global_job.is_some() {
-        let kind = if mode.global.is_some() { "global" } else { "global-job" };
-        return Err(FlagError::NotScalable(name.to_owned(), kind));
+        return Err(FlagError::NotScalable(name.to_owned()));
     }
     if let Some(job) = &mut mode.replicated_job {
         job.total_completions = Some(replicas);

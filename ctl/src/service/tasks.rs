@@ -48,7 +48,7 @@ pub(crate) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error>
                 schedules.extend(schedule(&service));
                 filters.entry("service".to_owned()).or_default().insert(service.id, true);
             }
-            Err(error) => failures.push(error),
+            Err(error) => failures.push(error.or_no_such("service", name)),
         }
     }
     if failures.len() < args.services.len() {

@@ -50,7 +50,7 @@ pub(crate) struct UpdateArgs {
 #[derive(Args, Debug, Default)]
 struct ReferenceFlags {
     /// Add or update a config file on a service
-    #[arg(long, value_name = "config")]
+    #[arg(long, value_name = "config", value_parser = FileFlag::config)]
     config_add: Vec<FileFlag>,
     /// Remove a configuration file
     #[arg(long, value_name = "list")]
@@ -62,7 +62,7 @@ struct ReferenceFlags {
     #[arg(long, value_name = "list")]
     network_rm: Vec<String>,
     /// Add or update a secret on a service
-    #[arg(long, value_name = "secret")]
+    #[arg(long, value_name = "secret", value_parser = FileFlag::secret)]
     secret_add: Vec<FileFlag>,
     /// Remove a secret
     #[arg(long, value_name = "list")]
@@ -150,7 +150,7 @@ impl UpdateArgs {
         self.shared.apply(spec)?;
         self.merge.apply(spec, &self.shared.container)?;
         if let Some(replicas) = self.shared.scale.replicas {
-            set_replicas(&mut spec.mode, &spec.name, replicas)?;
+            set_replicas(&mut spec.mode, &spec.name, replicas).map_err(|_| FlagError::NotReplicated)?;
         }
         if let Some(concurrent) = self.shared.scale.max_concurrent {
             spec.mode.replicated_job.as_mut().ok_or(FlagError::MaxConcurrent)?.max_concurrent = Some(concurrent);

@@ -28,7 +28,7 @@ use crate::transport::{Client, registry_auth};
 #[derive(Args, Debug)]
 pub(crate) struct DeployArgs {
     /// Path to a Compose file, or "-" to read from stdin; each is laid over those before it
-    #[arg(short, long, value_name = "strings", required = true)]
+    #[arg(short, long, value_name = "strings", value_delimiter = ',')]
     compose_file: Vec<PathBuf>,
     /// Prune services that are no longer referenced
     #[arg(long)]
@@ -174,7 +174,7 @@ impl Payloads {
             wanted.iter().any(|spec| spec.name == *name) || known.iter().any(|known| known.spec.name == *name)
         };
         match names.into_keys().find(|name| !is_there(name)) {
-            Some(name) => Err(Error::NotFound { kind: kind.choose("secret", "config"), name }),
+            Some(name) => Err(Error::Reference { kind: kind.choose("secret", "config"), name }),
             None => Ok(Self { kind, wanted, known }),
         }
     }
@@ -228,7 +228,7 @@ impl Files {
     fn completed(&self, mut spec: ServiceSpec) -> Result<ServiceSpec, Error> {
         let container = spec.task_template.container_spec.get_or_insert_default();
         let found = |all: &BTreeMap<String, String>, kind, name: &String| {
-            all.get(name).cloned().ok_or_else(|| Error::NotFound { kind, name: name.clone() })
+            all.get(name).cloned().ok_or_else(|| Error::Reference { kind, name: name.clone() })
         };
         for secret in &mut container.secrets {
             secret.secret_id = found(&self.secrets, "secret", &secret.secret_name)?;

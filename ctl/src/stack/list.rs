@@ -62,7 +62,7 @@ pub(super) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error>
     let filters = of_stack(&args.stack);
     let all: Vec<Task> = client.get("/tasks", "list the tasks").filters(&filters).fetch().await?;
     if all.is_empty() {
-        return Err(Error::NotFound { kind: "stack", name: args.stack });
+        return Err(Error::EmptyStack { name: args.stack });
     }
     print(&listed_tasks(client, &args.list, &filters).await?)?;
     Ok(EXIT_DONE)

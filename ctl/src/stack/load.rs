@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use crate::compose::{self, Origin, Stack, StackError};
 use crate::error::{EXIT_DONE, Error};
+use crate::flags::FlagError;
 use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
 use crate::output::console::{note, print};
@@ -14,7 +15,7 @@ use crate::output::console::{note, print};
 #[derive(Args, Debug)]
 pub(crate) struct ConfigArgs {
     /// Path to a Compose file, or "-" to read from stdin; each is laid over those before it
-    #[arg(short, long, value_name = "strings", required = true)]
+    #[arg(short, long, value_name = "strings", value_delimiter = ',')]
     compose_file: Vec<PathBuf>,
     /// Skip interpolation and output only merged config
     #[arg(long)]
@@ -56,6 +57,9 @@ fn folder(files: &[PathBuf]) -> Result<PathBuf, Error> {
 }
 
 fn merged(files: &[PathBuf], with_values: bool) -> Result<Value, Error> {
+    if files.is_empty() {
+        return Err(FlagError::NoComposeFile.into());
+    }
     let mut unset = Vec::new();
     let mut documents = Vec::new();
     for file in files {

@@ -1,6 +1,5 @@
 //! `shoal swarm ca`: the root certificate, and its replacement, watched until every node has followed.
 
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -9,24 +8,26 @@ use shoal_api::types::{ExternalCa, Node, Swarm, SystemInfo};
 use super::command::fetch;
 use super::settings::{Rotation, send};
 use crate::error::Error;
+use crate::flags::FlagError;
 use crate::flags::duration::Nanoseconds;
 use crate::flags::external_ca::ExternalCaFlag;
+use crate::flags::pem::pem_file;
 use crate::output::console::{note, print};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct CaArgs {
     /// Path to the PEM-formatted root CA certificate to use for the new cluster
-    #[arg(long, value_name = "pem-file", requires = "rotate")]
-    ca_cert: Option<PathBuf>,
+    #[arg(long, value_name = "pem-file", value_parser = pem_file)]
+    ca_cert: Option<String>,
     /// Path to the PEM-formatted root CA key to use for the new cluster
-    #[arg(long, value_name = "pem-file", requires_all = ["rotate", "ca_cert"])]
-    ca_key: Option<PathBuf>,
+    #[arg(long, value_name = "pem-file", value_parser = pem_file)]
+    ca_key: Option<String>,
     /// Validity period for node certificates (ns|us|ms|s|m|h) (default 2160h0m0s)
-    #[arg(long, value_name = "duration", requires = "rotate")]
+    #[arg(long, value_name = "duration")]
     cert_expiry: Option<Nanoseconds>,
     /// Specifications of one or more certificate signing endpoints, which sign with the key of --ca-cert
-    #[arg(long, value_name = "external-ca", requires_all = ["rotate", "ca_cert"])]
+    #[arg(long, value_name = "external-ca")]
     external_ca: Vec<ExternalCaFlag>,
     /// Exit immediately instead of waiting for the root rotation to converge
     #[arg(short, long)]
@@ -41,6 +42,7 @@ pub(crate) struct CaArgs {
 
 pub(crate) async fn ca(args: CaArgs, client: &Client) -> Result<(), Error> {
     let swarm = fetch(client).await?;
+    args.check()?;
     if !args.rotate {
         return print_root(&swarm);
     }
@@ -48,12 +50,12 @@ pub(crate) async fn ca(args: CaArgs, client: &Client) -> Result<(), Error> {
     if let Some(expiry) = args.cert_expiry {
         spec.ca_config.node_cert_expiry = expiry.0;
     }
-    match &args.ca_cert {
-        Some(certificate) => spec.ca_config.signing_ca_cert = read(certificate)?,
+    match args.ca_cert {
+        Some(certificate) => spec.ca_config.signing_ca_cert = certificate,
         None => spec.ca_config.force_rotate += 1,
     }
-    if let Some(key) = &args.ca_key {
-        spec.ca_config.signing_ca_key = read(key)?;
+    if let Some(key) = args.ca_key {
+        spec.ca_config.signing_ca_key = key;
     }
     if !args.external_ca.is_empty() {
         let root = &spec.ca_config.signing_ca_cert;
@@ -65,6 +67,22 @@ pub(crate) async fn ca(args: CaArgs, client: &Client) -> Result<(), Error> {
         return Ok(());
     }
     print_root(&wait(client, args.quiet).await?)
+}
+
+impl CaArgs {
+    fn check(&self) -> Result<(), FlagError> {
+        let (certificate, key, external) =
+            (self.ca_cert.is_some(), self.ca_key.is_some(), !self.external_ca.is_empty());
+        let expiry = self.cert_expiry.is_some();
+        let flags = [("ca-cert", certificate), ("ca-key", key), ("cert-expiry", expiry), ("external-ca", external)];
+        match flags.into_iter().find(|(_, is_given)| *is_given) {
+            Some((flag, _)) if !self.rotate => Err(FlagError::NoRotation(flag)),
+            _ if external && !certificate => Err(FlagError::ExternalCaAlone),
+            _ if key && !certificate => Err(FlagError::KeyAlone),
+            _ if certificate && !key && !external => Err(FlagError::NoSigner),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// Waits until every node has a certificate of the new root and trusts it, and says how far it is, and what keeps it from
@@ -93,10 +111,6 @@ async fn wait(client: &Client, quiet: bool) -> Result<Swarm, Error> {
 
 fn print_root(swarm: &Swarm) -> Result<(), Error> {
     print(&format!("{}\n", swarm.cluster.tls_info.trust_root.trim_end()))
-}
-
-fn read(path: &Path) -> Result<String, Error> {
-    std::fs::read_to_string(path).map_err(|source| Error::ReadFile { path: path.to_owned(), source })
 }
 
 /// Nodes that are there follow sooner.

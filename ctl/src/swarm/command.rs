@@ -3,7 +3,7 @@
 use std::io::IsTerminal;
 
 use clap::{Args, Subcommand};
-use shoal_api::types::{Swarm, UnlockRequest};
+use shoal_api::types::{LocalNodeState, Swarm, SystemInfo, UnlockRequest};
 
 use super::backup::{BackupArgs, RestoreArgs, backup, restore};
 use super::ca::{CaArgs, ca};
@@ -92,6 +92,12 @@ async fn leave(args: LeaveArgs, client: &Client) -> Result<(), Error> {
 }
 
 async fn unlock(client: &Client) -> Result<(), Error> {
+    let info: SystemInfo = client.get("/info", "find this node").fetch().await?;
+    match info.swarm.local_node_state {
+        LocalNodeState::Locked => {}
+        LocalNodeState::Inactive => return Err(Error::NoSwarm),
+        _ => return Err(Error::NotLocked),
+    }
     if std::io::stdin().is_terminal() {
         note("Please enter unlock key:");
     }

@@ -5,7 +5,6 @@ use shoal_api::types::SwarmSpec;
 
 use super::command::{fetch, fetch_unlock_key, unlock_text};
 use crate::error::Error;
-use crate::flags::FlagError;
 use crate::flags::duration::Nanoseconds;
 use crate::flags::external_ca::ExternalCaFlag;
 use crate::output::console::{print, print_line};
@@ -75,7 +74,7 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
     let locked = spec.encryption_config.auto_lock_managers;
     spec.encryption_config.auto_lock_managers = args.autolock.unwrap_or(locked);
     if args.autolock.is_none() && spec == swarm.cluster.spec && !args.settings.given() {
-        return Err(FlagError::NothingToChange.into());
+        return print_line("Nothing to change: `shoal swarm update --help` lists the flags.");
     }
     send(client, swarm.cluster.version.index, &spec, Rotation::default()).await?;
     print_line("Swarm updated.")?;

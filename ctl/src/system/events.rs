@@ -32,7 +32,7 @@ pub(crate) struct EventsArgs {
 }
 
 pub(crate) async fn events(args: EventsArgs, client: &Client) -> Result<u8, Error> {
-    let inspection = Inspection::new(args.format.as_deref())?;
+    let inspection = Inspection::new(args.format.as_deref()).map_err(Error::Format)?;
     let now = OffsetDateTime::now_utc();
     let mut call = client.get("/events", ACTION).filters(&to_filters(&args.filter));
     if let Some(since) = &args.since {

@@ -13,7 +13,7 @@ use crate::output::{Inspection, human};
 use crate::transport::Client;
 
 pub(crate) async fn info(args: FormatArgs, client: &Client) -> Result<u8, Error> {
-    let inspection = Inspection::new(args.format.as_deref())?;
+    let inspection = Inspection::new(args.format.as_deref()).map_err(Error::Format)?;
     let answer: Value = client.get("/info", ACTION).fetch().await?;
     if let Inspection::Pretty = inspection {
         let info: SystemInfo =

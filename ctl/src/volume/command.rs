@@ -56,7 +56,7 @@ pub(crate) enum VolumeCommand {
     Update {
         /// "active", "pause" or "drain"
         #[arg(long, value_name = "string", value_parser = word::<NodeAvailability>)]
-        availability: NodeAvailability,
+        availability: Option<NodeAvailability>,
         /// Its name
         volume: String,
     },
@@ -110,11 +110,12 @@ async fn remove(client: &Client, force: bool, names: &[String]) -> Result<(), Er
     Error::all(failures)
 }
 
-async fn update(client: &Client, name: &str, availability: NodeAvailability) -> Result<(), Error> {
+async fn update(client: &Client, name: &str, availability: Option<NodeAvailability>) -> Result<(), Error> {
     let path = format!("/volumes/{name}");
     let found: Volume = client.get(&path, "inspect the volume").fetch().await?;
     // One of the host's own is for the managers to refuse.
     let volume = found.cluster_volume.unwrap_or_default();
+    let availability = availability.unwrap_or(volume.spec.availability);
     let request = VolumeUpdateRequest { spec: Some(ClusterVolumeSpec { availability, ..volume.spec }) };
     let call = client.call(Method::PUT, path, "update the cluster volume");
     call.query("version", volume.version.index.to_string()).json(&request).done().await

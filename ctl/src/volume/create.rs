@@ -7,6 +7,7 @@ use shoal_api::types::{
 };
 
 use crate::error::Error;
+use crate::flags::FlagError;
 use crate::flags::pair::{Pair, PairError, label, to_map};
 use crate::flags::quantity::Bytes;
 use crate::flags::word::word;
@@ -22,10 +23,13 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "list", value_parser = label)]
     label: Vec<Pair>,
     /// Set driver specific options
-    #[arg(short, long, value_name = "map", value_parser = label)]
+    #[arg(short, long, value_name = "map")]
     opt: Vec<Pair>,
     /// Its name; a local one without gets a random one
     volume: Option<String>,
+    /// Its name, as scripts for older clients give it
+    #[arg(long, hide = true)]
+    name: Option<String>,
     #[command(flatten, next_help_heading = "Cluster volumes")]
     cluster: Option<ClusterFlags>,
 }
@@ -48,7 +52,7 @@ struct ClusterFlags {
     #[arg(long, value_name = "string", value_parser = word::<VolumeScope>)]
     scope: Option<VolumeScope>,
     /// A secret of the swarm for the plugin: KEY=SECRET
-    #[arg(long, value_name = "map", value_parser = label)]
+    #[arg(long, value_name = "map")]
     secret: Vec<Pair>,
     /// Tasks that may have it at once: "none" (default), "readonly", "onewriter" or "all"
     #[arg(long, value_name = "string", value_parser = word::<VolumeSharing>)]
@@ -65,8 +69,11 @@ struct ClusterFlags {
 }
 
 pub(super) async fn create(args: CreateArgs, client: &Client) -> Result<(), Error> {
+    if args.volume.is_some() && args.name.is_some() {
+        return Err(FlagError::TwoNames.into());
+    }
     let request = VolumeCreateRequest {
-        name: args.volume.unwrap_or_default(),
+        name: args.volume.or(args.name).unwrap_or_default(),
         driver: args.driver,
         driver_opts: to_map(&args.opt),
         labels: to_map(&args.label),

@@ -172,6 +172,7 @@ fn tables() {
 fn formats() {
     same(&[
         &["service", "ls", "--format", "json"],
+        &["node", "ls", "--format", "json"],
         &["service", "ls", "--format", "{{.Name}} {{.Replicas}} {{.ID}}"],
         &["service", "ls", "--format", r"table {{.Name}}\t{{.Ports}}"],
         &["service", "ps", "--format", "{{.Name}} {{.CurrentState}} {{.Error}}", "web"],

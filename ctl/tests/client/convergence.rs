@@ -230,5 +230,5 @@ fn a_service_that_vanishes_ends_the_watch() {
     });
     let (code, _, err) = told(&fake.shoal(&CREATE));
     assert_eq!(code, Some(1));
-    assert!(err.contains("error response from daemon: service svc1 not found"), "{err}");
+    assert!(err.contains("Error response from daemon: service svc1 not found"), "{err}");
 }

@@ -87,7 +87,7 @@ fn a_terminal_is_raw_bytes() {
     let output = run(&fake, &["-t", "c", "sh"], b"");
     assert_eq!((output.status.code(), output.stdout.as_slice()), (Some(130), &b"\x01raw\r\n"[..]));
     let output = run(&fake, &["-it", "c", "sh"], b"");
-    assert_eq!(output.status.code(), Some(125));
+    assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stderr).starts_with("error: the input device is not a TTY\nhint: "));
 }
 
@@ -124,5 +124,5 @@ fn failures_have_dockers_codes() {
         Value::Null,
     );
     assert_eq!(run(&fake, &["c", "nope"], b"").status.code(), Some(127));
-    assert_eq!(run(&fake, &["c"], b"").status.code(), Some(125));
+    assert_eq!(run(&fake, &["c"], b"").status.code(), Some(1));
 }

@@ -10,4 +10,5 @@ mod foresight;
 mod objects;
 mod output;
 mod recorded;
+mod refusals;
 mod stack;

@@ -472,3 +472,10 @@ fn changing_a_swarm_and_its_nodes() {
         &["node", "promote", "host1"],
     ]);
 }
+
+#[test]
+fn a_gateway_goes_to_the_subnet_that_holds_it() {
+    let arguments = ["network", "create", "--subnet", "10.1.0.0/16,fd00::/64", "--gateway", "fd00::2,10.1.0.2", "n"];
+    let body = recorded(&Fake::start(answer), Path::new(SHOAL), &arguments)[0].json();
+    assert_eq!([0, 1].map(|place| &body["IPAM"]["Config"][place]["Gateway"]), ["10.1.0.2", "fd00::2"]);
+}

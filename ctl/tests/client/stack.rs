@@ -39,3 +39,12 @@ secrets: {s1: {external: true}, s2: {external: true}}
     });
     assert_eq!(ours, theirs);
 }
+
+#[test]
+fn an_orchestrator_may_be_named_and_changes_nothing() {
+    let fake = Fake::start(answer);
+    let plain = fake.shoal(&["stack", "ls"]);
+    assert!(plain.status.success());
+    assert_eq!(fake.shoal(&["stack", "--orchestrator", "swarm", "ls"]), plain);
+    assert_eq!(fake.shoal(&["stack", "ls", "--orchestrator=all"]), plain);
+}

@@ -79,7 +79,7 @@ fn bad_values_name_the_flag_and_what_helps() {
     refused(&["--pull", "10"], 125, &["--pull", "5s"]);
     refused(&["--kill-by", "rack"], 1, &["'rack'", "node.labels.NAME"]);
     let absent = simulate(&["absent.yml"]);
-    assert!(absent.code == 1 && absent.err.contains("failed to read absent.yml"), "{}", absent.err);
+    assert!(absent.code == 1 && absent.err.contains("open absent.yml: no such file"), "{}", absent.err);
 }
 
 #[test]

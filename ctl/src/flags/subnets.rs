@@ -1,0 +1,97 @@
+//! The addresses of a new network: each range, gateway and spared address goes to the subnet that holds it.
+
+use std::net::IpAddr;
+
+use clap::Args;
+use shoal_api::types::IpamConfig;
+
+use super::network_address::cidr;
+use super::pair::{Pair, to_map};
+
+#[derive(Args, Debug)]
+pub(crate) struct SubnetFlags {
+    /// Subnet in CIDR format that represents a network segment; repeatable
+    #[arg(long, value_name = "strings", value_delimiter = ',')]
+    subnet: Vec<String>,
+    /// IPv4 or IPv6 gateway for a subnet
+    #[arg(long, value_name = "strings", value_delimiter = ',')]
+    gateway: Vec<String>,
+    /// Allocate container addresses from a part of a subnet
+    #[arg(long, value_name = "strings", value_delimiter = ',')]
+    ip_range: Vec<String>,
+    /// Addresses that containers do not get by themselves ("name=address")
+    #[arg(long, value_name = "map")]
+    aux_address: Vec<Pair>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SubnetError {
+    #[error("every ip-range or gateway must have a corresponding subnet")]
+    TooFew,
+    #[error("invalid subnet: invalid CIDR address: {0}")]
+    Form(String),
+    #[error("multiple overlapping subnet configuration is not supported")]
+    Overlap,
+    #[error("no matching subnet for {0} {1}")]
+    Outside(&'static str, String),
+    #[error("cannot configure multiple ranges ({second}, {first}) on the same subnet ({subnet})")]
+    Ranges { first: String, second: String, subnet: String },
+    #[error("cannot configure multiple gateways ({second}, {first}) for the same subnet ({subnet})")]
+    Gateways { first: String, second: String, subnet: String },
+}
+
+impl SubnetFlags {
+    pub(crate) fn into_configs(self) -> Result<Vec<IpamConfig>, SubnetError> {
+        if self.subnet.len() < self.gateway.len().max(self.ip_range.len()) {
+            return Err(SubnetError::TooFew);
+        }
+        let mut configs: Vec<IpamConfig> = Vec::new();
+        for subnet in self.subnet {
+            if cidr(&subnet).is_none() {
+                return Err(SubnetError::Form(subnet));
+            }
+            if configs.iter().any(|other| holds(&other.subnet, &subnet) || holds(&subnet, &other.subnet)) {
+                return Err(SubnetError::Overlap);
+            }
+            configs.push(IpamConfig { subnet, ..IpamConfig::default() });
+        }
+        for range in self.ip_range {
+            let IpamConfig { subnet, ip_range, .. } = holder(&mut configs, "range", &range)?;
+            if !ip_range.is_empty() {
+                return Err(SubnetError::Ranges { first: ip_range.clone(), second: range, subnet: subnet.clone() });
+            }
+            *ip_range = range;
+        }
+        for address in self.gateway {
+            let IpamConfig { subnet, gateway, .. } = holder(&mut configs, "gateway", &address)?;
+            if !gateway.is_empty() {
+                return Err(SubnetError::Gateways { first: gateway.clone(), second: address, subnet: subnet.clone() });
+            }
+            *gateway = address;
+        }
+        for (name, address) in to_map(&self.aux_address) {
+            holder(&mut configs, "aux-address", &address)?.auxiliary_addresses.insert(name, address);
+        }
+        Ok(configs)
+    }
+}
+
+fn holder<'a>(
+    configs: &'a mut [IpamConfig],
+    kind: &'static str,
+    part: &str,
+) -> Result<&'a mut IpamConfig, SubnetError> {
+    let found = configs.iter_mut().find(|config| holds(&config.subnet, part));
+    found.ok_or_else(|| SubnetError::Outside(kind, part.to_owned()))
+}
+
+/// Whether an address, or the first of a range, is in the subnet.
+fn holds(subnet: &str, part: &str) -> bool {
+    let Some((base, length)) = cidr(subnet) else { return false };
+    let shared_bits = match (base, part.split('/').next().unwrap_or(part).parse()) {
+        (IpAddr::V4(base), Ok(IpAddr::V4(address))) => (base.to_bits() ^ address.to_bits()).leading_zeros(),
+        (IpAddr::V6(base), Ok(IpAddr::V6(address))) => (base.to_bits() ^ address.to_bits()).leading_zeros(),
+        _ => return false,
+    };
+    shared_bits >= length
+}
