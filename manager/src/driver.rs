@@ -221,6 +221,10 @@ impl Driver {
                 // Fails only when the caller waits no longer.
                 let _ = reply.send(self.standing(node));
             }
+            Message::Node { node, reply } => {
+                // Fails only when the caller waits no longer.
+                let _ = reply.send(self.core.tables().node(node).cloned());
+            }
             Message::HasToRemove { request, reply } => {
                 // Fails only when the caller waits no longer.
                 let _ = reply.send(has_to_remove(self.core.tables(), &request));
@@ -250,11 +254,7 @@ impl Driver {
         let tables = self.core.tables();
         let role = tables.certificate_role(node)?;
         let node = tables.node(node)?;
-        Some(Standing {
-            role,
-            certificate_since: node.description.certificate.since,
-            was_heard: !node.status.address.is_empty(),
-        })
+        Some(Standing { role, certificate_since: node.description.certificate.since })
     }
 
     fn take_event(&mut self, event: PeerEvent, inputs: &mut Vec<Input>) {

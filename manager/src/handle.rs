@@ -13,8 +13,8 @@ use shoal_manager_core::{Answer, ChangeSet, Leadership, Member, removed};
 use shoal_proto::codec::encode;
 use shoal_proto::grpc::{LeaveRequest, LogsWanted, LogsWantedOfNode};
 use shoal_proto::model::{
-    ClusterId, ControlError, ControlErrorKind, ControlReply, ControlRequest, LogOptions, LogRequest, LogTarget, NodeId,
-    Reachability, ServiceId,
+    ClusterId, ControlError, ControlErrorKind, ControlReply, ControlRequest, LogOptions, LogRequest, LogTarget, Node,
+    NodeId, Reachability, ServiceId,
 };
 use tokio::sync::{broadcast, watch};
 use tokio::time::{sleep, timeout};
@@ -126,7 +126,12 @@ impl ManagerHandle {
     /// Whether a node has ever had a session with this swarm, as far as this manager knows. Those that a backup names have
     /// had none with what was restored from it.
     pub async fn has_heard(&self, node: NodeId) -> bool {
-        matches!(self.0.mailbox.standing(node).await, Ok(Some(standing)) if standing.was_heard)
+        self.known_node(node).await.is_some_and(|node| !node.status.address.is_empty())
+    }
+
+    /// A node as this manager knows it, also while nobody leads.
+    pub async fn known_node(&self, node: NodeId) -> Option<Arc<Node>> {
+        self.0.mailbox.node(node).await.ok().flatten()
     }
 
     /// The tables as a whole, with all that was acknowledged before: for a backup.
@@ -423,6 +428,11 @@ impl ManagerHandle {
                     error
                 }
             };
+            if self.0.mailbox.has_stopped() {
+                let text =
+                    "This node is not a swarm manager any longer, or its manager has stopped: ask another manager.";
+                return Err(Refused { refusal: unavailable(text), lost });
+            }
             let patience = leaderless.map_or(until, |since| until.min(since + LEADER_WAIT));
             if Instant::now() + CALL_RETRY >= patience {
                 return Err(Refused { refusal: error, lost });

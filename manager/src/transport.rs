@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use shoal_manager_core::store::Image;
-use shoal_manager_core::{Member, SnapshotOutcome};
+use shoal_manager_core::{AddressBook, Member, SnapshotOutcome};
 use shoal_proto::model::{NodeId, Timestamp};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -49,24 +49,13 @@ pub(crate) struct OutgoingSnapshot {
 /// The other managers, by their numbers in the consensus.
 #[derive(Debug)]
 pub(crate) struct Peers {
-    own: Member,
     connector: ManagerConnector,
     /// Where the actors run: neither on the driver's thread, whose disk they should not wait for, nor among workers' calls.
     runtime: Handle,
     events: mpsc::Sender<PeerEvent>,
     peers: BTreeMap<u64, PeerHandle>,
-    /// As the log has them.
-    members: Vec<Member>,
-    /// Who called that the log does not tell of yet, or not from there.
-    learned: BTreeMap<u64, Learned>,
+    book: AddressBook,
     certificates: Certificates,
-}
-
-#[derive(Debug)]
-struct Learned {
-    member: Member,
-    /// What the log said then: whatever it says next is newer, unless the member still answers here.
-    instead_of: Option<String>,
 }
 
 /// Since when each member has its certificate, as the log tells it.
@@ -95,8 +84,7 @@ impl Peers {
     pub(crate) fn new(own: Member, tls: &NodeTls, runtime: Handle, events: mpsc::Sender<PeerEvent>) -> Self {
         let certificates = Certificates { since: Arc::default(), clock: tls.clock.clone() };
         let connector = ManagerConnector::new(&tls.returning);
-        let (peers, learned) = (BTreeMap::new(), BTreeMap::new());
-        Self { own, connector, certificates, runtime, events, peers, members: Vec::new(), learned }
+        Self { book: AddressBook::new(own), connector, certificates, runtime, events, peers: BTreeMap::new() }
     }
 
     /// Connections made from now on are to holders of these certificates, or of newer ones.
@@ -106,50 +94,28 @@ impl Peers {
 
     /// Makes the peers those of `members`: new ones are connected to, changed ones anew, the others are let go.
     pub(crate) fn set_members(&mut self, members: &[Member], reachable: &BTreeSet<u64>) {
-        self.members = members.to_vec();
-        self.learned.retain(|id, learned| {
-            let logged = address_of(members, *id);
-            // A new leader commits what the last one left, which may be an address of before.
-            if reachable.contains(id) && logged.is_some_and(|logged| logged != learned.member.address) {
-                learned.instead_of = logged.map(str::to_owned);
-            }
-            logged == learned.instead_of.as_deref()
-        });
-        let others = members.iter().filter(|member| member.raft_id != self.own.raft_id);
-        let learned = self.learned.values().map(|learned| &learned.member);
-        let wanted: BTreeMap<u64, Member> =
-            others.chain(learned).map(|member| (member.raft_id, member.clone())).collect();
-        self.peers.retain(|id, peer| wanted.get(id) == Some(&peer.member));
-        wanted.into_values().for_each(|member| self.connect(member));
+        self.book.set_members(members, reachable);
+        self.follow_book();
     }
 
-    /// Takes note of where a peer is. The log tells it too, but not to a member that has not caught up, and not before
-    /// there is a leader who knows it.
+    /// A peer has called, or was found.
     pub(crate) fn learn(&mut self, sender: Member) {
-        let known = self.members.iter().find(|member| member.raft_id == sender.raft_id);
-        let is_another_s = known.is_some_and(|known| known.node != sender.node);
-        if sender.raft_id == self.own.raft_id || is_another_s {
-            return;
-        }
-        if known.is_some_and(|known| known.address == sender.address) {
-            self.learned.remove(&sender.raft_id);
-        } else {
-            let instead_of = known.map(|known| known.address.clone());
-            self.learned.insert(sender.raft_id, Learned { member: sender.clone(), instead_of });
-        }
-        self.connect(sender);
+        self.book.learn(sender);
+        self.follow_book();
     }
 
-    /// Members that are not where the log has them, perhaps this one: a leader puts it right.
+    /// See [`AddressBook::moved`].
     pub(crate) fn moved(&self) -> impl Iterator<Item = &Member> {
-        let own = address_of(&self.members, self.own.raft_id).is_some_and(|logged| logged != self.own.address);
-        let others = self.learned.values().filter(|learned| learned.instead_of.is_some());
-        others.map(|learned| &learned.member).chain(own.then_some(&self.own))
+        self.book.moved()
     }
 
-    fn connect(&mut self, member: Member) {
-        if self.peers.get(&member.raft_id).is_none_or(|peer| peer.member != member) {
-            self.peers.insert(member.raft_id, self.start(member));
+    fn follow_book(&mut self) {
+        let wanted = self.book.others();
+        self.peers.retain(|id, peer| wanted.get(id) == Some(&&peer.member));
+        for (id, member) in wanted {
+            if !self.peers.contains_key(&id) {
+                self.peers.insert(id, self.start(member.clone()));
+            }
         }
     }
 
@@ -174,7 +140,7 @@ impl Peers {
         let stop = CancellationToken::new();
         let peer = Peer {
             member: member.clone(),
-            own: self.own.clone(),
+            own: self.book.own.clone(),
             connector: self.connector.clone(),
             certificates: self.certificates.clone(),
             messages: message_queue,
@@ -191,10 +157,6 @@ impl Peers {
         self.runtime.spawn(stop.clone().run_until_cancelled_owned(install.run()));
         PeerHandle { member, messages, snapshots, stop }
     }
-}
-
-fn address_of(members: &[Member], id: u64) -> Option<&str> {
-    members.iter().find(|member| member.raft_id == id).map(|member| member.address.as_str())
 }
 
 impl Drop for PeerHandle {

@@ -1,8 +1,8 @@
 //! What happened in the swarm lately, for those who watch it through this host's API.
 //!
 //! [`SwarmEvents`] follows this host's manager, for as long as it has one, whichever it is at the time, and notes what happens
-//! in files beside a broadcast. Every manager applies the same log, so that the same events come from each; a worker has
-//! none. Events of tasks have files of their own: there are many, and they must not push out the rest.
+//! in files beside a broadcast. Every manager applies the same log, so that the same events come from each, but for who leads
+//! and who is in reach; a worker has none. Events of tasks have files of their own: there are many, and they must not push out the rest.
 //!
 //! Invariant: no entry of the log is told twice, though a manager that starts again goes through the last of them anew.
 
@@ -13,11 +13,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::{fs, io};
 
 use shoal_api::types::EventMessage;
-use shoal_manager::{ChangeSet, ManagerHandle};
+use shoal_manager::{LocalStatus, ManagerHandle};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
-use crate::docker::{TASK_EVENT, swarm_events};
+use crate::docker::{TASK_EVENT, manager_event, swarm_events};
 use crate::limits::{EVENT_AHEAD_NANOS_MAX, EVENTS_BEHIND, SWARM_EVENT_BYTES, TASK_EVENT_BYTES};
 use crate::swarm::{SwarmHandle, now};
 use archive::{Archive, Past, Record};
@@ -58,6 +58,8 @@ struct Archives {
     tasks: Archive,
     /// The last entry of the log that was told.
     told: u64,
+    /// The time of the last event, in nanoseconds since 1970.
+    told_at: i64,
 }
 
 impl SwarmEvents {
@@ -72,32 +74,39 @@ impl SwarmEvents {
     /// Follows until the swarm's actor ends.
     pub async fn run(self) {
         let mut view = self.swarm.watch();
-        let mut last = 0;
-        let mut manager: Option<ManagerHandle> = None;
-        let mut changes: Option<broadcast::Receiver<Arc<ChangeSet>>> = None;
         loop {
-            let present = view.borrow_and_update().manager.clone();
-            if !same(manager.as_ref(), present.as_ref()) {
-                changes = present.as_ref().map(ManagerHandle::subscribe_changes);
-                if let Some(present) = &present {
-                    self.board.turn_to(&self.folder, present.local_status().raft_id);
+            let manager = view.borrow_and_update().manager.clone();
+            let followed = async {
+                if let Some(manager) = &manager {
+                    self.follow(manager).await;
                 }
-                manager = present;
+                std::future::pending().await
+            };
+            let is_over = tokio::select! {
+                next = view.wait_for(|view| !same(manager.as_ref(), view.manager.as_ref())) => next.is_err(),
+                never = followed => never,
+            };
+            if is_over {
+                return;
             }
+        }
+    }
+
+    /// Until the manager ends.
+    async fn follow(&self, manager: &ManagerHandle) {
+        let (mut changes, mut status) = (manager.subscribe_changes(), manager.local_status());
+        self.board.turn_to(&self.folder, status.raft_id);
+        loop {
             tokio::select! {
-                changed = view.changed() => if changed.is_err() {
-                    return;
-                },
-                heard = next(&mut changes) => match heard {
-                    Ok(set) => {
-                        let mut events = swarm_events(&set, now());
-                        events.iter_mut().for_each(|event| last = stamp(event, last, now().0));
-                        self.board.publish(set.index, events);
-                    }
+                heard = changes.recv() => match heard {
+                    Ok(set) => self.board.publish(Some(set.index), swarm_events(&set, now())),
                     Err(RecvError::Lagged(missed)) => tracing::warn!(missed, "changes of the swarm were missed as events"),
-                    // The manager has ended; the view will show what follows.
-                    Err(RecvError::Closed) => changes = None,
+                    Err(RecvError::Closed) => return,
                 },
+                Some(next) = manager.wait_for_status(|next| *next != status) => {
+                    self.board.publish(None, manager_events(manager, [&status, &next]).await);
+                    status = next;
+                }
             }
         }
     }
@@ -133,14 +142,16 @@ impl EventBoard {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner).archives = archives.ok();
     }
 
-    fn publish(&self, index: u64, events: Vec<EventMessage>) {
+    /// `index`: of the log's entry that they come from, if they do.
+    fn publish(&self, index: Option<u64>, mut events: Vec<EventMessage>) {
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(archives) = &mut shared.archives {
-            if index <= archives.told {
+            if index.is_some_and(|index| index <= archives.told) {
                 return;
             }
-            archives.told = index;
-            if let Err(error) = archives.append(index, &events) {
+            archives.told = index.unwrap_or(archives.told);
+            events.iter_mut().for_each(|event| archives.told_at = stamp(event, archives.told_at, now().0));
+            if let Err(error) = archives.append(archives.told, &events) {
                 tracing::warn!(%error, "events of the swarm were not kept");
             }
         }
@@ -169,11 +180,11 @@ impl Archives {
         fs::create_dir_all(&own)?;
         let objects = Archive::open(&own.join("objects"), SWARM_EVENT_BYTES)?;
         let tasks = Archive::open(&own.join("tasks"), TASK_EVENT_BYTES)?;
-        let mut told = 0;
-        for archive in [&objects, &tasks] {
-            told = archive.past()?.records().map(|record| record.index).fold(told, u64::max);
+        let (mut told, mut told_at) = (0, 0);
+        for record in objects.past()?.records().chain(tasks.past()?.records()) {
+            (told, told_at) = (told.max(record.index), told_at.max(record.event.time_nano));
         }
-        Ok(Self { objects, tasks, told })
+        Ok(Self { objects, tasks, told, told_at })
     }
 
     fn append(&mut self, index: u64, events: &[EventMessage]) -> io::Result<()> {
@@ -198,12 +209,18 @@ fn stamp(event: &mut EventMessage, last: i64, now: i64) -> i64 {
     event.time_nano
 }
 
-/// The next change; for ever none where there is no manager.
-async fn next(changes: &mut Option<broadcast::Receiver<Arc<ChangeSet>>>) -> Result<Arc<ChangeSet>, RecvError> {
-    match changes {
-        Some(changes) => changes.recv().await,
-        None => std::future::pending().await,
+/// Who has gained or lost the leadership, or the connection.
+async fn manager_events(manager: &ManagerHandle, [before, after]: [&LocalStatus; 2]) -> Vec<EventMessage> {
+    let mut events = Vec::new();
+    for is in &after.members {
+        if let Some(was) = before.members.iter().find(|was| was.member.node == is.member.node)
+            && (was.is_leader, was.reachability) != (is.is_leader, is.reachability)
+            && let Some(node) = manager.known_node(is.member.node).await
+        {
+            events.push(manager_event(&node, [was, is], now()));
+        }
     }
+    events
 }
 
 fn same(one: Option<&ManagerHandle>, other: Option<&ManagerHandle>) -> bool {
@@ -241,23 +258,25 @@ mod tests {
         let event =
             |kind: &str, time: i64| EventMessage { kind: kind.to_owned(), time_nano: time, ..EventMessage::default() };
         let board = start(1);
-        board.publish(7, vec![event("service", 1), event(TASK_EVENT, 2)]);
-        board.publish(8, vec![event(TASK_EVENT, 3)]);
+        board.publish(Some(7), vec![event("service", 1), event(TASK_EVENT, 2)]);
+        board.publish(Some(8), vec![event(TASK_EVENT, 3)]);
         let (past, mut live) = board.subscribe().unwrap().since(2);
         assert_eq!(past, [event(TASK_EVENT, 2), event(TASK_EVENT, 3)]);
 
-        board.publish(8, vec![event("node", 4)]);
-        board.publish(9, vec![event("node", 5)]);
+        board.publish(Some(8), vec![event("node", 4)]);
+        board.publish(Some(9), vec![event("node", 5)]);
         assert_eq!(live.recv().await.unwrap(), event("node", 5), "an entry is told once");
 
         let board = start(1);
-        board.publish(9, vec![event("node", 6)]);
+        board.publish(Some(9), vec![event("node", 6)]);
         let times = |board: &EventBoard| -> Vec<i64> {
             board.subscribe().unwrap().since(0).0.iter().map(|event| event.time_nano).collect()
         };
         assert_eq!(times(&board), [1, 5, 2, 3], "nor again after a restart");
+        board.publish(None, vec![event("node", 4)]);
+        assert_eq!(times(&board), [1, 5, 6, 2, 3], "and times go on from the last");
         let board = start(2);
-        board.publish(3, vec![event("node", 7)]);
+        board.publish(Some(3), vec![event("node", 7)]);
         assert_eq!(times(&board), [7]);
     }
 }

@@ -46,6 +46,12 @@ impl Allowance {
         Self(1 << 20)
     }
 
+    /// For one name, of which a leader makes thousands at once.
+    #[must_use]
+    pub fn of_name() -> Self {
+        Self(1 << 12)
+    }
+
     /// For one secret or config: the largest, with some others in it.
     #[must_use]
     pub fn of_payload() -> Self {

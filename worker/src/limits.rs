@@ -48,6 +48,9 @@ pub(crate) const REMOVED_RETRY: (Duration, Duration) = (Duration::from_secs(1), 
 pub(crate) const REDIRECTS_MAX: u32 = 3;
 /// For all tasks to end after the swarm is left: a usual grace period, and time to clean up.
 pub(crate) const LEAVE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The longest grace that tasks of a host have which leaves: swarm mode gives none, and others take their places after three seconds.
+pub(crate) const LEAVE_GRACE: Duration = Duration::from_secs(2);
 /// Without a session before the managers are looked for elsewhere: an election and a restart of all of them fit in.
 pub(crate) const SILENCE_LONG: Duration = Duration::from_secs(4);
 /// Managers that are remembered: more than any swarm has.
@@ -113,6 +116,16 @@ pub(crate) const PATH_MTU_IPV6_V6: u16 = 1350;
 pub(crate) const SUMS_EVERY: u64 = 10;
 /// Rounds in which a checksum may be lost alone: a card that writes wrong ones is known within five seconds.
 pub(crate) const SUMS_MISSED: u64 = 2;
+/// Beats from one round of trials of TCP to the next.
+pub(crate) const STREAMS_EVERY: u64 = 20;
+/// Trials in a row that fail before that is said: within eight seconds.
+pub(crate) const STREAMS_FAILED: u32 = 3;
+/// How long one may take: a segment that was lost by chance is sent again by then.
+pub(crate) const STREAM_PATIENCE: Duration = Duration::from_millis(1500);
+/// Bytes of one: more than a jumbo frame, so that the card has to cut.
+pub(crate) const STREAM_BYTES: usize = 10_000;
+/// Trials of others that are answered at once: twice as many as may probe this host.
+pub(crate) const STREAMS_SERVED: usize = 64;
 /// From an attempt to open the probes' sockets to the next: a network that is made anew stands again by then.
 pub(crate) const PROBE_REOPEN: Duration = Duration::from_secs(1);
 /// Frames taken before others have their turn: the probes of a second from all who may probe this host.

@@ -3,18 +3,19 @@
 //!
 //! Probes are frames on the routing mesh's network: they go through the tunnel as connections to tasks do, and past every
 //! filter of the hosts. `frame` knows their form, `pulse` counts who answered, `path_mtu` finds how long packets may be, `sums`
-//! whether their checksums arrive right; here is the actor that owns the sockets and the time, and tells the kernel what
+//! whether their checksums arrive right, `streams` whether TCP passes; here is the actor that owns the sockets and the time, and tells the kernel what
 //! paths take. Leaves what follows from silence to the worker core. Invariant: while there are hosts to ask, the sockets are
 //! open, or are tried again.
 
 mod frame;
 mod path_mtu;
 mod pulse;
+mod streams;
 mod sums;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 
 use nix::libc::{ENETDOWN, ENODEV, ENXIO};
@@ -25,11 +26,12 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use crate::limits::{PROBE_FRAMES_A_TURN, PROBE_PERIOD, PROBE_REOPEN, SUMS_EVERY};
+use crate::limits::{PROBE_FRAMES_A_TURN, PROBE_PERIOD, PROBE_REOPEN, STREAMS_EVERY, SUMS_EVERY};
 use crate::network::{FrameSocket, MacAddress, Networks, PathSocket, ProbeSockets, SumSocket};
 use frame::{Frame, FrameKind};
 use path_mtu::{Destination, PathMtus, PathStep};
 use pulse::Pulse;
+use streams::Streams;
 use sums::Sums;
 
 /// The prober of this host, from outside.
@@ -76,6 +78,7 @@ struct Sockets {
     frames: AsyncFd<FrameSocket>,
     path: PathSocket,
     sums: Option<AsyncFd<SumSocket>>,
+    streams: Option<Streams>,
 }
 
 impl Prober {
@@ -135,7 +138,10 @@ impl Actor {
             }
             let (silent, narrow, garbled) = (self.pulse.silent(), self.path_mtus.narrow(), self.sums.garbled());
             let (unsealed, taken) = (self.unsealed(), self.taken.borrow().clone());
-            let faults = PathFaults { silent, narrow, garbled, unsealed, filtered: *self.filtered.borrow(), taken };
+            let streams = self.sockets.as_ref().and_then(|sockets| sockets.streams.as_ref());
+            let stalled = streams.map(Streams::stalled).unwrap_or_default();
+            let faults =
+                PathFaults { silent, narrow, garbled, stalled, unsealed, filtered: *self.filtered.borrow(), taken };
             if faults != self.told {
                 self.told.clone_from(&faults);
                 if self.inputs.send(Input::PathFaults(faults)).await.is_err() {
@@ -161,16 +167,15 @@ impl Actor {
         if has_moved || self.sockets.as_ref().is_some_and(|sockets| Some(sockets.network) != network) {
             self.sockets = None;
         }
-        let watched = || hosts.iter().filter(|(_, host)| host.watched).map(|(node, host)| (*node, host.address));
-        self.pulse.set_hosts(watched().map(|(node, address)| (node, MacAddress::of(address))).collect());
-        self.sums.set_hosts(watched());
+        self.pulse.set_hosts(watched(&hosts).map(|(node, address)| (node, MacAddress::of(address))).collect());
+        self.sums.set_hosts(watched(&hosts));
         let destination = |host: &ProbedHost| Destination { host: host.host, mac: MacAddress::of(host.address) };
         self.path_mtus.set_hosts(hosts.iter().map(|(node, host)| (*node, destination(host))));
     }
 
     async fn beat(&mut self) {
         self.open().await;
-        let Some(Sockets { frames, path, sums, .. }) = &self.sockets else { return };
+        let Some(Sockets { frames, path, sums, streams, .. }) = &mut self.sockets else { return };
         // What could not be sent is not answered.
         for (to, frame) in self.pulse.beat(Instant::now().into_std()) {
             if let Err(error) = frames.get_ref().send(to, &frame.encode()) {
@@ -196,9 +201,12 @@ impl Actor {
             }
         }
         self.beats += 1;
+        if let Some(streams) = streams.as_mut().filter(|_| self.beats.is_multiple_of(STREAMS_EVERY)) {
+            streams.round(&watched(&self.wish.borrow().hosts).collect());
+        }
         let Some(sums) = sums.as_ref().filter(|_| self.beats.is_multiple_of(SUMS_EVERY)) else { return };
         for (to, frame, is_summed) in self.sums.round() {
-            if let Err(error) = sums.get_ref().send(to, &frame.encode(), is_summed) {
+            if let Err(error) = sums.get_ref().send(sums.get_ref().of_host(to), &frame.encode(), is_summed) {
                 tracing::trace!(%to, is_summed, %error, "a probe was not sent");
             }
         }
@@ -256,12 +264,12 @@ impl Actor {
     }
 
     /// The same with datagrams. Answers bear no checksum: each host tries its own card.
-    fn take_summed(&mut self, received: io::Result<Vec<(Frame, IpAddr)>>) {
+    fn take_summed(&mut self, received: io::Result<Vec<(Frame, SocketAddr)>>) {
         let Some(Sockets { sums: Some(socket), .. }) = &self.sockets else { return };
         // An error is that of a datagram sent before, and is told once.
         for (frame, from) in received.unwrap_or_default() {
             if frame.kind == FrameKind::Answer {
-                self.sums.answered(from, &frame);
+                self.sums.answered(from.ip(), &frame);
             } else if let Err(error) =
                 socket.get_ref().send(from, &Frame { kind: FrameKind::Answer, ..frame }.encode(), false)
             {
@@ -273,9 +281,15 @@ impl Actor {
 
 impl Sockets {
     fn watch(network: NetworkId, opened: ProbeSockets) -> io::Result<Self> {
-        let ProbeSockets { frames, path, sums } = opened;
-        Ok(Self { network, frames: frames.watched()?, path, sums: sums.map(SumSocket::watched).transpose()? })
+        let ProbeSockets { frames, path, sums, streams } = opened;
+        let streams = streams.map(Streams::spawn).transpose()?;
+        Ok(Self { network, frames: frames.watched()?, path, sums: sums.map(SumSocket::watched).transpose()?, streams })
     }
+}
+
+/// The hosts that are asked all the time, by their addresses on the network.
+fn watched(hosts: &BTreeMap<NodeId, ProbedHost>) -> impl Iterator<Item = (NodeId, IpAddr)> {
+    hosts.iter().filter(|(_, host)| host.watched).map(|(node, host)| (*node, host.address))
 }
 
 /// Whether a socket's link is gone. Whichever call comes first hears of it, and only that one.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use shoal_api::types::{Node, Task, TaskState};
+use shoal_api::types::{Node, NodeState, Task, TaskState};
 use tokio::time::{Instant, sleep};
 
 use crate::error::Error;
@@ -53,7 +53,10 @@ async fn look(client: &Client, id: &str) -> Result<Look, Error> {
     let node: Node = client.get(format!("/nodes/{id}"), "inspect the node").fetch().await?;
     let on_node = Filters::from([("node".to_owned(), [(id.to_owned(), true)].into())]);
     let tasks: Vec<Task> = client.get("/tasks", "list the tasks").filters(&on_node).fetch().await?;
-    let is_left = |task: &Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
+    // A node that is down never says that they have stopped.
+    let is_given_up = |task: &Task| node.status.state == NodeState::Down && task.desired_state > TaskState::Complete;
+    let is_left =
+        |task: &Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state) && !is_given_up(task);
     let left: Vec<Task> = tasks.into_iter().filter(is_left).collect();
     // Tasks of a service that was removed are about to stop, and the service is none to ask for.
     let wanted = left.iter().filter(|task| task.desired_state <= TaskState::Running);

@@ -58,7 +58,8 @@ fn update(act: &SimulatedAct) -> String {
         let lasts = if service.update_lasts > 0 { time(service.update_lasts) } else { "-".to_owned() };
         let ends = match (service.update.as_str(), service.update_lasts) {
             ("", _) => "a job: its next run has the new image".to_owned(),
-            (state, 0) => format!("{state}, and does not end"),
+            // Why its tasks wait has a table of its own.
+            (state, 0) => format!("{}, and does not end", state.split(';').next().unwrap_or(state)),
             (state, _) => state.to_owned(),
         };
         vec![service.name.clone(), missing(service), lasts, ends]

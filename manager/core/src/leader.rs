@@ -11,6 +11,7 @@ mod foresight;
 mod leases;
 mod majority;
 mod membership;
+mod pace;
 mod passes;
 mod proposals;
 mod requests;
@@ -36,12 +37,13 @@ use crate::random::Random;
 use crate::replica::Replica;
 use crate::store::{Draft, Sealed, Tables};
 use crate::{Answer, CloseReason, Output, RequestId};
-use barrier::Barrier;
+use barrier::{Awaited, Barrier};
 use clock::Clock;
 use foresight::Looks;
 use leases::Leases;
 use majority::Majority;
 use membership::MemberWish;
+use pace::Pace;
 use proposals::Inflight;
 use silences::Silences;
 
@@ -76,6 +78,7 @@ pub(crate) struct Reign {
     sweeps: bool,
     /// What was looked at since the inputs of this call were taken.
     effort: usize,
+    pace: Pace,
     memory: Memory,
     cursor: Cursor,
     silences: Silences,
@@ -103,9 +106,10 @@ enum PendingAnswer {
     Joined {
         raft_id: u64,
     },
-    /// Once no host leads connections to it any more.
-    Removed {
+    /// Once every host leads connections to the service as the tables say.
+    Shown {
         service: ServiceId,
+        change: Awaited,
     },
 }
 
@@ -146,6 +150,7 @@ impl Reign {
             sweep: Sweep::Done,
             sweeps: false,
             effort: 0,
+            pace: Pace::default(),
             dispatcher: Dispatcher::new(tables),
             leases: Leases::new(now),
             majority: Majority::default(),
@@ -191,7 +196,7 @@ impl Reign {
             index,
         });
         let mut outputs: Vec<Output> = replies.collect();
-        outputs.extend(self.barriers.into_iter().map(|barrier| barrier.answer(index, Vec::new())));
+        outputs.extend(self.barriers.into_iter().map(|barrier| barrier.answer(index, None)));
         outputs.append(&mut self.silenced);
         outputs.extend(self.dispatcher.close_all(CloseReason::NotLeader));
         outputs

@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod address_book;
 mod admit;
 mod config;
 mod control;
@@ -32,6 +33,7 @@ mod replica;
 pub mod schedule;
 pub mod store;
 
+pub use address_book::AddressBook;
 pub use admit::{WATCH_IMAGE, watch_interval};
 pub use config::{PlaneConfig, RestoreError, Restored};
 pub use control::{has_to_remove, removed};

@@ -132,6 +132,23 @@ pub const TOLD_TOGETHER: Duration = Duration::from_millis(500);
 /// What performing a step counts for in [`TURN_WORK`].
 pub const STEP_WORK: usize = 10;
 
+/// A look at one service that is so much work takes several milliseconds: requests would feel it.
+pub const HEAVY_WORK: usize = TURN_WORK / 4;
+
+/// How long a service rests after such a look while requests come, for each unit of work. It then has about a sixth of the
+/// managers' time, and grows by four thousand tasks a second.
+pub const REST_A_WORK: Duration = Duration::from_micros(20);
+
+/// The longest such rest: less than a failed task waits for its successor by default.
+pub const REST_MAX: Duration = Duration::from_secs(2);
+
+/// Tasks of one service that were refused a node or an address, beyond which no more are made. Each is tried again whenever
+/// anything is freed, and more of them would say nothing new.
+pub const REFUSED_TASKS_MAX: usize = 2_000;
+
+/// Slots that one plan takes from a service: more than others hold, because all are ranked for each.
+pub const SLOTS_REMOVED_AT_ONCE: usize = 5 * PLAN_STEPS;
+
 /// Tasks that a look at everything takes up at each tick: in 5 ms. A million tasks take a minute and a half.
 pub const SWEEP_WORK: usize = 1_000;
 
@@ -182,7 +199,8 @@ pub const LEFT_BEHIND_NAMES: usize = 3;
 /// nobody.
 pub const REBALANCED_AT_ONCE: usize = 5;
 
-/// How long a node has been ready before tasks move there to stand better: one that comes and goes gets none.
+/// How long a node has been ready before tasks move there to stand better: one that comes and goes gets none. A service
+/// rests at least as long after a move that failed.
 pub const REBALANCE_REST: Duration = Duration::from_secs(10);
 
 /// Failures of a service's tasks on a node within [`FAILURE_WINDOW`] that make other nodes come first.
@@ -271,8 +289,8 @@ pub const SUBNETS_A_NETWORK: usize = 16;
 /// Characters of a network's name: what a DNS label may have, because containers may ask for NAME.NETWORK.
 pub const NETWORK_NAME_LENGTH: usize = 63;
 
-/// Overlay networks of one task: its interfaces are numbered by one digit, and ingress and bridge have one each.
-pub const OVERLAYS_MAX: usize = 14;
+/// Overlay networks of one task: its interfaces are numbered by one digit or letter, and ingress and bridge have one each.
+pub const OVERLAYS_MAX: usize = 60;
 
 /// How long an update that is done but for a host that lags stays open: that host is then named, and not waited for.
 pub const CONVERGENCE_MAX: Duration = Duration::from_secs(10);
@@ -280,8 +298,8 @@ pub const CONVERGENCE_MAX: Duration = Duration::from_secs(10);
 /// Between two looks whether hosts still lag.
 pub const CONVERGENCE_LOOK: Duration = Duration::from_millis(200);
 
-/// How long the removal of a service waits for the hosts: within the patience of the door.
-pub const REMOVAL_BARRIER_MAX: Duration = Duration::from_secs(2);
+/// How long the removal of a service, or a change of its ports, waits for the hosts: within the patience of the door.
+pub const BARRIER_MAX: Duration = Duration::from_secs(2);
 
 /// Hosts that can't reach another before all are kept from it: one alone may be at fault itself.
 pub const COMPLAINTS_BELIEVED: usize = 2;

@@ -45,22 +45,32 @@ pub(crate) trait Field {
     /// Counts what was looked at, in tasks. False: the rest is for the next pass.
     fn spend(&mut self, work: usize) -> bool;
 
+    /// Takes a look at a service now, or sets a timer for it.
+    fn in_its_turn(&mut self, service: ServiceId, look: Look<Self>) -> Result<bool, Self::Stop> {
+        look(self, service)
+    }
+
     /// A service is to be looked at again then; `None`: by change only.
     fn set_timer(&mut self, service: ServiceId, at: Option<Timestamp>);
 }
+
+/// Decides upon one service. False: the rest is for the next pass.
+pub(crate) type Look<F> = fn(&mut F, ServiceId) -> Result<bool, <F as Field>::Stop>;
 
 /// Decides what is dirty; who is silent was decided before. What is more than one pass may do stays dirty.
 pub(crate) fn pass<F: Field>(field: &mut F, dirty: &mut Dirty) -> Result<(), F::Stop> {
     let (mut changed, mut unfinished) = (BTreeSet::new(), BTreeSet::new());
     while let Some(service) = dirty.take_service() {
         changed.insert(service);
-        if !orchestrate(field, service)? {
+        if !field.in_its_turn(service, orchestrate)? {
             unfinished.insert(service);
         }
-        if !field.spend(1 + slots_looked_at(field.tables(), service)) {
+        if !field.spend(1) {
             break;
         }
     }
+    // A large plan is seen through in the pass that made it.
+    dirty.allocate |= !unfinished.is_empty();
     dirty.services.append(&mut unfinished);
     let mut place = std::mem::take(&mut dirty.place);
     if dirty.allocate {

@@ -9,6 +9,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::x509::AttributeTypeAndValue;
 
 use super::CaError;
+use crate::limits::CERTIFICATE_BACKDATE;
 
 /// A new key, which never leaves the host, and the request for a certificate of it.
 #[derive(Debug, Clone)]
@@ -111,9 +112,11 @@ impl Validity {
     /// swarm do not all ask at once.
     #[must_use]
     pub fn renew_at(self, random: u64) -> Timestamp {
-        let life = self.not_after.since(self.not_before);
+        // Another CA may date back by less than ours.
+        let issued = self.not_before + CERTIFICATE_BACKDATE.min(self.not_after.since(self.not_before) / 2);
+        let life = self.not_after.since(issued);
         let share = 0.5 + 0.05 * (random as f64 / u64::MAX as f64);
-        self.not_before + Duration::from_secs_f64(life.as_secs_f64() * share)
+        issued + Duration::from_secs_f64(life.as_secs_f64() * share)
     }
 }
 
@@ -188,10 +191,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn renews_between_half_and_four_fifths() {
-        let validity = Validity { not_before: Timestamp(0), not_after: Timestamp(1_000_000_000_000) };
-        assert_eq!(validity.renew_at(0), Timestamp(500_000_000_000));
-        assert_eq!(validity.renew_at(u64::MAX), Timestamp(550_000_000_000));
+    fn renews_at_half_of_the_time_since_it_was_issued() {
+        let validity = Validity { not_before: Timestamp(0), not_after: Timestamp(7_200_000_000_000) };
+        assert_eq!(validity.renew_at(0), Timestamp(5_400_000_000_000));
+        assert_eq!(validity.renew_at(u64::MAX), Timestamp(5_580_000_000_000));
     }
 
     #[test]

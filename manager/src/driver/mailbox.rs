@@ -7,7 +7,7 @@ use shoal_manager_core::store::Image;
 use shoal_manager_core::{Answer, CloseReason, Input, Member, NewSwarm, RequestId};
 use shoal_proto::grpc::LogsWanted;
 use shoal_proto::model::{
-    AssignmentDiff, Availability, ControlError, ControlErrorKind, ControlRequest, NodeId, Role, Timestamp,
+    AssignmentDiff, Availability, ControlError, ControlErrorKind, ControlRequest, Node, NodeId, Role, Timestamp,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -36,6 +36,8 @@ pub(crate) enum Message {
     Sender(Member),
     /// What is held of a node; `None` for one that is not of the swarm.
     Standing { node: NodeId, reply: oneshot::Sender<Option<Standing>> },
+    /// A node, as far as this manager knows.
+    Node { node: NodeId, reply: oneshot::Sender<Option<Arc<Node>>> },
     /// Whether a request removes something that is there, as far as this manager knows.
     HasToRemove { request: ControlRequest, reply: oneshot::Sender<bool> },
     /// Logs of a node are wanted: its session is to say so. False when it has none that takes it now.
@@ -76,8 +78,6 @@ pub(crate) struct Standing {
     pub(crate) role: Role,
     /// When the certificate began that it showed last.
     pub(crate) certificate_since: Timestamp,
-    /// It has had a session.
-    pub(crate) was_heard: bool,
 }
 
 /// What a worker should know of the swarm.
@@ -179,6 +179,13 @@ impl Mailbox {
     pub(crate) async fn rekey(&self, key: DataKey) -> Result<Result<(), LogError>, Stopped> {
         let (reply, answer) = oneshot::channel();
         self.send(Message::Rekey { key, reply }).await?;
+        answer.await.map_err(|_| Stopped)
+    }
+
+    /// A node, as far as this manager knows.
+    pub(crate) async fn node(&self, node: NodeId) -> Result<Option<Arc<Node>>, Stopped> {
+        let (reply, answer) = oneshot::channel();
+        self.send(Message::Node { node, reply }).await?;
         answer.await.map_err(|_| Stopped)
     }
 

@@ -1,13 +1,15 @@
 //! `Control`: what the doors of one manager ask of the leader.
 
-use shoal_proto::codec::{decode, encode};
+use prost::Message as _;
+use shoal_proto::codec::{CodecError, decode, encode};
 use shoal_proto::grpc::control_answer::Outcome;
 use shoal_proto::grpc::control_server::Control;
 use shoal_proto::grpc::{ControlAnswer, ControlCall};
-use shoal_proto::model::ControlRequest;
+use shoal_proto::model::{ControlError, ControlErrorKind, ControlReply, ControlRequest};
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{Services, not_leader};
+use crate::limits::MESSAGE_BYTES;
 
 #[async_trait]
 impl Control for Services {
@@ -30,15 +32,20 @@ impl Control for Services {
         } else {
             self.manager.call(asked).await
         };
-        let internal = |_| Status::internal("the answer could not be written");
-        let answer = match outcome {
-            Ok((reply, index)) => {
-                ControlAnswer { outcome: Some(Outcome::Reply(encode(&reply).map_err(internal)?.into())), index }
-            }
-            Err(refusal) => {
-                ControlAnswer { outcome: Some(Outcome::Refusal(encode(&refusal).map_err(internal)?.into())), index: 0 }
-            }
-        };
+        let answer = written(outcome).map_err(|_| Status::internal("the answer could not be written"))?;
         Ok(Response::new(answer))
     }
+}
+
+fn written(outcome: Result<(ControlReply, u64), ControlError>) -> Result<ControlAnswer, CodecError> {
+    let answer = match outcome {
+        Ok((reply, index)) => ControlAnswer { outcome: Some(Outcome::Reply(encode(&reply)?.into())), index },
+        Err(refusal) => ControlAnswer { outcome: Some(Outcome::Refusal(encode(&refusal)?.into())), index: 0 },
+    };
+    if answer.encoded_len() <= MESSAGE_BYTES {
+        return Ok(answer);
+    }
+    // Refused by the transport, it would count as lost and be asked for again and again.
+    let text = "the answer is too large to be carried between managers: ask the leader, or narrow it with --filter";
+    written(Err(ControlError::new(ControlErrorKind::Invalid, text)))
 }

@@ -185,7 +185,7 @@ impl Gatherer {
         let mut gathering = self.seat.reader.gathering();
         let at = Instant::now();
         gathering.see_nodes(nodes.iter().map(|view: &NodeView| &view.node), at);
-        gathering.see_tasks(tasks.iter().filter(|task| self.concerns(task)), at);
+        gathering.see_tasks(tasks.iter().map(AsRef::as_ref).filter(|task| self.concerns(task)), at);
         Ok(())
     }
 }

@@ -282,10 +282,13 @@ fn missing_for(node: Option<&KnownNode>) -> Option<&'static str> {
 
 fn missing_text(id: NodeId, node: Option<&KnownNode>, reason: &str) -> String {
     match node {
-        Some(node) => format!("warning: logs on node {} ({id}) are missing: {reason}\n", node.hostname),
-        None => format!("warning: logs on node {id} are missing: {reason}\n"),
+        Some(node) => format!("{INCOMPLETE} logs on node {} ({id}) are missing: {reason}\n", node.hostname),
+        None => format!("{INCOMPLETE} logs on node {id} are missing: {reason}\n"),
     }
 }
+
+/// Docker's words.
+const INCOMPLETE: &str = "warning: incomplete log stream. some logs could not be retrieved for the following reasons:";
 
 /// Between looks when nothing is due.
 const IDLE: Duration = Duration::from_secs(60);

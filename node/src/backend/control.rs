@@ -1,5 +1,7 @@
 //! Asking the managers, through the one on this host.
 
+use std::sync::Arc;
+
 use std::collections::BTreeMap;
 
 use shoal_api::{ApiError, ErrorKind};
@@ -89,9 +91,18 @@ impl Control {
         }
     }
 
+    /// Gives warnings.
+    pub(super) async fn update_service(&self, request: ControlRequest) -> Result<Vec<String>, ApiError> {
+        match self.ask(request).await? {
+            ControlReply::Done => Ok(Vec::new()),
+            ControlReply::Lagging { warning } => Ok(vec![warning]),
+            other => Err(unexpected(&other)),
+        }
+    }
+
     pub(super) async fn tasks(&self, filter: TaskFilter) -> Result<Vec<Task>, ApiError> {
         match self.ask(ControlRequest::ListTasks { filter }).await? {
-            ControlReply::Tasks(tasks) => Ok(tasks),
+            ControlReply::Tasks(tasks) => Ok(tasks.into_iter().map(Arc::unwrap_or_clone).collect()),
             other => Err(unexpected(&other)),
         }
     }

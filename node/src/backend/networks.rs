@@ -91,6 +91,7 @@ impl NetworkBackend for Daemon {
         if request.config_only || is_unknown || (is_hosts_own && request.scope != "swarm") {
             return self.create_local(request).await;
         }
+        refuse_twice(&request.name, self.persons().networks().list().iter().map(|view| &view.record.spec.name))?;
         let spec = docker::network_spec(request).map_err(bad_word)?;
         let request = ControlRequest::CreateNetwork { spec: Box::new(spec) };
         // As docker has it: a network of the swarm is not this host's to make.
@@ -202,8 +203,11 @@ impl Daemon {
         let spec = docker::local_network_spec(request).map_err(bad_word)?;
         let mut taken: Vec<Cidr> =
             self.worker.assignments().networks.values().flat_map(NetworkAssignment::subnets).collect();
+        refuse_twice(&spec.name, self.worker.assignments().networks.values().map(|network| &network.name))?;
         if let Ok(control) = self.control() {
-            taken.extend(overlays(&control).await?.iter().flat_map(Network::subnets));
+            let overlays = overlays(&control).await?;
+            refuse_twice(&spec.name, overlays.iter().map(|network| &network.spec.name))?;
+            taken.extend(overlays.iter().flat_map(Network::subnets));
         }
         let record = self.persons().networks().create(spec, taken).await.map_err(persons_error)?;
         Ok(NetworkCreateResponse { id: record.id.to_string(), ..NetworkCreateResponse::default() })
@@ -312,6 +316,14 @@ fn is_wanted(network: &NetworkResource, filters: &Filters) -> bool {
         && filters.matches_exact("scope", &network.scope)
         && filters.matches_exact("type", kind)
         && filters.matches_labels("label", &network.labels)
+}
+
+/// A name means one network on a host, be it the host's own or the swarm's.
+fn refuse_twice<'a>(name: &str, mut others: impl Iterator<Item = &'a String>) -> Result<(), ApiError> {
+    if others.any(|other| other == name) {
+        return Err(ApiError::conflict(format!("network with name {name} already exists: choose another name")));
+    }
+    Ok(())
 }
 
 fn not_found(id: &str) -> ApiError {

@@ -1,6 +1,6 @@
 //! Services and their tasks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use async_trait::async_trait;
 use base64::Engine;
@@ -13,8 +13,8 @@ use shoal_api::{
     ServiceUpdateQuery,
 };
 use shoal_proto::model::{
-    self, ControlRequest, PublishMode, PullCredentials, Rollback, Sensitive, ServiceId, ServiceMode, ServiceView,
-    TaskFilter, TaskState, Version,
+    self, ControlRequest, PullCredentials, Rollback, Sensitive, ServiceMode, ServiceView, TaskFilter, TaskState,
+    Version,
 };
 
 use super::Daemon;
@@ -84,8 +84,7 @@ impl ServiceBackend for Daemon {
             spec: Box::new(spec),
             rollback,
         };
-        control.done(request).await?;
-        Ok(ServiceUpdateResponse::default())
+        Ok(ServiceUpdateResponse { warnings: control.update_service(request).await? })
     }
 
     async fn remove_service(&self, id: &str) -> Result<Vec<String>, ApiError> {
@@ -100,16 +99,10 @@ impl ServiceBackend for Daemon {
         let control = self.control()?;
         let filter = task_filter(&filters)?;
         let mut tasks = control.tasks(filter).await?;
-        if filters.contains("_up-to-date") {
-            let services: BTreeMap<ServiceId, model::Service> =
-                control.services().await?.into_iter().map(|view| (view.service.id, view.service)).collect();
-            let wanted = filters.matches("_up-to-date", |value| matches!(value, "true" | "1"));
-            tasks.retain(|task| services.get(&task.service).is_some_and(|service| is_current(task, service)) == wanted);
-        }
         // Tasks have no labels but their service's: `stack ps` finds its tasks by those.
         tasks.retain(|task| {
             let labels = task.service_labels.clone().into_iter().collect();
-            filters.matches_labels("label", &labels)
+            filters.matches_labels("label", &labels) && filters.matches_exact("runtime", "container")
         });
         shown_tasks(&control, tasks).await
     }
@@ -171,6 +164,7 @@ fn task_filter(filters: &Filters) -> Result<TaskFilter, ApiError> {
         ids: all("id"),
         names: all("name"),
         desired: desired.into_iter().collect(),
+        up_to_date: filters.values("_up-to-date").next().map(|value| matches!(value, "true" | "1")),
     })
 }
 
@@ -197,12 +191,6 @@ fn desired_state(word: &str) -> Result<TaskState, ApiError> {
             "invalid filter 'desired-state={word}': running, shutdown or ready is expected"
         ))
     })
-}
-
-/// Whether a task is what its service asks for now. A change of the number of replicas makes no task old.
-fn is_current(task: &model::Task, service: &model::Service) -> bool {
-    let host_ports = || service.spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
-    task.spec_version == service.spec_version || (*task.spec == service.spec.task && host_ports().eq(&task.host_ports))
 }
 
 async fn shown_tasks(control: &Control, tasks: Vec<model::Task>) -> Result<Vec<Task>, ApiError> {

@@ -7,10 +7,11 @@ use shoal_api::types::{
     BackupRequest, BackupSummary, Filters, InitRequest, JoinRequest, Node, NodeSpec, RestoreQuery, Swarm, SwarmSpec,
 };
 use shoal_api::{ApiError, SwarmBackend, SwarmUpdateQuery};
+use shoal_manager::MemberStatus;
 use shoal_manager::ca::{JoinToken, TokenSecret};
 use shoal_manager::keys::UnlockKey;
 use shoal_manager::signing::Signer;
-use shoal_proto::model::{ClusterSpec, ControlRequest, NodeView, Role, Rotation, Version};
+use shoal_proto::model::{ClusterSpec, ControlRequest, NodeView, Reachability, Role, Rotation, Version};
 
 use super::Daemon;
 use super::control::bad_word;
@@ -44,13 +45,18 @@ impl SwarmBackend for Daemon {
                 data_path: request.data_path_addr,
             },
             data_path_port: request.data_path_port,
-            spec: docker::cluster_spec(request.spec, &ClusterSpec::default()).map_err(bad_word)?,
+            spec: docker::cluster_spec(request.spec.clone(), &ClusterSpec::default()).map_err(bad_word)?,
             availability: docker::availability(request.availability),
             default_address_pool: request.default_addr_pool,
             subnet_size: request.subnet_size,
         };
         let made = if forced { self.swarm.recover(parameters).await } else { self.swarm.init(parameters).await };
-        made.map(|node| node.to_string()).map_err(membership_error)
+        let node = made.map_err(membership_error)?;
+        if forced && let Err(mut error) = self.amend_settings(request.spec).await {
+            error.message.insert_str(0, "the swarm is recovered, but keeps its settings; see 'docker swarm update': ");
+            return Err(error);
+        }
+        Ok(node.to_string())
     }
 
     async fn join_swarm(&self, request: JoinRequest) -> Result<(), ApiError> {
@@ -72,38 +78,13 @@ impl SwarmBackend for Daemon {
             return Err(ApiError::unavailable(LEAVES_LOCKED));
         }
         if !force && let Ok(control) = self.control() {
-            let nodes = control.nodes().await.unwrap_or_default();
-            return Err(ApiError::unavailable(leave_warning(&nodes)));
+            return Err(ApiError::unavailable(leave_warning(&control.manager().local_status().members)));
         }
         self.swarm.leave().await.map_err(membership_error)
     }
 
-    async fn update_swarm(&self, query: SwarmUpdateQuery, mut spec: SwarmSpec) -> Result<(), ApiError> {
-        let control = self.control()?;
-        let before = control.cluster().await?;
-        let root = &before.root_ca.certificate_pem;
-        let fresh = |wanted: bool| wanted.then(|| JoinToken::new(root, TokenSecret(rand::rng().random())).to_text());
-        let wish = docker::root_wish(&spec.ca_config, before.spec.ca.force_rotate).map_err(bad_word)?;
-        for external in spec.ca_config.external_cas.iter_mut().filter(|external| external.ca_cert.is_empty()) {
-            external.ca_cert.clone_from(root);
-        }
-        let spec = docker::cluster_spec(spec, &ClusterSpec::default()).map_err(bad_word)?;
-        let signer = Signer::new(&before.root_ca, &spec, Some(control.manager().shown_certificate()));
-        let change = signer.change(&before.spec, wish, now()).await;
-        let locks = spec.autolock_managers;
-        let unlock_key = (locks && (query.rotate.unlock_key || before.unlock_key.is_none())).then(UnlockKey::generate);
-        let rotation = Rotation {
-            worker: fresh(query.rotate.worker_token),
-            manager: fresh(query.rotate.manager_token),
-            unlock_key: unlock_key.as_ref().map(UnlockKey::to_text),
-            root: change.map_err(|error| ApiError::invalid_parameter(ApiError::from_source(&error).message))?,
-        };
-        let request = ControlRequest::UpdateCluster { version: Version(query.version), spec: Box::new(spec), rotation };
-        control.done(request).await?;
-        if unlock_key.is_some() || !locks {
-            self.swarm.locked_with(unlock_key.as_ref()).await;
-        }
-        Ok(())
+    async fn update_swarm(&self, query: SwarmUpdateQuery, spec: SwarmSpec) -> Result<(), ApiError> {
+        self.change_settings(query, spec, &ClusterSpec::default()).await
     }
 
     async fn unlock_key(&self) -> Result<String, ApiError> {
@@ -150,6 +131,53 @@ impl SwarmBackend for Daemon {
     }
 }
 
+impl Daemon {
+    /// What the spec leaves out is as in `base`.
+    async fn change_settings(
+        &self,
+        query: SwarmUpdateQuery,
+        mut spec: SwarmSpec,
+        base: &ClusterSpec,
+    ) -> Result<(), ApiError> {
+        let control = self.control()?;
+        let before = control.cluster().await?;
+        let root = &before.root_ca.certificate_pem;
+        let fresh = |wanted: bool| wanted.then(|| JoinToken::new(root, TokenSecret(rand::rng().random())).to_text());
+        let wish = docker::root_wish(&spec.ca_config, before.spec.ca.force_rotate).map_err(bad_word)?;
+        for external in spec.ca_config.external_cas.iter_mut().filter(|external| external.ca_cert.is_empty()) {
+            external.ca_cert.clone_from(root);
+        }
+        let spec = docker::cluster_spec(spec, base).map_err(bad_word)?;
+        let signer = Signer::new(&before.root_ca, &spec, Some(control.manager().shown_certificate()));
+        let change = signer.change(&before.spec, wish, now()).await;
+        let locks = spec.autolock_managers;
+        let unlock_key = (locks && (query.rotate.unlock_key || before.unlock_key.is_none())).then(UnlockKey::generate);
+        let rotation = Rotation {
+            worker: fresh(query.rotate.worker_token),
+            manager: fresh(query.rotate.manager_token),
+            unlock_key: unlock_key.as_ref().map(UnlockKey::to_text),
+            root: change.map_err(|error| ApiError::invalid_parameter(ApiError::from_source(&error).message))?,
+        };
+        let request = ControlRequest::UpdateCluster { version: Version(query.version), spec: Box::new(spec), rotation };
+        control.done(request).await?;
+        if unlock_key.is_some() || !locks {
+            self.swarm.locked_with(unlock_key.as_ref()).await;
+        }
+        Ok(())
+    }
+
+    /// Gives a swarm that was recovered the settings that were named with `--force-new-cluster`.
+    async fn amend_settings(&self, mut spec: SwarmSpec) -> Result<(), ApiError> {
+        let present = self.control()?.cluster().await?;
+        spec.ca_config.force_rotate = present.spec.ca.force_rotate;
+        if docker::cluster_spec(spec.clone(), &present.spec).map_err(bad_word)? == present.spec {
+            return Ok(());
+        }
+        let query = SwarmUpdateQuery { version: present.meta.version.0, rotate: Default::default() };
+        self.change_settings(query, spec, &present.spec).await
+    }
+}
+
 fn matches(view: &NodeView, filters: &Filters) -> bool {
     let node = &view.node;
     let role = match node.role {
@@ -167,8 +195,8 @@ fn matches(view: &NodeView, filters: &Filters) -> bool {
 }
 
 /// What a manager hears that would leave without force, in Docker's words.
-fn leave_warning(nodes: &[NodeView]) -> String {
-    let managers = nodes.iter().filter(|view| view.node.manager.is_some()).count();
+fn leave_warning(members: &[MemberStatus]) -> String {
+    let managers = members.len();
     let mut text = "You are attempting to leave the swarm on a node that is participating as a manager. ".to_owned();
     if managers <= 1 {
         text.push_str(
@@ -176,7 +204,7 @@ fn leave_warning(nodes: &[NodeView]) -> String {
         );
         return text;
     }
-    let left = managers - 1;
+    let left = members.iter().filter(|member| member.reachability == Reachability::Reachable).count().saturating_sub(1);
     if left < managers / 2 + 1 {
         text.push_str(&format!(
             "Removing this node leaves {left} managers out of {managers}. Without a Raft quorum your swarm will be \

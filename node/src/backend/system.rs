@@ -75,7 +75,7 @@ impl SystemBackend for Daemon {
             docker_root_dir: self.settings.data_root.display().to_string(),
             plugins: PluginsInfo {
                 volume: names(&["local"]),
-                network: names(&["bridge", "host", "null", "overlay"]),
+                network: names(&["bridge", "host", "ipvlan", "macvlan", "null", "overlay"]),
                 log: names(&LOG_DRIVERS),
                 ..PluginsInfo::default()
             },
@@ -99,6 +99,7 @@ impl SystemBackend for Daemon {
             operating_system: facts.operating_system,
             os_type: "linux".to_owned(),
             architecture: facts.machine,
+            generic_resources: Some(docker::shown_generic(&self.settings.generic)).filter(|all| !all.is_empty()),
             n_cpu: facts.cpus,
             mem_total: i64::try_from(facts.memory).unwrap_or(i64::MAX),
             index_server_address: "https://index.docker.io/v1/".to_owned(),
@@ -206,7 +207,7 @@ impl Daemon {
 
 /// What is amiss with a node that is ready: its clock, or its ways to others.
 fn remark(NodeView { node, .. }: &NodeView) -> Option<String> {
-    let is_amiss = node.status.state == NodeState::Ready && !node.status.message.is_empty();
+    let is_amiss = node.status.state == NodeState::Ready && !matches!(node.status.message.as_str(), "" | "drained");
     is_amiss.then(|| format!("{}: {}", node.description.hostname, node.status.message))
 }
 

@@ -4,14 +4,17 @@ use shoal_api::types;
 use shoal_proto::model::{CaConfig, Cluster, ClusterSpec, RaftConfig};
 
 use super::authority::{external_ca, shown_external_ca};
+use super::task_spec::{log_driver, shown_log_driver};
 use super::word::{WordError, duration, meta, nanoseconds};
 
-/// What a client wants the swarm's settings to be, over `base`: at `swarm init` the defaults, at an update nothing.
+/// What a client wants the swarm's settings to be, over `base`: the defaults, or what a recovered swarm has.
 ///
 /// # Errors
 /// [`WordError`], naming the field.
 pub fn cluster_spec(spec: types::SwarmSpec, base: &ClusterSpec) -> Result<ClusterSpec, WordError> {
-    refuse_absent(&spec)?;
+    if !matches!(spec.name.as_str(), "" | "default") {
+        return Err(WordError::new("Spec.Name", &spec.name, "the swarm's name is default"));
+    }
     let or = |value: u64, default: u64| if value == 0 { default } else { value };
     let tick = |field: &str, value: i64, default: u64| match u64::try_from(value) {
         Ok(value) => Ok(or(value, default)),
@@ -25,8 +28,9 @@ pub fn cluster_spec(spec: types::SwarmSpec, base: &ClusterSpec) -> Result<Cluste
         0 => base.ca.node_certificate_expiry,
         expiry => duration("Spec.CAConfig.NodeCertExpiry", expiry)?,
     };
+    let external: Vec<_> = spec.ca_config.external_cas.into_iter().map(external_ca).collect::<Result<_, _>>()?;
     Ok(ClusterSpec {
-        labels: spec.labels.into_iter().collect(),
+        labels: base.labels.clone().into_iter().chain(spec.labels).collect(),
         task_history_retention_limit: spec
             .orchestration
             .task_history_retention_limit
@@ -44,21 +48,12 @@ pub fn cluster_spec(spec: types::SwarmSpec, base: &ClusterSpec) -> Result<Cluste
         heartbeat_period: heartbeat,
         ca: CaConfig {
             node_certificate_expiry: expiry,
-            force_rotate: spec.ca_config.force_rotate,
-            external: spec.ca_config.external_cas.into_iter().map(external_ca).collect::<Result<_, _>>()?,
+            force_rotate: or(spec.ca_config.force_rotate, base.ca.force_rotate),
+            external: if external.is_empty() { base.ca.external.clone() } else { external },
         },
-        autolock_managers: spec.encryption_config.auto_lock_managers,
+        autolock_managers: spec.encryption_config.auto_lock_managers || base.autolock_managers,
+        log_driver: spec.task_defaults.log_driver.map(log_driver).or_else(|| base.log_driver.clone()),
     })
-}
-
-fn refuse_absent(spec: &types::SwarmSpec) -> Result<(), WordError> {
-    if !matches!(spec.name.as_str(), "" | "default") {
-        return Err(WordError::new("Spec.Name", &spec.name, "the swarm's name is default"));
-    }
-    if let Some(driver) = &spec.task_defaults.log_driver {
-        return Err(WordError::absent("Spec.TaskDefaults.LogDriver", &driver.name));
-    }
-    Ok(())
 }
 
 /// The swarm as Docker shows it.
@@ -101,7 +96,7 @@ fn shown_spec(spec: &ClusterSpec) -> types::SwarmSpec {
             external_cas: spec.ca.external.iter().map(shown_external_ca).collect(),
             ..types::CaConfig::default()
         },
-        task_defaults: types::TaskDefaults::default(),
+        task_defaults: types::TaskDefaults { log_driver: spec.log_driver.clone().map(shown_log_driver) },
         encryption_config: types::EncryptionConfig { auto_lock_managers: spec.autolock_managers },
     }
 }

@@ -3,9 +3,10 @@
 //! An object's labels are among the attributes, as containers' are, so that they can be filtered by.
 
 use std::fmt::{Debug, Display};
+use std::sync::Arc;
 
 use shoal_api::types::{EventActor, EventMessage, StringMap};
-use shoal_manager::{Change, ChangeSet, Difference};
+use shoal_manager::{Change, ChangeSet, Difference, MemberStatus};
 use shoal_proto::model::{
     Labels, Meta, Network, Node, Payload, Service, ServiceMode, Task, TaskState, Timestamp, UpdateState, Volume,
 };
@@ -46,6 +47,17 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
         Change::Cluster(_) => None,
     };
     set.changes.iter().filter_map(event).collect()
+}
+
+/// A manager has gained or lost the leadership, or this host's connection to it. The log holds neither.
+#[must_use]
+pub fn manager_event(node: &Node, statuses: [&MemberStatus; 2], now: Timestamp) -> EventMessage {
+    let node = Some(Arc::new(Node { meta: Meta { updated_at: now, ..node.meta }, ..node.clone() }));
+    let change = |attributes: &mut Attributes, _: &Node, _: &Node| {
+        attributes.change("leader", statuses.map(|status| Some(status.is_leader)), word);
+        attributes.change("reachability", statuses.map(|status| Some(status.reachability)), word);
+    };
+    event("node", &Difference { before: node.clone(), after: node }, now, (node_facts, |_, _| ()), change)
 }
 
 /// What every event of an object says.

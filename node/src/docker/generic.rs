@@ -31,7 +31,8 @@ pub(super) fn discrete(kind: &str, count: u64) -> types::GenericResource {
 }
 
 /// What a node has, or a task was given.
-pub(super) fn shown_generic(resources: &GenericResources) -> Vec<types::GenericResource> {
+#[must_use]
+pub fn shown_generic(resources: &GenericResources) -> Vec<types::GenericResource> {
     let named = |kind: &str, name: &String| {
         let spec = types::NamedGenericResource { kind: kind.to_owned(), value: name.clone() };
         types::GenericResource { named_resource_spec: Some(spec), ..types::GenericResource::default() }

@@ -99,7 +99,7 @@ pub(super) fn ipam_config(config: types::IpamConfig) -> Result<IpamConfig, WordE
 /// A network as `network ls` and `inspect` show it.
 #[must_use]
 pub fn network_resource(network: Network) -> types::NetworkResource {
-    let options = network.vni.map(|vni| ("com.docker.network.driver.overlay.vxlanid_list".to_owned(), vni.to_string()));
+    let options = shown_options(&network);
     let config = network.subnets().map(|subnet| shown_ipam_config(&network, subnet)).collect();
     let has = |ipv4: bool| network.subnets().any(|subnet| subnet.address.is_ipv4() == ipv4);
     let is_users = network.is_users() || network.spec.ingress;
@@ -119,10 +119,15 @@ pub fn network_resource(network: Network) -> types::NetworkResource {
         internal: network.spec.internal,
         attachable: network.spec.attachable,
         ingress: network.spec.ingress,
-        options: network.spec.driver_options.into_iter().chain(options).collect(),
+        options,
         labels: network.spec.labels.into_iter().collect(),
         ..types::NetworkResource::default()
     }
+}
+
+fn shown_options(network: &Network) -> types::StringMap {
+    let vni = network.vni.map(|vni| ("com.docker.network.driver.overlay.vxlanid_list".to_owned(), vni.to_string()));
+    network.spec.driver_options.clone().into_iter().chain(vni).collect()
 }
 
 fn shown_ipam_config(network: &Network, subnet: Cidr) -> types::IpamConfig {
@@ -179,9 +184,11 @@ pub fn task_endpoint(endpoint: TaskEndpoint) -> types::TaskEndpoint {
 /// A network as tasks show what they are attached to.
 pub(super) fn attached_network(network: &Network) -> types::SwarmNetwork {
     let shown = meta(network.meta);
-    let driver = types::Driver { name: network.spec.driver_name().to_owned(), ..types::Driver::default() };
-    let config =
-        |subnet: Cidr| types::SwarmIpamConfig { subnet: subnet.to_string(), ..types::SwarmIpamConfig::default() };
+    let driver = types::Driver { name: network.spec.driver_name().to_owned(), options: shown_options(network) };
+    let config = |subnet: Cidr| {
+        let types::IpamConfig { subnet, ip_range, gateway, .. } = shown_ipam_config(network, subnet);
+        types::SwarmIpamConfig { subnet, range: ip_range, gateway }
+    };
     let ipam = types::SwarmIpamOptions {
         driver: types::Driver { name: "default".to_owned(), ..types::Driver::default() },
         configs: network.subnets().map(config).collect(),

@@ -25,9 +25,7 @@ pub(super) fn task_spec(spec: types::TaskSpec) -> Result<TaskSpec, WordError> {
         restart: wrong.take(restart(spec.restart_policy)),
         placement: placement(spec.placement.unwrap_or_default()),
         networks: spec.networks.into_iter().map(network_attachment).collect(),
-        log_driver: spec
-            .log_driver
-            .map(|driver| LogDriver { name: driver.name, options: driver.options.into_iter().collect() }),
+        log_driver: spec.log_driver.map(log_driver),
         force_update: spec.force_update,
     };
     wrong.or(whole)
@@ -102,9 +100,7 @@ pub(super) fn shown_task_spec(spec: TaskSpec) -> types::TaskSpec {
         restart_policy: Some(shown_restart(&spec.restart)),
         placement: Some(shown_placement(spec.placement)),
         networks: spec.networks.into_iter().map(shown_network).collect(),
-        log_driver: spec
-            .log_driver
-            .map(|driver| types::Driver { name: driver.name, options: driver.options.into_iter().collect() }),
+        log_driver: spec.log_driver.map(shown_log_driver),
         force_update: spec.force_update,
         runtime: "container".to_owned(),
     }
@@ -137,6 +133,14 @@ fn shown_restart(policy: &RestartPolicy) -> types::RestartPolicy {
         max_attempts: Some(policy.max_attempts),
         window: Some(nanoseconds(policy.window)),
     }
+}
+
+pub(super) fn log_driver(driver: types::Driver) -> LogDriver {
+    LogDriver { name: driver.name, options: driver.options.into_iter().collect() }
+}
+
+pub(super) fn shown_log_driver(driver: LogDriver) -> types::Driver {
+    types::Driver { name: driver.name, options: driver.options.into_iter().collect() }
 }
 
 fn shown_placement(placement: Placement) -> types::Placement {

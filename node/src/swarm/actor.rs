@@ -13,7 +13,7 @@ use shoal_worker::{SwarmSession, WorkerEvent, WorkerHandle};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use super::address::{AddressFlags, host_addresses};
+use super::address::{AddressError, AddressFlags, host_addresses, towards};
 use super::handle::Request;
 use super::join;
 use super::lock::Locked;
@@ -218,7 +218,13 @@ impl SwarmNode {
 
     async fn join(&mut self, parameters: JoinParameters) -> Result<(), SwarmError> {
         self.must_be_outside()?;
-        let mut state = self.state_here(&parameters.addresses)?;
+        let mut state = match self.state_here(&parameters.addresses) {
+            Err(several @ SwarmError::Address(AddressError::Several(_))) => {
+                let advertise = towards(&parameters.remotes).await.ok_or(several)?.to_string();
+                self.state_here(&AddressFlags { advertise, ..parameters.addresses })?
+            }
+            state => state?,
+        };
         let mut outcome = Err(SwarmError::NoRemote);
         for remote in &parameters.remotes {
             match enroll(remote, &parameters.token, parameters.availability).await {

@@ -1,7 +1,7 @@
 //! Which addresses a node listens on and tells others: what `--listen-addr`, `--advertise-addr` and
 //! `--data-path-addr` mean.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
@@ -150,6 +150,20 @@ pub fn advertise(
         return Ok(listen);
     }
     Ok(SocketAddr::new(only_address(host)?, listen.port()))
+}
+
+/// The address from which this host speaks to the first of these that it has a route to. Nothing is sent.
+pub async fn towards(remotes: &[String]) -> Option<IpAddr> {
+    let source = |remote: SocketAddr| {
+        let socket = UdpSocket::bind(if remote.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
+        socket.connect(remote).and_then(|()| socket.local_addr()).ok().filter(|own| !own.ip().is_loopback())
+    };
+    for remote in remotes {
+        if let Some(own) = tokio::net::lookup_host(remote).await.into_iter().flatten().find_map(source) {
+            return Some(own.ip());
+        }
+    }
+    None
 }
 
 /// A manager's address as the one who joins gave it, with the default port when none was said.

@@ -199,6 +199,9 @@ pub struct NetworkService {
 pub struct NetworkTask {
     /// `service.slot.id`.
     pub name: String,
+    /// The host name that its service gives it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<String>,
     /// There.
     pub address: IpAddr,
     /// Its host.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cidr, ClusterId, Labels, Meta};
+use super::{Cidr, ClusterId, Labels, LogDriver, Meta};
 
 /// The swarm in the store; there is one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +47,8 @@ pub struct ClusterSpec {
     pub ca: CaConfig,
     /// Managers need a key to start.
     pub autolock_managers: bool,
+    /// For containers made from now on whose service names none; `None`: that of their host.
+    pub log_driver: Option<LogDriver>,
 }
 
 impl Default for ClusterSpec {
@@ -58,6 +60,7 @@ impl Default for ClusterSpec {
             heartbeat_period: Duration::from_secs(1),
             ca: CaConfig::default(),
             autolock_managers: false,
+            log_driver: None,
         }
     }
 }

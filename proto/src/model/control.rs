@@ -4,6 +4,8 @@
 //! shell that proposes them. A refusal has a kind, which the doors map onto their own status, and one message that names
 //! the field, the value and the remedy.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -117,6 +119,9 @@ pub struct TaskFilter {
     pub names: Vec<String>,
     /// With these desired states.
     pub desired: Vec<TaskState>,
+    /// That are as their service wants tasks now, or are not.
+    #[serde(default)]
+    pub up_to_date: Option<bool>,
 }
 
 /// The leader's answer.
@@ -136,9 +141,13 @@ pub enum ControlReply {
     ServiceRemoved {
         warnings: Vec<String>,
     },
+    /// As `Done`, but some hosts did not show the new ports in time.
+    Lagging {
+        warning: String,
+    },
     Services(Vec<ServiceView>),
     Service(Box<ServiceView>),
-    Tasks(Vec<Task>),
+    Tasks(Vec<Arc<Task>>),
     Task(Box<Task>),
     TaskExplained(Box<TaskExplanation>),
     ServiceExplained(Box<ServiceExplanation>),

@@ -228,6 +228,9 @@ pub struct PathFaults {
     /// Hosts that hear this one only where no checksum is left to its network card.
     #[serde(default)]
     pub garbled: BTreeSet<NodeId>,
+    /// Hosts that datagrams reach, and streams of TCP do not.
+    #[serde(default)]
+    pub stalled: BTreeSet<NodeId>,
     /// Hosts of encrypted networks that answer nothing there.
     #[serde(default)]
     pub unsealed: BTreeSet<NodeId>,

@@ -55,7 +55,7 @@ impl Task {
     pub fn name(&self) -> String {
         match (self.slot, self.node) {
             (0, Some(node)) => format!("{}.{node}.{}", self.service_name, self.id),
-            _ => format!("{}.{}.{}", self.service_name, self.slot, self.id),
+            _ => format!("{}.{}.{}", self.service_name, self.shown_slot(), self.id),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use shoal_manager_core::{ControlPlane, Input, Leadership, Member, Output, RequestId, SessionId};
+use shoal_manager_core::{AddressBook, ControlPlane, Input, Leadership, Member, Output, RequestId, SessionId};
 use shoal_proto::model::{Role, Timestamp};
 
 use crate::network::HostId;
@@ -22,9 +22,9 @@ pub(crate) struct ManagerProcess {
     /// The write under way.
     pub(crate) syncing: Option<u64>,
     pub(crate) members: Vec<Member>,
-    /// Who called and is not among the members that this one knows: a new member that lost what it was told when it
-    /// joined knows nobody else.
-    pub(crate) callers: Vec<Member>,
+    pub(crate) book: AddressBook,
+    /// Peers whom the last message reached.
+    pub(crate) reachable: BTreeSet<u64>,
     /// It was among the members once: when it is no longer, its process ends.
     pub(crate) was_member: bool,
     /// Since when leaders have told it that it is no member, one after the other.
@@ -70,7 +70,7 @@ pub(crate) enum Asker {
 
 impl ManagerProcess {
     /// A process around a plane.
-    pub(crate) fn new(plane: ControlPlane, eager: bool) -> Self {
+    pub(crate) fn new(plane: ControlPlane, own: Member, eager: bool) -> Self {
         let members = plane.tables().members();
         let mut process = Self {
             plane,
@@ -81,7 +81,8 @@ impl ManagerProcess {
             performing: false,
             syncing: None,
             members: Vec::new(),
-            callers: Vec::new(),
+            book: AddressBook::new(own),
+            reachable: BTreeSet::new(),
             was_member: false,
             refused_since: None,
             leadership: Leadership::Follower { leader: None },
@@ -100,20 +101,9 @@ impl ManagerProcess {
     pub(crate) fn set_members(&mut self, members: Vec<Member>) {
         let own = self.plane.config().raft_id;
         self.was_member |= members.iter().any(|member| member.raft_id == own);
+        self.book.set_members(&members, &self.reachable);
         self.members = members;
         self.news = true;
-    }
-
-    /// Where a member is.
-    pub(crate) fn address_of(&self, raft_id: u64) -> Option<&str> {
-        let mut known = self.members.iter().chain(&self.callers);
-        known.find(|member| member.raft_id == raft_id).map(|member| member.address.as_str())
-    }
-
-    /// A member has called, and says where it is.
-    pub(crate) fn learn(&mut self, caller: Member) {
-        self.callers.retain(|other| other.raft_id != caller.raft_id);
-        self.callers.push(caller);
     }
 
     pub(crate) fn leads(&self) -> bool {

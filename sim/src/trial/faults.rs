@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use shoal_manager_core::Input;
-use shoal_proto::model::{Role, Timestamp};
+use shoal_proto::model::Timestamp;
 
 use super::{Theme, Trial};
 use crate::draw::Draw;
@@ -147,7 +147,11 @@ impl World<Trial> {
             Fault::Handover => self.feed(leader, Input::TransferLeadership),
             Fault::ManagersCrash => managers.into_iter().for_each(|manager| self.crash(manager)),
             Fault::AllCrash => (0..self.hosts.len()).for_each(|host| self.crash(HostId(host))),
-            Fault::Move => self.moves(anybody),
+            Fault::Move => match self.draw.place(4) {
+                0 => managers.into_iter().for_each(|manager| self.moves(manager)),
+                1 => self.moves(manager),
+                _ => self.moves(anybody),
+            },
             Fault::Upgrade => self.upgrade(),
             Fault::CrowdCrashes => {
                 let crowd: Vec<HostId> = (0..10).map(|_| HostId(self.draw.place(self.hosts.len()))).collect();
@@ -156,14 +160,15 @@ impl World<Trial> {
         }
     }
 
-    /// A worker's host gets another address: its connections are dead, and neither end hears so.
+    /// A host gets another address: its connections are dead, and neither end hears so. A manager starts anew there.
     fn moves(&mut self, host: HostId) {
         let of = &mut self.hosts[host.0];
-        // Managers are found by the address that they joined with.
-        if of.raft_id.is_none() && of.certificate == Some(Role::Worker) {
-            of.moves = of.moves.wrapping_add(1);
-            self.trace.note(self.queue.now(), "moves", host.0 as u64, || format!("{host:?}"));
-            self.break_streams(host, true, true);
+        of.moves = of.moves.wrapping_add(1);
+        self.trace.note(self.queue.now(), "moves", host.0 as u64, || format!("{host:?}"));
+        self.break_streams(host, true, true);
+        if self.hosts[host.0].manager.is_some() {
+            self.daemon_dies(host, false);
+            self.queue.plan(Duration::from_millis(200), Event::Boot { host });
         }
     }
 

@@ -35,7 +35,8 @@ impl<S: Scene> World<S> {
             }
         };
         self.scene.plane_starts(host, plane.tables());
-        of.manager = Some(ManagerProcess::new(plane, self.eager));
+        let own = Member { raft_id, node: of.node, address: of.address() };
+        of.manager = Some(ManagerProcess::new(plane, own, self.eager));
         let first = self.draw.micros(0..50_000).min(tick);
         self.trace.note(self.queue.now(), "manager", host.0 as u64, || format!("{host:?} starts as {raft_id:x}"));
         self.plan(first, host, Daemon::Tick);
@@ -70,6 +71,8 @@ impl<S: Scene> World<S> {
         let Some(process) = &mut self.hosts[host.0].manager else { return };
         let tick = process.plane.config().tick;
         let unreachable = std::mem::take(&mut process.unreachable);
+        let moved: Vec<Member> = process.book.moved().cloned().collect();
+        moved.into_iter().for_each(|member| self.feed(host, Input::MemberAddress(member)));
         for raft_id in unreachable {
             self.feed(host, Input::PeerUnreachable { raft_id });
         }
@@ -259,11 +262,29 @@ impl<S: Scene> World<S> {
         }
     }
 
+    /// The host that a manager reaches at the address that it has of a member. One that has moved is found in the end, as by
+    /// its beacon.
+    fn dial(&mut self, host: HostId, raft_id: u64) -> Option<HostId> {
+        let member = *self.hosts[host.0].manager.as_ref()?.book.others().get(&raft_id)?;
+        let to = host_at(&member.address)?;
+        if self.hosts[to.0].moves == 0 || self.hosts[to.0].address() == member.address {
+            return Some(to);
+        }
+        let found = Member { address: self.hosts[to.0].address(), ..member.clone() };
+        if self.network.passes(host, to) && self.draw.happens(100) {
+            self.hosts[host.0].manager.as_mut()?.book.learn(found);
+        }
+        None
+    }
+
     fn send(&mut self, host: HostId, raft_id: u64, message: Bytes, snapshot: Option<Bytes>) {
-        let Some(process) = &mut self.hosts[host.0].manager else { return };
-        let to = process.address_of(raft_id).and_then(host_at);
+        let to = self.dial(host, raft_id);
         let reachable = to.is_some_and(|to| self.network.passes(host, to) && self.hosts[to.0].manager.is_some());
-        if !reachable && let Some(process) = &mut self.hosts[host.0].manager {
+        let Some(process) = &mut self.hosts[host.0].manager else { return };
+        if reachable {
+            process.reachable.insert(raft_id);
+        } else {
+            process.reachable.remove(&raft_id);
             process.unreachable.insert(raft_id);
         }
         let arrivals = match to {
@@ -291,7 +312,7 @@ impl<S: Scene> World<S> {
             if let (Some(process), Some(sender)) = (&mut self.hosts[to.0].manager, sender) {
                 let is_member = process.members.iter().any(|member| member.raft_id == sender.raft_id);
                 let refuses = process.leads() && !is_member;
-                process.learn(sender);
+                process.book.learn(sender);
                 if refuses && self.network.passes(to, from) {
                     self.refused(from);
                 }

@@ -125,6 +125,7 @@ impl<S: Scene> World<S> {
                     of.raft_id = Some(raft_id);
                     self.start_manager(host);
                     if let Some(process) = &mut self.hosts[host.0].manager {
+                        members.iter().for_each(|member| process.book.learn(member.clone()));
                         process.members = members;
                     }
                 }

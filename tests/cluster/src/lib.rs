@@ -23,7 +23,7 @@ pub use follow::Follow;
 pub use host::{Client, Engine, Host, binary};
 pub use lan::Lan;
 pub use registry::Registry;
-pub use run::{Finished, hold_for, run, sized, wait_for, wait_until_is};
+pub use run::{Finished, hold_for, must, run, sized, wait_for, wait_until_is};
 pub use storage::Storage;
 pub use swarm::Swarm;
 pub use wire::{Seen, Wire, forged_vxlan, send_from, within};

@@ -279,9 +279,9 @@ impl fmt::Display for Action {
                 Ok(differences) => write!(out, "tell verified {number}: {} differences", differences.len()),
                 Err(reason) => write!(out, "tell verified {number}: {reason}"),
             },
-            Self::TellPathFaults(PathFaults { silent, narrow, garbled, unsealed, filtered, taken }) => {
+            Self::TellPathFaults(PathFaults { silent, narrow, garbled, stalled, unsealed, filtered, taken }) => {
                 write!(out, "tell silent {}", Hosts(silent.iter()))?;
-                let others = [("narrow", narrow), ("garbled", garbled), ("unsealed", unsealed)];
+                let others = [("narrow", narrow), ("garbled", garbled), ("stalled", stalled), ("unsealed", unsealed)];
                 let mut others = others.iter().filter(|(_, hosts)| !hosts.is_empty());
                 others.try_for_each(|(fault, hosts)| write!(out, " {fault} {}", Hosts(hosts.iter())))?;
                 if *filtered {

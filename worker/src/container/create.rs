@@ -1,11 +1,12 @@
 //! Making a container: folders, volumes, files, record, and then the keeper. What fails leaves nothing.
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::Path;
 
 use shoal_proto::model::{Mount, MountKind};
 
-use super::etc_files::{hosts, hosts_of_host, resolv_conf};
+use super::etc_files::{hosts, hosts_of_host, resolv_conf, with_gateway};
 use super::files::lay_out;
 use super::mounts::{MountContext, anonymous_name, mounts};
 use super::plan::{ContainerPlan, PlanInput, addresses, container_id, hostname, plan};
@@ -109,9 +110,13 @@ impl Inner {
         let shares_host = creation.endpoint.is_none();
         let name = hostname(&creation.task, &planned.record.id, shares_host, &self.defaults);
         let hosts = if shares_host {
-            hosts_of_host(&read_host(Path::new("/etc/hosts"))?, &spec.hosts)
+            hosts_of_host(
+                &read_host(Path::new("/etc/hosts"))?,
+                &with_gateway(&spec.hosts, Some(Ipv4Addr::LOCALHOST.into())),
+            )
         } else {
-            hosts(&name, &addresses(creation.endpoint.as_ref()), &spec.hosts)
+            let gateway = creation.endpoint.as_ref().and_then(|endpoint| endpoint.host);
+            hosts(&name, &addresses(creation.endpoint.as_ref()), &with_gateway(&spec.hosts, gateway))
         };
         let resolvers = resolv_conf(&read_host(Path::new("/etc/resolv.conf"))?, &spec.dns, shares_host);
         for (file, text) in [("hosts", hosts), ("hostname", format!("{name}\n")), ("resolv.conf", resolvers)] {

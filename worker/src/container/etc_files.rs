@@ -29,6 +29,15 @@ pub(super) fn hosts_of_host(host: &str, extra: &[String]) -> String {
     text
 }
 
+/// The spec's lines with the host's address in place of `host-gateway`; without those where no way leads to the host.
+pub(super) fn with_gateway(extra: &[String], gateway: Option<IpAddr>) -> Vec<String> {
+    let line = |line: &String| match line.strip_prefix("host-gateway ") {
+        Some(names) => gateway.map(|gateway| format!("{gateway} {names}")),
+        None => Some(line.clone()),
+    };
+    extra.iter().filter_map(line).collect()
+}
+
 fn add_extra(text: &mut String, extra: &[String]) {
     for line in extra {
         let mut words = line.split_whitespace();

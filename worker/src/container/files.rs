@@ -1,7 +1,7 @@
 //! Secrets and configs as files: on a file system in memory, one a container, which nobody may write once it is laid out.
 //!
-//! The container gets each file by a read-only bind, so that what else is there stays unseen. The file system goes with
-//! the container's folders; a restart of the daemon leaves it.
+//! The container gets each file by a read-only bind, so that what else is there stays unseen. The file system goes when
+//! the container ends; a restart of the daemon leaves it.
 
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
 use std::io::{self, Write};

@@ -19,7 +19,7 @@ use super::record::Folder;
 use super::store::Inner;
 use super::{ContainerError, ContainerLife, ContainerRecord, ExecOutput, ExecRequest, LocalContainers};
 use crate::events::now;
-use crate::image::Healthcheck;
+use crate::image::ContainerConfig;
 use crate::limits::{HEALTH_COMPLAINT_LENGTH, HEALTH_OUTPUT_BYTES_MAX, HEALTH_RESULTS_KEPT};
 
 /// How well a container is.
@@ -97,13 +97,15 @@ pub(super) struct Check {
 
 impl Check {
     /// The check that a merged configuration asks for, if it asks for one.
-    pub(super) fn of(wished: Option<&Healthcheck>) -> Result<Option<Self>, ContainerError> {
-        let Some(wished) = wished else { return Ok(None) };
+    pub(super) fn of(config: &ContainerConfig) -> Result<Option<Self>, ContainerError> {
+        let Some(wished) = &config.healthcheck else { return Ok(None) };
+        let shell = config.shell.clone().filter(|shell| !shell.is_empty());
+        let shell = shell.unwrap_or_else(|| vec!["/bin/sh".into(), "-c".into()]);
         let args = match wished.test.split_first() {
             None => return Ok(None),
             Some((kind, _)) if kind == "NONE" => return Ok(None),
             Some((kind, args)) if kind == "CMD" && !args.is_empty() => args.to_vec(),
-            Some((kind, [line])) if kind == "CMD-SHELL" => vec!["/bin/sh".into(), "-c".into(), line.clone()],
+            Some((kind, [line])) if kind == "CMD-SHELL" => [shell, vec![line.clone()]].concat(),
             Some(_) => {
                 let value = wished.test.join(" ");
                 return Err(ContainerError::invalid("health check", value, "begin it with CMD, CMD-SHELL or NONE"));
@@ -148,7 +150,7 @@ impl LocalContainers {
     /// Watches over a running container from now on, when it has a check. Whether it has.
     pub(super) fn spawn_monitor(&self, id: &str, known_healthy: bool) -> Result<bool, ContainerError> {
         let Some(view) = self.inner.registry.get(id) else { return Ok(false) };
-        let Some(check) = Check::of(view.record.config.healthcheck.as_ref())? else { return Ok(false) };
+        let Some(check) = Check::of(&view.record.config)? else { return Ok(false) };
         let Some(life) = self.inner.registry.watch(id) else { return Ok(false) };
         let status = if known_healthy { HealthStatus::Healthy } else { HealthStatus::Starting };
         let health = Health { status, ..Health::default() };
@@ -195,10 +197,7 @@ impl Monitor {
             Ok(id) => run_probe(containers, &id, self.check.timeout).await,
             Err(error) => Err(error),
         };
-        let (exit_code, output) = match outcome {
-            Ok((code, output)) => (if code == 0 { 0 } else { code.clamp(-1, 1) }, output),
-            Err(error) => (-1, crate::executor::chain(&error)),
-        };
+        let (exit_code, output) = outcome.unwrap_or_else(|error| (-1, crate::executor::chain(&error)));
         HealthResult { start, end: now(), exit_code, output }
     }
 
@@ -302,6 +301,7 @@ const HEALTHY_MARKER: &str = "healthy";
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::image::Healthcheck;
 
     fn result(exit_code: i32) -> HealthResult {
         HealthResult { start: Timestamp(0), end: Timestamp(1), exit_code, output: String::new() }
@@ -338,7 +338,13 @@ mod tests {
     #[test]
     fn a_check_is_read_with_dockers_defaults() {
         let words = |list: &[&str]| list.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
-        let of = |test: &[&str]| Check::of(Some(&Healthcheck { test: words(test), ..Healthcheck::default() }));
+        let config = |test: &[&str]| {
+            let healthcheck = Some(Healthcheck { test: words(test), ..Healthcheck::default() });
+            ContainerConfig { healthcheck, ..ContainerConfig::default() }
+        };
+        let of = |test: &[&str]| Check::of(&config(test));
+        let with_bash = ContainerConfig { shell: Some(words(&["bash", "-c"])), ..config(&["CMD-SHELL", "true"]) };
+        assert_eq!(Check::of(&with_bash).unwrap().unwrap().args, ["bash", "-c", "true"]);
         assert_eq!(of(&["NONE"]).unwrap(), None);
         assert_eq!(of(&[]).unwrap(), None);
         assert_eq!(of(&["CMD-SHELL", "exit 1"]).unwrap().unwrap().args, ["/bin/sh", "-c", "exit 1"]);

@@ -66,7 +66,7 @@ impl Inner {
         }
         self.note_execs_over(id);
         // Before anyone hears of the end, and may start it again.
-        self.volumes.release(id);
+        self.release(id);
         // The core before those who wait for the end: a stop must not be over before its exit is known.
         let owner = view.record.owner;
         if owner == Owner::Task {

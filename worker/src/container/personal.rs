@@ -144,8 +144,12 @@ impl Inner {
         let name = creation.personal.as_ref().map(|personal| personal.name.clone()).unwrap_or_default();
         self.refuse_taken(&name)?;
         let shares_host = creation.personal.as_ref().is_some_and(|personal| personal.mode == "host");
-        let nowhere =
-            || StandingEndpoint { info: EndpointInfo::default(), namespace: PathBuf::new(), interfaces: Vec::new() };
+        let nowhere = || StandingEndpoint {
+            info: EndpointInfo::default(),
+            namespace: PathBuf::new(),
+            interfaces: Vec::new(),
+            host: None,
+        };
         creation.endpoint = (!shares_host).then(nowhere);
         let image = self.images.inspect(&creation.image)?;
         let folder = self.roots.folder(&id);

@@ -89,7 +89,7 @@ pub(super) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
         merged.labels.extend(swarm_labels(input.task));
     }
     let process = process(&merged, spec, &input.defaults.ulimits)?;
-    Check::of(merged.healthcheck.as_ref())?;
+    Check::of(&merged)?;
     let id = runtime::ContainerId::new(input.id)
         .map_err(|error| ContainerError::invalid("container id", error.value, "this is a mistake of shoald"))?;
     let rootfs = runtime::RootFs {

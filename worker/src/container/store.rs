@@ -221,6 +221,9 @@ impl Inner {
                     {
                         self.roots.folder(&name).save_end(told)?;
                     }
+                    if life.is_over() {
+                        clear_away(&self.roots.folder(&name).payloads())?;
+                    }
                     self.registry.insert(record, life);
                 }
                 _ => self.discard(&name)?,
@@ -265,7 +268,7 @@ impl Inner {
     }
 
     fn note_failed_start(&self, id: &str, error: &KeeperError) {
-        self.volumes.release(id);
+        self.release(id);
         let code = match error {
             KeeperError::Refused(Refusal::Start(failure)) => i32::from(failure.exit_code()),
             _ => 128,
@@ -293,7 +296,7 @@ impl Inner {
         match self.keeper.stop(&key(id)?, signal, Some(grace)) {
             // It is over already; whoever waits for that learns it from the registry.
             Err(KeeperError::Refused(Refusal::NotFound { .. })) => {
-                self.volumes.release(id);
+                self.release(id);
                 self.registry.change(id, |life| (!life.is_over()).then_some(ContainerLife::Lost));
                 Ok(())
             }
@@ -322,6 +325,14 @@ impl Inner {
         let own = |target: &str| super::mounts::anonymous_name(record.task, target);
         let volumes = record.mounts.iter().filter(|mount| mount.name.as_deref() == Some(own(&mount.target).as_str()));
         volumes.filter_map(|mount| mount.name.clone()).collect()
+    }
+
+    /// Takes its volumes and secrets from a container that has ended.
+    pub(super) fn release(&self, id: &str) {
+        self.volumes.release(id);
+        if let Err(error) = clear_away(&self.roots.folder(id).payloads()) {
+            tracing::warn!(container = %id, error = &error as &dyn std::error::Error, "secrets stay until it is removed");
+        }
     }
 
     /// Has the keeper forget a container.

@@ -178,6 +178,7 @@ impl Endpoints for SwarmEndpoints {
         let peers = peers.iter().map(|(node, peer)| Peer {
             host: peer.host,
             addresses: peer.addresses.clone(),
+            own: peer.own,
             tunnel: (!peer.tunnel_keys.is_empty()).then(|| TunnelEnd::of(*node, peer.tunnel_keys.clone())),
         });
         let peers = peers.collect();
@@ -234,7 +235,14 @@ impl Endpoints for SwarmEndpoints {
             let (network, address) = (AttachmentNetwork::Local(own.network), None);
             attachments.push(Attachment { network, address, wish: interface_wish(plan, own.network)? });
         }
-        attachments.extend(plan.bridge.then(|| Attachment::plain(AttachmentNetwork::Bridge, None)));
+        if plan.bridge {
+            let is_all = attachments.is_empty();
+            attachments.push(if is_all {
+                Attachment::plain(AttachmentNetwork::Bridge, None)
+            } else {
+                Attachment::way_out()
+            });
+        }
         let request = EndpointRequest {
             container_id: container.to_owned(),
             attachments,
@@ -274,7 +282,8 @@ impl Endpoints for SwarmEndpoints {
     }
 
     async fn verify(&self) -> Result<Vec<String>, Failure> {
-        self.networks.verify().await.map_err(|error| failure(&error))
+        let both = tokio::try_join!(self.networks.verify(), self.persons.verify());
+        both.map(|(own, of_persons)| [own, of_persons].concat()).map_err(|error| failure(&error))
     }
 
     async fn traffic(&self, namespaces: BTreeMap<TaskId, PathBuf>) -> BTreeMap<TaskId, TaskTraffic> {
@@ -349,6 +358,7 @@ fn standing(endpoint: Endpoint, names: &BTreeMap<NetworkId, NamedNetwork>) -> St
         info: EndpointInfo { ports: ports.collect() },
         namespace: endpoint.netns_path,
         interfaces: interfaces.collect(),
+        host: endpoint.host,
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -76,6 +77,8 @@ pub(crate) struct StandingEndpoint {
     pub(crate) namespace: PathBuf,
     /// Its interfaces, in the order of the plan.
     pub(crate) interfaces: Vec<ContainerInterface>,
+    /// An address at which it reaches its host.
+    pub(crate) host: Option<IpAddr>,
 }
 
 /// Containers of this host.

@@ -11,7 +11,9 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use super::clock::Clock;
 use super::hands::{Hands, WantedImage};
-use crate::limits::{INPUTS_A_TURN, INPUTS_WAITING, LEAVE_TIMEOUT, LOG_REQUESTS_WAITING, REQUESTS_WAITING};
+use crate::limits::{
+    INPUTS_A_TURN, INPUTS_WAITING, LEAVE_GRACE, LEAVE_TIMEOUT, LOG_REQUESTS_WAITING, REQUESTS_WAITING,
+};
 use crate::network::TunnelKeys;
 use crate::persons::GuestWishes;
 use crate::session::{LogPublisher, LogSource, Outgoing, Session, SessionParts};
@@ -289,7 +291,10 @@ impl Driver {
         }
     }
 
-    fn begin(&mut self, action: Action) {
+    fn begin(&mut self, mut action: Action) {
+        if let (Action::StopContainer { grace, .. }, Some(_)) = (&mut action, &self.leaving) {
+            *grace = LEAVE_GRACE.min(*grace);
+        }
         match action {
             Action::PersistAssignments(_) | Action::PersistEnded(_) => {}
             Action::Report { sequence, reports } => self.outgoing.report(sequence, reports),

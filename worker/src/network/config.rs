@@ -131,6 +131,10 @@ impl NetworkConfig {
 /// The first letters of links' names: what they are.
 const LINK_KINDS: [&str; 6] = ["sb", "sl", "so", "sx", "sv", "sw"];
 
+/// The last letter of the name of a container's link: which of its interfaces that is.
+pub(super) const POSITIONS: &[u8; super::limits::ATTACHMENTS_MAX] =
+    b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
+
 /// Whose link this is; `None`: none of shoald's.
 #[must_use]
 pub fn tag_of_link(name: &str) -> Option<Tag> {
@@ -182,7 +186,7 @@ impl Tag {
 
     /// The host's end of a container's interface, by a number that no living endpoint of this daemon has.
     pub(super) fn endpoint_link(self, number: u32, position: usize) -> String {
-        format!("sv{self}{:06x}{position:x}", number & 0xff_ffff)
+        format!("sv{self}{:06x}{}", number & 0xff_ffff, char::from(POSITIONS[position]))
     }
 
     /// The number in the name of a container's link.

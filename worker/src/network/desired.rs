@@ -128,6 +128,13 @@ pub struct Attachment {
 }
 
 impl Attachment {
+    /// To the host's bridge, for a container whose networks do not lead out.
+    #[must_use]
+    pub fn way_out() -> Self {
+        let wish = InterfaceWish { apart: true, ..InterfaceWish::default() };
+        Self { wish, ..Self::plain(AttachmentNetwork::Bridge, None) }
+    }
+
     /// One with nothing else wished of it.
     #[must_use]
     pub fn plain(network: AttachmentNetwork, address: Option<Cidr>) -> Self {
@@ -149,6 +156,8 @@ pub struct InterfaceWish {
     pub name: Option<String>,
     /// Settings of the kernel for it.
     pub settings: Vec<LinkSetting>,
+    /// On the host's bridge: it is only a way out, and no neighbour is reached by it or reaches it.
+    pub apart: bool,
 }
 
 /// What an interface is attached to.
@@ -264,6 +273,9 @@ pub struct Endpoint {
     /// Nothing leads out.
     #[serde(default)]
     pub closed: bool,
+    /// An address at which it reached its host when it was made.
+    #[serde(default)]
+    pub host: Option<IpAddr>,
 }
 
 /// A network that another network thread of this host carries, for containers of this one.
@@ -287,6 +299,8 @@ pub struct GuestPort {
     pub container: String,
     /// Its port of the bridge; `None`: it is about to get one.
     pub link: Option<String>,
+    /// Its namespace, from then on.
+    pub namespace: Option<PathBuf>,
 }
 
 /// Another host on a network.
@@ -296,6 +310,8 @@ pub struct Peer {
     pub host: IpAddr,
     /// What it has on the network: its tasks' addresses and its own.
     pub addresses: Vec<IpAddr>,
+    /// Which of them is its own, on the ingress network.
+    pub own: Option<IpAddr>,
     /// Its end of the tunnel; `None`: not known, so that its tasks on encrypted networks can't be reached.
     pub tunnel: Option<TunnelEnd>,
 }

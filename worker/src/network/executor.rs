@@ -66,7 +66,8 @@ impl Executor {
     /// Whether a container's answers can be addressed by rule, tried in a namespace that is thrown away.
     pub(super) fn can_address_answers(&mut self) -> io::Result<bool> {
         let mut scratch = self.spares.take()?;
-        let tried = container_rules("lo").iter().try_for_each(|rules| commit(&mut scratch.firewall, rules));
+        let tried =
+            container_rules("lo", std::iter::empty()).iter().try_for_each(|rules| commit(&mut scratch.firewall, rules));
         match tried {
             Ok(()) => Ok(true),
             Err(refusal) => match refusal.error.raw_os_error() {
@@ -160,8 +161,13 @@ impl Executor {
     }
 
     /// Has the connections to addresses that are gone forgotten soon, on the host and in these namespaces.
-    pub(super) fn forget_connections(&mut self, addresses: impl IntoIterator<Item = IpAddr>, namespaces: Vec<PathBuf>) {
-        if let Err(error) = self.reaper.forget(addresses, namespaces) {
+    pub(super) fn forget_connections(
+        &mut self,
+        addresses: impl IntoIterator<Item = IpAddr>,
+        namespaces: Vec<PathBuf>,
+        guests: Vec<PathBuf>,
+    ) {
+        if let Err(error) = self.reaper.forget(addresses, namespaces, guests) {
             tracing::warn!(%error, "connections to addresses that are gone stay until they end");
         }
     }

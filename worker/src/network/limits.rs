@@ -46,8 +46,8 @@ pub(super) const UNDERLAY_MTU_USUAL: u32 = 1500;
 /// Characters of a container's id: it names files.
 pub(super) const CONTAINER_ID_LENGTH_MAX: usize = 128;
 
-/// Interfaces of one container: their place is one digit of a link's name.
-pub(super) const ATTACHMENTS_MAX: usize = 16;
+/// Interfaces of one container: their place is one letter of a link's name.
+pub(super) const ATTACHMENTS_MAX: usize = 62;
 
 /// Between two looks at a bridge's port: the kernel takes well under that when nothing else is going on.
 pub(super) const PORT_WAIT: Duration = Duration::from_micros(200);

@@ -18,6 +18,8 @@ pub struct ProbeSockets {
     pub path: PathSocket,
     /// For datagrams with checksums; `None` where this host has no address of IPv4 on the network, or its port is taken.
     pub sums: Option<SumSocket>,
+    /// For TCP at the same place.
+    pub streams: Option<std::net::TcpListener>,
 }
 
 impl PathSocket {

@@ -179,7 +179,7 @@ impl Guests {
             (GuestPlace::Refused(reason), _) => return Err(refused(reason)),
             (GuestPlace::Given(_) | GuestPlace::Awaited, _) => return Err(refused("the network is gone".to_owned())),
         };
-        let port = GuestPort { container: container.clone(), link: None };
+        let port = GuestPort { container: container.clone(), link: None, namespace: None };
         self.lock().ports.entry((network, address.address)).or_insert(port);
         // Held first: then nobody takes the network away once it stands.
         carrier.set_guests(self.ports()).await?;
@@ -207,7 +207,8 @@ impl Guests {
     pub(super) async fn attached(&self, container: &str, endpoint: &Endpoint) -> Result<(), NetworkError> {
         let on_swarm = |((network, address), link): (&(AttachmentNetwork, Cidr), &String)| match network {
             AttachmentNetwork::Overlay(id) => {
-                let port = GuestPort { container: container.to_owned(), link: Some(link.clone()) };
+                let (link, namespace) = (Some(link.clone()), Some(endpoint.netns_path.clone()));
+                let port = GuestPort { container: container.to_owned(), link, namespace };
                 Some(((*id, address.address), port))
             }
             AttachmentNetwork::Bridge | AttachmentNetwork::Local(_) => None,

@@ -56,7 +56,9 @@ pub(super) fn answer(query: &[u8], zones: Option<&Zones>, on: &[NetworkId], way:
         return owner
             .map_or(Verdict::AskOutside, |owner| reply.records(question, TTL_TASK, vec![RData::PTR(PTR(owner))]));
     }
-    let Some(found) = zones.find(on, &name) else {
+    // A host name may be a real domain's, whose other records are outside.
+    let of_host = || zones.find_host(on, &name).filter(|_| question.query_type().is_ip_addr());
+    let Some(found) = zones.find(on, &name).or_else(of_host) else {
         return if zones.are_awaited(on) { unknown() } else { Verdict::AskOutside };
     };
     let mut data: Vec<RData> =

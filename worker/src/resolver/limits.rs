@@ -46,3 +46,10 @@ pub(super) const COMMANDS: usize = 64;
 
 /// From a connection that could not be taken to the next: the host is out of descriptors, and others may close some.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Questions in a row that a server leaves unanswered before others are asked first: those may not know its names, so one lost
+/// lookup of both families is not enough.
+pub(super) const SILENCES: u32 = 3;
+
+/// How long that lasts before it is tried first again.
+pub(super) const SILENCE_AGE: Duration = Duration::from_secs(10);

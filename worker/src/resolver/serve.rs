@@ -19,7 +19,7 @@ use super::answer::{Verdict, Way, answer, denies, failure};
 use super::limits::{
     ACCEPT_PAUSE, COMMANDS, CONNECTION_IDLE, CONNECTIONS_A_CONTAINER, MESSAGE_BYTES, QUERIES_A_CONTAINER,
 };
-use super::upstream::{Servers, Upstream};
+use super::upstream::{Servers, Silences, Upstream};
 use super::zones::Zones;
 use crate::network::{NamespaceDoor, ResolverSockets};
 
@@ -121,7 +121,8 @@ impl Server {
                         return;
                     }
                 };
-                let asker = Arc::new(Asker { shared: Arc::clone(&self.shared), scope, door });
+                let asker =
+                    Arc::new(Asker { silences: Silences::default(), shared: Arc::clone(&self.shared), scope, door });
                 let served = self.serving.spawn(Container { udp, tcp, asker, work: JoinSet::new() }.run());
                 if let Some(before) = self.containers.insert(container, served) {
                     before.abort();
@@ -142,6 +143,7 @@ struct Asker {
     scope: Scope,
     /// Where the container's own servers are asked from: they may be on its networks alone.
     door: NamespaceDoor,
+    silences: Silences,
 }
 
 impl Asker {
@@ -176,7 +178,12 @@ impl Asker {
         };
         // Until the names of its networks are known, what others deny may be one of those.
         let is_known = self.shared.zones.load().as_ref().is_some_and(|zones| !zones.are_awaited(&self.scope.networks));
-        let answered = self.shared.upstream.ask(query, servers, way).await.filter(|said| is_known || !denies(said));
+        let answered = self
+            .shared
+            .upstream
+            .ask(query, servers, &self.silences, way)
+            .await
+            .filter(|said| is_known || !denies(said));
         answered.map_or_else(|| failure(query, way), Verdict::Answer)
     }
 }

@@ -12,7 +12,9 @@ use tokio::net::{TcpSocket, UdpSocket};
 use tokio::time::timeout;
 
 use super::answer::{Way, denies, gives_up, is_answer_to};
-use super::limits::{MESSAGE_BYTES, NEGATIVE_AGE, NEGATIVES, RESOLV_CONF_AGE, UPSTREAM_TIMEOUT, UPSTREAMS};
+use super::limits::{
+    MESSAGE_BYTES, NEGATIVE_AGE, NEGATIVES, RESOLV_CONF_AGE, SILENCE_AGE, SILENCES, UPSTREAM_TIMEOUT, UPSTREAMS,
+};
 use crate::network::NamespaceDoor;
 
 /// All that is shared between containers when others are asked.
@@ -23,6 +25,10 @@ pub(super) struct Upstream {
     /// Questions that a server denied lately, with its answer.
     denied: Mutex<Denials>,
 }
+
+/// When servers last failed to answer one container, and how often in a row.
+#[derive(Debug, Default)]
+pub(super) struct Silences(Mutex<HashMap<IpAddr, (Instant, u32)>>);
 
 /// Whom a container asks.
 #[derive(Debug)]
@@ -46,13 +52,19 @@ impl Upstream {
     }
 
     /// What the first server says that does not give up; the last word of those who do when all do.
-    pub(super) async fn ask(&self, query: &[u8], servers: Servers<'_>, way: Way) -> Option<Vec<u8>> {
+    pub(super) async fn ask(
+        &self,
+        query: &[u8],
+        servers: Servers<'_>,
+        silences: &Silences,
+        way: Way,
+    ) -> Option<Vec<u8>> {
         let (servers, door) = match servers {
             Servers::OfHost => (self.host_servers(), None),
             Servers::Own(servers, door) => (servers, Some(door)),
         };
         let mut last = None;
-        for server in servers.into_iter().take(UPSTREAMS) {
+        for server in silences.in_turn(servers) {
             if let Some(known) = self.denied_lately(server, query) {
                 return Some(known);
             }
@@ -65,13 +77,14 @@ impl Upstream {
             match asked {
                 Ok(Ok(answer)) if gives_up(&answer) => last = Some(answer),
                 Ok(Ok(answer)) => {
+                    silences.end(server);
                     if denies(&answer) {
                         self.note_denied(server, query, &answer);
                     }
                     return Some(answer);
                 }
                 Ok(Err(error)) => tracing::debug!(%server, %error, "a name server was not reached"),
-                Err(_) => tracing::debug!(%server, "a name server did not answer in time"),
+                Err(_) => silences.note(server),
             }
         }
         last
@@ -111,6 +124,30 @@ impl Upstream {
         if denied.len() < NEGATIVES {
             denied.insert((server, question.to_vec()), (Instant::now(), answer.to_vec()));
         }
+    }
+}
+
+impl Silences {
+    /// In their order, but those last that were silent of late: each would cost every question its time limit.
+    fn in_turn(&self, mut servers: Vec<IpAddr>) -> Vec<IpAddr> {
+        let silent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        servers.truncate(UPSTREAMS);
+        let is_dead = |(at, times): &(Instant, u32)| *times >= SILENCES && now - *at < SILENCE_AGE;
+        servers.sort_by_key(|server| silent.get(server).is_some_and(is_dead));
+        servers
+    }
+
+    fn note(&self, server: IpAddr) {
+        tracing::debug!(%server, "a name server did not answer in time");
+        let mut silent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        silent.retain(|other, (at, _)| *other == server || at.elapsed() < SILENCE_AGE);
+        let times = silent.get(&server).map_or(1, |(_, times)| times.saturating_add(1));
+        silent.insert(server, (Instant::now(), times));
+    }
+
+    fn end(&self, server: IpAddr) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&server);
     }
 }
 
@@ -174,6 +211,16 @@ mod tests {
         let text = "# nameserver 1.1.1.1\nnameserver 127.0.0.53\n nameserver\t::1\nnameserver fe80::1%eth0\nsearch a\n";
         let expected: Vec<IpAddr> = vec!["127.0.0.53".parse().unwrap(), "::1".parse().unwrap()];
         assert_eq!(servers_in(text), expected);
+    }
+
+    #[test]
+    fn a_silent_server_is_asked_last() {
+        let silences = Silences::default();
+        let [first, second] = [1, 2].map(|last| IpAddr::from([192, 0, 2, last]));
+        silences.note(first);
+        assert_eq!(silences.in_turn(vec![first, second]), [first, second], "one datagram may be lost");
+        (1..SILENCES).for_each(|_| silences.note(first));
+        assert_eq!(silences.in_turn(vec![first, second]), [second, first]);
     }
 
     #[test]

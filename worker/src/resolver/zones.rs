@@ -36,6 +36,8 @@ impl NamedNetwork {
 struct Zone {
     name: String,
     names: HashMap<String, Addresses>,
+    /// Of tasks. They count where no service, alias or container has the name.
+    hostnames: HashMap<String, Addresses>,
     reverse: HashMap<IpAddr, String>,
 }
 
@@ -104,11 +106,25 @@ impl Zones {
 
     /// Where a name leads for who is on these networks; the first that knows it answers. `NAME.NETWORK` asks that one.
     pub(crate) fn find(&self, on: &[NetworkId], name: &str) -> Option<&Addresses> {
+        self.find_among(|zone| &zone.names, on, name)
+    }
+
+    /// The same among the host names of tasks.
+    pub(crate) fn find_host(&self, on: &[NetworkId], name: &str) -> Option<&Addresses> {
+        self.find_among(|zone| &zone.hostnames, on, name)
+    }
+
+    fn find_among(
+        &self,
+        names: fn(&Zone) -> &HashMap<String, Addresses>,
+        on: &[NetworkId],
+        name: &str,
+    ) -> Option<&Addresses> {
         let name = name.trim_end_matches('.').to_lowercase();
         on.iter().filter_map(|id| self.networks.get(id)).find_map(|zone| {
             let of_network =
                 || name.strip_suffix(zone.name.as_str())?.strip_suffix('.').filter(|_| !zone.name.is_empty());
-            zone.names.get(&name).or_else(|| zone.names.get(of_network()?))
+            names(zone).get(&name).or_else(|| names(zone).get(of_network()?))
         })
     }
 
@@ -149,6 +165,10 @@ impl Zone {
             self.lead(task.name.to_lowercase(), &addresses, TTL_TASK);
             // Its host name, unless it was given another.
             self.lead(short_container_id(*id), &addresses, TTL_TASK);
+            if let Some(name) = &task.hostname {
+                let none = Addresses { addresses: BTreeSet::new(), ttl: TTL_TASK };
+                self.hostnames.entry(name.to_lowercase()).or_insert(none).addresses.extend(addresses);
+            }
             self.reverse.extend(both(task.address).map(|address| (address, task.name.clone())));
         }
         let virtual_ones = service.vip.into_iter().flat_map(both);
@@ -178,7 +198,7 @@ pub(super) mod tests {
             let name = format!("{name}.{}.x", number + 1);
             let id = TaskId::from_random(u128::from(address[3]));
             let (address, node) = (IpAddr::from(*address), NodeId::from_random(1));
-            (id, NetworkTask { name, address, node, listening: Listening::default() })
+            (id, NetworkTask { name, hostname: None, address, node, listening: Listening::default() })
         };
         NetworkService {
             name: name.to_owned(),

@@ -1,6 +1,6 @@
 //! The swarm's settings.
 
-use shoal_proto::model::{ClusterSpec, ControlError};
+use shoal_proto::model::{ClusterSpec, ControlError, LogWish};
 
 use super::Problems;
 use crate::limits::{CERTIFICATE_LIFETIME_MIN, HEARTBEAT_MIN};
@@ -18,6 +18,9 @@ pub(crate) fn check_cluster(spec: &ClusterSpec) -> Result<(), ControlError> {
             "Dispatcher.HeartbeatPeriod {period:?} is too short: use at least {HEARTBEAT_MIN:?}, or 0 for the default"
         )
     });
+    if let Some(Err(wrong)) = spec.log_driver.as_ref().map(LogWish::read) {
+        wrong.into_iter().for_each(|problem| problems.add(format!("TaskDefaults: {problem}")));
+    }
     problems.check_size("swarm", spec, "shorten its labels");
     problems.into_result()
 }

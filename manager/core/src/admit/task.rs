@@ -45,11 +45,11 @@ fn check_container(container: &ContainerSpec, problems: &mut Problems) {
         problems.add_if(!targets.insert(target.trim_end_matches('/')), || {
             format!("ContainerSpec: duplicate mount point: {target}: give each mount a target of its own")
         });
-        problems.add_if(!target.starts_with('/'), || {
+        problems.add_if(!may_be_absolute(target), || {
             format!("ContainerSpec: mount target '{target}' must be an absolute path")
         });
         if let MountKind::Bind { source, .. } = &mount.kind {
-            problems.add_if(!source.starts_with('/'), || {
+            problems.add_if(!may_be_absolute(source), || {
                 format!("ContainerSpec: bind mount source '{source}' must be an absolute path on the node")
             });
         }
@@ -67,6 +67,11 @@ fn check_container(container: &ContainerSpec, problems: &mut Problems) {
     if let Some(check) = &container.health_check {
         check_health(check, problems);
     }
+}
+
+/// What a template comes to is checked on the node.
+fn may_be_absolute(path: &str) -> bool {
+    path.starts_with('/') || path.starts_with("{{")
 }
 
 fn check_health(check: &HealthCheck, problems: &mut Problems) {

@@ -9,7 +9,7 @@ use shoal_proto::model::{
 };
 
 use super::{find_network, find_node, find_payload, find_service, find_task, find_task_in_slot, payloads};
-use crate::deciders::condition::is_gone;
+use crate::deciders::condition::{is_current, is_gone};
 use crate::deciders::membership::MembersView;
 use crate::deciders::volumes;
 use crate::explain;
@@ -135,16 +135,18 @@ impl Reader<'_> {
         ServiceView { service: service.clone(), status, schedule }
     }
 
-    fn tasks(&self, filter: &TaskFilter) -> Result<Vec<Task>, ControlError> {
+    fn tasks(&self, filter: &TaskFilter) -> Result<Vec<Arc<Task>>, ControlError> {
         let tables = self.tables;
         let services = filter.services.iter().map(|it| find_service(tables, it).map(|service| service.id));
         let services: BTreeSet<ServiceId> = services.collect::<Result<_, _>>()?;
         let nodes = filter.nodes.iter().map(|it| find_node(tables, it).map(|node| node.id));
         let nodes: BTreeSet<NodeId> = nodes.collect::<Result<_, _>>()?;
+        let is_up_to_date = |task: &Task| tables.service(task.service).map(|service| is_current(tables, service, task));
         let fits = |task: &&Arc<Task>| {
             (services.is_empty() || services.contains(&task.service))
                 && (nodes.is_empty() || task.node.is_some_and(|node| nodes.contains(&node)))
                 && (filter.desired.is_empty() || filter.desired.contains(&task.desired))
+                && filter.up_to_date.is_none_or(|wanted| is_up_to_date(task) == Some(wanted))
                 && any_begins(&filter.ids, || task.id.to_string())
                 && any_begins(&filter.names, || task.name())
         };
@@ -153,7 +155,7 @@ impl Reader<'_> {
         } else {
             Box::new(services.iter().flat_map(|service| tables.service_tasks(*service)))
         };
-        Ok(all.filter(fits).map(|task| (**task).clone()).collect())
+        Ok(all.filter(fits).cloned().collect())
     }
 }
 

@@ -126,13 +126,13 @@ fn free_port(
     (protocol, taken): (PortProtocol, &BTreeSet<(PortProtocol, u16)>),
     cursor: &mut Cursor,
 ) -> Option<u16> {
-    let after = (cursor.port + 1).max(*DYNAMIC_PORTS.start());
+    let after = cursor.ports.get(&protocol).map_or(*DYNAMIC_PORTS.start(), |last| last + 1);
     let in_turn = (after..=*DYNAMIC_PORTS.end()).chain(DYNAMIC_PORTS);
     let is_free = |port: &u16| {
         !taken.contains(&(protocol, *port)) && tables.publisher(protocol, *port).is_none_or(|owner| owner == service)
     };
     let port = in_turn.into_iter().find(is_free)?;
-    cursor.port = port;
+    cursor.ports.insert(protocol, port);
     Some(port)
 }
 

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use shoal_proto::model::{Service, Task, Version};
+use shoal_proto::model::{Service, Task, Timestamp, Version};
 
 use super::condition::ended_by_itself;
 use crate::limits::{RESTART_DELAY, RESTART_DELAY_MAX, RUN_WELL};
@@ -26,6 +26,11 @@ pub(super) fn delay(task: &Task) -> Duration {
     let full = RESTART_DELAY.saturating_mul(1 << doublings).min(RESTART_DELAY_MAX);
     let share = u32::from(task.id.bits().to_be_bytes()[0]);
     full - full / 4 * share / u32::from(u8::MAX)
+}
+
+/// When a move that has failed with this task may be tried again.
+pub(super) fn retry_at(failed: &Task) -> Timestamp {
+    failed.status.timestamp + failed.spec.restart.delay.unwrap_or_else(|| delay(failed))
 }
 
 /// Whether a task that ended had been healthy, or had run for a while.

@@ -8,6 +8,7 @@ use shoal_proto::model::{
 
 use super::allocator::needs_ingress;
 use super::constraint::all_hold;
+use crate::limits::REFUSED_TASKS_MAX;
 use crate::store::Tables;
 
 /// Whether the task is wanted: it runs, or will.
@@ -144,4 +145,13 @@ pub(super) fn is_current_by(
         adjusted.placement.clone_from(&wished.placement);
     }
     adjusted == *wished
+}
+
+/// Whether so many tasks of a service find no node or no address that no more are made.
+pub(crate) fn is_stuck(tables: &Tables, service: &Service) -> bool {
+    let is_refused =
+        |task: &Task| task.service == service.id && !task.status.error.is_empty() && is_current(tables, service, task);
+    let mut refused = tables.fresh_tasks().chain(tables.free_tasks()).filter(|task| is_refused(task));
+    let is_large = tables.service_tasks(service.id).nth(REFUSED_TASKS_MAX - 1).is_some();
+    is_large && refused.nth(REFUSED_TASKS_MAX - 1).is_some()
 }

@@ -21,11 +21,13 @@ pub fn decide(tables: &Tables, node: &Node) -> Plan {
     for task in tasks {
         let service = tables.service(task.service);
         let constraints = service.map_or(&task.spec.placement.constraints, |it| &it.spec.task.placement.constraints);
+        // Where only the service's wish has changed, its update replaces the task, at its own pace.
+        let belongs = all_hold(constraints, node) || all_hold(&task.spec.placement.constraints, node);
         let wanted = task.spec.resources.reservations;
         let has_generic = |free: &mut GenericResources| {
             task.generic.iter().all(|(kind, given)| free.get_mut(kind).is_some_and(|free| free.take(given)))
         };
-        if all_hold(constraints, node) && fits(wanted, free) && has_generic(&mut free_generic) {
+        if belongs && fits(wanted, free) && has_generic(&mut free_generic) {
             free.nano_cpus -= wanted.nano_cpus;
             free.memory_bytes -= wanted.memory_bytes;
         } else if is_live(task) {

@@ -20,8 +20,7 @@ pub fn decide(tables: &Tables, service: &Service) -> Plan {
     for slot in tables.slots_of(service.id).filter(|(_, slot)| is_misplaced(slot)) {
         remove_all(&tables.slot_tasks(slot), &mut plan);
     }
-    let rolling_back =
-        service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::RollbackStarted);
+    let rollback = service.update_status.as_ref().filter(|status| status.state == UpdateState::RollbackStarted);
     let open: BTreeSet<Slot> = tables.open_slots(service.id).collect();
     let mut steady = tables.slots_of(service.id).map(|(_, slot)| slot).filter(|slot| !open.contains(slot)).peekable();
     for node in tables.nodes() {
@@ -49,7 +48,10 @@ pub fn decide(tables: &Tables, service: &Service) -> Plan {
             waiting.for_each(|task| plan.push(Step::Desire { task: task.id, state: TaskState::Shutdown }));
             continue;
         }
-        let occupied = live.count() > 0 || (is_settled(service, &tasks) && !rolling_back);
+        // A rollback gives a slot that has given up one more try.
+        let tries_again =
+            rollback.zip(tasks.last()).is_some_and(|(rollback, last)| last.meta.created_at < rollback.started_at);
+        let occupied = live.count() > 0 || (is_settled(service, &tasks) && !tries_again);
         if !occupied {
             plan.push(Step::Create { service: service.id, slot, run: None, desired: TaskState::Running });
         }

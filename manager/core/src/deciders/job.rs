@@ -10,7 +10,7 @@ use shoal_proto::model::{
     Availability, Node, NodeId, NodeState, RunOutcome, Service, ServiceMode, Task, TaskState, Version,
 };
 
-use super::condition::{is_eligible, is_live};
+use super::condition::{is_eligible, is_live, is_stuck};
 use super::plan::{Plan, Step};
 use crate::limits::PLAN_STEPS;
 use crate::store::{Slot, Tables};
@@ -19,6 +19,9 @@ use crate::store::{Slot, Tables};
 #[must_use]
 pub fn decide_replicated(tables: &Tables, service: &Service, max_concurrent: u64, total: u64) -> Plan {
     let mut plan = clear(tables, service);
+    if is_stuck(tables, service) {
+        return plan;
+    }
     for run in service.executions() {
         let progress = Progress::of(tables, service, run);
         let room = max_concurrent.saturating_sub(progress.running).min(progress.missing(total));

@@ -13,8 +13,10 @@ use shoal_proto::model::{
     UpdateState,
 };
 
+use super::backoff;
 use super::condition::{ended_by_itself, is_current, is_live};
 use super::plan::{Plan, Step};
+use super::restart::is_settled;
 use super::scheduler::is_of_host;
 use super::silence::{outlasts_silence, silent_since, successor_due};
 use crate::limits::LEFT_BEHIND_NAMES;
@@ -41,10 +43,14 @@ impl<'a> Moves<'a> {
         let Some(newest) = live.next() else { return };
         let mut earlier = live.peekable();
         if earlier.peek().is_none() {
-            // What was tried and failed is tried again as the restart policy says, not from here.
             let failed = tasks.last().filter(|last| last.id != newest.id && ended_by_itself(last));
-            if leaves(tables, service, newest) && failed.is_none_or(|last| !is_current(tables, service, last)) {
-                self.waiting.push(slot);
+            if leaves(tables, service, newest) {
+                // What was tried and failed is tried again as the restart policy says.
+                match failed.filter(|last| is_current(tables, service, last)).map(|last| backoff::retry_at(last)) {
+                    Some(_) if is_settled(service, tasks) => {}
+                    Some(due) if self.now < due => plan.wake_at(due),
+                    _ => self.waiting.push(slot),
+                }
             } else if is_silent(tables, service, newest)
                 && failed.is_none_or(|last| last.meta.created_at < silent_since(tables, newest))
             {

@@ -24,6 +24,7 @@ struct Complaint {
     silent: BTreeMap<NodeId, Timestamp>,
     narrow: BTreeSet<NodeId>,
     garbled: BTreeSet<NodeId>,
+    stalled: BTreeSet<NodeId>,
     unsealed: BTreeSet<NodeId>,
     filtered: bool,
     taken: BTreeSet<String>,
@@ -38,8 +39,8 @@ impl Complaints {
         }
         let since = |host: &NodeId| known.silent.get(host).copied().unwrap_or(now);
         let silent = faults.silent.iter().map(|host| (*host, since(host))).collect();
-        let PathFaults { narrow, garbled, unsealed, filtered, taken, .. } = faults;
-        self.of.insert(by, Complaint { silent, narrow, garbled, unsealed, filtered, taken });
+        let PathFaults { narrow, garbled, stalled, unsealed, filtered, taken, .. } = faults;
+        self.of.insert(by, Complaint { silent, narrow, garbled, stalled, unsealed, filtered, taken });
     }
 
     /// Forgets what a worker found.
@@ -99,6 +100,11 @@ impl Complaint {
         if let Some(hosts) = garbled {
             parts.push(format!(
                 "overlay packets to {hosts} bear wrong checksums, which this host's network card writes: have the kernel write them (ethtool -K DEVICE tx off)"
+            ));
+        }
+        if let Some(hosts) = names(self.stalled.iter().filter_map(is_ready)) {
+            parts.push(format!(
+                "TCP on overlay networks stalls on its way to {hosts}, while UDP passes: have the kernel cut and sum its packets (ethtool -K DEVICE tx off), and look for a filter between the hosts"
             ));
         }
         if !self.taken.is_empty() {

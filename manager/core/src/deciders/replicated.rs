@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use shoal_proto::model::{NodeId, Service, Task, TaskState};
 
-use super::condition::{first_wish, is_gone, is_live};
+use super::condition::{first_wish, is_gone, is_live, is_stuck};
 use super::plan::{Plan, Step};
 use super::restart::is_settled;
-use crate::limits::PLAN_STEPS;
+use crate::limits::{PLAN_STEPS, SLOTS_REMOVED_AT_ONCE};
 use crate::store::{Slot, Tables};
 
 /// For one service with so many replicas.
@@ -29,14 +29,15 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64) -> Plan {
     }
     let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);
     if kept > wanted {
+        let staying = wanted.max(kept.saturating_sub(SLOTS_REMOVED_AT_ONCE));
         let kept = tables.service_slots(service.id).filter(|(slot, _)| !dead.contains(slot));
-        for (_, tasks) in scale_down_order(tables, kept.collect()).into_iter().skip(wanted) {
+        for (_, tasks) in scale_down_order(tables, kept.collect()).into_iter().skip(staying) {
             remove_all(&tasks, &mut plan);
         }
         return plan;
     }
     let missing = (wanted - kept).min(PLAN_STEPS);
-    if missing == 0 {
+    if missing == 0 || is_stuck(tables, service) {
         return plan;
     }
     let desired = first_wish(service, TaskState::Running);

@@ -12,8 +12,8 @@ use shoal_proto::model::{RestartCondition, Service, Task, TaskId, TaskState, Tim
 
 use super::backoff;
 use super::condition::{
-    ended_by_itself, first_wish, is_current, is_live, is_stopped, is_unfit, lost_its_node, node_name, same_spec,
-    surely_ended,
+    ended_by_itself, first_wish, is_current, is_gone, is_live, is_stopped, is_unfit, lost_its_node, node_name,
+    same_spec, surely_ended,
 };
 use super::moves::{Moves, leaves};
 use super::plan::{Plan, Step};
@@ -88,6 +88,14 @@ fn may_restart(service: &Service, tasks: &[&Arc<Task>], ended: &Task) -> bool {
     (same.filter(in_window).count() as u64) < policy.max_attempts
 }
 
+/// Whether it is a job's, may have begun, and must never be repeated.
+fn ran_once(tables: &Tables, task: &Task) -> bool {
+    let is_unheard = task.node.is_some_and(|node| is_gone(tables, node));
+    task.job_iteration.is_some()
+        && task.spec.restart.condition == RestartCondition::None
+        && task.status.state >= if is_unheard { TaskState::Assigned } else { TaskState::Starting }
+}
+
 /// Why a task that is wanted ready is not wanted running yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Hold {
@@ -135,7 +143,7 @@ impl SlotView<'_> {
             let stays_away = homeless && matches!(self.slot, Slot::Node(_));
             let goes_on = |run| self.service.executions().any(|execution| execution == run);
             let outdated = self.service.spec.mode.is_job() && !task.job_iteration.is_some_and(goes_on);
-            let allowed = homeless || may_restart(self.service, &self.tasks, task);
+            let allowed = (homeless && !ran_once(self.tables, task)) || may_restart(self.service, &self.tasks, task);
             if !succeeded && !stays_away && !outdated && allowed && !self.is_served_before(place) {
                 self.succeed(task, plan);
             }

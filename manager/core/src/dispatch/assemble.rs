@@ -9,6 +9,7 @@ use shoal_proto::model::{
     Node, NodeId, NodeState, PeerEndpoints, PublicationState, PublishMode, Service, ServiceBackend, ServiceEndpoints,
     ServiceId, Task, TaskAssignment, TaskId, TaskState, Volume, VolumeAssignment, VolumeId,
 };
+use shoal_proto::template::{Allowance, Scope, TaskContext, Template};
 
 use crate::admit::{is_encrypted, wished_mtu};
 use crate::deciders::allocator::overlays;
@@ -26,6 +27,9 @@ pub(super) fn task(tables: &Tables, node: NodeId, id: TaskId) -> Option<&Arc<Tas
 pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
     let per_host: Vec<HostAttachment> = per_host(tables, task).collect();
     let mut told = task.clone();
+    if let Some(driver) = tables.cluster().and_then(|cluster| cluster.spec.log_driver.as_ref()) {
+        Arc::make_mut(&mut told.spec).log_driver.get_or_insert_with(|| driver.clone());
+    }
     for volume in tables.task_volumes(task) {
         let mounts = Arc::make_mut(&mut told.spec).container.mounts.iter_mut().enumerate();
         for (_, mount) in mounts.filter(|(place, _)| volume.users[&task.id].mounts.contains(place)) {
@@ -83,10 +87,13 @@ pub(super) fn is_backend(task: &Task) -> bool {
     can_answer(task) && task.desired == TaskState::Running && !task.status.draining
 }
 
-/// The tasks that answer for a service. What runs on a node that is down is not known.
+/// The tasks that answer for a service. Those of nodes that are down do only while there are no others: it may be just
+/// their daemons that are away.
 fn backends(tables: &Tables, service: ServiceId) -> impl Iterator<Item = &Arc<Task>> {
     let is_lost = |task: &&Arc<Task>| task.node.is_some_and(|node| is_gone(tables, node));
-    tables.service_tasks(service).filter(|task| is_backend(task)).filter(move |task| !is_lost(task))
+    let all = move || tables.service_tasks(service).filter(|task| is_backend(task));
+    let are_all_lost = all().all(|task| is_lost(&task));
+    all().filter(move |task| are_all_lost || !is_lost(task))
 }
 
 /// Whether the task would answer for its service if it were asked.
@@ -152,7 +159,11 @@ pub(super) fn network_service(
     let (_, wish) = overlays(tables, &service.spec.task).find(|(wished, _)| wished.id == network)?;
     let on_network = |task: &Arc<Task>| {
         let (_, node, address) = addresses_held(task).find(|(held, ..)| *held == network)?;
-        Some((task.id, NetworkTask { name: task.name(), address, node, listening: task.status.ports.listening }))
+        let hostname = tables.node(node).and_then(|node| hostname(task, node));
+        Some((
+            task.id,
+            NetworkTask { name: task.name(), hostname, address, node, listening: task.status.ports.listening },
+        ))
     };
     let mut tasks: BTreeMap<_, _> = backends(tables, id).filter_map(on_network).collect();
     leave_out(&mut tasks, |task| suspects.contains(&task.node));
@@ -162,6 +173,12 @@ pub(super) fn network_service(
         vip: service.endpoint.virtual_ips.iter().find(|held| held.network == network).map(|held| held.address.address),
         tasks,
     })
+}
+
+/// The host name that a task's service gives it.
+fn hostname(task: &Task, node: &Node) -> Option<String> {
+    let template = Template::parse(task.spec.container.hostname.as_ref()?, Scope::Spec).ok()?;
+    template.expand(&TaskContext::new(task, &node.description), &mut Allowance::of_name()).ok()
 }
 
 /// Takes those out that are suspected, unless nobody would be left: suspicion may be wrong.

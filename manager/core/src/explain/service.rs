@@ -9,8 +9,8 @@ use shoal_proto::model::{
 
 use super::task::task;
 use crate::control::status;
-use crate::deciders::condition::{ended_by_itself, is_current, is_gone, is_live};
-use crate::limits::EXPLANATIONS_MAX;
+use crate::deciders::condition::{ended_by_itself, is_current, is_gone, is_live, is_stuck};
+use crate::limits::{EXPLANATIONS_MAX, REFUSED_TASKS_MAX};
 use crate::schedule::outlook;
 use crate::store::Tables;
 
@@ -99,6 +99,9 @@ fn notes(tables: &Tables, service: &Service, completed: u64) -> Vec<String> {
             (current + u64::from(is_current(tables, service, task)), all + 1)
         });
         notes.push(format!("{}: {current} of {all} tasks are as the spec wants them", update.message));
+    }
+    if is_stuck(tables, service) {
+        notes.push(format!("while {REFUSED_TASKS_MAX} of its tasks wait for a node or an address, no more are made"));
     }
     notes.extend(outlook(service).map(|told| told.message));
     match service.spec.mode {

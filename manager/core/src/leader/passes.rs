@@ -12,7 +12,7 @@ use crate::limits::{
     BATCH_WEIGHT, FULL_PASS_PERIOD, PASS_ROUNDS, PLAN_STEPS, PROPOSALS_IN_FLIGHT, STEP_WORK, TURN_WORK,
 };
 use crate::output::{Change, CloseReason};
-use crate::pass::{Field, pass};
+use crate::pass::{Field, Look, pass, slots_looked_at};
 use crate::replica::Replica;
 use crate::store::Tables;
 
@@ -63,6 +63,18 @@ impl Field for Ruling<'_> {
     fn spend(&mut self, work: usize) -> bool {
         self.reign.effort += work;
         self.reign.effort < TURN_WORK
+    }
+
+    fn in_its_turn(&mut self, service: ServiceId, look: Look<Self>) -> Result<bool, Lost> {
+        let (now, before) = (self.reign.now, self.reign.effort);
+        if let Some(end) = self.reign.pace.rests_until(service, now) {
+            self.set_timer(service, Some(end));
+            return Ok(true);
+        }
+        let is_whole = look(self, service)?;
+        self.reign.effort += slots_looked_at(self.tables(), service);
+        self.reign.pace.looked(service, self.reign.effort - before, now);
+        Ok(is_whole)
     }
 
     fn set_timer(&mut self, service: ServiceId, at: Option<Timestamp>) {

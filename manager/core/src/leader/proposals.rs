@@ -113,8 +113,8 @@ impl Reign {
             let answer = match answer {
                 PendingAnswer::Ready(answer) => answer,
                 PendingAnswer::Joined { raft_id } => Answer::Joined { raft_id, members: tables.members() },
-                PendingAnswer::Removed { service } => {
-                    self.barriers.push(Barrier::new(id, service, self.now));
+                PendingAnswer::Shown { service, change } => {
+                    self.barriers.push(Barrier::new(id, service, change, self.now));
                     continue;
                 }
             };

@@ -5,6 +5,7 @@ use shoal_proto::model::{
     NodeState, NodeStatus, Role,
 };
 
+use super::barrier::Awaited;
 use super::majority::Owed;
 use super::{PendingAnswer, Reign};
 use crate::control::{self, is_read};
@@ -26,6 +27,7 @@ impl Reign {
         if let Some(refusal) = self.refuse_overload(id, index) {
             return Some(refusal);
         }
+        self.pace.asked(self.now);
         if is_read(&request) {
             self.majority.answer(id, Owed::Read(request));
             return None;
@@ -47,15 +49,11 @@ impl Reign {
             },
             _ => {}
         }
-        let removed = match &request {
-            ControlRequest::RemoveService { reference } => control::find_service(self.draft.tables(), reference).ok(),
-            _ => None,
-        };
-        let removed = removed.map(|service| service.id);
+        let awaited = Awaited::of(&request, self.draft.tables());
         match control::write(&mut self.draft, &mut self.random, members, request) {
             Ok(reply) => {
-                if let Some(service) = removed {
-                    self.answer_when_committed(id, PendingAnswer::Removed { service });
+                if let Some((service, change)) = awaited.filter(|_| !self.draft.is_clean()) {
+                    self.answer_when_committed(id, PendingAnswer::Shown { service, change });
                     return None;
                 }
                 self.reply(id, Answer::Control(reply), index);

@@ -4,9 +4,10 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use shoal_manager_core::{Input, RequestId};
 use shoal_proto::model::{
-    AT_MOST_ONE, ControlErrorKind, ControlRequest, Mount, MountKind, Rollback, ServiceMode, ServiceSpec, Task,
-    TaskState, TaskStatus, UpdateOrder, UpdateState, VolumeOptions,
+    AT_MOST_ONE, ControlErrorKind, ControlReply, ControlRequest, Mount, MountKind, Rollback, ServiceMode, ServiceSpec,
+    Task, TaskFilter, TaskState, TaskStatus, UpdateOrder, UpdateState, VolumeOptions,
 };
 
 use super::host::{Host, get, web};
@@ -240,4 +241,51 @@ fn an_update_ends_when_hosts_show_what_it_took_away() {
     host.show();
     host.pass(Duration::from_millis(500));
     assert_eq!(state(&mut host), Some(UpdateState::Completed));
+}
+
+#[test]
+fn an_update_says_what_it_waits_for() {
+    let mut host = Host::swarm();
+    host.ask(ControlRequest::CreateService { spec: Box::new(web(2)) }).unwrap();
+    host.report(TaskState::Running);
+    let service = get(&mut host).service;
+    let (version, mut spec) = (service.meta.version, Box::new(web(2)));
+    spec.task.resources.reservations.memory_bytes = 1 << 40;
+    host.ask(ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No }).unwrap();
+    let said = get(&mut host).service.update_status.unwrap().message;
+    assert!(said.starts_with("update in progress; a new task waits: no suitable node (insufficient"), "{said}");
+}
+
+#[test]
+fn a_new_constraint_costs_no_more_tasks_than_any_update() {
+    for (constraint, running, up_to_date) in [("node.role==manager", 3, 3), ("node.labels.mistyped==yes", 2, 1)] {
+        let mut host = Host::swarm();
+        host.ask(ControlRequest::CreateService { spec: Box::new(web(3)) }).unwrap();
+        host.report(TaskState::Running);
+        let service = get(&mut host).service;
+        let (version, mut spec) = (service.meta.version, Box::new(web(3)));
+        spec.task.placement.constraints.push(constraint.to_owned());
+        host.ask(ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No }).unwrap();
+        host.pass(Duration::from_secs(40));
+        host.report(TaskState::Running);
+        let filter = TaskFilter { up_to_date: Some(true), ..TaskFilter::default() };
+        let Ok(ControlReply::Tasks(tasks)) = host.ask(ControlRequest::ListTasks { filter }) else { panic!("no list") };
+        assert_eq!((host.running(), tasks.len()), (running, up_to_date), "{constraint}");
+    }
+}
+
+#[test]
+fn a_change_of_ports_names_the_host_that_lags() {
+    let mut host = Host::swarm();
+    host.ask(ControlRequest::CreateService { spec: Box::new(web(1)) }).unwrap();
+    host.report(TaskState::Running);
+    let service = get(&mut host).service;
+    let (version, mut spec) = (service.meta.version, Box::new(web(1)));
+    spec.endpoint.ports[0].published_port = 9090;
+    host.is_slow = true;
+    let request = ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No };
+    host.input(Input::Request { id: RequestId(77), request });
+    host.pass(Duration::from_secs(3));
+    let answer = format!("{:?}", host.replies.last());
+    assert!(answer.contains("did not say so yet: its ports may still be as before"), "{answer}");
 }

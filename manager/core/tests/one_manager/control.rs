@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use shoal_manager_core::{Answer, ControlPlane, Input, PlaneConfig, RequestId, Restored, SnapshotRecord};
 use shoal_proto::model::{
-    ControlErrorKind, ControlReply, ControlRequest, HostState, Labels, LocalNetwork, NetworkAttachmentSpec,
+    ControlErrorKind, ControlReply, ControlRequest, HostState, Labels, LocalNetwork, LogDriver, NetworkAttachmentSpec,
     PortProtocol, PublishMode, Rollback, TaskReport, TaskState, TaskStatus, Verification,
 };
 
@@ -280,4 +280,16 @@ fn refuses_a_snapshot_that_is_none() {
     let bytes = bytes::Bytes::from_static(b"nonsense");
     let disk = Restored { snapshot: Some(SnapshotRecord { index: 3, term: 1, bytes }), ..Restored::default() };
     assert!(ControlPlane::new(PlaneConfig::new(1, node(), [1; 4]), disk).is_err());
+}
+
+#[test]
+fn tasks_get_the_log_driver_of_the_swarm() {
+    let mut host = Host::swarm();
+    let mut cluster = (**host.plane.tables().cluster().unwrap()).clone();
+    let driver = |name: &str| Some(LogDriver { name: name.to_owned(), options: Default::default() });
+    cluster.spec.log_driver = driver("none");
+    let (version, spec) = (cluster.meta.version, Box::new(cluster.spec));
+    host.ask(ControlRequest::UpdateCluster { version, spec, rotation: Default::default() }).unwrap();
+    host.ask(ControlRequest::CreateService { spec: Box::new(web(1)) }).unwrap();
+    assert_eq!(host.told.tasks.values().next().unwrap().task.spec.log_driver, driver("none"));
 }

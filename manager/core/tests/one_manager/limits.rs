@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use shoal_manager_core::limits::{MESSAGE_BYTES, NODE_MEMORY_MAX, REPLICAS_MAX, STATUS_TEXT_BYTES};
+use shoal_manager_core::limits::{
+    MESSAGE_BYTES, NODE_MEMORY_MAX, REFUSED_TASKS_MAX, REPLICAS_MAX, SLOTS_REMOVED_AT_ONCE, STATUS_TEXT_BYTES,
+};
 use shoal_manager_core::{Input, Output, RequestId, SessionId};
 use shoal_proto::model::{
     Availability, ControlRequest, Id as _, Labels, NetworkSpec, NodeDescription, NodeId, PayloadKind, PayloadSpec,
-    PortStatus, ResourceReservations, Role, SensitiveBytes, TaskReport, TaskState, TaskStatus,
+    PortStatus, ResourceReservations, Role, Rollback, SensitiveBytes, ServiceSpec, TaskReport, TaskState, TaskStatus,
 };
 
-use super::host::{Host, SESSION, node, web};
+use super::host::{Host, SESSION, get, node, web};
 
 /// The longest entry that the plane has written for these inputs, which come at once.
 fn longest_entry(host: &mut Host, inputs: Vec<Input>) -> usize {
@@ -93,29 +95,65 @@ fn much_at_once_makes_several_entries() {
 #[test]
 fn a_large_service_goes_little_by_little() {
     let mut host = Host::swarm();
-    let mut huge = web(100_000);
-    huge.task.resources.reservations.memory_bytes = 1 << 40;
-    host.ask(ControlRequest::CreateService { spec: Box::new(huge) }).unwrap();
-    while host.plane.tables().tasks().filter(|task| !task.status.error.is_empty()).count() < 100_000 {
-        host.pass(Duration::from_millis(500));
-    }
-    // The mesh's network has addresses for two thirds of them.
-    assert!(host.plane.tables().fresh_tasks().next().unwrap().status.error.starts_with("no free address"));
-    let request = ControlRequest::RemoveService { reference: "web".to_owned() };
-    let mut inputs = vec![Input::Request { id: RequestId(1), request }];
-    while host.plane.tables().task_count() > 0 {
-        host.now = host.now + Duration::from_millis(50);
-        inputs.push(Input::Tick);
-        let (mut written, mut next) = (0, Vec::new());
-        for output in host.plane.handle_all(host.now, std::mem::take(&mut inputs)) {
-            if let Output::Persist(persist) = output {
-                written += persist.entries.iter().map(|entry| entry.bytes.len()).sum::<usize>();
-                next.push(Input::Persisted { number: persist.number });
-            }
+    host.ask(ControlRequest::CreateService { spec: Box::new(unpublished(40_000)) }).unwrap();
+    assert_eq!(host.plane.tables().task_count(), 40_000, "nobody else asked: it did not rest");
+    let service = get(&mut host).service;
+    let (version, spec) = (service.meta.version, Box::new(unpublished(20_000)));
+    let fewer = ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No };
+    let wanted = |host: &Host| host.plane.tables().tasks().filter(|task| task.desired < TaskState::Remove).count();
+    let mut inputs = Vec::new();
+    for (request, left) in [(fewer, 20_000), (ControlRequest::RemoveService { reference: "web".to_owned() }, 0)] {
+        inputs.push(Input::Request { id: RequestId(1), request });
+        while wanted(&host) > left {
+            let before = wanted(&host);
+            inputs = turn(&mut host, inputs);
+            assert!(before - wanted(&host) <= SLOTS_REMOVED_AT_ONCE, "nobody hears of the leader meanwhile");
         }
-        assert!(written < 1 << 20, "one turn wrote {written} bytes: nobody hears of the leader meanwhile");
-        inputs = next;
     }
+}
+
+#[test]
+fn a_large_service_gives_way_and_is_not_starved() {
+    let mut host = Host::swarm();
+    let request = ControlRequest::CreateService { spec: Box::new(unpublished(100_000)) };
+    let mut inputs = vec![Input::Request { id: RequestId(1), request }];
+    for number in 2..22 {
+        inputs = turn(&mut host, inputs);
+        inputs.push(Input::Request { id: RequestId(number), request: ControlRequest::GetCluster });
+    }
+    assert_eq!(host.plane.tables().task_count(), 5_000, "it had one in four of twenty turns");
+}
+
+#[test]
+fn what_fits_nowhere_is_not_made_in_full() {
+    let mut host = Host::swarm();
+    let mut spec = unpublished(5_000);
+    spec.task.placement.constraints.push("node.labels.room==yes".to_owned());
+    host.ask(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    host.pass(Duration::from_secs(1));
+    assert_eq!(host.plane.tables().task_count(), REFUSED_TASKS_MAX);
+    let explained = host.ask(ControlRequest::ExplainService { reference: "web".to_owned() });
+    assert!(format!("{explained:?}").contains("no more are made"));
+    let mut known = (**host.plane.tables().node(node()).unwrap()).clone();
+    known.spec.labels.insert("room".to_owned(), "yes".to_owned());
+    host.ask(ControlRequest::UpdateNode { node: node(), version: known.meta.version, spec: known.spec }).unwrap();
+    host.report(TaskState::Running);
+    assert_eq!(host.plane.tables().task_count(), 5_000);
+}
+
+fn unpublished(replicas: u64) -> ServiceSpec {
+    ServiceSpec { endpoint: Default::default(), ..web(replicas) }
+}
+
+/// One call, a tick later. Gives what the disk answers.
+fn turn(host: &mut Host, mut inputs: Vec<Input>) -> Vec<Input> {
+    host.now = host.now + Duration::from_millis(50);
+    inputs.extend([Input::Heartbeat { node: node(), session: SESSION }, Input::Tick]);
+    let answer = |output| match output {
+        Output::Persist(persist) => Some(Input::Persisted { number: persist.number }),
+        _ => None,
+    };
+    host.plane.handle_all(host.now, inputs).into_iter().filter_map(answer).collect()
 }
 
 #[test]

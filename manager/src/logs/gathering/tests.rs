@@ -116,12 +116,12 @@ fn nodes_that_are_down_gone_or_silent_cost_one_line_each() {
     assert_eq!(
         text(&acts),
         [
-            format!("warning: logs on node host2 ({}) are missing: it is down\n", id(2)),
-            format!("warning: logs on node {} are missing: it is not of the swarm any longer\n", id(3)),
+            format!("{INCOMPLETE} logs on node host2 ({}) are missing: it is down\n", id(2)),
+            format!("{INCOMPLETE} logs on node {} are missing: it is not of the swarm any longer\n", id(3)),
         ]
     );
     let acts = gathering.step(now + LOG_NODE_PATIENCE);
-    assert_eq!(text(&acts), [format!("warning: logs on node host1 ({}) are missing: it does not answer\n", id(1))]);
+    assert_eq!(text(&acts), [format!("{INCOMPLETE} logs on node host1 ({}) are missing: it does not answer\n", id(1))]);
     assert_eq!(acts.last(), Some(&Act::End));
 }
 

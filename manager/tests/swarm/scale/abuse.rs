@@ -22,9 +22,7 @@ async fn measures_writes_beside_abuse() {
     fleet.order(TaskState::Running);
     let leader = leader_of(&hosts).0;
     let handle = hosts[leader].handle();
-    beside(&handle, "nothing", tokio::time::timeout(Duration::from_secs(2), std::future::pending::<()>()))
-        .await
-        .unwrap_err();
+    beside(&handle, "nothing", a_while()).await;
 
     let name = |_| create(&"x".repeat(64 << 10), 1);
     assert_eq!(beside(&handle, "5,000 names of 64 KiB", taken(&handle, name)).await, 0);
@@ -35,6 +33,14 @@ async fn measures_writes_beside_abuse() {
     };
     let before = beside(&handle, "a service of 100,000 replicas", many).await;
 
+    let homeless = async {
+        let mut spec = ServiceSpec { mode: ServiceMode::Replicated { replicas: REPLICAS }, ..service("homeless") };
+        spec.task.placement.constraints.push("node.labels.nowhere==true".to_owned());
+        handle.call(ControlRequest::CreateService { spec: Box::new(spec) }).await.unwrap();
+        a_while().await;
+    };
+    beside(&handle, "100,000 replicas that fit nowhere", homeless).await;
+
     let secret = |number| {
         let spec = PayloadSpec { name: format!("s{number}"), data: vec![7; 500_000].into(), ..PayloadSpec::default() };
         ControlRequest::CreatePayload { kind: PayloadKind::Secret, spec: Box::new(spec) }
@@ -44,6 +50,17 @@ async fn measures_writes_beside_abuse() {
 
     let after = fleet.until("the workers' count", |_| true).await;
     assert_eq!((leader_of(&hosts).0, after.sessions, after.ended), (leader, before.sessions, 0), "nobody else noticed");
+
+    let removal = async {
+        handle.call(ControlRequest::RemoveService { reference: "many".to_owned() }).await.unwrap();
+        a_while().await;
+    };
+    beside(&handle, "the removal of 100,000 replicas", removal).await;
+    assert_eq!(leader_of(&hosts).0, leader);
+}
+
+async fn a_while() {
+    tokio::time::timeout(Duration::from_secs(5), std::future::pending::<()>()).await.unwrap_err();
 }
 
 fn create(name: &str, replicas: u64) -> ControlRequest {
@@ -80,7 +97,7 @@ async fn beside<T>(handle: &ManagerHandle, what: &str, other: impl Future<Output
         outcome
     };
     let ((), outcome) = tokio::join!(writes, other);
-    for (which, share) in [("median", 50), ("longest", 100)] {
+    for (which, share) in [("median", 50), ("99th percentile", 99), ("longest", 100)] {
         row(&format!("a write beside {what}, {which}"), "ms", millis(percentile(&mut times, share)), "");
     }
     outcome

@@ -22,6 +22,7 @@ pub(super) async fn stream(State(app): State<App>, params: Params) -> Answer {
             "`since` time ({since}) cannot be after `until` time ({until})"
         )));
     }
+    let since = since.or(until.map(|_| Timestamp::ZERO));
     let feed = app.backend.events(since).await?;
 
     let past: Vec<_> = feed.past.into_iter().filter(|event| since.is_some() && within(event, since, until)).collect();
@@ -100,8 +101,11 @@ fn matches_image(wanted: &str, event: &EventMessage) -> bool {
         "container" => event.actor.attributes.get("image"),
         _ => return false,
     };
+    let without_digest = name.map(|name| name.split_once('@').map_or(name.as_str(), |(name, _)| name));
     let without_tag = |name: &str| name.rsplit_once(':').is_some_and(|(repository, _)| repository == wanted);
-    event.kind == "image" && event.actor.id == wanted || name.is_some_and(|name| name == wanted || without_tag(name))
+    event.kind == "image" && event.actor.id == wanted
+        || name.is_some_and(|name| name == wanted)
+        || without_digest.is_some_and(|name| name == wanted || without_tag(name))
 }
 
 /// Filters that name one object.

@@ -62,7 +62,21 @@ fn describe(error: &DecodeError, length: usize) -> String {
         DecodeError::Syntax(source) => format!("invalid JSON: {source}"),
         // The empty word, which Go writes for "not chosen", is no advice.
         DecodeError::Field { path, source } => {
-            format!("invalid JSON: field {path}: {source}").replace("expected one of ``, ", "expected one of ")
+            let source = source.to_string().replace("expected one of ``, ", "expected one of ");
+            unknown_word(path, &source).unwrap_or_else(|| format!("invalid JSON: field {path}: {source}"))
         }
     }
+}
+
+/// Docker's text for a word that its client sends on as it was typed.
+fn unknown_word(path: &str, problem: &str) -> Option<String> {
+    let (word, expected) = problem.strip_prefix("unknown variant `")?.rsplit_once("`, expected ")?;
+    let text = match path.rsplit('.').next()? {
+        "Order" => format!("unrecognized update order {word}"),
+        "FailureAction" => format!("unrecognized update failure action {word}"),
+        "Condition" => format!("invalid RestartCondition: {word:?}"),
+        "Mode" => format!("invalid resolution mode: {word:?}"),
+        field => format!("invalid {field}: {word:?}"),
+    };
+    Some(format!("{text}: field {path} takes {expected}"))
 }

@@ -182,6 +182,8 @@ async fn past_events_are_replayed_between_two_times() {
     let actions: Vec<String> =
         answer.text().lines().map(|line| decode::<EventMessage>(line.as_bytes()).unwrap().action).collect();
     assert_eq!(actions, ["first", "last"]);
+    let answer = wire::ask(&running.socket, "GET /events?until=20", &[], b"").await;
+    assert_eq!(answer.text().lines().count(), 3, "an end alone asks for all before it");
 }
 
 #[tokio::test]

@@ -66,6 +66,7 @@ impl Swarm<'_> {
                 || node.status.state != NodeState::Ready
                 || node.role != node.spec.role
                 || manages != (node.spec.role == Role::Manager)
+                || node.manager.as_ref().is_some_and(|manager| manager.address != host.address())
                 || manages != host.manager.is_some()
                 || host.certificate != Some(node.role))
             .then(|| {
@@ -383,6 +384,7 @@ impl Swarm<'_> {
                     task.id,
                     NetworkTask {
                         name: task.name(),
+                        hostname: None,
                         address: held.address.address,
                         node: task.node?,
                         listening: task.status.ports.listening,

@@ -227,7 +227,7 @@ impl Client {
             // The spec that comes back bears an earlier operation.
             (_, Wish::Change { change: Change::Rollback, .. }) => None,
             (Answer::Control(ControlReply::ServiceCreated { .. }), Wish::Create { name, .. })
-            | (Answer::Control(ControlReply::Done), Wish::Change { name, .. }) => {
+            | (Answer::Control(ControlReply::Done | ControlReply::Lagging { .. }), Wish::Change { name, .. }) => {
                 Some(Promise::Service { name: name.clone(), operation })
             }
             (Answer::Control(ControlReply::ServiceRemoved { .. }), Wish::Remove { name }) => {

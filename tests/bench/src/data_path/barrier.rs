@@ -1,13 +1,13 @@
 //! How long a committed change takes until every host's kernel shows it.
 //!
-//! The removal of a published service is answered at that moment, so its time is measured, from the request on; beside
-//! it stands that of a write which is answered when it is committed. Both are asked of the leader, by its own socket.
+//! The removal of a published service is answered at that moment, and the leader's event of it bears the time of its
+//! commit. Beside the time from the request on stands that of a write which is answered when it is committed. All is asked
+//! of the leader, by its own socket.
 
+use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::process::Command;
-use std::time::Duration;
-
-use shoal_cluster_tests::run;
+use std::time::{Duration, UNIX_EPOCH};
 
 use super::Extent;
 use super::compare::median;
@@ -38,13 +38,31 @@ pub(super) fn measure(field: &Field, extent: Extent, figures: &mut Figures) {
     for name in &names {
         leader.ask("DELETE", &format!("/configs/{name}"), "");
     }
+    let took = |calls: &[Call]| -> Vec<f64> { calls.iter().map(|call| call.millis_since(call.begun)).collect() };
+    let commit = |(name, call): (&String, &Call)| call.millis_since(leader.removed_at(name));
+    let after_commit: Vec<f64> = names.iter().zip(&shown).map(commit).collect();
     let mut add = |what: &str, of: fn(&[f64]) -> f64, wanted| {
-        let (beside, shoal) = (of(&written), of(&shown));
+        let name = format!("change committed -> shown by all five hosts, {what} of {changes}");
+        figures.add(Figure { name, unit: "ms", beside: None, shoal: of(&after_commit), ratio: None, wanted });
+        let (beside, shoal) = (Some(of(&took(&written))), of(&took(&shown)));
         let name = format!("change asked for -> shown by all five hosts, {what} of {changes}; beside: committed");
-        figures.add(Figure { name, unit: "ms", beside: Some(beside), shoal, ratio: None, wanted });
+        figures.add(Figure { name, unit: "ms", beside, shoal, ratio: None, wanted: "" });
     };
     add("median", |times| median(times.iter().copied()), "");
-    add("99th percentile", percentile_99, "at most 50 from the commit on");
+    add("99th percentile", percentile_99, "at most 50");
+}
+
+/// A request and its answer. Times are since 1970.
+struct Call {
+    begun: Duration,
+    ended: Duration,
+    answer: String,
+}
+
+impl Call {
+    fn millis_since(&self, moment: Duration) -> f64 {
+        self.ended.saturating_sub(moment).as_secs_f64() * 1e3
+    }
 }
 
 /// The manager that leads.
@@ -53,21 +71,39 @@ struct Leader {
 }
 
 impl Leader {
-    /// Asks for something, and gives the milliseconds until the answer.
-    ///
     /// # Panics
     /// When it is refused, or a host did not show it in time.
     #[track_caller]
-    fn ask(&self, method: &str, path: &str, body: &str) -> f64 {
-        let mut command = Command::new("curl");
-        command.args(["-sS", "--fail-with-body", "-X", method, "-H", "Content-Type: application/json", "-d", body]);
-        command.args(["-w", "\n%{time_total}", "--unix-socket"]).arg(&self.socket).arg(format!("http://d{path}"));
-        let said = run(&mut command, PATIENCE).ok().to_owned();
-        let (answer, seconds) = said.rsplit_once('\n').unwrap_or(("", &said));
+    fn ask(&self, method: &str, path: &str, body: &str) -> Call {
+        let head =
+            format!("{method} {path} HTTP/1.0\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
+        let (begun, mut answer) = (now(), String::new());
+        let asked = UnixStream::connect(&self.socket).and_then(|mut stream| {
+            stream.set_read_timeout(Some(PATIENCE))?;
+            stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
+            stream.read_to_string(&mut answer)
+        });
+        let is_granted = answer.split(' ').nth(1).is_some_and(|status| status.starts_with('2'));
+        assert!(asked.is_ok() && is_granted, "{method} {path}: {asked:?} {answer}");
         assert!(!answer.contains("did not say so"), "a host did not acknowledge in time: {answer}");
-        let seconds: f64 = seconds.trim().parse().unwrap_or_else(|_| panic!("curl said no time: {said}"));
-        Duration::from_secs_f64(seconds).as_secs_f64() * 1e3
+        Call { begun, ended: now(), answer }
     }
+
+    /// When the removal of a service was committed.
+    fn removed_at(&self, name: &str) -> Duration {
+        let path = format!("/events?since=1&until={:.6}", now().as_secs_f64());
+        let events = self.ask("GET", &path, "").answer;
+        let mut events = events.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
+        let removal = events.find(|it| {
+            it["Type"] == "service" && it["Action"] == "remove" && it["Actor"]["Attributes"]["name"] == name
+        });
+        let time = removal.and_then(|event| event["timeNano"].as_u64());
+        Duration::from_nanos(time.unwrap_or_else(|| panic!("no event tells of the removal of {name}")))
+    }
+}
+
+fn now() -> Duration {
+    UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 fn service(field: &Field, name: &str, port: u16) -> String {

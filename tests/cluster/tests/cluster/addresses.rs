@@ -54,3 +54,20 @@ fn hosts_move_one_by_one_and_all_at_once() {
         if seen.len() == 4 { Ok(()) } else { Err(format!("{seen:?}")) }
     });
 }
+
+#[test]
+fn who_joins_with_several_addresses_takes_the_one_that_leads_to_the_manager() {
+    let swarm = Swarm::apart(2);
+    assert!(
+        swarm.hosts[1]
+            .command("ip")
+            .args(["address", "add", "198.18.0.2/24", "dev", "eth0"])
+            .status()
+            .unwrap()
+            .success()
+    );
+    swarm.order("swarm init");
+    let token = swarm.order("swarm join-token -q worker");
+    swarm.ask(1, &["swarm", "join", "--token", &token, &swarm.hosts[0].address()]).ok();
+    assert_eq!(swarm.ask(1, &["info", "--format", "{{.Swarm.NodeAddr}}"]).ok(), swarm.hosts[1].address());
+}

@@ -1,9 +1,12 @@
 //! Containers that persons run on networks of the swarm: names both ways between them and services, on every host; and what
 //! becomes of them when they leave, their daemon dies, or their host is gone.
 
+use std::collections::BTreeSet;
+use std::net::{IpAddr, UdpSocket};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, Finished, Registry, Swarm, wait_for};
+use shoal_cluster_tests::{Client, Finished, Registry, Swarm, resolve, server_named, wait_for, within};
 
 const SOON: Duration = Duration::from_secs(40);
 
@@ -154,4 +157,37 @@ fn a_host_that_is_gone_gives_all_back(house: &mut House) {
         let removed = house.docker(0, &["network", "rm", "app"]);
         if removed.code == 0 { Ok(()) } else { Err(removed.err) }
     });
+}
+
+#[test]
+fn datagrams_of_a_guest_follow_a_task_that_is_replaced() {
+    let swarm = Swarm::new(Client::Docker, 1, 0);
+    let registry = swarm.start_registry();
+    let image = registry.push_payload("payload", "1");
+    swarm.order("network create -d overlay --attachable app");
+    assert!(swarm.ask(0, &["network", "create", "app"]).refused().contains("already exists"));
+    let flags = "--network app --stop-grace-period 1s --hostname echo-{{.Task.Slot}}";
+    swarm.order(&format!("service create -d --name echo {flags} {image}"));
+    swarm.order(&format!("run -d --name guest --network app {image}"));
+    let guest = PathBuf::from(format!("/proc/{}/ns/net", swarm.order("inspect --format {{.State.Pid}} guest")));
+    let task = |other_than: &BTreeSet<IpAddr>| {
+        wait_for("a new task has the host name", SOON, || match within(&guest, || resolve("echo-1")) {
+            Ok(found) if !found.is_empty() && found != *other_than => Ok(found),
+            other => Err(format!("{other:?}")),
+        })
+    };
+    let first = task(&BTreeSet::new());
+    let (socket, service) = (within(&guest, || UdpSocket::bind("0.0.0.0:0")).unwrap(), server_named(&guest, "echo"));
+    socket.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
+    let echoed = |byte: u8| {
+        wait_for("an echo", SOON, || {
+            let mut heard = [0];
+            let outcome = socket.send_to(&[byte], service).and_then(|_| socket.recv(&mut heard));
+            if heard == [byte] { Ok(()) } else { Err(format!("{outcome:?}")) }
+        });
+    };
+    echoed(1);
+    swarm.order("service update -d --force echo");
+    task(&first);
+    echoed(2);
 }

@@ -19,6 +19,7 @@ fn what_is_wrong_is_refused_by_name() {
         refused(host, client, &["--name", "other", "--publish", "8080:80", &image], &["8080", "already in use", "web"]);
         refused(host, client, &["--name", "other", "--constraint", "node.role=worker", &image], &["node.role=worker"]);
         refused(host, client, &["--name", "other", "--limit-cpu", "-1", &image], &["-1"]);
+        refused(host, client, &["--update-order", "x", &image], &["unrecognized update order x", "start-first"]);
         let mounts = ["--mount", "type=tmpfs,target=/x", "--mount", "type=tmpfs,target=/x"];
         refused(host, client, &[&["--name", "other"], &mounts[..], &[&image]].concat(), &["/x"]);
         refused(host, client, &["--name", "-", &image], &["-"]);

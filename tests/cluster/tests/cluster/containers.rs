@@ -277,3 +277,40 @@ fn endings(house: &House, client: Client) {
         if list.ok().contains(&container) { Err(list.out) } else { Ok(()) }
     });
 }
+
+#[test]
+fn a_proxy_is_on_sixty_networks_and_finds_its_host() {
+    let (house, client) = (House::new(), Client::Docker);
+    let networks: Vec<String> = (0..60).map(|number| format!("net{number}")).collect();
+    let mut flags = vec!["--host", "home:host-gateway", "--publish", "8080:80", "--stop-grace-period", "1h"];
+    for network in &networks {
+        house.swarm.order(&format!("network create -d overlay {network}"));
+        flags.extend(["--network", network]);
+    }
+    house.create(client, "proxy", &flags, &["httpd", "-f"]);
+    house.create(
+        client,
+        "last",
+        &["--network", "net59", "--host", "home:host-gateway"],
+        &["httpd", "-f", "-h", "/etc"],
+    );
+    let asks = "ping -c 1 -W 1 home && timeout 2 wget -qO- http://last-docker/hostname";
+    for container in ["proxy", "last"].map(|name| house.container(client, name)) {
+        wait_for("host and neighbour answer", SOON, || {
+            let asked = house.ask(client, &["exec", &container, "sh", "-c", asks]);
+            if asked.code == 0 { Ok(()) } else { Err(asked.out + &asked.err) }
+        });
+    }
+    // It does not wait for the hour.
+    house.swarm.order("swarm leave --force");
+}
+
+#[test]
+fn programs_run_from_a_tmpfs_that_allows_it() {
+    let house = House::new();
+    for (tmpfs, runs) in [("/t:exec", true), ("/t", false)] {
+        let line = ["run", "--rm", "--tmpfs", tmpfs, &house.image, "sh", "-c", "cp /bin/sh /t/true && /t/true"];
+        let ran = house.ask(Client::Docker, &line);
+        assert_eq!(ran.code == 0, runs, "{}", ran.err);
+    }
+}

@@ -21,6 +21,7 @@ mod generic_resources;
 mod image_watch;
 mod ingress;
 mod ipv6;
+mod isolation;
 mod jobs;
 mod lan_networks;
 mod local_networks;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, Lan, Swarm, run, wait_for};
+use shoal_cluster_tests::{Client, Lan, Swarm, must, run, wait_for};
 
 /// Users hear of a fault within ten seconds, on a host that has nothing else to do.
 const SOON: Duration = Duration::from_secs(40);
@@ -38,6 +38,15 @@ fn faults_of_ways_are_named() {
         SOON,
     );
     assert!(nft("delete table inet wall").success());
+    wait_message(&swarm, "", SOON);
+
+    // Something on the way loses the long segments of TCP within the tunnel.
+    let switch =
+        |rules: &str| must("nsenter", &[&format!("--net={}", swarm.lan.switch_namespace().display()), "nft", rules]);
+    let loss = "udp dport 4789 @th,312,8 6 meta length > 1000 drop";
+    switch(&format!("table bridge lossy {{ chain on {{ type filter hook forward priority 0; {loss}; }}; }}"));
+    wait_message(&swarm, "TCP on overlay networks stalls on its way to host2", SOON);
+    switch("delete table bridge lossy");
     wait_message(&swarm, "", SOON);
 
     // What is encrypted goes by a port of its own.

@@ -25,10 +25,11 @@ fn wait_node(swarm: &Swarm, line: &str) {
     });
 }
 
-fn recovered(client: Client, arguments: &[&str]) {
+fn recovered(client: Client, arguments: &[&str], history: u32) {
     let mut swarm = Swarm::new(client, 3, 2);
     let registry = swarm.start_registry();
     let image = registry.push_web("web", "1");
+    swarm.order("swarm update --snapshot-interval 5000 --task-history-limit 7");
     let refused = swarm.ask(SURVIVOR, arguments);
     assert!(refused.refused().contains("has a leader"), "{}", refused.err);
     swarm.ask(0, &["service", "create", "--name", "web", "--mode", "global", &image]).ok();
@@ -36,7 +37,17 @@ fn recovered(client: Client, arguments: &[&str]) {
     let before: Vec<String> = [SURVIVOR, WORKER, NEXT].map(|host| containers(&swarm, host)).into();
     swarm.hosts[0].kill();
     swarm.hosts[1].kill();
+    wait_for("events tell of the loss", SOON, || {
+        let told = swarm.ask(SURVIVOR, &["events", "--since", "1h", "--until", "0s", "--filter", "type=node"]).out;
+        let is_told = told.contains("leader.new=false") && told.matches("reachability.new=unreachable").count() >= 2;
+        if is_told { Ok(()) } else { Err(told) }
+    });
+    let warning = swarm.ask(SURVIVOR, &["swarm", "leave"]).refused();
+    assert!(warning.contains("leaves 0 managers out of 3"), "{warning}");
     swarm.ask(SURVIVOR, arguments).ok();
+    let format =
+        "{{with .Swarm.Cluster.Spec}}{{.Raft.SnapshotInterval}} {{.Orchestration.TaskHistoryRetentionLimit}}{{end}}";
+    assert_eq!(swarm.ask(SURVIVOR, &["info", "--format", format]).ok(), format!("5000 {history}"));
     wait_node(&swarm, &format!("host{} Ready Leader", SURVIVOR + 1));
     wait_node(&swarm, &format!("host{} Ready", WORKER + 1));
     wait_node(&swarm, &format!("host{} Ready", NEXT + 1));
@@ -48,6 +59,8 @@ fn recovered(client: Client, arguments: &[&str]) {
     swarm.wait_running(SURVIVOR, "more", 3, &[0, 1]);
     swarm.ask(SURVIVOR, &["node", "promote", &format!("host{}", NEXT + 1)]).ok();
     wait_node(&swarm, &format!("host{} Ready Reachable", NEXT + 1));
+    let warnings = swarm.ask(SURVIVOR, &["info", "--format", "{{.Swarm.Warnings}}"]);
+    assert!(warnings.ok().contains("has two managers"), "{}", warnings.out);
     // One of the lost managers is back: as a worker, with no say, and it can be promoted.
     swarm.hosts[1].up();
     wait_node(&swarm, "host2 Ready");
@@ -65,10 +78,10 @@ fn recovered(client: Client, arguments: &[&str]) {
 
 #[test]
 fn docker_forces_a_new_cluster() {
-    recovered(Client::Docker, &["swarm", "init", "--force-new-cluster"]);
+    recovered(Client::Docker, &["swarm", "init", "--force-new-cluster", "--task-history-limit", "2"], 2);
 }
 
 #[test]
 fn shoal_recovers() {
-    recovered(Client::Shoal, &["swarm", "recover"]);
+    recovered(Client::Shoal, &["swarm", "recover"], 7);
 }

@@ -106,6 +106,10 @@ fn containers_see_their_secrets_and_nobody_else_does() {
     assert_eq!(house.within(&containers[0], "cat /run/secrets/app/key").ok(), FIRST);
 
     another_secret_takes_its_place(&house);
+    wait_for("tasks that have ended keep no files", SOON, || match house.mounts() {
+        2 => Ok(()),
+        left => Err(format!("{left} have")),
+    });
     house.swarm.ask(0, &["service", "rm", "app"]).ok();
     wait_for("the files are gone with the tasks", SOON, || match house.mounts() {
         0 => Ok(()),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, Swarm, wait_for};
+use shoal_cluster_tests::{Caller, Client, Swarm, wait_for};
 
 const SOON: Duration = Duration::from_secs(40);
 
@@ -37,4 +37,22 @@ fn a_host_that_is_back_goes_on_with_what_it_has() {
     });
     swarm.wait_running(0, "patient", 2, &[]);
     assert_eq!(containers(), before);
+}
+
+#[test]
+fn the_last_task_is_led_to_while_only_its_daemon_is_away() {
+    let mut swarm = Swarm::new(Client::Docker, 1, 1);
+    let registry = swarm.start_registry();
+    let image = registry.push_web("web", "1");
+    swarm.order(&format!("service create -d --name bound -p 8080:80 --constraint node.hostname==host2 {image}"));
+    swarm.wait_answers(0, 8080, 1);
+    let caller = Caller::start(swarm.outside(), vec![swarm.hosts[0].port(8080)], 50);
+    swarm.hosts[1].kill();
+    wait_for("it is down", SOON, || {
+        let nodes = swarm.order("node ls");
+        if nodes.contains("Down") { Ok(()) } else { Err(nodes) }
+    });
+    swarm.hosts[1].up();
+    swarm.wait_ready(2);
+    caller.finish_well();
 }

@@ -55,6 +55,7 @@ impl Actor {
                 nameservers: request.nameservers.clone(),
                 links: place.interfaces.iter().map(|one| one.link.clone()).collect(),
                 closed: place.primary().is_none(),
+                host: place.host_address(),
             },
             request,
             place,
@@ -370,7 +371,7 @@ fn check(request: &EndpointRequest) -> Result<(), NetworkError> {
         return Err(NetworkError::Invalid {
             field: "attachments",
             value: request.attachments.len().to_string(),
-            remedy: "give at most 16 networks",
+            remedy: "give at most 62 networks",
         });
     }
     for attachment in request.attachments.iter().filter(|one| one.network == AttachmentNetwork::Bridge) {

@@ -324,7 +324,7 @@ fn free_position(interfaces: &[Interface]) -> Result<usize, NetworkError> {
     free.ok_or_else(|| NetworkError::Invalid {
         field: "attachments",
         value: (interfaces.len() + 1).to_string(),
-        remedy: "give at most 16 networks",
+        remedy: "give at most 62 networks",
     })
 }
 

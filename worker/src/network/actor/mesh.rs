@@ -14,10 +14,10 @@ use nix::net::if_::if_nametoindex;
 use super::Actor;
 use super::start::{kernel, underlay_link};
 use super::verify::compare;
-use crate::network::config::NetworkScope;
+use crate::network::config::{NetworkScope, tag_of_link};
 use crate::network::ebpf::{
-    EbpfError, Face, Hosts, Judgements, MeshPlace, MeshPort, MeshPrograms, MeshTables, OwnClients, PortHalf, PortKind,
-    PortSays, PublishedSets, RECALLS_HOSTS, Relays, Tunnel, VERDICTS_MAX, leave_link,
+    EbpfError, Face, Hosts, Judgements, MeshPlace, MeshPort, MeshPrograms, MeshTables, OF_HOSTS, OwnClients, PortHalf,
+    PortKind, PortSays, PublishedSets, RECALLS_HOSTS, Relays, Tunnel, VERDICTS_MAX, leave_link,
 };
 use crate::network::executor::Executor;
 use crate::network::firewall::{Front, HostRules, PortVerdict, Target};
@@ -46,6 +46,8 @@ pub(super) struct MeshForwarding {
     relays: Relays,
     /// None: unknown, because a former run told it, or telling it failed half-way.
     hosts: Option<Hosts>,
+    /// The other hosts' addresses on the ingress network, once they were told.
+    other_hosts: Option<BTreeSet<IpAddr>>,
     /// Ports of bridges that a program was put on by this run.
     relaying: BTreeSet<String>,
 }
@@ -225,15 +227,19 @@ impl Actor {
 
     fn stand_on_links(&mut self) -> Result<Vec<String>, NetworkError> {
         self.mesh.faces = self.found_faces()?;
-        let faces = self.mesh.faces.values().copied().collect();
-        if let Some(programs) = &mut self.mesh.programs {
-            programs.set_faces(&faces).map_err(failed("tell the programs the bridges"))?;
-        }
         let outer = self.executor.routes.addressed_links().map_err(kernel("list addresses"))?;
         let outer = outer
             .into_iter()
             .filter(|link| !self.tag.owns_link(&link.name) && !self.mesh.faces.contains_key(&link.name));
         self.mesh.outer = outer.map(|link| (link.name, link.index)).collect();
+        // The way to the world leads over no bridge of containers, whichever thread has it.
+        let (mac, subnet) = (MacAddress([0; 6]), self.bridge.subnet);
+        let closed = Face { mac, mtu: 0, subnet, subnet6: None, masquerades: None };
+        let others = self.mesh.outer.iter().filter(|(name, _)| tag_of_link(name).is_some());
+        let faces = self.mesh.faces.values().copied().chain(others.map(|(_, index)| (*index, closed))).collect();
+        if let Some(programs) = &mut self.mesh.programs {
+            programs.set_faces(&faces).map_err(failed("tell the programs the bridges"))?;
+        }
         let outer = self.mesh.outer.keys().map(|name| (name.clone(), MeshPlace::Outer));
         let bridges = self.mesh.faces.keys().map(|name| (name.clone(), MeshPlace::Bridge));
         let links: Vec<(String, MeshPlace)> = outer.chain(bridges).collect();
@@ -299,6 +305,12 @@ impl Actor {
         if differ { self.update_hosts() } else { Ok(()) }
     }
 
+    /// Tasks may send to these addresses of the ingress network, and to no other.
+    pub(super) fn set_other_hosts(&mut self, hosts: BTreeSet<IpAddr>) -> Result<(), NetworkError> {
+        let former = self.mesh.other_hosts.replace(hosts);
+        if former == self.mesh.other_hosts { Ok(()) } else { self.update_relays() }
+    }
+
     /// Tells the programs who is on which host, for networks whose frames they may wrap.
     pub(super) fn update_hosts(&mut self) -> Result<(), NetworkError> {
         let wished = self.wished_hosts();
@@ -358,6 +370,10 @@ impl Actor {
             relays.ports.insert(tunnel, (bridge, kind));
             relays.tunnels.insert(bridge, Tunnel { link: tunnel, vni, host, port, kind });
             relays.stations.insert((bridge, own), 0);
+            if let Some(hosts) = self.mesh.other_hosts.as_ref().filter(|_| is_mesh) {
+                let hosts = hosts.iter().copied().map(MacAddress::of).chain([MacAddress([0; 6])]);
+                relays.stations.extend(hosts.map(|host| ((bridge | OF_HOSTS, host), 0)));
+            }
             names.push(name.clone());
         }
         let own = self.endpoints.values().flat_map(|placed| &placed.place.interfaces);

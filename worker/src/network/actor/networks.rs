@@ -104,7 +104,9 @@ impl Actor {
             _ => Err(io::ErrorKind::Unsupported.into()),
         };
         let sums = sums.inspect_err(|error| tracing::debug!(%error, "checksums are not probed")).ok();
-        Ok(ProbeSockets { frames, path, sums })
+        let listen =
+            |sums: &SumSocket| sums.listen().inspect_err(|error| tracing::debug!(%error, "TCP is not probed")).ok();
+        Ok(ProbeSockets { frames, path, streams: sums.as_ref().and_then(listen), sums })
     }
 
     pub(super) fn set_peers(&mut self, id: NetworkId, peers: &[Peer]) -> Result<(), NetworkError> {
@@ -144,6 +146,7 @@ impl Actor {
         self.update_hosts()?;
         let was_beside = self.beside.insert(id, beside).unwrap_or_default();
         if network.wish.kind == NetworkKind::Ingress {
+            self.set_other_hosts(peers.iter().filter_map(|peer| peer.own).collect())?;
             self.update_mesh()?;
         }
         self.forget_connections(old.into_keys().chain(was_beside));

@@ -11,8 +11,8 @@ use super::verify::compare;
 use crate::network::config::{NetworkScope, stable_hash};
 use crate::network::error::protocol_name;
 use crate::network::firewall::{
-    FoundTable, Front, HOST_ADDRESS_PORTS, HOST_PORTS, HostRules, IpFamily, PortKey, REFUSED_PORTS, SERVICES,
-    SourceRange, Target, verdicts,
+    Change, FoundTable, Front, HOST_ADDRESS_PORTS, HOST_PORTS, HostRules, IpFamily, PortKey, REFUSED_PORTS, SERVICES,
+    SourceRange, Target, apart_rules, verdicts,
 };
 use crate::network::netlink::{
     FoundChain, LegacyFilter, chains, generation, host_ports, input_rules, legacy_filters, published,
@@ -58,6 +58,7 @@ impl Actor {
         self.look_at_legacy();
         let found = self.found_chains()?;
         warn_of_drops(&found);
+        self.keep_apart(&found);
         self.rules.filters = self.found_filters(&found)?;
         warn_of_unkept(&self.rules.filters);
         let table = self.tag.table();
@@ -125,7 +126,8 @@ impl Actor {
         gone.extend(of_ipv6);
         if !gone.is_empty() {
             let namespaces = self.endpoints.values().map(|placed| placed.place.namespace.clone()).collect();
-            self.executor.forget_connections(gone, namespaces);
+            let guests = self.guests.values().filter_map(|port| port.namespace.clone()).collect();
+            self.executor.forget_connections(gone, namespaces, guests);
         }
     }
 
@@ -155,9 +157,27 @@ impl Actor {
         transaction.changes.truncate(2);
         self.executor.perform(&NetworkPlan::on_host([Step::Firewall(transaction)]))?;
         self.remove_homing()?;
+        let mut apart = apart_rules(&self.tag.table());
+        apart.changes.truncate(2);
+        if let Err(refusal) = self.executor.commit(&apart) {
+            tracing::debug!(error = %refusal.error, "no table of bridges was removed");
+        }
         // Nothing is wished any more, so nothing is verified.
         self.rules = KnownRules::default();
         Ok(())
+    }
+
+    /// Makes the table of bridges, unless it was found whole.
+    fn keep_apart(&mut self, found: &[FoundChain]) {
+        let wished = apart_rules(&self.tag.table());
+        let rules = wished.changes.iter().filter(|change| matches!(change, Change::Rule(_))).count();
+        let stands = found.iter().any(|chain| chain.table == wished.table && chain.uses as usize == rules);
+        if !stands && let Err(refusal) = self.executor.commit(&wished) {
+            tracing::warn!(
+                error = %refusal.error,
+                "containers of different networks reach each other on this host: the kernel needs NF_TABLES_BRIDGE"
+            );
+        }
     }
 
     /// What can't be read, as while somebody replaces it, stays as it was found before.
@@ -187,6 +207,7 @@ impl Actor {
         let found = self.found_chains()?;
         self.weigh_filters(&found)?;
         self.check_homing(&found);
+        self.keep_apart(&found);
         // What is found now is what this table was told before it takes up the host's other rules.
         let told = self.rules.rules.chains();
         let filters = self.found_filters(&found)?;

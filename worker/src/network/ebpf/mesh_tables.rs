@@ -200,6 +200,9 @@ pub(in crate::network) enum OwnClients {
 /// In a station's link: its container remembers by rules of its own which host asked.
 pub(in crate::network) const RECALLS_HOSTS: u32 = 1 << 31;
 
+/// In a station's bridge: it is a host on the ingress network. One whose address is zero says that all hosts are known.
+pub(in crate::network) const OF_HOSTS: u32 = 1 << 31;
+
 /// A place on an overlay network: the index of its bridge, and a MAC.
 pub(in crate::network) type Station = (u32, MacAddress);
 

@@ -27,7 +27,7 @@ pub(super) use bell::Bell;
 pub(super) use kernel::{FlowTable, VipPrograms};
 pub(super) use mesh::{MeshFlows, MeshPlace, MeshPrograms, leave_link};
 pub(super) use mesh_tables::{
-    Face, Hosts, Judgements, MeshPort, MeshTables, OwnClients, PortHalf, PortKind, PortSays, PublishedSets,
+    Face, Hosts, Judgements, MeshPort, MeshTables, OF_HOSTS, OwnClients, PortHalf, PortKind, PortSays, PublishedSets,
     RECALLS_HOSTS, Relays, Tunnel, VERDICTS_MAX,
 };
 pub(super) use pins::{EbpfError, remove_programs};

@@ -106,7 +106,7 @@ fn a_space_is_laid_out_as_the_programs_read_it() {
     let space = Space { resolver: Some(ResolverPorts { udp: 0x1234, tcp: 0x5678 }), networks };
     let value = space.value();
     assert_eq!(value[..8], [0x12, 0x34, 0x56, 0x78, 16, 0, 0, 0]);
-    assert_eq!((value.len(), SPACE_BYTES), (136, 136));
+    assert_eq!((value.len(), SPACE_BYTES), (504, 504));
     assert_eq!(Space::of(value), space);
     assert_eq!(Space::of([0; SPACE_BYTES]), Space::default());
 }

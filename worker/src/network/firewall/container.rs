@@ -8,13 +8,18 @@
 //! answers would be alike, translation gives one of them another port of the client's. Nothing in here depends on which
 //! hosts there are.
 
-use super::{Action, ChainHook, Change, Family, Hook, Match, Rule, Transaction};
+use std::net::IpAddr;
+
+use shoal_proto::model::Cidr;
+
+use super::{Action, ChainHook, Change, Family, Hook, IpFamily, Match, Rule, Transaction};
 
 /// The name of both tables; the namespace is the container's own.
 const TABLE: &str = "shoal";
 
-/// What a container with `link` on the ingress network needs in its namespace.
-pub(in crate::network) fn container_rules(link: &str) -> [Transaction; 2] {
+/// What a container with `link` on the ingress network needs in its namespace. `ways` are its addresses there, each with
+/// its host's.
+pub(in crate::network) fn container_rules(link: &str, ways: impl Iterator<Item = (Cidr, IpAddr)>) -> [Transaction; 2] {
     let chain = |name: &str, hook: Hook, priority: i32, translates: bool| Change::Chain {
         name: name.to_owned(),
         hook: Some(ChainHook { hook, priority, translates }),
@@ -23,7 +28,7 @@ pub(in crate::network) fn container_rules(link: &str) -> [Transaction; 2] {
         Change::Rule(Rule { chain: chain.to_owned(), matches, action })
     };
     let arrives = || Match::InLink(link.to_owned());
-    let inet = vec![
+    let mut inet = vec![
         Change::Table,
         // Before the kernel looks for the packet's connection.
         chain("sorting", Hook::Prerouting, -300, false),
@@ -35,6 +40,13 @@ pub(in crate::network) fn container_rules(link: &str) -> [Transaction; 2] {
         chain("leaving", Hook::Postrouting, -150, false),
         rule("leaving", vec![Match::OutLink(link.to_owned()), Match::Reply], Action::RecallSender),
     ];
+    // The network is for clients: it makes no tasks neighbours.
+    for (own, host) in ways {
+        let (out, family) = (Match::OutLink(link.to_owned()), IpFamily::of(host).packets());
+        for (to, action) in [(Cidr::host(host), Action::Accept), (own.network(), Action::Drop)] {
+            inet.push(rule("leaving", vec![out.clone(), Match::New, family.clone(), Match::DestinationIn(to)], action));
+        }
+    }
     let netdev = vec![
         Change::Table,
         chain("answers", Hook::Egress(link.to_owned()), 0, false),

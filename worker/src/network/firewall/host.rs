@@ -4,7 +4,7 @@
 //! changes what changed. Published ports that have no backend are refused at once, by name, so that no filter of the
 //! host makes a client wait.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use shoal_proto::model::{Cidr, PortProtocol};
@@ -76,6 +76,8 @@ const PUBLISHED: [&str; 2] = ["published", "published6"];
 const REFUSING_SOME: &str = "refusing-some";
 /// Before the kernel looks for a packet's connection.
 const OVERLAY_CHAINS: [&str; 2] = ["overlay-in", "overlay-out"];
+/// The mark of packets that programs have led to a task and left to the host's stack: `mesh.bpf.c`.
+const LED_MARK: u32 = 0x5a00_0002;
 const LOOPBACK: Cidr = Cidr { address: IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), prefix: 8 };
 pub(super) const LOOPBACK6: Cidr = Cidr { address: IpAddr::V6(Ipv6Addr::LOCALHOST), prefix: 128 };
 
@@ -99,7 +101,7 @@ impl HostRules {
     pub(in crate::network) fn difference(&self, newer: &HostRules, table: &str) -> [Transaction; 3] {
         let [mut changes, named, removed] = self.port_changes(newer);
         if (&self.ranges, &self.locals) != (&newer.ranges, &newer.locals) {
-            changes.extend(["guard", "leaving"].map(|name| Change::ChainEmptied { name: name.to_owned() }));
+            changes.extend(["guard", "entering", "leaving"].map(|name| Change::ChainEmptied { name: name.to_owned() }));
             changes.extend(newer.range_rules());
             changes.extend(local_rules(&newer.locals));
         }
@@ -233,6 +235,17 @@ impl HostRules {
             let matches = vec![Match::InLink(range.link.clone()), Match::Ipv4, Match::DestinationIn(LOOPBACK)];
             changes.push(rule("guard", matches, Action::Drop));
         }
+        // Published ports are the only way in, also for who has a route to containers' addresses.
+        for known in [Match::Reply, Match::Translated, Match::MarkedAs(LED_MARK)] {
+            changes.push(rule("entering", vec![known], Action::Accept));
+        }
+        for link in self.ranges.iter().map(|range| &range.link).collect::<BTreeSet<_>>() {
+            changes.push(rule(
+                "entering",
+                vec![Match::OutLink(link.clone()), Match::InLinkNot(link.clone())],
+                Action::Drop,
+            ));
+        }
         changes.push(rule("leaving", vec![Match::OutLink("lo".to_owned())], Action::Accept));
         for range in &self.ranges {
             let outside = Match::OutLinkNot(range.link.clone());
@@ -269,6 +282,7 @@ fn frame() -> Vec<Change> {
         base("opening", Hook::Output, -100, true),
         base("leaving", Hook::Postrouting, 100, true),
         base("guard", Hook::Prerouting, -300, false),
+        base("entering", Hook::Forward, -10, false),
         base("tunnel", Hook::Prerouting, -300, false),
         base("refusing", Hook::Input, -10, false),
         base(REFUSING_SOME, Hook::Prerouting, -110, false),

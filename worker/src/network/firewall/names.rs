@@ -116,7 +116,7 @@ fn frame() -> Vec<Change> {
         rule("opening", vec![Match::Ipv4, to_resolver()], Action::Jump(RESOLVING.to_owned())),
     ];
     for ((family, vips), (_, refused)) in VIPS.into_iter().zip(REFUSED) {
-        let among = || vec![family.packets(), Match::DestinationAmong(family, refused)];
+        let among = || vec![family.packets(), Match::DestinationAmong(family, refused), Match::New];
         frame.extend([
             Change::Set { name: vips, kind: SetKind::AddressChains(family) },
             Change::Set { name: refused, kind: SetKind::Addresses(family) },

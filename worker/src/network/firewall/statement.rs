@@ -24,6 +24,8 @@ pub(in crate::network) enum Family {
     Inet,
     /// Frames of one device.
     Netdev,
+    /// Frames on bridges.
+    Bridge,
 }
 
 /// One version of IP.
@@ -61,6 +63,7 @@ pub(in crate::network) struct ChainHook {
 pub(in crate::network) enum Hook {
     Prerouting,
     Input,
+    Forward,
     Output,
     Postrouting,
     /// Of one device, in the netdev family, before the host looks at what came.
@@ -123,6 +126,10 @@ pub(in crate::network) enum Match {
     InLinkNot(String),
     OutLink(String),
     OutLinkNot(String),
+    InGroup(u32),
+    OutGroup(u32),
+    /// The frame bore the host's Ethernet address when it came.
+    SentToHost,
     SourceIn(Cidr),
     DestinationIn(Cidr),
     /// To one of this host's addresses.
@@ -229,6 +236,7 @@ impl fmt::Display for Transaction {
         let family = match self.family {
             Family::Inet => "inet",
             Family::Netdev => "netdev",
+            Family::Bridge => "bridge",
         };
         let table = format_args!("{family} {}", self.table).to_string();
         for (position, change) in self.changes.iter().enumerate() {
@@ -273,6 +281,7 @@ impl fmt::Display for ChainHook {
         let hook = match &self.hook {
             Hook::Prerouting => "prerouting",
             Hook::Input => "input",
+            Hook::Forward => "forward",
             Hook::Output => "output",
             Hook::Postrouting => "postrouting",
             Hook::Ingress(device) => &format!("ingress device {device}"),
@@ -346,6 +355,9 @@ impl fmt::Display for Match {
             Self::PortIn(set) => write!(out, "meta l4proto . th dport @{set}"),
             Self::DestinationAmong(family, set) => write!(out, "{family} daddr @{set}"),
             Self::DestinationPort(port) => write!(out, "th dport {port}"),
+            Self::InGroup(group) => write!(out, "iifgroup {group:#x}"),
+            Self::OutGroup(group) => write!(out, "oifgroup {group:#x}"),
+            Self::SentToHost => write!(out, "meta pkttype host"),
             Self::Marked => write!(out, "meta mark != 0"),
             Self::MarkedAs(mark) => write!(out, "meta mark {mark:#x}"),
         }

@@ -92,6 +92,7 @@ impl Encoder<'_> {
         let (place, device) = match &hook.hook {
             Hook::Prerouting => (0, None),
             Hook::Input => (1, None),
+            Hook::Forward => (2, None),
             Hook::Output => (3, None),
             Hook::Postrouting => (4, None),
             Hook::Ingress(device) => (0, Some(device)),
@@ -115,6 +116,7 @@ impl Encoder<'_> {
         let family = match self.transaction.family {
             Family::Inet => NetfilterProtoFamily::Inet,
             Family::Netdev => NetfilterProtoFamily::NetDev,
+            Family::Bridge => NetfilterProtoFamily::Bridge,
         };
         let header = NetfilterHeader::new(family, 0, 0);
         self.messages.push((NetfilterMessage::new(header, NfTablesMessage::Other { message_type, attributes }), flags));

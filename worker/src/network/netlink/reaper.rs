@@ -40,6 +40,8 @@ struct Gone {
     served: BTreeSet<IpAddr>,
     /// Where besides the host.
     namespaces: BTreeSet<PathBuf>,
+    /// Those of guests, where rules translate whatever does so in the others.
+    guests: BTreeSet<PathBuf>,
     /// Flows that no rule translates.
     flows: Option<FlowTable>,
     /// Connections that no rule leads.
@@ -83,9 +85,11 @@ impl Reaper {
         &self,
         addresses: impl IntoIterator<Item = IpAddr>,
         namespaces: Vec<PathBuf>,
+        guests: Vec<PathBuf>,
     ) -> io::Result<()> {
         let mut gone = self.gone.lock().unwrap_or_else(PoisonError::into_inner);
         gone.addresses.extend(addresses);
+        gone.guests.extend(guests);
         gone.namespaces.extend(namespaces);
         if gone.addresses.is_empty() { Ok(()) } else { self.call() }
     }
@@ -173,10 +177,9 @@ impl ReaperThread {
             {
                 tracing::debug!(%error, ?namespace, "could not end a container's sockets to addresses that are gone");
             }
-            if self.flows.is_some() {
-                // Programs translate before there is a connection: none bears another address than its socket.
-                continue;
-            }
+        }
+        // Programs translate before there is a connection: none bears another address than its socket.
+        for namespace in gone.namespaces.iter().filter(|_| self.flows.is_none()).chain(&gone.guests) {
             let forgotten = Channel::open_inside(namespace, NETLINK_NETFILTER)
                 .and_then(|mut connections| forget_connections(&mut connections, addresses));
             if let Err(error) = forgotten

@@ -20,6 +20,7 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::libc::{EEXIST, ENODEV, EOPNOTSUPP, ESRCH};
 
 use super::channel::{Channel, Refusal, Request};
+use crate::network::firewall::APART_GROUP;
 use crate::network::plan::{Port, Route, Step};
 
 mod neighbour;
@@ -237,11 +238,13 @@ fn port_options(name: &str, port: Port) -> LinkMessage {
     // Where the bridge runs its frames through the host's translations, what comes back to its sender is no loop.
     let mut options = vec![InfoBridgePort::HairpinMode(true)];
     match port {
-        Port::Learning => {}
+        Port::Learning | Port::Apart => {}
         Port::Isolated => options.push(InfoBridgePort::Isolated(true)),
         Port::Stated => options.extend([InfoBridgePort::Learning(false), InfoBridgePort::UnicastFlood(false)]),
     }
-    port_settings(name, options)
+    let mut message = port_settings(name, options);
+    message.attributes.extend((port == Port::Apart).then_some(LinkAttribute::Group(APART_GROUP)));
+    message
 }
 
 fn port_settings(name: &str, options: Vec<InfoBridgePort>) -> LinkMessage {

@@ -6,7 +6,7 @@
 #![expect(unsafe_code, reason = "no library that is used here watches a socket that it did not make")]
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::{AsRawFd, RawFd};
 
 use nix::libc;
@@ -39,22 +39,35 @@ impl SumSocket {
         unsafe { AsyncFd::register(self) }.map_err(Into::into)
     }
 
+    /// Listens for TCP at the same address and port.
+    ///
+    /// # Errors
+    /// As `bind(2)`.
+    pub(in crate::network) fn listen(&self) -> io::Result<TcpListener> {
+        TcpListener::bind(self.socket.local_addr()?)
+    }
+
+    /// Where the host with this address on the network has its socket.
+    #[must_use]
+    pub fn of_host(&self, address: IpAddr) -> SocketAddr {
+        SocketAddr::new(address, self.port)
+    }
+
     /// Sends a datagram to another host's address on the network, with a checksum or without.
     ///
     /// # Errors
     /// As `sendto(2)`.
-    pub fn send(&self, to: IpAddr, payload: &[u8], is_summed: bool) -> io::Result<()> {
+    pub fn send(&self, to: SocketAddr, payload: &[u8], is_summed: bool) -> io::Result<()> {
         set_option(&self.socket, (libc::SOL_SOCKET, libc::SO_NO_CHECK), i32::from(!is_summed))?;
-        self.socket.send_to(payload, (to, self.port)).map(drop)
+        self.socket.send_to(payload, to).map(drop)
     }
 
     /// The next datagram that waits, cut to `buffer`, and who sent it.
     ///
     /// # Errors
     /// As `recvfrom(2)`; `WouldBlock` when none waits.
-    pub fn receive(&self, buffer: &mut [u8]) -> io::Result<(usize, IpAddr)> {
-        let (size, from) = self.socket.recv_from(buffer)?;
-        Ok((size, from.ip()))
+    pub fn receive(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
+        self.socket.recv_from(buffer)
     }
 }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use shoal_proto::model::Cidr;
 
 use super::{NetworkPlan, Port, Route, Step};
+use crate::network::config::POSITIONS;
 use crate::network::firewall::container_rules;
 use crate::network::{AttachmentNetwork, InterfaceWish, LinkSharing, MacAddress};
 
@@ -82,6 +83,11 @@ const LINK_LOCAL_PREFIXES: [u8; 2] = [16, 64];
 const FIRST_INDEX: u32 = 2;
 
 impl EndpointPlace {
+    /// An address at which the container reaches its host.
+    pub(in crate::network) fn host_address(&self) -> Option<IpAddr> {
+        self.interfaces.iter().filter(|one| !one.is_shared()).flat_map(Interface::gateways).next()
+    }
+
     /// The interface that carries the default route, and through which host ports are answered.
     pub(in crate::network) fn primary(&self) -> Option<&Interface> {
         let has = |wanted: fn(&InterfaceRole) -> bool| self.interfaces.iter().find(|one| wanted(&one.role));
@@ -172,9 +178,9 @@ fn way_out(plan: &mut NetworkPlan, place: &EndpointPlace) {
 }
 
 impl Interface {
-    /// Its number inside; the last digit of the link's name says it.
+    /// Its number inside; the last letter of the link's name says it.
     pub(in crate::network) fn position(&self) -> u32 {
-        self.link.chars().last().and_then(|digit| digit.to_digit(16)).unwrap_or_default()
+        POSITIONS.iter().position(|letter| self.link.as_bytes().last() == Some(letter)).unwrap_or_default() as u32
     }
 
     /// What it is called inside.
@@ -239,6 +245,7 @@ impl Interface {
     fn port(&self) -> Port {
         match self.role {
             InterfaceRole::Local { isolated: true, .. } => Port::Isolated,
+            InterfaceRole::Bridge { .. } if self.wish.apart => Port::Apart,
             InterfaceRole::Bridge { .. } | InterfaceRole::Local { .. } | InterfaceRole::Shared { .. } => Port::Learning,
             InterfaceRole::Ingress { .. } | InterfaceRole::Overlay => Port::Stated,
         }
@@ -342,7 +349,7 @@ impl Interface {
     }
 
     fn recall_hosts(&self, plan: &mut NetworkPlan) {
-        for transaction in container_rules(&self.name()) {
+        for transaction in container_rules(&self.name(), self.addresses().zip(self.gateways())) {
             plan.container(Step::Firewall(transaction));
         }
     }

@@ -178,6 +178,8 @@ pub(in crate::network) enum Port {
     Learning,
     /// The same, and carries nothing from or to another such port: only the host reaches it.
     Isolated,
+    /// Learns, and carries nothing from or to any other port but what the host has translated.
+    Apart,
     /// Knows what is behind it from forwarding entries only: nothing is learned, no frame to an unknown receiver.
     Stated,
 }
@@ -295,6 +297,7 @@ impl fmt::Display for Port {
         out.write_str(match self {
             Self::Learning => "learning",
             Self::Isolated => "isolated",
+            Self::Apart => "apart",
             Self::Stated => "stated",
         })
     }

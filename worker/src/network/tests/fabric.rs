@@ -151,7 +151,12 @@ impl Host {
     }
 
     pub(super) fn peer(&self, tasks: &[IpAddr]) -> Peer {
-        Peer { host: self.address().into(), addresses: [&[self.node_address()][..], tasks].concat(), tunnel: None }
+        Peer {
+            host: self.address().into(),
+            addresses: [&[self.node_address()][..], tasks].concat(),
+            own: Some(self.node_address()),
+            tunnel: None,
+        }
     }
 
     pub(super) fn nft(&self) -> String {

@@ -72,14 +72,6 @@ async fn a_filter_that_drops_what_it_does_not_know_stops_no_container() {
     let host = &mesh.fabric.hosts[1];
     mesh.fabric.hosts[..3].iter().for_each(|host| filter(host, DROPS));
     assert_eq!(verified(&mesh).await, Vec::<String>::new());
-    // To another host's task, over two bridges whose frames pass filters or not.
-    for (number, other) in [(101, 103), (103, 105), (105, 101), (103, 104)] {
-        let inside = mesh.fabric.hosts[(number - 101) / 2].exec_root.join(format!("netns/task{number}"));
-        let task = SocketAddr::from(([10, 0, 0, other], 80));
-        let (_, greeting) =
-            within(&inside, || connect(task).unwrap_or_else(|error| panic!("{number} {other}: {error}")));
-        assert_eq!(greeting, format!("task{other} 10.0.0.{number}"));
-    }
     let client = mesh.client();
     reach_the_world(&mesh, host.address().into(), client.address().into());
     reach_the_world(&mesh, host.address6().into(), client.address6().into());

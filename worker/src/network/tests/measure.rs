@@ -37,6 +37,7 @@ async fn peers_of_a_large_swarm() {
     networks.ensure_network(wish).await.unwrap();
     let mut peers: Vec<Peer> = (1..=100u8)
         .map(|host| Peer {
+            own: None,
             host: [192, 168, 77, 100 + host].into(),
             addresses: (0..10).map(|task| [10, 0, host, task].into()).collect(),
             tunnel: None,

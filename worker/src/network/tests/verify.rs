@@ -28,7 +28,7 @@ async fn published_ports_and_hosts_of_addresses() {
     networks.set_services(vec![service(8080, &[101])], Vec::new()).await.unwrap();
     assert_eq!(networks.verify().await.unwrap(), Vec::<String>::new());
 
-    let listed = nft(&host.namespace, &["list", "tables"]);
+    let listed = nft(&host.namespace, &["list", "tables", "inet"]);
     let table = listed.split_whitespace().find(|word| word.starts_with("shoal")).unwrap();
     nft(&host.namespace, &["delete", "element", "inet", table, "services", "{ tcp . 8080 }"]);
     let links = host.ip("-br link");

@@ -38,7 +38,7 @@ impl LocalNetworks {
             attachments.push(self.attachment(asker, wish).await?);
         }
         let is_led_out = self.needs_way_out(wishes);
-        attachments.extend(is_led_out.then(way_out));
+        attachments.extend(is_led_out.then(Attachment::way_out));
         let request = EndpointRequest {
             container_id: asker.container.to_owned(),
             attachments,
@@ -187,6 +187,14 @@ impl LocalNetworks {
         }
     }
 
+    /// As [`Networks::verify`], for containers of persons.
+    pub(crate) async fn verify(&self) -> Result<Vec<String>, NetworkError> {
+        match self.inner.live.get() {
+            Some(live) => live.networks.verify().await,
+            None => Ok(Vec::new()),
+        }
+    }
+
     /// The host takes part in a swarm: see [`Guests::join`](crate::persons::guests::Guests::join).
     pub(in crate::persons) async fn join_swarm(
         &self,
@@ -251,7 +259,7 @@ impl LocalNetworks {
         let EndpointOptions { name, settings } =
             options.map_err(|error| PersonsError::Configuration(error.to_string()))?;
         let (further, mac) = (wish.link_local.clone(), wish.mac);
-        let wished = InterfaceWish { beside: None, further, mac, name, settings };
+        let wished = InterfaceWish { further, mac, name, settings, ..InterfaceWish::default() };
         let AttachmentNetwork::Local(id) = wish.network else {
             let Some(guest) = self.guest_wish(asker, wish, None) else {
                 return Ok(Attachment { network: wish.network, address: None, wish: wished });
@@ -288,7 +296,7 @@ impl LocalNetworks {
         if has_one || !self.needs_way_out(wishes) {
             return Ok(None);
         }
-        Ok(Some(live.networks.connect(asker.container, way_out()).await?))
+        Ok(Some(live.networks.connect(asker.container, Attachment::way_out()).await?))
     }
 
     async fn end_way_out(
@@ -380,7 +388,12 @@ impl LocalNetworks {
             Some(ContainerInterface { network, name, address, beside, gateway, gateway_beside, aliases, mac })
         };
         let interfaces = endpoint.addresses.iter().filter_map(interface).collect();
-        StandingEndpoint { info: EndpointInfo::default(), namespace: endpoint.netns_path, interfaces }
+        StandingEndpoint {
+            info: EndpointInfo::default(),
+            namespace: endpoint.netns_path,
+            interfaces,
+            host: endpoint.host,
+        }
     }
 }
 
@@ -395,8 +408,4 @@ fn overlay(network: AttachmentNetwork) -> Option<NetworkId> {
         AttachmentNetwork::Overlay(id) => Some(id),
         AttachmentNetwork::Bridge | AttachmentNetwork::Local(_) => None,
     }
-}
-
-fn way_out() -> Attachment {
-    Attachment::plain(AttachmentNetwork::Bridge, None)
 }

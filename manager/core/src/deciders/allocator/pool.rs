@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use shoal_proto::model::{Cidr, Network, NetworkAttachment, NetworkId, ServiceId, address_tail};
+use shoal_proto::model::{Cidr, Network, NetworkAttachment, NetworkId, PortProtocol, ServiceId, address_tail};
 
 use crate::store::Tables;
 
@@ -15,8 +15,8 @@ use crate::store::Tables;
 pub struct Cursor {
     /// The address that each network gave last.
     pub addresses: BTreeMap<NetworkId, IpAddr>,
-    /// The port that was given last.
-    pub port: u16,
+    /// The port that was given last, of each protocol.
+    pub ports: BTreeMap<PortProtocol, u16>,
     /// Services that got less than they asked for, because there was no more.
     pub short: BTreeSet<ServiceId>,
 }

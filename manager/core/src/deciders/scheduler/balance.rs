@@ -13,7 +13,8 @@ use shoal_proto::model::{MountKind, Node, NodeState, Service, Task, TaskSpec, Ta
 use super::candidate::Candidate;
 use super::filter::refusal;
 use super::tree::label_value;
-use crate::deciders::condition::{is_current, is_live};
+use crate::deciders::backoff;
+use crate::deciders::condition::{ended_by_itself, is_current, is_live};
 use crate::deciders::memory::Memory;
 use crate::deciders::moves::may_double;
 use crate::deciders::plan::{Plan, Step};
@@ -44,7 +45,7 @@ pub fn rebalance(tables: &Tables, memory: &Memory, now: Timestamp) -> Plan {
     let mut places = REBALANCED_AT_ONCE;
     let mut resting = Vec::new();
     for service in services {
-        match tasks_at_rest(tables, service) {
+        match tasks_at_rest(tables, service, now) {
             Ok(tasks) => resting.push((service, tasks)),
             Err(leaving) => {
                 places = places.saturating_sub(leaving.len());
@@ -74,7 +75,11 @@ pub fn rebalance(tables: &Tables, memory: &Memory, now: Timestamp) -> Plan {
 
 /// The service's tasks when all of them run, one a slot, and nothing is about to change; else those that are about to be
 /// followed elsewhere.
-fn tasks_at_rest<'a>(tables: &'a Tables, service: &Service) -> Result<Vec<&'a Arc<Task>>, Vec<&'a Arc<Task>>> {
+fn tasks_at_rest<'a>(
+    tables: &'a Tables,
+    service: &Service,
+    now: Timestamp,
+) -> Result<Vec<&'a Arc<Task>>, Vec<&'a Arc<Task>>> {
     let (mut tasks, mut leaving) = (Vec::new(), Vec::new());
     let state = service.update_status.as_ref().map(|status| status.state);
     let mut rests = !matches!(
@@ -82,6 +87,7 @@ fn tasks_at_rest<'a>(tables: &'a Tables, service: &Service) -> Result<Vec<&'a Ar
         Some(UpdateState::Updating | UpdateState::RollbackStarted | UpdateState::Paused | UpdateState::RollbackPaused)
     );
     for (_, of_slot) in tables.service_slots(service.id) {
+        rests &= !of_slot.last().is_some_and(|last| failed_lately(last, now));
         let mut live = of_slot.into_iter().filter(|task| is_live(task));
         let Some(first) = live.next() else { continue };
         if live.next().is_some() {
@@ -95,6 +101,11 @@ fn tasks_at_rest<'a>(tables: &'a Tables, service: &Service) -> Result<Vec<&'a Ar
         tasks.push(first);
     }
     if rests && leaving.is_empty() { Ok(tasks) } else { Err(leaving) }
+}
+
+/// Whether it ended by itself, and a successor would still wait.
+fn failed_lately(task: &Task, now: Timestamp) -> bool {
+    ended_by_itself(task) && now < backoff::retry_at(task).max(task.status.timestamp + REBALANCE_REST)
 }
 
 /// Whether it wrote into a volume of its host, which would stay behind.

@@ -70,7 +70,10 @@ INLINE int to_task_in_pieces(struct __sk_buff *packet, const struct face *face, 
 {
 	if (!let_be_cut(packet))
 		return DROP;
-	return face->masquerades ? to_task(packet, flow->link, &flow->address, flow->relayed) : NEXT;
+	if (face->masquerades)
+		return to_task(packet, flow->link, &flow->address, flow->relayed);
+	packet->mark = LED;
+	return NEXT;
 }
 
 /* Sends a packet of the host's where its routes lead; zero where the host's stack has more to say to it. */
@@ -375,6 +378,25 @@ SECTION("classifier") int leave(struct __sk_buff *packet)
 	return leave_by(packet, packet->ifindex, 0, 0);
 }
 
+/* Whether a task may send to a station. The ingress network is for clients: it makes no tasks neighbours. */
+INLINE int may_reach(const struct station *station)
+{
+	struct station host = { .network = station->network | OF_HOSTS };
+	if (!map_lookup(&stations, &host))
+		return 1;
+	copy_mac(host.mac, station->mac);
+	return map_lookup(&stations, &host) != 0;
+}
+
+/* Whether a frame is of ARP or of ICMPv6. */
+INLINE int finds_neighbours(struct __sk_buff *packet)
+{
+	u8 protocol;
+	if (packet->protocol != NET16(0x86dd))
+		return packet->protocol == NET16(0x0806);
+	return !load_bytes(packet, ETHERNET + 6, &protocol, 1) && protocol == ICMP6;
+}
+
 SECTION("classifier") int relay(struct __sk_buff *packet)
 {
 	u32 link = packet->ifindex;
@@ -382,14 +404,19 @@ SECTION("classifier") int relay(struct __sk_buff *packet)
 	struct station station = {};
 	if (!port || load_bytes(packet, 0, station.mac, 6))
 		return NEXT;
+	station.network = port->network;
 	/* Frames for many are the bridge's. */
 	if (station.mac[0] & 1) {
+		if (!finds_neighbours(packet) && !may_reach(&station))
+			return DROP;
 		pass_solicitation(packet, port->network);
 		return NEXT;
 	}
-	station.network = port->network;
 	u32 is_tunnel = port->is_tunnel;
 	u32 *container = map_lookup(&stations, &station);
+	int is_for_this_host = container && !*container;
+	if (!is_tunnel && !is_for_this_host && !may_reach(&station))
+		return DROP;
 	if (container) {
 		u32 to = *container;
 		if (to && is_tunnel >= RELAYS && !(to & RECALLS)) {

@@ -104,6 +104,12 @@ enum {
 #define SPREAD 0x9e3779b97f4a7c15ull
 /* Of a station's link: its container remembers by rules of its own which host asked. */
 #define RECALLS (1u << 31)
+
+/* Of a station's network: it is a host on the ingress network. One whose address is zero says that all hosts are known. */
+#define OF_HOSTS (1u << 31)
+
+/* The mark of packets that were led to a task and are left to the host's stack: firewall/host.rs. */
+#define LED 0x5a000002
 /* The flag of a tunnel's packet that says which network it is of. */
 #define CARRIES_NUMBER NET32(0x08000000u)
 /* Where every task has a connection of the same client and port, one that was silent this long makes room. */

@@ -23,7 +23,7 @@ enum {
 	PROCEED = 1,
 	REJECT = 0,
 	/* Networks of one container: limits.rs, ATTACHMENTS_MAX. */
-	NETWORKS_MAX = 16,
+	NETWORKS_MAX = 62,
 };
 
 /* A flow of datagrams without a connection keeps its task this long between two of them, in nanoseconds. */

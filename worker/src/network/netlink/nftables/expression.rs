@@ -85,6 +85,9 @@ impl Program {
                 self.load_meta(META_OIFNAME, FIRST);
                 self.compare(false, &link_name(name));
             }
+            Match::InGroup(group) => self.meta_is(META_IIFGROUP, &group.to_ne_bytes()),
+            Match::OutGroup(group) => self.meta_is(META_OIFGROUP, &group.to_ne_bytes()),
+            Match::SentToHost => self.meta_is(META_PKTTYPE, &[libc::PACKET_HOST]),
             Match::SourceIn(subnet) => self.address_in(Side::Source, subnet),
             Match::DestinationIn(subnet) => self.address_in(Side::Destination, subnet),
             Match::DestinationLocal => {
@@ -371,6 +374,9 @@ const META_IIFNAME: u32 = 6;
 const META_OIFNAME: u32 = 7;
 const META_NFPROTO: u32 = 15;
 const META_L4PROTO: u32 = 16;
+const META_PKTTYPE: u32 = 19;
+const META_IIFGROUP: u32 = 21;
+const META_OIFGROUP: u32 = 22;
 const NFPROTO_IPV4: u8 = 2;
 const NFPROTO_IPV6: u8 = 10;
 
