@@ -28,6 +28,8 @@ struct NetworkMachine {
     held_peers: Arc<Peers>,
     /// It was found at start, as nobody knows what.
     found: bool,
+    /// Nor which peers it has, until they are set.
+    has_former_peers: bool,
     under_way: Option<NetworkStep>,
     retry: Retry,
 }
@@ -69,6 +71,7 @@ impl DataPath {
         for id in found {
             let machine = self.networks.entry(id).or_default();
             machine.found = machine.held.is_none();
+            machine.has_former_peers |= machine.found;
         }
     }
 
@@ -138,7 +141,10 @@ impl DataPath {
                 machine.held = Some(held);
                 machine.found = false;
             }
-            (NetworkOutcome::PeersSet, Some(NetworkStep::SetPeers(held))) => machine.held_peers = held,
+            (NetworkOutcome::PeersSet, Some(NetworkStep::SetPeers(held))) => {
+                machine.held_peers = held;
+                machine.has_former_peers = false;
+            }
             (NetworkOutcome::Removed, Some(NetworkStep::Remove)) => {
                 machine.held = None;
                 machine.found = false;
@@ -188,7 +194,8 @@ pub(crate) enum NetworkOutcome {
 
 impl NetworkMachine {
     fn shows_wanted(&self) -> bool {
-        self.wanted == self.held && !self.found && (self.held.is_none() || self.wanted_peers == self.held_peers)
+        let shows_peers = || !self.has_former_peers && self.wanted_peers == self.held_peers;
+        self.wanted == self.held && !self.found && (self.held.is_none() || shows_peers())
     }
 
     fn is_gone(&self) -> bool {

@@ -204,7 +204,8 @@ impl TaskMachine {
     pub(crate) fn has_endpoint_on(&self, network: NetworkId) -> bool {
         let stands = self.endpoint.is_some() || self.operation == Some(Operation::CreateEndpoint);
         let mut attachments = self.task().into_iter().flat_map(|task| &task.attachments);
-        stands && attachments.any(|attachment| attachment.network == network)
+        // One that was found without its task may be on any.
+        stands && (self.task().is_none() || attachments.any(|attachment| attachment.network == network))
     }
 
     /// Raises the observed state; a state that is not higher is left alone. Says whether it rose.

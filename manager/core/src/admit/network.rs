@@ -98,8 +98,8 @@ pub(crate) fn check_network_removal(tables: &Tables, network: &Network) -> Resul
             guests.join(", ")
         ));
     }
-    let mut wanted = tables.network_tasks(network.id).filter(|task| task.desired <= TaskState::Running);
-    match wanted.next() {
+    let mut wanted = tables.network_tasks(network.id).filter(|task| task.desired <= TaskState::Complete);
+    match wanted.find(|task| !task.status.state.is_terminal()) {
         Some(task) => refuse(format!(
             "network {name} is in use by task {}, which its service's update has not reached: let the update end, or \
              update the service again",

@@ -30,6 +30,9 @@ pub fn decide(tables: &Tables, node: &Node) -> Plan {
         if belongs && fits(wanted, free) && has_generic(&mut free_generic) {
             free.nano_cpus -= wanted.nano_cpus;
             free.memory_bytes -= wanted.memory_bytes;
+        } else if is_live(task) && task.is_at_most_one() {
+            // Only its worker, or the end of its lease, can say that it has ended.
+            plan.push(Step::Desire { task: task.id, state: TaskState::Shutdown });
         } else if is_live(task) {
             let message = "assigned node no longer meets constraints";
             plan.push(Step::Observe { task: task.id, state: TaskState::Rejected, message });

@@ -240,6 +240,11 @@ impl Update<'_> {
 
     fn begin(&self, slot: &SlotView<'_>, plan: &mut Plan) {
         let (service, place) = (self.service.id, slot.slot);
+        // Its new tasks failed as often as they may, and the update goes on: it is left as if the old one had stopped first.
+        let was_tried = slot.made(self).last().map(|task| task.id) == slot.tasks.last().map(|task| task.id);
+        if let Some(old) = slot.serving().filter(|_| was_tried && is_settled(self.service, &slot.tasks)) {
+            return plan.push(Step::Desire { task: old.id, state: TaskState::Shutdown });
+        }
         let starts_first = self.config.order == UpdateOrder::StartFirst || slot.old.is_empty();
         let desired = first_wish(self.service, if starts_first { TaskState::Running } else { TaskState::Ready });
         plan.push(Step::Create { service, slot: place, run: None, desired });

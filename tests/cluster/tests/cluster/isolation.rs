@@ -90,6 +90,19 @@ fn beside_a_filter_that_drops() {
 }
 
 #[test]
+fn on_a_host_that_is_alone() {
+    let swarm = Swarm::new(Client::Docker, 1, 0);
+    let registry = swarm.start_registry();
+    let image = registry.push_web("web", "1");
+    let [one, other] = [8081, 8082].map(|port| {
+        swarm.order(&format!("service create -d --name web{port} -p {port}:80 {image}"));
+        swarm.wait_answers(0, port, 1);
+        swarm.namespace(&format!("web{port}"), 0)
+    });
+    doors(&other).into_iter().for_each(|door| assert!(connect(&one, door).is_err(), "{door}"));
+}
+
+#[test]
 fn with_rules() {
     only_published_ports_let_in(&["--vip-translation", "nftables", "--mesh-forwarding", "nftables"], "accept");
 }

@@ -84,8 +84,7 @@ fn faults_of_ways_are_named() {
 
 /// Moves payloads to a task on the second host, past which the way gets narrower and narrower: from a container on the
 /// first host, and from a client by the port that the first host publishes, if so wished.
-fn payloads_pass(lan: Lan, mtus: &[u32], is_published: bool) {
-    let swarm = Swarm::on(lan, Client::Docker, 1);
+fn payloads_pass(swarm: &Swarm, mtus: &[u32], is_published: bool) {
     let registry = swarm.start_registry();
     let image = registry.push_payload("payload", "1");
     swarm.ask(0, &["network", "create", "-d", "overlay", "net"]).ok();
@@ -123,10 +122,15 @@ fn payloads_pass(lan: Lan, mtus: &[u32], is_published: bool) {
 
 #[test]
 fn payloads_pass_whatever_the_way_takes() {
-    payloads_pass(Lan::new(3).of_mtu(9000), &[9000, 1500, 1400, 1280], true);
+    payloads_pass(&Swarm::on(Lan::new(3).of_mtu(9000), Client::Docker, 1), &[9000, 1500, 1400, 1280], true);
 }
 
 #[test]
 fn payloads_pass_between_hosts_of_ipv6() {
-    payloads_pass(Lan::of_ipv6(3), &[1400], false);
+    payloads_pass(&Swarm::of_ipv6(Client::Docker, 1, 1), &[1400], false);
+}
+
+#[test]
+fn payloads_pass_where_rules_lead() {
+    payloads_pass(&Swarm::with_flags(Client::Docker, 1, 1, &["--mesh-forwarding", "nftables"]), &[1400], true);
 }

@@ -267,10 +267,11 @@ impl Actor {
             let subnet6 = local.wish.subnet_in(false).map(|part| part.subnet);
             (local.bridge.clone(), Face { mac, mtu: local.mtu, subnet, subnet6, masquerades })
         });
-        let wished: BTreeMap<String, Face> = ingress.chain([own]).chain(locals).collect();
-        let found = self.executor.routes.links().map_err(kernel("list links"))?;
-        let faces = found.into_iter().filter_map(|link| wished.get(&link.name).map(|face| (link, *face)));
-        let faces = faces.map(|(link, face)| (link.name, (link.index, face))).collect();
+        let mut faces = BTreeMap::new();
+        for (name, face) in ingress.chain([own]).chain(locals) {
+            let link = self.executor.routes.find_link(&name).map_err(kernel("find a bridge"))?;
+            faces.extend(link.map(|link| (name, (link.index, face))));
+        }
         Ok(faces)
     }
 

@@ -108,6 +108,15 @@ impl Actor {
         }
     }
 
+    /// Carries out the commands that wait now.
+    fn serve_waiting(&mut self) {
+        for _ in 0..self.inbox.len() {
+            if let Ok(command) = self.inbox.try_recv() {
+                self.serve(command);
+            }
+        }
+    }
+
     /// Carries out one command. Who asked may have gone: then the reply is dropped.
     fn serve(&mut self, command: Command) {
         match command {
@@ -142,7 +151,7 @@ impl Actor {
             Command::OpenProbe(network, reply) => drop(reply.send(self.open_probe(network))),
             Command::ShownVips(reply) => drop(reply.send(self.shown_vips())),
             Command::MoveTo(address, reply) => drop(reply.send(self.move_to(address))),
-            Command::Verify(reply) => drop(reply.send(self.verify())),
+            Command::Verify(reply) => drop(reply.send(self.verify(verify::Occasion::Asked))),
             Command::Teardown(reply) => drop(reply.send(self.teardown())),
         }
     }

@@ -55,6 +55,10 @@ impl Actor {
         }
         self.serve_bridges();
         self.recall_peers(&placed)?;
+        if placed.wish.kind == NetworkKind::Ingress && self.peers.get(&id).is_some_and(PeerTable::is_empty) {
+            // A host that is alone is never told of peers.
+            self.set_other_hosts(BTreeSet::new())?;
+        }
         self.update_links()
     }
 

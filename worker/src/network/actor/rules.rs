@@ -7,7 +7,7 @@ use shoal_proto::model::Cidr;
 
 use super::Actor;
 use super::start::kernel;
-use super::verify::compare;
+use super::verify::{Occasion, compare};
 use crate::network::config::{NetworkScope, stable_hash};
 use crate::network::error::protocol_name;
 use crate::network::firewall::{
@@ -38,6 +38,10 @@ pub(super) struct KnownRules {
     legacy: Vec<LegacyFilter>,
     /// Of all tables, when this one was last found well.
     generation: Option<u32>,
+    /// Transactions of this thread since then: each counts the generation up by one.
+    commits: u32,
+    /// There were some since the last look.
+    is_changing: bool,
 }
 
 impl KnownRules {
@@ -132,13 +136,17 @@ impl Actor {
     }
 
     /// Reads the table back, and makes it anew when it is not what it was told to be. Says what differed.
-    pub(super) fn verify_rules(&mut self) -> Result<Vec<String>, NetworkError> {
+    pub(super) fn verify_rules(&mut self, occasion: Occasion) -> Result<Vec<String>, NetworkError> {
         if self.rules.services_known && self.hold_fronts() {
             self.update_rules()?;
         }
         self.look_at_legacy();
         let now = generation(self.executor.firewall()).map_err(kernel("read the nftables generation"))?;
-        if now == self.rules.generation || !self.rules.services_known {
+        // With hundreds of ports, reading holds up changes for tens of milliseconds: it waits for a lull, unless
+        // somebody else was at the tables.
+        let is_own = now == self.rules.generation.map(|known| known.wrapping_add(self.rules.commits));
+        let can_wait = std::mem::take(&mut self.rules.is_changing) && is_own && occasion == Occasion::Routine;
+        if can_wait || now == self.rules.generation || !self.rules.services_known {
             return Ok(Vec::new());
         }
         let found = self.differences_of_rules()?;
@@ -148,6 +156,7 @@ impl Actor {
         }
         self.update_homing()?;
         self.rules.generation = generation(self.executor.firewall()).map_err(kernel("read the nftables generation"))?;
+        self.rules.commits = 0;
         Ok(found)
     }
 
@@ -257,9 +266,12 @@ impl Actor {
         if self.rules.trusted {
             let steps = self.rules.rules.difference(&wished, &table);
             let mut steps = steps.iter().filter(|step| !step.changes.is_empty());
+            let count = steps.clone().count() as u32;
             match steps.try_for_each(|step| self.executor.commit(step)) {
                 Ok(()) => {
                     self.rules.rules = wished;
+                    self.rules.commits = self.rules.commits.wrapping_add(count);
+                    self.rules.is_changing |= count > 0;
                     return Ok(());
                 }
                 Err(refusal) => {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::Actor;
-use super::start::{kernel, link_names};
+use super::start::kernel;
 use crate::network::NetworkError;
 use crate::network::executor::has_setting;
 use crate::network::plan::{
@@ -14,17 +14,17 @@ use crate::network::plan::{
 impl Actor {
     /// Reads it back, and sets anew what is missing. Says what was.
     pub(super) fn verify_standing(&mut self) -> Result<Vec<String>, NetworkError> {
-        let present = link_names(&mut self.executor)?;
+        let standing = self.executor.routes.standing().map_err(kernel("read back what networks need"))?;
+        let present = &standing.links;
         let mut plan =
-            bridge_plan(&self.bridge.name, (self.bridge.gateway, self.bridge.beside), self.bridge.mtu, &present);
+            bridge_plan(&self.bridge.name, (self.bridge.gateway, self.bridge.beside), self.bridge.mtu, present);
         for network in self.networks.values().cloned().collect::<Vec<_>>() {
-            plan.steps.extend(self.wished(&network, &present)?.steps);
+            plan.steps.extend(self.wished(&network, present)?.steps);
         }
         let interfaces = self.endpoints.values().flat_map(|placed| &placed.place.interfaces);
         // A container may have taken its links along.
         let joined = interfaces.filter(|one| present.contains(&one.link)).flat_map(|one| one.standing().steps);
         plan.steps.extend(joined);
-        let standing = self.executor.routes.standing().map_err(kernel("read back what networks need"))?;
         let mut missing = NetworkPlan::default();
         for (place, step) in plan.steps {
             let shows = match &step {

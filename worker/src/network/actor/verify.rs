@@ -11,12 +11,36 @@ use super::Actor;
 use crate::network::NetworkError;
 use crate::network::limits::DIFFERENCES_MAX;
 
+/// Why the kernel is read back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Occasion {
+    Asked,
+    /// Changes go first.
+    Routine,
+}
+
+/// Compares a part and repairs it.
+type Part = fn(&mut Actor, Occasion) -> Result<Vec<String>, NetworkError>;
+
+/// Tunnels must be there before what leads through them.
+const PARTS: [Part; 5] = [
+    |actor, _| actor.verify_standing(),
+    Actor::verify_rules,
+    |actor, _| actor.verify_mesh(),
+    |actor, _| actor.verify_peers(),
+    |actor, _| actor.verify_names(),
+];
+
 impl Actor {
     /// Compares all of it and repairs what differs. Says what differed, a line each.
-    pub(super) fn verify(&mut self) -> Result<Vec<String>, NetworkError> {
-        // Tunnels must be there before what leads through them.
-        let standing = self.verify_standing();
-        let parts = [standing, self.verify_rules(), self.verify_mesh(), self.verify_peers(), self.verify_names()];
+    pub(super) fn verify(&mut self, occasion: Occasion) -> Result<Vec<String>, NetworkError> {
+        let parts = PARTS.map(|part| {
+            let found = part(self, occasion);
+            if occasion == Occasion::Routine {
+                self.serve_waiting();
+            }
+            found
+        });
         let mut found = Vec::new();
         for part in parts {
             found.extend(part?);
@@ -34,7 +58,7 @@ impl Actor {
 
     /// The same with nobody to tell.
     pub(super) fn verify_quietly(&mut self) {
-        if let Err(error) = self.verify() {
+        if let Err(error) = self.verify(Occasion::Routine) {
             tracing::warn!(
                 error = &error as &dyn Error,
                 "what the kernel shows could not be compared with what it was told"

@@ -8,9 +8,11 @@
 
 #![expect(unsafe_code, reason = "no library that is used here says how a socket treats the path's limit")]
 
+use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::FileExt;
 
 use nix::libc;
 use nix::sys::socket::{
@@ -41,6 +43,8 @@ pub struct PathSocket {
     datagrams: UdpSocket,
     /// For hosts of IPv4 and of IPv6; `None` for a family that this host does not speak.
     tellers: [Option<Teller>; 2],
+    /// The setting by which forwarded packets of IPv4 heed limits too.
+    forwarding: File,
 }
 
 /// For errors that this host tells itself.
@@ -66,7 +70,8 @@ impl PathSocket {
                 None
             }
         });
-        Ok(Self { form, datagrams, tellers })
+        let forwarding = File::options().write(true).open("/proc/sys/net/ipv4/ip_forward_use_pmtu")?;
+        Ok(Self { form, datagrams, tellers, forwarding })
     }
 
     /// Bytes that a packet may have on the host's own link.
@@ -91,6 +96,9 @@ impl PathSocket {
     /// # Errors
     /// As `sendto(2)`.
     pub fn limit(&self, host: IpAddr, mtu: u16) -> io::Result<()> {
+        // The host must tell clients itself: the tunnel's own error stays part of their connection, and where rules
+        // translate that, it is led to the task instead.
+        self.forwarding.write_all_at(b"1", 0)?;
         let teller = self.tellers[usize::from(host.is_ipv6())].as_ref();
         teller.ok_or(io::ErrorKind::Unsupported)?.tell(SocketAddr::new(host, self.form.port), mtu)
     }

@@ -19,6 +19,8 @@ use crate::network::plan::{Route, Step};
 /// What plans set beside links and tunnels.
 #[derive(Debug, Default)]
 pub(in crate::network) struct Standing {
+    /// The names of all links.
+    pub(in crate::network) links: BTreeSet<String>,
     raised: BTreeSet<String>,
     /// Ports, and their bridges.
     joined: BTreeSet<(String, String)>,
@@ -49,6 +51,7 @@ impl RouteChannel {
             names.insert(link.header.index, name);
         }
         let bridged = ports.into_iter().filter_map(|(port, bridge)| Some((port, names.get(&bridge)?.clone())));
+        standing.links = names.values().cloned().collect();
         standing.joined = bridged.collect();
         for message in self.channel.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))? {
             let RouteNetlinkMessage::NewAddress(message) = message else { continue };

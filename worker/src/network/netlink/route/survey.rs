@@ -76,7 +76,17 @@ impl RouteChannel {
             _ => None,
         });
         let Some(index) = index else { return Ok(None) };
-        Ok(self.links()?.into_iter().find(|link| link.index == index))
+        Ok(self.link_at(index)?.iter().find_map(found_link))
+    }
+
+    /// What the kernel says of one link; to list all takes milliseconds on a host with hundreds.
+    fn link_at(&mut self, index: u32) -> io::Result<Vec<RouteNetlinkMessage>> {
+        let mut wanted = LinkMessage::default();
+        wanted.header.index = index;
+        match self.channel.get(RouteNetlinkMessage::GetLink(wanted)) {
+            Err(error) if error.raw_os_error() == Some(ENODEV) => Ok(Vec::new()),
+            found => found,
+        }
     }
 
     /// The Ethernet links that have an IPv4 address.
@@ -91,14 +101,12 @@ impl RouteChannel {
                 _ => None,
             })
             .collect();
-        let links = self.channel.dump(RouteNetlinkMessage::GetLink(LinkMessage::default()))?;
+        let links = addressed.into_iter().map(|index| self.link_at(index)).collect::<io::Result<Vec<_>>>()?;
         let of_ethernet = |message: &&RouteNetlinkMessage| match message {
-            RouteNetlinkMessage::NewLink(link) => {
-                link.header.link_layer_type == LinkLayerType::Ether && addressed.contains(&link.header.index)
-            }
+            RouteNetlinkMessage::NewLink(link) => link.header.link_layer_type == LinkLayerType::Ether,
             _ => false,
         };
-        Ok(links.iter().filter(of_ethernet).filter_map(found_link).collect())
+        Ok(links.iter().flatten().filter(of_ethernet).filter_map(found_link).collect())
     }
 
     /// Destinations of all IPv4 routes but the default.
