@@ -68,7 +68,14 @@ async fn look(client: &Client, id: &str) -> Result<Look, Error> {
             client.get("/tasks", "list the tasks").filters(&of_services).fetch().await?
         }
     };
-    Ok(Look { message: node.status.message, left, all })
+    let message = match node.status.state {
+        NodeState::Down => {
+            "the node is down, so its tasks are given up at once: see `shoal service ls` for what runs elsewhere"
+                .to_owned()
+        }
+        _ => node.status.message,
+    };
+    Ok(Look { message, left, all })
 }
 
 impl Look {

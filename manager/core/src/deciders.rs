@@ -16,7 +16,7 @@ pub mod job;
 pub mod liveness;
 pub mod membership;
 pub mod memory;
-mod moves;
+pub(crate) mod moves;
 pub mod paths;
 mod plan;
 pub mod reaper;

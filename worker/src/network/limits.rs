@@ -126,7 +126,7 @@ pub(super) const LISTEN_SETTLE: Duration = Duration::from_millis(5);
 pub(super) const HOST_ROUTES_MAX: usize = 256;
 
 /// Between two looks at them: they change when a link or a tunnel comes up.
-pub(super) const HOST_ROUTES_PERIOD: Duration = Duration::from_secs(60);
+pub(super) const HOST_ROUTES_PERIOD: Duration = Duration::from_secs(10);
 
 /// Subnets of a set by which another's rule refuses a published port: each is a rule here for each such port, and each is
 /// compared with all. Lists of the world's evil have tens of thousands; they are told of as not understood.

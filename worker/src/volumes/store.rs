@@ -3,6 +3,7 @@
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -134,7 +135,8 @@ impl Volumes {
         let folder = self.folder(wanted.name)?;
         let data = folder.join(DATA);
         let _making = self.shared.making.lock().unwrap_or_else(PoisonError::into_inner);
-        if !is_made(&folder) {
+        let is_new = !is_made(&folder);
+        if is_new {
             let description = Description {
                 labels: wanted.labels.clone(),
                 options: wanted.options.clone(),
@@ -151,7 +153,10 @@ impl Volumes {
         if let Some(content) = wanted.content.filter(|_| options.is_empty())
             && is_empty(&data).map_err(|error| VolumeError::file("read", &data, error))?
         {
-            fill(&folder, &data, content)?;
+            let fresh = copy_beside(&folder, content)?;
+            // A rename leaves a new one empty or whole at a crash. One that was there may be mounted, and must stay.
+            let filled = if is_new { fs::rename(&fresh, &data) } else { move_in(&fresh, &data) };
+            filled.map_err(|error| VolumeError::file("fill", &data, error))?;
         }
         Ok(data)
     }
@@ -254,16 +259,35 @@ fn is_made(folder: &Path) -> bool {
     fs::read_dir(folder).is_ok_and(|entries| entries.flatten().any(|entry| entry.file_name() == DATA))
 }
 
-/// Beside the data first and then in its place, so that a crash leaves it empty or whole.
-fn fill(folder: &Path, data: &Path, content: Content<'_>) -> Result<(), VolumeError> {
+/// Copies what a volume is to be filled with into a folder beside its data, which no container sees.
+fn copy_beside(folder: &Path, content: Content<'_>) -> Result<PathBuf, VolumeError> {
     let fresh = folder.join(FRESH);
     match fs::remove_dir_all(&fresh) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(VolumeError::file("remove", fresh, error)),
         _ => {}
     }
-    fs::create_dir(&fresh).map_err(|error| VolumeError::file("create", &fresh, error))?;
+    let made = fs::create_dir(&fresh).and_then(|()| copy_rights(&folder.join(DATA), &fresh));
+    made.map_err(|error| VolumeError::file("create", &fresh, error))?;
     copy::fill(&fresh, content.layers, content.target)?;
-    fs::rename(&fresh, data).map_err(|error| VolumeError::file("fill", data, error))
+    Ok(fresh)
+}
+
+/// What a container has written meanwhile stays.
+fn move_in(fresh: &Path, data: &Path) -> io::Result<()> {
+    copy_rights(fresh, data)?;
+    for entry in fs::read_dir(fresh)?.collect::<io::Result<Vec<_>>>()? {
+        let place = data.join(entry.file_name());
+        if fs::symlink_metadata(&place).is_err() {
+            fs::rename(entry.path(), place)?;
+        }
+    }
+    fs::remove_dir_all(fresh)
+}
+
+fn copy_rights(from: &Path, to: &Path) -> io::Result<()> {
+    let rights = fs::metadata(from)?;
+    chown(to, Some(rights.uid()), Some(rights.gid()))?;
+    fs::set_permissions(to, rights.permissions())
 }
 
 pub(super) fn is_empty(folder: &Path) -> io::Result<bool> {
@@ -278,13 +302,29 @@ const FRESH_DESCRIPTION: &str = "volume.new";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
+    use std::os::unix::fs::{PermissionsExt, symlink};
     use std::sync::LazyLock;
 
     static PLAIN: LazyLock<DriverOptions> = LazyLock::new(DriverOptions::default);
 
     fn wanted<'a>(name: &'a str, labels: &'a Labels, content: Option<Content<'a>>) -> Wanted<'a> {
         Wanted { name, labels, options: &PLAIN, anonymous: false, content }
+    }
+
+    #[test]
+    fn an_empty_volume_stays_the_folder_that_others_have_mounted() {
+        let root = tempfile::tempdir().unwrap();
+        let (volumes, labels) = (Volumes::open(root.path()).unwrap(), Labels::new());
+        let layers = [root.path().join("layer")];
+        fs::create_dir_all(layers[0].join("full/deep")).unwrap();
+        let ensure =
+            |target| volumes.ensure(wanted("shared", &labels, Some(Content { layers: &layers, target }))).unwrap();
+        let mounted = File::open(ensure("/absent")).unwrap();
+        chown(ensure("/absent"), Some(7), None).unwrap();
+        assert_eq!(fs::metadata(ensure("/absent")).unwrap().uid(), 7);
+        let data = ensure("/full");
+        assert!(data.join("deep").is_dir());
+        assert_eq!(fs::metadata(data).unwrap().ino(), mounted.metadata().unwrap().ino());
     }
 
     #[test]

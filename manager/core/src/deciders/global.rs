@@ -52,7 +52,9 @@ pub fn decide(tables: &Tables, service: &Service) -> Plan {
         let tries_again =
             rollback.zip(tasks.last()).is_some_and(|(rollback, last)| last.meta.created_at < rollback.started_at);
         let occupied = live.count() > 0 || (is_settled(service, &tasks) && !tries_again);
-        if !occupied {
+        // Its joining may fail yet, and clients would wait for its task for ever.
+        let is_joining = node.status.state == NodeState::Unknown && node.description.hostname.is_empty();
+        if !occupied && !is_joining {
             plan.push(Step::Create { service: service.id, slot, run: None, desired: TaskState::Running });
         }
     }

@@ -115,7 +115,7 @@ fn is_silent(tables: &Tables, service: &Service, task: &Task) -> bool {
 }
 
 /// Whether the updater does nothing until somebody says a word.
-fn is_paused(service: &Service) -> bool {
+pub(crate) fn is_paused(service: &Service) -> bool {
     let state = service.update_status.as_ref().map(|status| status.state);
     matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused))
 }

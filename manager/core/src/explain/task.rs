@@ -143,7 +143,9 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Stand> {
     if let Some(failure) = &failed {
         reason = format!("{reason}; the task before it {failure}");
     }
-    if !task.status.error.is_empty() {
+    // That of one that is held back says what it waits for.
+    let is_held_back = task.is_at_most_one() && !hold.stopping.is_empty();
+    if !task.status.error.is_empty() && !is_held_back {
         reason = format!("{reason}; meanwhile its preparation failed: {}", task.status.error);
     }
     let name = &service.spec.name;

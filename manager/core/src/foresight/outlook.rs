@@ -16,6 +16,7 @@ use crate::control::{find_node, status, write};
 use crate::deciders::condition::{is_gone, is_live, node_name};
 use crate::deciders::membership::MembersView;
 use crate::deciders::memory::Memory;
+use crate::deciders::moves::is_paused;
 use crate::explain;
 use crate::limits::FORECAST_TASKS_MAX;
 use crate::store::{Slot, Tables};
@@ -100,12 +101,18 @@ impl Seen {
     }
 }
 
-/// What tasks wrote on the nodes that they are to leave.
-fn left_behind(tables: &Tables, what_if: &WhatIf) -> Result<Option<String>, ControlError> {
+/// What tasks lose with the nodes that they are to leave: what they wrote there, or a version that works.
+fn left_behind(tables: &Tables, what_if: &WhatIf) -> Result<Vec<String>, ControlError> {
     let nodes = what_if.drain.iter().chain(&what_if.lose).map(|reference| Ok(find_node(tables, reference)?.id));
-    let volumes = lonely_volumes(tables, &nodes.collect::<Result<_, ControlError>>()?);
-    let names = volumes.join(", ");
-    Ok((!volumes.is_empty()).then(|| format!("what is in these volumes stays behind on its host: {names}")))
+    let nodes: BTreeSet<NodeId> = nodes.collect::<Result<_, ControlError>>()?;
+    let volumes = lonely_volumes(tables, &nodes).join(", ");
+    let data = (!volumes.is_empty()).then(|| format!("what is in these volumes stays behind on its host: {volumes}"));
+    let is_there = |service: &Service| nodes.iter().any(|node| tables.active_on(service.id, *node) > 0);
+    let paused = tables.services().filter(|service| is_paused(service) && is_there(service)).map(|service| {
+        let name = &service.spec.name;
+        format!("the update of {name} is paused, and tasks that move get the version that failed: roll it back first")
+    });
+    Ok(data.into_iter().chain(paused).collect())
 }
 
 /// Makes the change, by the same checks as when it is asked for in earnest. Answers what there is to say of it.
