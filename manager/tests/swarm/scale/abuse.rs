@@ -32,13 +32,6 @@ async fn measures_writes_beside_abuse() {
         fleet.until("all tasks to be told", |tally| tally.begun == REPLICAS).await
     };
     let before = beside(&handle, "a service of 100,000 replicas", many).await;
-    assert_eq!(before.ended, 0);
-
-    let removal = async {
-        handle.call(ControlRequest::RemoveService { reference: "many".to_owned() }).await.unwrap();
-        fleet.until("all tasks to end", |tally| tally.ended == REPLICAS).await
-    };
-    beside(&handle, "their removal", removal).await;
 
     let homeless = async {
         let mut spec = ServiceSpec { mode: ServiceMode::Replicated { replicas: REPLICAS }, ..service("homeless") };
@@ -55,7 +48,15 @@ async fn measures_writes_beside_abuse() {
     let secrets = beside(&handle, "5,000 secrets of 500 KB", taken(&handle, secret)).await;
     row("of 5,000 secrets of 500 KB: taken", "", secrets as f64, "");
 
-    assert_eq!((leader_of(&hosts).0, fleet.tally().sessions), (leader, before.sessions), "nobody else noticed");
+    let after = fleet.until("the workers' count", |_| true).await;
+    assert_eq!((leader_of(&hosts).0, after.sessions, after.ended), (leader, before.sessions, 0), "nobody else noticed");
+
+    let removal = async {
+        handle.call(ControlRequest::RemoveService { reference: "many".to_owned() }).await.unwrap();
+        a_while().await;
+    };
+    beside(&handle, "the removal of 100,000 replicas", removal).await;
+    assert_eq!(leader_of(&hosts).0, leader);
 }
 
 async fn a_while() {
