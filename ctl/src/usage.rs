@@ -6,6 +6,7 @@ use std::error::Error as _;
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, Command};
+use shoal_api::types::unknown_word;
 
 use crate::error::Error;
 
@@ -70,15 +71,13 @@ fn wrong_word(path: &str, argument: &Arg, word: &str) -> String {
         ("swarm", "availability") => {
             format!("invalid availability {word:?}, only active, pause and drain are supported")
         }
-        ("node", "role") => format!("invalid Role: {word:?}"),
-        ("node", "availability") => format!("invalid Availability: {word:?}"),
+        ("node", "role") => unknown_word("Role", word),
+        ("node", "availability") => unknown_word("Availability", word),
         (_, "mode") => format!("Unknown mode: {word}, only replicated and global supported"),
-        (_, "endpoint_mode") => format!("invalid resolution mode: {word:?}"),
-        (_, "restart_condition") => format!("invalid RestartCondition: {word:?}"),
-        (_, "update_order" | "rollback_order") => format!("unrecognized update order {word}"),
-        (_, "update_failure_action" | "rollback_failure_action") => {
-            format!("unrecognized update failure action {word}")
-        }
+        (_, "endpoint_mode") => unknown_word("Mode", word),
+        (_, "restart_condition") => unknown_word("Condition", word),
+        (_, "update_order" | "rollback_order") => unknown_word("Order", word),
+        (_, "update_failure_action" | "rollback_failure_action") => unknown_word("FailureAction", word),
         (_, "resolve_image") => format!("Invalid option {word} for flag --resolve-image"),
         (_, "stack" | "stacks") => format!("invalid stack name: {word:?}"),
         _ => wrong_value(argument, word),

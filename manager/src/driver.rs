@@ -7,6 +7,7 @@
 //!
 //! When the log fails, the driver ends at once and says why: what is not durable must not be acted upon.
 
+mod bulk;
 mod clock;
 mod mailbox;
 mod sessions;

@@ -132,6 +132,15 @@ pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// patience.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// A secret or config of this size takes the log longer than a write's wait for the disk.
+pub const BULK_BYTES: usize = 64 << 10;
+
+/// How many times as long as such a one took the log is left to others: they have three quarters of it.
+pub const BULK_REST_FACTOR: u32 = 3;
+
+/// The longest such rest: a hundred of them that come at once are answered within [`REQUEST_TIMEOUT`].
+pub const BULK_REST_MAX: Duration = Duration::from_millis(50);
+
 /// The largest message between managers and to a worker.
 pub const MESSAGE_BYTES: usize = shoal_proto::MESSAGE_BYTES_MAX;
 

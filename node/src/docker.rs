@@ -45,7 +45,7 @@ pub use node::{availability, node, node_spec};
 pub use person::{fill_person, network_wish, person_spec};
 pub use ps::{Moment, process_list};
 pub use secret::{config, config_spec, secret, secret_spec};
-pub use service::{insert_defaults, keep_bindings, service, service_spec};
+pub use service::{insert_defaults, keep_bindings, service, service_spec, service_spec_in_part};
 pub use simulation::{script, simulation};
 pub use task::task;
 pub use usage::container_stats;

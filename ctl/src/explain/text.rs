@@ -13,6 +13,7 @@ pub(super) fn service_text(told: &ServiceExplanation) -> String {
     for note in &told.notes {
         let _infallible = writeln!(text, "  {note}");
     }
+    push_nodes(&mut text, &told.nodes);
     for task in &told.tasks {
         text.push('\n');
         text.push_str(&task_text(task));
@@ -47,15 +48,14 @@ pub(crate) fn task_text(told: &TaskExplanation) -> String {
     line("reason:", &told.reason);
     line("until:", &told.until.map_or_else(String::new, |until| human::moment(until.0)));
     line("remedy:", &told.remedy);
-    if !told.nodes.is_empty() {
-        for row in nodes_table(&told.nodes).lines() {
-            let _infallible = writeln!(text, "  {}", row.trim_end());
-        }
-    }
+    push_nodes(&mut text, &told.nodes);
     text
 }
 
-fn nodes_table(nodes: &[NodeVerdict]) -> String {
+fn push_nodes(text: &mut String, nodes: &[NodeVerdict]) {
+    if nodes.is_empty() {
+        return;
+    }
     let headers = ["NODE", "REFUSED BY", "NEEDED", "THERE", "REMEDY"].map(str::to_owned).to_vec();
     let rows = nodes.iter().map(|node| match node.filter.as_str() {
         "" => vec![node.hostname.clone(), "-".to_owned()],
@@ -70,7 +70,9 @@ fn nodes_table(nodes: &[NodeVerdict]) -> String {
             ]
         }
     });
-    aligned(&std::iter::once(headers).chain(rows).collect::<Vec<_>>())
+    for row in aligned(&std::iter::once(headers).chain(rows).collect::<Vec<_>>()).lines() {
+        let _infallible = writeln!(text, "  {}", row.trim_end());
+    }
 }
 
 #[cfg(test)]

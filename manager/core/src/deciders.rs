@@ -32,5 +32,5 @@ pub mod timetable;
 pub mod update;
 pub mod volumes;
 
-pub(crate) use execute::execute;
+pub(crate) use execute::{execute, new_task};
 pub use plan::{Plan, Step};

@@ -90,9 +90,9 @@ impl Dirty {
             // On its way: nothing to decide before it runs or ends, but where it goes.
             self.allocate |= after.status.state == TaskState::New;
             self.place |= after.status.state == TaskState::Pending;
-            // What it lacks may be held by the task that it is to replace.
-            let is_refused = !after.status.error.is_empty() && before.status.error != after.status.error;
-            if is_refused && tables.service(task.service).is_some_and(|service| service.is_updated()) {
+            // An update says what it lacks, which may be held by the task that it is to replace.
+            let lacks_other = before.status.error != after.status.error;
+            if lacks_other && tables.service(task.service).is_some_and(|service| service.is_updated()) {
                 self.services.insert(task.service);
             }
             return;
@@ -148,6 +148,8 @@ impl Dirty {
 pub(crate) enum Sweep {
     /// Behind this service.
     Services(Option<ServiceId>),
+    /// At this slot.
+    Slots(SlotKey),
     /// Behind this node.
     Nodes(Option<NodeId>),
     Done,
@@ -162,12 +164,9 @@ impl Sweep {
             *self = match self {
                 Self::Services(last) => match tables.service_after(*last) {
                     Some(service) => {
-                        let known = dirty.slots.len();
-                        dirty.slots.extend(tables.slots_of(service));
-                        work += dirty.slots.len() - known;
                         dirty.services.insert(service);
                         (dirty.allocate, dirty.place) = (true, true);
-                        Self::Services(Some(service))
+                        Self::Slots((service, Slot::FIRST))
                     }
                     None => {
                         dirty.balance = true;
@@ -175,6 +174,11 @@ impl Sweep {
                         Self::Nodes(None)
                     }
                 },
+                Self::Slots(first) => {
+                    let mut slots = tables.slots_from(*first);
+                    dirty.slots.extend(slots.by_ref().take(SWEEP_WORK).inspect(|_| work += 1));
+                    slots.next().map_or(Self::Services(Some(first.0)), Self::Slots)
+                }
                 Self::Nodes(last) => match tables.node_after(*last) {
                     Some(node) => {
                         work += tables.node_task_count(node);

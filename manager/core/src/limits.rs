@@ -132,11 +132,17 @@ pub const TOLD_TOGETHER: Duration = Duration::from_millis(500);
 /// What performing a step counts for in [`TURN_WORK`].
 pub const STEP_WORK: usize = 10;
 
-/// A look at one service that is so much work takes several milliseconds: requests would feel it.
-pub const HEAVY_WORK: usize = TURN_WORK / 4;
+/// Steps of a large service's plan while requests come: they take about as long as one write to a disk.
+pub const PLAN_STEPS_GIVING_WAY: usize = 100;
+
+/// A look at one service that is so much work takes a millisecond: requests would feel several in a row.
+pub const HEAVY_WORK: usize = PLAN_STEPS_GIVING_WAY * STEP_WORK;
+
+/// How long after a request large services give way: clients ask several things in a row, and poll five times a second.
+pub const GIVING_WAY: Duration = Duration::from_millis(500);
 
 /// How long a service rests after such a look while requests come, for each unit of work. It then has about a sixth of the
-/// managers' time, and grows by four thousand tasks a second.
+/// managers' time, and grows by two to four thousand tasks a second.
 pub const REST_A_WORK: Duration = Duration::from_micros(20);
 
 /// The longest such rest: less than a failed task waits for its successor by default.

@@ -14,6 +14,7 @@ use crate::deciders::{
     Plan, allocator, enforcer, global, job, reaper, replicated, restart, scheduler, timetable, update, volumes,
 };
 use crate::dirty::Dirty;
+use crate::limits::PLAN_STEPS;
 use crate::store::{SlotKey, Tables};
 
 /// What passes are made over.
@@ -47,15 +48,15 @@ pub(crate) trait Field {
 
     /// Takes a look at a service now, or sets a timer for it.
     fn in_its_turn(&mut self, service: ServiceId, look: Look<Self>) -> Result<bool, Self::Stop> {
-        look(self, service)
+        look(self, service, PLAN_STEPS)
     }
 
     /// A service is to be looked at again then; `None`: by change only.
     fn set_timer(&mut self, service: ServiceId, at: Option<Timestamp>);
 }
 
-/// Decides upon one service. False: the rest is for the next pass.
-pub(crate) type Look<F> = fn(&mut F, ServiceId) -> Result<bool, <F as Field>::Stop>;
+/// Decides upon one service, in plans of so many steps. False: the rest is for the next pass.
+pub(crate) type Look<F> = fn(&mut F, ServiceId, usize) -> Result<bool, <F as Field>::Stop>;
 
 /// Decides what is dirty; who is silent was decided before. What is more than one pass may do stays dirty.
 pub(crate) fn pass<F: Field>(field: &mut F, dirty: &mut Dirty) -> Result<(), F::Stop> {
@@ -107,7 +108,7 @@ pub(crate) fn replace_lost<F: Field>(field: &mut F, services: BTreeSet<ServiceId
         field.perform(plan)?;
         if service.spec.mode.is_global() {
             // It is replaced by being on other nodes.
-            let plan = fill(field.tables(), &service);
+            let plan = fill(field.tables(), &service, PLAN_STEPS);
             field.perform(plan)?;
         }
     }
@@ -135,19 +136,19 @@ fn tend<F: Field>(
 }
 
 /// Brings one service to what is wished of it, as far as that can be done now. False: there was more than one plan holds.
-fn orchestrate<F: Field>(field: &mut F, id: ServiceId) -> Result<bool, F::Stop> {
+fn orchestrate<F: Field>(field: &mut F, id: ServiceId, steps_max: usize) -> Result<bool, F::Stop> {
     field.set_timer(id, None);
     let now = field.now();
     let Some(service) = field.tables().service(id).cloned() else {
-        let plan = reaper::decide_removed(field.tables(), id);
-        let is_whole = !plan.is_full();
+        let plan = reaper::decide_removed(field.tables(), id, steps_max);
+        let is_whole = plan.steps.len() < steps_max;
         return field.perform(plan).map(|()| is_whole);
     };
     let plan = restart::decide(field.tables(), &service, now);
     perform_for(field, id, plan)?;
     let service = if service.timetable.is_some() { schedule(field, &service)? } else { service };
-    let plan = fill(field.tables(), &service);
-    let is_whole = !plan.is_full();
+    let plan = fill(field.tables(), &service, steps_max);
+    let is_whole = plan.steps.len() < steps_max;
     perform_for(field, id, plan)?;
     if !service.spec.mode.is_job() {
         let plan = update::decide(field.tables(), &service, &|| field.lagging(id), now);
@@ -174,9 +175,9 @@ fn schedule<F: Field>(field: &mut F, service: &Arc<Service>) -> Result<Arc<Servi
     Ok(field.tables().service(service.id).unwrap_or(service).clone())
 }
 
-fn fill(tables: &Tables, service: &Arc<Service>) -> Plan {
+fn fill(tables: &Tables, service: &Arc<Service>, steps_max: usize) -> Plan {
     match service.spec.mode {
-        ServiceMode::Replicated { replicas } => replicated::decide(tables, service, replicas),
+        ServiceMode::Replicated { replicas } => replicated::decide(tables, service, replicas, steps_max),
         ServiceMode::Global => global::decide(tables, service),
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
             job::decide_replicated(tables, service, max_concurrent, total_completions)

@@ -12,6 +12,7 @@ use shoal_proto::model::{
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
+use super::bulk::BulkLane;
 use crate::keys::DataKey;
 use crate::limits::{INBOX, REQUEST_TIMEOUT};
 use crate::log::LogError;
@@ -100,6 +101,7 @@ pub(crate) struct SessionNews {
 pub(crate) struct Mailbox {
     lane: mpsc::Sender<Message>,
     of_members: mpsc::Sender<Message>,
+    bulk: BulkLane,
 }
 
 /// The driver's end of a [`Mailbox`].
@@ -117,7 +119,7 @@ pub(crate) struct Stopped;
 impl Mailbox {
     pub(crate) fn new() -> (Self, Inbox) {
         let ((sender, lane), (member, of_members)) = (mpsc::channel(INBOX), mpsc::channel(INBOX));
-        (Self { lane: sender, of_members: member }, Inbox { lane, of_members })
+        (Self { lane: sender, of_members: member, bulk: BulkLane::new() }, Inbox { lane, of_members })
     }
 
     /// Waits for room, which is what slows down those who say too much.
@@ -133,11 +135,13 @@ impl Mailbox {
     /// Asks the plane of this manager and waits for its answer, for a bounded time.
     pub(crate) async fn ask(&self, ask: Ask) -> Replied {
         let (reply, answer) = oneshot::channel();
+        let is_bulk = matches!(&ask, Ask::Control(request) if BulkLane::is_for(request));
         let exchange = async {
             self.send(Message::Ask { ask, reply }).await?;
             answer.await.map_err(|_| Stopped)
         };
-        match timeout(REQUEST_TIMEOUT, exchange).await {
+        let in_turn = async { if is_bulk { self.bulk.pass(exchange).await } else { exchange.await } };
+        match timeout(REQUEST_TIMEOUT, in_turn).await {
             Ok(Ok(replied)) => replied,
             // For good, so that it is no use to ask again.
             Ok(Err(Stopped)) => Err(ControlError::new(ControlErrorKind::Internal, Stopped.to_string())),

@@ -143,6 +143,9 @@ pub trait ServiceBackend: Send + Sync + 'static {
         query: ServiceCreateQuery,
     ) -> Result<ServiceCreateResponse, ApiError>;
 
+    /// Why a service could not be so, as far as that is known. Changes nothing.
+    async fn service_problems(&self, spec: ServiceSpec) -> Vec<String>;
+
     /// `insert_defaults` fills what the user left to the orchestrator.
     async fn inspect_service(&self, id: &str, insert_defaults: bool) -> Result<Service, ApiError>;
 

@@ -35,3 +35,6 @@ pub(crate) const BACKUP_BYTES_MAX: usize = (1 << 30) + (1 << 20);
 
 /// Bytes of a backup that are handed to the connection at a time.
 pub(crate) const BACKUP_CHUNK_BYTES: usize = 256 << 10;
+
+/// Fields of a body that are named as unreadable at once: it is read anew for each.
+pub(crate) const UNREADABLE_FIELDS_MAX: usize = 8;

@@ -36,16 +36,24 @@ impl ServiceBackend for Daemon {
         query: ServiceCreateQuery,
     ) -> Result<ServiceCreateResponse, ApiError> {
         let control = self.control()?;
-        let mut spec = docker::service_spec(spec).map_err(bad_word)?;
-        if spec.name.is_empty() {
-            spec.name = docker::drawn_name(rand::random());
-        }
+        let mut spec = self.wished_service(spec).await?;
+        name_if_nameless(&mut spec);
         spec.task.container.pull_credentials = query.registry_auth.as_ref().map(credentials);
         if query.resolve_image {
             self.pin_image(&mut spec.task, query.registry_auth.unwrap_or_default()).await;
         }
         let (id, warnings) = control.create_service(ControlRequest::CreateService { spec: Box::new(spec) }).await?;
         Ok(ServiceCreateResponse { id, warnings })
+    }
+
+    async fn service_problems(&self, spec: ServiceSpec) -> Vec<String> {
+        let (mut spec, refusal) = docker::service_spec_in_part(spec);
+        name_if_nameless(&mut spec);
+        let of_rest = match self.control() {
+            Ok(control) => control.done(ControlRequest::CheckService { spec: Box::new(spec) }).await.err(),
+            Err(error) => Some(error),
+        };
+        refusal.iter().map(ToString::to_string).chain(of_rest.map(|error| error.to_string())).collect()
     }
 
     async fn inspect_service(&self, id: &str, insert_defaults: bool) -> Result<Service, ApiError> {
@@ -66,7 +74,7 @@ impl ServiceBackend for Daemon {
         let control = self.control()?;
         let present = control.service(id).await?.service;
         docker::keep_bindings(&mut spec, &present.spec.endpoint);
-        let mut spec = docker::service_spec(spec).map_err(bad_word)?;
+        let mut spec = self.wished_service(spec).await?;
         spec.task.container.pull_credentials = match (&query.registry_auth, query.registry_auth_from) {
             (Some(auth), _) => Some(credentials(auth)),
             (None, RegistryAuthFrom::Spec) => present.spec.task.container.pull_credentials,
@@ -136,6 +144,22 @@ impl ServiceBackend for Daemon {
 
     async fn task_logs(&self, id: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
         self.logs_of_task(id, query).await
+    }
+}
+
+impl Daemon {
+    /// What a client wants; a refusal has the managers' reasons beside those of this door.
+    async fn wished_service(&self, spec: ServiceSpec) -> Result<model::ServiceSpec, ApiError> {
+        match docker::service_spec(spec.clone()) {
+            Ok(wished) => Ok(wished),
+            Err(_) => Err(ApiError::invalid_parameter(self.service_problems(spec).await.join("; "))),
+        }
+    }
+}
+
+fn name_if_nameless(spec: &mut model::ServiceSpec) {
+    if spec.name.is_empty() {
+        spec.name = docker::drawn_name(rand::random());
     }
 }
 

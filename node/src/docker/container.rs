@@ -5,13 +5,13 @@ use shoal_proto::model::{
     BindOptions, ContainerSpec, DnsConfig, HealthCheck, Mount, MountConsistency, MountKind, MountPropagation,
     Privileges, TmpfsOptions, Ulimit, VolumeOptions,
 };
+use shoal_worker::container::process_problems;
 
 use super::secret::{references, shown_references};
 use super::word::{Refusals, WordError, duration, nanoseconds, said};
 
 /// The container that a client wants.
-pub(super) fn container_spec(spec: types::ContainerSpec) -> Result<ContainerSpec, WordError> {
-    let mut wrong = Refusals::default();
+pub(super) fn container_spec(spec: types::ContainerSpec, wrong: &mut Refusals) -> ContainerSpec {
     wrong.take(refuse_absent(&spec));
     let whole = ContainerSpec {
         image: spec.image,
@@ -52,7 +52,8 @@ pub(super) fn container_spec(spec: types::ContainerSpec) -> Result<ContainerSpec
         pull_credentials: None,
         payloads: wrong.take(references(spec.secrets, spec.configs)),
     };
-    wrong.or(whole)
+    process_problems(&whole).iter().for_each(|problem| wrong.add(problem));
+    whole
 }
 
 fn refuse_absent(spec: &types::ContainerSpec) -> Result<(), WordError> {

@@ -38,6 +38,7 @@ pub fn service_explanation(told: ServiceExplanation) -> types::ServiceExplanatio
         notes: told.notes,
         tasks: told.tasks.into_iter().map(task_explanation).collect(),
         left_out: told.left_out,
+        nodes: told.verdicts.into_iter().map(verdict).collect(),
     }
 }
 

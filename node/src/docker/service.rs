@@ -19,11 +19,18 @@ use super::word::{Refusals, WordError, duration, meta, nanoseconds, port, timest
 /// # Errors
 /// [`WordError`], naming the field.
 pub fn service_spec(spec: types::ServiceSpec) -> Result<ServiceSpec, WordError> {
+    let (spec, refusal) = service_spec_in_part(spec);
+    refusal.map_or(Ok(spec), Err)
+}
+
+/// The same with defaults in the place of what is refused, so that the rest can be judged.
+#[must_use]
+pub fn service_spec_in_part(spec: types::ServiceSpec) -> (ServiceSpec, Option<WordError>) {
     let mut wrong = Refusals::default();
-    let mut task = wrong.take(task_spec(spec.task_template));
+    let mut task = task_spec(spec.task_template, &mut wrong);
     let mode = wrong.take(mode(spec.mode));
     if mode.is_job() && spec.update_config.is_some() {
-        wrong.take::<()>(Err(WordError::new("UpdateConfig", "of a job", "Jobs may not have an update config")));
+        wrong.add(&WordError::new("UpdateConfig", "of a job", "Jobs may not have an update config"));
     }
     if task.networks.is_empty() {
         task.networks = spec.networks.into_iter().map(network_attachment).collect();
@@ -37,7 +44,7 @@ pub fn service_spec(spec: types::ServiceSpec) -> Result<ServiceSpec, WordError> 
         rollback: wrong.take(update_config("RollbackConfig", spec.rollback_config)),
         endpoint: endpoint_spec(spec.endpoint_spec.unwrap_or_default(), &mut wrong),
     };
-    wrong.or(whole)
+    (whole, wrong.or(()).err())
 }
 
 fn mode(mode: types::ServiceMode) -> Result<ServiceMode, WordError> {
@@ -310,7 +317,7 @@ fn shown_update_status(status: UpdateStatus) -> types::UpdateStatus {
         }),
         started_at: Some(timestamp(status.started_at)),
         completed_at: status.completed_at.map(timestamp),
-        message: status.message,
+        message: status.text(),
     }
 }
 

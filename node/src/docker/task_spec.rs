@@ -11,24 +11,21 @@ use super::generic::{discrete, reserved_generic};
 use super::word::{Refusals, WordError, duration, nanoseconds};
 
 /// What a client wants each task to be.
-pub(super) fn task_spec(spec: types::TaskSpec) -> Result<TaskSpec, WordError> {
+pub(super) fn task_spec(spec: types::TaskSpec, wrong: &mut Refusals) -> TaskSpec {
     if spec.plugin_spec.is_some() || spec.runtime == "plugin" {
-        return Err(WordError::absent("TaskTemplate.PluginSpec", "plugin"));
+        wrong.add(&WordError::absent("TaskTemplate.PluginSpec", "plugin"));
+    } else if spec.network_attachment_spec.is_some() || !matches!(spec.runtime.as_str(), "" | "container") {
+        wrong.add(&WordError::new("TaskTemplate.Runtime", spec.runtime, "container is expected"));
     }
-    if spec.network_attachment_spec.is_some() || !matches!(spec.runtime.as_str(), "" | "container") {
-        return Err(WordError::new("TaskTemplate.Runtime", spec.runtime, "container is expected"));
-    }
-    let mut wrong = Refusals::default();
-    let whole = TaskSpec {
-        container: wrong.take(container_spec(spec.container_spec.unwrap_or_default())),
+    TaskSpec {
+        container: container_spec(spec.container_spec.unwrap_or_default(), wrong),
         resources: wrong.take(resources(spec.resources.unwrap_or_default())),
         restart: wrong.take(restart(spec.restart_policy)),
         placement: placement(spec.placement.unwrap_or_default()),
         networks: spec.networks.into_iter().map(network_attachment).collect(),
         log_driver: spec.log_driver.map(log_driver),
         force_update: spec.force_update,
-    };
-    wrong.or(whole)
+    }
 }
 
 fn resources(resources: types::ResourceRequirements) -> Result<Resources, WordError> {

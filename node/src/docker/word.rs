@@ -29,6 +29,10 @@ impl WordError {
 pub(super) struct Refusals(Vec<String>);
 
 impl Refusals {
+    pub(super) fn add(&mut self, refusal: &impl ToString) {
+        self.take::<()>(Err(WordError(vec![refusal.to_string()])));
+    }
+
     /// The part, or anything in its place.
     pub(super) fn take<T: Default>(&mut self, part: Result<T, WordError>) -> T {
         self.all([part]).pop().unwrap_or_default()

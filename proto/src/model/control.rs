@@ -52,6 +52,8 @@ pub enum ControlRequest {
     ExplainTask { reference: Reference },
     /// The same of all tasks of a service. Answer: `ServiceExplained`.
     ExplainService { reference: Reference },
+    /// Whether the service of this name, or a new one, could be so. Answer: `Done`.
+    CheckService { spec: Box<ServiceSpec> },
     /// How the tasks of a service stand in balancing, and what came to them; answered when their hosts have said so, or
     /// some not soon. Answer: `Endpoints`.
     ListEndpoints { reference: Reference },

@@ -125,4 +125,7 @@ pub struct ServiceExplanation {
     pub tasks: Vec<TaskExplanation>,
     /// How many more groups there are than are told.
     pub left_out: u64,
+    /// What every node says, where a global service has none to be on.
+    #[serde(default)]
+    pub verdicts: Vec<NodeVerdict>,
 }

@@ -312,6 +312,35 @@ pub struct UpdateStatus {
     /// The image of the spec that a rollback went back from. Empty: it is no rollback.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub abandoned_image: String,
+    /// What a new task lacks. Empty: none waits for a node or an address.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub obstacle: String,
+}
+
+impl UpdateStatus {
+    /// Of an update that has not ended, and has met nothing in its way.
+    #[must_use]
+    pub fn new(state: UpdateState, message: impl Into<String>, started_at: Timestamp) -> Self {
+        let [stopped_first, abandoned_image, obstacle] = Default::default();
+        Self {
+            state,
+            started_at,
+            completed_at: None,
+            message: message.into(),
+            stopped_first,
+            abandoned_image,
+            obstacle,
+        }
+    }
+
+    /// The message, and what is in the way.
+    #[must_use]
+    pub fn text(&self) -> String {
+        match self.obstacle.as_str() {
+            "" => self.message.clone(),
+            obstacle => format!("{}; a new task waits: {obstacle}", self.message),
+        }
+    }
 }
 
 /// How far an update is.

@@ -146,7 +146,7 @@ impl Play {
             running: curve.now,
             completed,
             steady_after: curve.since.since(self.began),
-            update: service.update_status.as_ref().map(|status| (status.message.clone(), duration(status))),
+            update: service.update_status.as_ref().map(|status| (status.text(), duration(status))),
             hosts: self.hosts_of(id),
             waiting: told.tasks.into_iter().filter(|it| it.stage != Stage::Running && !is_excused(it.node)).collect(),
         })

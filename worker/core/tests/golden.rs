@@ -206,6 +206,7 @@ fn input(words: &[&str]) -> Input {
         ["session", "up"] => Input::SessionUp,
         ["session", "down"] => Input::SessionDown,
         ["acknowledged", sequence] => Input::ReportsAcknowledged { sequence: sequence.parse().unwrap() },
+        ["found-network", name] => Input::NetworksFound(vec![network_id(number(name))]),
         ["found", containers @ ..] => Input::Adopted(containers.iter().map(|text| found(text)).collect()),
         ["image", name] => Input::ImageReady { pull: pull(name), image: "sha256:1".to_owned() },
         ["image", name, "comes", progress @ ..] => Input::ImageComes { pull: pull(name), progress: progress.join(" ") },
@@ -272,7 +273,8 @@ fn failure(kind: &str, text: &[&str]) -> Failure {
 
 /// `t1=running`, `t1=exited:137`, `t1=created`, `t1=lost`.
 fn found(text: &str) -> AdoptedContainer {
-    let (name, how) = text.split_once('=').unwrap();
+    let endpoint = text.ends_with("+endpoint").then(EndpointInfo::default);
+    let (name, how) = text.trim_end_matches("+endpoint").split_once('=').unwrap();
     let state = match how.split_once(':').unwrap_or((how, "0")) {
         ("running", _) => AdoptedState::Running { pid: 100, started_at: at(1), healthy: true },
         ("exited", code) => AdoptedState::Exited(exit(code.parse().unwrap(), false, 5)),
@@ -280,5 +282,5 @@ fn found(text: &str) -> AdoptedContainer {
         ("lost", _) => AdoptedState::Lost,
         other => panic!("no state {other:?}"),
     };
-    AdoptedContainer { task: task_id(number(name)), container: format!("c-{name}"), state, endpoint: None }
+    AdoptedContainer { task: task_id(number(name)), container: format!("c-{name}"), state, endpoint }
 }

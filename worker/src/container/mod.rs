@@ -38,6 +38,7 @@ pub use exec::{ExecInput, ExecOutput, ExecRequest, ExecStreams, ExecView};
 pub use health::{Health, HealthResult, HealthStatus};
 pub use logs::{LogQuery, LogRecord, OutputStream};
 pub(crate) use plan::short_container_id;
+pub use process::process_problems;
 pub use ps::Process;
 pub use record::{
     ContainerEnd, ContainerInterface, ContainerLife, ContainerOptions, ContainerRecord, ContainerView, LogSettings,

@@ -81,14 +81,26 @@ pub(super) fn process(
     }
     process.user.clone_from(&merged.user);
     process.additional_groups.clone_from(&spec.groups);
-    process.capabilities = Capabilities::adjusted(&spec.capability_add, &spec.capability_drop)
-        .map_err(|error| ContainerError::invalid("capability", &error.value, "name one as CAP_NET_ADMIN, or ALL"))?;
+    process.capabilities = capabilities(spec)?;
     process.no_new_privileges = spec.privileges.no_new_privileges;
     process.rlimits = rlimits(&spec.ulimits, default_ulimits)?;
     process.oom_score_adj = (spec.oom_score_adj != 0).then_some(spec.oom_score_adj);
     process.terminal = spec.tty;
     process.open_stdin = spec.open_stdin;
     Ok(process)
+}
+
+/// What no host could start a process with, whatever its image.
+#[must_use]
+pub fn process_problems(spec: &ContainerSpec) -> Vec<ContainerError> {
+    let signal = spec.stop_signal.as_deref().and_then(|signal| parse_signal(signal).err());
+    let limits = spec.ulimits.iter().map(|ulimit| rlimit_kind(ulimit).err());
+    [capabilities(spec).err(), signal, seccomp(spec).err()].into_iter().chain(limits).flatten().collect()
+}
+
+fn capabilities(spec: &ContainerSpec) -> Result<Capabilities, ContainerError> {
+    Capabilities::adjusted(&spec.capability_add, &spec.capability_drop)
+        .map_err(|error| ContainerError::invalid("capability", &error.value, "name one as CAP_NET_ADMIN, or ALL"))
 }
 
 /// The signal that asks the process to end.
@@ -124,9 +136,13 @@ fn rlimits(spec: &[Ulimit], defaults: &[Ulimit]) -> Result<Vec<Rlimit>, Containe
     spec.iter().chain(inherited).map(rlimit).collect()
 }
 
+fn rlimit_kind(ulimit: &Ulimit) -> Result<RlimitKind, ContainerError> {
+    RlimitKind::parse(&ulimit.name)
+        .ok_or_else(|| ContainerError::invalid("ulimit", &ulimit.name, "name one as nofile, nproc or core"))
+}
+
 fn rlimit(ulimit: &Ulimit) -> Result<Rlimit, ContainerError> {
-    let kind = RlimitKind::parse(&ulimit.name)
-        .ok_or_else(|| ContainerError::invalid("ulimit", &ulimit.name, "name one as nofile, nproc or core"))?;
+    let kind = rlimit_kind(ulimit)?;
     // -1 is no limit, here and in the kernel's numbering.
     let bound = |value: i64| if value < 0 { u64::MAX } else { value.unsigned_abs() };
     let (soft, hard) = (bound(ulimit.soft), bound(ulimit.hard));

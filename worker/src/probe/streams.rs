@@ -79,10 +79,11 @@ async fn stream(to: SocketAddr) -> io::Result<u8> {
 async fn serve(listener: TcpListener) {
     let mut served = JoinSet::new();
     loop {
-        if served.len() >= STREAMS_SERVED {
-            served.join_next().await;
-        }
-        match listener.accept().await {
+        let accepted = listener.accept().await;
+        while served.try_join_next().is_some() {}
+        match accepted {
+            // Left to wait it would look like a stall, which anybody could cause.
+            Ok(_) if served.len() >= STREAMS_SERVED => {}
             Ok((stream, _)) => drop(served.spawn(timeout(STREAM_PATIENCE, answer(stream)))),
             Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
             Err(error) => return tracing::warn!(%error, "other hosts' trials of TCP are refused from now on"),
@@ -93,4 +94,18 @@ async fn serve(listener: TcpListener) {
 async fn answer(mut stream: TcpStream) -> io::Result<()> {
     stream.read_exact(&mut vec![0; STREAM_BYTES]).await?;
     stream.write_u8(1).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn idle_connections_keep_no_trial_waiting() {
+        let streams = Streams::spawn(std::net::TcpListener::bind("127.0.0.1:0").unwrap()).unwrap();
+        assert_eq!(stream(streams.own).await.unwrap(), 1);
+        let connect = |_| std::net::TcpStream::connect(streams.own).unwrap();
+        let _idle: Vec<_> = (0..STREAMS_SERVED).map(connect).collect();
+        assert!(stream(streams.own).await.is_err(), "it is refused");
+    }
 }

@@ -149,14 +149,18 @@ impl Volumes {
         if !wanted.options.is_empty() && *wanted.options != options {
             return Err(VolumeError::OtherOptions { name: wanted.name.to_owned(), options });
         }
+        let (ready, unfilled) = (folder.join(READY), |error| VolumeError::file("fill", &data, error));
         // What is mounted there is filled when it is mounted.
         if let Some(content) = wanted.content.filter(|_| options.is_empty())
+            && !ready.exists()
             && is_empty(&data).map_err(|error| VolumeError::file("read", &data, error))?
         {
             let fresh = copy_beside(&folder, content)?;
             // A rename leaves a new one empty or whole at a crash. One that was there may be mounted, and must stay.
-            let filled = if is_new { fs::rename(&fresh, &data) } else { move_in(&fresh, &data) };
-            filled.map_err(|error| VolumeError::file("fill", &data, error))?;
+            fs::rename(&fresh, if is_new { &data } else { &ready }).map_err(unfilled)?;
+        }
+        if ready.exists() {
+            move_in(&ready, &data).map_err(unfilled)?;
         }
         Ok(data)
     }
@@ -296,6 +300,8 @@ pub(super) fn is_empty(folder: &Path) -> io::Result<bool> {
 
 pub(super) const DATA: &str = "_data";
 const FRESH: &str = "_data.new";
+/// A whole copy, as far as it was not moved in yet: whoever finds it goes on.
+const READY: &str = "_data.ready";
 const DESCRIPTION: &str = "volume.json";
 const FRESH_DESCRIPTION: &str = "volume.new";
 
@@ -325,6 +331,18 @@ mod tests {
         let data = ensure("/full");
         assert!(data.join("deep").is_dir());
         assert_eq!(fs::metadata(data).unwrap().ino(), mounted.metadata().unwrap().ino());
+    }
+
+    #[test]
+    fn filling_goes_on_after_a_crash() {
+        let root = tempfile::tempdir().unwrap();
+        let (volumes, labels) = (Volumes::open(root.path()).unwrap(), Labels::new());
+        let data = volumes.ensure(wanted("web", &labels, None)).unwrap();
+        let ready = data.with_file_name(READY);
+        fs::create_dir(data.join("moved")).unwrap();
+        fs::create_dir_all(ready.join("left")).unwrap();
+        volumes.ensure(wanted("web", &labels, None)).unwrap();
+        assert!(data.join("moved").is_dir() && data.join("left").is_dir() && !ready.exists());
     }
 
     #[test]

@@ -9,6 +9,7 @@ use shoal_proto::model::{
 };
 
 use super::{find_network, find_node, find_payload, find_service, find_task, find_task_in_slot, payloads};
+use crate::admit::check_service;
 use crate::deciders::condition::{is_current, is_gone};
 use crate::deciders::membership::MembersView;
 use crate::deciders::volumes;
@@ -25,6 +26,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Ask::GetNode { .. }
         | Ask::ListServices
         | Ask::GetService { .. }
+        | Ask::CheckService { .. }
         | Ask::ListTasks { .. }
         | Ask::GetTask { .. }
         | Ask::ExplainTask { .. }
@@ -83,6 +85,10 @@ impl Reader<'_> {
             }
             ControlRequest::GetService { reference } => {
                 ControlReply::Service(Box::new(self.service(find_service(tables, reference)?)))
+            }
+            ControlRequest::CheckService { spec } => {
+                check_service(tables, tables.service_named(&spec.name).map(AsRef::as_ref), spec)?;
+                ControlReply::Done
             }
             ControlRequest::ListTasks { filter } => ControlReply::Tasks(self.tasks(filter)?),
             ControlRequest::GetTask { reference } => {

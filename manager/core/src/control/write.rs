@@ -1,9 +1,11 @@
 //! Writes, to a leader's draft: checked first, then made whole or not at all.
 
+use std::collections::BTreeMap;
+
 use shoal_proto::model::{
-    Cluster, ClusterSpec, ControlError, ControlErrorKind, ControlReply, ControlRequest, Endpoint, Id, Meta, Network,
-    NetworkId, NetworkSpec, NodeId, NodeSpec, Rollback, Rotation, Service, ServiceId, ServiceSpec, Timestamp,
-    Timetable, UpdateState, UpdateStatus, Version,
+    Cluster, ClusterSpec, ContainerSpec, ControlError, ControlErrorKind, ControlReply, ControlRequest, Endpoint, Id,
+    Meta, Network, NetworkId, NetworkSpec, NodeId, NodeSpec, Rollback, Rotation, Service, ServiceId, ServiceSpec,
+    Timestamp, Timetable, UpdateState, UpdateStatus, Version,
 };
 
 use super::{edits, find_network, find_node, find_service, payloads, volumes};
@@ -207,6 +209,7 @@ fn update_service(
     let mut service = Service::clone(draft.tables().service(id).ok_or_else(|| not_found("service", id))?);
     let mut named = spec.clone();
     name_networks(draft.tables(), &mut named);
+    keep_orders(&mut named.task.container, &service.spec.task.container);
     let seen = check_version(draft, ObjectKey::Service(id), version);
     if service.spec == named && matches!(rollback, Rollback::No) {
         // Nothing changes, whoever said it before; but what waits for a word of the user's has it now, and who asks for what
@@ -243,6 +246,21 @@ fn update_service(
     }
     draft.put_service(service);
     Ok(ControlReply::Done)
+}
+
+/// Docker's client sorts or shuffles these lists as it updates a service, which is no reason to replace its tasks.
+fn keep_orders(wished: &mut ContainerSpec, present: &ContainerSpec) {
+    fn keep<T: PartialEq + Clone>(wished: &mut Vec<T>, present: &[T], key: fn(&T) -> &str) {
+        // Of two with one key the last counts.
+        let [one, other] =
+            [wished, present].map(|list| list.iter().map(|it| (key(it), it)).collect::<BTreeMap<_, _>>());
+        if wished.len() == present.len() && one == other {
+            present.clone_into(wished);
+        }
+    }
+    keep(&mut wished.env, &present.env, |entry| entry.split_once('=').map_or(entry, |(name, _)| name));
+    keep(&mut wished.mounts, &present.mounts, |mount| &mount.target);
+    keep(&mut wished.ulimits, &present.ulimits, |ulimit| &ulimit.name);
 }
 
 /// Whether an update is under way, and the spec asks for the same tasks in another number.
@@ -296,12 +314,8 @@ fn roll_back(service: &mut Service, draft: &Draft) -> Result<(), ControlError> {
     service.previous_spec_version = Some(std::mem::replace(&mut service.spec_version, version));
     // A job is executed anew, which is no update of tasks that run.
     service.update_status = (!service.spec.mode.is_job()).then(|| UpdateStatus {
-        state: UpdateState::RollbackStarted,
-        started_at: draft.now(),
-        completed_at: None,
-        message: "manually requested rollback".to_owned(),
-        stopped_first: String::new(),
         abandoned_image,
+        ..UpdateStatus::new(UpdateState::RollbackStarted, "manually requested rollback", draft.now())
     });
     Ok(())
 }

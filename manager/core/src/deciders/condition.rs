@@ -83,7 +83,7 @@ pub(super) fn first_wish(service: &Service, desired: TaskState) -> TaskState {
 }
 
 /// Whether a global service wants a task there.
-pub(super) fn is_eligible(service: &Service, node: &Node) -> bool {
+pub(crate) fn is_eligible(service: &Service, node: &Node) -> bool {
     node.status.state != NodeState::Down && would_be_eligible(service, node)
 }
 
@@ -93,7 +93,7 @@ pub(super) fn would_be_eligible(service: &Service, node: &Node) -> bool {
 }
 
 /// Whether the node gets tasks, and is heard of.
-pub(super) fn takes_tasks(node: &Node) -> bool {
+pub(crate) fn takes_tasks(node: &Node) -> bool {
     node.spec.availability == Availability::Active && node.status.state != NodeState::Down
 }
 

@@ -11,14 +11,15 @@ use super::plan::Step;
 use super::{backoff, scheduler};
 use crate::ObjectKey;
 use crate::random::Random;
-use crate::store::{Draft, Slot};
+use crate::store::{Draft, Slot, Tables};
 
 /// Performs a step. Tasks that come to be get their identifiers here.
 pub(crate) fn execute(draft: &mut Draft, random: &mut Random, step: Step) {
     let now = draft.now();
     match step {
         Step::Create { service, slot, run, desired } => {
-            if let Some(task) = new_task(draft, random, (service, slot, run), desired) {
+            if let Some(task) = new_task((draft.tables(), now), fresh_id(draft, random), (service, slot, run), desired)
+            {
                 draft.put_task(task);
             }
         }
@@ -108,20 +109,20 @@ fn succeed(cluster: &mut Cluster, fingerprint: &str) {
     }
 }
 
-fn new_task(
-    draft: &Draft,
-    random: &mut Random,
+/// A task as its service would have it now.
+pub(crate) fn new_task(
+    (tables, now): (&Tables, Timestamp),
+    id: TaskId,
     (service, slot, run): (ServiceId, Slot, Option<Version>),
     desired: TaskState,
 ) -> Option<Task> {
-    let tables = draft.tables();
     let service = tables.service(service)?;
     // The order in which the tasks of a slot came is told by these times, also where one turn makes two.
     let last = tables.slot_tasks((service.id, slot)).last().map(|last| last.meta.created_at + Duration::from_nanos(1));
-    let created_at = last.map_or(draft.now(), |next| next.max(draft.now()));
+    let created_at = last.map_or(now, |next| next.max(now));
     let host_ports = service.spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
     Some(Task {
-        id: fresh_id(draft, random),
+        id,
         meta: Meta { created_at, ..Meta::default() },
         spec: tables.shared_spec(service.id, service.spec_version)?,
         spec_version: service.spec_version,
@@ -133,7 +134,7 @@ fn new_task(
             Slot::Node(node) => Some(node),
             Slot::Number(_) => None,
         },
-        status: status(TaskState::New, "created", draft.now()),
+        status: status(TaskState::New, "created", now),
         desired,
         host_ports: host_ports.cloned().collect(),
         attachments: Vec::new(),

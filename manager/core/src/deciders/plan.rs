@@ -238,7 +238,7 @@ impl fmt::Display for Step {
                 endpoint.virtual_ips.iter().try_for_each(|held| write!(out, " vip {}", held.address))
             }
             Step::Progress { service, status } => {
-                write!(out, "update {service} {:?}: {}", status.state, status.message)
+                write!(out, "update {service} {:?}: {}", status.state, status.text())
             }
             Step::RollBack { service, status } => write!(out, "roll back {service}: {}", status.message),
             Step::Schedule { service, timetable } => {

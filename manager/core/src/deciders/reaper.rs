@@ -5,7 +5,6 @@ use shoal_proto::model::{ServiceId, Task, TaskState};
 use super::condition::is_live;
 use super::plan::{Plan, Step};
 use super::scheduler::{has_left_data, waits_for_data};
-use crate::limits::PLAN_STEPS;
 use crate::store::{SlotKey, Tables};
 
 /// For one slot.
@@ -61,14 +60,14 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
 
 /// For a service that is gone: its tasks go, also those that were kept to tell where data is.
 #[must_use]
-pub fn decide_removed(tables: &Tables, service: ServiceId) -> Plan {
+pub fn decide_removed(tables: &Tables, service: ServiceId, steps_max: usize) -> Plan {
     let steps = tables.service_tasks(service).filter_map(|task| {
         if task.desired < TaskState::Remove {
             return Some(Step::Desire { task: task.id, state: TaskState::Remove });
         }
         task.status.state.is_terminal().then_some(Step::Forget { task: task.id })
     });
-    Plan { steps: steps.take(PLAN_STEPS).collect(), wake: None }
+    Plan { steps: steps.take(steps_max).collect(), wake: None }
 }
 
 /// Whether the task is but a memory.

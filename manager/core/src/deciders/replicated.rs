@@ -8,12 +8,12 @@ use shoal_proto::model::{NodeId, Service, Task, TaskState};
 use super::condition::{first_wish, is_gone, is_live, is_stuck};
 use super::plan::{Plan, Step};
 use super::restart::is_settled;
-use crate::limits::{PLAN_STEPS, SLOTS_REMOVED_AT_ONCE};
+use crate::limits::SLOTS_REMOVED_AT_ONCE;
 use crate::store::{Slot, Tables};
 
-/// For one service with so many replicas.
+/// For one service with so many replicas, of which `made_max` are made at most.
 #[must_use]
-pub fn decide(tables: &Tables, service: &Service, replicas: u64) -> Plan {
+pub fn decide(tables: &Tables, service: &Service, replicas: u64, made_max: usize) -> Plan {
     let mut plan = Plan::default();
     let is_kept = |tasks: &[&Arc<Task>]| tasks.iter().any(|task| is_live(task)) || is_settled(service, tasks);
     let mut kept: usize = tables.steady_slots(service.id).map(|(_, count)| count).sum();
@@ -36,13 +36,18 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64) -> Plan {
         }
         return plan;
     }
-    let missing = (wanted - kept).min(PLAN_STEPS);
+    let missing = (wanted - kept).min(made_max);
     if missing == 0 || is_stuck(tables, service) {
         return plan;
     }
     let desired = first_wish(service, TaskState::Running);
-    let mut taken = tables.slots_of(service.id).map(|(_, slot)| slot).filter(|slot| !dead.contains(slot)).peekable();
-    let free = (1..).map(Slot::Number).filter(|slot| {
+    let taken_from = |number| {
+        tables.slots_from((service.id, Slot::Number(number))).map(|(_, slot)| slot).filter(|slot| !dead.contains(slot))
+    };
+    // With no number beyond their count, there is no gap to be searched for.
+    let first = if taken_from(kept as u64 + 1).next().is_none() { kept as u64 + 1 } else { 1 };
+    let mut taken = taken_from(first).peekable();
+    let free = (first..).map(Slot::Number).filter(|slot| {
         while taken.next_if(|taken| taken < slot).is_some() {}
         taken.next_if_eq(slot).is_none()
     });

@@ -59,7 +59,8 @@ pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Tim
     update.roll(&mut plan);
     if update.slots.iter().all(|slot| slot.is_settled_at(&update)) {
         update.complete(rolling_back, &mut plan);
-    } else if plan.steps.is_empty() {
+    }
+    if plan.steps.is_empty() {
         update.note_obstacle(&mut plan);
     }
     plan
@@ -282,7 +283,7 @@ impl Update<'_> {
     fn note_exclusion(&self, exclusion: &str, plan: &mut Plan) {
         let known = self.service.update_status.as_ref().filter(|status| status.stopped_first.is_empty());
         let Some(status) = known.cloned() else { return };
-        let message = with_exclusion(without_obstacle(&status.message).to_owned(), exclusion);
+        let message = with_exclusion(status.message.clone(), exclusion);
         let status = UpdateStatus { message, stopped_first: exclusion.to_owned(), ..status };
         plan.push(Step::Progress { service: self.service.id, status });
     }
@@ -290,15 +291,11 @@ impl Update<'_> {
     /// Says in the update's status what a new task lacks, for as long as it does.
     fn note_obstacle(&self, plan: &mut Plan) {
         let Some(status) = &self.service.update_status else { return };
-        let mut new = self.slots.iter().flat_map(|slot| &slot.current);
+        let mut new = self.slots.iter().filter(|slot| !slot.is_settled_at(self)).flat_map(|slot| &slot.current);
         let refused = new.find(|task| task.status.state < TaskState::Assigned && !task.status.error.is_empty());
-        let said = without_obstacle(&status.message);
-        let message = match refused {
-            Some(task) => format!("{said}{OBSTACLE}{}", task.status.error),
-            None => said.to_owned(),
-        };
-        if message != status.message {
-            plan.push(Step::Progress { service: self.service.id, status: UpdateStatus { message, ..status.clone() } });
+        let obstacle = refused.map(|task| task.status.error.clone()).unwrap_or_default();
+        if obstacle != status.obstacle {
+            plan.push(Step::Progress { service: self.service.id, status: UpdateStatus { obstacle, ..status.clone() } });
         }
     }
 
@@ -413,17 +410,11 @@ impl Update<'_> {
         let stopped_first = known.map(|status| status.stopped_first.clone()).unwrap_or_default();
         let message = with_exclusion(message.into(), &stopped_first);
         let abandoned_image = known.map(|status| status.abandoned_image.clone()).unwrap_or_default();
-        UpdateStatus { state, started_at, completed_at: None, message, stopped_first, abandoned_image }
+        UpdateStatus { stopped_first, abandoned_image, ..UpdateStatus::new(state, message, started_at) }
     }
 }
 
 const ROLLED_BACK: &str = "update rolled back";
-
-const OBSTACLE: &str = "; a new task waits: ";
-
-fn without_obstacle(message: &str) -> &str {
-    message.split_once(OBSTACLE).map_or(message, |(said, _)| said)
-}
 
 fn with_exclusion(message: String, exclusion: &str) -> String {
     if exclusion.is_empty() {

@@ -4,15 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    NodeId, Service, ServiceExplanation, ServiceMode, Task, TaskState, Timestamp, UpdateState, Version,
+    Id, NodeId, NodeVerdict, Service, ServiceExplanation, ServiceMode, Task, TaskId, TaskState, Timestamp, UpdateState,
+    Version,
 };
 
 use super::task::task;
 use crate::control::status;
-use crate::deciders::condition::{ended_by_itself, is_current, is_gone, is_live, is_stuck};
+use crate::deciders::condition::{ended_by_itself, is_current, is_eligible, is_gone, is_live, is_stuck, takes_tasks};
+use crate::deciders::new_task;
+use crate::deciders::scheduler::verdicts;
 use crate::limits::{EXPLANATIONS_MAX, REFUSED_TASKS_MAX};
 use crate::schedule::outlook;
-use crate::store::Tables;
+use crate::store::{Slot, Tables};
 
 /// Where the tasks of `service` stand at `now`.
 #[must_use]
@@ -45,7 +48,20 @@ pub fn service(tables: &Tables, service: &Service, now: Timestamp) -> ServiceExp
         notes: notes(tables, service, counts.completed),
         tasks: explained.collect(),
         left_out,
+        verdicts: unserved(tables, service, now),
     }
+}
+
+/// What every node says of a global service that has no task to ask for.
+fn unserved(tables: &Tables, service: &Service, now: Timestamp) -> Vec<NodeVerdict> {
+    let any = new_task((tables, now), TaskId::from_random(0), (service.id, Slot::FIRST, None), TaskState::Running);
+    any.filter(|_| has_no_node(tables, service)).map(|task| verdicts(tables, &task).nodes).unwrap_or_default()
+}
+
+fn has_no_node(tables: &Tables, service: &Service) -> bool {
+    matches!(service.spec.mode, ServiceMode::Global | ServiceMode::GlobalJob)
+        && !tables.service_tasks(service.id).any(|task| is_live(task))
+        && !tables.nodes().any(|node| takes_tasks(node) && is_eligible(service, node))
 }
 
 /// What is the same for tasks that stand alike: looked at before each is explained, because there may be many.
@@ -71,7 +87,7 @@ impl<'a> Place<'a> {
 }
 
 /// The task of a slot that is to be told of: the one that is wanted and does not run, or the last that ended by itself
-/// where none is wanted any more.
+/// where none is wanted any more; of a job, also one that was cut short.
 fn told<'a>(tables: &Tables, service: &Service, tasks: &[&'a Arc<Task>]) -> Option<&'a Arc<Task>> {
     let runs = |task: &Task| {
         task.status.present_state() == TaskState::Running && !task.node.is_some_and(|node| is_gone(tables, node))
@@ -84,7 +100,7 @@ fn told<'a>(tables: &Tables, service: &Service, tasks: &[&'a Arc<Task>]) -> Opti
     }
     match tasks.iter().rev().find(|task| is_live(task)) {
         Some(live) => (!runs(live)).then_some(*live),
-        None => ended_by_itself(newest).then_some(*newest),
+        None => (ended_by_itself(newest) || service.spec.mode.is_job()).then_some(*newest),
     }
 }
 
@@ -98,7 +114,7 @@ fn notes(tables: &Tables, service: &Service, completed: u64) -> Vec<String> {
         let (current, all) = live.fold((0u64, 0u64), |(current, all), task| {
             (current + u64::from(is_current(tables, service, task)), all + 1)
         });
-        notes.push(format!("{}: {current} of {all} tasks are as the spec wants them", update.message));
+        notes.push(format!("{}: {current} of {all} tasks are as the spec wants them", update.text()));
     }
     if is_stuck(tables, service) {
         notes.push(format!("while {REFUSED_TASKS_MAX} of its tasks wait for a node or an address, no more are made"));
@@ -111,7 +127,7 @@ fn notes(tables: &Tables, service: &Service, completed: u64) -> Vec<String> {
                 "{completed} of {total_completions} have ended well; at most {max_concurrent} run at once, the others wait for their turn"
             ));
         }
-        ServiceMode::Global | ServiceMode::GlobalJob if tables.service_slots(service.id).next().is_none() => {
+        _ if has_no_node(tables, service) => {
             notes.push("no node is there for it: one that is active and meets its constraints".to_owned());
         }
         _ => {}

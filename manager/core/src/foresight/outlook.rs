@@ -183,7 +183,7 @@ fn of_service(id: ServiceId, counts: Running, (before, after): (Seen, Seen)) -> 
         before: counts.before,
         after: counts.now,
         fewest: counts.fewest,
-        update: update.map(|status| status.message.clone()).unwrap_or_default(),
+        update: update.map(UpdateStatus::text).unwrap_or_default(),
         left_out: tasks.len().saturating_sub(FORECAST_TASKS_MAX) as u64,
         tasks: tasks.into_iter().take(FORECAST_TASKS_MAX).collect(),
         staying,

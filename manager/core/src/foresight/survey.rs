@@ -17,7 +17,7 @@ use crate::deciders::memory::Memory;
 use crate::deciders::scheduler::{label_value, volume_name};
 use crate::explain;
 use crate::limits::LOSSES_MAX;
-use crate::store::Tables;
+use crate::store::{Tables, occupies};
 
 /// A survey, as far as it has come.
 #[derive(Debug)]
@@ -104,12 +104,9 @@ impl Survey {
         let lost: BTreeSet<NodeId> = domain.hosts.iter().map(|host| host.node).collect();
         let tables = self.course.tables();
         let quorum = Quorum::without(tables, members, &lost);
-        let there: BTreeSet<ServiceId> = lost
-            .iter()
-            .flat_map(|node| tables.node_tasks(*node))
-            .filter(|task| is_live(task) && host(tables, task).is_some())
-            .map(|task| task.service)
-            .collect();
+        let there = lost.iter().flat_map(|node| tables.node_tasks(*node));
+        let there: BTreeSet<ServiceId> =
+            there.filter(|task| is_live(task) && occupies(task)).map(|task| task.service).collect();
         let before: BTreeMap<ServiceId, u64> = there.iter().map(|id| (*id, expected(tables, *id, &lost))).collect();
         let volumes = lonely_volumes(tables, &lost);
         lost.iter().for_each(|node| self.course.lose(*node));
@@ -156,12 +153,15 @@ impl Survey {
 /// loses none by that, unless it was the last.
 fn expected(tables: &Tables, id: ServiceId, lost: &BTreeSet<NodeId>) -> u64 {
     let Some(service) = tables.service(id) else { return 0 };
-    let count = placed(tables, id).count() as u64;
-    let elsewhere = || placed(tables, id).filter(|task| task.node.is_none_or(|node| !lost.contains(&node))).count();
+    let is_lost = |task: &Task| task.node.is_some_and(|node| lost.contains(&node));
+    let elsewhere = placed(tables, id).filter(|task| !is_lost(task)).count() as u64;
+    // Also those of a node that is down already, which nothing has replaced.
+    let count = elsewhere
+        + tables.service_tasks(id).filter(|task| is_lost(task) && is_live(task) && occupies(task)).count() as u64;
     match service.spec.mode {
         ServiceMode::Replicated { replicas } => count.min(replicas),
         ServiceMode::ReplicatedJob { max_concurrent, .. } => count.min(max_concurrent),
-        ServiceMode::Global | ServiceMode::GlobalJob => (elsewhere() as u64).max(1),
+        ServiceMode::Global | ServiceMode::GlobalJob => elsewhere.max(1),
     }
 }
 

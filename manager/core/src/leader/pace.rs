@@ -1,44 +1,51 @@
 //! Large services give way to requests.
 //!
-//! A service that took long to look at goes on at once while nobody asks for anything. Once somebody does, it rests for
-//! several times as long as that look took: so it has a bounded share of the managers, and is never starved.
+//! A service that took long to look at goes on at once while nobody asks for anything. While somebody does, it takes small
+//! steps, and rests after each for several times as long as it took: so no request waits long behind it, it has a bounded
+//! share of the managers, and is never starved.
 
 use std::collections::BTreeMap;
 
 use shoal_proto::model::{ServiceId, Timestamp};
 
-use crate::limits::{HEAVY_WORK, REST_A_WORK, REST_MAX};
+use crate::limits::{GIVING_WAY, HEAVY_WORK, PLAN_STEPS, PLAN_STEPS_GIVING_WAY, REST_A_WORK, REST_MAX};
 
-/// The services whose last look was a heavy one.
+/// The services that had a heavy look lately.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    rests: BTreeMap<ServiceId, Rest>,
+    heavy: BTreeMap<ServiceId, Heavy>,
 }
 
-#[derive(Debug)]
-struct Rest {
-    until: Timestamp,
-    /// A request has come since the look.
-    is_owed: bool,
+#[derive(Debug, Default)]
+struct Heavy {
+    rested_at: Timestamp,
+    gives_way_until: Timestamp,
 }
 
 impl Pace {
     /// A service was looked at, for so much work.
     pub(super) fn looked(&mut self, service: ServiceId, work: usize, now: Timestamp) {
         if work >= HEAVY_WORK {
-            let length = REST_A_WORK.saturating_mul(u32::try_from(work).unwrap_or(u32::MAX)).min(REST_MAX);
-            self.rests.insert(service, Rest { until: now + length, is_owed: false });
+            let rest = REST_A_WORK.saturating_mul(u32::try_from(work).unwrap_or(u32::MAX)).min(REST_MAX);
+            self.heavy.entry(service).or_default().rested_at = now + rest;
         }
     }
 
     /// A request has come.
     pub(super) fn asked(&mut self, now: Timestamp) {
-        self.rests.retain(|_, rest| now < rest.until);
-        self.rests.values_mut().for_each(|rest| rest.is_owed = true);
+        self.heavy.retain(|_, heavy| now < heavy.rested_at + GIVING_WAY);
+        self.heavy.values_mut().for_each(|heavy| heavy.gives_way_until = now + GIVING_WAY);
     }
 
     /// Until when a service is not to be looked at.
     pub(super) fn rests_until(&self, service: ServiceId, now: Timestamp) -> Option<Timestamp> {
-        self.rests.get(&service).filter(|rest| rest.is_owed && now < rest.until).map(|rest| rest.until)
+        let heavy = self.heavy.get(&service)?;
+        Some(heavy.rested_at.min(heavy.gives_way_until)).filter(|end| now < *end)
+    }
+
+    /// How many tasks one look may make or take away.
+    pub(super) fn steps(&self, service: ServiceId, now: Timestamp) -> usize {
+        let gives_way = self.heavy.get(&service).is_some_and(|heavy| now < heavy.gives_way_until);
+        if gives_way { PLAN_STEPS_GIVING_WAY } else { PLAN_STEPS }
     }
 }

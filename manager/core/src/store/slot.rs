@@ -19,7 +19,7 @@ pub type SlotKey = (ServiceId, Slot);
 
 impl Slot {
     /// Before all others.
-    pub(super) const FIRST: Self = Self::Number(0);
+    pub(crate) const FIRST: Self = Self::Number(0);
 
     /// The place that a task fills.
     #[must_use]

@@ -226,9 +226,14 @@ impl Tables {
 
     /// The slots of a service that have tasks.
     pub fn slots_of(&self, service: ServiceId) -> impl Iterator<Item = SlotKey> {
+        self.slots_from((service, Slot::FIRST))
+    }
+
+    /// The same from one of them on.
+    pub fn slots_from(&self, first: SlotKey) -> impl Iterator<Item = SlotKey> {
         let mut last = None;
-        let of_service = self.slot_entries((service, Slot::FIRST)).map(|(key, _)| key);
-        of_service.take_while(move |key| key.0 == service).filter(move |key| last.replace(*key) != Some(*key))
+        let of_service = self.slot_entries(first).map(|(key, _)| key);
+        of_service.take_while(move |key| key.0 == first.0).filter(move |key| last.replace(*key) != Some(*key))
     }
 
     fn slot_entries(&self, from: SlotKey) -> impl Iterator<Item = (SlotKey, &Arc<Task>)> {

@@ -11,6 +11,7 @@ use shoal_manager_core::deciders::paths::Complaints;
 use shoal_manager_core::deciders::{
     Plan, Step, enforcer, global, job, liveness, reaper, remarks, replicated, restart, scheduler, timetable, update,
 };
+use shoal_manager_core::limits::PLAN_STEPS;
 use shoal_manager_core::store::{Draft, Slot, Tables};
 use shoal_manager_core::{explain, foresight};
 use shoal_proto::model::{
@@ -174,7 +175,7 @@ impl Stage {
             spec: NodeSpec { labels: pairs("label").map(owned).collect(), role, availability, name: String::new() },
             role,
             description: NodeDescription {
-                hostname: words.name.to_owned(),
+                hostname: words.get("hostname").unwrap_or(words.name).to_owned(),
                 platform: Platform { architecture, os: "linux".to_owned() },
                 resources,
                 generic: generic(words),
@@ -366,16 +367,7 @@ impl Stage {
         let state = states.iter().find(|(word, _)| words.has(word)).map(|(_, state)| *state).ok_or("no state")?;
         let started_at = words.seconds("since")?.map_or(self.now, |time| Timestamp(0) + time);
         self.draft.change_service(id, |service| {
-            let message = state_text(state);
-            let stopped_first = String::new();
-            service.update_status = Some(UpdateStatus {
-                state,
-                started_at,
-                completed_at: None,
-                message,
-                stopped_first,
-                abandoned_image: String::new(),
-            });
+            service.update_status = Some(UpdateStatus::new(state, state_text(state), started_at));
         });
         Ok(())
     }
@@ -424,7 +416,7 @@ impl Stage {
             "replicated" => {
                 let service = service()?;
                 let ServiceMode::Replicated { replicas } = service.spec.mode else { return Err("no replicas".into()) };
-                replicated::decide(tables, &service, replicas)
+                replicated::decide(tables, &service, replicas, PLAN_STEPS)
             }
             "global" => global::decide(tables, &*service()?),
             "job" => {

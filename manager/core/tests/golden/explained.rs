@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use shoal_proto::model::{ServiceExplanation, TaskExplanation};
+use shoal_proto::model::{NodeVerdict, ServiceExplanation, TaskExplanation};
 
 /// Where a task stands: a line for it, one for the remedy, one for each node.
 pub(crate) fn task(told: &TaskExplanation) -> String {
@@ -15,7 +15,12 @@ pub(crate) fn task(told: &TaskExplanation) -> String {
     if !told.remedy.is_empty() {
         writeln!(text, "  remedy: {}", told.remedy).unwrap();
     }
-    for verdict in &told.verdicts {
+    text + &nodes(&told.verdicts)
+}
+
+fn nodes(verdicts: &[NodeVerdict]) -> String {
+    let mut text = String::new();
+    for verdict in verdicts {
         let said = verdict.refusal.as_ref().map_or_else(
             || "fits".to_owned(),
             |no| {
@@ -32,6 +37,7 @@ pub(crate) fn task(told: &TaskExplanation) -> String {
 pub(crate) fn service(told: &ServiceExplanation) -> String {
     let mut text = format!("{} {}/{}\n", told.name, told.running, told.wanted);
     told.notes.iter().for_each(|note| writeln!(text, "note: {note}").unwrap());
+    text.push_str(&nodes(&told.verdicts));
     text.extend(told.tasks.iter().map(task));
     if told.left_out > 0 {
         writeln!(text, "{} more", told.left_out).unwrap();

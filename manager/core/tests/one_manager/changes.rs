@@ -12,12 +12,19 @@ use shoal_proto::model::{
 
 use super::host::{Host, get, web};
 
+fn serving(spec: ServiceSpec) -> Host {
+    let mut host = Host::swarm();
+    host.ask(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    host.report(TaskState::Running);
+    host
+}
+
 fn update(host: &mut Host, spec: ServiceSpec, version: shoal_proto::model::Version) -> ControlRequest {
     let service = get(host).service.id;
     ControlRequest::UpdateService { service, version, spec: Box::new(spec), rollback: Rollback::No }
 }
 
-fn change(host: &mut Host, edit: impl FnOnce(&mut ServiceSpec)) {
+pub(super) fn change(host: &mut Host, edit: impl FnOnce(&mut ServiceSpec)) {
     let mut service = get(host).service;
     edit(&mut service.spec);
     let request = update(host, service.spec, service.meta.version);
@@ -26,9 +33,7 @@ fn change(host: &mut Host, edit: impl FnOnce(&mut ServiceSpec)) {
 
 #[test]
 fn scaling_leaves_an_update_its_way_back() {
-    let mut host = Host::swarm();
-    host.ask(ControlRequest::CreateService { spec: Box::new(web(2)) }).unwrap();
-    host.report(TaskState::Running);
+    let mut host = serving(web(2));
     change(&mut host, |spec| spec.task.force_update = 1);
     let before = get(&mut host).service;
     change(&mut host, |spec| spec.mode = web(3).mode);
@@ -75,9 +80,7 @@ fn the_only_task_waits_for_that_of_a_removed_service_of_its_name() {
 
 #[test]
 fn an_unchanged_spec_changes_nothing_and_a_late_one_hears_what_others_changed() {
-    let mut host = Host::swarm();
-    host.ask(ControlRequest::CreateService { spec: Box::new(web(2)) }).unwrap();
-    host.report(TaskState::Running);
+    let mut host = serving(web(2));
     let seen = get(&mut host).service.meta.version;
     let index = host.plane.tables().index();
     let same = update(&mut host, web(2), seen);
@@ -245,27 +248,30 @@ fn an_update_ends_when_hosts_show_what_it_took_away() {
 
 #[test]
 fn an_update_says_what_it_waits_for() {
-    let mut host = Host::swarm();
-    host.ask(ControlRequest::CreateService { spec: Box::new(web(2)) }).unwrap();
-    host.report(TaskState::Running);
-    let service = get(&mut host).service;
-    let (version, mut spec) = (service.meta.version, Box::new(web(2)));
-    spec.task.resources.reservations.memory_bytes = 1 << 40;
-    host.ask(ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No }).unwrap();
-    let said = get(&mut host).service.update_status.unwrap().message;
-    assert!(said.starts_with("update in progress; a new task waits: no suitable node (insufficient"), "{said}");
+    let mut host = serving(web(2));
+    change(&mut host, |spec| spec.task.placement.constraints.push("node.labels.room==yes".to_owned()));
+    let said = get(&mut host).service.update_status.unwrap().text();
+    assert!(said.starts_with("update in progress; a new task waits: no suitable node (scheduling"), "{said}");
+    host.label("room", "yes");
+    assert_eq!(get(&mut host).service.update_status.unwrap().text(), "update in progress");
+}
+
+#[test]
+fn another_order_of_variables_is_no_change_unless_it_decides() {
+    let mut host = serving(web(1));
+    for (env, is_same) in [(["A=1", "B=2"], true), (["A=1", "A=2"], false)] {
+        change(&mut host, |spec| spec.task.container.env = env.map(str::to_owned).into());
+        let before = get(&mut host).service.spec_version;
+        change(&mut host, |spec| spec.task.container.env.reverse());
+        assert_eq!(get(&mut host).service.spec_version == before, is_same, "{env:?}");
+    }
 }
 
 #[test]
 fn a_new_constraint_costs_no_more_tasks_than_any_update() {
     for (constraint, running, up_to_date) in [("node.role==manager", 3, 3), ("node.labels.mistyped==yes", 2, 1)] {
-        let mut host = Host::swarm();
-        host.ask(ControlRequest::CreateService { spec: Box::new(web(3)) }).unwrap();
-        host.report(TaskState::Running);
-        let service = get(&mut host).service;
-        let (version, mut spec) = (service.meta.version, Box::new(web(3)));
-        spec.task.placement.constraints.push(constraint.to_owned());
-        host.ask(ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No }).unwrap();
+        let mut host = serving(web(3));
+        change(&mut host, |spec| spec.task.placement.constraints.push(constraint.to_owned()));
         host.pass(Duration::from_secs(40));
         host.report(TaskState::Running);
         let filter = TaskFilter { up_to_date: Some(true), ..TaskFilter::default() };
@@ -276,9 +282,7 @@ fn a_new_constraint_costs_no_more_tasks_than_any_update() {
 
 #[test]
 fn a_change_of_ports_names_the_host_that_lags() {
-    let mut host = Host::swarm();
-    host.ask(ControlRequest::CreateService { spec: Box::new(web(1)) }).unwrap();
-    host.report(TaskState::Running);
+    let mut host = serving(web(1));
     let service = get(&mut host).service;
     let (version, mut spec) = (service.meta.version, Box::new(web(1)));
     spec.endpoint.ports[0].published_port = 9090;

@@ -178,6 +178,12 @@ impl Host {
         })
     }
 
+    pub(crate) fn label(&mut self, key: &str, value: &str) {
+        let mut known = (**self.plane.tables().node(node()).unwrap()).clone();
+        known.spec.labels.insert(key.to_owned(), value.to_owned());
+        self.ask(ControlRequest::UpdateNode { node: node(), version: known.meta.version, spec: known.spec }).unwrap();
+    }
+
     pub(crate) fn report(&mut self, state: TaskState) {
         self.report_status(&TaskStatus::new(state, "", self.now));
     }

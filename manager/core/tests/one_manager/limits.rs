@@ -121,7 +121,11 @@ fn a_large_service_gives_way_and_is_not_starved() {
         inputs = turn(&mut host, inputs);
         inputs.push(Input::Request { id: RequestId(number), request: ControlRequest::GetCluster });
     }
-    assert_eq!(host.plane.tables().task_count(), 5_000, "it had one in four of twenty turns");
+    assert_eq!(host.plane.tables().task_count(), 2_500, "one large step, a rest, then a small one a turn");
+    host.held_up = Some(inputs);
+    host.catch_up();
+    host.pass(Duration::from_secs(1));
+    assert!(host.plane.tables().task_count() > 10_000, "nobody asks any more");
 }
 
 #[test]
@@ -134,9 +138,7 @@ fn what_fits_nowhere_is_not_made_in_full() {
     assert_eq!(host.plane.tables().task_count(), REFUSED_TASKS_MAX);
     let explained = host.ask(ControlRequest::ExplainService { reference: "web".to_owned() });
     assert!(format!("{explained:?}").contains("no more are made"));
-    let mut known = (**host.plane.tables().node(node()).unwrap()).clone();
-    known.spec.labels.insert("room".to_owned(), "yes".to_owned());
-    host.ask(ControlRequest::UpdateNode { node: node(), version: known.meta.version, spec: known.spec }).unwrap();
+    host.label("room", "yes");
     host.report(TaskState::Running);
     assert_eq!(host.plane.tables().task_count(), 5_000);
 }

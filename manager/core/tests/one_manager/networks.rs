@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use shoal_manager_core::schedule::SCHEDULE;
 use shoal_manager_core::{Input, RequestId, SessionId};
 use shoal_proto::model::{
     AddressFamilies, Availability, Cidr, ControlError, ControlErrorKind, ControlReply, ControlRequest, GuestId,
@@ -11,6 +12,7 @@ use shoal_proto::model::{
     TunnelKey,
 };
 
+use super::changes::change;
 use super::host::{Host, SESSION, description, get, node, web};
 
 fn network(name: &str, subnet: Option<&str>) -> NetworkSpec {
@@ -58,6 +60,22 @@ fn a_network_comes_to_hosts_with_its_tasks() {
     host.pass(Duration::from_millis(100));
     assert_eq!(host.told.networks.len(), 1);
     assert_eq!(host.plane.tables().addresses().count(front), 0, "nothing is held any more");
+}
+
+#[test]
+fn a_network_stays_under_the_run_of_a_job_that_has_left_it() {
+    let mut host = Host::swarm();
+    create_network(&mut host, network("front", None)).unwrap();
+    let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+    let mut spec = ServiceSpec { mode, endpoint: Default::default(), ..web(1) };
+    spec.labels.insert(SCHEDULE.to_owned(), "* * * * *".to_owned());
+    let (aliases, driver_options) = Default::default();
+    spec.task.networks.push(NetworkAttachmentSpec { target: "front".to_owned(), aliases, driver_options });
+    host.ask(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    host.pass(Duration::from_secs(61));
+    change(&mut host, |spec| spec.task.networks.clear());
+    let refused = host.ask(ControlRequest::RemoveNetwork { reference: "front".to_owned() }).unwrap_err();
+    assert!(refused.message.contains("is in use by task"), "{refused}");
 }
 
 fn of_both(name: &str, subnets: &[&str]) -> NetworkSpec {

@@ -12,6 +12,8 @@ use crate::host::{Swarm, leader_of, service};
 const WORKERS: usize = 100;
 const REQUESTS: usize = 5_000;
 const REPLICAS: u64 = 100_000;
+/// Each has a deadline of its own: a service that gives way takes its time.
+const PARTS: u64 = 10;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "it measures, and wants an optimised build on a quiet machine"]
@@ -29,7 +31,10 @@ async fn measures_writes_beside_abuse() {
 
     let many = async {
         handle.call(create("many", REPLICAS)).await.unwrap();
-        fleet.until("all tasks to be told", |tally| tally.begun == REPLICAS).await
+        for part in 1..=PARTS {
+            fleet.until("tasks to be told", |tally| tally.begun >= REPLICAS * part / PARTS).await;
+        }
+        fleet.tally()
     };
     let before = beside(&handle, "a service of 100,000 replicas", many).await;
 
@@ -41,6 +46,17 @@ async fn measures_writes_beside_abuse() {
     };
     beside(&handle, "100,000 replicas that fit nowhere", homeless).await;
 
+    let after = fleet.until("the workers' count", |_| true).await;
+    assert_eq!((leader_of(&hosts).0, after.sessions, after.ended), (leader, before.sessions, 0), "nobody else noticed");
+
+    let removal = async {
+        handle.call(ControlRequest::RemoveService { reference: "many".to_owned() }).await.unwrap();
+        for part in 1..=PARTS {
+            fleet.until("tasks to be stopped", |tally| tally.ended >= REPLICAS * part / PARTS).await;
+        }
+    };
+    beside(&handle, "the removal of 100,000 replicas", removal).await;
+
     let secret = |number| {
         let spec = PayloadSpec { name: format!("s{number}"), data: vec![7; 500_000].into(), ..PayloadSpec::default() };
         ControlRequest::CreatePayload { kind: PayloadKind::Secret, spec: Box::new(spec) }
@@ -48,15 +64,7 @@ async fn measures_writes_beside_abuse() {
     let secrets = beside(&handle, "5,000 secrets of 500 KB", taken(&handle, secret)).await;
     row("of 5,000 secrets of 500 KB: taken", "", secrets as f64, "");
 
-    let after = fleet.until("the workers' count", |_| true).await;
-    assert_eq!((leader_of(&hosts).0, after.sessions, after.ended), (leader, before.sessions, 0), "nobody else noticed");
-
-    let removal = async {
-        handle.call(ControlRequest::RemoveService { reference: "many".to_owned() }).await.unwrap();
-        a_while().await;
-    };
-    beside(&handle, "the removal of 100,000 replicas", removal).await;
-    assert_eq!(leader_of(&hosts).0, leader);
+    assert_eq!((leader_of(&hosts).0, fleet.tally().sessions), (leader, before.sessions));
 }
 
 async fn a_while() {
@@ -96,8 +104,10 @@ async fn beside<T>(handle: &ManagerHandle, what: &str, other: impl Future<Output
         is_over.set(true);
         outcome
     };
+    let begun = Instant::now();
     let ((), outcome) = tokio::join!(writes, other);
-    for (which, share) in [("median", 50), ("99th percentile", 99), ("longest", 100)] {
+    row(&format!("{what}, in all"), "s", begun.elapsed().as_secs_f64(), "");
+    for (which, share) in [("median", 50), ("90th percentile", 90), ("99th percentile", 99), ("longest", 100)] {
         row(&format!("a write beside {what}, {which}"), "ms", millis(percentile(&mut times, share)), "");
     }
     outcome

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use super::answer::{self, Answer};
 use super::logs;
 use super::params::{Params, RegistryAuth};
-use super::request_body::JsonBody;
+use super::request_body::ReadableBody;
 use super::serve::App;
 use super::version::ApiVersion;
 use super::version_gates;
@@ -29,9 +29,10 @@ pub(super) async fn create(
     State(app): State<App>,
     Extension(version): Extension<ApiVersion>,
     RegistryAuth(registry_auth): RegistryAuth,
-    JsonBody(mut spec): JsonBody<ServiceSpec>,
+    ReadableBody(mut spec, wrong): ReadableBody<ServiceSpec>,
 ) -> Answer {
     version_gates::service_spec(version, &mut spec);
+    refuse_unreadable(&app, &spec, wrong).await?;
     let query = ServiceCreateQuery { registry_auth, resolve_image: version.before(30) };
     answer::json_with(StatusCode::CREATED, &app.backend.create_service(spec, query).await?)
 }
@@ -60,9 +61,10 @@ pub(super) async fn update(
     Extension(version): Extension<ApiVersion>,
     Path(id): Path<String>,
     (params, RegistryAuth(registry_auth)): (Params, RegistryAuth),
-    JsonBody(mut spec): JsonBody<ServiceSpec>,
+    ReadableBody(mut spec, wrong): ReadableBody<ServiceSpec>,
 ) -> Answer {
     version_gates::service_spec(version, &mut spec);
+    refuse_unreadable(&app, &spec, wrong).await?;
     let query = ServiceUpdateQuery {
         version: params.object_version("service")?,
         registry_auth,
@@ -91,6 +93,15 @@ pub(super) async fn logs(
     let (query, form) = logs::read(&params)?;
     let feed = app.backend.service_logs(&id, query).await?;
     Ok(logs::stream(feed, form, version, &app.shutdown))
+}
+
+/// With all else that is wrong with the service.
+async fn refuse_unreadable(app: &App, rest: &ServiceSpec, mut wrong: Vec<String>) -> Result<(), ApiError> {
+    if wrong.is_empty() {
+        return Ok(());
+    }
+    wrong.extend(app.backend.service_problems(rest.clone()).await);
+    Err(ApiError::invalid_parameter(wrong.join("; ")))
 }
 
 fn registry_auth_from(value: &str) -> Result<RegistryAuthFrom, ApiError> {

@@ -75,4 +75,7 @@ pub struct ServiceExplanation {
     pub tasks: Vec<TaskExplanation>,
     /// How many more groups there are than are told.
     pub left_out: u64,
+    /// What every node says, where a global service has none to be on.
+    #[serde(skip_serializing_if = "unset")]
+    pub nodes: Vec<NodeVerdict>,
 }

@@ -3,6 +3,7 @@
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use serde_path_to_error::{Path, Segment};
 
 /// Why a JSON document could not be read as an API object.
 #[derive(Debug, thiserror::Error)]
@@ -26,10 +27,54 @@ pub enum DecodeError {
 /// # Errors
 /// [`DecodeError::Syntax`] for text that is not one JSON document, [`DecodeError::Field`] for a value of the wrong type.
 pub fn decode<T: DeserializeOwned>(document: &[u8]) -> Result<T, DecodeError> {
+    decode_rest(document, 0).map(|(object, _)| object)
+}
+
+/// The same without fields that can't be read, and what is wrong with each of these.
+///
+/// # Errors
+/// As [`decode`], when more than `left_out_max` are wrong, or what is wrong can't be left out.
+pub fn decode_rest<T: DeserializeOwned>(
+    document: &[u8],
+    left_out_max: usize,
+) -> Result<(T, Vec<DecodeError>), DecodeError> {
     let mut value: Value = serde_json::from_slice(document).map_err(DecodeError::Syntax)?;
     drop_nulls(&mut value);
-    serde_path_to_error::deserialize(value)
-        .map_err(|error| DecodeError::Field { path: error.path().to_string(), source: error.into_inner() })
+    let mut wrong = Vec::new();
+    loop {
+        let error = match serde_path_to_error::deserialize(&value) {
+            Ok(object) => return Ok((object, wrong)),
+            Err(error) => error,
+        };
+        let goes_on = wrong.len() < left_out_max && leave_out(&mut value, error.path()).is_some();
+        wrong.push(DecodeError::Field { path: error.path().to_string(), source: error.into_inner() });
+        if !goes_on {
+            return Err(wrong.swap_remove(0));
+        }
+    }
+}
+
+fn leave_out(document: &mut Value, path: &Path) -> Option<Value> {
+    let mut way = path.iter();
+    let Segment::Map { key } = way.next_back()? else { return None };
+    let object = way.try_fold(document, |value, segment| match segment {
+        Segment::Map { key } => value.get_mut(key),
+        Segment::Seq { index } => value.get_mut(index),
+        Segment::Enum { .. } | Segment::Unknown => None,
+    })?;
+    object.as_object_mut()?.remove(key)
+}
+
+/// What dockerd says of a word that a field does not know.
+#[must_use]
+pub fn unknown_word(field: &str, word: &str) -> String {
+    match field {
+        "Order" => format!("unrecognized update order {word}"),
+        "FailureAction" => format!("unrecognized update failure action {word}"),
+        "Condition" => format!("invalid RestartCondition: {word:?}"),
+        "Mode" => format!("invalid resolution mode: {word:?}"),
+        field => format!("invalid {field}: {word:?}"),
+    }
 }
 
 /// Removes the members of objects that are `null`; `null` elements of lists keep their place.

@@ -63,7 +63,7 @@ pub use image::{
     ImageSummary, OciPlatform, RootFs,
 };
 pub use info::{Commit, IndexConfig, PluginsInfo, RegistryConfig, RuntimeInfo, SystemInfo};
-pub use json::{DecodeError, decode};
+pub use json::{DecodeError, decode, decode_rest, unknown_word};
 pub use mount::{BindOptions, ClusterOptions, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
 pub use network::{
     ConfigReferenceName, EndpointIpamConfig, EndpointResource, EndpointSettings, HostVerification, Ipam, IpamConfig,

@@ -46,6 +46,7 @@ fn objects_come_change_and_go() {
             started_at,
             completed_at: None,
             message: String::new(),
+            obstacle: String::new(),
             stopped_first: String::new(),
         })
     };

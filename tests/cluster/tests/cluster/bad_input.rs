@@ -29,6 +29,13 @@ fn what_is_wrong_is_refused_by_name() {
         let list = host.client(client, &["service", "ls", "-q"]);
         assert_eq!(list.ok().lines().count(), 1, "only what was accepted is there: {}", list.out);
     }
+    let all = format!(
+        "--update-order x --restart-condition y --cap-add FLY --stop-signal BYE --constraint z -p 8080:80 {image}"
+    );
+    let reasons = ["order x", "\"y\"", "FLY", "BYE", "'z'", "already in use"];
+    let all: Vec<&str> = all.split(' ').collect();
+    refused(host, Client::Docker, &all, &reasons);
+    refused(host, Client::Shoal, &all[4..], &reasons[2..]);
     unknown_image_says_so(host, &swarm.registry());
     unmet_constraint_says_so(host, &image);
     half_a_body_is_refused(host);

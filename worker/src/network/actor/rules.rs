@@ -7,7 +7,7 @@ use shoal_proto::model::Cidr;
 
 use super::Actor;
 use super::start::kernel;
-use super::verify::{Occasion, compare};
+use super::verify::{NOT_APART, Occasion, compare};
 use crate::network::config::{NetworkScope, stable_hash};
 use crate::network::error::protocol_name;
 use crate::network::firewall::{
@@ -42,6 +42,8 @@ pub(super) struct KnownRules {
     commits: u32,
     /// There were some since the last look.
     is_changing: bool,
+    /// The kernel refuses the table of bridges.
+    pub(super) lacks_bridge_table: bool,
 }
 
 impl KnownRules {
@@ -176,17 +178,14 @@ impl Actor {
         Ok(())
     }
 
-    /// Makes the table of bridges, unless it was found whole.
-    fn keep_apart(&mut self, found: &[FoundChain]) {
+    /// Makes the table of bridges, unless it was found whole. Its name, if it was made.
+    fn keep_apart(&mut self, found: &[FoundChain]) -> Option<String> {
         let wished = apart_rules(&self.tag.table());
         let rules = wished.changes.iter().filter(|change| matches!(change, Change::Rule(_))).count();
         let stands = found.iter().any(|chain| chain.table == wished.table && chain.uses as usize == rules);
-        if !stands && let Err(refusal) = self.executor.commit(&wished) {
-            tracing::warn!(
-                error = %refusal.error,
-                "containers of different networks reach each other on this host: the kernel needs NF_TABLES_BRIDGE"
-            );
-        }
+        let made = (!stands).then(|| self.executor.commit(&wished))?;
+        self.rules.lacks_bridge_table = made.is_err();
+        made.inspect_err(|refusal| tracing::warn!(error = %refusal.error, "{NOT_APART}")).ok().map(|()| wished.table)
     }
 
     /// What can't be read, as while somebody replaces it, stays as it was found before.
@@ -216,7 +215,7 @@ impl Actor {
         let found = self.found_chains()?;
         self.weigh_filters(&found)?;
         self.check_homing(&found);
-        self.keep_apart(&found);
+        let mut changed = Vec::from_iter(self.keep_apart(&found));
         // What is found now is what this table was told before it takes up the host's other rules.
         let told = self.rules.rules.chains();
         let filters = self.found_filters(&found)?;
@@ -227,10 +226,9 @@ impl Actor {
         }
         let found: BTreeMap<String, u32> =
             found.into_iter().filter(|chain| chain.table == table).map(|chain| (chain.name, chain.uses)).collect();
-        let mut differences = Vec::new();
-        if found != told {
-            differences.push(format!("nftables table {table} was changed by someone else"));
-        }
+        changed.extend((found != told).then_some(table));
+        let mut differences: Vec<String> =
+            changed.iter().map(|table| format!("nftables table {table} was changed by someone else")).collect();
         if !found.is_empty() {
             differences.extend(self.differences_of_ports().map_err(kernel("read the published ports"))?);
         }

@@ -19,6 +19,10 @@ pub(super) enum Occasion {
     Routine,
 }
 
+/// What can't be repaired.
+pub(super) const NOT_APART: &str =
+    "containers of different networks reach each other on this host: the kernel needs NF_TABLES_BRIDGE";
+
 /// Compares a part and repairs it.
 type Part = fn(&mut Actor, Occasion) -> Result<Vec<String>, NetworkError>;
 
@@ -47,6 +51,9 @@ impl Actor {
         }
         for difference in &found {
             tracing::warn!(difference, "the kernel did not show what it was told; it was told anew");
+        }
+        if occasion == Occasion::Asked && self.rules.lacks_bridge_table {
+            found.insert(0, NOT_APART.to_owned());
         }
         if found.len() > DIFFERENCES_MAX {
             let more = found.len() - DIFFERENCES_MAX;

@@ -17,9 +17,9 @@ use aya::programs::{ProgramError, SchedClassifier, TcAttachType};
 use nix::time::{ClockId, clock_gettime};
 
 use super::mesh_tables::{
-    FACE_BYTES, FLOW_BYTES, FRONT_BYTES, Face, Hosts, Judgements, MeshFlow, MeshPort, MeshTables, PUBLISHED_BYTES,
-    PortSays, Relays, TUNNEL_BYTES, TUPLE_BYTES, VERDICTS_BYTES, judged_bytes, port_value, station_bytes,
-    verdicts_value,
+    FACE_BYTES, FLOW_BYTES, FRONT_BYTES, Face, Hosts, Judgements, MeshFlow, MeshPort, MeshTables, OF_HOSTS,
+    PUBLISHED_BYTES, PortKind, PortSays, Relays, TUNNEL_BYTES, TUPLE_BYTES, VERDICTS_BYTES, judged_bytes, port_value,
+    station_bytes, verdicts_value,
 };
 use super::pins::{EbpfError, Maps, Pins, gone, pin_classifier, program};
 use super::sets::{SetChange, SetEntry, SlotKey, slot_task};
@@ -169,7 +169,18 @@ impl MeshPrograms {
 
     /// Sets which frames are handed from port to port.
     pub(in crate::network) fn set_relays(&mut self, wished: &Relays) -> Result<(), EbpfError> {
-        let stations = wished.stations.iter().map(|(station, link)| (station_bytes(*station), *link)).collect();
+        let mut stations: BTreeMap<_, _> =
+            wished.stations.iter().map(|(station, link)| (station_bytes(*station), *link)).collect();
+        // Until the hosts are known again, tasks are kept apart by what a former run knew.
+        let has_hosts = wished.stations.keys().any(|(bridge, _)| bridge & OF_HOSTS != 0);
+        for (bridge, _) in
+            wished.tunnels.iter().filter(|(_, tunnel)| !has_hosts && matches!(tunnel.kind, PortKind::MeshTunnel(_)))
+        {
+            let known: Vec<_> = self.stations.iter().collect::<Result<_, _>>().map_err(changed("read the stations"))?;
+            stations.extend(
+                known.into_iter().filter(|(station, _)| station.starts_with(&(bridge | OF_HOSTS).to_ne_bytes())),
+            );
+        }
         replace(&mut self.stations, &stations).map_err(changed("tell the stations"))?;
         let tunnels = wished.tunnels.iter().flat_map(|(bridge, tunnel)| tunnel.entries(*bridge)).collect();
         replace(&mut self.tunnels, &tunnels).map_err(changed("tell the tunnels"))?;

@@ -6,6 +6,7 @@
 
 use shoal_proto::model::{Mount, MountKind, Node, Service, Task, TaskSpec};
 
+use super::volume_name;
 use crate::deciders::condition::name_of;
 use crate::store::{Slot, Tables};
 
@@ -18,7 +19,7 @@ pub(super) struct Home<'a> {
     pub(super) node: &'a Node,
     /// The task goes there or nowhere.
     pub(super) binds: bool,
-    volume: &'a str,
+    volume: String,
     /// Its name.
     service: &'a str,
 }
@@ -35,12 +36,13 @@ impl<'a> Home<'a> {
         })?;
         // Data goes with a host that has left the swarm.
         let node = tables.node(before.node?)?;
+        let volume = volume_name(task, &node.description, volume);
         Some(Self { node, binds: waits_for_data(service, &task.spec), volume, service: &service.spec.name })
     }
 
     /// Why the task has no host yet, given what its own has against it.
     pub(super) fn explain(&self, refusals: &str) -> String {
-        let (volume, node) = (self.volume, name_of(self.node));
+        let (volume, node) = (&self.volume, name_of(self.node));
         format!(
             "its volume {volume} is on {node}: {refusals}; to let it begin elsewhere with an empty one: service update \
              --label-add {WAIT_FOR_VOLUMES}=false {}",

@@ -228,6 +228,8 @@ impl fmt::Display for Name<'_> {
 pub(super) struct Refusals {
     counts: BTreeMap<PlacementFilter, BTreeMap<String, usize>>,
     nearest: Option<(Distance, String)>,
+    /// A node against which there is nothing but that it is down.
+    missed: Option<String>,
 }
 
 /// What is to be done for one node: fewer things, the easier ones, less of them. The node decides between equals, so that
@@ -244,14 +246,21 @@ impl Refusals {
             let (effort, more) = refusal.distance(node);
             (count + 1, hardest.max(effort), amount.saturating_add(more), id)
         });
+        if distance.0 == 1 && matches!(first, Refusal::Down) {
+            self.missed = self.missed.take().into_iter().chain([name_of(node)]).min();
+        }
         if self.nearest.as_ref().is_none_or(|(nearest, _)| distance < *nearest) {
             self.nearest = Some((distance, remedies(node, refusals)));
         }
     }
 
     /// What helps nearest, in one sentence; empty: nothing is known.
-    pub(super) fn remedy(&self) -> &str {
-        self.nearest.as_ref().map_or("", |(_, text)| text.as_str())
+    pub(super) fn remedy(&self) -> String {
+        let Some(((_, effort, ..), text)) = &self.nearest else { return String::new() };
+        match &self.missed {
+            Some(name) if *effort != Effort::Repair => format!("{text} ({name} fits, but is down)"),
+            _ => text.clone(),
+        }
     }
 }
 
@@ -267,7 +276,7 @@ const DETAILS_SHOWN: usize = 3;
 impl fmt::Display for Refusals {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.reason())?;
-        match self.remedy() {
+        match self.remedy().as_str() {
             "" => Ok(()),
             remedy => write!(out, "; nearest remedy: {remedy}"),
         }

@@ -44,6 +44,6 @@ pub(crate) fn verdicts(tables: &Tables, task: &Task) -> Verdicts {
     }
     verdicts.sort_by(|left, right| (&left.hostname, left.node).cmp(&(&right.hostname, right.node)));
     let reason = home.map_or_else(|| refused.reason(), |home| home.explain(&refused.reason()));
-    let remedy = if fits { String::new() } else { refused.remedy().to_owned() };
+    let remedy = if fits { String::new() } else { refused.remedy() };
     Verdicts { nodes: verdicts, refusal: (!fits).then_some(reason), remedy }
 }

@@ -97,6 +97,10 @@ impl ServiceBackend for Fake {
         Ok(services)
     }
 
+    async fn service_problems(&self, _: ServiceSpec) -> Vec<String> {
+        Vec::new()
+    }
+
     async fn create_service(
         &self,
         spec: ServiceSpec,
