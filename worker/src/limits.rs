@@ -126,6 +126,14 @@ pub(crate) const STREAM_PATIENCE: Duration = Duration::from_millis(1500);
 pub(crate) const STREAM_BYTES: usize = 10_000;
 /// Trials of others that are answered at once: twice as many as may probe this host.
 pub(crate) const STREAMS_SERVED: usize = 64;
+/// Beats from one round of questions by the usual and the spare port to the next.
+pub(crate) const DETOURS_EVERY: u64 = 5;
+/// Answers by the spare port alone after which packets take it: fewer may be chance. That is within four seconds.
+pub(crate) const DETOUR_ANSWERS: u64 = 3;
+/// Rounds that a doubt lasts, or a detour that is not answered: enough for those answers, and some that are lost.
+pub(crate) const DETOUR_MEMORY: u64 = 8;
+/// Further hosts that are tried in a round once there is a detour: a thousand in sixteen seconds.
+pub(crate) const DETOUR_HOSTS_A_ROUND: usize = 32;
 /// From an attempt to open the probes' sockets to the next: a network that is made anew stands again by then.
 pub(crate) const PROBE_REOPEN: Duration = Duration::from_secs(1);
 /// Frames taken before others have their turn: the probes of a second from all who may probe this host.

@@ -3,10 +3,12 @@
 //!
 //! Probes are frames on the routing mesh's network: they go through the tunnel as connections to tasks do, and past every
 //! filter of the hosts. `frame` knows their form, `pulse` counts who answered, `path_mtu` finds how long packets may be, `sums`
-//! whether their checksums arrive right, `streams` whether TCP passes; here is the actor that owns the sockets and the time, and tells the kernel what
-//! paths take. Leaves what follows from silence to the worker core. Invariant: while there are hosts to ask, the sockets are
+//! whether their checksums arrive right, `streams` whether TCP passes, `detours` whether another port does; here is the actor
+//! that owns the sockets and the time, and tells the kernel what paths take and how their faults are got round.
+//! Leaves what follows from silence to the worker core. Invariant: while there are hosts to ask, the sockets are
 //! open, or are tried again.
 
+mod detours;
 mod frame;
 mod path_mtu;
 mod pulse;
@@ -26,8 +28,11 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use crate::limits::{PROBE_FRAMES_A_TURN, PROBE_PERIOD, PROBE_REOPEN, STREAMS_EVERY, SUMS_EVERY};
-use crate::network::{FrameSocket, MacAddress, Networks, PathSocket, ProbeSockets, SumSocket};
+use crate::limits::{DETOURS_EVERY, PROBE_FRAMES_A_TURN, PROBE_PERIOD, PROBE_REOPEN, STREAMS_EVERY, SUMS_EVERY};
+use crate::network::{
+    FrameSocket, MacAddress, Networks, PathSocket, ProbeSockets, SpareSocket, SumSocket, Way, Workarounds,
+};
+use detours::Detours;
 use frame::{Frame, FrameKind};
 use path_mtu::{Destination, PathMtus, PathStep};
 use pulse::Pulse;
@@ -61,6 +66,9 @@ struct Actor {
     pulse: Pulse,
     path_mtus: PathMtus,
     sums: Sums,
+    detours: Detours,
+    /// What the kernel was told.
+    workarounds: Workarounds,
     /// Hosts that answer nothing in the tunnel of encrypted networks, by the tunnel's own word.
     unheard: watch::Receiver<BTreeSet<IpAddr>>,
     /// A filter of this host drops what comes out of that tunnel.
@@ -79,6 +87,7 @@ struct Sockets {
     path: PathSocket,
     sums: Option<AsyncFd<SumSocket>>,
     streams: Option<Streams>,
+    spare: Option<AsyncFd<SpareSocket>>,
 }
 
 impl Prober {
@@ -99,6 +108,8 @@ impl Prober {
             pulse: Pulse::new(token),
             path_mtus: PathMtus::new(token),
             sums: Sums::new(token),
+            detours: Detours::new(token),
+            workarounds: Workarounds::default(),
             beats: 0,
             told: PathFaults::default(),
         };
@@ -124,24 +135,31 @@ impl Actor {
         loop {
             let frames = self.sockets.as_ref().map(|sockets| &sockets.frames);
             let sums = self.sockets.as_ref().and_then(|sockets| sockets.sums.as_ref());
+            let spare = self.sockets.as_ref().and_then(|sockets| sockets.spare.as_ref());
             tokio::select! {
                 changed = self.wish.changed() => match changed {
-                    Ok(()) => self.take_wish(),
+                    Ok(()) => {
+                        self.take_wish();
+                        self.work_around().await;
+                    }
                     Err(_) => return,
                 },
                 Ok(()) = self.unheard.changed() => {}
                 Ok(()) = self.filtered.changed() => {}
                 Ok(()) = self.taken.changed() => {}
-                _ = beat.tick(), if self.has_work() => self.beat().await,
+                _ = beat.tick(), if self.has_work() => {
+                    self.beat().await;
+                    self.try_ways().await;
+                }
+                received = next_frames(spare, SpareSocket::receive) => {
+                    for (frame, from) in received.unwrap_or_default() {
+                        self.take_way(frame, Way::Spare, |host| host.host == from);
+                    }
+                }
                 received = next_frames(frames, FrameSocket::receive) => self.take(received),
                 received = next_frames(sums, SumSocket::receive) => self.take_summed(received),
             }
-            let (silent, narrow, garbled) = (self.pulse.silent(), self.path_mtus.narrow(), self.sums.garbled());
-            let (unsealed, taken) = (self.unsealed(), self.taken.borrow().clone());
-            let streams = self.sockets.as_ref().and_then(|sockets| sockets.streams.as_ref());
-            let stalled = streams.map(Streams::stalled).unwrap_or_default();
-            let faults =
-                PathFaults { silent, narrow, garbled, stalled, unsealed, filtered: *self.filtered.borrow(), taken };
+            let faults = self.faults();
             if faults != self.told {
                 self.told.clone_from(&faults);
                 if self.inputs.send(Input::PathFaults(faults)).await.is_err() {
@@ -149,6 +167,27 @@ impl Actor {
                 }
             }
         }
+    }
+
+    fn faults(&self) -> PathFaults {
+        let streams = self.sockets.as_ref().and_then(|sockets| sockets.streams.as_ref());
+        PathFaults {
+            silent: self.pulse.silent(),
+            narrow: self.path_mtus.narrow(),
+            garbled: self.sums.garbled(),
+            stalled: streams.map(Streams::stalled).unwrap_or_default(),
+            unsealed: self.unsealed(),
+            detoured: self.detoured(),
+            sums_itself: self.workarounds.sums_itself,
+            filtered: *self.filtered.borrow(),
+            taken: self.taken.borrow().clone(),
+        }
+    }
+
+    /// Those that are watched: of others it is not known whether it helps.
+    fn detoured(&self) -> BTreeSet<NodeId> {
+        let wish = self.wish.borrow();
+        self.detours.taken().filter(|node| wish.hosts.get(node).is_some_and(|host| host.watched)).collect()
     }
 
     fn unsealed(&self) -> BTreeSet<NodeId> {
@@ -169,6 +208,7 @@ impl Actor {
         }
         self.pulse.set_hosts(watched(&hosts).map(|(node, address)| (node, MacAddress::of(address))).collect());
         self.sums.set_hosts(watched(&hosts));
+        self.detours.set_hosts(hosts.keys().copied().collect());
         let destination = |host: &ProbedHost| Destination { host: host.host, mac: MacAddress::of(host.address) };
         self.path_mtus.set_hosts(hosts.iter().map(|(node, host)| (*node, destination(host))));
     }
@@ -212,6 +252,59 @@ impl Actor {
         }
     }
 
+    async fn try_ways(&mut self) {
+        if !self.beats.is_multiple_of(DETOURS_EVERY) || self.sockets.is_none() {
+            return;
+        }
+        self.pulse.silent().into_iter().for_each(|node| self.detours.doubt(node));
+        for (node, way, frame) in self.detours.round() {
+            self.send_way(node, way, frame);
+        }
+        self.work_around().await;
+    }
+
+    fn send_way(&self, node: NodeId, way: Way, frame: Frame) {
+        let Some(Sockets { spare: Some(socket), .. }) = &self.sockets else { return };
+        let Some(to) = self.wish.borrow().hosts.get(&node).map(|it| (it.host, MacAddress::of(it.address))) else {
+            return;
+        };
+        if let Err(error) = socket.get_ref().send(to, way, &frame.encode()) {
+            tracing::trace!(%node, ?way, %error, "a probe was not sent");
+        }
+    }
+
+    /// Strangers are not answered.
+    fn take_way(&mut self, frame: Frame, way: Way, is_sender: impl Fn(&ProbedHost) -> bool) {
+        let sender = self.wish.borrow().hosts.iter().find(|(_, host)| is_sender(host)).map(|(node, _)| *node);
+        let Some(node) = sender else { return };
+        if frame.kind == FrameKind::AnswerWay {
+            return self.detours.answered(node, way, &frame);
+        }
+        if way == Way::Spare {
+            self.detours.doubt(node);
+        }
+        self.send_way(node, way, Frame { kind: FrameKind::AnswerWay, ..frame });
+    }
+
+    /// Has the kernel get round what was found. A card that wrote wrong checksums is not tried again: that would lose packets.
+    async fn work_around(&mut self) {
+        let address = |node| self.wish.borrow().hosts.get(&node).map(|host| host.host);
+        let wished = Workarounds {
+            detours_to: self.detours.taken().filter_map(address).collect(),
+            detours_from: self.detours.heard().filter_map(address).collect(),
+            sums_itself: self.workarounds.sums_itself || !self.sums.garbled().is_empty(),
+        };
+        if wished == self.workarounds {
+            return;
+        }
+        tracing::info!(?wished, "faults of the ways to other hosts are got round");
+        // What fails now is tried again whenever the kernel is read back.
+        if let Err(error) = self.networks.work_around(wished.clone()).await {
+            tracing::warn!(error = &error as &dyn std::error::Error, "a fault of the way can't be got round");
+        }
+        self.workarounds = wished;
+    }
+
     /// Opens the sockets where there are none: the network may not stand yet, or was made anew.
     async fn open(&mut self) {
         let Some(network) = self.wish.borrow().network else { return };
@@ -235,7 +328,6 @@ impl Actor {
 
     /// Takes frames that wait, some at a time so that a flood of them delays nothing else for long.
     fn take(&mut self, received: io::Result<Vec<(Frame, MacAddress)>>) {
-        let Some(Sockets { frames: socket, .. }) = &self.sockets else { return };
         let frames = match received {
             Ok(frames) => frames,
             Err(error) => {
@@ -256,7 +348,12 @@ impl Actor {
                     self.path_mtus.answered(from, &frame);
                     continue;
                 }
+                FrameKind::AskWay | FrameKind::AnswerWay => {
+                    self.take_way(frame, Way::Usual, |host| MacAddress::of(host.address) == from);
+                    continue;
+                }
             };
+            let Some(Sockets { frames: socket, .. }) = &self.sockets else { return };
             if let Err(error) = socket.get_ref().send(from, &Frame { kind, ..frame }.encode()) {
                 tracing::trace!(%from, %error, "an answer to a probe was not sent");
             }
@@ -281,9 +378,17 @@ impl Actor {
 
 impl Sockets {
     fn watch(network: NetworkId, opened: ProbeSockets) -> io::Result<Self> {
-        let ProbeSockets { frames, path, sums, streams } = opened;
+        let ProbeSockets { frames, path, sums, streams, spare } = opened;
+        let spare = spare.map(SpareSocket::watched).transpose()?;
         let streams = streams.map(Streams::spawn).transpose()?;
-        Ok(Self { network, frames: frames.watched()?, path, sums: sums.map(SumSocket::watched).transpose()?, streams })
+        Ok(Self {
+            network,
+            frames: frames.watched()?,
+            path,
+            sums: sums.map(SumSocket::watched).transpose()?,
+            streams,
+            spare,
+        })
     }
 }
 
@@ -297,30 +402,26 @@ fn is_gone(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(ENETDOWN | ENODEV | ENXIO))
 }
 
-/// Waits for frames; for ever without a socket. `receive` takes the next, and says who sent it.
+/// Waits for packets, and gives the frames among them; for ever without a socket. `receive` takes the next, and says who sent it.
 async fn next_frames<S: AsRawFd, A>(
     socket: Option<&AsyncFd<S>>,
     receive: impl Fn(&S, &mut [u8]) -> io::Result<(usize, A)>,
 ) -> io::Result<Vec<(Frame, A)>> {
     let Some(socket) = socket else { return std::future::pending().await };
-    loop {
-        let mut ready = socket.readable().await?;
-        let mut frames = Vec::new();
-        let mut buffer = [0; frame::SIZE];
-        while frames.len() < PROBE_FRAMES_A_TURN {
-            match receive(socket.get_ref(), &mut buffer) {
-                Ok((size, from)) => {
-                    frames.extend(Frame::decode(buffer.get(..size).unwrap_or_default()).map(|frame| (frame, from)));
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    ready.clear_ready();
-                    break;
-                }
-                Err(error) => return Err(error),
+    let mut ready = socket.readable().await?;
+    let mut frames = Vec::new();
+    let mut buffer = [0; frame::SIZE];
+    for _ in 0..PROBE_FRAMES_A_TURN {
+        match receive(socket.get_ref(), &mut buffer) {
+            Ok((size, from)) => {
+                frames.extend(Frame::decode(buffer.get(..size).unwrap_or_default()).map(|frame| (frame, from)));
             }
-        }
-        if !frames.is_empty() {
-            return Ok(frames);
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                ready.clear_ready();
+                break;
+            }
+            Err(error) => return Err(error),
         }
     }
+    Ok(frames)
 }

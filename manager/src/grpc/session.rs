@@ -178,12 +178,22 @@ impl Session {
                 let invalid = |error| Status::invalid_argument(format!("a host that can't be reached: {error}"));
                 let silent = hosts(&faults.silent_ids).map_err(invalid)?;
                 let narrow = hosts(&faults.narrow_ids).map_err(invalid)?;
+                let detoured = hosts(&faults.detoured_ids).map_err(invalid)?;
                 let stalled = hosts(&faults.stalled_ids).map_err(invalid)?;
                 let garbled = hosts(&faults.garbled_ids).map_err(invalid)?;
                 let unsealed = hosts(&faults.unsealed_ids).map_err(invalid)?;
                 let taken = faults.taken_ports.into_iter().collect();
-                let faults =
-                    PathFaults { silent, narrow, garbled, stalled, unsealed, filtered: faults.filtered, taken };
+                let faults = PathFaults {
+                    silent,
+                    narrow,
+                    garbled,
+                    stalled,
+                    unsealed,
+                    detoured,
+                    sums_itself: faults.sums_itself,
+                    filtered: faults.filtered,
+                    taken,
+                };
                 Input::PathFaults { node, session, faults }
             }
             WorkerKind::Shortage(told) => {

@@ -234,6 +234,12 @@ pub struct PathFaults {
     /// Hosts of encrypted networks that answer nothing there.
     #[serde(default)]
     pub unsealed: BTreeSet<NodeId>,
+    /// Hosts to which packets take the spare port.
+    #[serde(default)]
+    pub detoured: BTreeSet<NodeId>,
+    /// It leaves no checksum to its network card any more.
+    #[serde(default)]
+    pub sums_itself: bool,
     /// Its own filters drop what comes out of the tunnel of encrypted networks.
     #[serde(default)]
     pub filtered: bool,

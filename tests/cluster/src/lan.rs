@@ -192,20 +192,8 @@ impl Lan {
         self.switch_rules(&rules);
     }
 
-    /// Has UDP within overlay packets arrive with wrong checksums, where it has any.
-    pub fn garble(&self, is_garbled: bool) {
-        let mut rules = "add table bridge garble; delete table bridge garble; ".to_owned();
-        if is_garbled {
-            // Places of the inner protocol and checksum behind the outer header, whose own checksum is left out then.
-            rules.push_str("add table bridge garble; ");
-            rules.push_str("add chain bridge garble forward { type filter hook forward priority 0; }; ");
-            rules.push_str("add rule bridge garble forward ether type ip udp dport 4789 @th,312,8 17 ");
-            rules.push_str("@th,448,16 != 0 @th,448,16 set 0xdead udp checksum set 0");
-        }
-        self.switch_rules(&rules);
-    }
-
-    fn switch_rules(&self, rules: &str) {
+    /// Runs `nft` on the switch.
+    pub fn switch_rules(&self, rules: &str) {
         let namespace = format!("--net={}", self.switch_namespace().display());
         must("nsenter", &[&namespace, "--", "nft", rules]);
     }

@@ -279,16 +279,7 @@ impl fmt::Display for Action {
                 Ok(differences) => write!(out, "tell verified {number}: {} differences", differences.len()),
                 Err(reason) => write!(out, "tell verified {number}: {reason}"),
             },
-            Self::TellPathFaults(PathFaults { silent, narrow, garbled, stalled, unsealed, filtered, taken }) => {
-                write!(out, "tell silent {}", Hosts(silent.iter()))?;
-                let others = [("narrow", narrow), ("garbled", garbled), ("stalled", stalled), ("unsealed", unsealed)];
-                let mut others = others.iter().filter(|(_, hosts)| !hosts.is_empty());
-                others.try_for_each(|(fault, hosts)| write!(out, " {fault} {}", Hosts(hosts.iter())))?;
-                if *filtered {
-                    write!(out, " filtered")?;
-                }
-                taken.iter().try_for_each(|port| write!(out, "; {port}"))
-            }
+            Self::TellPathFaults(faults) => write_faults(out, faults),
             Self::TellGuests(wishes) => {
                 write!(out, "tell guests:")?;
                 wishes.values().try_for_each(|wish| write!(out, " {}@{}", wish.container, wish.network))
@@ -300,6 +291,24 @@ impl fmt::Display for Action {
             _ => self.fmt_task(out),
         }
     }
+}
+
+fn write_faults(out: &mut fmt::Formatter<'_>, faults: &PathFaults) -> fmt::Result {
+    let PathFaults { silent, narrow, garbled, stalled, unsealed, detoured, filtered, taken, .. } = faults;
+    write!(out, "tell silent {}", Hosts(silent.iter()))?;
+    let others = [
+        ("narrow", narrow),
+        ("garbled", garbled),
+        ("stalled", stalled),
+        ("unsealed", unsealed),
+        ("detoured", detoured),
+    ];
+    let mut others = others.iter().filter(|(_, hosts)| !hosts.is_empty());
+    others.try_for_each(|(fault, hosts)| write!(out, " {fault} {}", Hosts(hosts.iter())))?;
+    if *filtered {
+        write!(out, " filtered")?;
+    }
+    taken.iter().try_for_each(|port| write!(out, "; {port}"))
 }
 
 impl Action {

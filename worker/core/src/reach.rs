@@ -103,6 +103,7 @@ fn others(own: NodeId, peers: &Peers) -> BTreeMap<NodeId, ProbedHost> {
 fn of_probed(mut faults: PathFaults, probed: &BTreeMap<NodeId, ProbedHost>) -> PathFaults {
     faults.silent.retain(|host| probed.get(host).is_some_and(|host| host.watched));
     faults.narrow.retain(|host| probed.contains_key(host));
+    faults.detoured.retain(|host| probed.contains_key(host));
     faults.stalled.retain(|host| probed.contains_key(host));
     faults.garbled.retain(|host| probed.contains_key(host));
     faults.unsealed.retain(|host| probed.contains_key(host));

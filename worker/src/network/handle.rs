@@ -15,7 +15,7 @@ use super::tunnel_keys::tunnel_keys;
 use super::{
     Attachment, AttachmentNetwork, Endpoint, EndpointRequest, GuestPorts, LentNetwork, LocalNetwork, NetworkConfig,
     NetworkError, NetworkPlanInput, Peer, ProbeSockets, PublishedService, ResolverSockets, TunnelKeys, VirtualService,
-    actor,
+    Workarounds, actor,
 };
 
 /// The data path of one daemon. Every method may be repeated: what stands already is left as it is.
@@ -226,6 +226,14 @@ impl Networks {
         self.ask(|reply| Command::OpenProbe(network, reply)).await
     }
 
+    /// Has packets get round faults of their way so, and in no other way.
+    ///
+    /// # Errors
+    /// Fails when the kernel refuses.
+    pub async fn work_around(&self, wished: Workarounds) -> Result<(), NetworkError> {
+        self.ask(|reply| Command::WorkAround(wished, reply)).await
+    }
+
     /// What the kernel shows of virtual addresses, read back from it.
     ///
     /// # Errors
@@ -293,6 +301,7 @@ pub(super) enum Command {
     SetServices(Vec<PublishedService>, Vec<VirtualService>, Reply<()>),
     OpenResolver(String, Reply<ResolverSockets>),
     OpenProbe(NetworkId, Reply<ProbeSockets>),
+    WorkAround(Workarounds, Reply<()>),
     ShownVips(Reply<ShownVips>),
     MoveTo(IpAddr, Reply<()>),
     Verify(Reply<Vec<String>>),

@@ -1,5 +1,6 @@
-//! The sockets by which hosts probe each other on a network.
+//! The sockets by which hosts probe each other on a network, and what is done about what they find.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
@@ -7,7 +8,7 @@ use shoal_proto::model::NodeId;
 
 use super::limits::{TUNNEL_OVERHEAD_V4, TUNNEL_OVERHEAD_V6};
 use super::plan::TunnelPlace;
-use super::{FrameSocket, PathSocket, SumSocket};
+use super::{FrameSocket, PathSocket, SpareSocket, SumSocket};
 
 /// Of no use once the network is made anew.
 #[derive(Debug)]
@@ -20,6 +21,19 @@ pub struct ProbeSockets {
     pub sums: Option<SumSocket>,
     /// For TCP at the same place.
     pub streams: Option<std::net::TcpListener>,
+    /// For trials of the spare port; `None` where it is taken.
+    pub spare: Option<SpareSocket>,
+}
+
+/// How packets of networks that are not encrypted get round faults of their way.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Workarounds {
+    /// Hosts to which they take the spare port.
+    pub detours_to: BTreeSet<IpAddr>,
+    /// Hosts from which they may.
+    pub detours_from: BTreeSet<IpAddr>,
+    /// No checksum is left to the network card.
+    pub sums_itself: bool,
 }
 
 impl PathSocket {

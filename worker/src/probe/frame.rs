@@ -26,6 +26,9 @@ pub(super) enum FrameKind {
     /// How long a packet may be is what it asks; the answer is short.
     AskLength,
     AnswerLength,
+    /// To be answered by the port that it came by.
+    AskWay,
+    AnswerWay,
 }
 
 impl Frame {
@@ -35,6 +38,8 @@ impl Frame {
             FrameKind::Answer => 2,
             FrameKind::AskLength => 3,
             FrameKind::AnswerLength => 4,
+            FrameKind::AskWay => 5,
+            FrameKind::AnswerWay => 6,
         };
         let (token, sequence) = (self.token.to_be_bytes(), self.sequence.to_be_bytes());
         [&MARK[..], &[kind, 0, 0, 0], &token, &sequence].concat()
@@ -51,6 +56,8 @@ impl Frame {
             (true, [2, 0, 0, 0]) => FrameKind::Answer,
             (true, [3, 0, 0, 0]) => FrameKind::AskLength,
             (true, [4, 0, 0, 0]) => FrameKind::AnswerLength,
+            (true, [5, 0, 0, 0]) => FrameKind::AskWay,
+            (true, [6, 0, 0, 0]) => FrameKind::AnswerWay,
             _ => return None,
         };
         Some(Self { kind, token: u64::from_be_bytes(*token), sequence: u64::from_be_bytes(*sequence) })
@@ -65,7 +72,7 @@ mod tests {
     proptest! {
         #[test]
         fn what_was_written_is_read(token: u64, sequence: u64, padding in 0..30_usize) {
-            for kind in [FrameKind::Ask, FrameKind::Answer, FrameKind::AskLength, FrameKind::AnswerLength] {
+            for kind in [FrameKind::Ask, FrameKind::Answer, FrameKind::AskLength, FrameKind::AnswerLength, FrameKind::AskWay, FrameKind::AnswerWay] {
                 let frame = Frame { kind, token, sequence };
                 let mut bytes = frame.encode();
                 prop_assert_eq!(bytes.len(), SIZE);

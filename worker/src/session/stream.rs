@@ -259,8 +259,9 @@ impl Stream {
         }
         let (sequence, applied) = (waiting.sequence, waiting.applied);
         if let Some(faults) = &waiting.path_faults {
-            let kinds = [&faults.silent, &faults.narrow, &faults.garbled, &faults.stalled, &faults.unsealed];
-            let [silent_ids, narrow_ids, garbled_ids, stalled_ids, unsealed_ids] =
+            let kinds =
+                [&faults.silent, &faults.narrow, &faults.garbled, &faults.stalled, &faults.unsealed, &faults.detoured];
+            let [silent_ids, narrow_ids, garbled_ids, stalled_ids, unsealed_ids, detoured_ids] =
                 kinds.map(|hosts| hosts.iter().map(ToString::to_string).collect());
             let taken_ports = faults.taken.iter().cloned().collect();
             let faults = PathFaults {
@@ -268,6 +269,8 @@ impl Stream {
                 narrow_ids,
                 garbled_ids,
                 stalled_ids,
+                detoured_ids,
+                sums_itself: faults.sums_itself,
                 unsealed_ids,
                 taken_ports,
                 filtered: faults.filtered,

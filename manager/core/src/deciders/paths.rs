@@ -22,12 +22,7 @@ pub struct Complaints {
 #[derive(Debug, Default)]
 struct Complaint {
     silent: BTreeMap<NodeId, Timestamp>,
-    narrow: BTreeSet<NodeId>,
-    garbled: BTreeSet<NodeId>,
-    stalled: BTreeSet<NodeId>,
-    unsealed: BTreeSet<NodeId>,
-    filtered: bool,
-    taken: BTreeSet<String>,
+    faults: PathFaults,
 }
 
 impl Complaints {
@@ -39,8 +34,7 @@ impl Complaints {
         }
         let since = |host: &NodeId| known.silent.get(host).copied().unwrap_or(now);
         let silent = faults.silent.iter().map(|host| (*host, since(host))).collect();
-        let PathFaults { narrow, garbled, stalled, unsealed, filtered, taken, .. } = faults;
-        self.of.insert(by, Complaint { silent, narrow, garbled, stalled, unsealed, filtered, taken });
+        self.of.insert(by, Complaint { silent, faults });
     }
 
     /// Forgets what a worker found.
@@ -71,13 +65,19 @@ impl Complaint {
         };
         let lasting = self.silent.iter().filter(|(_, since)| now.since(**since) >= settled);
         let blocked = names(lasting.filter_map(|(host, _)| is_ready(host)));
-        let narrow = names(self.narrow.iter().filter_map(is_ready));
-        let garbled = names(self.garbled.iter().filter_map(is_ready));
-        let unsealed = names(self.unsealed.iter().filter_map(is_ready));
+        let narrow = names(self.faults.narrow.iter().filter_map(is_ready));
+        let garbled = names(self.faults.garbled.iter().filter_map(is_ready));
+        let unsealed = names(self.faults.unsealed.iter().filter_map(is_ready));
         let mut parts = Vec::new();
         if let Some(hosts) = blocked {
             parts.push(format!(
                 "no overlay packet is answered by {hosts}, though the managers hear of it: let UDP port {port} pass between the hosts"
+            ));
+        }
+        if let Some(hosts) = names(self.faults.detoured.difference(&self.faults.silent).filter_map(is_ready)) {
+            let spare = port.saturating_sub(3);
+            parts.push(format!(
+                "overlay packets to {hosts} take UDP port {spare}, which is slower, because {port} is blocked: let it pass between the hosts"
             ));
         }
         if let Some(hosts) = unsealed {
@@ -86,7 +86,7 @@ impl Complaint {
                 "no packet of encrypted networks is answered by {hosts}: let UDP port {port} pass between the hosts"
             ));
         }
-        if self.filtered {
+        if self.faults.filtered {
             let port = port.saturating_sub(1);
             parts.push(format!(
                 "this host's firewall drops packets of encrypted networks once they are decrypted: let UDP port {port} in, over IPv6"
@@ -101,14 +101,18 @@ impl Complaint {
             parts.push(format!(
                 "overlay packets to {hosts} bear wrong checksums, which this host's network card writes: have the kernel write them (ethtool -K DEVICE tx off)"
             ));
+        } else if self.faults.sums_itself {
+            parts.push(
+                "overlay packets bore wrong checksums, so the kernel writes them in place of the network card, which is slower: restart shoald to try the card again".to_owned()
+            );
         }
-        if let Some(hosts) = names(self.stalled.iter().filter_map(is_ready)) {
+        if let Some(hosts) = names(self.faults.stalled.iter().filter_map(is_ready)) {
             parts.push(format!(
                 "TCP on overlay networks stalls on its way to {hosts}, while UDP passes: have the kernel cut and sum its packets (ethtool -K DEVICE tx off), and look for a filter between the hosts"
             ));
         }
-        if !self.taken.is_empty() {
-            let ports = self.taken.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+        if !self.faults.taken.is_empty() {
+            let ports = self.faults.taken.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
             parts.push(format!(
                 "this host leads nobody to services by ports that others have here: {ports}: free them, or publish other ports"
             ));

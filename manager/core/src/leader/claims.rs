@@ -36,10 +36,11 @@ pub(super) fn bound_status(told: &mut TaskStatus, task: &Task) {
 /// Only hosts that there are can be hard to reach, and no node says more than people read.
 pub(super) fn faults(told: PathFaults, tables: &Tables) -> PathFaults {
     let known = |hosts: BTreeSet<NodeId>| hosts.into_iter().filter(|node| tables.node(*node).is_some()).collect();
-    let PathFaults { silent, narrow, garbled, stalled, unsealed, filtered, taken } = told;
+    let PathFaults { silent, narrow, garbled, stalled, unsealed, detoured, sums_itself, filtered, taken } = told;
     let taken = taken.into_iter().filter(|port| port.len() <= STATUS_TEXT_BYTES).take(TAKEN_PORTS_A_NODE).collect();
-    let [silent, narrow, garbled, stalled, unsealed] = [silent, narrow, garbled, stalled, unsealed].map(known);
-    PathFaults { silent, narrow, garbled, stalled, unsealed, filtered, taken }
+    let [silent, narrow, garbled, stalled, unsealed, detoured] =
+        [silent, narrow, garbled, stalled, unsealed, detoured].map(known);
+    PathFaults { silent, narrow, garbled, stalled, unsealed, detoured, sums_itself, filtered, taken }
 }
 
 /// As many containers of persons as one node may have, and whose names its record has room for.

@@ -1,9 +1,9 @@
 //! Payloads pass whatever packets the ways between hosts take; what is wrong with those is said of the node that finds it,
 //! with its cause, until it is mended.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use shoal_cluster_tests::{Client, Lan, Swarm, must, run, wait_for};
+use shoal_cluster_tests::{Client, Lan, Registry, Swarm, run, wait_for, wait_until_is};
 
 /// Users hear of a fault within ten seconds, on a host that has nothing else to do.
 const SOON: Duration = Duration::from_secs(40);
@@ -41,12 +41,12 @@ fn faults_of_ways_are_named() {
     wait_message(&swarm, "", SOON);
 
     // Something on the way loses the long segments of TCP within the tunnel.
-    let switch =
-        |rules: &str| must("nsenter", &[&format!("--net={}", swarm.lan.switch_namespace().display()), "nft", rules]);
     let loss = "udp dport 4789 @th,312,8 6 meta length > 1000 drop";
-    switch(&format!("table bridge lossy {{ chain on {{ type filter hook forward priority 0; {loss}; }}; }}"));
+    swarm.lan.switch_rules(&format!(
+        "table bridge lossy {{ chain on {{ type filter hook forward priority 0; {loss}; }}; }}"
+    ));
     wait_message(&swarm, "TCP on overlay networks stalls on its way to host2", SOON);
-    switch("delete table bridge lossy");
+    swarm.lan.switch_rules("delete table bridge lossy");
     wait_message(&swarm, "", SOON);
 
     // What is encrypted goes by a port of its own.
@@ -72,51 +72,113 @@ fn faults_of_ways_are_named() {
     assert_eq!(swarm.wait_answers(0, 8080, 2).len(), 2);
     swarm.hosts[1].narrow(1500);
     wait_message(&swarm, "", SOON);
-
-    // A network card writes wrong checksums.
-    let program = swarm.folder().join("checksums");
-    assert!(swarm.hosts[0].command(&program.to_string_lossy()).arg("eth0").status().unwrap().success());
-    swarm.lan.garble(true);
-    wait_message(&swarm, "overlay packets to host2 bear wrong checksums", SOON);
-    swarm.lan.garble(false);
-    wait_message(&swarm, "", SOON);
 }
 
-/// Moves payloads to a task on the second host, past which the way gets narrower and narrower: from a container on the
-/// first host, and from a client by the port that the first host publishes, if so wished.
-fn payloads_pass(swarm: &Swarm, mtus: &[u32], is_published: bool) {
-    let registry = swarm.start_registry();
-    let image = registry.push_payload("payload", "1");
-    swarm.ask(0, &["network", "create", "-d", "overlay", "net"]).ok();
-    let create = ["service", "create", "-d", "--network", "net", "--name"];
-    let far = ["far", "--constraint", "node.hostname==host2", "-p", "8080:80", "-p", "8080:80/udp", &image];
-    swarm.ask(0, &[&create[..], &far].concat()).ok();
-    let near = ["near", "--constraint", "node.hostname==host1", &image];
-    swarm.ask(0, &[&create[..], &near].concat()).ok();
-    swarm.wait_running(0, "far", 1, &[]);
-    swarm.wait_running(0, "near", 1, &[]);
-    let near = swarm.ask(0, &["ps", "-q", "--filter", "name=near"]).ok().to_owned();
-    let list = swarm.ask(1, &["ps", "-q", "--filter", "name=far"]);
-    let format = "{{(index .NetworkSettings.Networks \"net\").IPAddress}}";
-    let far = swarm.ask(1, &["inspect", "--format", format, list.ok()]).ok().to_owned();
-    for mtu in mtus {
-        swarm.hosts[1].narrow(*mtu);
+fn a_blocked_port_is_got_round(mut swarm: Swarm, is_published: bool) {
+    let payloads = Payloads::new(&swarm);
+    swarm
+        .lan
+        .switch_rules("table bridge wall { chain on { type filter hook forward priority 0; udp dport 4789 drop; }; }");
+    let blocked = Instant::now();
+    wait_message(&swarm, "overlay packets to host2 take UDP port 4786", SOON);
+    payloads.pass(&swarm, is_published);
+    println!("payloads have passed {:?} after the port was blocked", blocked.elapsed());
+    swarm.hosts[0].kill();
+    swarm.hosts[0].up();
+    wait_message(&swarm, "take UDP port 4786", SOON);
+    payloads.pass(&swarm, is_published);
+    swarm.lan.switch_rules("delete table bridge wall");
+    wait_message(&swarm, "", SOON);
+    payloads.pass(&swarm, is_published);
+    let has_detours = || run(swarm.hosts[1].command("nft").arg("list tables"), SOON).ok().contains("detours");
+    wait_until_is("whether the spare port lets anything in", SOON, &false, has_detours);
+}
+
+#[test]
+fn a_blocked_port_is_got_round_in_ipv4() {
+    a_blocked_port_is_got_round(Swarm::new(Client::Docker, 1, 1), true);
+}
+
+#[test]
+fn a_blocked_port_is_got_round_in_ipv6() {
+    a_blocked_port_is_got_round(Swarm::of_ipv6(Client::Docker, 1, 1), false);
+}
+
+#[test]
+fn a_card_that_writes_wrong_checksums_is_got_round() {
+    let swarm = Swarm::new(Client::Docker, 1, 1);
+    let (payloads, host) = (Payloads::new(&swarm), &swarm.hosts[0]);
+    run(host.command(&swarm.folder().join("checksums").to_string_lossy()).arg("eth0"), SOON).ok();
+    // A bit of the inner port is another while the card sums: what was summed before stays right.
+    let (from, inner) = (host.address(), "udp dport 4789 @th,224,16 0x0800");
+    let flip = format!("ip saddr {from} {inner} @th,400,16 set @th,400,16 ^ 1 udp checksum set 0");
+    let card =
+        format!("table netdev card {{ chain on {{ type filter hook egress device eth0 priority 0; {flip}; }}; }}");
+    run(host.command("nft").arg(card), SOON).ok();
+    swarm
+        .lan
+        .switch_rules(&format!("table bridge card {{ chain on {{ type filter hook forward priority 0; {flip}; }}; }}"));
+    let broken = Instant::now();
+    wait_message(&swarm, "bore wrong checksums, so the kernel writes them", SOON);
+    payloads.pass(&swarm, true);
+    println!("payloads have passed {:?} after the card broke", broken.elapsed());
+}
+
+/// A task on the second host that takes payloads, and a container on the first that sends them.
+struct Payloads {
+    near: String,
+    /// Its address.
+    far: String,
+    _registry: Registry,
+}
+
+impl Payloads {
+    fn new(swarm: &Swarm) -> Self {
+        let registry = swarm.start_registry();
+        let image = registry.push_payload("payload", "1");
+        swarm.ask(0, &["network", "create", "-d", "overlay", "net"]).ok();
+        let create = ["service", "create", "-d", "--network", "net", "--name"];
+        let far = ["far", "--constraint", "node.hostname==host2", "-p", "8080:80", "-p", "8080:80/udp", &image];
+        swarm.ask(0, &[&create[..], &far].concat()).ok();
+        let near = ["near", "--constraint", "node.hostname==host1", &image];
+        swarm.ask(0, &[&create[..], &near].concat()).ok();
+        swarm.wait_running(0, "far", 1, &[]);
+        swarm.wait_running(0, "near", 1, &[]);
+        let near = swarm.ask(0, &["ps", "-q", "--filter", "name=near"]).ok().to_owned();
+        let list = swarm.ask(1, &["ps", "-q", "--filter", "name=far"]);
+        let format = "{{(index .NetworkSettings.Networks \"net\").IPAddress}}";
+        let far = swarm.ask(1, &["inspect", "--format", format, list.ok()]).ok().to_owned();
+        Self { near, far, _registry: registry }
+    }
+
+    /// From the container, and from a client by the port that the first host publishes, if so wished.
+    fn pass(&self, swarm: &Swarm, is_published: bool) {
         for length in ["1472", "8900"] {
             let expected = format!("stream 10000000 short 10 long {length}");
             let passed = |said: String| if said.trim() == expected { Ok(()) } else { Err(said) };
-            wait_for(&format!("{length} bytes pass from a container, where packets have {mtu}"), SOON, || {
-                passed(swarm.ask(0, &["exec", &near, "/program", &far, "80", length]).out)
+            wait_for(&format!("{length} bytes pass from a container"), SOON, || {
+                passed(swarm.ask(0, &["exec", &self.near, "/program", &self.far, "80", length]).out)
             });
             if !is_published {
                 continue;
             }
             let program = swarm.folder().join("payload");
             let address = swarm.hosts[0].address().trim_matches(['[', ']']).to_owned();
-            wait_for(&format!("{length} bytes pass by a published port, where packets have {mtu}"), SOON, || {
+            wait_for(&format!("{length} bytes pass by a published port"), SOON, || {
                 let mut client = swarm.lan.command(swarm.lan.hosts(), &program);
                 passed(run(client.args([&address, "8080", length]), SOON).out)
             });
         }
+    }
+}
+
+/// The way past the second host gets narrower and narrower.
+fn payloads_pass(swarm: &Swarm, mtus: &[u32], is_published: bool) {
+    let payloads = Payloads::new(swarm);
+    for mtu in mtus {
+        println!("packets have {mtu} bytes");
+        swarm.hosts[1].narrow(*mtu);
+        payloads.pass(swarm, is_published);
     }
 }
 

@@ -327,7 +327,8 @@ impl Actor {
         for network in self.networks.values() {
             let bridge = if_nametoindex(network.bridge.as_str()).unwrap_or_default();
             let wraps = self.mesh.relays.tunnels.get(&bridge).is_some_and(|tunnel| tunnel.host.is_some());
-            let peers = self.peers.get(&network.wish.id).into_iter().flatten().filter(|_| wraps);
+            let peers = self.peers.get(&network.wish.id).into_iter().flatten();
+            let peers = peers.filter(|(_, host)| wraps && self.is_plain_way(**host));
             hosts.extend(peers.filter_map(|(address, host)| match host {
                 IpAddr::V4(host) => Some(((bridge, MacAddress::of(*address)), *host)),
                 IpAddr::V6(_) => None,

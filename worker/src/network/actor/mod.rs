@@ -1,7 +1,7 @@
 //! The network thread: owns the doors to the kernel and what the kernel was told.
 //!
-//! `start` makes the bridge and the table, `networks`, `local`, `endpoints`, `guests`, `rules`, `fronts`, `homing`, `mesh`, `names`
-//! and `tunnel` carry out one kind of wish each. The thread runs in the namespace of whoever started it and never leaves.
+//! `start` makes the bridge and the table, `networks`, `local`, `endpoints`, `guests`, `rules`, `fronts`, `homing`, `mesh`, `names`,
+//! `workarounds` and `tunnel` carry out one kind of wish each. The thread runs in the namespace of whoever started it and never leaves.
 //! Invariant: between two commands the files on disk, the fields here and the kernel agree, or the command was answered with an
 //! error and left nothing behind.
 
@@ -20,6 +20,7 @@ mod standing;
 mod start;
 mod tunnel;
 mod verify;
+mod workarounds;
 
 pub(super) use start::start;
 
@@ -37,7 +38,7 @@ use super::limits::TUNNEL_KNOCK;
 use super::plan::{PeerTable, PlacedNetwork};
 use super::ports::HeldPort;
 use super::state::{NetworkState, PlacedEndpoint, StateFiles};
-use super::{GuestPorts, LentNetwork, NetworkConfig, NetworkError};
+use super::{GuestPorts, LentNetwork, NetworkConfig, NetworkError, Workarounds};
 
 /// The bridge for local egress.
 #[derive(Debug, Clone)]
@@ -83,6 +84,7 @@ pub(super) struct Actor {
     mesh: mesh::MeshForwarding,
     names: names::Names,
     tunnel: tunnel::TunnelState,
+    workarounds: Workarounds,
 }
 
 impl Actor {
@@ -149,6 +151,7 @@ impl Actor {
             }
             Command::OpenResolver(container, reply) => drop(reply.send(self.open_resolver(&container))),
             Command::OpenProbe(network, reply) => drop(reply.send(self.open_probe(network))),
+            Command::WorkAround(wished, reply) => drop(reply.send(self.work_around(wished))),
             Command::ShownVips(reply) => drop(reply.send(self.shown_vips())),
             Command::MoveTo(address, reply) => drop(reply.send(self.move_to(address))),
             Command::Verify(reply) => drop(reply.send(self.verify(verify::Occasion::Asked))),

@@ -17,7 +17,7 @@ use crate::network::plan::{PeerTable, PlacedNetwork, TunnelPlace, Underlay, netw
 use crate::network::state::PlacedEndpoint;
 use crate::network::{
     AttachmentNetwork, FrameSocket, MacAddress, NetworkError, NetworkKind, NetworkPlanInput, PathSocket, Peer,
-    ProbeSockets, SumSocket,
+    ProbeSockets, SpareSocket, SumSocket,
 };
 
 impl Actor {
@@ -54,6 +54,7 @@ impl Actor {
             return Err(error);
         }
         self.serve_bridges();
+        self.renew_workarounds()?;
         self.recall_peers(&placed)?;
         if placed.wish.kind == NetworkKind::Ingress && self.peers.get(&id).is_some_and(PeerTable::is_empty) {
             // A host that is alone is never told of peers.
@@ -110,7 +111,8 @@ impl Actor {
         let sums = sums.inspect_err(|error| tracing::debug!(%error, "checksums are not probed")).ok();
         let listen =
             |sums: &SumSocket| sums.listen().inspect_err(|error| tracing::debug!(%error, "TCP is not probed")).ok();
-        Ok(ProbeSockets { frames, path, streams: sums.as_ref().and_then(listen), sums })
+        let spare = SpareSocket::open(form).inspect_err(|error| tracing::debug!(%error, "there is no spare port")).ok();
+        Ok(ProbeSockets { frames, path, streams: sums.as_ref().and_then(listen), sums, spare })
     }
 
     pub(super) fn set_peers(&mut self, id: NetworkId, peers: &[Peer]) -> Result<(), NetworkError> {

@@ -18,7 +18,7 @@ use crate::network::netlink::{
     FoundChain, LegacyFilter, chains, generation, host_ports, input_rules, legacy_filters, published,
 };
 use crate::network::plan::{Interface, NetworkPlan, PlacedNetwork, Step};
-use crate::network::{Backend, NetworkError, NetworkKind, PublishedService};
+use crate::network::{Backend, NetworkError, NetworkKind, PublishedService, Workarounds};
 
 /// What the kernel's table holds, as far as it is known.
 #[derive(Debug, Default)]
@@ -168,6 +168,7 @@ impl Actor {
         transaction.changes.truncate(2);
         self.executor.perform(&NetworkPlan::on_host([Step::Firewall(transaction)]))?;
         self.remove_homing()?;
+        self.work_around(Workarounds::default())?;
         let mut apart = apart_rules(&self.tag.table());
         apart.changes.truncate(2);
         if let Err(refusal) = self.executor.commit(&apart) {

@@ -23,7 +23,7 @@ use crate::network::netlink::FoundLink;
 use crate::network::news::News;
 use crate::network::plan::bridge_plan;
 use crate::network::state::{NetworkState, StateFiles};
-use crate::network::{NetworkConfig, NetworkError, subnet};
+use crate::network::{NetworkConfig, NetworkError, Workarounds, subnet};
 
 /// Starts the thread, which inherits the caller's network namespace, and waits until the bridge and the table stand.
 pub(in crate::network) fn start(
@@ -97,6 +97,7 @@ impl Actor {
             mesh,
             names,
             tunnel: TunnelState::open(&config, news)?,
+            workarounds: Workarounds::default(),
             config,
         };
         for network in actor.networks.clone().values() {
@@ -105,6 +106,7 @@ impl Actor {
         actor.restore_ports();
         actor.remove_former_mesh()?;
         actor.restore_recall()?;
+        actor.tell_workarounds()?;
         actor.start_rules()?;
         actor.serve_bridges();
         if state.data_path_addr.is_some_and(|before| before != actor.config.data_path_addr) {

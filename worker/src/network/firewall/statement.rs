@@ -144,7 +144,9 @@ pub(in crate::network) enum Match {
     PortIn(&'static str),
     /// The destination's address is in this set.
     DestinationAmong(IpFamily, &'static str),
+    SourceAmong(IpFamily, &'static str),
     DestinationPort(u16),
+    SourcePortNot(u16),
     /// The packet bears a mark.
     Marked,
     /// The packet bears this mark.
@@ -178,6 +180,8 @@ pub(in crate::network) enum Action {
     BalanceAddresses(Vec<IpAddr>),
     /// Translates the destination.
     Translate(Ipv4Addr, u16),
+    /// Destination port = this, in this packet alone.
+    WritePort(u16),
     /// Conntrack zone of the opening direction = last two bytes of the sender's MAC.
     SeparateSenders,
     /// Connection mark = last four bytes of the sender's MAC.
@@ -355,6 +359,8 @@ impl fmt::Display for Match {
             Self::PortIn(set) => write!(out, "meta l4proto . th dport @{set}"),
             Self::DestinationAmong(family, set) => write!(out, "{family} daddr @{set}"),
             Self::DestinationPort(port) => write!(out, "th dport {port}"),
+            Self::SourceAmong(family, set) => write!(out, "{family} saddr @{set}"),
+            Self::SourcePortNot(port) => write!(out, "th sport != {port}"),
             Self::InGroup(group) => write!(out, "iifgroup {group:#x}"),
             Self::OutGroup(group) => write!(out, "oifgroup {group:#x}"),
             Self::SentToHost => write!(out, "meta pkttype host"),
@@ -396,6 +402,7 @@ impl fmt::Display for Action {
                 write!(out, "dnat {family} to numgen random mod {} map {{ {} }}", addresses.len(), numbered.join(", "))
             }
             Self::Translate(address, port) => write!(out, "dnat ip to {address}:{port}"),
+            Self::WritePort(port) => write!(out, "udp dport set {port}"),
             Self::SeparateSenders => write!(out, "ct original zone set @ll,80,16"),
             Self::NoteSender => write!(out, "ct mark set @ll,64,32"),
             Self::RecallSender => write!(out, "meta mark set ct mark"),

@@ -10,6 +10,7 @@ mod connections;
 mod cookie;
 mod namespace;
 mod nftables;
+mod offload;
 mod packet;
 mod path;
 mod policies;
@@ -27,9 +28,10 @@ pub(super) use nftables::{
     FoundChain, LegacyFilter, chains, commit, generation, host_ports, input_rules, legacy_filters, published,
     translations,
 };
+pub(super) use offload::offload_checksums;
 pub use packet::FrameSocket;
-pub use path::PathSocket;
 pub(super) use path::TunnelForm;
+pub use path::{PathSocket, SpareSocket, Way};
 pub(super) use policies::seals_packets;
 pub(super) use reaper::Reaper;
 pub(super) use route::{FoundLink, RouteChannel};

@@ -11,16 +11,18 @@
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::os::unix::fs::FileExt;
 
 use nix::libc;
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrStorage, sendto, setsockopt, socket, sockopt,
 };
+use tokio::io::unix::AsyncFd;
 
 use crate::network::MacAddress;
 use crate::network::limits::PROBE_ETHERTYPE;
+use crate::network::plan::TunnelPlace;
 use crate::network::tunnel::Checksum;
 
 /// A network's tunnel, as packets between hosts show it.
@@ -101,6 +103,65 @@ impl PathSocket {
         self.forwarding.write_all_at(b"1", 0)?;
         let teller = self.tellers[usize::from(host.is_ipv6())].as_ref();
         teller.ok_or(io::ErrorKind::Unsupported)?.tell(SocketAddr::new(host, self.form.port), mtu)
+    }
+}
+
+/// Which port of another host a probe goes to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Way {
+    /// That of the tunnel, whatever detour its packets take: it comes out on the network.
+    Usual,
+    /// That of detours: it comes to the host's [`SpareSocket`].
+    Spare,
+}
+
+/// A socket at the spare port. Does not block.
+#[derive(Debug)]
+pub struct SpareSocket {
+    form: TunnelForm,
+    datagrams: UdpSocket,
+}
+
+impl SpareSocket {
+    /// Opens one in the network namespace of the calling thread.
+    pub(in crate::network) fn open(form: TunnelForm) -> io::Result<Self> {
+        let datagrams = UdpSocket::bind((form.local, TunnelPlace::spare_port(form.port)))?;
+        datagrams.set_nonblocking(true)?;
+        Ok(Self { form, datagrams })
+    }
+
+    /// Has the runtime say when datagrams wait.
+    ///
+    /// # Errors
+    /// As `epoll_ctl(2)`.
+    pub fn watched(self) -> io::Result<AsyncFd<Self>> {
+        // SAFETY: the socket owns its descriptor, which is the same and open for as long as the socket lives.
+        unsafe { AsyncFd::register(self) }.map_err(Into::into)
+    }
+
+    /// Sends to the host that has `mac` on the network.
+    ///
+    /// # Errors
+    /// As `sendto(2)`.
+    pub fn send(&self, (host, mac): (IpAddr, MacAddress), way: Way, payload: &[u8]) -> io::Result<usize> {
+        match way {
+            Way::Usual => self.datagrams.send_to(&encapsulated(&self.form, mac, payload), (host, self.form.port)),
+            Way::Spare => self.datagrams.send_to(payload, (host, TunnelPlace::spare_port(self.form.port))),
+        }
+    }
+
+    /// The next datagram that waits, cut to `buffer`, and who sent it.
+    ///
+    /// # Errors
+    /// As `recvfrom(2)`; `WouldBlock` when none waits.
+    pub fn receive(&self, buffer: &mut [u8]) -> io::Result<(usize, IpAddr)> {
+        self.datagrams.recv_from(buffer).map(|(size, from)| (size, from.ip()))
+    }
+}
+
+impl AsRawFd for SpareSocket {
+    fn as_raw_fd(&self) -> RawFd {
+        self.datagrams.as_raw_fd()
     }
 }
 

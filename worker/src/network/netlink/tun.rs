@@ -33,13 +33,7 @@ impl TunQueue {
     pub(in crate::network) fn open(name: &str) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NONBLOCK).open("/dev/net/tun")?;
         let descriptor = file.as_raw_fd();
-        let mut request = empty_request();
-        if name.len() >= request.ifr_name.len() {
-            return Err(io::ErrorKind::InvalidInput.into());
-        }
-        for (place, byte) in request.ifr_name.iter_mut().zip(name.bytes()) {
-            *place = byte as libc::c_char;
-        }
+        let mut request = request_for(name)?;
         request.ifr_ifru.ifru_flags = (IFF_TAP | IFF_NO_PI | IFF_VNET_HDR | IFF_MULTI_QUEUE) as libc::c_short;
         // SAFETY: the descriptor is open, and the kernel reads and writes one `ifreq`, which lives through the call.
         checked(unsafe { libc::ioctl(descriptor, libc::TUNSETIFF, &raw mut request) })?;
@@ -84,10 +78,17 @@ impl TunQueue {
     }
 }
 
-fn empty_request() -> ifreq {
-    ifreq { ifr_name: [0; libc::IFNAMSIZ], ifr_ifru: libc::__c_anonymous_ifr_ifru { ifru_flags: 0 } }
+pub(super) fn request_for(link: &str) -> io::Result<ifreq> {
+    let mut request = ifreq { ifr_name: [0; libc::IFNAMSIZ], ifr_ifru: libc::__c_anonymous_ifr_ifru { ifru_flags: 0 } };
+    if link.len() >= request.ifr_name.len() {
+        return Err(io::ErrorKind::InvalidInput.into());
+    }
+    for (place, byte) in request.ifr_name.iter_mut().zip(link.bytes()) {
+        *place = byte as libc::c_char;
+    }
+    Ok(request)
 }
 
-fn checked(answer: c_int) -> io::Result<()> {
+pub(super) fn checked(answer: c_int) -> io::Result<()> {
     if answer < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }

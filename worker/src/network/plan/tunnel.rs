@@ -46,6 +46,12 @@ impl TunnelPlace {
     pub(in crate::network) fn sums_port(data_path_port: u16) -> u16 {
         data_path_port.saturating_sub(2)
     }
+
+    /// UDP port of clear overlay traffic between hosts that have the usual one blocked. Not one after the tunnel's: network
+    /// cards keep 4791 for RoCE.
+    pub(in crate::network) fn spare_port(data_path_port: u16) -> u16 {
+        data_path_port.saturating_sub(3)
+    }
 }
 
 /// Raises the device, which the tunnel's engine has made.

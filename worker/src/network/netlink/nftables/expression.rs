@@ -113,6 +113,14 @@ impl Program {
                 self.load_payload(PAYLOAD_TRANSPORT, 2, 2, FIRST);
                 self.compare(true, &port.to_be_bytes());
             }
+            Match::SourceAmong(family, set) => {
+                self.load_address(*family, Side::Source);
+                self.add("lookup", vec![text(1, set), number(2, FIRST)]);
+            }
+            Match::SourcePortNot(port) => {
+                self.load_payload(PAYLOAD_TRANSPORT, 0, 2, FIRST);
+                self.compare(false, &port.to_be_bytes());
+            }
             Match::Marked => {
                 self.load_meta(META_MARK, FIRST);
                 self.compare(false, &[0; 4]);
@@ -165,6 +173,7 @@ impl Program {
                 self.add("immediate", vec![number(1, FIRST + 1), nest(2, &[bytes(1, &port.to_be_bytes())])]);
                 self.translate(IpFamily::V4, true);
             }
+            Action::WritePort(port) => self.write_port(*port),
             Action::SeparateSenders => {
                 self.load_payload(PAYLOAD_LINK, 10, 2, FIRST);
                 self.add("ct", vec![number(2, CONNECTION_ZONE), bytes(3, &[DIRECTION_ORIGINAL]), number(4, FIRST)]);
@@ -204,6 +213,14 @@ impl Program {
         let place = [number(2, PAYLOAD_LINK), number(3, offset), number(4, length)];
         let no_checksum = [number(6, 0), number(7, 0), number(8, 0)];
         self.add("payload", [&[number(5, FIRST)][..], &place, &no_checksum].concat());
+    }
+
+    fn write_port(&mut self, port: u16) {
+        /// NFT_PAYLOAD_L4CSUM_PSEUDOHDR: the one way that leaves a datagram without a checksum so.
+        const MENDS_CHECKSUM: u32 = 1;
+        self.load_value(&port.to_be_bytes());
+        let place = [number(2, PAYLOAD_TRANSPORT), number(3, 2), number(4, 2)];
+        self.add("payload", [&[number(5, FIRST)][..], &place, &[number(8, MENDS_CHECKSUM)]].concat());
     }
 
     /// Loads what a nameless map has for a number below `count`.
