@@ -116,6 +116,8 @@ pub(crate) const PATH_MTU_IPV6_V6: u16 = 1350;
 pub(crate) const SUMS_EVERY: u64 = 10;
 /// Rounds in which a checksum may be lost alone: a card that writes wrong ones is known within five seconds.
 pub(crate) const SUMS_MISSED: u64 = 2;
+/// Datagrams with a checksum in each of the later of those rounds: where a fifth is lost, all are by chance once in centuries.
+pub(crate) const SUMS_REPEATS: usize = 8;
 /// Beats from one round of trials of TCP to the next.
 pub(crate) const STREAMS_EVERY: u64 = 20;
 /// Trials in a row that fail before that is said: within eight seconds.

@@ -298,11 +298,10 @@ impl Actor {
             return;
         }
         tracing::info!(?wished, "faults of the ways to other hosts are got round");
-        // What fails now is tried again whenever the kernel is read back.
-        if let Err(error) = self.networks.work_around(wished.clone()).await {
-            tracing::warn!(error = &error as &dyn std::error::Error, "a fault of the way can't be got round");
+        match self.networks.work_around(wished.clone()).await {
+            Ok(()) => self.workarounds = wished,
+            Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "a fault can't be got round"),
         }
-        self.workarounds = wished;
     }
 
     /// Opens the sockets where there are none: the network may not stand yet, or was made anew.

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use shoal_proto::model::NodeId;
 
 use super::frame::{Frame, FrameKind};
-use crate::limits::SUMS_MISSED;
+use crate::limits::{SUMS_MISSED, SUMS_REPEATS};
 
 /// The hosts that are asked.
 #[derive(Debug)]
@@ -53,7 +53,8 @@ impl Sums {
                 [true, false] => host.missed + 1,
                 [false, false] => host.missed,
             };
-            datagrams.extend([false, true].map(|is_summed| {
+            let summed = std::iter::repeat_n(true, if host.missed > 0 { SUMS_REPEATS } else { 1 });
+            datagrams.extend(summed.chain([false]).map(|is_summed| {
                 let sequence = self.round << 1 | u64::from(is_summed);
                 (host.address, Frame { kind: FrameKind::Ask, token: self.token, sequence }, is_summed)
             }));

@@ -40,7 +40,7 @@ pub(super) fn check_own_ports(tables: &Tables, spec: &EndpointSpec, problems: &m
         let number = port.published_port;
         let taken = match port.protocol {
             _ if of_managers.contains(&number) => "managers",
-            PortProtocol::Udp if number == tunnels => "overlay networks",
+            PortProtocol::Udp if [tunnels, tunnels.saturating_sub(3)].contains(&number) => "overlay networks",
             PortProtocol::Udp if number == tunnels.saturating_add(1) => "encrypted networks",
             _ => continue,
         };

@@ -1,6 +1,6 @@
 //! Who shares no network with a container comes in by its published ports, and in no other way.
 
-use std::net::{SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -18,6 +18,25 @@ fn doors(namespace: &Path) -> Vec<SocketAddr> {
     list.arg(format!("--net={}", namespace.display())).args(["ip", "-o", "address", "show", "scope", "global"]);
     let door = |line: &str| Some(SocketAddr::new(line.split_whitespace().nth(3)?.split('/').next()?.parse().ok()?, 80));
     run(&mut list, SOON).ok().lines().filter_map(door).collect()
+}
+
+/// A datagram there is a frame on any network.
+fn no_tunnel_hears(swarm: &Swarm, spaces: &[(&str, PathBuf)]) {
+    let sets = "set heard { type inet_service; flags dynamic; }";
+    let chain = "chain on { type filter hook input priority -1; udp length 9 add @heard { udp dport }; }";
+    for host in &swarm.hosts {
+        run(host.command("nft").arg(format!("table inet ears {{ {sets}; {chain}; }}")), SOON).ok();
+        wait_for("only another port hears", SOON, || {
+            run(host.command("nft").arg("flush set inet ears heard"), SOON).ok();
+            for (_, space) in spaces {
+                let socket = within(space, || UdpSocket::bind("0.0.0.0:0")).map_err(|error| error.to_string())?;
+                assert!([4789, 4786, 4000].iter().all(|port| socket.send_to(b"x", host.port(*port)).is_ok()));
+            }
+            let heard = run(host.command("nft").arg("list set inet ears heard"), SOON).out;
+            if heard.contains("{ 4000 }") { Ok(()) } else { Err(heard) }
+        });
+        run(host.command("nft").arg("delete table inet ears"), SOON).ok();
+    }
 }
 
 fn only_published_ports_let_in(flags: &[&str], policy: &str) {
@@ -55,6 +74,7 @@ fn only_published_ports_let_in(flags: &[&str], policy: &str) {
     for friend in [0, 1].map(|host| swarm.namespace("friend", host)) {
         wait_for("who shares its network comes in", SOON, || connect(&friend, server_named(&friend, "hidden")));
     }
+    no_tunnel_hears(&swarm, &spaces);
     let servers: Vec<_> = spaces.iter().map(|(name, space)| (*name, doors(space))).collect();
     for subnet in ["10.0.0.0/8", "172.16.0.0/12"] {
         run(swarm.lan.command(3, "ip").args(["route", "add", subnet, "via", &swarm.hosts[0].address()]), SOON).ok();

@@ -74,8 +74,16 @@ fn faults_of_ways_are_named() {
     wait_message(&swarm, "", SOON);
 }
 
+/// As real links do, so that wrong ones matter.
+fn write_checksums(swarm: &Swarm) {
+    for host in &swarm.hosts {
+        run(host.command(&swarm.folder().join("checksums").to_string_lossy()).arg("eth0"), SOON).ok();
+    }
+}
+
 fn a_blocked_port_is_got_round(mut swarm: Swarm, is_published: bool) {
     let payloads = Payloads::new(&swarm);
+    write_checksums(&swarm);
     swarm
         .lan
         .switch_rules("table bridge wall { chain on { type filter hook forward priority 0; udp dport 4789 drop; }; }");
@@ -83,6 +91,8 @@ fn a_blocked_port_is_got_round(mut swarm: Swarm, is_published: bool) {
     wait_message(&swarm, "overlay packets to host2 take UDP port 4786", SOON);
     payloads.pass(&swarm, is_published);
     println!("payloads have passed {:?} after the port was blocked", blocked.elapsed());
+    run(swarm.hosts[1].command("nft").arg("flush ruleset"), SOON).ok();
+    payloads.pass(&swarm, is_published);
     swarm.hosts[0].kill();
     swarm.hosts[0].up();
     wait_message(&swarm, "take UDP port 4786", SOON);
@@ -108,7 +118,7 @@ fn a_blocked_port_is_got_round_in_ipv6() {
 fn a_card_that_writes_wrong_checksums_is_got_round() {
     let swarm = Swarm::new(Client::Docker, 1, 1);
     let (payloads, host) = (Payloads::new(&swarm), &swarm.hosts[0]);
-    run(host.command(&swarm.folder().join("checksums").to_string_lossy()).arg("eth0"), SOON).ok();
+    write_checksums(&swarm);
     // A bit of the inner port is another while the card sums: what was summed before stays right.
     let (from, inner) = (host.address(), "udp dport 4789 @th,224,16 0x0800");
     let flip = format!("ip saddr {from} {inner} @th,400,16 set @th,400,16 ^ 1 udp checksum set 0");

@@ -22,7 +22,7 @@ use crate::network::ebpf::{
 use crate::network::executor::Executor;
 use crate::network::firewall::{Front, HostRules, PortVerdict, Target};
 use crate::network::netlink::{FoundChain, seals_packets};
-use crate::network::plan::{Interface, InterfaceRole};
+use crate::network::plan::{Interface, InterfaceRole, TunnelPlace};
 use crate::network::{AttachmentNetwork, LocalMedium, MacAddress, Mechanism, NetworkConfig, NetworkError, NetworkKind};
 
 /// The programs, and what their maps hold.
@@ -237,8 +237,9 @@ impl Actor {
         let closed = Face { mac, mtu: 0, subnet, subnet6: None, masquerades: None };
         let others = self.mesh.outer.iter().filter(|(name, _)| tag_of_link(name).is_some());
         let faces = self.mesh.faces.values().copied().chain(others.map(|(_, index)| (*index, closed))).collect();
+        let tunnels = self.overlay_port().map(TunnelPlace::clear_ports).unwrap_or_default();
         if let Some(programs) = &mut self.mesh.programs {
-            programs.set_faces(&faces).map_err(failed("tell the programs the bridges"))?;
+            programs.set_faces(&faces, tunnels).map_err(failed("tell the programs the bridges"))?;
         }
         let outer = self.mesh.outer.keys().map(|name| (name.clone(), MeshPlace::Outer));
         let bridges = self.mesh.faces.keys().map(|name| (name.clone(), MeshPlace::Bridge));

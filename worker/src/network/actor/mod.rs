@@ -70,6 +70,8 @@ pub(super) struct Actor {
     guests: GuestPorts,
     /// Networks of another thread that containers of this one may be on.
     lent: BTreeMap<NetworkId, LentNetwork>,
+    /// The port of that thread's tunnels.
+    others_port: Option<u16>,
     keeps_clients: bool,
     /// In the name of the last endpoint's links.
     last_number: u32,

@@ -16,8 +16,8 @@ use crate::network::netlink::TunnelForm;
 use crate::network::plan::{PeerTable, PlacedNetwork, TunnelPlace, Underlay, network_plan, network_removal, peer_plan};
 use crate::network::state::PlacedEndpoint;
 use crate::network::{
-    AttachmentNetwork, FrameSocket, MacAddress, NetworkError, NetworkKind, NetworkPlanInput, PathSocket, Peer,
-    ProbeSockets, SpareSocket, SumSocket,
+    AttachmentNetwork, FrameSocket, MacAddress, NetworkError, NetworkKind, NetworkPlanInput, NetworkScope, PathSocket,
+    Peer, ProbeSockets, SpareSocket, SumSocket, tag_of_link,
 };
 
 impl Actor {
@@ -54,7 +54,7 @@ impl Actor {
             return Err(error);
         }
         self.serve_bridges();
-        self.renew_workarounds()?;
+        self.renew_offloads();
         self.recall_peers(&placed)?;
         if placed.wish.kind == NetworkKind::Ingress && self.peers.get(&id).is_some_and(PeerTable::is_empty) {
             // A host that is alone is never told of peers.
@@ -72,6 +72,22 @@ impl Actor {
             return Ok(self.tunnel_underlay(port));
         }
         self.clear_underlay(port)
+    }
+
+    /// The port of clear tunnels on this host, to which containers may not send.
+    pub(super) fn overlay_port(&self) -> Option<u16> {
+        self.networks.values().map(|network| network.wish.data_path_port).next().or(self.others_port)
+    }
+
+    /// Finds it where another thread has the tunnels. Says whether it has changed.
+    pub(super) fn look_for_tunnels(&mut self) -> Result<bool, NetworkError> {
+        if self.config.scope != NetworkScope::Local {
+            return Ok(false);
+        }
+        let links = self.executor.routes.links().map_err(kernel("list links"))?;
+        // That of encrypted networks is lower.
+        let port = links.iter().filter(|link| tag_of_link(&link.name).is_some()).filter_map(|link| link.port).max();
+        Ok(std::mem::replace(&mut self.others_port, port) != port)
     }
 
     fn clear_underlay(&mut self, port: u16) -> Result<Underlay, NetworkError> {

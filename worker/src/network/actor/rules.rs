@@ -139,7 +139,7 @@ impl Actor {
 
     /// Reads the table back, and makes it anew when it is not what it was told to be. Says what differed.
     pub(super) fn verify_rules(&mut self, occasion: Occasion) -> Result<Vec<String>, NetworkError> {
-        if self.rules.services_known && self.hold_fronts() {
+        if self.rules.services_known && (self.look_for_tunnels()? | self.hold_fronts()) {
             self.update_rules()?;
         }
         self.look_at_legacy();
@@ -216,6 +216,7 @@ impl Actor {
         let found = self.found_chains()?;
         self.weigh_filters(&found)?;
         self.check_homing(&found);
+        self.check_detours(&found)?;
         let mut changed = Vec::from_iter(self.keep_apart(&found));
         // What is found now is what this table was told before it takes up the host's other rules.
         let told = self.rules.rules.chains();
@@ -302,7 +303,6 @@ impl Actor {
             // A refusal goes by the port alone, and would meet the server's clients too.
             services.retain(|other, targets| *other != front || !targets.is_empty());
         }
-        let overlay_port = self.networks.values().map(|network| network.wish.data_path_port).next();
         let fronts = services.keys().chain(host_ports.keys().map(|(_, front)| front));
         let verdicts = fronts.map(|front| (*front, verdicts(&self.rules.filters, *front)));
         let verdicts = verdicts.filter(|(_, verdicts)| !verdicts.is_empty()).collect();
@@ -312,7 +312,7 @@ impl Actor {
             host_ports,
             services,
             tunnel: self.tunnel_guard(),
-            overlay_port,
+            overlay_port: self.overlay_port(),
             verdicts,
         }
     }

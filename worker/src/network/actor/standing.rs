@@ -44,6 +44,7 @@ impl Actor {
             missing.steps.iter().map(|(_, step)| format!("somebody else undid: {step}")).collect();
         self.executor.perform(&missing)?;
         if missing.steps.iter().any(|(_, step)| matches!(step, Step::Bridge { .. } | Step::Vxlan { .. })) {
+            self.renew_offloads();
             // Settings of a link are not missed before it is there.
             told.extend(self.verify_standing()?);
         }

@@ -85,6 +85,7 @@ impl Actor {
             networks,
             locals: Locals::from_state(state.locals),
             endpoints,
+            others_port: None,
             guests: BTreeMap::new(),
             lent: BTreeMap::new(),
             files,
@@ -106,7 +107,9 @@ impl Actor {
         actor.restore_ports();
         actor.remove_former_mesh()?;
         actor.restore_recall()?;
-        actor.tell_workarounds()?;
+        actor.tell_offloads();
+        actor.tell_detours()?;
+        actor.look_for_tunnels()?;
         actor.start_rules()?;
         actor.serve_bridges();
         if state.data_path_addr.is_some_and(|before| before != actor.config.data_path_addr) {

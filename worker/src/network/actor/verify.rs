@@ -27,9 +27,8 @@ pub(super) const NOT_APART: &str =
 type Part = fn(&mut Actor, Occasion) -> Result<Vec<String>, NetworkError>;
 
 /// Tunnels must be there before what leads through them.
-const PARTS: [Part; 6] = [
+const PARTS: [Part; 5] = [
     |actor, _| actor.verify_standing(),
-    |actor, _| actor.renew_workarounds().map(|()| Vec::new()),
     Actor::verify_rules,
     |actor, _| actor.verify_mesh(),
     |actor, _| actor.verify_peers(),

@@ -6,16 +6,17 @@
 use std::net::IpAddr;
 
 use super::Actor;
-use super::start::{kernel, link_names};
+use super::start::kernel;
 use crate::network::firewall::detour_rules;
-use crate::network::netlink::offload_checksums;
+use crate::network::netlink::{FoundChain, offload_checksums};
 use crate::network::{NetworkError, Workarounds};
 
 impl Actor {
     pub(super) fn work_around(&mut self, wished: Workarounds) -> Result<(), NetworkError> {
         self.workarounds = wished;
         self.update_hosts()?;
-        self.tell_workarounds()
+        self.tell_offloads();
+        self.tell_detours()
     }
 
     /// Whether packets to this host need none.
@@ -23,19 +24,37 @@ impl Actor {
         !self.workarounds.sums_itself && !self.workarounds.detours_to.contains(&host)
     }
 
-    /// Tells them anew, if there are any: devices may have been made since, or tables flushed.
-    pub(super) fn renew_workarounds(&mut self) -> Result<(), NetworkError> {
-        if self.workarounds == Workarounds::default() { Ok(()) } else { self.tell_workarounds() }
+    /// Devices were made, which leave checksums to the card.
+    pub(super) fn renew_offloads(&self) {
+        if !self.offloads() {
+            self.tell_offloads();
+        }
     }
 
-    pub(super) fn tell_workarounds(&mut self) -> Result<(), NetworkError> {
-        let present = link_names(&mut self.executor)?;
-        let mut clear = self.networks.values().filter(|network| !network.wish.encrypted).peekable();
-        let port = clear.peek().map(|network| network.wish.data_path_port);
-        for link in clear.filter_map(|network| network.tunnel.as_ref()).filter(|link| present.contains(*link)) {
-            offload_checksums(link, !self.workarounds.sums_itself).map_err(kernel("say who writes checksums"))?;
+    pub(super) fn tell_offloads(&self) {
+        let clear = self.networks.values().filter(|network| !network.wish.encrypted);
+        for link in clear.filter_map(|network| network.tunnel.as_ref()) {
+            // The probes find what comes of it.
+            if let Err(error) = offload_checksums(link, self.offloads()) {
+                tracing::warn!(link, %error, "a tunnel can't be told who writes its checksums");
+            }
         }
-        let rules = detour_rules(&self.tag.table(), port, &self.workarounds);
+    }
+
+    /// A rule that writes a port does not mend the outer checksum of a packet whose inner one is left to the card.
+    fn offloads(&self) -> bool {
+        !self.workarounds.sums_itself && self.workarounds.detours_to.is_empty()
+    }
+
+    /// Tables have changed: makes that of detours anew, if it is missed.
+    pub(super) fn check_detours(&mut self, found: &[FoundChain]) -> Result<(), NetworkError> {
+        let table = detour_rules(&self.tag.table(), None, &self.workarounds).table;
+        let stands = found.iter().filter(|chain| chain.table == table && chain.uses == 1).count() == 2;
+        if stands == self.workarounds.detours_from.is_empty() { self.tell_detours() } else { Ok(()) }
+    }
+
+    pub(super) fn tell_detours(&mut self) -> Result<(), NetworkError> {
+        let rules = detour_rules(&self.tag.table(), self.overlay_port(), &self.workarounds);
         self.executor.commit(&rules).map_err(|refusal| kernel("lead packets by the spare port")(refusal.error))
     }
 }

@@ -156,8 +156,12 @@ impl MeshPrograms {
     }
 
     /// Sets the bridges that lead to tasks, by index.
-    pub(in crate::network) fn set_faces(&mut self, wished: &BTreeMap<u32, Face>) -> Result<(), EbpfError> {
-        let values = wished.iter().map(|(link, face)| (*link, face.value())).collect();
+    pub(in crate::network) fn set_faces(
+        &mut self,
+        wished: &BTreeMap<u32, Face>,
+        closed_ports: [u16; 2],
+    ) -> Result<(), EbpfError> {
+        let values = wished.iter().map(|(link, face)| (*link, face.value(closed_ports))).collect();
         replace(&mut self.faces, &values).map_err(changed("tell the bridges"))
     }
 

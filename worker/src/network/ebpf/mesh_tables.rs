@@ -134,7 +134,7 @@ pub(in crate::network) enum PortHalf {
 }
 
 impl Face {
-    pub(super) fn value(&self) -> [u8; FACE_BYTES] {
+    pub(super) fn value(&self, closed_ports: [u16; 2]) -> [u8; FACE_BYTES] {
         let mtu = u16::try_from(self.mtu).unwrap_or(u16::MAX);
         let [subnet, mask] = network_and_mask(self.subnet);
         let half: u32 = match self.masquerades {
@@ -147,7 +147,8 @@ impl Face {
             _ => ([0; 8], 0),
         };
         let mask6 = u64::MAX.checked_shl(64 - bits).unwrap_or_default().to_be_bytes();
-        joined(&[&self.mac.0, &mtu.to_ne_bytes(), &subnet, &mask, &half.to_ne_bytes(), &[0; 4], &prefix, &mask6])
+        let closed = closed_ports.map(u16::to_be_bytes).concat();
+        joined(&[&self.mac.0, &mtu.to_ne_bytes(), &subnet, &mask, &half.to_ne_bytes(), &closed, &prefix, &mask6])
     }
 }
 

@@ -18,6 +18,7 @@ use super::{
 };
 use crate::network::config::stable_hash;
 use crate::network::error::protocol_name;
+use crate::network::plan::TunnelPlace;
 
 /// Transport and port.
 pub(in crate::network) type PortKey = (PortProtocol, u16);
@@ -76,6 +77,8 @@ const PUBLISHED: [&str; 2] = ["published", "published6"];
 const REFUSING_SOME: &str = "refusing-some";
 /// Before the kernel looks for a packet's connection.
 const OVERLAY_CHAINS: [&str; 2] = ["overlay-in", "overlay-out"];
+/// What is sent to a port of tunnels.
+const FORGING: &str = "forging";
 /// The mark of packets that programs have led to a task and left to the host's stack: `mesh.bpf.c`.
 const LED_MARK: u32 = 0x5a00_0002;
 const LOOPBACK: Cidr = Cidr { address: IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), prefix: 8 };
@@ -101,7 +104,9 @@ impl HostRules {
     pub(in crate::network) fn difference(&self, newer: &HostRules, table: &str) -> [Transaction; 3] {
         let [mut changes, named, removed] = self.port_changes(newer);
         if (&self.ranges, &self.locals) != (&newer.ranges, &newer.locals) {
-            changes.extend(["guard", "entering", "leaving"].map(|name| Change::ChainEmptied { name: name.to_owned() }));
+            changes.extend(
+                ["guard", "entering", "leaving", FORGING].map(|name| Change::ChainEmptied { name: name.to_owned() }),
+            );
             changes.extend(newer.range_rules());
             changes.extend(local_rules(&newer.locals));
         }
@@ -202,11 +207,18 @@ impl HostRules {
 
     /// Tunnels between hosts are no connections of the host's.
     fn overlay_rules(&self) -> Vec<Change> {
-        let untracked = |chain: &str, port: u16| {
-            let matches = vec![Match::Transport(PortProtocol::Udp), Match::DestinationPort(port)];
-            rule(chain, matches, Action::Untracked)
-        };
-        self.overlay_port.iter().flat_map(|port| OVERLAY_CHAINS.map(|chain| untracked(chain, *port))).collect()
+        let to = |port| vec![Match::Transport(PortProtocol::Udp), Match::DestinationPort(port)];
+        let Some(port) = self.overlay_port else { return Vec::new() };
+        let guarded = |port| rule(OVERLAY_CHAINS[0], to(port), Action::Jump(FORGING.to_owned()));
+        let untracked = OVERLAY_CHAINS.map(|chain| rule(chain, to(port), Action::Untracked));
+        [TunnelPlace::clear_ports(port).map(guarded), untracked].concat()
+    }
+
+    /// With a datagram to a tunnel's port, of its host or another, a container could put any frame on any network.
+    fn forging_rules(&self) -> Vec<Change> {
+        let locals = self.locals.iter().map(|range| &range.link);
+        let links: BTreeSet<&String> = self.ranges.iter().map(|range| &range.link).chain(locals).collect();
+        links.into_iter().map(|link| rule(FORGING, vec![Match::InLink(link.clone())], Action::Drop)).collect()
     }
 
     /// What the host's filters say of ports that are translated before they are asked. Who came by loopback is the host.
@@ -229,7 +241,7 @@ impl HostRules {
 
     /// Rules that depend on which bridges there are.
     fn range_rules(&self) -> Vec<Change> {
-        let mut changes = Vec::new();
+        let mut changes = self.forging_rules();
         for range in self.ranges.iter().filter(|range| range.subnet.address.is_ipv4()) {
             // Bridges route loopback addresses for the host's own clients; nobody else may use that.
             let matches = vec![Match::InLink(range.link.clone()), Match::Ipv4, Match::DestinationIn(LOOPBACK)];
@@ -288,6 +300,7 @@ fn frame() -> Vec<Change> {
         base(REFUSING_SOME, Hook::Prerouting, -110, false),
         base(OVERLAY_CHAINS[0], Hook::Prerouting, -300, false),
         base(OVERLAY_CHAINS[1], Hook::Output, -300, false),
+        Change::Chain { name: FORGING.to_owned(), hook: None },
         // Not even where another lets loopback addresses in: they are the host's own clients' alone.
         rule("arriving", vec![Match::Ipv4, Match::DestinationIn(LOOPBACK)], Action::Accept),
         // Where their addresses are translated back before they leave a bridge, answers for ::1 go on by loopback.

@@ -52,6 +52,11 @@ impl TunnelPlace {
     pub(in crate::network) fn spare_port(data_path_port: u16) -> u16 {
         data_path_port.saturating_sub(3)
     }
+
+    /// Those at which a host takes frames for its networks from whoever sends them.
+    pub(in crate::network) fn clear_ports(data_path_port: u16) -> [u16; 2] {
+        [data_path_port, Self::spare_port(data_path_port)]
+    }
 }
 
 /// Raises the device, which the tunnel's engine has made.

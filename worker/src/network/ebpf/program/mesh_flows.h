@@ -315,6 +315,8 @@ INLINE int open_outwards(struct __sk_buff *packet, u32 link, const struct tuple 
 		return 0;
 	if (tuple->protocol == TCP && (flags & (SYN | ACK | RST | FIN)) != SYN)
 		return 0;
+	if (tuple->protocol == UDP && (tuple->to_port == face->closed_ports[0] || tuple->to_port == face->closed_ports[1]))
+		return 0;
 	if (is_icmp(tuple->protocol) && flags != ECHO_REQUEST && flags != ECHO_REQUEST6)
 		return 0;
 	struct route route = {};

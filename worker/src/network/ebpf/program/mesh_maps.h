@@ -203,7 +203,9 @@ struct face {
 	/* Whether what they send to the world is led from here, under the host's address: 1 by the lower half of the
 	 * ports for that, 2 by the upper, which another set of these programs on the same links leaves alone. */
 	u32 masquerades;
-	/* The same of IPv6, a prefix. */
+	/* But not datagrams to these, the ports of tunnels. */
+	u16 closed_ports[2];
+	/* Containers' addresses of IPv6, a prefix. */
 	u64 subnet6;
 	u64 mask6;
 };

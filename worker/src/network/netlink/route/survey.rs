@@ -6,7 +6,8 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use netlink_packet_route::address::{AddressAttribute, AddressMessage};
 use netlink_packet_route::link::{
-    BridgePortState, InfoBridgePort, InfoPortData, LinkAttribute, LinkInfo, LinkLayerType, LinkMessage,
+    BridgePortState, InfoBridgePort, InfoData, InfoPortData, InfoVxlan, LinkAttribute, LinkInfo, LinkLayerType,
+    LinkMessage,
 };
 use netlink_packet_route::neighbour::{NeighbourAttribute, NeighbourMessage};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteType};
@@ -24,6 +25,8 @@ pub(in crate::network) struct FoundLink {
     pub(in crate::network) index: u32,
     /// Bytes.
     pub(in crate::network) mtu: u32,
+    /// Of UDP, where it is a VXLAN device.
+    pub(in crate::network) port: Option<u16>,
 }
 
 /// A tunnel entry that is there.
@@ -137,13 +140,19 @@ impl RouteChannel {
     }
 }
 
+fn vxlan_port(info: &LinkInfo) -> Option<u16> {
+    let LinkInfo::Data(InfoData::Vxlan(settings)) = info else { return None };
+    settings.iter().find_map(|setting| if let InfoVxlan::Port(port) = setting { Some(*port) } else { None })
+}
+
 fn found_link(message: &RouteNetlinkMessage) -> Option<FoundLink> {
     let RouteNetlinkMessage::NewLink(message) = message else { return None };
-    let mut found = FoundLink { name: String::new(), index: message.header.index, mtu: 0 };
+    let mut found = FoundLink { name: String::new(), index: message.header.index, mtu: 0, port: None };
     for attribute in &message.attributes {
         match attribute {
             LinkAttribute::IfName(name) => found.name.clone_from(name),
             LinkAttribute::Mtu(mtu) => found.mtu = *mtu,
+            LinkAttribute::LinkInfo(infos) => found.port = infos.iter().find_map(vxlan_port),
             _ => {}
         }
     }
