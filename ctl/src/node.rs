@@ -6,4 +6,4 @@ mod drain;
 mod list;
 mod show;
 
-pub(crate) use command::NodeCommand;
+pub(crate) use command::{NodeCommand, resolve};

@@ -67,6 +67,8 @@ pub(crate) enum FlagError {
     Kind(String),
     #[error("the flags describe a service, and its image is missing")]
     ServiceWithoutImage,
+    #[error("--file holds the whole service: leave out the flags that describe one")]
+    FileAndFlags,
     #[error("--managers {managers} are more than the {nodes} nodes")]
     MoreManagers { managers: u64, nodes: u64 },
     #[error("--kill {kill} leaves none of {nodes} nodes")]

@@ -56,7 +56,11 @@ impl PlanArgs {
     /// The service to look at; `None`: it is about nodes alone.
     async fn spec(&self, client: &Client) -> Result<Option<ServiceSpec>, Error> {
         if let Some(path) = &self.file {
-            return read_spec(path).map(Some);
+            return if self.service.says_something()? {
+                Err(FlagError::FileAndFlags.into())
+            } else {
+                read_spec(path).map(Some)
+            };
         }
         if self.service.has_image() {
             return self.service.resolved(client).await.map(Some);
@@ -70,7 +74,19 @@ impl PlanArgs {
 
 fn read_spec(path: &Path) -> Result<ServiceSpec, Error> {
     let bytes = input::read(path, SPEC_BYTES_MAX)?;
-    decode(&bytes).map_err(|source| Error::Spec { path: path.to_owned(), source: source.into() })
+    spec_of(&bytes).map_err(|source| Error::Spec { path: path.to_owned(), source })
+}
+
+/// A spec by itself, or within what `service inspect` prints.
+fn spec_of(document: &[u8]) -> Result<ServiceSpec, Box<dyn std::error::Error + Send + Sync>> {
+    let whole: Value = serde_json::from_slice(document)
+        .map_err(|error| format!("it is no JSON ({error}); stack files are for `shoal simulate`"))?;
+    let service = match whole.as_array().map(Vec::as_slice) {
+        None => &whole,
+        Some([one]) => one,
+        Some(_) => return Err("one service is expected".into()),
+    };
+    Ok(decode(service.get("Spec").unwrap_or(service).to_string().as_bytes())?)
 }
 
 fn text(told: &Forecast) -> String {
@@ -139,6 +155,14 @@ mod tests {
     use shoal_api::types::TaskForecast;
 
     use super::*;
+
+    #[test]
+    fn a_spec_is_found_within_its_service() {
+        for document in [r#"{"Name":"web"}"#, r#"{"Spec":{"Name":"web"}}"#, r#"[{"Spec":{"Name":"web"}}]"#] {
+            assert_eq!(spec_of(document.as_bytes()).unwrap().name, "web");
+        }
+        assert!(spec_of(b"services:").unwrap_err().to_string().contains("simulate"));
+    }
 
     #[test]
     fn what_changes_stands_in_a_table_for_each_service() {

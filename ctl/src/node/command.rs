@@ -62,7 +62,7 @@ impl NodeCommand {
 }
 
 /// The name to ask for: `self` is the node that answers.
-pub(super) async fn resolve(client: &Client, name: &str) -> Result<String, Error> {
+pub(crate) async fn resolve(client: &Client, name: &str) -> Result<String, Error> {
     if name != "self" {
         return Ok(name.to_owned());
     }

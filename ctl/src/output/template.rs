@@ -63,7 +63,7 @@ impl Template {
 
     /// As `render`, for an object of a known type: a field that the type has not is an error.
     pub(crate) fn render_as<T: DeserializeOwned>(&self, object: &Value) -> Result<String, TemplateError> {
-        evaluate::render(&self.nodes, object, Missing::PassesWhere(typed::has_field::<T>))
+        evaluate::render(&self.nodes, object, Missing::PassesWhere(typed::empty_field::<T>))
     }
 
     /// As `render`, but a field that the value has not is an error that names those it has.

@@ -69,7 +69,12 @@ fn schedule(service: &Service) -> Option<String> {
 
 /// The list of tasks that meet `filters`, and those of the flags, as text.
 pub(crate) async fn listed(client: &Client, flags: &TaskListFlags, filters: &Filters) -> Result<String, Error> {
-    let all = flags.list.filters_with(filters);
+    let mut all = flags.list.filters_with(filters);
+    if let Some(nodes) = all.get_mut("node")
+        && nodes.remove("self").is_some()
+    {
+        nodes.insert(crate::node::resolve(client, "self").await?, true);
+    }
     let tasks: Vec<Task> = client.get("/tasks", "list the tasks").filters(&all).fetch().await?;
     let mut names = if tasks.is_empty() { Names::default() } else { Names::fetch(client).await? };
     if flags.no_resolve {

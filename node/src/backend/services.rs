@@ -74,7 +74,9 @@ impl ServiceBackend for Daemon {
         let control = self.control()?;
         let present = control.service(id).await?.service;
         docker::keep_bindings(&mut spec, &present.spec.endpoint);
-        let mut spec = self.wished_service(spec).await?;
+        // What is gone back from may be what an earlier release took.
+        let mut spec =
+            if query.rollback { docker::service_spec_in_part(spec).0 } else { self.wished_service(spec).await? };
         spec.task.container.pull_credentials = match (&query.registry_auth, query.registry_auth_from) {
             (Some(auth), _) => Some(credentials(auth)),
             (None, RegistryAuthFrom::Spec) => present.spec.task.container.pull_credentials,

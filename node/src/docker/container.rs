@@ -144,7 +144,12 @@ fn bind_options(options: types::BindOptions) -> Result<BindOptions, WordError> {
             return Err(WordError::new(field, other, remedy));
         }
     };
-    Ok(BindOptions { propagation, non_recursive: options.non_recursive, create_source: options.create_mountpoint })
+    Ok(BindOptions {
+        propagation,
+        non_recursive: options.non_recursive,
+        writable_below: options.read_only_non_recursive,
+        create_source: options.create_mountpoint,
+    })
 }
 
 fn volume_options(options: types::VolumeOptions) -> VolumeOptions {
@@ -295,6 +300,7 @@ fn shown_bind_options(options: &BindOptions) -> types::BindOptions {
     types::BindOptions {
         propagation: propagation.to_owned(),
         non_recursive: options.non_recursive,
+        read_only_non_recursive: options.writable_below,
         create_mountpoint: options.create_source,
         ..types::BindOptions::default()
     }

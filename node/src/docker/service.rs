@@ -30,7 +30,7 @@ pub fn service_spec_in_part(spec: types::ServiceSpec) -> (ServiceSpec, Option<Wo
     let mut task = task_spec(spec.task_template, &mut wrong);
     let mode = wrong.take(mode(spec.mode));
     if mode.is_job() && spec.update_config.is_some() {
-        wrong.add(&WordError::new("UpdateConfig", "of a job", "Jobs may not have an update config"));
+        wrong.add(&"Jobs may not have an update config: leave out UpdateConfig");
     }
     if task.networks.is_empty() {
         task.networks = spec.networks.into_iter().map(network_attachment).collect();

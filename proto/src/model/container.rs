@@ -232,6 +232,9 @@ pub struct BindOptions {
     pub propagation: MountPropagation,
     /// Without the mounts below the source.
     pub non_recursive: bool,
+    /// Those stay writable, though the mount is read-only.
+    #[serde(default)]
+    pub writable_below: bool,
     /// Make the source when it is not there.
     pub create_source: bool,
 }

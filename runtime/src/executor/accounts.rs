@@ -82,6 +82,8 @@ fn resolve_in(user: &str, additional: &[String], passwd: &str, group: &str) -> R
     for name in additional {
         groups.push(find_group(name, group)?);
     }
+    // Or a set-group-ID program would leave a group that is denied something: CVE-2022-36109.
+    groups.push(gid);
     groups.sort_unstable();
     groups.dedup();
     if groups.len() > GROUPS_MAX {
@@ -153,14 +155,14 @@ mod tests {
 
     #[test]
     fn users_resolve_as_docker_resolves_them() {
-        assert_eq!(identity(""), Ok((0, 0, vec![1], "/root".into())));
-        assert_eq!(identity("web"), Ok((33, 34, vec![1, 4], "/var/www".into())));
-        assert_eq!(identity("33"), Ok((33, 34, vec![1, 4], "/var/www".into())));
-        assert_eq!(identity("web:log"), Ok((33, 4, vec![], "/var/www".into())));
-        assert_eq!(identity("1234"), Ok((1234, 0, vec![], "/".into())));
-        assert_eq!(identity("1234:5678"), Ok((1234, 5678, vec![], "/".into())));
+        assert_eq!(identity(""), Ok((0, 0, vec![0, 1], "/root".into())));
+        assert_eq!(identity("web"), Ok((33, 34, vec![1, 4, 34], "/var/www".into())));
+        assert_eq!(identity("33"), Ok((33, 34, vec![1, 4, 34], "/var/www".into())));
+        assert_eq!(identity("web:log"), Ok((33, 4, vec![4], "/var/www".into())));
+        assert_eq!(identity("1234"), Ok((1234, 0, vec![0], "/".into())));
+        assert_eq!(identity("1234:5678"), Ok((1234, 5678, vec![5678], "/".into())));
         let more = resolve_in("web:34", &["7".into(), "log".into(), "7".into()], PASSWD, GROUP).unwrap();
-        assert_eq!(more.groups, [4, 7]);
+        assert_eq!(more.groups, [4, 7, 34]);
     }
 
     #[test]

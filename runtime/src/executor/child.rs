@@ -107,11 +107,16 @@ fn become_command(
     standing: Standing,
     (streams, inherited): &(Streams, Inherited),
 ) -> Result<Never, StartFailure> {
-    let Standing { process, identity, terminal, init } = standing;
+    let Standing { mut process, identity, terminal, init } = standing;
     streams.install(terminal, &identity)?;
     umask(Mode::from_raw_mode(UMASK));
     if init {
         init::introduce(&process.args);
+    }
+    if init && identity.uid != 0 {
+        // What an execution would take from it, which the init never comes to.
+        let sets = &mut process.capabilities;
+        (sets.effective, sets.permitted) = (sets.ambient, sets.ambient);
     }
     credentials::limit(&process, inherited)?;
     credentials::assume(&process, &identity)?;

@@ -9,8 +9,8 @@ use rustix::mount::{OpenTreeFlags, open_tree};
 
 use crate::executor::failure::AtStage;
 use crate::failure::{Stage, StartFailure};
-use crate::plan::{PlannedBind, PlannedKind, StartPlan};
-use crate::spec::Propagation;
+use crate::plan::{PlannedKind, StartPlan};
+use crate::spec::{BindMount, Propagation};
 use crate::sys::{self, MountAttributes, Propagate};
 
 /// Detached mounts, ready to be put in place.
@@ -37,7 +37,7 @@ impl Sources {
     }
 }
 
-fn open_bind(bind: &PlannedBind) -> Result<OwnedFd, StartFailure> {
+fn open_bind(bind: &BindMount) -> Result<OwnedFd, StartFailure> {
     let detail = || format!("bind source {}", bind.source.display());
     let mount = clone_tree(&bind.source, bind.recursive).at(Stage::Mount, detail)?;
     let (propagation, recursive) = match bind.propagation {
@@ -52,7 +52,8 @@ fn open_bind(bind: &PlannedBind) -> Result<OwnedFd, StartFailure> {
     sys::set_attributes(&mount, change).at(Stage::Mount, detail)?;
     if bind.read_only {
         // While it is detached: there is no moment in which the container could write.
-        let change = MountAttributes { set: sys::ATTR_RDONLY, recursive: true, ..MountAttributes::default() };
+        let change =
+            MountAttributes { set: sys::ATTR_RDONLY, recursive: !bind.writable_below, ..MountAttributes::default() };
         sys::set_attributes(&mount, change).at(Stage::Mount, detail)?;
     }
     Ok(mount)

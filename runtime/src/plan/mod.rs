@@ -8,6 +8,6 @@ mod start;
 mod sysctl;
 
 pub(crate) use filter::Filters;
-pub(crate) use mounts::{PlannedBind, PlannedKind, PlannedMount, Target};
+pub(crate) use mounts::{PlannedKind, PlannedMount, Target};
 pub(crate) use process::{ExecPlan, ProcessPlan};
 pub(crate) use start::{HostFacts, StartPlan};

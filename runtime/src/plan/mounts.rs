@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
 use crate::plan::start::{absolute, is_below};
-use crate::spec::{BindMount, ContainerSpec, Mount, MountKind, Namespace, Propagation, TmpfsMount};
+use crate::spec::{BindMount, ContainerSpec, Mount, MountKind, Namespace, TmpfsMount};
 use crate::sys;
 
 /// An absolute path in the container without `.`, `..` or double slashes.
@@ -32,7 +32,7 @@ pub(crate) enum PlannedKind {
     /// The container's own cgroup directories, read-only.
     Cgroups,
     Tmpfs(PlannedTmpfs),
-    Bind(PlannedBind),
+    Bind(BindMount),
 }
 
 /// A tmpfs: mount attributes (`sys::ATTR_*`) and the file system's own options.
@@ -40,15 +40,6 @@ pub(crate) enum PlannedKind {
 pub(crate) struct PlannedTmpfs {
     pub(crate) attributes: u64,
     pub(crate) options: Vec<(String, Option<String>)>,
-}
-
-/// A bind.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PlannedBind {
-    pub(crate) source: PathBuf,
-    pub(crate) read_only: bool,
-    pub(crate) recursive: bool,
-    pub(crate) propagation: Propagation,
 }
 
 /// All mounts in the order in which they are made: a parent before what is mounted below it.
@@ -72,14 +63,7 @@ pub(super) fn plan_mounts(spec: &ContainerSpec) -> Result<Vec<PlannedMount>, Fai
 fn standard(spec: &ContainerSpec) -> Vec<PlannedMount> {
     let mount = |target: &str, kind| PlannedMount { target: PathBuf::from(target), kind };
     let host_ipc = spec.namespaces.ipc == Namespace::Host;
-    let shared = |source: &str| {
-        PlannedKind::Bind(PlannedBind {
-            source: PathBuf::from(source),
-            read_only: false,
-            recursive: true,
-            propagation: Propagation::Rprivate,
-        })
-    };
+    let shared = |source: &str| PlannedKind::Bind(BindMount::new(source, false));
     let shm = PlannedKind::Tmpfs(PlannedTmpfs {
         attributes: sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC,
         options: vec![
@@ -104,12 +88,9 @@ fn plan_mount(mount: &Mount) -> Result<PlannedMount, Failure> {
     })?;
     check_proc(&clean)?;
     let kind = match &mount.kind {
-        MountKind::Bind(BindMount { source, read_only, recursive, propagation }) => PlannedKind::Bind(PlannedBind {
-            source: absolute("mounts.source", source)?,
-            read_only: *read_only,
-            recursive: *recursive,
-            propagation: *propagation,
-        }),
+        MountKind::Bind(bind) => {
+            PlannedKind::Bind(BindMount { source: absolute("mounts.source", &bind.source)?, ..bind.clone() })
+        }
         MountKind::Tmpfs(tmpfs) => PlannedKind::Tmpfs(plan_tmpfs(tmpfs)?),
     };
     Ok(PlannedMount { target: clean, kind })

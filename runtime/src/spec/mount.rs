@@ -32,6 +32,9 @@ pub struct BindMount {
     /// The container may only read.
     #[serde(default)]
     pub read_only: bool,
+    /// What is mounted below the source stays as writable as it is.
+    #[serde(default)]
+    pub writable_below: bool,
     /// Take along what is mounted below the source. Docker does unless told otherwise.
     #[serde(default = "yes")]
     pub recursive: bool,
@@ -66,6 +69,19 @@ pub struct TmpfsMount {
     /// Further options in mount(8)'s words: `ro`, `noexec`, `exec`, `suid`, `dev`, `uid=`, `gid=`, `nr_inodes=`, ...
     #[serde(default)]
     pub options: Vec<String>,
+}
+
+impl BindMount {
+    /// With all that is mounted below the source now, and nothing that will be.
+    pub fn new(source: impl Into<PathBuf>, read_only: bool) -> Self {
+        Self {
+            source: source.into(),
+            read_only,
+            writable_below: false,
+            recursive: true,
+            propagation: Propagation::Rprivate,
+        }
+    }
 }
 
 fn yes() -> bool {

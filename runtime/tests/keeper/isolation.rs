@@ -7,14 +7,12 @@ use std::path::Path;
 use shoal_runtime::capability::Capabilities;
 use shoal_runtime::client::KeeperError;
 use shoal_runtime::failure::{Failure, Stage};
-use shoal_runtime::spec::{
-    BindMount, Layers, Mount, MountKind, NetworkNamespace, Propagation, Rlimit, RlimitKind, TmpfsMount,
-};
+use shoal_runtime::spec::{BindMount, Layers, Mount, MountKind, NetworkNamespace, Rlimit, RlimitKind, TmpfsMount};
 
 use crate::house::House;
 
 fn bind(source: &Path, target: &str, read_only: bool) -> Mount {
-    let bind = BindMount { source: source.to_owned(), read_only, recursive: true, propagation: Propagation::Rprivate };
+    let bind = BindMount::new(source, read_only);
     Mount { target: target.into(), kind: MountKind::Bind(bind) }
 }
 
@@ -32,6 +30,18 @@ fn a_container_has_its_own_everything() {
     }
     assert!(house.path("c/upper/made").exists());
     assert!(!house.path("c/merged/made").exists(), "the root is mounted on the host");
+}
+
+#[test]
+fn what_is_below_a_read_only_bind_may_stay_writable() {
+    let house = House::new();
+    for (writable_below, options) in [(false, " /m/shm ro"), (true, " /m/shm rw")] {
+        let mut spec = house.shell(&writable_below.to_string(), "cat /proc/self/mountinfo");
+        let kind = MountKind::Bind(BindMount { writable_below, ..BindMount::new("/dev", true) });
+        spec.mounts.push(Mount { target: "/m".into(), kind });
+        let (_, mounts) = house.output(&spec);
+        assert!(mounts.contains(" /m ro") && mounts.contains(options), "{mounts}");
+    }
 }
 
 #[test]
@@ -58,7 +68,7 @@ fn rights_are_those_of_the_spec() {
         spec.process.user = "web".to_owned();
         spec.process.no_new_privileges = true;
     });
-    assert_eq!((user("Uid"), user("Gid"), user("Groups")), ("33 33 33 33".into(), "34 34 34 34".into(), "4".into()));
+    assert_eq!((user("Uid"), user("Gid"), user("Groups")), ("33 33 33 33".into(), "34 34 34 34".into(), "4 34".into()));
     assert_eq!(
         (user("CapPrm"), user("CapEff"), user("CapBnd")),
         ("0000000000000000".into(), "0000000000000000".into(), "00000000a80425fb".into())

@@ -187,6 +187,9 @@ fn an_init_reaps_and_hands_on() {
     spec.init = true;
     let (code, shown) = house.output(&spec);
     assert!(code == 0 && shown.starts_with("docker-init\n/sbin/docker-init\0--\0/bin/sh\0-c\0cat "), "{code} {shown}");
+    let mut spec = house.shell("plain", "cat /proc/1/status");
+    (spec.init, spec.process.user) = (true, "7:8".to_owned());
+    assert!(house.output(&spec).1.contains("CapPrm:\t0000000000000000"));
     let mut spec = house.shell("killed", "kill -9 $$");
     spec.init = true;
     assert_eq!(house.finish(&spec).code(), 137);

@@ -53,6 +53,7 @@ pub(super) fn file_mounts(folder: &Path, files: &[ContainerFile]) -> Vec<runtime
         kind: runtime::MountKind::Bind(runtime::BindMount {
             source: place(folder, number),
             read_only: true,
+            writable_below: false,
             recursive: false,
             propagation: runtime::Propagation::Rprivate,
         }),

@@ -113,6 +113,7 @@ fn bind(mount: &Mount, source: &str, options: &BindOptions) -> Result<Mounted, C
     let bind = runtime::BindMount {
         source: source.clone(),
         read_only: mount.read_only,
+        writable_below: options.writable_below,
         recursive: !options.non_recursive,
         propagation,
     };
@@ -147,6 +148,7 @@ fn volume(
     let bind = runtime::BindMount {
         source: data.clone(),
         read_only: mount.read_only,
+        writable_below: false,
         recursive: true,
         propagation: runtime::Propagation::Rprivate,
     };

@@ -179,6 +179,7 @@ fn etc_mounts(input: &PlanInput<'_>) -> Vec<runtime::Mount> {
         kind: runtime::MountKind::Bind(runtime::BindMount {
             source: input.folder.mounted.join(name),
             read_only: input.task.spec.container.read_only,
+            writable_below: false,
             recursive: true,
             propagation: runtime::Propagation::Rprivate,
         }),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use shoal_proto::model::{ContainerSpec, HealthCheck, Ulimit};
-use shoal_runtime::capability::Capabilities;
+use shoal_runtime::capability::{Capabilities, CapabilitySet};
 use shoal_runtime::seccomp::SeccompProfile;
 use shoal_runtime::signal::Signal;
 use shoal_runtime::spec::{ProcessSpec, Rlimit, RlimitKind};
@@ -74,9 +74,7 @@ pub(super) fn process(
     let mut process = ProcessSpec::new(args);
     process.env.clone_from(&merged.env);
     if !merged.working_dir.is_empty() {
-        if !merged.working_dir.starts_with('/') {
-            return Err(ContainerError::invalid("working directory", &merged.working_dir, "give an absolute path"));
-        }
+        check_directory(&merged.working_dir)?;
         process.cwd.clone_from(&merged.working_dir);
     }
     process.user.clone_from(&merged.user);
@@ -95,11 +93,26 @@ pub(super) fn process(
 pub fn process_problems(spec: &ContainerSpec) -> Vec<ContainerError> {
     let signal = spec.stop_signal.as_deref().and_then(|signal| parse_signal(signal).err());
     let limits = spec.ulimits.iter().map(|ulimit| rlimit_kind(ulimit).err());
-    [capabilities(spec).err(), signal, seccomp(spec).err()].into_iter().chain(limits).flatten().collect()
+    let directory = spec.dir.as_deref().and_then(|directory| check_directory(directory).err());
+    [capabilities(spec).err(), signal, directory, seccomp(spec).err()].into_iter().chain(limits).flatten().collect()
+}
+
+fn check_directory(directory: &str) -> Result<(), ContainerError> {
+    if directory.starts_with('/') {
+        Ok(())
+    } else {
+        Err(ContainerError::invalid("working directory", directory, "give an absolute path"))
+    }
 }
 
 fn capabilities(spec: &ContainerSpec) -> Result<Capabilities, ContainerError> {
-    Capabilities::adjusted(&spec.capability_add, &spec.capability_drop)
+    let mut dropped = spec.capability_drop.clone();
+    if spec.capability_add.iter().any(|name| name.eq_ignore_ascii_case("ALL")) {
+        // All that this host's root has to give.
+        let had = rustix::thread::capabilities(None).map_or(u64::MAX, |sets| sets.permitted.bits());
+        dropped.extend(CapabilitySet::from_bits(!had).names());
+    }
+    Capabilities::adjusted(&spec.capability_add, &dropped)
         .map_err(|error| ContainerError::invalid("capability", &error.value, "name one as CAP_NET_ADMIN, or ALL"))
 }
 

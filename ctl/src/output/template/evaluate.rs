@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::parse::{Base, Command, Node, Operand, Pipeline, Range};
-use super::typed::HasField;
+use super::typed::{EmptyField, printed};
 use super::{TemplateError, functions, show};
 
 /// What becomes of a field that a value has not.
@@ -12,8 +12,8 @@ pub(super) enum Missing {
     /// It has no value.
     Passes,
     Fails,
-    /// It has no value where the type knows it, and below what is no longer the whole value.
-    PassesWhere(HasField),
+    /// It is empty where the type knows it, and has no value below what is no longer the whole value.
+    PassesWhere(EmptyField),
 }
 
 pub(super) fn render(nodes: &[Node], value: &Value, missing: Missing) -> Result<String, TemplateError> {
@@ -45,7 +45,10 @@ impl Walk<'_> {
         match node {
             Node::Text(text) => self.text.push_str(text),
             Node::Output(pipeline) => {
-                let value = self.pipeline(pipeline, dot)?;
+                let value = match pipeline.0.as_slice() {
+                    [Command::Value(operand)] => self.printed(operand, dot)?,
+                    _ => self.pipeline(pipeline, dot)?,
+                };
                 self.text.push_str(&show::plain(&value));
             }
             Node::Set { variable, value, declares } => {
@@ -117,9 +120,11 @@ impl Walk<'_> {
                 }
                 Command::Value(operand) => self.operand(operand, dot)?,
                 Command::Call { function, arguments } => {
-                    let mut values = Vec::new();
+                    let mut values: Vec<Value> = Vec::new();
                     for argument in arguments {
-                        values.push(self.operand(argument, dot)?);
+                        let wants_number = values.first().and_then(Value::as_str).is_some_and(|it| it.contains("%d"));
+                        let prints = function.starts_with("print") && !wants_number;
+                        values.push(if prints { self.printed(argument, dot) } else { self.operand(argument, dot) }?);
                     }
                     values.extend(flowing);
                     functions::call(function, &values)?
@@ -127,6 +132,14 @@ impl Walk<'_> {
             });
         }
         Ok(flowing.unwrap_or_default())
+    }
+
+    /// An operand that becomes text.
+    fn printed(&mut self, operand: &Operand, dot: &Value) -> Result<Value, TemplateError> {
+        let value = self.operand(operand, dot)?;
+        let is_of_swarm = self.whole.get("Version").is_some_and(Value::is_object);
+        let field = operand.fields.last().filter(|_| is_of_swarm && !operand.fields.iter().any(|it| it == "Labels"));
+        Ok(field.and_then(|field| printed(field, &value)).map_or(value, Value::from))
     }
 
     fn operand(&mut self, operand: &Operand, dot: &Value) -> Result<Value, TemplateError> {
@@ -159,16 +172,12 @@ impl Walk<'_> {
         if let Some(value) = key(map, name).and_then(|key| map.get(key)) {
             return Ok(value.clone());
         }
-        let passes = match self.missing {
-            Missing::Passes => true,
-            Missing::Fails => false,
-            Missing::PassesWhere(has_field) => path.is_none_or(|path| has_field(self.whole, path)),
+        let empty = match (self.missing, path) {
+            (Missing::Fails, _) => None,
+            (Missing::PassesWhere(empty_field), Some(path)) => empty_field(self.whole, path),
+            _ => Some(Value::Null),
         };
-        if passes {
-            return Ok(Value::Null);
-        }
-        let known: Vec<&str> = map.keys().map(String::as_str).collect();
-        Err(no_field(name, &known.join(", ")))
+        empty.ok_or_else(|| no_field(name, &map.keys().map(String::as_str).collect::<Vec<_>>().join(", ")))
     }
 }
 

@@ -1,18 +1,40 @@
-//! Which fields an object's type has. The object itself does not tell: it leaves out those that are empty.
+//! Which fields an object's type has, and how Go prints them. The object itself does not tell: it leaves out those that are
+//! empty, and has times and bytes as JSON does.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use shoal_api::types::decode;
+use shoal_api::types::{Timestamp, decode};
 
 use super::evaluate::key;
+use crate::flags::duration::Nanoseconds;
+use crate::output::human::moment;
 
-/// Tells of a path in an object whether its type has a field there, or a map, which may have any.
-pub(super) type HasField = fn(object: &Value, path: &[String]) -> bool;
+/// Tells of a path in an object what its type has there when nothing is said. `None`: no field, nor a map, which may have any.
+pub(super) type EmptyField = fn(object: &Value, path: &[String]) -> Option<Value>;
 
 /// Tries values there: a field refuses at least one of them, and what is no field is passed over.
-pub(super) fn has_field<T: DeserializeOwned>(object: &Value, path: &[String]) -> bool {
-    let is_refused = |value: Value| decode::<T>(with(object, path, value).to_string().as_bytes()).is_err();
-    [json!(0.5), json!(true)].into_iter().any(is_refused)
+pub(super) fn empty_field<T: DeserializeOwned>(object: &Value, path: &[String]) -> Option<Value> {
+    let takes =
+        |path: &[String], value: &Value| decode::<T>(with(object, path, value.clone()).to_string().as_bytes()).is_ok();
+    let is_there = |path: &[String]| [json!(0.5), json!(true)].iter().any(|value| !takes(path, value));
+    let is_in_map = is_there(&[path.split_last()?.1, &["-".to_owned()]].concat());
+    let zero = [json!(false), json!(0), json!("")].into_iter().find(|zero| !is_in_map && takes(path, zero));
+    is_there(path).then(|| zero.unwrap_or_default())
+}
+
+/// A field of an object of the swarm as Go prints it, where that is not as JSON has it.
+pub(super) fn printed(field: &str, value: &Value) -> Option<String> {
+    match field {
+        "CreatedAt" | "UpdatedAt" | "StartedAt" | "CompletedAt" | "Timestamp" | "LastExecution" => {
+            serde_json::from_value(value.clone()).ok().map(|Timestamp(at)| moment(at))
+        }
+        "Delay" | "Monitor" | "Window" | "StopGracePeriod" | "Interval" | "Timeout" | "StartPeriod"
+        | "StartInterval" => value.as_i64().map(|nanoseconds| Nanoseconds(nanoseconds).to_string()),
+        "Data" => Some(String::from_utf8_lossy(&STANDARD.decode(value.as_str()?).ok()?).into_owned()),
+        _ => None,
+    }
 }
 
 /// The object with a value at a path whose last part it has not.
@@ -34,6 +56,20 @@ mod tests {
 
     use super::super::Template;
     use super::*;
+
+    #[test]
+    fn values_are_printed_as_their_types_are() {
+        let spec = json!({"Data": "aGk=", "TaskTemplate": {"ContainerSpec": {}}, "UpdateConfig": {"Monitor": 5_000_000_000_i64}});
+        let service = json!({"Version": {}, "CreatedAt": "2026-01-02T03:04:05Z", "Spec": spec});
+        for (template, text) in [
+            ("{{.CreatedAt}}", "2026-01-02 03:04:05 +0000 UTC"),
+            ("{{.Spec.UpdateConfig.Monitor}} {{json .Spec.UpdateConfig.Monitor}}", "5s 5000000000"),
+            ("{{.Spec.TaskTemplate.ContainerSpec.ReadOnly}} {{.Spec.UpdateConfig.Delay}}", "false 0s"),
+            (r#"{{printf "%s" .Spec.Data}}"#, "hi"),
+        ] {
+            assert_eq!(Template::parse(template).unwrap().render_as::<Service>(&service).unwrap(), text);
+        }
+    }
 
     #[test]
     fn a_field_that_the_type_has_not_is_refused() {

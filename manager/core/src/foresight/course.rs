@@ -169,6 +169,8 @@ impl Course {
             counts.now = counts.now.saturating_sub(1);
             counts.fewest = counts.fewest.min(counts.now);
         }
+        // Where it is down already, nothing changes that would call for a look.
+        self.dirty.services.extend(self.draft.tables().node_tasks(node).map(|task| task.service));
         let step = Step::Believe { node, state: NodeState::Down, message: "lost" };
         execute(&mut self.draft, &mut self.random, step);
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use shoal_proto::model::{ServiceId, Timestamp};
 
-use crate::limits::{GIVING_WAY, HEAVY_WORK, PLAN_STEPS, PLAN_STEPS_GIVING_WAY, REST_A_WORK, REST_MAX};
+use crate::limits::{GIVING_WAY, HEAVY_WORK, PLAN_STEPS, PLAN_STEPS_GIVING_WAY, REST_A_WORK, REST_MAX, STEP_WORK};
 
 /// The services that had a heavy look lately.
 #[derive(Debug, Default)]
@@ -43,9 +43,9 @@ impl Pace {
         Some(heavy.rested_at.min(heavy.gives_way_until)).filter(|end| now < *end)
     }
 
-    /// How many tasks one look may make or take away.
-    pub(super) fn steps(&self, service: ServiceId, now: Timestamp) -> usize {
+    /// How many tasks one look may make or take away. Less than looking at its `slots` costs would spare nobody much.
+    pub(super) fn steps(&self, service: ServiceId, slots: usize, now: Timestamp) -> usize {
         let gives_way = self.heavy.get(&service).is_some_and(|heavy| now < heavy.gives_way_until);
-        if gives_way { PLAN_STEPS_GIVING_WAY } else { PLAN_STEPS }
+        if gives_way { (slots / STEP_WORK).clamp(PLAN_STEPS_GIVING_WAY, PLAN_STEPS) } else { PLAN_STEPS }
     }
 }

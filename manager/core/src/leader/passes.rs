@@ -71,8 +71,9 @@ impl Field for Ruling<'_> {
             self.set_timer(service, Some(end));
             return Ok(true);
         }
-        let is_whole = look(self, service, self.reign.pace.steps(service, now))?;
-        self.reign.effort += slots_looked_at(self.tables(), service);
+        let slots = slots_looked_at(self.tables(), service);
+        let is_whole = look(self, service, self.reign.pace.steps(service, slots, now))?;
+        self.reign.effort += slots;
         self.reign.pace.looked(service, self.reign.effort - before, now);
         Ok(is_whole)
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::cgroup::Controllers;
-use crate::spec::{BindMount, ContainerId, Mount, MountKind, Namespaces, ProcessSpec, Propagation, TmpfsMount};
+use crate::spec::{BindMount, ContainerId, Mount, MountKind, Namespaces, ProcessSpec, TmpfsMount};
 
 fn host() -> HostFacts {
     let tree = Controllers { mount: "/sys/fs/cgroup/pids".into(), names: vec!["pids".into()] };
@@ -26,8 +26,7 @@ fn spec() -> ContainerSpec {
 }
 
 fn bind(target: &str) -> Mount {
-    let bind =
-        BindMount { source: "/src".into(), read_only: true, recursive: true, propagation: Propagation::Rprivate };
+    let bind = BindMount::new("/src", true);
     Mount { target: target.into(), kind: MountKind::Bind(bind) }
 }
 
@@ -63,8 +62,8 @@ mount /dev/pts: Terminals
 mount /sys: Sysfs
 mount /sys/fs/cgroup: Cgroups
 mount /dev/mqueue: MessageQueues
-mount /data: Bind(PlannedBind { source: "/src", read_only: true, recursive: true, propagation: Rprivate })
-mount /data/deep: Bind(PlannedBind { source: "/src", read_only: true, recursive: true, propagation: Rprivate })
+mount /data: Bind(BindMount { source: "/src", read_only: true, writable_below: false, recursive: true, propagation: Rprivate })
+mount /data/deep: Bind(BindMount { source: "/src", read_only: true, writable_below: false, recursive: true, propagation: Rprivate })
 mount /dev/shm: Tmpfs(PlannedTmpfs { attributes: 6, options: [("mode", Some("755")), ("size", Some("4096")), ("uid", Some("5"))] })
 sysctl net/core/somaxconn = "9"
 read-only /proc/sys
