@@ -15,7 +15,7 @@
  *
  * Frames for tasks of other hosts are wrapped in packets of the network's tunnel here, and `arrive` takes them out again,
  * which spares them the tunnel's own way through the stack of both hosts. What the kernel has received in one piece that
- * were several packets stays with the tunnel: only it can undo that.
+ * were several packets stays with the tunnel where the kernel lets no program undo that.
  *
  * What is not certain goes on to the host's stack as it came, where the rules of the daemon's table do the same more
  * slowly: packets of connections that are not known, fragments, options, ports that no task answers for. The daemon
@@ -172,8 +172,10 @@ SECTION("classifier") int unwrap(struct __sk_buff *packet)
 	struct ipv4 ip;
 	struct ethernet frame;
 	u16 ports[2];
-	if (packet->gso_size || load_bytes(packet, ETHERNET, &ip, sizeof(ip)) ||
-	    load_bytes(packet, AT_INNER, ports, sizeof(ports)) || load_bytes(packet, AT_FRAME, &frame, sizeof(frame)))
+	if (load_bytes(packet, ETHERNET, &ip, sizeof(ip)) || load_bytes(packet, AT_INNER, ports, sizeof(ports)) ||
+	    load_bytes(packet, AT_FRAME, &frame, sizeof(frame)))
+		return NEXT;
+	if (packet->gso_size && !carries_one_piece(packet))
 		return NEXT;
 	/* Congestion on the way is the carried packet's, which the tunnel tells it: RFC 6040. */
 	if (frame.kind != NET16(0x0800) || (ip.service & 3) == 3)
@@ -192,7 +194,8 @@ SECTION("classifier") int unwrap(struct __sk_buff *packet)
 		return NEXT;
 	u32 to = *container;
 	u32 link = tunnel->link;
-	if (change_room(packet, ETHERNET - (int)sizeof(struct wrapping), BEHIND_MACS, 0))
+	if (change_room(packet, ETHERNET - (int)sizeof(struct wrapping), BEHIND_MACS,
+			packet->gso_size ? UNWRAPS_PIECE : 0))
 		return NEXT;
 	if (store_bytes(packet, 0, &frame, sizeof(frame), 0))
 		return DROP;

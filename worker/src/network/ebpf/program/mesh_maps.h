@@ -98,6 +98,8 @@ enum {
 
 /* Of change_room: what is made room for carries a whole frame in UDP in IPv4, and segments stay as long as they are. */
 #define WRAPS_FRAME (1 | 2 | 16 | 64 | (u64)ETHERNET << 56)
+/* The reverse, of several packets in one piece. Kernels that lack BPF_F_ADJ_ROOM_DECAP_L4_UDP refuse it and change nothing. */
+#define UNWRAPS_PIECE (1 | 1024)
 #define SECOND 1000000000ull
 #define TIME_WAIT_UNIT (4 * SECOND)
 /* Spreads numbers evenly over the upper bits: Knuth, The Art of Computer Programming, 6.4. */

@@ -120,3 +120,11 @@ INLINE struct tunnel *tunnel_of(struct __sk_buff *packet, u32 to, u16 to_port)
 	struct tunnel *tunnel = map_lookup(&tunnels, &key);
 	return tunnel && tunnel->host == to && tunnel->port == to_port ? tunnel : 0;
 }
+
+/* Whether several packets of a tunnel that came as one carry one piece of a connection, and not a frame each. */
+INLINE int carries_one_piece(struct __sk_buff *packet)
+{
+	struct ipv4 ip;
+	return !load_bytes(packet, AT_FRAME + ETHERNET, &ip, sizeof(ip)) && ip.protocol == TCP &&
+	       NET16(ip.length) == packet->len - AT_FRAME - ETHERNET;
+}
