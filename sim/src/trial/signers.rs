@@ -28,8 +28,7 @@ impl World<Trial> {
         if self.scene.signers[number].attempt != attempt {
             return;
         }
-        let given_up = self.scene.signers[number].give_up();
-        self.scene.checks.register.note(given_up);
+        self.scene.signers[number].give_up();
         let (now, managers) = (self.queue.now(), self.managers_known());
         let few = self.hosts.iter().take(SHARED_NODES).map(|host| Shared::Node(host.node));
         let objects: Vec<Shared> = few.chain([Shared::Service("shared")]).collect();
@@ -38,6 +37,9 @@ impl World<Trial> {
         let (client, attempt) = (CLIENTS + number, signer.attempt);
         let Some(request) = signer.ask(&objects, now) else { return };
         let to = signer.draw.one_of(&managers).copied().unwrap_or(HostId(0));
+        if let Some((object, write)) = signer.writes() {
+            self.scene.checks.register.begun(object, write);
+        }
         self.note_signer(now, client, || format!("asks {to:?}: {}", crate::text::request(&request)));
         self.queue.plan(ANSWER_TIMEOUT, Event::Client { client, attempt });
         self.ask(Asker::Client { client, attempt }, to, Ask::Control(request));
@@ -51,7 +53,9 @@ impl World<Trial> {
         }
         let heard = signer.hear(outcome, now);
         self.note_signer(now, CLIENTS + number, || format!("hears {heard:?}"));
-        self.scene.checks.register.note(heard);
+        if let Some((object, ending)) = heard {
+            self.scene.checks.signer_heard(object, ending);
+        }
         self.signer_pauses(number);
     }
 

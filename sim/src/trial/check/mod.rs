@@ -26,10 +26,10 @@ use shoal_manager_core::{Output, RequestId};
 use shoal_proto::model::Timestamp;
 
 use crate::network::HostId;
-use crate::trial::client::Promise;
+use crate::trial::client::{Promise, Shared};
 use book::Book;
 use history::History;
-use register::Register;
+use register::{Ending, Register};
 use stalls::Stalls;
 pub(crate) use terms::Head;
 use terms::Terms;
@@ -92,6 +92,12 @@ impl Checks {
     /// Nothing breaks now.
     pub(crate) fn calm(&mut self, now: Timestamp) {
         let found = self.stalls.look(self.history.claims(), now);
+        self.note([found].into_iter());
+    }
+
+    /// A signer was told what came of its question.
+    pub(crate) fn signer_heard(&mut self, object: Shared, ending: Ending) {
+        let found = self.register.ended(object, ending, self.history.claims());
         self.note([found].into_iter());
     }
 

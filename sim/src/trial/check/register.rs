@@ -3,7 +3,7 @@
 //! Each write names the signature whose place it takes, so that the writes which took effect are a chain, from the last
 //! signature back to the first. Every write that was answered must be in it, and every signature that was read. Each of
 //! these must then have a moment between its question and its answer, in the order of the chain. Writes that were not answered
-//! may be in it or not, and those that were refused may not.
+//! may be in it or not, and those that were refused may not. An object is looked at in each step that ends an operation on it.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +29,14 @@ pub(crate) struct Operation {
     pub(crate) deed: Deed,
 }
 
+/// What a client was told of its operation.
+#[derive(Debug)]
+pub(crate) enum Ending {
+    Done(Operation),
+    /// A write that must never take effect.
+    Refused(Operation),
+}
+
 /// A signature that is empty stands for none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Deed {
@@ -37,41 +45,52 @@ pub(crate) enum Deed {
 }
 
 impl Register {
-    /// A client did this.
-    pub(crate) fn note(&mut self, operation: Option<(Shared, Operation)>) {
-        if let Some((object, operation)) = operation {
-            self.objects.entry(object).or_default().push(operation);
-        }
+    /// A write was asked for: from now on it may take effect.
+    pub(crate) fn begun(&mut self, object: Shared, write: Operation) {
+        self.objects.entry(object).or_default().push(write);
     }
 
-    /// Looks at all that was done, now that nothing is under way.
-    pub(crate) fn check(&self, newest: &Claims) -> Result<(), Violation> {
-        self.objects.iter().try_for_each(|(object, operations)| {
-            let labels = match object {
-                Shared::Service(name) => newest.service_named(name).map(|service| &service.spec.labels),
-                Shared::Node(node) => newest.nodes.get(node).map(|node| &node.spec.labels),
-            };
-            let last = labels.map(signature_in).unwrap_or_default();
-            check_object(operations, &last).map_err(|text| Violation {
-                invariant: "clients see one copy of each object",
-                found: format!("{object:?}: {text}"),
-            })
-        })
+    /// A client has heard what came of its question.
+    pub(crate) fn ended(&mut self, object: Shared, ending: Ending, newest: &Claims) -> Result<(), Violation> {
+        let operations = self.objects.entry(object).or_default();
+        let (Ending::Done(operation) | Ending::Refused(operation)) = &ending;
+        operations.retain(|begun| begun.ended.is_some() || begun.deed != operation.deed);
+        if let Ending::Done(operation) = ending {
+            operations.push(operation);
+        }
+        check(object, operations, newest)
     }
+
+    /// Looks at all objects: what nobody waits for may have taken effect since.
+    pub(crate) fn check(&self, newest: &Claims) -> Result<(), Violation> {
+        self.objects.iter().try_for_each(|(object, operations)| check(*object, operations, newest))
+    }
+}
+
+fn check(object: Shared, operations: &[Operation], newest: &Claims) -> Result<(), Violation> {
+    let labels = match object {
+        Shared::Service(name) => newest.service_named(name).map(|service| &service.spec.labels),
+        Shared::Node(node) => newest.nodes.get(&node).map(|node| &node.spec.labels),
+    };
+    check_object(operations, &labels.map(signature_in).unwrap_or_default()).map_err(|text| Violation {
+        invariant: "clients see one copy of each object",
+        found: format!("{object:?}: {text}"),
+    })
 }
 
 /// Whether there is an order of all operations that each of them fits into.
 fn check_object(operations: &[Operation], last: &str) -> Result<(), String> {
     let chain = chain(operations, last)?;
+    let places: BTreeMap<&str, usize> = (1..).zip(&chain).map(|(place, (signature, _))| (*signature, place)).collect();
     let mut reads: BTreeMap<usize, Vec<(&Operation, Version)>> = BTreeMap::new();
     for operation in operations {
         match &operation.deed {
             Deed::Read { signature, version } => {
-                let place = if signature.is_empty() { Some(0) } else { place(&chain, signature).map(|at| at + 1) };
+                let place = if signature.is_empty() { Some(0) } else { places.get(signature.as_str()).copied() };
                 let place = place.ok_or_else(|| format!("{operation:?} shows what never was"))?;
                 reads.entry(place).or_default().push((operation, *version));
             }
-            Deed::Write { signature, .. } if operation.ended.is_some() && place(&chain, signature).is_none() => {
+            Deed::Write { signature, .. } if operation.ended.is_some() && !places.contains_key(signature.as_str()) => {
                 return Err(format!("{operation:?} was answered, and is lost"));
             }
             Deed::Write { .. } => {}
@@ -80,7 +99,7 @@ fn check_object(operations: &[Operation], last: &str) -> Result<(), String> {
     // The earliest moment that the order leaves, and the newest version that was seen in it.
     let (mut moment, mut newest) = (Timestamp::default(), Version::default());
     for place in 0..=chain.len() {
-        if let Some(write) = place.checked_sub(1).map(|write| chain[write]) {
+        if let Some(write) = place.checked_sub(1).map(|write| chain[write].1) {
             moment = fit(write, moment)?;
         }
         let (after, before) = (moment, newest);
@@ -95,8 +114,8 @@ fn check_object(operations: &[Operation], last: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The writes that took effect, the first one first.
-fn chain<'a>(operations: &'a [Operation], last: &str) -> Result<Vec<&'a Operation>, String> {
+/// The writes that took effect with their signatures, the first one first.
+fn chain<'a>(operations: &'a [Operation], last: &'a str) -> Result<Vec<(&'a str, &'a Operation)>, String> {
     let writes = operations.iter().filter_map(|operation| match &operation.deed {
         Deed::Write { signature, over } => Some((signature.as_str(), (operation, over.as_str()))),
         Deed::Read { .. } => None,
@@ -106,15 +125,11 @@ fn chain<'a>(operations: &'a [Operation], last: &str) -> Result<Vec<&'a Operatio
     while !signature.is_empty() {
         let found = writes.remove(signature);
         let (write, over) = found.ok_or_else(|| format!("{signature} stands there, and its write was refused"))?;
-        chain.push(write);
+        chain.push((signature, write));
         signature = over;
     }
     chain.reverse();
     Ok(chain)
-}
-
-fn place(chain: &[&Operation], signature: &str) -> Option<usize> {
-    chain.iter().position(|write| matches!(&write.deed, Deed::Write { signature: of, .. } if of == signature))
 }
 
 /// The earliest moment of an operation that can't be before `after`.

@@ -14,7 +14,7 @@ use shoal_proto::model::{
 use super::workload;
 use crate::draw::Draw;
 use crate::event::{Outcome, Replied};
-use crate::trial::check::register::{Deed, Operation};
+use crate::trial::check::register::{Deed, Ending, Operation};
 
 /// An object that all signers write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,30 +88,34 @@ impl Signer {
         Some(((signature, over), request))
     }
 
-    /// An answer came; what that makes of the question.
-    pub(crate) fn hear(&mut self, outcome: Outcome, now: Timestamp) -> Option<(Shared, Operation)> {
+    /// The write that it waits for.
+    pub(crate) fn writes(&self) -> Option<(Shared, Operation)> {
+        let Question { object, begun, write } = self.asked.as_ref()?;
+        let (signature, over) = write.clone()?;
+        Some((*object, Operation { begun: *begun, ended: None, deed: Deed::Write { signature, over } }))
+    }
+
+    /// An answer came; what that makes of the question. `None`: it tells nothing.
+    pub(crate) fn hear(&mut self, outcome: Outcome, now: Timestamp) -> Option<(Shared, Ending)> {
         let Question { object, begun, write } = self.asked.take()?;
-        let done = |deed| Some((object, Operation { begun, ended: Some(now), deed }));
+        let ended = |deed| Operation { begun, ended: Some(now), deed };
         let Some((signature, over)) = write else {
             let seen = Seen::in_answer(outcome)?;
             let deed = Deed::Read { signature: seen.signature(), version: seen.version() };
             self.seen.insert(object, seen);
-            return done(deed);
+            return Some((object, Ending::Done(ended(deed))));
         };
+        let write = ended(Deed::Write { signature, over });
         match outcome {
-            Ok(_) => done(Deed::Write { signature, over }),
-            Err(error) if error.kind == ControlErrorKind::Unavailable => {
-                Some((object, Operation { begun, ended: None, deed: Deed::Write { signature, over } }))
-            }
-            Err(_) => None,
+            Ok(_) => Some((object, Ending::Done(write))),
+            Err(error) if error.kind == ControlErrorKind::Unavailable => None,
+            Err(_) => Some((object, Ending::Refused(write))),
         }
     }
 
     /// No answer came in time: a write may still take effect.
-    pub(crate) fn give_up(&mut self) -> Option<(Shared, Operation)> {
-        let Question { object, begun, write } = self.asked.take()?;
-        let (signature, over) = write?;
-        Some((object, Operation { begun, ended: None, deed: Deed::Write { signature, over } }))
+    pub(crate) fn give_up(&mut self) {
+        self.asked = None;
     }
 }
 
