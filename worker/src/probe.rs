@@ -187,7 +187,9 @@ impl Actor {
     /// Those that are watched: of others it is not known whether it helps.
     fn detoured(&self) -> BTreeSet<NodeId> {
         let wish = self.wish.borrow();
-        self.detours.taken().filter(|node| wish.hosts.get(node).is_some_and(|host| host.watched)).collect()
+        let taken: BTreeSet<IpAddr> = self.detours.taken().collect();
+        let is_taken = |host: &ProbedHost| host.watched && taken.contains(&host.host);
+        wish.hosts.iter().filter(|(_, host)| is_taken(host)).map(|(node, _)| *node).collect()
     }
 
     fn unsealed(&self) -> BTreeSet<NodeId> {
@@ -208,7 +210,7 @@ impl Actor {
         }
         self.pulse.set_hosts(watched(&hosts).map(|(node, address)| (node, MacAddress::of(address))).collect());
         self.sums.set_hosts(watched(&hosts));
-        self.detours.set_hosts(hosts.keys().copied().collect());
+        self.detours.set_hosts(hosts.values().map(|host| host.host).collect());
         let destination = |host: &ProbedHost| Destination { host: host.host, mac: MacAddress::of(host.address) };
         self.path_mtus.set_hosts(hosts.iter().map(|(node, host)| (*node, destination(host))));
     }
@@ -256,42 +258,49 @@ impl Actor {
         if !self.beats.is_multiple_of(DETOURS_EVERY) || self.sockets.is_none() {
             return;
         }
-        self.pulse.silent().into_iter().for_each(|node| self.detours.doubt(node));
-        for (node, way, frame) in self.detours.round() {
-            self.send_way(node, way, frame);
+        for node in self.pulse.silent() {
+            let host = self.wish.borrow().hosts.get(&node).map(|host| host.host);
+            host.into_iter().for_each(|host| self.detours.doubt(host));
+        }
+        for (host, way, frame) in self.detours.round() {
+            self.send_way(host, way, frame);
         }
         self.work_around().await;
     }
 
-    fn send_way(&self, node: NodeId, way: Way, frame: Frame) {
+    /// By the usual way it goes to each node at that address: it is not known which of them is there.
+    fn send_way(&self, host: IpAddr, way: Way, frame: Frame) {
         let Some(Sockets { spare: Some(socket), .. }) = &self.sockets else { return };
-        let Some(to) = self.wish.borrow().hosts.get(&node).map(|it| (it.host, MacAddress::of(it.address))) else {
-            return;
-        };
-        if let Err(error) = socket.get_ref().send(to, way, &frame.encode()) {
-            tracing::trace!(%node, ?way, %error, "a probe was not sent");
+        let wish = self.wish.borrow();
+        let nodes = wish.hosts.values().filter(|node| node.host == host);
+        for node in nodes.take(if way == Way::Usual { usize::MAX } else { 1 }) {
+            if let Err(error) = socket.get_ref().send((host, MacAddress::of(node.address)), way, &frame.encode()) {
+                tracing::trace!(%host, ?way, %error, "a probe was not sent");
+            }
         }
     }
 
-    /// Strangers are not answered.
+    /// Strangers are not answered, nor is this host, which asks for a node that it was before.
     fn take_way(&mut self, frame: Frame, way: Way, is_sender: impl Fn(&ProbedHost) -> bool) {
-        let sender = self.wish.borrow().hosts.iter().find(|(_, host)| is_sender(host)).map(|(node, _)| *node);
-        let Some(node) = sender else { return };
+        let sender = self.wish.borrow().hosts.values().find(|host| is_sender(host)).map(|host| host.host);
+        let Some(host) = sender else { return };
         if frame.kind == FrameKind::AnswerWay {
-            return self.detours.answered(node, way, &frame);
+            return self.detours.answered(host, way, &frame);
+        }
+        if self.detours.is_own(&frame) {
+            return;
         }
         if way == Way::Spare {
-            self.detours.doubt(node);
+            self.detours.doubt(host);
         }
-        self.send_way(node, way, Frame { kind: FrameKind::AnswerWay, ..frame });
+        self.send_way(host, way, Frame { kind: FrameKind::AnswerWay, ..frame });
     }
 
     /// Has the kernel get round what was found. A card that wrote wrong checksums is not tried again: that would lose packets.
     async fn work_around(&mut self) {
-        let address = |node| self.wish.borrow().hosts.get(&node).map(|host| host.host);
         let wished = Workarounds {
-            detours_to: self.detours.taken().filter_map(address).collect(),
-            detours_from: self.detours.heard().filter_map(address).collect(),
+            detours_to: self.detours.taken().collect(),
+            detours_from: self.detours.heard().collect(),
             sums_itself: self.workarounds.sums_itself || !self.sums.garbled().is_empty(),
         };
         if wished == self.workarounds {

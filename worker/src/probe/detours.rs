@@ -1,12 +1,14 @@
 //! Which hosts are reached by the spare port, because something on the way drops what goes to the tunnel's own.
 //!
 //! A host that is in doubt is asked by the usual port, and while that brings nothing by the spare one too. It answers the way
-//! that it was asked, so both ends find the same. Invariant: only answers that bear this prober's token lead to a detour.
+//! that it was asked, so both ends find the same. Hosts are known by address: one that left and joined again is two nodes, of
+//! which one is silent for good.
+//!
+//! Invariant: only answers that bear this prober's token lead to a detour.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::ops::Bound;
-
-use shoal_proto::model::NodeId;
 
 use super::frame::{Frame, FrameKind};
 use crate::limits::{DETOUR_ANSWERS, DETOUR_HOSTS_A_ROUND, DETOUR_MEMORY};
@@ -17,10 +19,10 @@ use crate::network::Way;
 pub(super) struct Detours {
     token: u64,
     round: u64,
-    hosts: BTreeSet<NodeId>,
-    doubts: BTreeMap<NodeId, Doubt>,
+    hosts: BTreeSet<IpAddr>,
+    doubts: BTreeMap<IpAddr, Doubt>,
     /// The last that was doubted in its turn.
-    turn: Option<NodeId>,
+    turn: Option<IpAddr>,
 }
 
 /// Times are rounds.
@@ -41,18 +43,18 @@ impl Detours {
         Self { token, ..Self::default() }
     }
 
-    pub(super) fn set_hosts(&mut self, hosts: BTreeSet<NodeId>) {
-        self.doubts.retain(|node, _| hosts.contains(node));
+    pub(super) fn set_hosts(&mut self, hosts: BTreeSet<IpAddr>) {
+        self.doubts.retain(|host, _| hosts.contains(host));
         self.hosts = hosts;
     }
 
     /// The host is silent, or has asked by the spare port.
-    pub(super) fn doubt(&mut self, node: NodeId) {
-        self.doubts.entry(node).or_default().lasts_until = self.round + DETOUR_MEMORY;
+    pub(super) fn doubt(&mut self, host: IpAddr) {
+        self.doubts.entry(host).or_default().lasts_until = self.round + DETOUR_MEMORY;
     }
 
     /// The next round: who is to be asked which way, and with what.
-    pub(super) fn round(&mut self) -> Vec<(NodeId, Way, Frame)> {
+    pub(super) fn round(&mut self) -> Vec<(IpAddr, Way, Frame)> {
         if self.taken().next().is_some() {
             self.doubt_in_turn();
         }
@@ -60,12 +62,12 @@ impl Detours {
         let (round, mut questions) = (self.round, Vec::new());
         let frame = Frame { kind: FrameKind::AskWay, token: self.token, sequence: round };
         self.doubts.retain(|_, doubt| round <= doubt.lasts_until);
-        for (node, doubt) in &mut self.doubts {
+        for (host, doubt) in &mut self.doubts {
             if doubt.spared >= DETOUR_ANSWERS && round <= doubt.spared_at + DETOUR_MEMORY {
                 (doubt.taken_at, doubt.lasts_until) = (Some(round), round + DETOUR_MEMORY);
             }
-            questions.push((*node, Way::Usual, frame));
-            questions.extend((doubt.unanswered > 0).then_some((*node, Way::Spare, frame)));
+            questions.push((*host, Way::Usual, frame));
+            questions.extend((doubt.unanswered > 0).then_some((*host, Way::Spare, frame)));
             doubt.unanswered += 1;
         }
         questions
@@ -74,14 +76,19 @@ impl Detours {
     /// What is in the way to one host may be in that to others, of which few are watched for silence.
     fn doubt_in_turn(&mut self) {
         let rest = self.hosts.range((self.turn.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
-        let next: Vec<NodeId> = rest.take(DETOUR_HOSTS_A_ROUND).copied().collect();
+        let next: Vec<IpAddr> = rest.take(DETOUR_HOSTS_A_ROUND).copied().collect();
         self.turn = next.last().copied();
-        next.into_iter().for_each(|node| self.doubt(node));
+        next.into_iter().for_each(|host| self.doubt(host));
+    }
+
+    /// Whether this prober asked it.
+    pub(super) fn is_own(&self, frame: &Frame) -> bool {
+        frame.token == self.token
     }
 
     /// A host's answer has come.
-    pub(super) fn answered(&mut self, node: NodeId, way: Way, frame: &Frame) {
-        let Some(doubt) = self.doubts.get_mut(&node).filter(|_| frame.token == self.token) else { return };
+    pub(super) fn answered(&mut self, host: IpAddr, way: Way, frame: &Frame) {
+        let Some(doubt) = self.doubts.get_mut(&host).filter(|_| frame.token == self.token) else { return };
         match way {
             Way::Usual => (doubt.unanswered, doubt.spared) = (0, 0),
             Way::Spare => (doubt.spared, doubt.spared_at) = (doubt.spared + 1, self.round),
@@ -89,32 +96,30 @@ impl Detours {
     }
 
     /// Hosts to which packets take the spare port.
-    pub(super) fn taken(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn taken(&self) -> impl Iterator<Item = IpAddr> {
         self.taken_within(0)
     }
 
     /// Hosts whose packets may: the other end goes back a little later, perhaps.
-    pub(super) fn heard(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn heard(&self) -> impl Iterator<Item = IpAddr> {
         self.taken_within(DETOUR_MEMORY)
     }
 
-    fn taken_within(&self, rounds: u64) -> impl Iterator<Item = NodeId> {
+    fn taken_within(&self, rounds: u64) -> impl Iterator<Item = IpAddr> {
         let is_taken = move |doubt: &Doubt| doubt.taken_at.is_some_and(|at| self.round <= at + rounds);
-        self.doubts.iter().filter(move |(_, doubt)| is_taken(doubt)).map(|(node, _)| *node)
+        self.doubts.iter().filter(move |(_, doubt)| is_taken(doubt)).map(|(host, _)| *host)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use shoal_proto::model::Id;
-
     use super::*;
 
     /// So many rounds in which these ways answer; how many detours are taken and heard then.
     fn rounds(detours: &mut Detours, count: u64, open: &[Way]) -> (usize, usize) {
         for _ in 0..count {
-            for (node, way, frame) in detours.round().into_iter().filter(|(_, way, _)| open.contains(way)) {
-                detours.answered(node, way, &Frame { token: 7, ..frame });
+            for (host, way, frame) in detours.round().into_iter().filter(|(_, way, _)| open.contains(way)) {
+                detours.answered(host, way, &Frame { token: 7, ..frame });
             }
         }
         (detours.taken().count(), detours.heard().count())
@@ -122,8 +127,8 @@ mod tests {
 
     fn doubting(token: u64) -> Detours {
         let mut detours = Detours::new(token);
-        detours.set_hosts((0..100).map(NodeId::from_random).collect());
-        detours.doubt(NodeId::from_random(5));
+        detours.set_hosts((0..100).map(|last| IpAddr::from([10, 0, 0, last])).collect());
+        detours.doubt(IpAddr::from([10, 0, 0, 5]));
         detours
     }
 

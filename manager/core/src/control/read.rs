@@ -170,11 +170,14 @@ pub(crate) fn status(tables: &Tables, service: &Service) -> ServiceStatus {
     let tasks = || tables.service_tasks(service.id);
     let count = |wanted: &dyn Fn(&Task) -> bool| tasks().filter(|task| wanted(task)).count() as u64;
     let current = |task: &Task| task.job_iteration == service.job_iteration;
+    // What a lost node was last heard to run is nobody's service.
+    let is_lost = |task: &Task| task.node.is_some_and(|node| is_gone(tables, node));
     let desired = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas,
-        ServiceMode::Global => count(&|task| task.desired == TaskState::Running),
-        ServiceMode::ReplicatedJob { max_concurrent, .. } if service.executions().next().is_some() => max_concurrent,
-        ServiceMode::ReplicatedJob { .. } => 0,
+        ServiceMode::Global => count(&|task| task.desired == TaskState::Running && !is_lost(task)),
+        ServiceMode::ReplicatedJob { max_concurrent, .. } => {
+            max_concurrent.saturating_mul(service.executions().count() as u64)
+        }
         ServiceMode::GlobalJob => count(&|task| {
             current(task) && task.desired == TaskState::Complete && task.status.state != TaskState::Complete
         }),
@@ -184,10 +187,7 @@ pub(crate) fn status(tables: &Tables, service: &Service) -> ServiceStatus {
     let done: BTreeSet<Slot> =
         tasks().filter(|_| service.spec.mode.is_job()).filter(is_done).map(|task| Slot::of(task)).collect();
     ServiceStatus {
-        // What a lost node was last heard to run is nobody's service.
-        running: count(&|task| {
-            task.status.present_state() == TaskState::Running && !task.node.is_some_and(|node| is_gone(tables, node))
-        }),
+        running: count(&|task| task.status.present_state() == TaskState::Running && !is_lost(task)),
         desired,
         completed: done.len() as u64,
     }

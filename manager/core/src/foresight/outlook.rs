@@ -19,6 +19,7 @@ use crate::deciders::memory::Memory;
 use crate::deciders::moves::is_paused;
 use crate::explain;
 use crate::limits::FORECAST_TASKS_MAX;
+use crate::schedule::SCHEDULE;
 use crate::store::{Slot, Tables};
 
 /// A change on a course, as far as it was followed.
@@ -124,6 +125,12 @@ fn apply(course: &mut Course, what_if: &WhatIf, members: &MembersView) -> Result
     let mut notes = Vec::new();
     if let Some(spec) = &what_if.spec {
         notes.push(wish(course, spec, members)?);
+        if spec.labels.contains_key(SCHEDULE) {
+            notes
+                .push("it runs on a schedule: its tasks are made when a run is due, and are not shown here".to_owned());
+        } else if spec.mode.is_job() {
+            notes.push("it is a job: its first tasks are shown, and others follow as those end".to_owned());
+        }
     }
     notes.extend(left_behind(course.tables(), what_if)?);
     for reference in &what_if.drain {

@@ -39,3 +39,24 @@ fn a_removed_node_gives_its_tasks_up() {
     swarm.wait_ready(2);
     swarm.wait_running(0, "web", 2, &[]);
 }
+
+/// The nodes that a host was before stay in the list, and are silent at its address.
+#[test]
+fn a_host_that_joins_again_is_reached_as_before() {
+    let swarm = Swarm::new(Client::Shoal, 1, 1);
+    let registry = swarm.start_registry();
+    let image = registry.push_web("web", "1");
+    let token = swarm.order("swarm join-token -q worker");
+    for _ in 0..3 {
+        swarm.ask(1, &["swarm", "leave"]).ok();
+        swarm.ask(1, &["swarm", "join", "--token", &token, &swarm.hosts[0].address()]).ok();
+    }
+    swarm.wait_ready(2);
+    // It waits for five seconds, in which a detour would be taken.
+    swarm.order(&format!("service create --name web --mode global --publish 8080:80 {image}"));
+    swarm.wait_answers(0, 8080, 2);
+    assert_eq!(swarm.order("service ls --format {{.Replicas}}"), "2/2");
+    for host in &swarm.hosts {
+        assert!(!std::fs::read_to_string(host.log()).unwrap().contains("are got round"));
+    }
+}
