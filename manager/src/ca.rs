@@ -63,7 +63,7 @@ pub enum CaError {
     },
     /// A root's name is written in a way that can't be repeated.
     #[error(
-        "repeat the root certificate's name: one of plain attributes, each of them once and in UTF-8 or printable letters, is expected"
+        "use the root certificate's subject: no attribute may be in it twice (as in DC=a,DC=b), and each must be UTF-8 or printable letters; make a root with such a subject"
     )]
     Name,
     /// A time outside of what a certificate can hold.

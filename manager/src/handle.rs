@@ -46,6 +46,8 @@ pub(crate) struct Shared {
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) changes: broadcast::Sender<Arc<ChangeSet>>,
     pub(crate) connector: ManagerConnector,
+    /// Takes certificates that have ended, as members do of each other.
+    pub(crate) returning: ManagerConnector,
     pub(crate) leader: LeaderClient,
     pub(crate) logs: Arc<LogDesk>,
 }
@@ -196,7 +198,7 @@ impl ManagerHandle {
         if view.members.iter().any(is_at) {
             return Ok(());
         }
-        let found = self.0.connector.identify(address).await?;
+        let found = self.0.returning.identify(address).await?;
         let is_found = |member: &&Member| member.node == found.node && !view.reachable.contains(&member.raft_id);
         if let Some(member) = view.members.iter().find(is_found) {
             let present = Member { address: address.to_owned(), ..member.clone() };

@@ -191,6 +191,9 @@ pub const STOP_WAIT_MAX: Duration = Duration::from_secs(60);
 /// Before the first restart of a task whose service names no delay: swarm mode's default.
 pub const RESTART_DELAY: Duration = Duration::from_secs(5);
 
+/// Workers' patience with a task that was asked to end and names no other: swarm mode's default.
+pub const STOP_GRACE: Duration = Duration::from_secs(10);
+
 /// The longest that this delay doubles to: a thousand tasks that never start then cost a few entries a second, and what was
 /// mended outside is noticed within minutes.
 pub const RESTART_DELAY_MAX: Duration = Duration::from_secs(5 * 60);
@@ -258,6 +261,9 @@ pub const HEALTH_DURATION_MIN: Duration = Duration::from_millis(1);
 
 /// The shortest life of a node's certificate, as swarm mode.
 pub const CERTIFICATE_LIFETIME_MIN: Duration = Duration::from_secs(3600);
+
+/// The longest: 114 years, which people ask for when they mean for ever. Times are told up to the year 2262.
+pub const CERTIFICATE_LIFETIME_MAX: Duration = Duration::from_secs(1_000_000 * 3600);
 
 /// Characters of a service's name, as swarm mode: it is part of a host name.
 pub const SERVICE_NAME_LENGTH: usize = 63;

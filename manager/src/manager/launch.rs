@@ -52,6 +52,7 @@ pub(super) fn launch(config: &ManagerConfig, parts: Parts) -> Result<Manager, Ma
         leadership: leads,
         changes: changes.clone(),
         connector: connector.clone(),
+        returning: ManagerConnector::new(&config.tls.returning),
         leader: LeaderClient::new(connector.clone()),
         logs: Arc::default(),
     }));

@@ -377,7 +377,7 @@ impl SwarmNode {
     fn wants_certificate(&self) -> bool {
         let Some(member) = &self.member else { return false };
         let lacks_manager = member.role() == Role::Manager && member.manager.is_none();
-        lacks_manager || member.is_outdated() || self.until_late(member).is_zero()
+        lacks_manager || member.owes_renewal || member.is_outdated() || self.until_late(member).is_zero()
     }
 
     /// How long the present certificate is good enough by this host's clock.

@@ -33,6 +33,10 @@ pub(super) struct Member {
     /// A change of the lock failed: not tried again before that.
     relock_at: Option<Instant>,
     renewed_at: Option<Instant>,
+    /// A renewal was asked for, and failed.
+    pub(super) owes_renewal: bool,
+    /// The consensus has taken this node's manager out: its log is no member's.
+    is_dismissed: bool,
 }
 
 /// What becomes of a manager by itself.
@@ -79,6 +83,8 @@ impl Member {
             authority: Authority::default(),
             relock_at: None,
             renewed_at: None,
+            owes_renewal: false,
+            is_dismissed: false,
         })
     }
 
@@ -107,6 +113,10 @@ impl Member {
     /// Runs the manager.
     pub(super) async fn start_manager(&mut self, start: Start) -> Result<(), SwarmError> {
         let config = self.manager_config()?;
+        // It was promoted again before it heard of its demotion.
+        if matches!(start, Start::Join) && self.is_dismissed {
+            self.forget_log().await;
+        }
         let is_member = Manager::is_member(&config.data_dir).map_err(ManagerError::from)?;
         let manager = match start {
             Start::Bootstrap(init) => Manager::bootstrap(config, *init).await?,
@@ -122,7 +132,7 @@ impl Member {
         if let Err(error) = &beacon {
             tracing::warn!(%error, "hosts that lose their managers will not find this one by themselves");
         }
-        (self.manager, self.beacon) = (Some(manager), beacon.ok());
+        (self.manager, self.beacon, self.is_dismissed) = (Some(manager), beacon.ok(), false);
         Ok(())
     }
 
@@ -159,7 +169,8 @@ impl Member {
         };
         tokio::select! {
             end = manager.ended() => {
-                self.manager = None;
+                (self.manager, self.beacon) = (None, None);
+                self.is_dismissed = matches!(end, ManagerEnd::Demoted);
                 ManagerEvent::Ended(end)
             }
             key = lock => ManagerEvent::Lock(key),
@@ -195,15 +206,22 @@ impl Member {
     /// Ends the manager and forgets its log: this node is a worker now.
     pub(super) async fn retire_manager(&mut self) {
         self.stop_manager().await;
-        let directory = self.raft_directory();
-        if let Err(error) = tokio::fs::remove_dir_all(&directory).await
-            && error.kind() != std::io::ErrorKind::NotFound
+        if self.forget_log().await
+            && let Err(error) = self.vault.forget_keys()
         {
-            tracing::warn!(path = %directory.display(), %error, "the log of the former manager stays");
-            return;
-        }
-        if let Err(error) = self.vault.forget_keys() {
             tracing::warn!(error = &error as &dyn std::error::Error, "the keys of the former manager's log stay");
+        }
+    }
+
+    /// Whether it is gone.
+    async fn forget_log(&self) -> bool {
+        let directory = self.raft_directory();
+        match tokio::fs::remove_dir_all(&directory).await {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                tracing::warn!(path = %directory.display(), %error, "the log of the former manager stays");
+                false
+            }
+            _ => true,
         }
     }
 
@@ -211,6 +229,7 @@ impl Member {
     pub(super) async fn renew(&mut self) -> Result<Role, SwarmError> {
         let present = self.identity.current();
         let mut last = SwarmError::NoRemote;
+        self.owes_renewal = true;
         for remote in self.state.managers.clone() {
             match renew(&remote, &self.tls, &present).await {
                 Ok(enrolled) => {
@@ -218,7 +237,7 @@ impl Member {
                     let role = enrolled.credentials.holder.role;
                     // All TLS settings follow the identity.
                     self.identity.replace(enrolled);
-                    self.renewed_at = Some(Instant::now());
+                    (self.renewed_at, self.owes_renewal) = (Some(Instant::now()), false);
                     return Ok(role);
                 }
                 Err(error) => last = error.into(),

@@ -4,7 +4,7 @@
 //! workers look for the managers where they knew them.
 
 use shoal_manager::{Leadership, ManagerHandle};
-use shoal_proto::model::{NodeId, Role};
+use shoal_proto::model::{Availability, NodeId, Role};
 
 use super::actor::SwarmNode;
 use super::address::{AddressFlags, DEFAULT_PORT, host_addresses};
@@ -67,6 +67,12 @@ fn unchangeable(parameters: &InitParameters) -> Result<(), SwarmError> {
     }
     if !parameters.default_address_pool.is_empty() {
         return refused("--default-addr-pool", parameters.default_address_pool.join(","));
+    }
+    if parameters.availability != Availability::Active {
+        let remedy =
+            "the node stays as it is; leave this flag out, and use 'docker node update --availability' afterwards";
+        let value = format!("{:?}", parameters.availability).to_lowercase();
+        return Err(SwarmError::Parameter { field: "--availability", value, remedy });
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use shoal_proto::model::{ClusterSpec, ControlError, LogWish};
 
 use super::Problems;
-use crate::limits::{CERTIFICATE_LIFETIME_MIN, HEARTBEAT_MIN};
+use crate::limits::{CERTIFICATE_LIFETIME_MAX, CERTIFICATE_LIFETIME_MIN, HEARTBEAT_MIN};
 
 /// Whether these settings may be the swarm's. Zero values mean the defaults.
 pub(crate) fn check_cluster(spec: &ClusterSpec) -> Result<(), ControlError> {
@@ -11,6 +11,10 @@ pub(crate) fn check_cluster(spec: &ClusterSpec) -> Result<(), ControlError> {
     let expiry = spec.ca.node_certificate_expiry;
     problems.add_if(!expiry.is_zero() && expiry < CERTIFICATE_LIFETIME_MIN, || {
         format!("minimum certificate expiry time is 1h0m0s: NodeCertExpiry is {expiry:?}")
+    });
+    problems.add_if(expiry > CERTIFICATE_LIFETIME_MAX, || {
+        let [most, asked] = [CERTIFICATE_LIFETIME_MAX, expiry].map(|time| time.as_secs() / 3600);
+        format!("maximum certificate expiry time is {most}h: NodeCertExpiry is {asked}h")
     });
     let period = spec.heartbeat_period;
     problems.add_if(!period.is_zero() && period < HEARTBEAT_MIN, || {

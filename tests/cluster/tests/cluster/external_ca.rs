@@ -8,7 +8,7 @@ use std::process::{Child, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
 
-use shoal_cluster_tests::{Finished, Lan, Swarm, run, wait_for};
+use shoal_cluster_tests::{Finished, Lan, Swarm, run, wait_for, wait_until_is};
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -81,7 +81,7 @@ fn serve(lan: &Lan, number: usize, folder: &Path) -> Child {
 #[test]
 fn an_external_ca_signs_for_a_swarm() {
     let swarm = Swarm::apart(2);
-    let cfssl = Cfssl::start(&swarm);
+    let mut cfssl = Cfssl::start(&swarm);
     let root = fs::read_to_string(cfssl.root()).unwrap();
     let none = cfssl.flag().replace(":8888", ":1");
     let refused = init(&swarm, &none).refused();
@@ -100,6 +100,17 @@ fn an_external_ca_signs_for_a_swarm() {
     assert!(refused.contains("failed to reach the external CA at https://"), "{refused}");
     swarm.ask(0, &[&back[..], &[&cfssl.flag()]].concat()).ok();
     assert_eq!(swarm.ask(0, &["swarm", "ca"]).ok(), root.trim());
+    a_promotion_waits_for_it(&swarm, &mut cfssl);
+}
+
+fn a_promotion_waits_for_it(swarm: &Swarm, cfssl: &mut Cfssl) {
+    cfssl.child.kill().and_then(|()| cfssl.child.wait()).unwrap();
+    swarm.order("node promote host2");
+    let has_failed = || fs::read_to_string(swarm.hosts[1].log()).unwrap().contains("the certificate was not renewed");
+    wait_until_is("whether a renewal has failed", SOON, &true, has_failed);
+    cfssl.child = serve(&cfssl.lan, cfssl.number, &cfssl.folder);
+    let manages = || swarm.ask(1, &["info", "--format", "{{.Swarm.ControlAvailable}}"]).out.trim() == "true";
+    wait_until_is("whether it manages", SOON, &true, manages);
 }
 
 fn init(swarm: &Swarm, external: &str) -> Finished {

@@ -70,6 +70,10 @@ fn recovered(client: Client, arguments: &[&str], history: u32) {
     });
     swarm.ask(SURVIVOR, &["node", "promote", "host2"]).ok();
     wait_node(&swarm, "host2 Ready Reachable");
+    // The other is promoted before it has heard that it is no manager.
+    swarm.ask(SURVIVOR, &["node", "promote", "host1"]).ok();
+    swarm.hosts[0].up();
+    wait_node(&swarm, "host1 Ready Reachable");
     let last: Vec<String> = [SURVIVOR, WORKER, NEXT].map(|host| containers(&swarm, host)).into();
     for (first, last) in before.iter().zip(&last) {
         assert!(first.split(' ').all(|id| last.contains(id)), "{first} is not in {last}");
