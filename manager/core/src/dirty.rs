@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use shoal_proto::model::{Node, NodeId, Service, ServiceId, Task, TaskState, VolumeId};
 
+use crate::deciders::condition::ended_by_itself;
 use crate::deciders::scheduler::wants_balance;
 use crate::limits::SWEEP_WORK;
 use crate::output::{Change, Difference};
@@ -136,6 +138,12 @@ impl Dirty {
     fn mark_service(&mut self, difference: &Difference<Service>, tables: &Tables) {
         let Some(id) = difference.id(|service| service.id) else { return };
         self.services.insert(id);
+        let is_updated = |service: &Option<Arc<Service>>| service.as_ref().is_some_and(|it| it.is_updated());
+        if is_updated(&difference.before) && !is_updated(&difference.after) {
+            // Its failures were kept beyond the history.
+            let failed = tables.service_tasks(id).filter(|task| ended_by_itself(task));
+            self.slots.extend(failed.map(|task| (id, Slot::of(task))));
+        }
         // A service that is gone may have freed ports.
         self.allocate = true;
         self.place = true;

@@ -8,7 +8,7 @@ use shoal_proto::model::{
 
 use super::allocator::needs_ingress;
 use super::constraint::all_hold;
-use crate::limits::REFUSED_TASKS_MAX;
+use crate::limits::{REFUSED_TASKS_MAX, RESTART_DELAY, STOP_GRACE};
 use crate::store::Tables;
 
 /// Whether the task is wanted: it runs, or will.
@@ -143,6 +143,13 @@ pub(super) fn is_current_by(
     let node = task.node.and_then(|node| tables.node(node));
     if node.is_some_and(|node| all_hold(&wished.placement.constraints, node)) {
         adjusted.placement.clone_from(&wished.placement);
+    }
+    // Who sends back what an inspection showed has said the defaults.
+    if adjusted.restart.delay.is_none() && wished.restart.delay == Some(RESTART_DELAY) {
+        adjusted.restart.delay = wished.restart.delay;
+    }
+    if adjusted.container.stop_grace_period.is_none() && wished.container.stop_grace_period == Some(STOP_GRACE) {
+        adjusted.container.stop_grace_period = wished.container.stop_grace_period;
     }
     adjusted == *wished
 }

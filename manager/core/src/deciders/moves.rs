@@ -154,7 +154,11 @@ fn obstacle(tables: &Tables, task: &Task) -> Option<String> {
     if is_live(next) && next.status.state < TaskState::Assigned && !next.status.error.is_empty() {
         return Some(next.status.error.clone());
     }
-    (!is_live(next) && ended_by_itself(next)).then(|| format!("task {} could not take its place", next.id))
+    // One that is only wanted ready waits out the delay after the failure before it.
+    let tried = tasks.iter().rev().take(if next.desired == TaskState::Ready { 2 } else { 1 });
+    let failed = tried.take_while(|tried| tried.id != task.id).find(|tried| ended_by_itself(tried))?;
+    let why = if failed.status.error.is_empty() { "it ended" } else { &failed.status.error };
+    Some(format!("task {} could not take its place: {why}", failed.id))
 }
 
 /// Whether a node is found for the task, or is looked for.

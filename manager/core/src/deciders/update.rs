@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    FailureAction, Node, NodeId, NodeState, Service, Task, TaskSpec, TaskState, Timestamp, UpdateConfig, UpdateOrder,
-    UpdateState, UpdateStatus,
+    FailureAction, Node, NodeId, NodeState, Service, Task, TaskId, TaskSpec, TaskState, Timestamp, UpdateConfig,
+    UpdateOrder, UpdateState, UpdateStatus,
 };
 
 use super::condition::{
@@ -37,7 +37,7 @@ pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Tim
     if !underway && !may_be_outdated(tables, service) {
         return Plan::default();
     }
-    let config = if rolling_back { &service.spec.rollback } else { &service.spec.update };
+    let config = config(service, rolling_back);
     let slots = tables.service_slots(service.id).filter_map(|of_slot| SlotView::of(tables, service, of_slot));
     let slots = slots.collect();
     let mut update = Update { tables, service, config, lagging, now, slots, started: Timestamp::default() };
@@ -64,6 +64,27 @@ pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Tim
         update.note_obstacle(&mut plan);
     }
     plan
+}
+
+/// The task by which a slot has failed the update that is under way: it must not be forgotten while failures are counted.
+pub(super) fn first_failure(service: &Service, tasks: &[&Arc<Task>]) -> Option<TaskId> {
+    let status = service.update_status.as_ref().filter(|_| service.is_updated())?;
+    let config = config(service, status.state == UpdateState::RollbackStarted);
+    let has_failed = |task: &&&Arc<Task>| is_made_since(service, status.started_at, task) && is_failure(config, task);
+    tasks.iter().find(has_failed).map(|task| task.id)
+}
+
+fn config(service: &Service, rolling_back: bool) -> &UpdateConfig {
+    if rolling_back { &service.spec.rollback } else { &service.spec.update }
+}
+
+fn is_made_since(service: &Service, started: Timestamp, task: &Task) -> bool {
+    task.meta.created_at >= started && task.spec_version == service.spec_version
+}
+
+/// Whether a task of an update ended within the monitored time, or without ever running.
+fn is_failure(config: &UpdateConfig, task: &Task) -> bool {
+    ended_by_itself(task) && task.status.ran_from.is_none_or(|from| task.status.timestamp.since(from) < config.monitor)
 }
 
 /// Whether a task may be of another spec than the present one. Sooner answered than by a look at each slot.
@@ -140,9 +161,7 @@ impl<'a> SlotView<'a> {
 
     /// Tasks that this update made there.
     fn made<'b>(&'b self, update: &'b Update<'_>) -> impl Iterator<Item = &'b Arc<Task>> {
-        let version = update.service.spec_version;
-        let mine = move |task: &&&Arc<Task>| task.meta.created_at >= update.started && task.spec_version == version;
-        self.tasks.iter().filter(mine).copied()
+        self.tasks.iter().filter(|task| is_made_since(update.service, update.started, task)).copied()
     }
 
     /// When one of them first ran, or ended by itself. One that was told to stop before, as when its node was drained, is made up
@@ -196,14 +215,15 @@ impl Update<'_> {
         let under_way = self.slots.iter().filter(|slot| slot.is_under_way(self)).count();
         let places = match usize::try_from(self.config.parallelism) {
             Ok(0) | Err(_) => usize::MAX,
-            Ok(places) => places.saturating_sub(under_way),
+            Ok(places) => places.saturating_add(self.surplus()).saturating_sub(under_way),
         };
         let mut waiting: Vec<_> = self.slots.iter().filter(|slot| slot.is_untouched()).collect();
         // What does not run loses nothing.
         let runs = |slot: &&SlotView<'_>| slot.old.iter().any(|task| task.status.present_state() == TaskState::Running);
         waiting.sort_by_key(runs);
-        // Until its turn comes one old task serves there; others are of updates that this one overtook.
-        for slot in self.slots.iter().filter(|slot| slot.current.is_empty()) {
+        // Until a new one runs one old task serves there; others are of updates that this one overtook, or of a host that is back.
+        let serves_on = |slot: &&SlotView<'_>| slot.current.is_empty() || self.waits(slot);
+        for slot in self.slots.iter().filter(serves_on) {
             let kept = slot.serving().map(|task| task.id);
             for old in slot.old.iter().filter(|old| Some(old.id) != kept) {
                 plan.push(Step::Desire { task: old.id, state: TaskState::Shutdown });
@@ -222,6 +242,28 @@ impl Update<'_> {
         }
     }
 
+    /// How many new tasks find no node only because the service has more replicas than there is room for, as it had before.
+    /// They keep no others from their turn.
+    fn surplus(&self) -> usize {
+        let wished = &self.service.spec.task;
+        let makes_room = |old: &&Arc<Task>| {
+            let needs_as_much = (&old.spec.placement, &old.spec.resources) == (&wished.placement, &wished.resources);
+            old.status.state == TaskState::Running && needs_as_much
+        };
+        let is_refused =
+            |slot: &&SlotView<'_>| slot.is_under_way(self) && slot.current.iter().any(|it| fits_nowhere(it));
+        let had_no_node = |slot: &&SlotView<'_>| {
+            let before = slot.tasks.iter().rfind(|task| !is_made_since(self.service, self.started, task));
+            before.is_some_and(|task| task.node.is_none())
+        };
+        match self.slots.iter().filter(is_refused).count() {
+            refused @ 1.. if self.slots.iter().flat_map(|slot| &slot.old).any(makes_room) => {
+                refused.min(self.slots.iter().filter(had_no_node).count())
+            }
+            _ => 0,
+        }
+    }
+
     /// Until when each canary keeps its place; there are none once a new task has outlasted the monitored time. One that
     /// failed makes room for the next. A rollback goes to what has run before, and does not wait.
     fn canaries(&self) -> Vec<Timestamp> {
@@ -234,8 +276,9 @@ impl Update<'_> {
         if goes_back || is_proven || self.config.failure_action == FailureAction::Continue {
             return Vec::new();
         }
-        let is_watched =
-            |slot: &&SlotView<'_>| !slot.is_under_way(self) && !slot.made(self).any(|task| self.is_failure(task));
+        let is_watched = |slot: &&SlotView<'_>| {
+            !slot.is_under_way(self) && !slot.made(self).any(|task| is_failure(self.config, task))
+        };
         self.slots.iter().filter(is_watched).filter_map(end).collect()
     }
 
@@ -258,7 +301,7 @@ impl Update<'_> {
     /// them stop first against the order.
     fn finish(&self, slot: &SlotView<'_>, plan: &mut Plan) -> Option<String> {
         let new = slot.current.last()?;
-        let waits = !slot.is_served() && self.config.order == UpdateOrder::StartFirst;
+        let waits = self.waits(slot);
         let exclusion = if waits { self.exclusion(slot, new) } else { None };
         if !waits || exclusion.is_some() {
             for old in &slot.old {
@@ -273,10 +316,14 @@ impl Update<'_> {
         exclusion
     }
 
+    /// Whether an old task goes on there until a new one runs.
+    fn waits(&self, slot: &SlotView<'_>) -> bool {
+        !slot.is_served() && self.config.order == UpdateOrder::StartFirst
+    }
+
     /// What an old task of the slot keeps from a new one that fits nowhere else.
     fn exclusion(&self, slot: &SlotView<'_>, new: &Task) -> Option<String> {
-        let fits_nowhere = new.status.state == TaskState::Pending && !new.status.error.is_empty();
-        slot.old.iter().filter(|_| fits_nowhere).find_map(|old| exclusion(self.tables, new, old))
+        slot.old.iter().filter(|_| fits_nowhere(new)).find_map(|old| exclusion(self.tables, new, old))
     }
 
     /// Says in the update's status why old tasks stop first although new ones should start first.
@@ -305,7 +352,7 @@ impl Update<'_> {
             return None;
         }
         let failed: Vec<_> =
-            self.slots.iter().filter_map(|slot| slot.made(self).find(|task| self.is_failure(task))).collect();
+            self.slots.iter().filter_map(|slot| slot.made(self).find(|task| is_failure(self.config, task))).collect();
         let touched = |slot: &&SlotView<'_>| slot.is_dirty() || slot.made(self).next().is_some();
         let total = self.slots.iter().filter(touched).count().max(1);
         #[expect(clippy::cast_precision_loss, reason = "a share of far fewer than 2^23 slots")]
@@ -331,14 +378,6 @@ impl Update<'_> {
             }
         }
         Some(plan)
-    }
-
-    /// Whether a task of this update ended within the monitored time, or without ever running.
-    fn is_failure(&self, task: &Task) -> bool {
-        if !ended_by_itself(task) {
-            return false;
-        }
-        task.status.ran_from.is_none_or(|from| task.status.timestamp.since(from) < self.config.monitor)
     }
 
     /// Nothing is left to do: watched a little longer, and shown by every host, the update is done.
@@ -412,6 +451,10 @@ impl Update<'_> {
         let abandoned_image = known.map(|status| status.abandoned_image.clone()).unwrap_or_default();
         UpdateStatus { stopped_first, abandoned_image, ..UpdateStatus::new(state, message, started_at) }
     }
+}
+
+fn fits_nowhere(task: &Task) -> bool {
+    task.status.state == TaskState::Pending && !task.status.error.is_empty()
 }
 
 const ROLLED_BACK: &str = "update rolled back";

@@ -274,7 +274,14 @@ impl<'a> View<'a> {
             self.slots().filter(|tasks| self.is_under_way(tasks, started, config.delay)).flatten().map(brief).collect();
         let slots = self.slots().filter(|tasks| self.is_under_way(tasks, started, config.delay)).count() as u64;
         let found = || format!("{slots} of {} since {started:?}: {}", config.parallelism, under_way.join(", "));
-        (slots > config.parallelism).then(|| ("an update takes up so many slots at once", found()))
+        // Replicas that had no node before may wait for one besides.
+        let had_no_node = |tasks: &Vec<&Arc<Task>>| {
+            let is_new =
+                |task: &Task| task.meta.created_at >= started && task.spec_version == self.service.spec_version;
+            tasks.iter().rfind(|task| !is_new(task)).is_some_and(|task| task.node.is_none())
+        };
+        let surplus = self.slots().filter(had_no_node).count() as u64;
+        (slots > config.parallelism + surplus).then(|| ("an update takes up so many slots at once", found()))
     }
 
     /// Whether an update took the task's place. What follows one that ended, or lost its node, is no affair of the update's, and
