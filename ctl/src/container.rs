@@ -4,7 +4,6 @@ mod command;
 mod exec;
 mod list;
 mod logs;
-mod terminal;
 
 pub(crate) use command::ContainerCommand;
 pub(crate) use exec::ExecArgs;

@@ -1,9 +1,22 @@
-//! Files that arguments name, where `-` is the standard input.
+//! Files that arguments name, where `-` is the standard input; and keys that people type.
 
-use std::io::Read;
+use std::io::{IsTerminal, Read};
 use std::path::Path;
 
 use crate::error::Error;
+use crate::output::console::note;
+use crate::terminal::TerminalMode;
+
+/// A line of the standard input. A terminal shows the question, and not what is typed.
+pub(crate) fn read_hidden(question: &str) -> Result<String, Error> {
+    let hidden = std::io::stdin().is_terminal().then(TerminalMode::hidden).transpose()?;
+    if hidden.is_some() {
+        note(question);
+    }
+    let mut line = String::new();
+    std::io::stdin().read_line(&mut line).map_err(|source| Error::Input { source })?;
+    Ok(line)
+}
 
 /// Reads a file of at most `limit` bytes; what is behind them is left out.
 pub(crate) fn read(path: &Path, limit: u64) -> Result<Vec<u8>, Error> {

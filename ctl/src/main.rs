@@ -22,6 +22,7 @@ mod simulate;
 mod stack;
 mod swarm;
 mod system;
+mod terminal;
 mod transport;
 mod usage;
 mod volume;

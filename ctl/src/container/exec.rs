@@ -13,11 +13,11 @@ use shoal_api::types::{ExecCreateRequest, ExecInspect, ExecStartRequest, IdRespo
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::terminal::{RawTerminal, size, stdin_is_terminal};
 use crate::error::{EXEC, EXIT_DONE, Error};
 use crate::flags::FlagError;
 use crate::flags::pair::{environment, variable};
 use crate::output::console::{print_bytes, print_error_bytes};
+use crate::terminal::{TerminalMode, size, stdin_is_terminal};
 use crate::transport::Client;
 use crate::transport::stdin::stdin;
 use crate::transport::stream::{Channel, Frames};
@@ -99,7 +99,7 @@ fn spec(args: &ExecArgs) -> Result<ExecCreateRequest, Error> {
 
 /// Joins our streams to the connection until the output ends.
 async fn attach(args: &ExecArgs, client: &Client, id: &str, connection: TokioIo<Upgraded>) -> Result<(), Error> {
-    let _raw = if args.tty && args.interactive { Some(RawTerminal::enter()?) } else { None };
+    let _raw = if args.tty && args.interactive { Some(TerminalMode::raw()?) } else { None };
     let (output, input) = split(connection);
     let send = async { if args.interactive { send_input(input).await } else { Ok(()) } };
     let resize = async { if args.tty { follow_size(client, id).await } else { Ok(()) } };

@@ -6,7 +6,7 @@ use shoal_api::types::{Node, NodeState, Task, TaskState};
 use tokio::time::{Instant, sleep};
 
 use crate::error::Error;
-use crate::limits::{POLL_INTERVAL, STABLE_FOR, TROUBLE_MAX};
+use crate::limits::{FAILURES_MAX, POLL_INTERVAL, STABLE_FOR, TROUBLE_MAX};
 use crate::output::console::note;
 use crate::service::passes;
 use crate::transport::{Client, Filters};
@@ -79,8 +79,8 @@ async fn look(client: &Client, id: &str) -> Result<Look, Error> {
 }
 
 impl Look {
-    /// Does every task that is left belong to a service that finds no node for others? Not all of them are looked for at
-    /// once.
+    /// Does every task that is left belong to a service that finds no node for others, or whose others fail? Not all of
+    /// them are looked for at once.
     fn is_stuck(&self) -> bool {
         let finds_none = |task: &Task| task.status.state < TaskState::Assigned && !task.status.err.is_empty();
         let is_coming = |task: &Task| (TaskState::Assigned..TaskState::Running).contains(&task.status.state);
@@ -88,8 +88,24 @@ impl Look {
             let is_wanted =
                 |other: &&Task| other.service_id == task.service_id && other.desired_state <= TaskState::Running;
             let others = || self.all.iter().filter(is_wanted);
-            task.desired_state <= TaskState::Running && others().any(finds_none) && !others().any(is_coming)
+            let fails = |left: &Task| left.service_id == task.service_id && self.successors_fail(left);
+            let is_held = self.left.iter().any(fails) || (others().any(finds_none) && !others().any(is_coming));
+            task.desired_state <= TaskState::Running && is_held
         })
+    }
+
+    /// Have the tasks that were to take its place ended again and again, or for good?
+    fn successors_fail(&self, task: &Task) -> bool {
+        let follows = |other: &&Task| {
+            (&other.service_id, other.slot) == (&task.service_id, task.slot) && other.created_at > task.created_at
+        };
+        let later = || self.all.iter().filter(follows).filter(|_| task.slot != 0);
+        let has_ended =
+            |task: &&Task| matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected);
+        // One that waits for its delay is only wanted ready.
+        let is_tried = |task: &Task| task.desired_state == TaskState::Running && !has_ended(&task);
+        let is_over = !later().any(|task| task.desired_state <= TaskState::Running);
+        !later().any(is_tried) && later().filter(has_ended).count() >= if is_over { 1 } else { FAILURES_MAX }
     }
 }
 
@@ -117,5 +133,15 @@ mod tests {
         assert!(!look(&[&first, &other], &[&first, &other, &waits]).is_stuck(), "another service moves yet");
         let placed = task("d", 1, TaskState::Preparing, "");
         assert!(!look(&[&first], &[&first, &waits, &placed]).is_stuck());
+        let later = |state, desired_state| Task {
+            desired_state,
+            created_at: "2026-01-01T00:00:00Z".parse().unwrap(),
+            ..task("e", 1, state, "")
+        };
+        let (failed, next) =
+            (later(TaskState::Rejected, TaskState::Shutdown), later(TaskState::Ready, TaskState::Ready));
+        assert!(!look(&[&first], &[&first, &failed, &next]).is_stuck(), "once is bad luck");
+        assert!(look(&[&first], &[&first, &failed, &failed, &failed, &next]).is_stuck());
+        assert!(look(&[&first], &[&first, &failed]).is_stuck(), "nothing follows");
     }
 }

@@ -49,6 +49,10 @@ pub(crate) enum Verdict {
     Failed {
         reason: String,
     },
+    /// A global job has ended, but on some nodes it was stopped before its end.
+    CutShort {
+        reason: String,
+    },
 }
 
 /// Follows one service from look to look.
@@ -118,6 +122,9 @@ impl Progress {
         // Only the tasks tell of a job: it has nothing that would be rolled out or back step by step.
         if has_all && job.is_some() {
             return (lines, Verdict::JobComplete);
+        }
+        if let Some(reason) = cut_short(look, &survey) {
+            return (lines, Verdict::CutShort { reason });
         }
         let converged = has_all && state != Some(UpdateState::RollbackStarted);
         let settled = matches!(state, Some(UpdateState::Completed | UpdateState::RollbackCompleted));
@@ -192,6 +199,24 @@ impl std::fmt::Display for Place {
             Self::Node(node) => write!(out, "the task on node {}", short_id(node)),
         }
     }
+}
+
+/// Where a global job's tasks were stopped, once the others are done: none follows them.
+fn cut_short(look: &Look, survey: &Survey<'_>) -> Option<String> {
+    look.service.spec.mode.global_job.as_ref()?;
+    let is_stopped = |task: &Task| {
+        task.desired_state >= TaskState::Shutdown
+            && !matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+    };
+    let stopped: Vec<&str> =
+        survey.places.values().filter(|task| is_stopped(task)).map(|task| short_id(&task.node_id)).collect();
+    let (done, wanted) = (survey.done, survey.places.len());
+    (!stopped.is_empty() && done + stopped.len() == wanted).then(|| {
+        format!(
+            "{done} out of {wanted} complete: it was cut short where a node was drained or lost: {}",
+            stopped.join(", ")
+        )
+    })
 }
 
 /// Desired and actual state of a task, and its error.
@@ -307,10 +332,12 @@ fn survey(look: &Look) -> Survey<'_> {
     Survey { places, done, wanted: wanted.map(|wanted| usize::try_from(wanted).unwrap_or(usize::MAX)) }
 }
 
-/// Does a task say anything about the present state? Not one on a node that is down, nor one of an earlier run.
+/// Does a task say anything about the present state? Not one of an earlier run, nor one on a node that is down, unless no
+/// other does its part of a job.
 fn counts(look: &Look, task: &Task, job: bool) -> bool {
     let known = |state: TaskState| state <= TaskState::Rejected;
-    let active = task.node_id.is_empty() || look.nodes.contains(&task.node_id);
+    let is_last = job && (is_by_node(&look.service.spec.mode) || task.status.state == TaskState::Complete);
+    let active = is_last || task.node_id.is_empty() || look.nodes.contains(&task.node_id);
     let iteration = look.service.job_status.as_ref().map(|status| status.job_iteration);
     known(task.desired_state) && known(task.status.state) && active && (!job || task.job_iteration == iteration)
 }

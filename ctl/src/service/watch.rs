@@ -76,7 +76,10 @@ impl<'a> Watch<'a> {
             match look {
                 Ok(look) => {
                     self.heard = Instant::now();
-                    if self.take(&look)? || self.has_ended(&look).await? {
+                    let taken = self.take(&look);
+                    // What has failed often may have done so for the last time.
+                    let may_end = matches!(taken, Ok(false) | Err(Error::NotConverged { .. }));
+                    if (may_end && self.has_ended(&look).await?) || taken? {
                         return Ok(());
                     }
                 }
@@ -108,6 +111,10 @@ impl<'a> Watch<'a> {
             Verdict::Paused { operation, message } => Err(Error::Paused { service: service(), operation, message }),
             Verdict::RolledBack { message } => Err(Error::RolledBack { service: service(), message }),
             Verdict::Failed { reason } => Err(Error::NotConverged { service: service(), reason }),
+            Verdict::CutShort { reason } => {
+                let remedy = format!("`shoal service update --force {}` runs it again on all nodes", self.service);
+                Err(Error::Ended { service: service(), reason, remedy })
+            }
         }
     }
 

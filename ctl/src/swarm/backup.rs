@@ -4,7 +4,7 @@
 //! host could read.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -19,6 +19,7 @@ use shoal_api::types::{BackupRequest, BackupSummary};
 use tokio_util::io::ReaderStream;
 
 use crate::error::Error;
+use crate::input::read_hidden;
 use crate::output::console::{note, print_bytes, print_line};
 use crate::output::human::size;
 use crate::transport::Client;
@@ -96,8 +97,8 @@ pub(crate) async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Er
         return print_line("The file is sound. Nothing was changed.");
     }
     print_line(&format!(
-        "Swarm restored: current node ({}) is now its only manager. Services are placed again; nodes of before are down\n\
-         until they leave and join it.",
+        "Swarm restored: current node ({}) is now its only manager. Services are placed again. Nodes of before come back\n\
+         by themselves if this is the address of a manager of theirs; else they leave and join it.",
         summary.node_id
     ))
 }
@@ -127,14 +128,7 @@ fn passphrase(unencrypted: bool, file: Option<&Path>) -> Result<String, Error> {
     }
     let text = match file {
         Some(path) => fs::read_to_string(path).map_err(|source| Error::ReadFile { path: path.to_owned(), source })?,
-        None => {
-            if io::stdin().is_terminal() {
-                note("Passphrase:");
-            }
-            let mut line = String::new();
-            io::stdin().lock().read_line(&mut line).map_err(|source| Error::Input { source })?;
-            line
-        }
+        None => read_hidden("Passphrase:")?,
     };
     let line = text.lines().next().unwrap_or_default();
     if line.is_empty() { Err(Error::NoPassphrase) } else { Ok(line.to_owned()) }
@@ -147,6 +141,11 @@ enum Output {
         file: File,
         path: PathBuf,
     },
+    /// A pipe or a device, which stays what it is.
+    Stream {
+        file: File,
+        path: PathBuf,
+    },
     Stdout,
 }
 
@@ -155,15 +154,19 @@ impl Output {
         if path == Path::new("-") {
             return Ok(Self::Stdout);
         }
-        match private(&beside(&path)) {
-            Ok(file) => Ok(Self::File { file, path }),
-            Err(source) => Err(Error::WriteFile { path, source }),
-        }
+        let opened = if fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
+            OpenOptions::new().write(true).open(&path).map(|file| Self::Stream { file, path: path.clone() })
+        } else {
+            // A link stays, and leads to the new file.
+            let path = fs::canonicalize(&path).unwrap_or_else(|_| path.clone());
+            private(&beside(&path)).map(|file| Self::File { file, path })
+        };
+        opened.map_err(|source| Error::WriteFile { path, source })
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
         match self {
-            Self::File { file, path } => {
+            Self::File { file, path } | Self::Stream { file, path } => {
                 file.write_all(bytes).map_err(|source| Error::WriteFile { path: path.clone(), source })
             }
             Self::Stdout => print_bytes(bytes),
@@ -220,3 +223,26 @@ impl Progress {
 
 const BACKUP: &str = "back up the swarm";
 const RESTORE: &str = "restore the swarm";
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn links_and_devices_stay_what_they_are() {
+        let folder = tempfile::tempdir().unwrap();
+        let [file, to_file, to_device] = ["file", "link", "null"].map(|name| folder.path().join(name));
+        fs::write(&file, "old").unwrap();
+        for (target, link) in [(file.as_path(), &to_file), (Path::new("/dev/null"), &to_device)] {
+            symlink(target, link).unwrap();
+            let mut output = Output::open(link.clone()).unwrap();
+            assert_eq!(matches!(output, Output::Stream { .. }), *link == to_device);
+            output.write(b"new").unwrap();
+            output.finish("3B").unwrap();
+            assert!(link.is_symlink());
+        }
+        assert_eq!(fs::read(&file).unwrap(), b"new");
+    }
+}

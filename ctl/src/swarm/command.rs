@@ -1,7 +1,5 @@
 //! The subcommands of `shoal swarm`.
 
-use std::io::IsTerminal;
-
 use clap::{Args, Subcommand};
 use shoal_api::types::{LocalNodeState, Swarm, SystemInfo, UnlockRequest};
 
@@ -12,7 +10,8 @@ use super::recover::{RecoverArgs, recover};
 use super::settings::{Rotation, UpdateArgs, send, update};
 use super::tokens::{JoinTokenArgs, join_token};
 use crate::error::{EXIT_DONE, Error};
-use crate::output::console::{note, print, print_line};
+use crate::input::read_hidden;
+use crate::output::console::{print, print_line};
 use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
@@ -98,11 +97,7 @@ async fn unlock(client: &Client) -> Result<(), Error> {
         LocalNodeState::Inactive => return Err(Error::NoSwarm),
         _ => return Err(Error::NotLocked),
     }
-    if std::io::stdin().is_terminal() {
-        note("Please enter unlock key:");
-    }
-    let mut key = String::new();
-    std::io::stdin().read_line(&mut key).map_err(|source| Error::Input { source })?;
+    let key = read_hidden("Please enter unlock key:")?;
     let body = UnlockRequest { unlock_key: key.trim().to_owned() };
     client.post("/swarm/unlock", "unlock the swarm").json(&body).done().await
 }

@@ -215,3 +215,19 @@ fn many_tasks_show_only_their_sum() {
     let (lines, _) = Progress::new(Goal::Forward).observe(seconds(0), &look(service(21), Vec::new()));
     assert_eq!(shown(&lines), "overall progress: 0 out of 21 tasks None\n");
 }
+
+#[test]
+fn a_global_job_that_loses_a_node_is_cut_short() {
+    let mut service = Service::default();
+    service.spec.mode.global_job = Some(Empty::default());
+    service.job_status = Some(JobStatus::default());
+    let of_run = |state| Task { job_iteration: Some(Version::default()), ..task(0, state) };
+    let lost = Task { node_id: "node2".into(), desired_state: TaskState::Shutdown, ..of_run(TaskState::Running) };
+    let verdict = |state| {
+        let look = look(service.clone(), vec![of_run(state), lost.clone()]);
+        Progress::new(Goal::Forward).observe(seconds(0), &look).1
+    };
+    assert_eq!(verdict(TaskState::Running), Verdict::Wait);
+    let reason = "1 out of 2 complete: it was cut short where a node was drained or lost: node2".to_owned();
+    assert_eq!(verdict(TaskState::Complete), Verdict::CutShort { reason });
+}
