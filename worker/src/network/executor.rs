@@ -290,8 +290,7 @@ const IPV6_SETTINGS: &str = "/proc/sys/net/ipv6/conf";
 /// Has the host hand on packets of IPv6. On links whose routers it heeds the kernel would then stop heeding them, and
 /// forget their routes, unless it is asked to heed them all the same.
 fn route_ipv6() -> io::Result<()> {
-    let all = Path::new(IPV6_SETTINGS).join("all/forwarding");
-    if !knows_ipv6() || fs::read_to_string(&all)?.trim() != "0" {
+    if routes_ipv6() {
         return Ok(());
     }
     for link in fs::read_dir(IPV6_SETTINGS)? {
@@ -304,7 +303,12 @@ fn route_ipv6() -> io::Result<()> {
             return Err(error);
         }
     }
-    fs::write(all, "1")
+    fs::write(Path::new(IPV6_SETTINGS).join("all/forwarding"), "1")
+}
+
+/// Whether the host hands on packets of IPv6, as far as it knows any.
+pub(super) fn routes_ipv6() -> bool {
+    !knows_ipv6() || !has_setting("ipv6/conf/all/forwarding", "0")
 }
 
 /// Whether a setting of this thread's namespace is as a plan would write it.

@@ -125,7 +125,18 @@ fn everything_works_and_nothing_is_seen() {
     house.within(1, &format!("wget -qO- --header 'X-Marker: {MARKER}' http://{a}.{b}.{c}.{d}:7000/sum")).ok();
     let seen = wire.seen();
     assert!(seen.marked > 0 && seen.vnis.contains(&house.vni(0, false)), "{seen:?}");
+    what_others_undo_of_the_tunnel_is_set_anew(&house);
     a_network_leaves_no_tunnel_behind(&house);
+}
+
+fn what_others_undo_of_the_tunnel_is_set_anew(house: &House) {
+    let links = house.links(2);
+    let device = links.split([' ', ':']).find(|word| word.starts_with("sw")).expect("the tunnel is there");
+    let other = IpAddr::from(house.address(2, "10.7."));
+    for deed in [&["link", "set", device, "down"][..], &["link", "delete", device]] {
+        run(house.swarm.hosts[2].command("ip").args(deed), SOON).ok();
+        house.wait_within(1, &format!("packets pass after {deed:?}"), &format!("ping -c 1 -W 1 {other}"));
+    }
 }
 
 fn a_network_leaves_no_tunnel_behind(house: &House) {

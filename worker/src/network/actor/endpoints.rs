@@ -221,7 +221,7 @@ impl Actor {
                 AttachmentNetwork::Local(_) => self.local_interface(attachment, link)?,
             });
         }
-        check_names(&interfaces)?;
+        check_interfaces(&interfaces)?;
         Ok(EndpointPlace { namespace: self.files.namespace(&request.container_id), interfaces })
     }
 
@@ -344,8 +344,19 @@ fn surroundings(given: IpAddr, subnets: &[Cidr]) -> (Option<Cidr>, Vec<Cidr>) {
     (beside, subnets.iter().copied().filter(|subnet| !is_own(subnet)).collect())
 }
 
-/// Interfaces of one container have different names.
-pub(super) fn check_names(interfaces: &[Interface]) -> Result<(), NetworkError> {
+/// Interfaces of one container have different names, and subnets that don't meet.
+pub(super) fn check_interfaces(interfaces: &[Interface]) -> Result<(), NetworkError> {
+    for (position, one) in interfaces.iter().enumerate() {
+        let before = interfaces[..position].iter().flat_map(Interface::addresses);
+        let mut pairs = before.flat_map(|other| one.addresses().map(move |own| (own.network(), other.network())));
+        if let Some((own, other)) = pairs.find(|(own, other)| own.overlaps(other)) {
+            return Err(NetworkError::Invalid {
+                field: "network subnet",
+                value: format!("{own} beside {other}"),
+                remedy: "they overlap, and the container is on both; one may be the host's bridge that leads out: make the network anew with another --subnet",
+            });
+        }
+    }
     let mut seen = BTreeSet::new();
     match interfaces.iter().map(Interface::name).find(|name| !seen.insert(name.clone())) {
         None => Ok(()),

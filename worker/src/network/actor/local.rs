@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use shoal_proto::model::{Cidr, NetworkId};
 
 use super::Actor;
-use super::endpoints::check_names;
+use super::endpoints::check_interfaces;
 use super::start::{kernel, link_names};
 use crate::network::config::NetworkScope;
 use crate::network::executor::knows_ipv6;
@@ -43,6 +43,14 @@ impl Actor {
 
     pub(super) fn ensure_local(&mut self, wish: LocalNetwork) -> Result<String, NetworkError> {
         self.check_local(&wish)?;
+        if wish.medium == LocalMedium::Bridge && !self.locals.networks.contains_key(&wish.id) {
+            // The swarm's networks are another thread's.
+            for taken in self.executor.routes.mesh_subnets().map_err(kernel("list routes"))? {
+                if let Some(part) = wish.subnets().find(|part| part.subnet.overlaps(&taken)) {
+                    return Err(NetworkError::Overlap { wanted: part.subnet, taken });
+                }
+            }
+        }
         let present = link_names(&mut self.executor)?;
         let id = wish.id;
         let placed = self.place_local(wish, &present)?;
@@ -103,7 +111,7 @@ impl Actor {
             AttachmentNetwork::Overlay(_) => self.overlay_interface(&attachment, link)?,
         };
         placed.place.interfaces.push(interface.clone());
-        check_names(&placed.place.interfaces)?;
+        check_interfaces(&placed.place.interfaces)?;
         placed.endpoint.addresses.push((network, interface.address));
         placed.endpoint.beside.extend(interface.beside.map(|address| (network, address)));
         placed.endpoint.links.push(interface.link.clone());

@@ -1,6 +1,6 @@
 //! The tunnel that encrypted networks go through: there while this host carries such a network; and this node's keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -11,7 +11,7 @@ use super::start::{kernel, underlay_link, underlay_mtu};
 use crate::network::firewall::TunnelGuard;
 use crate::network::limits::{IPV6_MTU, TUNNEL_OVERHEAD_V4, TUNNEL_OVERHEAD_V6, VXLAN_OVERHEAD_V6};
 use crate::network::news::News;
-use crate::network::plan::{TunnelPlace, Underlay, tunnel_plan, tunnel_removal};
+use crate::network::plan::{NetworkPlan, TunnelPlace, Underlay, tunnel_plan, tunnel_removal};
 use crate::network::traffic::bytes_received;
 use crate::network::tunnel::{KeyStep, Keyring, Tunnel, TunnelConfig, TunnelPeer};
 use crate::network::{NetworkConfig, NetworkError, Peer};
@@ -22,6 +22,8 @@ pub(super) struct TunnelState {
     keyring: Keyring,
     news: News,
     engine: Option<Tunnel>,
+    /// Of its device, while it is up.
+    place: Option<TunnelPlace>,
     /// Who is on which encrypted network.
     ends: BTreeMap<NetworkId, Vec<TunnelPeer>>,
     /// The network of the last knock, and the bytes that its device had received before.
@@ -35,7 +37,7 @@ impl TunnelState {
         let keyring = Keyring::open(path, now());
         let keyring = keyring.map_err(|source| NetworkError::File { path: path.clone(), source })?;
         news.keys.tell(keyring.public());
-        Ok(Self { keyring, news, engine: None, ends: BTreeMap::new(), knocked: None })
+        Ok(Self { keyring, news, engine: None, place: None, ends: BTreeMap::new(), knocked: None })
     }
 
     /// Whether the tunnel is up.
@@ -77,8 +79,8 @@ impl Actor {
             self.executor.perform(&tunnel_removal(&place.device))?;
             return Err(error);
         }
-        self.tunnel.engine = Some(engine);
         tracing::info!(device = place.device, address = %place.address, "the tunnel for encrypted networks is up");
+        (self.tunnel.engine, self.tunnel.place) = (Some(engine), Some(place));
         self.set_tunnel_peers();
         Ok(())
     }
@@ -94,10 +96,20 @@ impl Actor {
 
     /// Takes the tunnel down, and what it carries with it. Who is at the other ends stays known.
     pub(super) fn end_tunnel(&mut self) -> Result<(), NetworkError> {
+        self.tunnel.place = None;
         if self.tunnel.engine.take().is_some() {
             self.executor.perform(&tunnel_removal(&self.tag.tunnel()))?;
         }
         Ok(())
+    }
+
+    /// What the tunnel's device needs. One that is not among the links that are `present` is given up: its networks' own
+    /// went with it, and have it made anew.
+    pub(super) fn wished_tunnel(&mut self, present: &BTreeSet<String>) -> Result<NetworkPlan, NetworkError> {
+        match &self.tunnel.place {
+            Some(place) if present.contains(&place.device) => Ok(tunnel_plan(place)),
+            _ => self.end_tunnel().map(|()| NetworkPlan::default()),
+        }
     }
 
     /// What carries an encrypted network.

@@ -55,6 +55,9 @@ impl Actor {
         if occasion == Occasion::Asked && self.rules.lacks_bridge_table {
             found.insert(0, NOT_APART.to_owned());
         }
+        if occasion == Occasion::Asked {
+            found.extend(self.verify_insides());
+        }
         if found.len() > DIFFERENCES_MAX {
             let more = found.len() - DIFFERENCES_MAX;
             found.truncate(DIFFERENCES_MAX);

@@ -12,9 +12,10 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use netlink_sys::protocols::NETLINK_NETFILTER;
+use nix::time::ClockId;
 
 use super::connections::forget_connections;
 use super::sockets::{end_sockets, lead_waiting};
@@ -137,14 +138,14 @@ impl ReaperThread {
             self.mesh = Some(mesh);
         }
         if !gone.addresses.is_empty() || !gone.served.is_empty() {
-            let begin = Instant::now();
+            let before = processor_time();
             if !gone.addresses.is_empty() {
                 self.forget(&gone);
             }
             if !gone.served.is_empty() && self.flows.is_some() {
                 lead_all_waiting(&gone);
             }
-            *next = Instant::now() + SWEEP_PAUSE.max(begin.elapsed() * SWEEP_SHARE);
+            *next = Instant::now() + SWEEP_PAUSE.max(processor_time().saturating_sub(before) * SWEEP_SHARE);
         }
     }
 
@@ -246,6 +247,11 @@ fn lead_all_waiting(gone: &Gone) {
             tracing::debug!(%error, ?namespace, "sockets that wait for a service could not be led to it");
         }
     }
+}
+
+/// Of this thread: what it waits for, on a busy host or in the kernel, costs nobody anything.
+fn processor_time() -> Duration {
+    ClockId::CLOCK_THREAD_CPUTIME_ID.now().map_or(Duration::ZERO, Duration::from)
 }
 
 fn ended() -> io::Error {

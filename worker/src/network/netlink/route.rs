@@ -158,6 +158,7 @@ impl RouteChannel {
             }
             Step::Share { .. } | Step::Vlan { .. } => vec![self.sharing_request(step, inside)?],
             Step::LinkUp { name } => vec![change(raised(link(name, None)))],
+            Step::Mtu { name, mtu } => vec![change(with_mtu(link(name, None), *mtu))],
             Step::LinkRemoved { name } => {
                 self.indexes.remove(name);
                 vec![request(RouteNetlinkMessage::DelLink(link(name, None)), 0, &[ENODEV])]
@@ -274,6 +275,11 @@ fn link(name: &str, kind: Option<(InfoKind, Option<InfoData>)>) -> LinkMessage {
         info.extend(data.map(LinkInfo::Data));
         message.attributes.push(LinkAttribute::LinkInfo(info));
     }
+    message
+}
+
+fn with_mtu(mut message: LinkMessage, mtu: u32) -> LinkMessage {
+    message.attributes.push(LinkAttribute::Mtu(mtu));
     message
 }
 

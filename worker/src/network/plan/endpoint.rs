@@ -214,6 +214,12 @@ impl Interface {
         plan
     }
 
+    /// What its container must show to be reached by it.
+    pub(in crate::network) fn standing_inside(&self) -> impl Iterator<Item = Step> {
+        let addresses = self.addresses().map(|address| Step::Address { link: self.name(), address });
+        std::iter::once(Step::LinkUp { name: self.name() }).chain(addresses)
+    }
+
     /// Its addresses, of one family or both.
     pub(in crate::network) fn addresses(&self) -> impl Iterator<Item = Cidr> {
         std::iter::once(self.address).chain(self.beside)

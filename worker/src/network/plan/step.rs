@@ -105,6 +105,10 @@ pub(in crate::network) enum Step {
     LinkUp {
         name: String,
     },
+    Mtu {
+        name: String,
+        mtu: u32,
+    },
     LinkRemoved {
         name: String,
     },
@@ -271,6 +275,7 @@ impl fmt::Display for Step {
             Self::LoopbackRoute { link } => write!(out, "add route local ::1/128 dev {link}"),
             Self::SettingInside { path, value } => write!(out, "set {path} = {value}"),
             Self::LinkUp { name } => write!(out, "raise link {name}"),
+            Self::Mtu { name, mtu } => write!(out, "set mtu of {name} to {mtu}"),
             Self::LinkRemoved { name } => write!(out, "delete link {name}"),
             Self::PortAwaited { name } => write!(out, "await port {name}"),
             Self::PortRetired { name } => write!(out, "retire port {name}"),

@@ -56,7 +56,8 @@ async fn links_addresses_neighbours_routes_and_settings() {
     let networks = within(&host.namespace, move || Networks::start(config).unwrap());
     networks.ensure_network(host.ingress_wish()).await.unwrap();
     networks.set_peers(ingress(), vec![other.peer(&[task_address(103)])]).await.unwrap();
-    serve(&networks.create_endpoint(task_request(101)).await.unwrap(), "task101");
+    let endpoint = networks.create_endpoint(task_request(101)).await.unwrap();
+    serve(&endpoint, "task101");
     networks.set_services(vec![service(8080, &[101])], Vec::new()).await.unwrap();
     assert_eq!(networks.verify().await.unwrap(), Vec::<String>::new());
     let links = host.ip("-br link");
@@ -67,6 +68,7 @@ async fn links_addresses_neighbours_routes_and_settings() {
         (vec![format!("link set {tunnel} down"), format!("link set {tunnel} up")], "add neighbour 10.0.0.103"),
         (vec![format!("link set {tunnel} down")], "raise link sx"),
         (vec![format!("link set {tunnel} nomaster")], "join sx"),
+        (vec![format!("link set {tunnel} mtu 1000")], "set mtu of sx"),
         (vec![format!("addr flush dev {bridge}")], "add address 10.0.0."),
         (vec![format!("neigh flush dev {bridge} nud permanent")], "add neighbour 10.0.0.103"),
         (vec![format!("route flush dev {bridge}")], "add route 10.0.0.0/24"),
@@ -84,6 +86,16 @@ async fn links_addresses_neighbours_routes_and_settings() {
     within(&host.namespace, || std::fs::write(forwards, "0").unwrap());
     assert_eq!(networks.verify().await.unwrap(), ["somebody else undid: set ipv4/ip_forward = 1"]);
     assert_eq!(within(&host.namespace, || std::fs::read_to_string(forwards).unwrap()), "1\n");
+    within(&host.namespace, || std::fs::write("/proc/sys/net/ipv6/conf/all/forwarding", "0").unwrap());
+    assert_eq!(networks.verify().await.unwrap().len(), 1);
+    assert_eq!(networks.verify().await.unwrap(), Vec::<String>::new());
+    let flush = || Command::new("ip").args(["-4", "address", "flush", "dev", "eth0"]).status().unwrap();
+    assert!(within(&endpoint.netns_path, flush).success());
+    let found = networks.verify().await.unwrap();
+    assert_eq!(
+        found,
+        ["container task101 undid, and has it again when it is replaced: add address 172.17.0.2/16 dev eth0"]
+    );
 }
 
 async fn virtual_addresses(translation: Mechanism, expected: &str) {

@@ -22,6 +22,7 @@ pub(in crate::network) struct Standing {
     /// The names of all links.
     pub(in crate::network) links: BTreeSet<String>,
     raised: BTreeSet<String>,
+    mtus: BTreeMap<String, u32>,
     /// Ports, and their bridges.
     joined: BTreeSet<(String, String)>,
     addresses: BTreeSet<(String, IpAddr)>,
@@ -44,10 +45,13 @@ impl RouteChannel {
             if link.header.flags.contains(LinkFlags::Up) {
                 standing.raised.insert(name.clone());
             }
-            ports.extend(link.attributes.iter().filter_map(|attribute| match attribute {
-                LinkAttribute::Controller(bridge) => Some((name.clone(), *bridge)),
-                _ => None,
-            }));
+            for attribute in &link.attributes {
+                match attribute {
+                    LinkAttribute::Controller(bridge) => ports.push((name.clone(), *bridge)),
+                    LinkAttribute::Mtu(mtu) => standing.mtus.extend([(name.clone(), *mtu)]),
+                    _ => {}
+                }
+            }
             names.insert(link.header.index, name);
         }
         let bridged = ports.into_iter().filter_map(|(port, bridge)| Some((port, names.get(&bridge)?.clone())));
@@ -117,6 +121,8 @@ impl Standing {
     pub(in crate::network) fn shows(&self, step: &Step) -> Option<bool> {
         Some(match step {
             Step::LinkUp { name } => self.raised.contains(name),
+            Step::Mtu { name, mtu } => self.mtus.get(name) == Some(mtu),
+            Step::TunnelRaised { name, mtu, .. } => self.raised.contains(name) && self.mtus.get(name) == Some(mtu),
             Step::Join { name, bridge, .. } => self.joined.contains(&(name.clone(), bridge.clone())),
             Step::Address { link, address } => self.addresses.contains(&(link.clone(), address.address)),
             Step::Neighbour { link, address, mac } => self.neighbours.contains(&(link.clone(), *address, *mac)),

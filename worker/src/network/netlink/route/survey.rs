@@ -122,12 +122,22 @@ impl RouteChannel {
 
     /// IPv4 routes by which this host sends to others, but the default and those of links that a daemon like this one made.
     pub(in crate::network) fn host_routes(&mut self) -> io::Result<Vec<HostRoute>> {
-        let foreign = self.links()?.into_iter().filter(|link| tag_of_link(&link.name).is_none());
-        let foreign: BTreeSet<u32> = foreign.map(|link| link.index).collect();
+        self.routes_by(|link| tag_of_link(link).is_none())
+    }
+
+    /// IPv4 subnets of routing meshes: of overlay networks, the host has routes to these alone.
+    pub(in crate::network) fn mesh_subnets(&mut self) -> io::Result<Vec<Cidr>> {
+        let routes = self.routes_by(|link| tag_of_link(link).is_some() && link.starts_with("so"))?;
+        Ok(routes.into_iter().map(|route| route.subnet).collect())
+    }
+
+    fn routes_by(&mut self, is_meant: impl Fn(&str) -> bool) -> io::Result<Vec<HostRoute>> {
+        let links = self.links()?.into_iter().filter(|link| is_meant(&link.name));
+        let links: BTreeSet<u32> = links.map(|link| link.index).collect();
         let mut wanted = RouteMessage::default();
         wanted.header.address_family = AddressFamily::Inet;
         let found = self.channel.dump(RouteNetlinkMessage::GetRoute(wanted))?;
-        Ok(found.iter().filter_map(|message| host_route(message, &foreign)).collect())
+        Ok(found.iter().filter_map(|message| host_route(message, &links)).collect())
     }
 
     /// Where a VXLAN device sends to.
