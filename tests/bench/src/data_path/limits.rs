@@ -12,8 +12,8 @@ pub(super) const CLIENT_SLACK: Duration = Duration::from_secs(30);
 /// machine.
 pub(super) const RUN_SECONDS: u32 = 1;
 
-/// Pairs of a direct and an indirect run; odd, so that a median is a run's.
-pub(super) const PAIRS: usize = 7;
+/// Pairs of a direct and an indirect run; odd, so that a median is a run's. Of seven, it differed by a fifth from time to time.
+pub(super) const PAIRS: usize = 15;
 
 /// Pairs where a run lasts longer or the figure varies less.
 pub(super) const PAIRS_SHORT: usize = 3;
@@ -31,8 +31,8 @@ pub(super) const AT_ONCE: u32 = 32;
 /// Connections at once of a steady rate: what is late must not hold back the next.
 pub(super) const AT_ONCE_STEADY: u32 = 1024;
 
-/// Seconds of a run at a steady rate: a hundred connections of each side lie above its 99th percentile.
-pub(super) const STEADY_SECONDS: u32 = 4;
+/// Seconds of a run at a steady rate: fifty connections of each side lie above its 99th percentile.
+pub(super) const STEADY_SECONDS: u32 = 2;
 
 /// Runs at a steady rate until one comes near it: others use the machine for a second or two at a time.
 pub(super) const STEADY_TRIES: usize = 5;
@@ -64,7 +64,7 @@ pub(super) const CLIENT_SECONDS_MAX: u32 = 900;
 /// Longest that one update may take; they take about a second.
 pub(super) const UPDATE_MAX: Duration = Duration::from_secs(60);
 
-/// Longest that the updates of one service may take together, so that the whole ends within its 12 minutes: twenty take
+/// Longest that the updates of one service may take together, so that the whole ends within its 16 minutes: twenty take
 /// half of that.
 pub(super) const UPDATES_MAX: Duration = Duration::from_secs(90);
 
