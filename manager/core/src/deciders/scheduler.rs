@@ -69,6 +69,10 @@ pub fn decide(tables: &Tables, memory: &Memory, now: Timestamp) -> Plan {
             continue;
         }
         tasks.retain(|task| !place_at_home(tables, task, &mut room, &mut plan));
+        tasks.retain(|task| {
+            let better = balance::left_for(tables, task).and_then(|from| room.place_better(from, task, now));
+            better.inspect(|node| plan.push(Step::Place { task: task.id, node: *node, message: ASSIGNED })).is_none()
+        });
         place(&tasks, &mut room, &mut plan);
     }
     plan
@@ -115,7 +119,7 @@ fn place<'a>(tasks: &[&'a Arc<Task>], room: &mut Room<'a>, plan: &mut Plan) {
     let places = room.place(tasks.len(), first);
     let left = &tasks[places.len()..];
     for (node, task) in places.into_iter().zip(tasks) {
-        plan.push(Step::Place { task: task.id, node, message: "scheduler assigned task to node" });
+        plan.push(Step::Place { task: task.id, node, message: ASSIGNED });
     }
     if left.is_empty() {
         return;
@@ -131,6 +135,7 @@ fn explain(task: &Task, error: String, plan: &mut Plan) {
     }
 }
 
+const ASSIGNED: &str = "scheduler assigned task to node";
 const AT_VOLUMES: &str = "scheduler assigned task to the node that has its volumes";
 
 /// Where a task was put.

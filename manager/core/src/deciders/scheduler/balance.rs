@@ -4,17 +4,19 @@
 //! node; or, where it leaves the service as even as it was, all that runs. Tasks stay with what they wrote on their host. What is
 //! on the move counts where it goes. So every move is a step towards an end, and none is taken back.
 
-use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::cmp::{Ordering, Reverse};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_proto::model::{MountKind, Node, NodeState, Service, Task, TaskSpec, TaskState, Timestamp, UpdateState};
+use shoal_proto::model::{
+    MountKind, Node, NodeId, NodeState, Service, Task, TaskSpec, TaskState, Timestamp, UpdateState,
+};
 
 use super::candidate::Candidate;
 use super::filter::refusal;
-use super::tree::label_value;
+use super::tree::{label_value, spreads};
 use crate::deciders::backoff;
-use crate::deciders::condition::{ended_by_itself, is_current, is_live};
+use crate::deciders::condition::{ended_by_itself, is_current, is_live, takes_tasks};
 use crate::deciders::memory::Memory;
 use crate::deciders::moves::may_double;
 use crate::deciders::plan::{Plan, Step};
@@ -116,28 +118,58 @@ fn has_data(spec: &TaskSpec) -> bool {
     })
 }
 
-/// The task that stands worst, and the node where it would stand best, when that is worth a move.
+/// The task that stands worst of those for which a move is worth it, and the node where it would stand best.
 fn best_move<'a>(
     service: &Service,
     tasks: &[&'a Arc<Task>],
     nodes: &[Candidate<'_>],
     now: Timestamp,
 ) -> Option<(&'a Arc<Task>, usize)> {
-    let labels: Vec<&str> = service.spec.task.placement.preferences.iter().map(|it| it.spread.as_str()).collect();
-    let standings = Standing::all(&labels, nodes);
+    let standings = Standing::all(&service.spec.task, nodes);
     let place_of = |task: &Task| nodes.iter().position(|node| Some(node.node.id) == task.node);
-    let placed = tasks.iter().filter_map(|task| Some((*task, place_of(task)?)));
+    let mut placed: Vec<_> = tasks.iter().filter_map(|task| Some((*task, place_of(task)?))).collect();
     // The youngest of those that stand alike has the least to lose.
-    let (task, from) =
-        placed.max_by_key(|(task, place)| (&standings[*place].weights, task.meta.created_at, task.id))?;
+    placed.sort_by_key(|(task, place)| Reverse((&standings[*place].weights, task.meta.created_at, task.id)));
+    // Where the worst of a branch stays, its others do.
+    let mut branches = BTreeSet::new();
+    let mut worst = placed.into_iter().filter(|(_, place)| branches.insert(&standings[*place].path));
+    worst.find_map(|(task, from)| Some((task, better_place(task, from, (&standings, nodes), now)?)))
+}
+
+/// The node that a task is to leave for a better one, when `next` was made for that and spreads by preferences: these alone
+/// would take it to the branch that has fewest, also when the move is one within a branch.
+pub(super) fn left_for(tables: &Tables, next: &Task) -> Option<NodeId> {
+    if !spreads(&next.spec.placement.preferences) {
+        return None;
+    }
+    let service = tables.service(next.service).filter(|service| wants_balance(tables, service))?;
+    let tasks = tables.slot_tasks((service.id, Slot::of(next)));
+    let moves = |task: &&&Arc<Task>| {
+        is_live(task) && task.status.state == TaskState::Running && is_current(tables, service, task)
+    };
+    let node = tables.node(tasks.iter().find(moves)?.node?)?;
+    takes_tasks(node).then_some(node.id)
+}
+
+/// Where a task would stand best of the nodes where it stands better than on `from`.
+pub(super) fn destination(task: &Task, from: usize, nodes: &[Candidate<'_>], now: Timestamp) -> Option<usize> {
+    better_place(task, from, (&Standing::all(&task.spec, nodes), nodes), now)
+}
+
+fn better_place(
+    task: &Task,
+    from: usize,
+    (standings, nodes): (&[Standing], &[Candidate<'_>]),
+    now: Timestamp,
+) -> Option<usize> {
     let has_rested =
         |node: &Node| node.status.state == NodeState::Ready && now.since(node.status.since) >= REBALANCE_REST;
     let fits = |place: &usize| {
         let node = &nodes[*place];
-        *place != from && has_rested(node.node) && node.fails_seldom() && refusal(task, node).is_none()
+        has_rested(node.node) && node.fails_seldom() && refusal(task, node).is_none()
     };
-    let to = (0..nodes.len()).filter(fits).min_by_key(|place| &standings[*place].weights)?;
-    standings[from].is_worse_than(&standings[to]).then_some((task, to))
+    let better = (0..nodes.len()).filter(|place| standings[from].is_worse_than(&standings[*place]));
+    better.filter(fits).min_by_key(|place| &standings[*place].weights)
 }
 
 /// How much there is where a node stands, from the outermost preference to the node itself.
@@ -150,9 +182,10 @@ struct Standing {
 }
 
 impl Standing {
-    fn all(labels: &[&str], nodes: &[Candidate<'_>]) -> Vec<Self> {
+    fn all(spec: &TaskSpec, nodes: &[Candidate<'_>]) -> Vec<Self> {
+        let labels = &spec.placement.preferences;
         let path = |node: &Node| -> Vec<String> {
-            labels.iter().map(|label| label_value(label, node).unwrap_or_default().to_owned()).collect()
+            labels.iter().map(|label| label_value(&label.spread, node).unwrap_or_default().to_owned()).collect()
         };
         let paths: Vec<Vec<String>> = nodes.iter().map(|node| path(node.node)).collect();
         let mut counts: BTreeMap<&[String], u64> = BTreeMap::new();

@@ -8,8 +8,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use shoal_proto::model::{NodeId, ServiceId, Task};
+use shoal_proto::model::{NodeId, ServiceId, Task, Timestamp};
 
+use super::balance::destination;
 use super::candidate::{Candidate, Weight};
 use super::filter::{refusal, refusals};
 use super::needs::Needs;
@@ -134,6 +135,12 @@ impl<'a> Room<'a> {
         self.known.push(place);
         self.placed += 1;
         Ok(())
+    }
+
+    /// Takes up the place where a task of the service at hand stands better than on this node, if there is one.
+    pub(super) fn place_better(&mut self, from: NodeId, task: &'a Task, now: Timestamp) -> Option<NodeId> {
+        let to = self.ids[destination(task, self.ids.binary_search(&from).ok()?, &self.nodes, now)?];
+        self.place_at(to, task).is_ok().then_some(to)
     }
 
     /// Whether tasks of the service at hand fail there again and again.
