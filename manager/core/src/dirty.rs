@@ -140,9 +140,9 @@ impl Dirty {
         self.services.insert(id);
         let is_updated = |service: &Option<Arc<Service>>| service.as_ref().is_some_and(|it| it.is_updated());
         if is_updated(&difference.before) && !is_updated(&difference.after) {
-            // Its failures were kept beyond the history.
-            let failed = tables.service_tasks(id).filter(|task| ended_by_itself(task));
-            self.slots.extend(failed.map(|task| (id, Slot::of(task))));
+            // What it counted was kept beyond the history.
+            let counted = tables.service_tasks(id).filter(|task| ended_by_itself(task) || task.node.is_none());
+            self.slots.extend(counted.map(|task| (id, Slot::of(task))));
         }
         // A service that is gone may have freed ports.
         self.allocate = true;

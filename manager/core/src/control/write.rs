@@ -14,6 +14,7 @@ use crate::admit::{
     check_cluster, check_network_removal, check_node_removal, check_node_update, check_only_tasks, check_service,
     check_service_change, place_network,
 };
+use crate::deciders::allocator::lack_of_ports;
 use crate::deciders::membership::MembersView;
 use crate::random::Random;
 use crate::schedule::SCHEDULE;
@@ -240,6 +241,11 @@ fn update_service(
             service.update_status = None;
         }
         Rollback::Previous => roll_back(&mut service, draft)?,
+    }
+    // Tasks that run stay as they are, so that no status would tell of it.
+    let is_published_anew = matches!(rollback, Rollback::No) && before.endpoint != service.spec.endpoint;
+    if is_published_anew && let Some(lack) = lack_of_ports(draft.tables(), &service) {
+        return Err(ControlError::new(ControlErrorKind::Invalid, lack));
     }
     if service.spec.mode.is_job() {
         execute_anew(&mut service, &before, fresh);

@@ -114,6 +114,11 @@ fn has_ports(service: &Service) -> bool {
     service.endpoint.ports.len() == service.spec.endpoint.ports.len() && service.endpoint.ports.iter().all(numbered)
 }
 
+/// Why a service can't have the ports that it wishes for, and what helps; `None`: it can.
+pub(crate) fn lack_of_ports(tables: &Tables, service: &Service) -> Option<String> {
+    numbered_ports(tables, service, &mut Cursor::default()).is_none().then(|| shortage_of_service(tables, service))
+}
+
 /// The number that was chosen for the same wish before.
 fn kept_port(service: &Service, wish: &PortConfig) -> Option<u16> {
     let mut before = service.endpoint.spec.ports.iter().zip(&service.endpoint.ports);

@@ -5,7 +5,7 @@ use shoal_proto::model::{ServiceId, Task, TaskState};
 use super::condition::is_live;
 use super::plan::{Plan, Step};
 use super::scheduler::{has_left_data, waits_for_data};
-use super::update::first_failure;
+use super::update;
 use crate::store::{SlotKey, Tables};
 
 /// For one slot.
@@ -53,9 +53,9 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
     let excess = kept.len().saturating_sub(limit);
     // The newest stays whatever the limit: it tells that the slot was filled.
     let older = &kept[..kept.len().saturating_sub(1)];
-    let failure = first_failure(service, &tasks);
+    let counted = update::counted(service, &tasks);
     let oldest = older.iter().filter(|task| is_history(task) && Some(task.id) != home).take(excess);
-    for task in oldest.filter(|task| Some(task.id) != failure) {
+    for task in oldest.filter(|task| !counted.contains(&task.id)) {
         plan.push(Step::Forget { task: task.id });
     }
     plan

@@ -66,12 +66,20 @@ pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Tim
     plan
 }
 
-/// The task by which a slot has failed the update that is under way: it must not be forgotten while failures are counted.
-pub(super) fn first_failure(service: &Service, tasks: &[&Arc<Task>]) -> Option<TaskId> {
-    let status = service.update_status.as_ref().filter(|_| service.is_updated())?;
+/// The tasks of a slot that the update under way counts, and that must not be forgotten meanwhile: its first failure, and an
+/// old one that had no node.
+pub(super) fn counted(service: &Service, tasks: &[&Arc<Task>]) -> Vec<TaskId> {
+    let Some(status) = service.update_status.as_ref().filter(|_| service.is_updated()) else { return Vec::new() };
     let config = config(service, status.state == UpdateState::RollbackStarted);
-    let has_failed = |task: &&&Arc<Task>| is_made_since(service, status.started_at, task) && is_failure(config, task);
-    tasks.iter().find(has_failed).map(|task| task.id)
+    let mut made = tasks.iter().filter(|task| is_made_since(service, status.started_at, task));
+    let failure = made.find(|task| is_failure(config, task)).map(|task| task.id);
+    failure.into_iter().chain(unplaced_before(service, status.started_at, tasks)).collect()
+}
+
+/// The last task of a slot before an update, if it never had a node.
+fn unplaced_before(service: &Service, started: Timestamp, tasks: &[&Arc<Task>]) -> Option<TaskId> {
+    let before = tasks.iter().rfind(|task| !is_made_since(service, started, task));
+    before.filter(|task| task.node.is_none()).map(|task| task.id)
 }
 
 fn config(service: &Service, rolling_back: bool) -> &UpdateConfig {
@@ -252,10 +260,7 @@ impl Update<'_> {
         };
         let is_refused =
             |slot: &&SlotView<'_>| slot.is_under_way(self) && slot.current.iter().any(|it| fits_nowhere(it));
-        let had_no_node = |slot: &&SlotView<'_>| {
-            let before = slot.tasks.iter().rfind(|task| !is_made_since(self.service, self.started, task));
-            before.is_some_and(|task| task.node.is_none())
-        };
+        let had_no_node = |slot: &&SlotView<'_>| unplaced_before(self.service, self.started, &slot.tasks).is_some();
         match self.slots.iter().filter(is_refused).count() {
             refused @ 1.. if self.slots.iter().flat_map(|slot| &slot.old).any(makes_room) => {
                 refused.min(self.slots.iter().filter(had_no_node).count())

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use shoal_manager_core::{Input, RequestId};
 use shoal_proto::model::{
-    AT_MOST_ONE, ControlErrorKind, ControlReply, ControlRequest, Mount, MountKind, Rollback, ServiceMode, ServiceSpec,
-    Task, TaskFilter, TaskState, TaskStatus, UpdateOrder, UpdateState, VolumeOptions,
+    AT_MOST_ONE, ControlErrorKind, ControlReply, ControlRequest, Mount, MountKind, PortConfig, Rollback, ServiceMode,
+    ServiceSpec, Task, TaskFilter, TaskState, TaskStatus, UpdateOrder, UpdateState, VolumeOptions,
 };
 
 use super::host::{Host, get, web};
@@ -42,6 +42,19 @@ fn scaling_leaves_an_update_its_way_back() {
     assert!(host.plane.tables().tasks().any(|task| task.slot == 3));
     let late = update(&mut host, web(5), before.meta.version);
     assert_eq!(host.ask(late).unwrap_err().kind, ControlErrorKind::OutOfSequence);
+}
+
+#[test]
+fn a_port_that_is_not_to_be_had_is_refused() {
+    let mut host = serving(web(1));
+    let port = |published_port| PortConfig { published_port, ..web(0).endpoint.ports.remove(0) };
+    let mut all = ServiceSpec { name: "all".to_owned(), ..web(0) };
+    all.endpoint.ports = (30_000..=32_767).map(port).collect();
+    host.ask(ControlRequest::CreateService { spec: Box::new(all) }).unwrap();
+    let mut service = get(&mut host).service;
+    service.spec.endpoint.ports.push(port(0));
+    let request = update(&mut host, service.spec, service.meta.version);
+    assert!(host.ask(request).unwrap_err().to_string().contains("no free port"));
 }
 
 #[test]

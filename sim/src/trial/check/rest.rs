@@ -44,9 +44,9 @@ fn long_history<'a>(claims: &Claims, tasks: impl Iterator<Item = &'a Task>) -> O
     let limit = claims.cluster.as_ref().map(|cluster| cluster.spec.task_history_retention_limit)?;
     let limit_of = |task: &Task| {
         let attempts = claims.services.get(&task.service).map_or(0, |service| service.spec.task.restart.max_attempts);
-        // What is counted is kept, and the newest whatever the limit; an update counts one failure.
-        let failure = u64::from(claims.services.get(&task.service).is_some_and(|service| service.is_updated()));
-        usize::try_from(failure + if attempts > 0 { attempts + 1 } else { u64::try_from(limit).ok()?.max(1) }).ok()
+        // What is counted is kept, and the newest whatever the limit; an update counts two more.
+        let of_update = 2 * u64::from(claims.services.get(&task.service).is_some_and(|service| service.is_updated()));
+        usize::try_from(of_update + if attempts > 0 { attempts + 1 } else { u64::try_from(limit).ok()?.max(1) }).ok()
     };
     let mut slots: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
     for task in tasks.filter(|task| task.job_iteration.is_none()) {
