@@ -1,21 +1,28 @@
 //! Files that arguments name, where `-` is the standard input; and keys that people type.
 
-use std::io::{IsTerminal, Read};
+use std::io::{BufRead, ErrorKind, IsTerminal, Read};
 use std::path::Path;
 
 use crate::error::Error;
 use crate::output::console::note;
-use crate::terminal::TerminalMode;
+use crate::terminal::{INTERRUPT, TerminalMode};
 
 /// A line of the standard input. A terminal shows the question, and not what is typed.
 pub(crate) fn read_hidden(question: &str) -> Result<String, Error> {
-    let hidden = std::io::stdin().is_terminal().then(TerminalMode::hidden).transpose()?;
-    if hidden.is_some() {
-        note(question);
+    let failed = |source| Error::Input { source };
+    let mut input = std::io::stdin().lock();
+    if !input.is_terminal() {
+        return input.lines().next().unwrap_or(Ok(String::new())).map_err(failed);
     }
-    let mut line = String::new();
-    std::io::stdin().read_line(&mut line).map_err(|source| Error::Input { source })?;
-    Ok(line)
+    let hidden = TerminalMode::hidden()?;
+    note(question);
+    // A terminal gives one line at a time.
+    let line = input.fill_buf().map_err(failed)?;
+    drop(hidden);
+    if line.last() == Some(&INTERRUPT) {
+        return Err(failed(ErrorKind::Interrupted.into()));
+    }
+    Ok(String::from_utf8_lossy(line).into_owned())
 }
 
 /// Reads a file of at most `limit` bytes; what is behind them is left out.

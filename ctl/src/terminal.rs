@@ -4,9 +4,12 @@
 
 use std::io::{self, IsTerminal};
 
-use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
+use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 
 use crate::error::Error;
+
+/// Ctrl-C.
+pub(crate) const INTERRUPT: u8 = 3;
 
 /// Another mode of the terminal behind standard input.
 #[derive(Debug)]
@@ -20,9 +23,13 @@ impl TerminalMode {
         Self::enter(Termios::make_raw)
     }
 
-    /// Of what is typed, the end of the line alone is shown.
+    /// Of what is typed, the end of the line alone is shown. [`INTERRUPT`] ends a line too, and not the process, which
+    /// would leave the terminal so.
     pub(crate) fn hidden() -> Result<Self, Error> {
-        Self::enter(|mode| mode.local_modes = (mode.local_modes - LocalModes::ECHO) | LocalModes::ECHONL)
+        Self::enter(|mode| {
+            mode.local_modes = (mode.local_modes - LocalModes::ECHO - LocalModes::ISIG) | LocalModes::ECHONL;
+            mode.special_codes[SpecialCodeIndex::VEOL] = INTERRUPT;
+        })
     }
 
     fn enter(change: impl FnOnce(&mut Termios)) -> Result<Self, Error> {

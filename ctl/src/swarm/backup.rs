@@ -158,7 +158,8 @@ impl Output {
             OpenOptions::new().write(true).open(&path).map(|file| Self::Stream { file, path: path.clone() })
         } else {
             // A link stays, and leads to the new file.
-            let path = fs::canonicalize(&path).unwrap_or_else(|_| path.clone());
+            let dangling = |_| fs::read_link(&path).map(|target| path.with_file_name("").join(target));
+            let path = fs::canonicalize(&path).or_else(dangling).unwrap_or_else(|_| path.clone());
             private(&beside(&path)).map(|file| Self::File { file, path })
         };
         opened.map_err(|source| Error::WriteFile { path, source })
