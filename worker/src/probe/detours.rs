@@ -31,7 +31,7 @@ struct Doubt {
     lasts_until: u64,
     /// Questions by the usual port since its last answer.
     unanswered: u64,
-    /// Answers by the spare port since then.
+    /// Rounds with an answer by the spare port since then.
     spared: u64,
     spared_at: u64,
     /// When packets last took the detour.
@@ -91,6 +91,8 @@ impl Detours {
         let Some(doubt) = self.doubts.get_mut(&host).filter(|_| frame.token == self.token) else { return };
         match way {
             Way::Usual => (doubt.unanswered, doubt.spared) = (0, 0),
+            // When a host is back, the questions that waited for it are all answered at once, in any order.
+            Way::Spare if doubt.spared_at == self.round => {}
             Way::Spare => (doubt.spared, doubt.spared_at) = (doubt.spared + 1, self.round),
         }
     }
@@ -140,6 +142,16 @@ mod tests {
         assert_eq!(rounds(&mut detours, 2, &[Way::Usual, Way::Spare]), (0, 100));
         assert_eq!(rounds(&mut detours, DETOUR_MEMORY, &[Way::Usual, Way::Spare]), (0, 0));
         assert_eq!(detours.round(), []);
+    }
+
+    #[test]
+    fn answers_that_come_at_once_count_as_one() {
+        let mut detours = doubting(7);
+        let waited: Vec<_> = (0..=DETOUR_ANSWERS).flat_map(|_| detours.round()).collect();
+        for (host, way, frame) in waited.into_iter().filter(|(_, way, _)| *way == Way::Spare) {
+            detours.answered(host, way, &frame);
+        }
+        assert_eq!(rounds(&mut detours, 1, &[]), (0, 0));
     }
 
     #[test]
