@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use shoal_manager_core::{explain, foresight};
 use shoal_proto::model::{
-    ControlReply, ControlRequest, DomainSurvival, NodeId, NodeSpec, Rollback, Service, ServiceId, ServiceMode, Stage,
-    Task, TaskState, UpdateStatus,
+    ControlReply, ControlRequest, DomainSurvival, NodeId, NodeSpec, NodeState, Rollback, Service, ServiceId,
+    ServiceMode, Stage, Task, TaskState, UpdateStatus,
 };
 
 use super::play::{Curve, Play};
@@ -135,7 +135,11 @@ impl Play {
         // A global service has no more tasks than there are nodes left.
         let is_excused =
             |node: Option<NodeId>| service.spec.mode.is_global() && node.is_some_and(|node| self.lost.contains(&node));
-        let excused = |task: &&std::sync::Arc<Task>| task.desired == TaskState::Running && is_excused(task.node);
+        // The managers leave out those that they found down, which takes a quorum.
+        let counts = |node: NodeId| tables.node(node).is_some_and(|node| node.status.state != NodeState::Down);
+        let excused = |task: &&std::sync::Arc<Task>| {
+            task.desired == TaskState::Running && is_excused(task.node) && task.node.is_some_and(counts)
+        };
         let excused = tables.service_tasks(id).filter(excused).count() as u64;
         let completed = completed(service, tables.service_tasks(id).map(AsRef::as_ref));
         Some(ServiceCourse {
