@@ -9,6 +9,7 @@
 #![warn(missing_docs)]
 
 pub mod codec;
+pub mod format;
 pub mod model;
 pub mod template;
 

@@ -4,10 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use shoal_proto::model::{LogDriver, NodeDescription, Ulimit};
+pub use shoal_runtime::seccomp::SeccompProfile;
 
 use crate::csi::CsiPlugins;
 use crate::limits::TUNNEL_KEY_AGE;
-use crate::network::Mechanism;
+use crate::network::{BridgeSettings, Mechanism};
 
 /// What a worker is told once.
 #[derive(Debug, Clone)]
@@ -32,6 +33,12 @@ pub struct WorkerConfig {
     pub mesh_forwarding: Mechanism,
     /// Resource limits of containers whose spec does not name them.
     pub default_ulimits: Vec<Ulimit>,
+    /// Sets `no_new_privs` on every container that does not turn it off explicitly.
+    pub no_new_privileges: bool,
+    /// The seccomp profile of containers that do not name one.
+    pub default_seccomp_profile: SeccompProfile,
+    /// Subnets and filtering of the bridges on this host.
+    pub bridges: BridgeSettings,
     /// Who mounts cluster volumes.
     pub csi_plugins: CsiPlugins,
     /// Where output goes when the spec does not say; json-file without rotation when absent.
@@ -61,6 +68,9 @@ impl WorkerConfig {
             vip_translation: Mechanism::default(),
             mesh_forwarding: Mechanism::default(),
             default_ulimits: Vec::new(),
+            no_new_privileges: false,
+            default_seccomp_profile: SeccompProfile::Default,
+            bridges: BridgeSettings::default(),
             csi_plugins: CsiPlugins::default(),
             default_log_driver: None,
             prefer_offline_image: false,

@@ -14,6 +14,7 @@
 //! transaction; a removed wish leaves nothing behind; the state on disk names at least what the kernel holds.
 
 mod actor;
+mod bridge_settings;
 mod config;
 mod desired;
 mod ebpf;
@@ -40,6 +41,7 @@ mod tunnel_keys;
 #[cfg(test)]
 mod tests;
 
+pub use bridge_settings::{AddressPool, BridgeSettings};
 pub use config::{Mechanism, NetworkConfig, NetworkScope, Tag, UnknownMechanism, tag_of_link};
 pub use desired::{
     Attachment, AttachmentNetwork, Backend, Endpoint, EndpointRequest, GuestPort, GuestPorts, HostPort, InterfaceWish,
