@@ -1,13 +1,11 @@
 //! The daemon's life: build, announce, run, drain with a deadline.
 
-use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::ArgMatches;
-use nix::fcntl::{Flock, FlockArg};
+use shoal_api::{ListenAccess, ListenAddress, ServerTls};
 use shoal_proto::model::NodeDescription;
 use shoal_worker::csi::CsiPlugins;
 use shoal_worker::network::host_routes;
@@ -21,24 +19,19 @@ use crate::host::HostFacts;
 use crate::limits::DRAIN_TIMEOUT;
 use crate::logging::{LogError, LogLevel};
 use crate::pidfile::{Pidfile, PidfileError};
-use crate::settings::{ApiHost, Settings, SettingsError};
+use crate::roots::{RootError, Roots};
+use crate::settings::{Settings, SettingsError};
 use crate::swarm::{SwarmHandle, SwarmNode, SwarmNodeConfig};
 
 /// The daemon can't run.
 #[derive(Debug, thiserror::Error)]
 pub enum DaemonError {
-    /// A folder can't be made or used.
-    #[error("failed to prepare {path}")]
-    Folder {
-        /// Which.
-        path: PathBuf,
-        /// Why not.
-        #[source]
-        source: io::Error,
-    },
-    /// Another daemon uses the data-root.
-    #[error("failed to start daemon: another shoald uses the data-root {0}: stop it, or name another --data-root")]
-    DataRootInUse(PathBuf),
+    /// The data root or the exec root cannot be used.
+    #[error(transparent)]
+    Root(#[from] RootError),
+    /// A TLS file cannot be used.
+    #[error(transparent)]
+    Tls(#[from] shoal_api::TlsError),
     /// The pidfile can't be had.
     #[error(transparent)]
     Pidfile(#[from] PidfileError),
@@ -68,17 +61,22 @@ pub enum DaemonError {
     Log(#[from] LogError),
 }
 
+/// Loads the files that control access to the API. `--validate` calls this too; it changes nothing.
+///
+/// # Errors
+/// [`DaemonError::Tls`] when a certificate or the key cannot be used.
+pub fn api_access(settings: &Settings) -> Result<ListenAccess, DaemonError> {
+    let tls = settings.api.tls.as_ref().map(ServerTls::load).transpose()?;
+    Ok(ListenAccess { tls, group: settings.api.socket_group })
+}
+
 /// Runs until SIGTERM or SIGINT.
 ///
 /// # Errors
 /// [`DaemonError`] when something it stands on is not there.
 pub fn run(settings: Settings, matches: &ArgMatches, level: &LogLevel) -> Result<(), DaemonError> {
-    for warning in &settings.warnings {
-        tracing::warn!("{warning}");
-    }
-    prepare_folder(&settings.data_root)?;
-    prepare_folder(&settings.exec_root)?;
-    let _lock = lock(&settings.data_root)?;
+    let access = api_access(&settings)?;
+    let roots = Roots::lock(&settings.data_root, &settings.exec_root)?;
     let _pidfile = Pidfile::create(&settings.pidfile)?;
     raise_descriptor_limit();
     // Two providers in one process would make rustls panic at its first use; this one is ours.
@@ -87,12 +85,26 @@ pub fn run(settings: Settings, matches: &ArgMatches, level: &LogLevel) -> Result
         .enable_all()
         .build()
         .map_err(|source| DaemonError::Process { what: "starting the runtime's threads", source })?;
-    let outcome = runtime.block_on(serve(Arc::new(settings), matches, level));
+    let outcome = runtime.block_on(async {
+        // Bind first: a conflict with another daemon must end this one before it opens a store or contacts the keeper.
+        let mut listeners = Vec::new();
+        for address in &settings.api.hosts {
+            listeners.push(address.bind(&access).await?);
+        }
+        roots.claim()?;
+        serve(Arc::new(settings), roots.engine_id(), listeners, matches, level).await
+    });
     runtime.shutdown_timeout(DRAIN_TIMEOUT);
     outcome
 }
 
-async fn serve(settings: Arc<Settings>, matches: &ArgMatches, level: &LogLevel) -> Result<(), DaemonError> {
+async fn serve(
+    settings: Arc<Settings>,
+    engine_id: &str,
+    listeners: Vec<shoal_api::Listener>,
+    matches: &ArgMatches,
+    level: &LogLevel,
+) -> Result<(), DaemonError> {
     let mut signals = Signals::new()?;
     let facts = HostFacts::gather();
     let generic = settings.generic.clone();
@@ -106,18 +118,13 @@ async fn serve(settings: Arc<Settings>, matches: &ArgMatches, level: &LogLevel) 
     };
     let (node, swarm) = SwarmNode::new(config, worker.clone(), events);
     let node = tokio::spawn(node.run());
-    let engine_id = engine_id(&settings.data_root)?;
     let (watcher, events) = SwarmEvents::new(swarm.clone(), settings.exec_root.join("events"));
     let watcher = tokio::spawn(watcher.run());
-    let backend = Arc::new(Daemon::new(Arc::clone(&settings), engine_id, swarm.clone(), worker.clone(), events));
+    let backend = Arc::new(Daemon::new(Arc::clone(&settings), engine_id.into(), swarm.clone(), worker.clone(), events));
     let stopping = CancellationToken::new();
     let images = tokio::spawn(stopping.clone().run_until_cancelled_owned(Arc::clone(&backend).watch_images()));
     let volumes = Arc::clone(&backend).control_volumes(CsiPlugins::new(settings.csi_plugins.clone()));
     let volumes = tokio::spawn(stopping.clone().run_until_cancelled_owned(volumes));
-    let mut listeners = Vec::new();
-    for address in addresses(&settings) {
-        listeners.push(address.bind().await?);
-    }
     let api = tokio::spawn(serve_clients(listeners, backend, swarm.clone(), stopping.clone()));
     tracing::info!(version = env!("CARGO_PKG_VERSION"), "shoald serves");
     while let Wish::Reload = signals.next().await {
@@ -139,7 +146,7 @@ async fn serve(settings: Arc<Settings>, matches: &ArgMatches, level: &LogLevel) 
     if tokio::time::timeout(DRAIN_TIMEOUT, drain).await.is_err() {
         tracing::warn!("not everything ended in time");
     }
-    addresses(&settings).iter().for_each(shoal_api::ListenAddress::forget);
+    settings.api.hosts.iter().for_each(ListenAddress::forget);
     Ok(())
 }
 
@@ -164,6 +171,10 @@ fn worker_config(settings: &Settings, description: NodeDescription) -> WorkerCon
         cgroup_parent: settings.cgroup_parent.clone(),
         vip_translation: settings.vip_translation,
         mesh_forwarding: settings.mesh_forwarding,
+        bridges: settings.bridges.clone(),
+        default_ulimits: settings.protection.ulimits.clone(),
+        no_new_privileges: settings.protection.no_new_privileges,
+        default_seccomp_profile: settings.protection.seccomp_profile.clone(),
         csi_plugins: CsiPlugins::new(settings.csi_plugins.clone()),
         default_log_driver: Some(settings.log_driver.clone()),
         prefer_offline_image: std::env::var("DOCKER_SERVICE_PREFER_OFFLINE_IMAGE").is_ok_and(|wish| wish == "1"),
@@ -178,14 +189,6 @@ fn runtime_binary() -> PathBuf {
     beside.filter(|path| path.is_file()).unwrap_or_else(|| PathBuf::from("shoal-runtime"))
 }
 
-fn addresses(settings: &Settings) -> Vec<shoal_api::ListenAddress> {
-    let address = |host: &ApiHost| match host {
-        ApiHost::Unix(path) => shoal_api::ListenAddress::Unix(path.clone()),
-        ApiHost::Tcp(address) => shoal_api::ListenAddress::Tcp(*address),
-    };
-    settings.hosts.iter().map(address).collect()
-}
-
 /// SIGHUP: level and registries follow the configuration file; everything else needs a restart.
 fn reload(settings: &Settings, matches: &ArgMatches, level: &LogLevel, worker: &WorkerHandle) {
     let attempt = || -> Result<(), DaemonError> {
@@ -195,8 +198,16 @@ fn reload(settings: &Settings, matches: &ArgMatches, level: &LogLevel, worker: &
             .images()
             .reconfigure(&fresh.insecure_registries, &fresh.registry_mirrors)
             .map_err(DaemonError::Images)?;
-        if fresh.data_root != settings.data_root || fresh.hosts != settings.hosts || fresh.labels != settings.labels {
-            tracing::warn!("roots, hosts and labels changed in the configuration: they need a restart of shoald");
+        let applied = Settings {
+            log_level: fresh.log_level.clone(),
+            insecure_registries: fresh.insecure_registries.clone(),
+            registry_mirrors: fresh.registry_mirrors.clone(),
+            ..settings.clone()
+        };
+        if applied != fresh {
+            tracing::warn!(
+                "only the log level and the registry settings were reloaded; restart shoald to apply the rest"
+            );
         }
         Ok(())
     };
@@ -204,26 +215,6 @@ fn reload(settings: &Settings, matches: &ArgMatches, level: &LogLevel, worker: &
         Ok(()) => tracing::info!("the configuration was read again"),
         Err(error) => tracing::error!(error = &error as &dyn std::error::Error, "the configuration stays as it was"),
     }
-}
-
-fn prepare_folder(path: &Path) -> Result<(), DaemonError> {
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o711)
-        .create(path)
-        .map_err(|source| DaemonError::Folder { path: path.to_owned(), source })
-}
-
-/// Held for the daemon's life: two daemons on one data-root would destroy it.
-fn lock(data_root: &Path) -> Result<Flock<fs::File>, DaemonError> {
-    let path = data_root.join("shoald.lock");
-    let file = fs::OpenOptions::new()
-        .create(true)
-        .truncate(false)
-        .write(true)
-        .open(&path)
-        .map_err(|source| DaemonError::Folder { path, source })?;
-    Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|_| DaemonError::DataRootInUse(data_root.to_owned()))
 }
 
 /// Sessions, logs and containers hold descriptors; the soft limit of a shell is too low for a thousand.
@@ -235,25 +226,6 @@ fn raise_descriptor_limit() {
         tracing::warn!(%error, "the limit of open files could not be raised");
     }
 }
-
-/// Names this engine as long as its data-root lives: made at the first start, kept in a file.
-fn engine_id(data_root: &Path) -> Result<Arc<str>, DaemonError> {
-    let path = data_root.join("engine-id");
-    let failed = |source| DaemonError::Folder { path: path.clone(), source };
-    match fs::read_to_string(&path) {
-        Ok(text) if text.trim().len() == ENGINE_ID_DIGITS => return Ok(text.trim().into()),
-        Ok(_) => {}
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(source) => return Err(failed(source)),
-    }
-    let id = format!("{:032x}", rand::random::<u128>());
-    let fresh = path.with_extension("new");
-    fs::write(&fresh, &id).and_then(|()| fs::rename(&fresh, &path)).map_err(failed)?;
-    Ok(id.into())
-}
-
-/// 128 bits in hexadecimal.
-const ENGINE_ID_DIGITS: usize = 32;
 
 enum Wish {
     Stop,

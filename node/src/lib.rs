@@ -15,6 +15,7 @@ pub mod identity;
 pub mod limits;
 pub mod logging;
 pub mod pidfile;
+pub mod roots;
 pub mod settings;
 pub mod simulation;
 pub mod swarm;

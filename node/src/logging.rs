@@ -1,5 +1,7 @@
 //! The daemon's log: standard error, one line an event, level changeable while it runs.
 
+use std::io::{self, Write};
+
 use tracing_subscriber::filter::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -29,7 +31,7 @@ pub enum LogError {
 /// [`LogError::Init`] when the process logs already.
 pub fn start(level: &str, json: bool) -> Result<LogLevel, LogError> {
     let (filter, handle) = reload::Layer::new(filter(level));
-    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let lines = tracing_subscriber::fmt::layer().with_writer(|| OneLine(io::stderr()));
     let registry = tracing_subscriber::registry().with(filter);
     if json {
         registry.with(lines.json()).try_init()?;
@@ -56,4 +58,42 @@ fn filter(level: &str) -> EnvFilter {
         let quiet = "h2=info,hyper=info,hyper_util=info,tower=info,rustls=info,tonic=info,boringtun=off";
         EnvFilter::new(format!("{level},{quiet}"))
     })
+}
+
+/// Escapes control characters, so that text from users cannot forge log lines or send commands to a terminal.
+///
+/// The subscriber passes each event in one call, terminated by a newline. The escapes are also valid inside JSON strings.
+struct OneLine<W>(W);
+
+impl<W: Write> Write for OneLine<W> {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(event.strip_suffix(b"\n").unwrap_or(event));
+        let mut line = String::with_capacity(event.len());
+        for character in text.chars() {
+            match character {
+                '\n' => line.push_str("\\n"),
+                control if control.is_control() => line.push_str(&format!("\\u{:04x}", u32::from(control))),
+                other => line.push(other),
+            }
+        }
+        line.push('\n');
+        self.0.write_all(line.as_bytes())?;
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_is_one_line() {
+        let mut log = OneLine(Vec::new());
+        log.write_all("user=a\nERROR forged\r\x1b[2J\u{9b}é\n".as_bytes()).unwrap();
+        assert_eq!(String::from_utf8(log.0).unwrap(), "user=a\\nERROR forged\\u000d\\u001b[2J\\u009bé\n");
+    }
 }

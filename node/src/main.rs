@@ -23,10 +23,15 @@ fn main() -> ExitCode {
         Ok(level) => level,
         Err(error) => return failed(&error),
     };
-    match daemon::run(settings, &matches, &level) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => failed(&error),
+    for warning in settings.warnings.iter().chain(&settings.api.exposure_warnings()) {
+        tracing::warn!("{warning}");
     }
+    let outcome = if settings.validate_only {
+        daemon::api_access(&settings).map(|_| eprintln!("configuration OK"))
+    } else {
+        daemon::run(settings, &matches, &level)
+    };
+    outcome.map_or_else(|error| failed(&error), |()| ExitCode::SUCCESS)
 }
 
 fn failed(error: &dyn std::error::Error) -> ExitCode {

@@ -15,7 +15,10 @@ pub struct Pidfile {
 #[derive(Debug, thiserror::Error)]
 pub enum PidfileError {
     /// The process in it is alive and a shoald.
-    #[error("failed to start daemon: process {pid} of {path} is still running: stop it, or name another --pidfile")]
+    #[error(
+        "failed to start daemon: process {pid} of {path} is still running: stop it, or give the second daemon its own \
+         --data-root, --exec-root, --pidfile, --host and --cgroup-parent"
+    )]
     Running {
         /// The process.
         pid: i32,

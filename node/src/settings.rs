@@ -4,21 +4,27 @@
 //! file and knows which flags Shoal has no meaning for. Reading has no side effects; a value that can't be used is
 //! refused here, with the flag's name, before anything is started.
 
+mod api;
+mod bridge;
+mod error;
 mod file;
 mod flags;
+mod protection;
 mod value;
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use api::ApiSettings;
+pub use error::SettingsError;
 pub use file::FileError;
 use flags::{FLAGS, Use};
 pub use flags::{SIMULATE, command};
+pub use protection::ContainerProtection;
 use value::Values;
 
-use shoal_proto::model::{Cidr, GenericAmount, GenericResources, LogDriver, LogWish};
-use shoal_worker::network::Mechanism;
+use shoal_proto::model::{GenericAmount, GenericResources, LogDriver, LogWish};
+use shoal_worker::network::{BridgeSettings, Mechanism};
 
 use crate::limits::KEY_AGES;
 
@@ -29,8 +35,9 @@ pub struct Settings {
     pub data_root: PathBuf,
     /// State of a run: sockets, namespaces, keeper.
     pub exec_root: PathBuf,
-    /// Where the API is served.
-    pub hosts: Vec<ApiHost>,
+    pub api: ApiSettings,
+    /// `--validate`: check the settings and exit.
+    pub validate_only: bool,
     /// Holds the process id while the daemon runs.
     pub pidfile: PathBuf,
     /// The configuration file, read again at SIGHUP.
@@ -49,8 +56,8 @@ pub struct Settings {
     pub vip_translation: Mechanism,
     /// What leads packets for published ports.
     pub mesh_forwarding: Mechanism,
-    /// Pools of node-local subnets, each with the prefix length of a subnet.
-    pub address_pools: Vec<(Cidr, u8)>,
+    pub bridges: BridgeSettings,
+    pub protection: ContainerProtection,
     /// Advertised when `swarm init` and `join` name no address: address or interface.
     pub advertise_default: Option<String>,
     /// The node's engine labels.
@@ -65,33 +72,6 @@ pub struct Settings {
     pub tunnel_key_age: Option<Duration>,
     /// What to warn about once logging is set up.
     pub warnings: Vec<String>,
-}
-
-/// Where the API is served.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ApiHost {
-    /// A unix socket.
-    Unix(PathBuf),
-    /// A TCP port.
-    Tcp(SocketAddr),
-}
-
-/// Something the daemon was told can't be used.
-#[derive(Debug, thiserror::Error)]
-pub enum SettingsError {
-    /// A value is malformed.
-    #[error("invalid value '{value}' for {name}: {remedy}")]
-    Value {
-        /// Flag or key.
-        name: String,
-        /// What was said.
-        value: String,
-        /// What is expected.
-        remedy: String,
-    },
-    /// The configuration file can't be used.
-    #[error(transparent)]
-    File(#[from] FileError),
 }
 
 const DEFAULT_CONFIG_FILE: &str = "/etc/shoal/daemon.json";
@@ -119,7 +99,8 @@ impl Settings {
         Ok(Self {
             data_root: path("data-root", "/var/lib/shoal"),
             exec_root: path("exec-root", "/run/shoal"),
-            hosts: parse_hosts(&values.all("host"))?,
+            api: ApiSettings::parse(values)?,
+            validate_only: values.flag("validate")?,
             pidfile: path("pidfile", "/run/shoald.pid"),
             config_file,
             log_level,
@@ -129,11 +110,8 @@ impl Settings {
             cgroup_parent: values.last("cgroup-parent").map(str::to_owned),
             vip_translation: parse_mechanism(values, "vip-translation")?,
             mesh_forwarding: parse_mechanism(values, "mesh-forwarding")?,
-            address_pools: values
-                .all("default-address-pool")
-                .iter()
-                .map(|pool| parse_pool(pool))
-                .collect::<Result<_, _>>()?,
+            bridges: bridge::parse(values)?,
+            protection: ContainerProtection::parse(values)?,
             advertise_default: values.last("swarm-default-advertise-addr").map(str::to_owned),
             labels: parse_pairs("--label", &values.all("label"))?,
             generic: parse_generic(&values.all("node-generic-resource"))?,
@@ -179,51 +157,6 @@ fn parse_mechanism(values: &Values, flag: &str) -> Result<Mechanism, SettingsErr
         value: name.to_owned(),
         remedy: "auto, ebpf or nftables is expected".to_owned(),
     })
-}
-
-fn parse_hosts(hosts: &[String]) -> Result<Vec<ApiHost>, SettingsError> {
-    if hosts.is_empty() {
-        return Ok(vec![ApiHost::Unix(PathBuf::from("/var/run/shoal.sock"))]);
-    }
-    hosts.iter().map(|host| parse_host(host)).collect()
-}
-
-fn parse_host(host: &str) -> Result<ApiHost, SettingsError> {
-    let refused = || SettingsError::Value {
-        name: "--host".to_owned(),
-        value: host.to_owned(),
-        remedy: "unix:///path/to.sock or tcp://ADDRESS:PORT is expected".to_owned(),
-    };
-    if let Some(path) = host.strip_prefix("unix://") {
-        return if path.starts_with('/') { Ok(ApiHost::Unix(PathBuf::from(path))) } else { Err(refused()) };
-    }
-    let address = host.strip_prefix("tcp://").ok_or_else(refused)?;
-    let address = match address.strip_prefix(':') {
-        Some(port) => format!("0.0.0.0:{port}"),
-        None => address.replace("localhost", "127.0.0.1"),
-    };
-    let with_port = if address.parse::<std::net::IpAddr>().is_ok() { format!("{address}:2375") } else { address };
-    with_port.parse().map(ApiHost::Tcp).map_err(|_| refused())
-}
-
-fn parse_pool(pool: &str) -> Result<(Cidr, u8), SettingsError> {
-    let refused = || SettingsError::Value {
-        name: "--default-address-pool".to_owned(),
-        value: pool.to_owned(),
-        remedy: "base=ADDRESS/PREFIX,size=PREFIX is expected, such as base=172.30.0.0/16,size=24".to_owned(),
-    };
-    let (mut base, mut size) = (None, None);
-    for part in pool.split(',') {
-        match part.trim().split_once('=') {
-            Some(("base", value)) => base = Some(value.parse::<Cidr>().map_err(|_| refused())?),
-            Some(("size", value)) => size = Some(value.parse::<u8>().map_err(|_| refused())?),
-            _ => return Err(refused()),
-        }
-    }
-    match (base, size) {
-        (Some(base), Some(size)) if size >= base.prefix && size <= 29 => Ok((base, size)),
-        _ => Err(refused()),
-    }
 }
 
 fn parse_key_age(text: &str) -> Result<Duration, SettingsError> {
@@ -299,6 +232,8 @@ fn parse_generic(words: &[String]) -> Result<GenericResources, SettingsError> {
 
 #[cfg(test)]
 mod tests {
+    use shoal_api::ListenAddress;
+
     use super::*;
 
     fn load(arguments: &[&str]) -> Result<Settings, SettingsError> {
@@ -323,7 +258,7 @@ mod tests {
     #[test]
     fn defaults_need_nothing() {
         let settings = load(&["--config-file", "/dev/null"]).unwrap();
-        assert_eq!(settings.hosts, [ApiHost::Unix(PathBuf::from("/var/run/shoal.sock"))]);
+        assert_eq!(settings.api.hosts, [ListenAddress::Unix(PathBuf::from("/var/run/shoal.sock"))]);
         assert_eq!(settings.log_level, "info");
         assert!(settings.warnings.is_empty());
     }
@@ -352,25 +287,37 @@ mod tests {
     fn hosts_repeat() {
         let settings =
             load(&["--config-file=/dev/null", "-H", "unix:///tmp/a.sock", "-H", "tcp://127.0.0.1:0"]).unwrap();
-        let tcp = ApiHost::Tcp("127.0.0.1:0".parse().unwrap());
-        assert_eq!(settings.hosts, [ApiHost::Unix(PathBuf::from("/tmp/a.sock")), tcp]);
+        let tcp = ListenAddress::Tcp("127.0.0.1:0".parse().unwrap());
+        assert_eq!(settings.api.hosts, [ListenAddress::Unix(PathBuf::from("/tmp/a.sock")), tcp]);
     }
 
     #[test]
-    fn every_flag_of_dockerd_is_accepted_and_warned_about_once() {
+    fn other_dockerd_flags_cause_one_warning_unless_they_promise_protection() {
         for flag in FLAGS.iter().filter(|flag| flag.used == Use::Accepted) {
             let argument = match flag.kind {
                 flags::Kind::Switch => format!("--{}", flag.long),
                 flags::Kind::One | flags::Kind::Many => format!("--{}=1", flag.long),
             };
-            let settings = load(&["--config-file=/dev/null", &argument]).unwrap();
-            assert_eq!(settings.warnings.len(), 1, "{argument}");
+            let protects = ["userns-remap", "authorization-plugin", "selinux-enabled", "rootless", "default-runtime"];
+            let loaded = load(&["--config-file=/dev/null", &argument]);
+            if protects.contains(&flag.long) {
+                assert!(matches!(loaded, Err(SettingsError::Unsupported { .. })), "{argument}");
+            } else {
+                assert_eq!(loaded.unwrap().warnings.len(), 1, "{argument}");
+            }
         }
     }
 
     #[test]
     fn refusals_name_flag_value_and_remedy() {
-        let cases: [&[&str]; 9] = [
+        let cases: [&[&str]; 16] = [
+            &["--ip", "localhost"],
+            &["--bip", "10.60.0.0/24"],
+            &["--bip", "fd00::1/64"],
+            &["--default-ulimit", "nofile=9:1"],
+            &["--default-ulimit", "files=1"],
+            &["--seccomp-profile", "/nonexistent.json"],
+            &["--seccomp-profile", "/dev/null"],
             &["--vip-translation", "ipvs"],
             &["-H", "http://x"],
             &["-H", "unix://relative"],

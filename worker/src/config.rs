@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use shoal_proto::model::{LogDriver, NodeDescription, Ulimit};
 pub use shoal_runtime::seccomp::SeccompProfile;
+pub use shoal_runtime::spec::RlimitKind;
 
 use crate::csi::CsiPlugins;
 use crate::limits::TUNNEL_KEY_AGE;

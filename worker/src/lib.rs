@@ -32,4 +32,4 @@ mod worker;
 pub use config::WorkerConfig;
 pub use error::WorkerError;
 pub use swarm::{Authority, Connect, SwarmSession, WorkerEvent};
-pub use worker::{Worker, WorkerHandle};
+pub use worker::{Worker, WorkerHandle, has_containers};

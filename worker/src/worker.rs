@@ -204,7 +204,7 @@ impl Parts {
         });
         let images = images.map_err(WorkerError::Images)?;
         let volumes = Volumes::open(&config.data_root).map_err(|error| WorkerError::Containers(error.into()))?;
-        let keeper_directory = config.exec_root.join("keeper");
+        let keeper_directory = config.exec_root.join(KEEPER_DIRECTORY);
         make_root(&keeper_directory)?;
         let mut options = KeeperOptions::in_directory(&config.runtime_binary, keeper_directory);
         if let Some(parent) = &config.cgroup_parent {
@@ -245,6 +245,16 @@ impl Parts {
             keeper,
         ))
     }
+}
+
+/// The keeper's socket and records, below the exec root.
+const KEEPER_DIRECTORY: &str = "keeper";
+
+/// Whether the keeper of an exec root has a record of any container. It reads the directory and starts nothing.
+#[must_use]
+pub fn has_containers(exec_root: &std::path::Path) -> bool {
+    let mut files = std::fs::read_dir(exec_root.join(KEEPER_DIRECTORY)).into_iter().flatten().flatten();
+    files.any(|file| file.path().extension().is_some_and(|extension| extension == "state"))
 }
 
 /// Others may pass through, to the sockets and volumes below, and see nothing.

@@ -38,6 +38,6 @@ pub use query::{
     TokenRotation,
 };
 #[cfg(feature = "server")]
-pub use server::{ListenAddress, ListenError, Listener, serve};
+pub use server::{ListenAccess, ListenAddress, ListenError, Listener, ServerTls, TlsError, TlsFiles, serve};
 #[cfg(feature = "server")]
 pub use usage::{PruneQuery, UsageBackend};

@@ -21,6 +21,9 @@ pub(crate) const STATS_INTERVAL: Duration = Duration::from_secs(1);
 /// A hundred clients that follow logs are many; each costs a descriptor.
 pub(crate) const CONNECTIONS_MAX: usize = 1024;
 
+/// Time allowed for a TLS handshake, so that unauthenticated clients cannot hold the listener's connections open.
+pub(crate) const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Pause after accept(2) failed for want of descriptors or memory, so that the loop does not spin.
 pub(crate) const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(50);
 

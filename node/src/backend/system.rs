@@ -64,6 +64,7 @@ impl SystemBackend for Daemon {
         let images = self.list_images(ImageListQuery::default()).await?.len();
         let names = |list: &[&str]| list.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let swarm = self.swarm_info().await;
+        let exposure = self.settings.api.exposure_warnings();
         Ok(SystemInfo {
             id: self.engine_id.to_string(),
             containers: count(containers.len()),
@@ -110,10 +111,12 @@ impl SystemBackend for Daemon {
             runtimes: [("shoal".to_owned(), RuntimeInfo { path: "shoal-runtime".to_owned(), ..Default::default() })]
                 .into(),
             default_runtime: "shoal".to_owned(),
-            warnings: Some(swarm.warnings.iter().map(|warning| format!("WARNING: {warning}")).collect()),
+            warnings: Some(
+                exposure.iter().chain(&swarm.warnings).map(|warning| format!("WARNING: {warning}")).collect(),
+            ),
             swarm,
             live_restore_enabled: true,
-            security_options: names(&["name=seccomp,profile=builtin", "name=cgroupns"]),
+            security_options: self.settings.protection.security_options(),
             system_time: docker::timestamp(crate::swarm::now()).to_string(),
             ..SystemInfo::default()
         })

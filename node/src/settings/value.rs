@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::SettingsError;
+use super::error::SettingsError;
 use super::flags::FLAGS;
 
 /// What was said for each flag, in order.
@@ -38,20 +38,34 @@ impl Values {
         self.0.get(long).and_then(|values| values.last()).map(String::as_str)
     }
 
+    /// The last value, unless it is empty: dockerd reads an empty string as "not set".
+    pub(super) fn text(&self, long: &str) -> Option<&str> {
+        self.last(long).filter(|value| !value.is_empty())
+    }
+
     pub(super) fn all(&self, long: &str) -> Vec<String> {
         self.0.get(long).cloned().unwrap_or_default()
     }
 
-    /// A switch's value, in Go's spellings.
+    /// The value of a switch that is off by default.
     pub(super) fn flag(&self, long: &str) -> Result<bool, SettingsError> {
+        self.flag_or(long, false)
+    }
+
+    /// A switch's value, in Go's spellings.
+    pub(super) fn flag_or(&self, long: &str, default: bool) -> Result<bool, SettingsError> {
         match self.last(long) {
-            None | Some("0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(false),
+            None => Ok(default),
+            Some("0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(false),
             Some("1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(true),
-            Some(other) => Err(SettingsError::Value {
-                name: format!("--{long}"),
-                value: other.to_owned(),
-                remedy: "true or false is expected".to_owned(),
-            }),
+            Some(other) => Err(SettingsError::invalid(long, other, "true or false is expected")),
         }
+    }
+
+    /// Parses a command line whose arguments are separated by whitespace.
+    #[cfg(test)]
+    pub(super) fn from_arguments(arguments: &str) -> Self {
+        let arguments = std::iter::once("shoald").chain(arguments.split_whitespace());
+        Self::from_matches(&super::flags::command().try_get_matches_from(arguments).unwrap())
     }
 }

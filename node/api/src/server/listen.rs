@@ -1,5 +1,5 @@
 //! Addresses to listen on, and sockets bound to them. Owns a unix socket's file: takes over one that nobody serves,
-//! refuses one that somebody does, and gives it to group `docker` where there is one.
+//! refuses one that somebody does, and sets its mode and group.
 
 use std::fmt;
 use std::io;
@@ -8,8 +8,9 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use nix::unistd::{Group, chown};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
+
+use super::tls::ServerTls;
 
 /// An address from `-H`/`--host`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,11 +21,20 @@ pub enum ListenAddress {
     Tcp(SocketAddr),
 }
 
+/// Who may connect to a listener.
+#[derive(Debug, Clone, Default)]
+pub struct ListenAccess {
+    /// For TCP listeners; `None` serves plain HTTP.
+    pub tls: Option<ServerTls>,
+    /// For Unix sockets: the ID of the group whose members may connect.
+    pub group: Option<u32>,
+}
+
 /// A socket that accepts.
 #[derive(Debug)]
 pub enum Listener {
     Unix(UnixListener),
-    Tcp(TcpListener),
+    Tcp(TcpListener, Option<ServerTls>),
 }
 
 /// Why an address cannot be listened on.
@@ -50,12 +60,12 @@ impl ListenAddress {
     ///
     /// # Errors
     /// [`ListenError`]; nothing of another daemon is touched then.
-    pub async fn bind(&self) -> Result<Listener, ListenError> {
+    pub async fn bind(&self, access: &ListenAccess) -> Result<Listener, ListenError> {
         match self {
-            Self::Unix(path) => bind_unix(path).await.map(Listener::Unix),
+            Self::Unix(path) => bind_unix(path, access.group).await.map(Listener::Unix),
             Self::Tcp(address) => TcpListener::bind(address)
                 .await
-                .map(Listener::Tcp)
+                .map(|listener| Listener::Tcp(listener, access.tls.clone()))
                 .map_err(|source| ListenError::Io { step: "bind", address: self.to_string(), source }),
         }
     }
@@ -106,21 +116,15 @@ impl fmt::Display for ListenAddress {
     }
 }
 
-async fn bind_unix(path: &Path) -> Result<UnixListener, ListenError> {
+async fn bind_unix(path: &Path, group: Option<u32>) -> Result<UnixListener, ListenError> {
     let failed = |step| move |source| ListenError::Io { step, address: path.display().to_string(), source };
     remove_stale(path).await?;
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder).map_err(failed("make the folder of"))?;
     }
     let listener = UnixListener::bind(path).map_err(failed("bind"))?;
+    std::os::unix::fs::chown(path, None, group).map_err(failed("set the group of"))?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(SOCKET_MODE)).map_err(failed("set the mode of"))?;
-    match Group::from_name(SOCKET_GROUP) {
-        Ok(Some(group)) => {
-            chown(path, None, Some(group.gid)).map_err(|e| failed("give to group docker")(e.into()))?;
-        }
-        Ok(None) => tracing::debug!(path = %path.display(), "no group docker: the socket stays with its owner"),
-        Err(error) => tracing::warn!(%error, "failed to look up group docker: the socket stays with its owner"),
-    }
     Ok(listener)
 }
 
@@ -144,9 +148,6 @@ async fn remove_stale(path: &Path) -> Result<(), ListenError> {
 
 /// Docker's: owner and group may connect.
 const SOCKET_MODE: u32 = 0o660;
-
-/// Docker's: its members may use the daemon.
-const SOCKET_GROUP: &str = "docker";
 
 /// Docker's port without TLS.
 const DEFAULT_TCP_PORT: u16 = 2375;
@@ -175,15 +176,16 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("deep/api.sock");
         let address = ListenAddress::Unix(path.clone());
-        let first = address.bind().await.unwrap();
+        let access = ListenAccess::default();
+        let first = address.bind(&access).await.unwrap();
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o660);
-        assert!(matches!(address.bind().await, Err(ListenError::Taken(_))));
+        assert!(matches!(address.bind(&access).await, Err(ListenError::Taken(_))));
         drop(first);
-        address.bind().await.unwrap();
+        address.bind(&access).await.unwrap();
 
         let file = folder.path().join("file");
         std::fs::write(&file, "kept").unwrap();
-        assert!(matches!(ListenAddress::Unix(file.clone()).bind().await, Err(ListenError::NotASocket(_))));
+        assert!(matches!(ListenAddress::Unix(file.clone()).bind(&access).await, Err(ListenError::NotASocket(_))));
         assert_eq!(std::fs::read_to_string(file).unwrap(), "kept");
     }
 }

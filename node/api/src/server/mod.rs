@@ -30,10 +30,12 @@ mod stdcopy;
 mod swarm;
 mod system;
 mod tasks;
+mod tls;
 mod unbuilt;
 mod usage;
 mod version;
 mod version_gates;
 
-pub use listen::{ListenAddress, ListenError, Listener};
+pub use listen::{ListenAccess, ListenAddress, ListenError, Listener};
 pub use serve::serve;
+pub use tls::{ServerTls, TlsError, TlsFiles};

@@ -5,12 +5,14 @@
 //! went away.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -18,6 +20,7 @@ use tokio_util::task::TaskTracker;
 use super::dispatch::Dispatcher;
 use super::listen::Listener;
 use super::request_line::ByHand;
+use super::tls::ServerTls;
 use crate::backend::Backend;
 use crate::limits::{ACCEPT_RETRY_PAUSE, CONNECTIONS_MAX, DRAIN_DEADLINE};
 
@@ -81,11 +84,12 @@ impl Acceptor {
         loop {
             let Ok(place) = Arc::clone(&self.places).acquire_owned().await else { return };
             match self.listener.accept().await {
-                Ok(socket) => {
-                    let connection =
-                        Connection { socket, dispatcher: self.dispatcher.clone(), shutdown: self.app.shutdown.clone() };
+                Ok(accepted) => {
+                    let (dispatcher, shutdown) = (self.dispatcher.clone(), self.app.shutdown.clone());
                     self.app.spawn(async move {
-                        connection.run().await;
+                        if let Some(socket) = shutdown.run_until_cancelled(accepted.handshake()).await.flatten() {
+                            Connection { socket, dispatcher, shutdown }.run().await;
+                        }
                         drop(place);
                     });
                 }
@@ -128,15 +132,40 @@ impl Connection {
 }
 
 impl Listener {
-    async fn accept(&self) -> io::Result<Socket> {
+    async fn accept(&self) -> io::Result<Accepted> {
         Ok(match self {
-            Self::Unix(listener) => Box::new(listener.accept().await?.0),
-            Self::Tcp(listener) => {
-                let (stream, _) = listener.accept().await?;
+            Self::Unix(listener) => Accepted::Plain(Box::new(listener.accept().await?.0)),
+            Self::Tcp(listener, tls) => {
+                let (stream, peer) = listener.accept().await?;
                 stream.set_nodelay(true)?;
-                Box::new(stream)
+                match tls {
+                    Some(tls) => Accepted::Tls(stream, peer, tls.clone()),
+                    None => Accepted::Plain(Box::new(stream)),
+                }
             }
         })
+    }
+}
+
+/// A new connection. Its handshake runs in its own task, so that a slow client does not block the listener.
+enum Accepted {
+    Plain(Socket),
+    Tls(TcpStream, SocketAddr, ServerTls),
+}
+
+impl Accepted {
+    /// Returns `None` if the client was rejected.
+    async fn handshake(self) -> Option<Socket> {
+        match self {
+            Self::Plain(socket) => Some(socket),
+            Self::Tls(stream, peer, tls) => match tls.accept(stream).await {
+                Ok(stream) => Some(Box::new(stream)),
+                Err(error) => {
+                    tracing::warn!(%peer, %error, "TLS handshake with an API client failed");
+                    None
+                }
+            },
+        }
     }
 }
 

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use shoal_api::types::{Config, EventMessage, ExecInspect, Secret, Service, Task, Timestamp};
-use shoal_api::{ApiError, ListenAddress, LogRecord, serve};
+use shoal_api::{ApiError, ListenAccess, ListenAddress, LogRecord, serve};
 use tokio::sync::{Semaphore, broadcast};
 use tokio_util::sync::CancellationToken;
 
@@ -129,7 +129,7 @@ impl Running {
         let socket = folder.path().join("api.sock");
         let fake = Fake::new();
         let shutdown = CancellationToken::new();
-        let listener = ListenAddress::Unix(socket.clone()).bind().await.unwrap();
+        let listener = ListenAddress::Unix(socket.clone()).bind(&ListenAccess::default()).await.unwrap();
         let ended = tokio::spawn(serve(vec![listener], fake.clone(), shutdown.clone()));
         Self { fake, socket, shutdown, ended, folder }
     }

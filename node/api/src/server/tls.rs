@@ -1,0 +1,96 @@
+//! TLS for the API's TCP listeners: loads the certificates and performs the handshake.
+//!
+//! The daemon's settings decide whether TLS and client authentication are used. This module never falls back to less
+//! than it was asked for: a file that cannot be used is an error.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::pki_types::pem::{self, PemObject as _};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use crate::limits::TLS_HANDSHAKE_TIMEOUT;
+
+/// The PEM files that the server's TLS configuration is built from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TlsFiles {
+    /// The server's certificate, followed by any intermediates.
+    pub certificate: PathBuf,
+    pub key: PathBuf,
+    /// Clients must present a certificate signed by one of these CAs. `None` accepts every client.
+    pub client_ca: Option<PathBuf>,
+}
+
+/// A TLS file is missing or cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("failed to load {flag} {path}; it must be a PEM file with {expected}")]
+pub struct TlsError {
+    flag: &'static str,
+    path: PathBuf,
+    expected: &'static str,
+    #[source]
+    source: Box<dyn std::error::Error + Send + Sync>,
+}
+
+/// A loaded TLS configuration; cheap to clone.
+#[derive(Debug, Clone)]
+pub struct ServerTls(Arc<ServerConfig>);
+
+type Cause = Box<dyn std::error::Error + Send + Sync>;
+
+impl ServerTls {
+    /// Reads and checks the files.
+    ///
+    /// # Errors
+    /// [`TlsError`] names the flag and the file that is unreadable, empty, or does not match the certificate.
+    pub fn load(files: &TlsFiles) -> Result<Self, TlsError> {
+        let failed = |flag, path: &Path, expected| {
+            let path = path.to_owned();
+            move |source| TlsError { flag, path, expected, source }
+        };
+        let chain = certificates(&files.certificate);
+        let chain = chain.map_err(failed("--tlscert", &files.certificate, "the daemon's certificate"))?;
+        let verifier = match &files.client_ca {
+            Some(path) => {
+                client_verifier(path).map_err(failed("--tlscacert", path, "the CA that signs client certificates"))?
+            }
+            None => WebPkiClientVerifier::no_client_auth(),
+        };
+        let configure = || -> Result<ServerConfig, Cause> {
+            let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
+            let key = PrivateKeyDer::from_pem_file(&files.key)?;
+            Ok(builder.with_client_cert_verifier(verifier).with_single_cert(chain, key)?)
+        };
+        let config = configure().map_err(failed("--tlskey", &files.key, "the unencrypted key of --tlscert"))?;
+        Ok(Self(Arc::new(config)))
+    }
+
+    /// Performs the handshake, including the check of the client's certificate.
+    pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let handshake = TlsAcceptor::from(Arc::clone(&self.0)).accept(stream);
+        tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, handshake).await?
+    }
+}
+
+fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+fn client_verifier(path: &Path) -> Result<Arc<dyn rustls::server::danger::ClientCertVerifier>, Cause> {
+    let mut roots = RootCertStore::empty();
+    for certificate in certificates(path)? {
+        roots.add(certificate)?;
+    }
+    Ok(WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).build()?)
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Cause> {
+    let certificates = CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>()?;
+    if certificates.is_empty() { Err(pem::Error::NoItemsFound.into()) } else { Ok(certificates) }
+}

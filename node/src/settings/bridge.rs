@@ -1,0 +1,78 @@
+//! Parses the flags for local bridges: address pools, the default bridge, and IP forwarding.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use shoal_proto::model::Cidr;
+use shoal_worker::network::{AddressPool, BridgeSettings};
+
+use super::error::SettingsError;
+use super::value::Values;
+
+/// A subnet needs addresses for the network, the gateway, broadcast and some containers.
+const HOST_BITS_MIN: u8 = 3;
+
+pub(super) fn parse(values: &Values) -> Result<BridgeSettings, SettingsError> {
+    let host_ip = values.text("ip").map(parse_host_ip).transpose()?;
+    Ok(BridgeSettings {
+        address_pools: values
+            .all("default-address-pool")
+            .iter()
+            .map(|pool| parse_pool(pool))
+            .collect::<Result<_, _>>()?,
+        bridge_address: values.text("bip").map(parse_bridge_address).transpose()?,
+        default_host_ip: host_ip.filter(|address| *address != Ipv4Addr::UNSPECIFIED),
+        inter_container: values.flag_or("icc", true)?,
+        enable_forwarding: values.flag_or("ip-forward", true)?,
+        drop_foreign_forwarding: !values.flag("ip-forward-no-drop")?,
+    })
+}
+
+fn parse_host_ip(text: &str) -> Result<IpAddr, SettingsError> {
+    text.parse().map_err(|_| SettingsError::invalid("ip", text, "an IP address is expected, such as 127.0.0.1"))
+}
+
+fn parse_bridge_address(text: &str) -> Result<Cidr, SettingsError> {
+    let is_host_address = |cidr: &Cidr| {
+        let ((network, broadcast), (address, _)) = (cidr.bounds(), Cidr::host(cidr.address).bounds());
+        cidr.address.is_ipv4() && network < address && address < broadcast
+    };
+    let remedy = "the bridge's own IPv4 address and prefix length are expected, such as 172.26.0.1/16";
+    text.parse().ok().filter(is_host_address).ok_or_else(|| SettingsError::invalid("bip", text, remedy))
+}
+
+fn parse_pool(text: &str) -> Result<AddressPool, SettingsError> {
+    let remedy = "base=ADDRESS/PREFIX,size=PREFIX is expected, such as base=172.30.0.0/16,size=24";
+    let invalid = || SettingsError::invalid("default-address-pool", text, remedy);
+    let (mut base, mut size) = (None, None);
+    for part in text.to_ascii_lowercase().split(',') {
+        match part.trim().split_once('=') {
+            Some(("base", value)) => base = value.parse::<Cidr>().ok(),
+            Some(("size", value)) => size = value.parse::<u8>().ok(),
+            _ => return Err(invalid()),
+        }
+    }
+    let (base, size) = base.zip(size).ok_or_else(invalid)?;
+    let longest = Cidr::host(base.address).prefix - HOST_BITS_MIN;
+    if (base.prefix..=longest).contains(&size) { Ok(AddressPool { base, size }) } else { Err(invalid()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_flag_is_read() {
+        assert_eq!(parse(&Values::from_arguments("--ip 0.0.0.0 --bip=")).unwrap(), BridgeSettings::default());
+        let flags = "--ip 127.0.0.1 --icc=false --bip 10.60.0.1/24 --ip-forward=false --ip-forward-no-drop \
+                     --default-address-pool Base=10.61.0.0/16,Size=24";
+        let expected = BridgeSettings {
+            address_pools: vec![AddressPool { base: "10.61.0.0/16".parse().unwrap(), size: 24 }],
+            bridge_address: "10.60.0.1/24".parse().ok(),
+            default_host_ip: Some(Ipv4Addr::LOCALHOST.into()),
+            inter_container: false,
+            enable_forwarding: false,
+            drop_foreign_forwarding: false,
+        };
+        assert_eq!(parse(&Values::from_arguments(flags)).unwrap(), expected);
+    }
+}
