@@ -4,17 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-missing=()
-for pair in cc:gcc cc:libc6-dev docker-registry:docker-registry docker:docker.io ip:iproute2 nft:nftables \
-    iptables:iptables curl:curl cfssl:golang-cfssl strace:strace python3:python3; do
-    PATH=$PATH:/usr/sbin:/sbin command -v "${pair%%:*}" >/dev/null || missing+=("${pair##*:}")
-done
-# Containers hold nothing else, so it must be the static one.
-dpkg-query -s busybox-static >/dev/null 2>&1 || missing+=(busybox-static)
-if [ ${#missing[@]} -gt 0 ]; then
-    apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
-fi
+tests/scripts/install-packages.sh
 
 # Snapshots are compared, never written.
 export INSTA_UPDATE=no

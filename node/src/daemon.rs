@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Instant;
 
 use clap::ArgMatches;
 use shoal_api::{ListenAccess, ListenAddress, ServerTls};
@@ -18,6 +19,7 @@ use crate::events::SwarmEvents;
 use crate::host::HostFacts;
 use crate::limits::DRAIN_TIMEOUT;
 use crate::logging::{LogError, LogLevel};
+use crate::panics;
 use crate::pidfile::{Pidfile, PidfileError};
 use crate::roots::{RootError, Roots};
 use crate::settings::{Settings, SettingsError};
@@ -81,27 +83,33 @@ pub fn run(settings: Settings, matches: &ArgMatches, level: &LogLevel) -> Result
     raise_descriptor_limit();
     // Two providers in one process would make rustls panic at its first use; this one is ours.
     drop(rustls::crypto::ring::default_provider().install_default());
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .map_err(|source| DaemonError::Process { what: "starting the runtime's threads", source })?;
-    let outcome = runtime.block_on(async {
-        // Bind first: a conflict with another daemon must end this one before it opens a store or contacts the keeper.
-        let mut listeners = Vec::new();
-        for address in &settings.api.hosts {
-            listeners.push(address.bind(&access).await?);
-        }
-        roots.claim()?;
-        serve(Arc::new(settings), roots.engine_id(), listeners, matches, level).await
-    });
-    runtime.shutdown_timeout(DRAIN_TIMEOUT);
+    panics::abort_outside_requests();
+    let failed = |source| DaemonError::Process { what: "starting the runtime's threads", source };
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(failed)?;
+    let requests = panics::request_runtime().map_err(failed)?;
+    // Bind first: a conflict with another daemon must end this one before it opens a store or contacts the keeper.
+    let bind = |address: &ListenAddress| requests.block_on(address.bind(&access));
+    let listeners = settings.api.hosts.iter().map(bind).collect::<Result<_, _>>()?;
+    roots.claim()?;
+    let api = Api { listeners, runtime: requests.handle().clone() };
+    let outcome = runtime.block_on(serve(Arc::new(settings), roots.engine_id(), api, matches, level));
+    let deadline = Instant::now() + DRAIN_TIMEOUT;
+    for runtime in [runtime, requests] {
+        runtime.shutdown_timeout(deadline.saturating_duration_since(Instant::now()));
+    }
     outcome
+}
+
+/// The API's sockets, and the runtime that its requests run on.
+struct Api {
+    listeners: Vec<shoal_api::Listener>,
+    runtime: tokio::runtime::Handle,
 }
 
 async fn serve(
     settings: Arc<Settings>,
     engine_id: &str,
-    listeners: Vec<shoal_api::Listener>,
+    api: Api,
     matches: &ArgMatches,
     level: &LogLevel,
 ) -> Result<(), DaemonError> {
@@ -125,7 +133,7 @@ async fn serve(
     let images = tokio::spawn(stopping.clone().run_until_cancelled_owned(Arc::clone(&backend).watch_images()));
     let volumes = Arc::clone(&backend).control_volumes(CsiPlugins::new(settings.csi_plugins.clone()));
     let volumes = tokio::spawn(stopping.clone().run_until_cancelled_owned(volumes));
-    let api = tokio::spawn(serve_clients(listeners, backend, swarm.clone(), stopping.clone()));
+    let api = api.runtime.spawn(serve_clients(api.listeners, backend, swarm.clone(), stopping.clone()));
     tracing::info!(version = env!("CARGO_PKG_VERSION"), "shoald serves");
     while let Wish::Reload = signals.next().await {
         reload(&settings, matches, level, &worker);

@@ -6,6 +6,9 @@
 
 #![forbid(unsafe_code)]
 
+#[cfg(panic = "abort")]
+compile_error!("shoald needs panic = \"unwind\", so that a panic in one API request does not end the daemon");
+
 pub mod backend;
 pub mod daemon;
 pub mod docker;
@@ -14,6 +17,7 @@ pub mod host;
 pub mod identity;
 pub mod limits;
 pub mod logging;
+mod panics;
 pub mod pidfile;
 pub mod roots;
 pub mod settings;

@@ -252,7 +252,7 @@ const KEEPER_DIRECTORY: &str = "keeper";
 
 /// Whether the keeper of an exec root has a record of any container. It reads the directory and starts nothing.
 #[must_use]
-pub fn has_containers(exec_root: &std::path::Path) -> bool {
+pub fn has_containers(exec_root: &Path) -> bool {
     let mut files = std::fs::read_dir(exec_root.join(KEEPER_DIRECTORY)).into_iter().flatten().flatten();
     files.any(|file| file.path().extension().is_some_and(|extension| extension == "state"))
 }

@@ -59,12 +59,44 @@ impl Host {
     /// When it does not answer in time.
     #[must_use]
     pub fn start_engine(engine: Engine, lan: &Rc<Lan>, number: usize, folder: &Path, flags: &[&str]) -> Self {
+        let mut host = Self::stopped(engine, lan, number, folder, flags);
+        host.up();
+        host
+    }
+
+    /// A host whose daemon has not been started yet.
+    pub(crate) fn stopped(engine: Engine, lan: &Rc<Lan>, number: usize, folder: &Path, flags: &[&str]) -> Self {
         let folder = folder.join(number.to_string());
         std::fs::create_dir_all(&folder).expect("the host's folder can be made");
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        let mut host = Self { lan: Rc::clone(lan), number, folder, daemon: None, engine, flags };
-        host.up();
-        host
+        Self { lan: Rc::clone(lan), number, folder, daemon: None, engine, flags }
+    }
+
+    /// Installs the programs in `source` on this host, replacing earlier ones by rename as a package manager does.
+    pub(crate) fn install(&self, source: &Path) {
+        let directory = self.folder.join("bin");
+        std::fs::create_dir_all(&directory).expect("a directory can be created");
+        for name in ["shoald", "shoal", "shoal-runtime"] {
+            let temporary = directory.join("new");
+            std::fs::copy(source.join(name), &temporary).expect("the program can be copied");
+            std::fs::rename(temporary, directory.join(name)).expect("the program can be replaced");
+        }
+    }
+
+    /// Installs the workspace's programs and restarts the daemon.
+    ///
+    /// # Panics
+    /// When the daemon does not stop cleanly or does not answer again.
+    pub fn upgrade(&mut self) {
+        self.install(binary("shoald").parent().expect("a program is in a directory"));
+        assert_eq!(self.stop(), Some(0));
+        self.up();
+    }
+
+    /// The program that is installed on this host, or else the workspace's.
+    #[must_use]
+    pub fn program(&self, name: &str) -> PathBuf {
+        Some(self.folder.join("bin").join(name)).filter(|path| path.exists()).unwrap_or_else(|| binary(name))
     }
 
     /// Starts the daemon and waits until it answers.
@@ -78,7 +110,7 @@ impl Host {
             .args(["--uts", "sh", "-c", "echo \"$0\" > /proc/sys/kernel/hostname && exec \"$@\""])
             .arg(format!("host{}", self.number))
             .arg(match self.engine {
-                Engine::Shoal => binary("shoald"),
+                Engine::Shoal => self.program("shoald"),
                 Engine::Docker => PathBuf::from("/usr/sbin/dockerd"),
             })
             .arg(format!("--data-root={}", self.folder.join("data").display()))
@@ -111,8 +143,13 @@ impl Host {
 
     /// Stops the daemon, and starts it with one more flag.
     pub fn restart_with(&mut self, flag: String) {
+        self.restart_with_all([flag]);
+    }
+
+    /// Stops the daemon, and starts it with additional flags.
+    pub fn restart_with_all(&mut self, flags: impl IntoIterator<Item = String>) {
         self.stop();
-        self.flags.push(flag);
+        self.flags.extend(flags);
         self.up();
     }
 
@@ -237,7 +274,7 @@ impl Host {
     pub fn client_command(&self, client: Client) -> Command {
         let mut command = match client {
             Client::Docker => Command::new("docker"),
-            Client::Shoal => Command::new(binary("shoal")),
+            Client::Shoal => Command::new(self.program("shoal")),
         };
         let url = format!("unix://{}", self.socket().display());
         command.env("DOCKER_HOST", &url).env("SHOAL_HOST", &url).env("DOCKER_CONFIG", self.folder.join("client"));

@@ -70,6 +70,24 @@ impl Swarm {
         Self::joined(Self::hosts_on(&Rc::new(lan), folder, Engine::Shoal, client, &["--debug"]), managers, workers)
     }
 
+    /// A swarm of managers that run the programs in the directory `release`.
+    ///
+    /// # Panics
+    /// When a command fails, or a node does not become ready.
+    #[must_use]
+    pub fn of_release(release: &Path, managers: usize) -> Self {
+        let (lan, folder) = (Rc::new(Lan::new(managers + 1)), tempfile::tempdir().expect("a directory can be created"));
+        let registry = format!("--insecure-registry={}:5000", lan.address(managers + 1));
+        let start = |number| {
+            let mut host = Host::stopped(Engine::Shoal, &lan, number, folder.path(), &[&registry]);
+            host.install(release);
+            host.up();
+            host
+        };
+        let hosts = (1..=managers).map(start).collect();
+        Self::joined(Self { hosts, lan, client: Client::Shoal, folder }, managers, 0)
+    }
+
     fn joined(swarm: Self, managers: usize, workers: usize) -> Self {
         let client = swarm.client;
         let address = swarm.hosts[0].address();

@@ -1,6 +1,7 @@
 //! Swarms of real daemons. They are one program, so that tests run side by side: they wait more than they work.
 
 mod addresses;
+mod api_tls;
 mod at_most_one;
 mod attachable;
 mod autolock;
@@ -9,6 +10,7 @@ mod bad_input;
 mod cluster_volumes;
 mod containers;
 mod crashes;
+mod daemon_settings;
 mod encrypted;
 mod endpoints;
 mod endurance;
@@ -41,3 +43,4 @@ mod silence;
 mod simulate;
 mod stacks;
 mod updates;
+mod upgrade;

@@ -1,0 +1,82 @@
+//! Daemon settings that protect the host take effect or stop the daemon, and a second daemon harms nothing.
+
+#![expect(clippy::expect_used, reason = "a test fails where it breaks")]
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use shoal_cluster_tests::{Client, Finished, Host, Swarm, binary, run};
+
+/// Runs a daemon that is expected to exit. It keeps everything in `directory` unless `flags` say otherwise.
+fn other_daemon(host: &Host, directory: &Path, config: &str, flags: &[&str]) -> Finished {
+    let directory = directory.join("other");
+    fs::create_dir_all(&directory).expect("a directory can be created");
+    let socket = format!(r#""hosts": ["unix://{}/api.sock"]"#, directory.display());
+    let config = format!(r#"{{"data-root": "data", "exec-root": "exec", "pidfile": "pid", {config} {socket}}}"#);
+    fs::write(directory.join("daemon.json"), config).expect("a file can be written");
+    let mut command = host.command(&binary("shoald").to_string_lossy());
+    run(command.current_dir(directory).arg("--config-file=daemon.json").args(flags), Duration::from_secs(30))
+}
+
+#[test]
+fn a_second_daemon_exits_before_it_touches_anything() {
+    let mut swarm = Swarm::apart(1);
+    let registry = swarm.start_registry();
+    swarm.order(&format!("run -d --name kept {} sleep 1d", registry.push_shell("shell", "1")));
+    let state = |swarm: &Swarm| swarm.order("inspect kept --format {{.State.Status}},{{.State.Pid}}");
+    let before = state(&swarm);
+    let refusal = |swarm: &Swarm, flag: &str| other_daemon(&swarm.hosts[0], swarm.folder(), "", &[flag]).refused();
+    let exec_root = format!("--exec-root={}", swarm.hosts[0].exec_root().display());
+    for (flag, reason) in [
+        (&format!("--data-root={}", swarm.hosts[0].data_root().display()), "another shoald uses the data-root"),
+        (&exec_root, "another shoald uses the exec-root"),
+        (&format!("--host=unix://{}", swarm.hosts[0].socket().display()), "another daemon answers"),
+    ] {
+        let refusal = refusal(&swarm, flag);
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+    assert!(!swarm.folder().join("other/exec/keeper").exists(), "the second daemon started a keeper");
+
+    // The containers also outlive a stopped daemon, and still belong to its data root.
+    swarm.hosts[0].stop();
+    let refusal = refusal(&swarm, &exec_root);
+    assert!(refusal.contains(&format!("containers of the data-root {}", swarm.hosts[0].data_root().display())));
+    swarm.hosts[0].up();
+    assert_eq!(state(&swarm), before);
+}
+
+#[test]
+fn protection_is_applied_or_the_daemon_does_not_start() {
+    let mut swarm = Swarm::new(Client::Docker, 1, 0);
+    let registry = swarm.start_registry();
+    let image = registry.push_shell("shell", "1");
+    let other = |config: &str, flags: &[&str]| other_daemon(&swarm.hosts[0], swarm.folder(), config, flags);
+    assert_eq!(other("", &["--validate"]).code, 0);
+    for (config, name) in [
+        (r#""userns-remap": "default","#, "--userns-remap"),
+        (r#""authorization-plugins": ["opa"],"#, "authorization-plugins"),
+        (r#""tlsverify": true, "tlscert": "missing.pem","#, "--tlscert missing.pem"),
+    ] {
+        for flags in [&["--validate"][..], &[]] {
+            let refusal = other(config, flags).refused();
+            assert!(refusal.contains(name), "{refusal}");
+        }
+    }
+    assert!(!swarm.folder().join("other/data").exists(), "a daemon that was not to start created its data root");
+
+    let profile = swarm.folder().join("seccomp.json");
+    let rule = r#"{"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO"}"#;
+    let text = format!(r#"{{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{rule}]}}"#);
+    fs::write(&profile, text).expect("a file can be written");
+    let flags = ["--group=4242", "--no-new-privileges", "--default-ulimit=nofile=321:654"].map(str::to_owned);
+    swarm.hosts[0].restart_with_all(flags.into_iter().chain([format!("--seccomp-profile={}", profile.display())]));
+    assert_eq!(fs::metadata(swarm.hosts[0].socket()).expect("the socket exists").gid(), 4242);
+    let script = "ulimit -n; ulimit -Hn; grep NoNewPrivs /proc/self/status; mkdir /new 2>/dev/null || echo denied";
+    let confined = "321\n654\nNoNewPrivs:\t1\ndenied";
+    assert_eq!(swarm.ask(0, &["run", "--rm", &image, "sh", "-c", script]).ok(), confined);
+    swarm.order(&format!("service create -d --name app {image} sleep 1d"));
+    assert_eq!(swarm.within("app", 0, script).ok(), confined);
+    assert!(swarm.order("info --format {{.SecurityOptions}}").contains("name=no-new-privileges"));
+}

@@ -1,0 +1,18 @@
+#!/usr/bin/env bash
+# Installs the Debian packages that the tests need, if they are missing.
+set -euo pipefail
+
+missing=()
+for pair in cc:gcc cc:libc6-dev docker-registry:docker-registry docker:docker.io ip:iproute2 nft:nftables \
+    iptables:iptables curl:curl cfssl:golang-cfssl strace:strace python3:python3 openssl:openssl \
+    shellcheck:shellcheck; do
+    PATH=$PATH:/usr/sbin:/sbin command -v "${pair%%:*}" >/dev/null || missing+=("${pair##*:}")
+done
+# These have no command of their own to look for. Test containers hold nothing but busybox, so it must be the static one.
+for package in busybox-static python3-venv; do
+    dpkg-query -s "$package" >/dev/null 2>&1 || missing+=("$package")
+done
+if [ ${#missing[@]} -gt 0 ]; then
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
+fi
