@@ -185,8 +185,9 @@ pub const HEARTBEAT_MIN: Duration = Duration::from_millis(100);
 /// A node down for so long is given up; its tasks are orphaned and their addresses free.
 pub const ORPHAN_AFTER: Duration = Duration::from_secs(24 * 3600);
 
-/// How long a replacement waits for the task before it to stop, as swarm mode.
-pub const STOP_WAIT_MAX: Duration = Duration::from_secs(60);
+/// How long a replacement waits for the previous task beyond that task's stop grace period. It covers connection
+/// draining, the kill and the worker's report. With the default grace period the total is swarm mode's 60 seconds.
+pub const STOP_WAIT_MARGIN: Duration = Duration::from_secs(50);
 
 /// Before the first restart of a task whose service names no delay: swarm mode's default.
 pub const RESTART_DELAY: Duration = Duration::from_secs(5);

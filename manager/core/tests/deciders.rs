@@ -32,6 +32,11 @@ fn update() {
 }
 
 #[test]
+fn grace_period() {
+    run_script("grace_period.txt");
+}
+
+#[test]
 fn shortages() {
     run_script("shortages.txt");
 }

@@ -61,6 +61,11 @@ pub(super) fn is_stopped(tables: &Tables, task: &Task) -> bool {
         || task.node.is_some_and(|node| is_gone(tables, node))
 }
 
+/// Whether the task has been asked to stop and has not exited yet.
+pub(super) fn is_stopping(tables: &Tables, task: &Task) -> bool {
+    !is_live(task) && !is_stopped(tables, task)
+}
+
 /// Whether the task can surely not run any more, by the word of its worker or the end of its lease. `Err`: it may, at most until
 /// then; `None`: until its worker says so.
 pub(crate) fn surely_ended(tables: &Tables, task: &Task, now: Timestamp) -> Result<(), Option<Timestamp>> {

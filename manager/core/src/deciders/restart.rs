@@ -12,13 +12,13 @@ use shoal_proto::model::{RestartCondition, Service, Task, TaskId, TaskState, Tim
 
 use super::backoff;
 use super::condition::{
-    ended_by_itself, first_wish, is_current, is_gone, is_live, is_stopped, is_unfit, lost_its_node, node_name,
-    same_spec, surely_ended,
+    ended_by_itself, first_wish, is_current, is_gone, is_live, is_stopped, is_stopping, is_unfit, lost_its_node,
+    node_name, same_spec, surely_ended,
 };
 use super::moves::{Moves, leaves};
 use super::plan::{Plan, Step};
 use super::silence::outlasts_silence;
-use crate::limits::{HELD_BACK_LOOK, STOP_WAIT_MAX};
+use crate::limits::{HELD_BACK_LOOK, STOP_GRACE, STOP_WAIT_MARGIN};
 use crate::store::{Slot, Tables};
 
 /// For one service.
@@ -210,10 +210,10 @@ impl SlotView<'_> {
         if self.service.spec.is_at_most_one() {
             return self.hold_back(task, now);
         }
-        let until = task.meta.created_at + STOP_WAIT_MAX;
-        let before = self.tasks[..place].iter();
-        let stopping: Vec<TaskId> =
-            before.filter(|other| !is_live(other) && !is_stopped(self.tables, other)).map(|other| other.id).collect();
+        let before = self.tasks[..place].iter().filter(|other| is_stopping(self.tables, other));
+        let grace = before.clone().filter_map(|other| other.spec.container.stop_grace_period);
+        let until = task.meta.created_at + grace.fold(STOP_GRACE, Duration::max) + STOP_WAIT_MARGIN;
+        let stopping: Vec<TaskId> = before.map(|other| other.id).collect();
         (now < until && !stopping.is_empty()).then_some(Hold { until, stopping })
     }
 

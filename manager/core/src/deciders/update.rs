@@ -13,7 +13,7 @@ use shoal_proto::model::{
 };
 
 use super::condition::{
-    ended_by_itself, first_wish, is_current, is_current_by, is_live, node_names, same_spec, takes_tasks,
+    ended_by_itself, first_wish, is_current, is_current_by, is_live, is_stopping, node_names, same_spec, takes_tasks,
 };
 use super::plan::{Plan, Step};
 use super::restart::is_settled;
@@ -295,7 +295,11 @@ impl Update<'_> {
             return plan.push(Step::Desire { task: old.id, state: TaskState::Shutdown });
         }
         let starts_first = self.config.order == UpdateOrder::StartFirst || slot.old.is_empty();
-        let desired = first_wish(self.service, if starts_first { TaskState::Running } else { TaskState::Ready });
+        // A task that an earlier update stopped may still be in its grace period.
+        let must_wait =
+            self.config.order == UpdateOrder::StopFirst && slot.tasks.iter().any(|task| is_stopping(self.tables, task));
+        let desired =
+            first_wish(self.service, if starts_first && !must_wait { TaskState::Running } else { TaskState::Ready });
         plan.push(Step::Create { service, slot: place, run: None, desired });
         if let Some(old) = slot.serving().filter(|_| !starts_first) {
             plan.push(Step::Desire { task: old.id, state: TaskState::Shutdown });

@@ -24,6 +24,7 @@ pub(crate) fn service_spec(words: &Words<'_>) -> Result<ServiceSpec, String> {
         spec.mode = ServiceMode::GlobalJob;
     }
     spec.task.container.image = words.get("image").unwrap_or("web:1").to_owned();
+    spec.task.container.stop_grace_period = words.seconds("grace")?;
     let driven = words.all("volume-driver");
     let named = words.all("volume");
     let driven = driven.iter().map(|driver| volume("data", driver));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use shoal_manager_core::Difference;
 use shoal_manager_core::deciders::scheduler::REBALANCE;
-use shoal_manager_core::limits::STOP_WAIT_MAX;
+use shoal_manager_core::limits::{STOP_GRACE, STOP_WAIT_MARGIN};
 use shoal_manager_core::store::{Slot, SlotKey, is_active, occupies};
 use shoal_proto::model::{
     Availability, Node, NodeId, NodeState, Service, ServiceId, ServiceMode, Task, TaskId, TaskState, Timestamp,
@@ -175,8 +175,11 @@ impl<'a> View<'a> {
                 && !other.status.state.is_terminal()
                 && self.has_its_node(other)
         };
-        let waited = now >= self.task.meta.created_at + STOP_WAIT_MAX;
-        if let Some(other) = self.earlier().find(stops).filter(|_| !waited && !self.may_double()) {
+        let is_awaited = |other: &&Arc<Task>| {
+            let grace = other.spec.container.stop_grace_period.unwrap_or_default().max(STOP_GRACE);
+            now < self.task.meta.created_at + grace + STOP_WAIT_MARGIN
+        };
+        if let Some(other) = self.earlier().filter(stops).find(is_awaited).filter(|_| !self.may_double()) {
             return Some(("a task begins when those before it have stopped", format!("{} stops still", other.id)));
         }
         let last = self.earlier().next()?;
