@@ -32,6 +32,8 @@ pub(super) struct Conduct {
     pub(super) trimmed: BTreeSet<SlotKey>,
     /// Where tasks of a service have failed: others come first then.
     failed: BTreeSet<(ServiceId, NodeId)>,
+    /// Tasks that were unschedulable before this entry changed them.
+    were_unschedulable: BTreeSet<TaskId>,
 }
 
 /// What an entry did to a task.
@@ -61,6 +63,7 @@ impl Conduct {
             place.remove(&(task.meta.created_at, task.id));
             self.trimmed.insert((task.service, Slot::of(task)));
         }
+        self.were_unschedulable.extend(before.filter(|task| is_unschedulable(task)).map(|task| task.id));
         let Some(after) = after else { return };
         let begins = |task: &Task| (TaskState::Running..=TaskState::Complete).contains(&task.desired);
         let is_placed = |task: &Task| task.status.state >= TaskState::Assigned;
@@ -93,6 +96,7 @@ impl Conduct {
         });
         self.nodes.clear();
         self.trimmed.clear();
+        self.were_unschedulable.clear();
         outcome
     }
 }
@@ -277,14 +281,39 @@ impl<'a> View<'a> {
             self.slots().filter(|tasks| self.is_under_way(tasks, started, config.delay)).flatten().map(brief).collect();
         let slots = self.slots().filter(|tasks| self.is_under_way(tasks, started, config.delay)).count() as u64;
         let found = || format!("{slots} of {} since {started:?}: {}", config.parallelism, under_way.join(", "));
-        // Replicas that had no node before may wait for one besides.
+        let allowed = config.parallelism + self.surplus(config, started);
+        (slots > allowed).then(|| ("an update takes up so many slots at once", found()))
+    }
+
+    /// How many slots an update may work on beyond its parallelism: one for each slot whose new task is unschedulable, up
+    /// to the number of slots that had no node before the update. This applies only while an old task runs with the same
+    /// placement and resources as the new spec, because only then does stopping it make room for a new task.
+    fn surplus(&self, config: &UpdateConfig, started: Timestamp) -> u64 {
+        let new = &self.service.spec.task;
+        let is_live = |task: &Task| task.desired <= TaskState::Complete;
+        let makes_room = |old: &Arc<Task>| {
+            old.status.state == TaskState::Running
+                && (is_live(old) || self.did(old, Step::Stops))
+                && *old.spec != *new
+                && (&old.spec.placement, &old.spec.resources) == (&new.placement, &new.resources)
+        };
+        if !self.slots().flatten().any(makes_room) {
+            return 0;
+        }
+        let is_blocked = |tasks: &Vec<&Arc<Task>>| {
+            let waits = |task: &&Arc<Task>| {
+                let has_no_room = is_unschedulable(task) || self.conduct.were_unschedulable.contains(&task.id);
+                has_no_room && is_live(task) && *task.spec == *new
+            };
+            tasks.iter().any(waits) && self.is_under_way(tasks, started, config.delay)
+        };
         let had_no_node = |tasks: &Vec<&Arc<Task>>| {
             let is_new =
                 |task: &Task| task.meta.created_at >= started && task.spec_version == self.service.spec_version;
-            tasks.iter().rfind(|task| !is_new(task)).is_some_and(|task| task.node.is_none())
+            let is_scaled_away = tasks.iter().all(|task| task.desired == TaskState::Remove);
+            !is_scaled_away && tasks.iter().rfind(|task| !is_new(task)).is_some_and(|task| task.node.is_none())
         };
-        let surplus = self.slots().filter(had_no_node).count() as u64;
-        (slots > config.parallelism + surplus).then(|| ("an update takes up so many slots at once", found()))
+        self.slots().filter(is_blocked).count().min(self.slots().filter(had_no_node).count()) as u64
     }
 
     /// Whether an update took the task's place. What follows one that ended, or lost its node, is no affair of the update's, and
@@ -382,6 +411,11 @@ impl<'a> View<'a> {
 /// Whether a task ended of its own accord, well or not.
 pub(super) fn ended_by_itself(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+}
+
+/// Whether the scheduler has tried to place the task and found no node.
+fn is_unschedulable(task: &Task) -> bool {
+    task.status.state == TaskState::Pending && !task.status.error.is_empty()
 }
 
 fn brief(task: &Arc<Task>) -> String {
