@@ -4,6 +4,7 @@
 //! and tools know swarm mode's words, they begin with these.
 
 mod cluster;
+mod control_characters;
 mod image;
 mod image_watch;
 mod name;
@@ -19,6 +20,7 @@ mod templates;
 mod volume;
 
 pub(crate) use cluster::check_cluster;
+pub use control_characters::check_node_description;
 pub use image_watch::{WATCH_IMAGE, watch_interval};
 pub(crate) use network::{check_network_removal, is_encrypted, place_network, wished_mtu};
 pub(crate) use node::{check_node_removal, check_node_update, check_only_tasks};

@@ -34,7 +34,7 @@ pub mod schedule;
 pub mod store;
 
 pub use address_book::AddressBook;
-pub use admit::{WATCH_IMAGE, watch_interval};
+pub use admit::{WATCH_IMAGE, check_node_description, watch_interval};
 pub use config::{PlaneConfig, RestoreError, Restored};
 pub use control::{has_to_remove, removed};
 pub use dispatch::SessionView;

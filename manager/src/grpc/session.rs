@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use shoal_manager_core::{CloseReason, Input, SessionId};
+use shoal_manager_core::{CloseReason, Input, SessionId, check_node_description};
 use shoal_proto::codec::{decode, encode};
 use shoal_proto::grpc::manager_frame::Kind as ManagerKind;
 use shoal_proto::grpc::worker_frame::Kind as WorkerKind;
@@ -146,6 +146,7 @@ impl Session {
         }
         let mut description: NodeDescription = decode(&register.description)
             .map_err(|error| Status::invalid_argument(format!("the node's description can't be read: {error}")))?;
+        check_node_description(&description).map_err(|error| Status::invalid_argument(error.message))?;
         description.certificate.since = self.certificate_since;
         let data_path_address = match register.data_path_address.as_str() {
             "" => None,

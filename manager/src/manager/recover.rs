@@ -9,7 +9,7 @@
 use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use shoal_manager_core::{Founder, Recovery, Restored, Survivor, recover, refound};
+use shoal_manager_core::{Founder, Recovery, Restored, Survivor, check_node_description, recover, refound};
 use shoal_proto::model::Timestamp;
 
 use super::launch::{Parts, launch};
@@ -49,6 +49,7 @@ impl Manager {
         backup: &Backup,
         place: RestoreParameters,
     ) -> Result<Self, ManagerError> {
+        check_node_description(&place.description)?;
         let (mut log, _) = vacant(&config)?;
         let (door, address, stop) = open_door(&config).await?;
         let RestoreParameters { description, availability, data_path_address } = place;

@@ -3,6 +3,7 @@
 use shoal_proto::model::{ClusterSpec, ControlError, LogWish};
 
 use super::Problems;
+use super::control_characters::check_default_log_tag;
 use crate::limits::{CERTIFICATE_LIFETIME_MAX, CERTIFICATE_LIFETIME_MIN, HEARTBEAT_MIN};
 
 /// Whether these settings may be the swarm's. Zero values mean the defaults.
@@ -25,6 +26,7 @@ pub(crate) fn check_cluster(spec: &ClusterSpec) -> Result<(), ControlError> {
     if let Some(Err(wrong)) = spec.log_driver.as_ref().map(LogWish::read) {
         wrong.into_iter().for_each(|problem| problems.add(format!("TaskDefaults: {problem}")));
     }
+    check_default_log_tag(spec.log_driver.as_ref(), &mut problems);
     problems.check_size("swarm", spec, "shorten its labels");
     problems.into_result()
 }

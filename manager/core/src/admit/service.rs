@@ -8,6 +8,7 @@ use shoal_proto::model::{
 };
 
 use super::Problems;
+use super::control_characters::check_control_characters;
 use super::image_watch::watch_interval;
 use super::name::check_service_name;
 use super::payload_references::check_payload_references;
@@ -38,6 +39,7 @@ pub(crate) fn check_service(tables: &Tables, own: Option<&Service>, spec: &Servi
     check_networks(tables, spec, &mut problems);
     check_payload_references(tables, &spec.task.container, &mut problems);
     check_templates(spec, &mut problems);
+    check_control_characters(spec, own.map(|own| &own.spec), &mut problems);
     if own.is_none_or(|own| own.spec.endpoint != spec.endpoint) {
         check_conflicts(tables, own.map(|own| own.id), &spec.endpoint, &mut problems);
         check_own_ports(tables, &spec.endpoint, &mut problems);

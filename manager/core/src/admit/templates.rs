@@ -31,6 +31,12 @@ pub(super) fn check_templates(spec: &ServiceSpec, problems: &mut Problems) {
     }
 }
 
+/// The hostname that a sample task of the service would have; `None` if there is none, or its template is invalid.
+pub(super) fn sample_hostname(spec: &ServiceSpec) -> Option<String> {
+    let template = Template::parse(spec.task.container.hostname.as_ref()?, Scope::Spec).ok()?;
+    template.expand(&sample(spec), &mut Allowance::of_spec()).ok()
+}
+
 /// A task as it may come to be: only the service's own part is as it will be. The rest is as long as it will be, or longer:
 /// a template may cut it.
 fn sample(spec: &ServiceSpec) -> TaskContext {

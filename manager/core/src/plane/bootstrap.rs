@@ -34,6 +34,7 @@ impl ControlPlane {
             return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
         }
         crate::admit::check_cluster(&swarm.spec)?;
+        crate::admit::check_node_description(&swarm.description)?;
         let mut draft = Draft::new(Tables::default(), FIRST_INDEX, self.now);
         self.fill(&mut draft, swarm);
         draft.seal();

@@ -5,8 +5,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_manager_core::store::{Draft, Image};
 use shoal_manager_core::{
     Answer, ControlPlane, DriverQuestion, Input, NewSwarm, Output, PlaneConfig, RequestId, Restored, SessionId,
+    SnapshotRecord,
 };
 use shoal_proto::model::{
     AssignmentSet, Availability, ClusterId, ClusterSpec, ControlError, ControlReply, ControlRequest, Id, JoinTokens,
@@ -90,6 +92,19 @@ impl Host {
         };
         host.input(Input::Bootstrap { id: RequestId(0), swarm: Box::new(swarm) });
         host.open();
+        host
+    }
+
+    /// Restarts from a snapshot of the current state with `edit` applied, bypassing admission, and waits for the election.
+    pub(crate) fn restart_with(&self, edit: impl FnOnce(&mut Draft)) -> Self {
+        let index = self.plane.tables().index();
+        let mut draft = Draft::new(self.plane.tables().clone(), index, self.now);
+        edit(&mut draft);
+        let bytes = Image::of(draft.tables(), self.plane.voters(), Vec::new()).encode().unwrap().into();
+        let snapshot = Some(SnapshotRecord { index, term: 1, bytes });
+        let mut host = Self::start(Restored { snapshot, ..Restored::default() }, 2);
+        host.now = self.now;
+        host.pass(Duration::from_secs(1));
         host
     }
 

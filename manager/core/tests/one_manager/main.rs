@@ -4,6 +4,7 @@
 
 mod changes;
 mod control;
+mod control_characters;
 mod cycles;
 mod foresight;
 mod host;
