@@ -324,10 +324,11 @@ impl Replica {
         sorted(self.node.store().conf_state().get_learners())
     }
 
-    /// How many entries a member lacks, as far as this leader knows.
+    /// How many entries a member lacks. `None` until it has acknowledged one: it may be unable to read the snapshot.
     pub(crate) fn lag(&self, id: u64) -> Option<u64> {
         let raft = &self.node.raft;
-        raft.prs().get(id).map(|progress| raft.raft_log.last_index().saturating_sub(progress.matched))
+        let progress = raft.prs().get(id).filter(|progress| progress.matched > 0)?;
+        Some(raft.raft_log.last_index().saturating_sub(progress.matched))
     }
 
     /// Whether a snapshot of the tables should be taken now.
