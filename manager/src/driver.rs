@@ -282,6 +282,10 @@ impl Driver {
         }
         let now = self.state.clock.now();
         let outputs = self.core.handle_all(now, inputs);
+        if let Some(reason) = self.core.halted().filter(|_| self.view.borrow().halted.is_none()) {
+            tracing::error!("{reason}");
+            self.view.send_modify(|view| view.halted = Some(reason.to_owned()));
+        }
         // Before the rest, so that a message to a new member finds it.
         if let Some(members) = outputs.iter().rev().find_map(members_of) {
             self.set_members(members.to_vec());

@@ -420,7 +420,7 @@ impl ManagerHandle {
                     ended = attempt(leader, remaining) => ended,
                     () = changed => Attempt::Lost(unavailable("the leader changed meanwhile")),
                 },
-                None => Attempt::Unmade(unavailable(NO_LEADER)),
+                None => Attempt::Unmade(unavailable(self.view().halted.as_deref().unwrap_or(NO_LEADER))),
             };
             let error = match ended {
                 Attempt::Answered(answer) => return answer.map_err(|refusal| Refused { refusal, lost }),

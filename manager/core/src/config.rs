@@ -46,15 +46,26 @@ pub struct Restored {
     pub entries: Vec<LogEntry>,
 }
 
+const UNREADABLE: &str = "which is damaged or from a newer release (this manager needs an upgrade)";
+
 /// What the log held can't be what a plane wrote.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The snapshot is of another version, or damaged.
-    #[error("read the snapshot at index {index}")]
+    #[error("read the Raft snapshot at index {index}, {UNREADABLE}")]
     Snapshot {
         /// Its place in the log.
         index: u64,
         /// What the decoder said.
+        #[source]
+        source: CodecError,
+    },
+    /// The command in a log entry cannot be decoded.
+    #[error("read Raft entry {index}, {UNREADABLE}")]
+    Entry {
+        /// The entry's log index.
+        index: u64,
+        /// The decoder's error.
         #[source]
         source: CodecError,
     },

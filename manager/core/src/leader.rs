@@ -34,9 +34,9 @@ use crate::dirty::{Dirty, Sweep};
 use crate::dispatch::{Dispatcher, DriverAnswer};
 use crate::limits::{FULL_PASS_PERIOD, TOLD_TOGETHER};
 use crate::random::Random;
-use crate::replica::Replica;
+use crate::replica::{Committed, Replica};
 use crate::store::{Draft, Sealed, Tables};
-use crate::{Answer, CloseReason, Output, RequestId};
+use crate::{Answer, CloseReason, Output, RequestId, RestoreError};
 use barrier::{Awaited, Barrier};
 use clock::Clock;
 use foresight::Looks;
@@ -128,11 +128,11 @@ pub(crate) struct Accession<'a> {
 
 impl Reign {
     /// Takes up the leadership: ahead of the tables is what the log holds beyond them.
-    pub(crate) fn begin(accession: Accession<'_>) -> Self {
+    pub(crate) fn begin(accession: Accession<'_>) -> Result<Self, RestoreError> {
         let Accession { term, tables, replica, random, now } = accession;
         let mut ahead = tables.clone();
         for entry in replica.unapplied() {
-            proposals::apply_entry(&mut ahead, &entry);
+            proposals::apply_entry(&mut ahead, &Committed::of(entry))?;
         }
         let written = ahead.written_at();
         let clock = Clock::new(now, written);
@@ -174,7 +174,7 @@ impl Reign {
         };
         reign.take_over_leases(written);
         reign.begin_sweep();
-        reign
+        Ok(reign)
     }
 
     /// Of which term.

@@ -2,6 +2,9 @@
 //!
 //! Owns the replica, the committed tables and their history, and, while it leads, a [`Reign`]. After the inputs of a call
 //! it settles: decisions are proposed, what is committed is applied, until nothing is left to do now.
+//!
+//! A committed entry or a snapshot that cannot be decoded halts the plane until the process restarts. To the other managers
+//! it then looks like a manager that is down: it does not apply, vote, campaign, take snapshots or compact its log.
 
 mod bootstrap;
 mod route;
@@ -32,6 +35,8 @@ pub struct ControlPlane {
     tables: Tables,
     history: History,
     reign: Option<Reign>,
+    /// Why the plane has halted. Once this is set the replica is ahead of the tables and must not be driven again.
+    halted: Option<String>,
     /// When each other member was last heard.
     heard: BTreeMap<u64, Timestamp>,
     told_leadership: Option<Leadership>,
@@ -60,6 +65,7 @@ impl ControlPlane {
             history: History::since(tables.index()),
             tables,
             reign: None,
+            halted: None,
             heard: BTreeMap::new(),
             told_leadership: None,
             told_members: Vec::new(),
@@ -91,7 +97,13 @@ impl ControlPlane {
     /// Whether something was left for another call, which is due at once, also without inputs.
     #[must_use]
     pub fn has_more(&self) -> bool {
-        self.replica.has_more()
+        self.halted.is_none() && self.replica.has_more()
+    }
+
+    /// The error message for users if the plane has halted on a Raft entry or snapshot that it cannot decode.
+    #[must_use]
+    pub fn halted(&self) -> Option<&str> {
+        self.halted.as_deref()
     }
 
     /// The committed state.
@@ -142,7 +154,7 @@ impl ControlPlane {
     }
 
     fn settle(&mut self) {
-        loop {
+        while self.halted.is_none() {
             let effects = self.replica.drain();
             let idle = effects.is_empty();
             effects.into_iter().for_each(|effect| self.perform(effect));
@@ -186,6 +198,7 @@ impl ControlPlane {
     fn perform(&mut self, effect: Effect) {
         match effect {
             Effect::Output(output) => self.outputs.push(output),
+            _ if self.halted.is_some() => {}
             Effect::Install { index, image } => self.install(index, image),
             Effect::Committed(entry) => self.commit(&entry),
             Effect::StillLeads { question } => {
@@ -204,11 +217,15 @@ impl ControlPlane {
         let changes = if let Some(changes) = drafted {
             self.tables.install(index, &changes);
             changes
-        } else if let Some(command) = entry.decode() {
-            self.tables.apply(index, command)
         } else {
-            self.tables.advance(index);
-            Vec::new()
+            match entry.decode() {
+                Ok(Some(command)) => self.tables.apply(index, command),
+                Ok(None) => {
+                    self.tables.advance(index);
+                    Vec::new()
+                }
+                Err(error) => return self.halt(&error),
+            }
         };
         if let Some(reign) = &mut self.reign {
             let ended = changes.iter().filter_map(|change| reign.dispatcher().follow(change, &self.tables));
@@ -218,6 +235,13 @@ impl ControlPlane {
         if !changes.is_empty() {
             self.publish(ChangeSet { index, resynced: false, changes });
         }
+    }
+
+    fn halt(&mut self, error: &RestoreError) {
+        let chain = std::iter::successors(Some(error as &dyn std::error::Error), |error| (*error).source());
+        let chain: Vec<String> = chain.map(ToString::to_string).collect();
+        self.halted = Some(format!("this manager has stopped applying the Raft log: failed to {}", chain.join(": ")));
+        self.abdicate();
     }
 
     /// A snapshot has taken the log's place.
@@ -235,7 +259,7 @@ impl ControlPlane {
     /// Begins or ends the reign as the consensus says.
     fn follow_role(&mut self) {
         let leads = match self.replica.role() {
-            Role::Leader { term } if self.replica.accepts() => Some(term),
+            Role::Leader { term } if self.halted.is_none() && self.replica.accepts() => Some(term),
             _ => None,
         };
         if self.reign.as_ref().map(Reign::term) == leads {
@@ -245,7 +269,10 @@ impl ControlPlane {
         if let Some(term) = leads {
             let random = self.random.fork();
             let accession = Accession { term, tables: &self.tables, replica: &self.replica, random, now: self.now };
-            let mut reign = Reign::begin(accession);
+            let mut reign = match Reign::begin(accession) {
+                Ok(reign) => reign,
+                Err(error) => return self.halt(&error),
+            };
             reign.wall_clock_set(self.clock_ahead);
             self.reign = Some(reign);
         }
@@ -269,11 +296,11 @@ impl ControlPlane {
         }
         let leadership = match (&self.reign, self.replica.role()) {
             (Some(_), _) => Leadership::Leader,
-            (None, Role::Follower { leader }) => {
+            (None, Role::Follower { leader }) if self.halted.is_none() => {
                 let member = self.told_members.iter().find(|member| member.raft_id == leader);
                 Leadership::Follower { leader: member.filter(|member| member.raft_id != self.config.raft_id).cloned() }
             }
-            (None, Role::Leader { .. }) => Leadership::Follower { leader: None },
+            (None, _) => Leadership::Follower { leader: None },
         };
         if self.told_leadership.as_ref() != Some(&leadership) {
             self.told_leadership = Some(leadership.clone());
@@ -287,7 +314,7 @@ impl ControlPlane {
             0 => RaftConfig::default().snapshot_interval,
             interval => interval,
         };
-        if self.replica.is_snapshot_due(interval, settings.log_entries_for_slow_followers) {
+        if self.halted.is_none() && self.replica.is_snapshot_due(interval, settings.log_entries_for_slow_followers) {
             let image = self.image();
             self.outputs.push(self.replica.save(image));
         }

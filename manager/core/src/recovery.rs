@@ -89,7 +89,7 @@ pub fn recover(restored: &Restored, survivor: &Survivor, now: Timestamp) -> Resu
     let Replay { image, entries, term, last } = Replay::read(restored)?;
     let mut tables = image.into_tables();
     for entry in entries {
-        match entry.decode() {
+        match entry.decode()? {
             Some(command) => drop(tables.apply(entry.index, command)),
             None => tables.advance(entry.index),
         }

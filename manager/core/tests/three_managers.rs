@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use bytes::Bytes;
 use shoal_manager_core::{Answer, ControlPlane, Input, NewSwarm, Output, PlaneConfig, RequestId, Restored};
 use shoal_proto::model::{
     Availability, ClusterId, ClusterSpec, ControlError, ControlErrorKind, ControlReply, ControlRequest, Id, JoinTokens,
@@ -21,6 +22,8 @@ struct Managers {
     ahead: BTreeMap<u64, Duration>,
     /// Cut off from the others, and asleep.
     away: BTreeSet<u64>,
+    /// Managers that receive service specs with an enum variant that they do not know.
+    outdated: BTreeSet<u64>,
     inputs: VecDeque<(u64, Input)>,
     replies: BTreeMap<RequestId, Result<Answer, ControlError>>,
     requests: u64,
@@ -33,6 +36,7 @@ impl Managers {
             now: Timestamp(1_700_000_000_000_000_000),
             ahead: BTreeMap::new(),
             away: BTreeSet::new(),
+            outdated: BTreeSet::new(),
             inputs: VecDeque::new(),
             replies: BTreeMap::new(),
             requests: 0,
@@ -54,14 +58,20 @@ impl Managers {
         };
         managers.put(1, |id| Input::Bootstrap { id, swarm: Box::new(swarm) });
         for number in [2, 3] {
-            let (node, role) = (node(number), Role::Manager);
-            managers.put(1, |id| Input::AdmitNode { id, node, role, availability: Availability::Active });
-            let joined = managers.put(1, |id| Input::JoinMember { id, node, address: address(number) });
-            let Some(Ok(Answer::Joined { raft_id, .. })) = joined else { panic!("answered {joined:?}") };
-            managers.start(raft_id, number);
+            managers.join(number);
             managers.pass_until(|managers| managers.planes[&1].voters().len() == number as usize);
         }
         managers
+    }
+
+    /// Adds a manager and returns its Raft ID.
+    fn join(&mut self, number: u64) -> u64 {
+        let (node, role) = (node(number), Role::Manager);
+        self.put(1, |id| Input::AdmitNode { id, node, role, availability: Availability::Active });
+        let joined = self.put(1, |id| Input::JoinMember { id, node, address: address(number) });
+        let Some(Ok(Answer::Joined { raft_id, .. })) = joined else { panic!("answered {joined:?}") };
+        self.start(raft_id, number);
+        raft_id
     }
 
     fn start(&mut self, raft_id: u64, number: u64) {
@@ -99,7 +109,11 @@ impl Managers {
             Output::Send { to, message, snapshot } => {
                 let passes = !self.away.contains(&at) && !self.away.contains(&to) && self.planes.contains_key(&to);
                 if passes {
-                    let snapshot = snapshot.map(|image| image.encode().unwrap().into());
+                    let deliver = |bytes: Vec<u8>| {
+                        Bytes::from(if self.outdated.contains(&to) { with_unknown_variant(bytes) } else { bytes })
+                    };
+                    let snapshot = snapshot.map(|image| deliver(image.encode().unwrap()));
+                    let message = deliver(message.to_vec());
                     self.inputs.push_back((to, Input::RaftMessage { message, snapshot }));
                 }
             }
@@ -134,6 +148,13 @@ impl Managers {
         assert!(self.planes[&1].is_leader(), "it still believes that it leads");
         leader(self).unwrap()
     }
+}
+
+fn with_unknown_variant(mut bytes: Vec<u8>) -> Vec<u8> {
+    while let Some(at) = bytes.windows(10).position(|window| window == b"Replicated") {
+        bytes[at..at + 10].copy_from_slice(b"FromFuture");
+    }
+    bytes
 }
 
 fn node(number: u64) -> NodeId {
@@ -201,4 +222,40 @@ fn a_member_with_more_in_its_log_does_not_wait_for_its_turn() {
     managers.pass_until(|managers| managers.planes[&others[1]].is_leader());
     let took = managers.now.since(fallen);
     assert_eq!(took, Duration::from_millis(550), "the shortest timeout, the first one's question, and an election");
+}
+
+#[test]
+fn a_follower_that_cannot_decode_an_entry_halts_and_never_leads() {
+    let mut managers = Managers::swarm();
+    let others: Vec<u64> = managers.planes.keys().copied().filter(|at| *at != 1).collect();
+    let outdated = others[0];
+    managers.outdated.insert(outdated);
+    let applied = managers.planes[&1].tables().index();
+    assert!(matches!(managers.ask(1, service("first")), Some(Ok(_))));
+    managers.pass_until(|managers| managers.planes[&outdated].halted().is_some());
+    assert!(matches!(managers.ask(1, service("second")), Some(Ok(_))), "the other two are a quorum");
+
+    // It has the lowest Raft ID of the followers, so it would be the first to campaign.
+    managers.away.insert(1);
+    let end = managers.now + Duration::from_secs(10);
+    managers.pass_until(|managers| {
+        assert!(!managers.planes[&outdated].is_leader());
+        managers.now >= end
+    });
+    assert_eq!(managers.planes[&outdated].tables().index(), applied);
+    let error = managers.ask(outdated, ControlRequest::ListServices).unwrap().unwrap_err();
+    assert!(error.message.contains("needs an upgrade"), "{error}");
+}
+
+#[test]
+fn a_manager_that_cannot_decode_a_snapshot_halts_and_does_not_become_a_voter() {
+    let mut managers = Managers::swarm();
+    managers.ask(1, service("web"));
+    let outdated = managers.join(4);
+    managers.outdated.insert(outdated);
+    let end = managers.now + Duration::from_secs(10);
+    managers.pass_until(|managers| managers.now >= end);
+    let reason = managers.planes[&outdated].halted().unwrap();
+    assert!(reason.contains("Raft snapshot") && reason.contains("needs an upgrade"), "{reason}");
+    assert_eq!(managers.planes[&1].voters().len(), 3);
 }

@@ -18,6 +18,8 @@ pub(crate) struct View {
     pub(crate) voters: Vec<u64>,
     /// The others to whom a connection stands.
     pub(crate) reachable: BTreeSet<u64>,
+    /// Set if this manager has halted on Raft data that it cannot decode: the error message for users.
+    pub(crate) halted: Option<String>,
 }
 
 impl Default for View {
@@ -28,6 +30,7 @@ impl Default for View {
             members: Vec::new(),
             voters: Vec::new(),
             reachable: BTreeSet::new(),
+            halted: None,
         }
     }
 }

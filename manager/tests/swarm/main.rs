@@ -14,6 +14,7 @@ mod recovery;
 mod returning;
 mod scale;
 mod sessions;
+mod unreadable_log;
 mod worker;
 
 /// As `shoald` has it: what is measured here depends on it.

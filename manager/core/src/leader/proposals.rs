@@ -1,15 +1,14 @@
 //! The way of decisions into the log, and back as committed.
 
-use raft::eraftpb::{Entry, EntryType};
 use shoal_proto::codec;
 
 use super::barrier::Barrier;
 use super::{Lost, PendingAnswer, Reign};
 use crate::limits::BATCH_WEIGHT;
 use crate::output::Change;
-use crate::replica::{MembershipChange, Replica};
-use crate::store::{Command, Tables};
-use crate::{Answer, Output, RequestId};
+use crate::replica::{Committed, MembershipChange, Replica};
+use crate::store::Tables;
+use crate::{Answer, Output, RequestId, RestoreError};
 
 /// A proposal under way.
 #[derive(Debug)]
@@ -19,16 +18,12 @@ pub(super) struct Inflight {
 }
 
 /// What an entry that is not applied yet will do to the tables.
-pub(super) fn apply_entry(tables: &mut Tables, entry: &Entry) {
-    let bytes = match entry.get_entry_type() {
-        EntryType::EntryNormal => &entry.data,
-        EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => &entry.context,
-    };
-    match codec::decode::<Command>(bytes) {
-        Ok(command) => drop(tables.apply(entry.index, command)),
-        // No command, or none of this version: the same as when it is applied.
-        Err(_) => tables.advance(entry.index),
+pub(super) fn apply_entry(tables: &mut Tables, entry: &Committed) -> Result<(), RestoreError> {
+    match entry.decode()? {
+        Some(command) => drop(tables.apply(entry.index, command)),
+        None => tables.advance(entry.index),
     }
+    Ok(())
 }
 
 impl Reign {

@@ -8,6 +8,12 @@ use crate::{CloseReason, Input, Output, RequestId, SessionId};
 
 impl ControlPlane {
     pub(super) fn take(&mut self, input: Input) {
+        if self.halted.is_some() {
+            return match request_id(&input) {
+                Some(id) => self.refuse(id),
+                None => self.take_session(input),
+            };
+        }
         match input {
             Input::Tick => {
                 self.replica.tick();
@@ -21,11 +27,13 @@ impl ControlPlane {
                     reign.wall_clock_set(self.clock_ahead);
                 }
             }
-            Input::RaftMessage { message, snapshot } => {
-                if let Some(from) = self.replica.step(&message, snapshot) {
+            Input::RaftMessage { message, snapshot } => match self.replica.step(&message, snapshot) {
+                Some(Ok(from)) => {
                     self.heard.insert(from, self.now);
                 }
-            }
+                Some(Err(error)) => self.halt(&error),
+                None => {}
+            },
             Input::Persisted { number } => self.replica.persisted(number),
             Input::SnapshotSaved { index, bytes } => self.snapshot_saved(index, bytes),
             Input::PeerUnreachable { raft_id } => {
@@ -125,7 +133,7 @@ impl ControlPlane {
     fn refuse(&mut self, id: RequestId) {
         let text = "The swarm does not have a leader. It's possible that too few managers are online. Make sure more \
                     than half of the managers are online.";
-        let outcome = Err(ControlError::new(ControlErrorKind::Unavailable, text));
+        let outcome = Err(ControlError::new(ControlErrorKind::Unavailable, self.halted().unwrap_or(text)));
         self.outputs.push(Output::Reply { id, outcome, index: self.tables.index() });
     }
 }

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use protobuf::Message as _;
-use raft::eraftpb::{Message, MessageType};
+use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
-use crate::Output;
 use crate::store::{Command, Image};
+use crate::{Output, RestoreError};
 
 /// One thing to do. Those that are [`Output`]s go out as they are.
 #[derive(Debug)]
@@ -46,13 +46,23 @@ impl Effect {
 pub(crate) struct Committed {
     pub(crate) index: u64,
     pub(crate) term: u64,
-    /// What it does to the tables; `None`: nothing, or it is not of this version's words.
+    /// What it does to the tables; `None`: nothing.
     pub(crate) command: Option<Bytes>,
 }
 
 impl Committed {
-    /// The command, decoded.
-    pub(crate) fn decode(&self) -> Option<Command> {
-        self.command.as_ref().and_then(|bytes| shoal_proto::codec::decode(bytes).ok())
+    /// Extracts the command from a log entry. A membership change carries its command in the entry's context.
+    pub(crate) fn of(entry: Entry) -> Self {
+        let command = match entry.get_entry_type() {
+            EntryType::EntryNormal => entry.data,
+            EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => entry.context,
+        };
+        Self { index: entry.index, term: entry.term, command: (!command.is_empty()).then_some(command) }
+    }
+
+    /// Decodes the command, if the entry has one. An entry that fails to decode must never be skipped.
+    pub(crate) fn decode(&self) -> Result<Option<Command>, RestoreError> {
+        let decoded = self.command.as_ref().map(|bytes| shoal_proto::codec::decode(bytes));
+        decoded.transpose().map_err(|source| RestoreError::Entry { index: self.index, source })
     }
 }

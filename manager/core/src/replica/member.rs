@@ -181,7 +181,8 @@ impl Replica {
     }
 
     /// Takes a message of another member; answers who that was. What is not one, or not for this member, is dropped.
-    pub(crate) fn step(&mut self, message: &Bytes, snapshot: Option<Bytes>) -> Option<u64> {
+    /// Fails if the message carries a snapshot that cannot be decoded.
+    pub(crate) fn step(&mut self, message: &Bytes, snapshot: Option<Bytes>) -> Option<Result<u64, RestoreError>> {
         if message.len() > MESSAGE_BYTES || !guard::is_decodable(message) {
             return None;
         }
@@ -192,9 +193,12 @@ impl Replica {
         }
         match message.get_msg_type() {
             MessageType::MsgSnapshot => {
-                let data = snapshot?;
+                let (index, data) = (message.get_snapshot().get_metadata().index, snapshot?);
                 // What can't be read must not take the log's place.
-                self.received = Some(Image::decode(&data).ok()?);
+                match Image::decode(&data) {
+                    Ok(image) => self.received = Some(image),
+                    Err(source) => return Some(Err(RestoreError::Snapshot { index, source })),
+                }
                 message.mut_snapshot().data = data;
             }
             // A leader can believe that a member has more than it has only if that member lost its disk.
@@ -207,7 +211,7 @@ impl Replica {
         self.timeout.hear(&self.node.raft, &message);
         // Refused are messages of members that are gone, and proposals, which are made here alone.
         self.node.step(message).ok()?;
-        Some(from)
+        Some(Ok(from))
     }
 
     /// All up to `number` is durable.
@@ -459,17 +463,12 @@ impl Replica {
         at_once
     }
 
-    fn commit(&mut self, mut entry: Entry) -> Committed {
+    fn commit(&mut self, entry: Entry) -> Committed {
         self.applied = entry.index;
-        let context = std::mem::take(&mut entry.context);
-        let command = match entry.get_entry_type() {
-            EntryType::EntryNormal => entry.data,
-            EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
-                self.change_membership(&entry);
-                context
-            }
-        };
-        Committed { index: entry.index, term: entry.term, command: (!command.is_empty()).then_some(command) }
+        if entry.get_entry_type() != EntryType::EntryNormal {
+            self.change_membership(&entry);
+        }
+        Committed::of(entry)
     }
 
     /// Every member comes to the same end, also when it refuses: the bytes are the same everywhere.

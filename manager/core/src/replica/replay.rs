@@ -4,7 +4,7 @@
 //! of a majority, so perhaps here alone by now; an entry that was not acknowledged does no harm, because whoever asked
 //! for it was told nothing.
 
-use raft::eraftpb::{Entry, EntryType, HardState};
+use raft::eraftpb::{Entry, HardState};
 
 use super::effect::Committed;
 use super::log::decode;
@@ -45,17 +45,8 @@ impl Replay {
             }
             let entry = decode::<Entry>("log entry", &record.bytes)?;
             (replay.last, replay.term) = (record.index, replay.term.max(record.term));
-            replay.entries.push(committed(entry));
+            replay.entries.push(Committed::of(entry));
         }
         Ok(replay)
     }
-}
-
-/// The command alone: who takes part is decided anew.
-fn committed(entry: Entry) -> Committed {
-    let command = match entry.get_entry_type() {
-        EntryType::EntryNormal => entry.data,
-        EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => entry.context,
-    };
-    Committed { index: entry.index, term: entry.term, command: (!command.is_empty()).then_some(command) }
 }

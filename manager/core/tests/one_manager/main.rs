@@ -12,3 +12,4 @@ mod limits;
 mod networks;
 mod payloads;
 mod recovery;
+mod unreadable_log;
