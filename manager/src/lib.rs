@@ -36,4 +36,4 @@ pub use handle::{LocalStatus, ManagerHandle, MemberStatus};
 pub use logs::{LogLine, LogLines, LogStream};
 pub use manager::{Manager, ManagerEnd, ManagerError};
 pub use member::MemberFileError;
-pub use shoal_manager_core::{Change, ChangeSet, Difference, Leadership, Member, watch_interval};
+pub use shoal_manager_core::{Change, ChangeSet, Difference, Leadership, Member, version_skew, watch_interval};

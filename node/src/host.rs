@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use nix::sys::utsname::uname;
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     GenericResources, LOG_DRIVERS, NodeCertificate, NodeDescription, Platform, Plugin, ResourceReservations,
 };
@@ -62,6 +63,7 @@ impl HostFacts {
             // The operator says what there is.
             generic: GenericResources::new(),
             engine_version: env!("CARGO_PKG_VERSION").to_owned(),
+            format_version: FormatVersion::CURRENT,
             engine_labels: engine_labels.iter().cloned().collect(),
             plugins: logs.into_iter().chain(networks).chain([plugin("Volume", "local")]).collect(),
             // The worker's session knows them.

@@ -2,5 +2,53 @@
 //!
 //! docs/upgrading.md lists the versions and what each one added.
 
+use std::fmt;
+
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
+
 /// The newest format version that this build reads and writes. It reads every earlier version too.
 pub const FORMAT_VERSION: u32 = 2;
+
+/// A format version that a node supports, or that some data requires of its readers.
+///
+/// The default is version 1, whose nodes neither report nor store a version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct FormatVersion(pub u32);
+
+impl FormatVersion {
+    /// The first version.
+    pub const V1: Self = Self(1);
+    /// The version of this build.
+    pub const CURRENT: Self = Self(FORMAT_VERSION);
+
+    /// Version 1 is left out when serializing, so that data which uses nothing newer keeps its encoding.
+    pub(crate) fn is_v1(&self) -> bool {
+        *self == Self::V1
+    }
+
+    /// Deserializes a required version, and fails if this build is too old. Without this check, serde would decode newer
+    /// data successfully and drop the fields that it does not know.
+    pub(crate) fn deserialize_required<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let required = Self::deserialize(deserializer)?;
+        if required > Self::CURRENT {
+            return Err(D::Error::custom(format!(
+                "the swarm uses format version {required}, but this release supports only up to {FORMAT_VERSION}"
+            )));
+        }
+        Ok(required)
+    }
+}
+
+impl Default for FormatVersion {
+    fn default() -> Self {
+        Self::V1
+    }
+}
+
+impl fmt::Display for FormatVersion {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(out)
+    }
+}

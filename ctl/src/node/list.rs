@@ -31,7 +31,7 @@ fn listing(mut nodes: Vec<Node>, own: &str, wanted: &TlsInfo, style: &Style) -> 
             ("ManagerStatus", "MANAGER STATUS"),
             ("EngineVersion", "ENGINE VERSION"),
         ],
-        further: vec![("Self", ""), ("TLSStatus", "TLS STATUS")],
+        further: vec![("Self", ""), ("TLSStatus", "TLS STATUS"), ("FormatVersion", "FORMAT VERSION")],
         identifier: "ID",
         rows: nodes.iter().map(|node| row(node, node.id == own, wanted, style)).collect(),
     }
@@ -43,7 +43,7 @@ fn row(node: &Node, own: bool, wanted: &TlsInfo, style: &Style) -> Row {
         Style::Table => "  ",
         _ => "",
     };
-    Row::default()
+    let row = Row::default()
         .with("ID", format!("{}{mark}", node.id))
         .with_flag("Self", own)
         .with("Hostname", &node.description.hostname)
@@ -51,7 +51,15 @@ fn row(node: &Node, own: bool, wanted: &TlsInfo, style: &Style) -> Row {
         .with("Availability", availability(node.spec.availability))
         .with("ManagerStatus", manager(node))
         .with("EngineVersion", &node.description.engine.engine_version)
-        .with("TLSStatus", certificate(&node.description.tls_info, wanted))
+        .with("TLSStatus", certificate(&node.description.tls_info, wanted));
+    match style {
+        // Only on request, so that `--format json` and `{{json .}}` keep Docker's keys.
+        Style::Template(template) | Style::TableTemplate(template) if template.contains("FormatVersion") => {
+            // A version 1 daemon does not report the field.
+            row.with("FormatVersion", node.description.engine.format_version.max(1).to_string())
+        }
+        _ => row,
+    }
 }
 
 /// Whether a node's certificate is of the root that the swarm has now.
@@ -112,6 +120,7 @@ mod tests {
                 node.description.engine.engine_version = "0.1.0".into();
                 node.status.state = NodeState::Ready;
                 if host == "host2" {
+                    node.description.engine.format_version = 2;
                     node.manager_status = Some(ManagerStatus { leader: true, ..ManagerStatus::default() });
                 }
                 node
@@ -128,5 +137,15 @@ mod tests {
         bbbbbbbbbbbbbbbbbbbbbbbbb     host10     Ready     Active                          0.1.0
         ");
         assert_eq!(shown(&Style::Quiet).unwrap(), "aaaaaaaaaaaaaaaaaaaaaaaaa\nbbbbbbbbbbbbbbbbbbbbbbbbb\n");
+    }
+
+    #[test]
+    fn the_format_version_is_shown_only_on_request() {
+        let shown = |format| {
+            let style = Style::new(Some(format), false);
+            listing(nodes(), "", &TlsInfo::default(), &style).render(&style).unwrap()
+        };
+        assert_eq!(shown("{{.Hostname}} {{.FormatVersion}}"), "host2 2\nhost10 1\n");
+        assert!(!shown("json").contains("FormatVersion"));
     }
 }

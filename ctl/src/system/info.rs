@@ -43,6 +43,9 @@ fn write_info(out: &mut String, info: &SystemInfo) -> fmt::Result {
     )?;
     writeln!(out, " Images: {}", info.images)?;
     writeln!(out, " Server Version: {}", info.server_version)?;
+    if info.format_version != 0 {
+        writeln!(out, " Format Version: {}", info.format_version)?;
+    }
     writeln!(out, " Storage Driver: {}", info.driver)?;
     for [name, value] in &info.driver_status {
         writeln!(out, "  {name}: {value}")?;

@@ -13,6 +13,7 @@ mod session;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     NetworkId, Node, NodeId, NodeState, PayloadId, Revision, Service, ServiceId, Task, Timestamp, Volume,
 };
@@ -65,8 +66,8 @@ impl Dispatcher {
     }
 
     /// A worker's stream begins; the one before ends.
-    pub(crate) fn open(&mut self, node: NodeId, id: SessionId) -> Option<Output> {
-        let before = self.sessions.insert(node, Session::new(id));
+    pub(crate) fn open(&mut self, node: NodeId, id: SessionId, format_version: FormatVersion) -> Option<Output> {
+        let before = self.sessions.insert(node, Session::new(id, format_version));
         self.inquiries.leave(node);
         self.stirred.insert(node);
         self.is_pressing = true;

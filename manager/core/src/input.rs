@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, GuestId, GuestWish, JoinTokens, NodeDescription,
     NodeId, PathFaults, PayloadId, ReleasedVolumes, Revision, Role, RootCa, Sensitive, SensitiveBytes, Shortage,
@@ -101,6 +102,9 @@ pub enum Input {
         node: NodeId,
         /// host:port where the other managers reach it.
         address: String,
+        /// The newest format version that it supports.
+        #[serde(default)]
+        format_version: FormatVersion,
     },
     /// A manager is to leave the consensus. Answered by [`crate::Answer::Left`], also when it is no member.
     LeaveMember {

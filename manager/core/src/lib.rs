@@ -32,6 +32,7 @@ mod recovery;
 mod replica;
 pub mod schedule;
 pub mod store;
+mod versions;
 
 pub use address_book::AddressBook;
 pub use admit::{WATCH_IMAGE, check_node_description, watch_interval};
@@ -45,3 +46,4 @@ pub use output::{
 };
 pub use plane::ControlPlane;
 pub use recovery::{Founder, Recovery, RecoveryError, Survivor, recover, refound};
+pub use versions::version_skew;

@@ -436,3 +436,6 @@ pub const VOLUME_SECRET_BYTES: usize = 4096;
 
 /// Addresses that a status names of a port which is bound to an interface: one of each family.
 pub const ADDRESSES_A_PORT: usize = 2;
+
+/// Nodes that a message about format versions names. The rest are counted, so that the message stays readable.
+pub const OUTDATED_NODES_NAMED: usize = 10;

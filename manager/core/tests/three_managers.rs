@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use shoal_manager_core::{Answer, ControlPlane, Input, NewSwarm, Output, PlaneConfig, RequestId, Restored};
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Availability, ClusterId, ClusterSpec, ControlError, ControlErrorKind, ControlReply, ControlRequest, Id, JoinTokens,
     NodeDescription, NodeId, NodeState, Role, RootCa, Sensitive, ServiceSpec, Timestamp,
@@ -68,7 +69,12 @@ impl Managers {
     fn join(&mut self, number: u64) -> u64 {
         let (node, role) = (node(number), Role::Manager);
         self.put(1, |id| Input::AdmitNode { id, node, role, availability: Availability::Active });
-        let joined = self.put(1, |id| Input::JoinMember { id, node, address: address(number) });
+        let joined = self.put(1, |id| Input::JoinMember {
+            id,
+            node,
+            address: address(number),
+            format_version: FormatVersion::CURRENT,
+        });
         let Some(Ok(Answer::Joined { raft_id, .. })) = joined else { panic!("answered {joined:?}") };
         self.start(raft_id, number);
         raft_id

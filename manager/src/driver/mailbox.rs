@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use shoal_manager_core::store::Image;
 use shoal_manager_core::{Answer, CloseReason, Input, Member, NewSwarm, RequestId};
+use shoal_proto::format::FormatVersion;
 use shoal_proto::grpc::LogsWanted;
 use shoal_proto::model::{
     AssignmentDiff, Availability, ControlError, ControlErrorKind, ControlRequest, Node, NodeId, Role, Timestamp,
@@ -57,7 +58,7 @@ pub(crate) enum Ask {
     Control(ControlRequest),
     Bootstrap(Box<NewSwarm>),
     Admit { node: NodeId, role: Role, availability: Availability },
-    Join { node: NodeId, address: String },
+    Join { node: NodeId, address: String, format_version: FormatVersion },
     Leave { node: NodeId },
 }
 
@@ -214,7 +215,7 @@ impl Ask {
             Self::Control(request) => Input::Request { id, request },
             Self::Bootstrap(swarm) => Input::Bootstrap { id, swarm },
             Self::Admit { node, role, availability } => Input::AdmitNode { id, node, role, availability },
-            Self::Join { node, address } => Input::JoinMember { id, node, address },
+            Self::Join { node, address, format_version } => Input::JoinMember { id, node, address, format_version },
             Self::Leave { node } => Input::LeaveMember { id, node },
         }
     }

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use bytes::{Bytes, BytesMut};
 use shoal_manager_core::{Answer, Input, Member};
+use shoal_proto::format::FormatVersion;
 use shoal_proto::grpc::raft_server::Raft;
 use shoal_proto::grpc::{
     JoinReply, JoinRequest, LeaveReply, LeaveRequest, RaftBatch, RaftDone, RaftMember, SnapshotChunk,
@@ -72,7 +73,8 @@ impl Raft for Services {
                 return self.manager.leader().join(&leader, asked, longest).await.map(Response::new);
             }
             self.dial_back(node, &asked.address).await?;
-            match self.manager.mailbox().ask(Ask::Join { node, address: asked.address }).await {
+            let format_version = FormatVersion(asked.format_version).max(FormatVersion::V1);
+            match self.manager.mailbox().ask(Ask::Join { node, address: asked.address, format_version }).await {
                 Ok((Answer::Joined { raft_id, members }, _)) => {
                     Ok(Response::new(JoinReply { raft_id, members: members.into_iter().map(raft_member).collect() }))
                 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use shoal_proto::format::FORMAT_VERSION;
 use shoal_proto::grpc::JoinRequest;
 use shoal_proto::grpc::raft_client::RaftClient;
 use shoal_proto::model::{ControlError, ControlErrorKind};
@@ -54,7 +55,11 @@ async fn try_to_join(
         status.set_source(Arc::new(error));
         status
     })?;
-    let mut request = Request::new(JoinRequest { node_id: config.node.to_string(), address: advertise.to_owned() });
+    let mut request = Request::new(JoinRequest {
+        node_id: config.node.to_string(),
+        address: advertise.to_owned(),
+        format_version: FORMAT_VERSION,
+    });
     request.set_timeout(REQUEST_TIMEOUT);
     Ok(RaftClient::new(channel).join(request).await?.into_inner().raft_id)
 }

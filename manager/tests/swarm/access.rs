@@ -107,7 +107,7 @@ async fn a_worker_is_refused_where_managers_speak() {
     let channel = ManagerConnector::new(&tls.client).connect(&host.address).await.unwrap();
     let mut raft = RaftClient::new(channel);
     let node_id = worker.to_string();
-    let join = JoinRequest { node_id: node_id.clone(), address: "127.0.0.1:1".to_owned() };
+    let join = JoinRequest { node_id: node_id.clone(), address: "127.0.0.1:1".to_owned(), ..JoinRequest::default() };
     let refusals = [
         control(&tls, &host.address).await.err(),
         raft.join(join).await.err(),
@@ -146,7 +146,7 @@ async fn a_manager_that_can_t_be_reached_back_is_refused() {
     let (node, tls) = swarm.admit(&host.address, &swarm.tokens.manager).await.unwrap();
     let channel = ManagerConnector::new(&tls.client).connect(&host.address).await.unwrap();
     // The address of another node.
-    let request = JoinRequest { node_id: node.to_string(), address: host.address.clone() };
+    let request = JoinRequest { node_id: node.to_string(), address: host.address.clone(), ..JoinRequest::default() };
     let refused = soon("an answer", RaftClient::new(channel).join(request)).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
     assert!(refused.message().contains("could not reach node"), "{refused}");

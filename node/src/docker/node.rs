@@ -70,6 +70,7 @@ pub fn node(view: NodeView, roots: &Roots) -> types::Node {
             },
             engine: types::EngineDescription {
                 engine_version: description.engine_version,
+                format_version: description.format_version.0,
                 labels: description.engine_labels.into_iter().collect(),
                 plugins: description.plugins.into_iter().map(plugin).collect(),
             },

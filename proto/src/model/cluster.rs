@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Cidr, ClusterId, Labels, LogDriver, Meta};
+use crate::format::FormatVersion;
 
 /// The swarm in the store; there is one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +30,14 @@ pub struct Cluster {
     pub subnet_size: u8,
     /// UDP port of overlay traffic.
     pub data_path_port: u16,
+    /// The highest format version that any Raft entry has required so far. Every manager must support it. An older manager
+    /// fails to decode the entry that raises it, and every later snapshot and backup.
+    #[serde(
+        default,
+        skip_serializing_if = "FormatVersion::is_v1",
+        deserialize_with = "FormatVersion::deserialize_required"
+    )]
+    pub format_version: FormatVersion,
 }
 
 /// Settings of a swarm; zero values of update requests stay zero.

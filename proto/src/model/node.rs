@@ -8,6 +8,7 @@ use super::{
     Cidr, CsiNode, GenericResources, Guest, GuestId, Labels, Meta, NetworkId, NodeId, ResourceReservations, Timestamp,
     TunnelKey,
 };
+use crate::format::FormatVersion;
 
 /// A node in the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +94,10 @@ pub struct NodeDescription {
     pub generic: GenericResources,
     /// shoald's version.
     pub engine_version: String,
+    /// The newest format version that the node supports. A version 1 manager drops this field, so the stored value can be
+    /// too low. The node reports it again to each new leader.
+    #[serde(skip_serializing_if = "FormatVersion::is_v1")]
+    pub format_version: FormatVersion,
     /// shoald's labels.
     pub engine_labels: Labels,
     /// What it can do.

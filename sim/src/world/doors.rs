@@ -1,6 +1,7 @@
 //! Questions to the leader and their way back: any manager takes one, a follower carries it to the leader, once.
 
 use shoal_manager_core::{Answer, Input, RequestId};
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ControlError, ControlErrorKind};
 
 use super::World;
@@ -51,7 +52,9 @@ impl<S: Scene> World<S> {
         let input = match ask {
             Ask::Control(request) => Input::Request { id, request },
             Ask::Admit { node, role, availability } => Input::AdmitNode { id, node, role, availability },
-            Ask::Join { node, address } => Input::JoinMember { id, node, address },
+            Ask::Join { node, address } => {
+                Input::JoinMember { id, node, address, format_version: FormatVersion::CURRENT }
+            }
             Ask::Renew { node } => {
                 let Some(role) = process.plane.tables().certificate_role(node) else {
                     let gone = ControlError::new(ControlErrorKind::NotFound, "the node is not of the swarm");

@@ -161,6 +161,7 @@ fn cluster() -> Cluster {
         default_address_pool: Vec::new(),
         subnet_size: 24,
         data_path_port: 4789,
+        format_version: Default::default(),
         unlock_key: None,
     }
 }

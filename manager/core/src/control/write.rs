@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use shoal_proto::model::{
     Cluster, ClusterSpec, ContainerSpec, ControlError, ControlErrorKind, ControlReply, ControlRequest, Endpoint, Id,
-    Meta, Network, NetworkId, NetworkSpec, NodeId, NodeSpec, Rollback, Rotation, Service, ServiceId, ServiceSpec,
+    Meta, Network, NetworkId, NetworkSpec, NodeId, NodeSpec, Role, Rollback, Rotation, Service, ServiceId, ServiceSpec,
     Timestamp, Timetable, UpdateState, UpdateStatus, Version,
 };
 
@@ -19,6 +19,7 @@ use crate::deciders::membership::MembersView;
 use crate::random::Random;
 use crate::schedule::SCHEDULE;
 use crate::store::{Draft, Tables};
+use crate::versions::{check_managers, check_new_manager, in_use, required};
 
 /// Makes what was asked for.
 pub(crate) fn write(
@@ -27,6 +28,7 @@ pub(crate) fn write(
     members: &MembersView,
     request: ControlRequest,
 ) -> Result<ControlReply, ControlError> {
+    check_managers(draft.tables(), in_use(draft.tables()), required::for_request(&request))?;
     match request {
         ControlRequest::UpdateCluster { version, spec, rotation } => update_cluster(draft, version, *spec, rotation),
         ControlRequest::UpdateNode { node, version, spec } => update_node(draft, members, (node, version), spec),
@@ -142,6 +144,9 @@ fn update_node(
     check_version(draft, ObjectKey::Node(id), version)
         .map_err(|refusal| with_fields(refusal, &edits::of_node(&node.spec, &spec)))?;
     check_node_update(node, &spec, members)?;
+    if (node.spec.role, spec.role) == (Role::Worker, Role::Manager) {
+        check_new_manager(draft.tables(), node, node.description.format_version)?;
+    }
     draft.change_node(id, |node| node.spec = spec);
     Ok(ControlReply::Done)
 }

@@ -144,6 +144,7 @@ mod tests {
             default_address_pool: pools.iter().map(|pool| cidr(pool)).collect(),
             subnet_size,
             data_path_port: 4789,
+            format_version: Default::default(),
         });
         for (number, subnet) in (1..).zip(taken) {
             draft.put_network(Network {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentDiff, Drained, Guest, GuestId, NetworkAssignment, NetworkAttachment, NetworkId, NodeId,
     PayloadAssignment, PayloadId, Revision, ServiceId, Task, TaskId, TaskState, VolumeAssignment, VolumeId,
@@ -14,12 +15,15 @@ use super::drain::Drains;
 use super::inquiries::Inquiries;
 use super::payloads::PayloadsTold;
 use crate::store::Tables;
+use crate::versions::required::withhold_unreadable;
 use crate::{CloseReason, Output, SessionId};
 
 /// A worker's stream.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) id: SessionId,
+    /// The version that the worker reported for this session. The committed node record may still hold an older one.
+    format_version: FormatVersion,
     pub(super) stale: Stale,
     applied: Revision,
     revision: Revision,
@@ -70,9 +74,10 @@ impl SentTask {
 }
 
 impl Session {
-    pub(super) fn new(id: SessionId) -> Self {
+    pub(super) fn new(id: SessionId, format_version: FormatVersion) -> Self {
         Self {
             id,
+            format_version,
             stale: Stale::default(),
             applied: Revision(0),
             revision: Revision(0),
@@ -135,6 +140,7 @@ impl Session {
         let mut outputs = Vec::new();
         loop {
             let is_more = self.payloads.tell(tables, &mut diff);
+            withhold_unreadable(&mut diff, self.format_version);
             if !diff.is_empty() {
                 self.revision = diff.result;
                 let told = diff.services.keys().copied().chain(diff.names.keys().map(|(_, service)| *service));

@@ -12,6 +12,7 @@ use crate::deciders::restart::{hold, is_settled};
 use crate::deciders::scheduler::{crowding, verdicts};
 use crate::deciders::volumes;
 use crate::store::{Slot, Tables};
+use crate::versions::required;
 
 /// Where `task` stands at `now`.
 #[must_use]
@@ -75,12 +76,26 @@ fn stand(tables: &Tables, task: &Task, now: Timestamp) -> Stand {
     if !is_live(task) {
         return leaving(tables, task);
     }
+    if let Some(stand) = withheld(tables, task) {
+        return stand;
+    }
     match state {
         TaskState::New => unaddressed(task),
         TaskState::Pending => unplaced(tables, task),
         TaskState::Running if !task.status.is_restarting() => running(tables, task),
         _ => held(tables, task, now).unwrap_or_else(|| starting(tables, task)),
     }
+}
+
+/// Explains a task that the dispatcher does not send, because its node was downgraded after the task was placed.
+fn withheld(tables: &Tables, task: &Task) -> Option<Stand> {
+    let node = tables.node(task.node.filter(|_| task.status.state >= TaskState::Assigned)?)?;
+    let required = required::for_task(&task.spec);
+    (node.description.format_version < required).then(|| {
+        let name = node_name(tables, node.id);
+        Stand::new(Stage::Start, format!("requires format version {required}, which {name} does not support"))
+            .with_remedy(format!("upgrade {name}"))
+    })
 }
 
 fn unaddressed(task: &Task) -> Stand {

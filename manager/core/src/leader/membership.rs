@@ -2,11 +2,13 @@
 
 use std::collections::VecDeque;
 
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ControlError, ControlErrorKind, ManagerStatus, NodeId, Role};
 
 use super::{Lost, PendingAnswer, Reign};
 use crate::deciders::membership::{self, MembersView, MembershipStep};
 use crate::replica::{MembershipChange, Replica};
+use crate::versions::check_new_manager;
 use crate::{Answer, Member, Output, RequestId};
 
 /// A request to become a member, or to be one no longer.
@@ -19,14 +21,20 @@ pub(super) struct MemberWish {
 
 #[derive(Debug)]
 enum WishKind {
-    Join { address: String },
+    Join { address: String, format_version: FormatVersion },
     Leave,
 }
 
 impl Reign {
     /// A manager wants to take part.
-    pub(crate) fn join(&mut self, id: RequestId, node: NodeId, address: String) -> Option<Output> {
-        self.wish(MemberWish { id, node, kind: WishKind::Join { address } })
+    pub(crate) fn join(
+        &mut self,
+        id: RequestId,
+        node: NodeId,
+        address: String,
+        format_version: FormatVersion,
+    ) -> Option<Output> {
+        self.wish(MemberWish { id, node, kind: WishKind::Join { address, format_version } })
     }
 
     /// A manager is to take part no longer.
@@ -65,7 +73,9 @@ impl Reign {
             };
             let (id, node) = (wish.id, wish.node);
             let granted = match wish.kind {
-                WishKind::Join { address } => self.grant_join(replica, (id, node), address)?,
+                WishKind::Join { address, format_version } => {
+                    self.grant_join(replica, (id, node), address, format_version)?
+                }
                 WishKind::Leave => self.grant_leave(replica, (id, node), members)?,
             };
             if let Err(error) = granted {
@@ -80,6 +90,7 @@ impl Reign {
         replica: &mut Replica,
         (id, node): (RequestId, NodeId),
         address: String,
+        format_version: FormatVersion,
     ) -> Result<Result<(), ControlError>, Lost> {
         let Some(stored) = self.draft.tables().node(node) else {
             return Ok(Err(ControlError::new(ControlErrorKind::NotFound, format!("node {node} not found"))));
@@ -87,6 +98,9 @@ impl Reign {
         if stored.spec.role != Role::Manager {
             let text = format!("node {node} is a worker: promote it before it joins the managers");
             return Ok(Err(ControlError::new(ControlErrorKind::FailedPrecondition, text)));
+        }
+        if let Err(error) = check_new_manager(self.draft.tables(), stored, format_version) {
+            return Ok(Err(error));
         }
         if let Some(manager) = stored.manager.clone() {
             let raft_id = manager.raft_id;

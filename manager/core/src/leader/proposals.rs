@@ -5,9 +5,10 @@ use shoal_proto::codec;
 use super::barrier::Barrier;
 use super::{Lost, PendingAnswer, Reign};
 use crate::limits::BATCH_WEIGHT;
-use crate::output::Change;
+use crate::output::{Change, Difference};
 use crate::replica::{Committed, MembershipChange, Replica};
-use crate::store::Tables;
+use crate::store::{Sealed, Tables};
+use crate::versions::check_managers;
 use crate::{Answer, Output, RequestId, RestoreError};
 
 /// A proposal under way.
@@ -43,7 +44,7 @@ impl Reign {
     pub(super) fn propose(&mut self, replica: &mut Replica) -> Result<(), Lost> {
         self.close();
         while let Some((index, sealed)) = self.closed.pop_front() {
-            let bytes = codec::encode(&sealed.command).map_err(|_| Lost)?;
+            let bytes = self.encode(&sealed)?;
             let found = replica.propose(bytes).ok_or(Lost)?;
             if found != index {
                 return Err(Lost);
@@ -59,7 +60,7 @@ impl Reign {
         let index = self.draft.index();
         let sealed = self.draft.seal();
         let command = match &sealed {
-            Some(sealed) => codec::encode(&sealed.command).map_err(|_| Lost)?,
+            Some(sealed) => self.encode(sealed)?,
             None => Vec::new(),
         };
         let found = replica.propose_membership(change, command).ok_or(Lost)?;
@@ -71,6 +72,17 @@ impl Reign {
         }
         self.inflight.push_back(Inflight { index, changes: sealed.map(|sealed| sealed.changes).unwrap_or_default() });
         Ok(index)
+    }
+
+    /// Encodes a command for the log, unless a manager is too old to read it. Requests are checked at admission, so this
+    /// fails only if a reconciler writes something new without checking first. The leader then discards its pending writes.
+    fn encode(&self, sealed: &Sealed) -> Result<Vec<u8>, Lost> {
+        for change in &sealed.changes {
+            if let Change::Cluster(Difference { before: Some(before), after: Some(after) }) = change {
+                check_managers(self.draft.tables(), before.format_version, after.format_version).map_err(|_| Lost)?;
+            }
+        }
+        codec::encode(&sealed.command).map_err(|_| Lost)
     }
 
     /// What the entry changes, when it is one of this reign.

@@ -34,7 +34,7 @@ impl Reign {
         self.complaints.remove(node);
         self.clocks.remove(node);
         self.suspect();
-        let now = self.now;
+        let (now, format_version) = (self.now, description.format_version);
         self.draft.change_node(node, |node| {
             node.description = claims::description(*description);
             if node.status.state != NodeState::Ready {
@@ -45,7 +45,7 @@ impl Reign {
             node.status.address = observed_address.to_string();
             node.data_path_address = data_path_address.unwrap_or(observed_address).to_string();
         });
-        self.dispatcher.open(node, session)
+        self.dispatcher.open(node, session, format_version)
     }
 
     /// A worker is alive.

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Cidr, Cluster, ControlError, ControlErrorKind, Id, ManagerStatus, Meta, Network, NetworkDriver, NetworkSpec, Node,
     NodeState, Role,
@@ -65,6 +66,7 @@ impl ControlPlane {
             default_address_pool: swarm.default_address_pool,
             subnet_size: swarm.subnet_size,
             data_path_port: swarm.data_path_port,
+            format_version: FormatVersion::V1,
         });
         let mut node: Node = new_node(self.config.node, Role::Manager, swarm.availability, self.now);
         node.description = swarm.description;

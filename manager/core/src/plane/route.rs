@@ -84,7 +84,7 @@ impl ControlPlane {
                 reign.admit_node(id, (node, role, availability), &self.tables);
                 None
             }
-            Input::JoinMember { id, node, address } => reign.join(id, node, address),
+            Input::JoinMember { id, node, address, format_version } => reign.join(id, node, address, format_version),
             Input::LeaveMember { id, node } => reign.leave(id, node),
             _ => None,
         };

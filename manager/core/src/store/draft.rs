@@ -18,6 +18,7 @@ use super::command::{Command, Stamp, TaskPatch, TaskRecord, Write};
 use crate::ObjectKey;
 use crate::limits::{NODE_WEIGHT, PAYLOAD_WEIGHT, SERVICE_WEIGHT};
 use crate::output::{Change, Difference};
+use crate::versions::required;
 
 /// Tables that run ahead of the log.
 #[derive(Debug)]
@@ -208,16 +209,24 @@ impl Draft {
     }
 
     /// Closes the open command and opens the next. `None`: nothing has changed.
+    ///
+    /// If a write requires a newer format version than the cluster uses, the command also raises the cluster's version.
     pub fn seal(&mut self) -> Option<Sealed> {
         let touched = std::mem::take(&mut self.touched);
         self.weight = 0;
         let mut changes: Vec<Change> =
-            touched.into_iter().filter_map(|(key, before)| self.change(key, before)).collect();
+            touched.iter().filter_map(|(key, before)| self.change(*key, before.clone())).collect();
         if changes.is_empty() {
             return None;
         }
         changes.sort_by_key(rank);
-        let writes = changes.iter().map(|change| self.write_of(change)).collect();
+        let writes: Vec<Write> = changes.iter().map(|change| self.write_of(change)).collect();
+        let required = writes.iter().map(required::for_write).max().unwrap_or_default();
+        if self.tables.cluster().is_some_and(|cluster| cluster.format_version < required) {
+            self.touched = touched;
+            self.change_cluster(|cluster| cluster.format_version = required);
+            return self.seal();
+        }
         self.tables.index = self.index;
         self.index += 1;
         Some(Sealed { command: Command { at: self.now, writes }, changes })

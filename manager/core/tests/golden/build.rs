@@ -65,6 +65,7 @@ impl Stage {
             default_address_pool: Vec::new(),
             subnet_size: 24,
             data_path_port: 4789,
+            format_version: Default::default(),
         });
         Self { draft, seen: Seen::default(), now, names: BTreeMap::new(), count: 0 }
     }

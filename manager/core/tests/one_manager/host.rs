@@ -109,10 +109,14 @@ impl Host {
     }
 
     pub(crate) fn open(&mut self) {
+        self.open_with(description());
+    }
+
+    pub(crate) fn open_with(&mut self, description: NodeDescription) {
         self.told = AssignmentSet::default();
         self.payloads.clear();
         let observed_address = IpAddr::from([10, 0, 0, 1]);
-        let description = Box::new(description());
+        let description = Box::new(description);
         self.input(Input::SessionOpened {
             node: node(),
             session: SESSION,

@@ -13,3 +13,4 @@ mod networks;
 mod payloads;
 mod recovery;
 mod unreadable_log;
+mod versions;

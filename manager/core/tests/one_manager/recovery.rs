@@ -5,6 +5,7 @@ use std::time::Duration;
 use shoal_manager_core::store::Image;
 use shoal_manager_core::{ControlPlane, Founder, Input, PlaneConfig, RequestId, Restored, Survivor, recover, refound};
 use shoal_manager_core::{Recovery, RecoveryError};
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Availability, ControlRequest, Id, NodeDescription, NodeId, NodeState, Role, TaskState};
 
 use super::host::{Host, description, node, web};
@@ -26,7 +27,7 @@ fn with_another() -> Host {
     host.input(Input::AdmitNode { id: RequestId(900), node: other, role: Role::Manager, availability });
     host.input(Input::CertificateRole { node: other, role: Role::Manager });
     let address = "10.0.0.2:2377".to_owned();
-    host.input(Input::JoinMember { id: RequestId(901), node: other, address });
+    host.input(Input::JoinMember { id: RequestId(901), node: other, address, format_version: FormatVersion::CURRENT });
     assert_eq!(host.plane.tables().members().len(), 2);
     host
 }

@@ -70,6 +70,9 @@ pub struct SystemInfo {
     pub labels: Vec<String>,
     pub experimental_build: bool,
     pub server_version: String,
+    /// Shoal extension: the newest format version that the daemon supports.
+    #[serde(skip_serializing_if = "unset")]
+    pub format_version: u32,
     pub runtimes: BTreeMap<String, RuntimeInfo>,
     pub default_runtime: String,
     pub swarm: SwarmInfo,

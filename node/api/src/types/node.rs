@@ -97,6 +97,9 @@ pub struct Platform {
 pub struct EngineDescription {
     #[serde(skip_serializing_if = "unset")]
     pub engine_version: String,
+    /// Shoal extension: the newest format version that the node supports.
+    #[serde(skip_serializing_if = "unset")]
+    pub format_version: u32,
     #[serde(skip_serializing_if = "unset")]
     pub labels: StringMap,
     #[serde(skip_serializing_if = "unset")]

@@ -6,12 +6,14 @@ use super::candidate::Candidate;
 use super::refusal::Refusal;
 use super::volumes::choose;
 use crate::deciders::constraint::first_unmet;
+use crate::versions::required;
 
 /// Answers what is in the way.
 type Check = for<'a> fn(&'a Task, &'a Candidate<'_>) -> Option<Refusal<'a>>;
 
 /// The filters, in the order in which they are asked.
-const CHECKS: [Check; 8] = [ready, resources, plugin, constraint, platform, host_port, max_replicas, volumes];
+const CHECKS: [Check; 9] =
+    [ready, resources, plugin, constraint, platform, format_version, host_port, max_replicas, volumes];
 
 /// Why the node can't take the task; `None`: it can.
 pub(super) fn refusal<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<Refusal<'a>> {
@@ -87,6 +89,11 @@ fn platform<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<Refusal<'a>> 
     };
     let refused = !wanted.is_empty() && !wanted.iter().any(matches);
     refused.then_some(Refusal::Platform { wanted, own })
+}
+
+fn format_version<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<Refusal<'a>> {
+    let required = required::for_task(&task.spec);
+    (node.node.description.format_version < required).then_some(Refusal::Outdated { required })
 }
 
 /// Go's name of a processor that uname calls otherwise.

@@ -4,7 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{MountKind, Placement, Platform, PortConfig, ResourceReservations, Task, TaskId};
+
+use crate::versions::required;
 
 /// A task as the filters see it.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,6 +23,7 @@ pub(super) struct Needs<'a> {
     /// Cluster volumes may be named by slot: no other task has the same needs.
     alone: Option<TaskId>,
     log_driver: &'a str,
+    format_version: FormatVersion,
 }
 
 impl<'a> Needs<'a> {
@@ -41,6 +45,7 @@ impl<'a> Needs<'a> {
             networks: task.spec.networks.iter().map(|wish| wish.target.as_str()).collect(),
             alone: task.has_cluster_volumes().then_some(task.id),
             log_driver: task.spec.log_driver.as_ref().map_or("", |driver| driver.name.as_str()),
+            format_version: required::for_task(&task.spec),
         }
     }
 }

@@ -9,12 +9,14 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Node, NodeId, PlacementFilter, Platform, PortProtocol};
 
 use super::units::{Cpus, Mebibytes};
 use super::volumes::{Cause, Obstacle};
 use crate::deciders::condition::name_of;
 use crate::deciders::constraint::{self, Constraint, Remedy};
+use crate::versions::name_list;
 
 /// Why one node was refused by one filter. Made for every node in every pass, so it only refers to what it tells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +53,10 @@ pub(super) enum Refusal<'a> {
         wanted: &'a [Platform],
         own: &'a Platform,
     },
+    /// The node's format version is too old for the task's spec.
+    Outdated {
+        required: FormatVersion,
+    },
     HostPort {
         protocol: PortProtocol,
         port: u16,
@@ -82,7 +88,7 @@ impl Refusal<'_> {
             Self::VolumeDriver(_) | Self::NetworkDriver(_) | Self::LogDriver(_) => PlacementFilter::Plugin,
             Self::Volume(_) => PlacementFilter::Volumes,
             Self::Constraint { .. } => PlacementFilter::Constraint,
-            Self::Platform { .. } => PlacementFilter::Platform,
+            Self::Platform { .. } | Self::Outdated { .. } => PlacementFilter::Platform,
             Self::HostPort { .. } => PlacementFilter::HostPort,
             Self::MaxReplicas { .. } => PlacementFilter::MaxReplicas,
         }
@@ -104,6 +110,7 @@ impl Refusal<'_> {
             Self::LogDriver(driver) => format!("no log driver {driver}"),
             Self::Constraint { unmet, .. } => format!("'{unmet}' is not met"),
             Self::Platform { own, .. } => format!("it is {}", Name(own)),
+            Self::Outdated { required } => format!("format version {required} is not supported"),
             Self::HostPort { port, .. } => format!("port {port} is taken"),
             Self::MaxReplicas { most, .. } => format!("{most} per node"),
         }
@@ -137,6 +144,9 @@ impl Refusal<'_> {
                 let names: Vec<String> = wanted.iter().map(|platform| Name(platform).to_string()).collect();
                 (names.join(" or "), Name(own).to_string())
             }
+            Self::Outdated { required } => {
+                (format!("format version {required}"), format!("format version {}", node.description.format_version))
+            }
             Self::HostPort { protocol, port } => (format!("port {port}/{}", word(*protocol)), "taken".to_owned()),
             Self::MaxReplicas { most, has } => (format!("fewer than {most} tasks of the service"), has.to_string()),
         }
@@ -161,6 +171,7 @@ impl Refusal<'_> {
             | Self::NetworkDriver(_)
             | Self::VolumeDriver(_)
             | Self::LogDriver(_)
+            | Self::Outdated { .. }
             | Self::Platform { .. } => (Effort::Install, 0),
         }
     }
@@ -193,6 +204,7 @@ impl Refusal<'_> {
             Self::NetworkDriver(driver) => format!("upgrade {name} to a release with network driver {driver}"),
             Self::LogDriver(driver) => format!("choose another log driver than {driver}"),
             Self::Platform { own, .. } => format!("use an image that is there for {}", Name(own)),
+            Self::Outdated { .. } => format!("upgrade {name}"),
         }
     }
 }
@@ -230,6 +242,8 @@ pub(super) struct Refusals {
     nearest: Option<(Distance, String)>,
     /// A node against which there is nothing but that it is down.
     missed: Option<String>,
+    /// Nodes that could run the task if they were upgraded.
+    outdated: Vec<String>,
 }
 
 /// What is to be done for one node: fewer things, the easier ones, less of them. The node decides between equals, so that
@@ -249,6 +263,9 @@ impl Refusals {
         if distance.0 == 1 && matches!(first, Refusal::Down) {
             self.missed = self.missed.take().into_iter().chain([name_of(node)]).min();
         }
+        if distance.0 == 1 && matches!(first, Refusal::Outdated { .. }) {
+            self.outdated.push(name_of(node));
+        }
         if self.nearest.as_ref().is_none_or(|(nearest, _)| distance < *nearest) {
             self.nearest = Some((distance, remedies(node, refusals)));
         }
@@ -256,6 +273,9 @@ impl Refusals {
 
     /// What helps nearest, in one sentence; empty: nothing is known.
     pub(super) fn remedy(&self) -> String {
+        if !self.outdated.is_empty() {
+            return format!("upgrade {}", name_list(self.outdated.clone()));
+        }
         let Some(((_, effort, ..), text)) = &self.nearest else { return String::new() };
         match &self.missed {
             Some(name) if *effort != Effort::Repair => format!("{text} ({name} fits, but is down)"),

@@ -1,0 +1,84 @@
+//! Keeps data away from nodes whose format version is too old to read it.
+//!
+//! [`required`] declares the version that each request, write and assignment needs. It is enforced in these places:
+//!
+//! - The leader rejects a request, and as a last resort withholds a Raft entry, unless every manager supports its version.
+//! - The first entry that needs a newer version raises the cluster's `format_version`. From then on an older node cannot
+//!   join the managers or be promoted.
+//! - The scheduler does not place a task on an older node, and the dispatcher does not send it newer assignments.
+
+pub(crate) mod required;
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{ControlError, ControlErrorKind, Node, NodeView};
+
+use crate::deciders::condition::name_of;
+use crate::limits::OUTDATED_NODES_NAMED;
+use crate::store::Tables;
+
+/// The version that every manager is already known to support.
+pub(crate) fn in_use(tables: &Tables) -> FormatVersion {
+    tables.cluster().map_or(FormatVersion::V1, |cluster| cluster.format_version)
+}
+
+/// Checks that the swarm can move from version `in_use` to `required`. Managers that are down count too, because they
+/// replay the log when they return.
+pub(crate) fn check_managers(
+    tables: &Tables,
+    in_use: FormatVersion,
+    required: FormatVersion,
+) -> Result<(), ControlError> {
+    if required <= in_use {
+        return Ok(());
+    }
+    let outdated = tables.managers().filter(|node| node.description.format_version < required);
+    let names: Vec<String> = outdated.map(|node| name_of(node)).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    let message = format!(
+        "this change requires format version {required} on every manager: upgrade or demote {}",
+        name_list(names)
+    );
+    Err(ControlError::new(ControlErrorKind::FailedPrecondition, message))
+}
+
+/// Checks that a node which supports version `supported` can read the swarm's Raft log.
+pub(crate) fn check_new_manager(tables: &Tables, node: &Node, supported: FormatVersion) -> Result<(), ControlError> {
+    let required = in_use(tables);
+    if supported >= required {
+        return Ok(());
+    }
+    let message = format!(
+        "node {} supports only format version {supported}, but the managers of this swarm need version {required}: \
+         upgrade it before making it a manager",
+        name_of(node)
+    );
+    Err(ControlError::new(ControlErrorKind::FailedPrecondition, message))
+}
+
+/// A warning that names the nodes whose format version is older than that of this build or of another node.
+#[must_use]
+pub fn version_skew(nodes: &[NodeView]) -> Option<String> {
+    let version = |view: &NodeView| view.node.description.format_version;
+    if let Some(leader) = nodes.iter().find(|view| view.leader && version(view) == FormatVersion::V1) {
+        return Some(format!(
+            "version skew: the leader {} supports only format version 1, so every node is shown as version 1: upgrade it",
+            name_of(&leader.node)
+        ));
+    }
+    let newest = nodes.iter().map(version).fold(FormatVersion::CURRENT, Ord::max);
+    // A node that is still joining has not reported anything yet.
+    let outdated = nodes.iter().filter(|view| version(view) < newest && !view.node.description.hostname.is_empty());
+    let names: Vec<String> = outdated.map(|view| name_of(&view.node)).collect();
+    (!names.is_empty())
+        .then(|| format!("version skew: not all nodes support format version {newest}: upgrade {}", name_list(names)))
+}
+
+/// Sorts and joins node names, and shortens a long list.
+pub(crate) fn name_list(mut names: Vec<String>) -> String {
+    names.sort_unstable();
+    let omitted = names.len().saturating_sub(OUTDATED_NODES_NAMED);
+    names.truncate(OUTDATED_NODES_NAMED);
+    if omitted == 0 { names.join(", ") } else { format!("{} and {omitted} more", names.join(", ")) }
+}

@@ -1,0 +1,163 @@
+//! Declares the format version that each request, Raft write and assignment requires of the nodes that read it.
+//!
+//! The patterns here are exhaustive on purpose: a new variant or field does not compile until it is listed. A value requires
+//! a newer version if an older node would fail to decode it, or would drop a field that changes its meaning. Require the
+//! newer version only when the new field is set, so that mixed swarms can still use everything else. When you extend a nested
+//! type that is not destructured here yet, add a function for it.
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    AssignmentDiff, ClusterSpec, ContainerSpec, ControlRequest, MountKind, NetworkSpec, NodeSpec, PayloadSpec,
+    ServiceMode, ServiceSpec, TaskSpec, VolumeSpec,
+};
+
+use crate::ObjectKey;
+use crate::store::Write;
+
+const V1: FormatVersion = FormatVersion::V1;
+
+/// The version that the managers need for the writes that a request causes.
+pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
+    use ControlRequest as Request;
+    match request {
+        Request::UpdateCluster { spec, .. } => for_cluster(spec),
+        Request::UpdateNode { spec, .. } => for_node(spec),
+        Request::CreateService { spec } | Request::UpdateService { spec, .. } => for_service(spec),
+        Request::CreateNetwork { spec } => for_network(spec),
+        Request::CreatePayload { spec, .. } | Request::UpdatePayload { spec, .. } => for_secret_or_config(spec),
+        Request::CreateVolume { spec } => for_volume(spec),
+        Request::UpdateVolume { .. }
+        | Request::ReportVolume { .. }
+        | Request::RemoveNode { .. }
+        | Request::RemoveService { .. }
+        | Request::RemoveNetwork { .. }
+        | Request::RemovePayload { .. }
+        | Request::RemoveVolume { .. } => V1,
+        // These write nothing.
+        Request::GetCluster
+        | Request::ListNodes
+        | Request::GetNode { .. }
+        | Request::ListServices
+        | Request::GetService { .. }
+        | Request::ListTasks { .. }
+        | Request::GetTask { .. }
+        | Request::ExplainTask { .. }
+        | Request::ExplainService { .. }
+        | Request::CheckService { .. }
+        | Request::ListEndpoints { .. }
+        | Request::ListNetworks
+        | Request::GetNetwork { .. }
+        | Request::VerifyNetworks
+        | Request::Plan { .. }
+        | Request::Survive { .. }
+        | Request::ListPayloads { .. }
+        | Request::GetPayload { .. }
+        | Request::ListVolumes
+        | Request::ListVolumeOrders => V1,
+    }
+}
+
+/// The version that a manager needs to apply a write.
+pub(crate) fn for_write(write: &Write) -> FormatVersion {
+    match write {
+        Write::Cluster { object, .. } => for_cluster(&object.spec),
+        Write::Node { object, .. } => for_node(&object.spec),
+        Write::Service { object, .. } => for_service(&object.spec),
+        Write::Network { object, .. } => for_network(&object.spec),
+        Write::Payload { object, .. } => for_secret_or_config(&object.spec),
+        Write::Volume { object, .. } => for_volume(&object.spec),
+        // The task's spec was written with its service.
+        Write::Task { .. } | Write::TaskPatch(_) => V1,
+        Write::Remove { key, .. } => match key {
+            ObjectKey::Cluster
+            | ObjectKey::Node(_)
+            | ObjectKey::Network(_)
+            | ObjectKey::Service(_)
+            | ObjectKey::Task(_)
+            | ObjectKey::Payload(_)
+            | ObjectKey::Volume(_) => V1,
+        },
+    }
+}
+
+/// Removes the assignments that a worker of version `supported` cannot read.
+#[rustfmt::skip]
+pub(crate) fn withhold_unreadable(diff: &mut AssignmentDiff, supported: FormatVersion) {
+    let AssignmentDiff {
+        tasks, base: _, result: _, networks: _, peers: _, services: _, names: _, drained: _, guests: _, payloads: _,
+        volumes: _, index: _, verify: _,
+    } = diff;
+    tasks.retain(|_, assignment| assignment.as_ref().is_none_or(|it| for_task(&it.task.spec) <= supported));
+}
+
+/// The version that a worker needs to run a task.
+pub(crate) fn for_task(spec: &TaskSpec) -> FormatVersion {
+    let TaskSpec { container, resources: _, restart: _, placement: _, networks: _, log_driver: _, force_update: _ } =
+        spec;
+    for_container(container)
+}
+
+#[rustfmt::skip]
+fn for_container(spec: &ContainerSpec) -> FormatVersion {
+    let ContainerSpec {
+        mounts, image: _, labels: _, command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _,
+        privileges: _, init: _, stop_signal: _, tty: _, open_stdin: _, read_only: _, stop_grace_period: _,
+        health_check: _, hosts: _, dns: _, sysctls: _, capability_add: _, capability_drop: _, ulimits: _,
+        oom_score_adj: _, pull_credentials: _, payloads: _,
+    } = spec;
+    mounts.iter().map(|mount| for_mount(&mount.kind)).fold(V1, Ord::max)
+}
+
+fn for_mount(kind: &MountKind) -> FormatVersion {
+    match kind {
+        MountKind::Bind { .. } | MountKind::Volume { .. } | MountKind::Cluster { .. } | MountKind::Tmpfs { .. } => V1,
+    }
+}
+
+fn for_service(spec: &ServiceSpec) -> FormatVersion {
+    let ServiceSpec { task, mode, name: _, labels: _, update: _, rollback: _, endpoint: _ } = spec;
+    let for_mode = match mode {
+        ServiceMode::Replicated { .. }
+        | ServiceMode::Global
+        | ServiceMode::ReplicatedJob { .. }
+        | ServiceMode::GlobalJob => V1,
+    };
+    for_task(task).max(for_mode)
+}
+
+#[rustfmt::skip]
+fn for_cluster(spec: &ClusterSpec) -> FormatVersion {
+    let ClusterSpec {
+        labels: _, task_history_retention_limit: _, raft: _, heartbeat_period: _, ca: _, autolock_managers: _,
+        log_driver: _,
+    } = spec;
+    V1
+}
+
+fn for_node(spec: &NodeSpec) -> FormatVersion {
+    let NodeSpec { name: _, labels: _, role: _, availability: _ } = spec;
+    V1
+}
+
+#[rustfmt::skip]
+fn for_network(spec: &NetworkSpec) -> FormatVersion {
+    let NetworkSpec {
+        name: _, labels: _, driver: _, driver_options: _, ingress: _, attachable: _, internal: _, ipam: _, reserved: _,
+        families: _, per_host: _,
+    } = spec;
+    V1
+}
+
+fn for_secret_or_config(spec: &PayloadSpec) -> FormatVersion {
+    let PayloadSpec { name: _, labels: _, data: _, template: _, driver: _ } = spec;
+    V1
+}
+
+#[rustfmt::skip]
+fn for_volume(spec: &VolumeSpec) -> FormatVersion {
+    let VolumeSpec {
+        name: _, labels: _, group: _, driver: _, options: _, access: _, secrets: _, requisite: _, preferred: _,
+        required_bytes: _, limit_bytes: _, availability: _,
+    } = spec;
+    V1
+}

@@ -1,0 +1,172 @@
+//! Nodes of different format versions in one swarm.
+//!
+//! Nothing requires more than version 1 yet, so these tests use version 0 as the older release and version 1 as the newer.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use shoal_manager_core::store::{Command, Draft, Image};
+use shoal_manager_core::{Input, RequestId, SessionId, version_skew};
+use shoal_proto::codec;
+use shoal_proto::format::{FORMAT_VERSION, FormatVersion};
+use shoal_proto::model::{
+    Availability, ControlErrorKind, ControlReply, ControlRequest, Id, NodeDescription, NodeId, NodeSpec, NodeState,
+    Role, TaskExplanation,
+};
+
+use super::host::{Host, description, node, web};
+
+const OLD: FormatVersion = FormatVersion(0);
+const NEW: FormatVersion = FormatVersion::V1;
+
+fn described(hostname: &str, format_version: FormatVersion) -> NodeDescription {
+    NodeDescription { hostname: hostname.to_owned(), format_version, ..description() }
+}
+
+/// Admits the node "two" if it is new, and opens its session.
+fn connect_second(host: &mut Host, role: Role, version: FormatVersion) -> NodeId {
+    let node = NodeId::from_random(2);
+    host.input(Input::AdmitNode { id: RequestId(900), node, role, availability: Availability::Active });
+    host.input(Input::SessionOpened {
+        node,
+        session: SessionId(2),
+        description: Box::new(described("two", version)),
+        observed_address: IpAddr::from([10, 0, 0, 2]),
+        data_path_address: None,
+    });
+    node
+}
+
+/// Asks to join the managers, and returns the error message if that is refused.
+fn join(host: &mut Host, node: NodeId, format_version: FormatVersion) -> Option<String> {
+    host.input(Input::JoinMember { id: RequestId(901), node, address: "10.0.0.2:2377".to_owned(), format_version });
+    host.replies.pop().unwrap().1.err().map(|error| error.message)
+}
+
+fn create_web() -> ControlRequest {
+    ControlRequest::CreateService { spec: Box::new(web(1)) }
+}
+
+fn explain_task(host: &mut Host) -> TaskExplanation {
+    let reference = host.plane.tables().tasks().next().unwrap().id.to_string();
+    match host.ask(ControlRequest::ExplainTask { reference }).unwrap() {
+        ControlReply::TaskExplained(explanation) => *explanation,
+        other => panic!("unexpected reply {other:?}"),
+    }
+}
+
+fn version_in_use(host: &Host) -> FormatVersion {
+    host.plane.tables().cluster().unwrap().format_version
+}
+
+#[test]
+fn nothing_newer_is_written_until_every_manager_is_upgraded() {
+    let mut host = Host::swarm();
+    let second = connect_second(&mut host, Role::Manager, NEW);
+    assert_eq!(join(&mut host, second, NEW), None);
+    let mut host = host.restart_with(|draft| {
+        draft.change_cluster(|cluster| cluster.format_version = OLD);
+        draft.change_node(node(), |node| node.description.format_version = OLD);
+        draft.change_node(second, |node| (node.description.format_version, node.status.state) = (OLD, NodeState::Down));
+    });
+    let error = host.ask(create_web()).unwrap_err();
+    assert_eq!(error.kind, ControlErrorKind::FailedPrecondition);
+    assert_eq!(error.message, "this change requires format version 1 on every manager: upgrade or demote one, two");
+
+    // A write that does not pass through admission is withheld too.
+    let third = NodeId::from_random(3);
+    let (role, availability) = (Role::Worker, Availability::Active);
+    host.input(Input::AdmitNode { id: RequestId(902), node: third, role, availability });
+    host.pass(Duration::from_secs(1));
+    assert!(host.plane.tables().node(third).is_none());
+    assert_eq!(version_in_use(&host), OLD);
+}
+
+#[test]
+fn the_first_newer_write_raises_the_version_that_managers_need() {
+    let mut host = Host::swarm();
+    let worker = connect_second(&mut host, Role::Worker, OLD);
+    let mut host = host.restart_with(|draft| draft.change_cluster(|cluster| cluster.format_version = OLD));
+    host.ask(create_web()).unwrap();
+    assert_eq!(version_in_use(&host), NEW, "an old worker does not hold the managers back");
+    let mut replayed = Host::start(host.disk.clone(), 3);
+    replayed.input(Input::Tick);
+    assert_eq!(replayed.plane.tables().digest(), host.plane.tables().digest());
+
+    let promote = |host: &mut Host| {
+        let version = host.plane.tables().node(worker).unwrap().meta.version;
+        let spec = NodeSpec { role: Role::Manager, ..NodeSpec::default() };
+        host.ask(ControlRequest::UpdateNode { node: worker, version, spec })
+    };
+    let too_old = "node two supports only format version 0, but the managers of this swarm need version 1: upgrade it \
+                   before making it a manager";
+    assert_eq!(promote(&mut host).unwrap_err().message, too_old);
+    connect_second(&mut host, Role::Worker, NEW);
+    promote(&mut host).unwrap();
+    assert_eq!(join(&mut host, worker, OLD).as_deref(), Some(too_old));
+    assert_eq!(join(&mut host, worker, NEW), None);
+}
+
+#[test]
+fn a_task_waits_for_a_node_that_can_read_it() {
+    let mut host = Host::swarm();
+    host.open_with(described("one", OLD));
+    connect_second(&mut host, Role::Worker, OLD);
+    host.ask(create_web()).unwrap();
+    assert_eq!(
+        host.plane.tables().tasks().next().unwrap().status.error,
+        "no suitable node (unsupported platform on 2 nodes): format version 1 is not supported on 2 nodes; nearest \
+         remedy: upgrade one, two"
+    );
+    assert_eq!(explain_task(&mut host).remedy, "upgrade one, two");
+
+    host.open_with(described("one", NEW));
+    host.pass(Duration::from_secs(1));
+    assert_eq!(host.told.tasks.len(), 1);
+
+    host.open_with(described("one", OLD));
+    assert!(host.told.tasks.is_empty() && !host.told.networks.is_empty());
+    assert_eq!(explain_task(&mut host).remedy, "upgrade one");
+
+    // The first assignments are sent before the new version is committed. Leaving the task out would stop its container.
+    host.held_up = Some(Vec::new());
+    host.open_with(described("one", NEW));
+    assert_eq!(host.told.tasks.len(), 1);
+}
+
+#[test]
+fn skew_is_reported_until_every_node_has_registered_its_new_version() {
+    let skew = |host: &mut Host| match host.ask(ControlRequest::ListNodes).unwrap() {
+        ControlReply::Nodes(nodes) => version_skew(&nodes),
+        other => panic!("unexpected reply {other:?}"),
+    };
+    let mut host = Host::swarm();
+    connect_second(&mut host, Role::Worker, FormatVersion::V1);
+    assert!(skew(&mut host).unwrap().contains("the leader one supports only format version 1"));
+    host.open_with(described("one", FormatVersion::CURRENT));
+    let expected = format!("version skew: not all nodes support format version {FORMAT_VERSION}: upgrade two");
+    assert_eq!(skew(&mut host), Some(expected));
+    connect_second(&mut host, Role::Worker, FormatVersion::CURRENT);
+    assert_eq!(skew(&mut host), None);
+    assert_eq!(version_in_use(&host), FormatVersion::V1, "version 1 managers can still join");
+}
+
+#[test]
+fn a_missing_version_means_version_1() {
+    let bytes = codec::encode(&described("one", FormatVersion::V1)).unwrap();
+    assert!(!String::from_utf8_lossy(&bytes).contains("format_version"));
+    assert_eq!(codec::decode::<NodeDescription>(&bytes).unwrap().format_version, FormatVersion::V1);
+}
+
+#[test]
+fn state_of_a_newer_version_is_rejected_even_if_it_would_decode() {
+    let host = Host::swarm();
+    let mut draft = Draft::new(host.plane.tables().clone(), 100, host.now);
+    draft.change_cluster(|cluster| cluster.format_version = FormatVersion(FORMAT_VERSION + 1));
+    let entry = codec::encode(&draft.seal().unwrap().command).unwrap();
+    let snapshot = Image::of(draft.tables(), Vec::new(), Vec::new()).encode().unwrap();
+    let expected = format!("the swarm uses format version {}", FORMAT_VERSION + 1);
+    for error in [codec::decode::<Command>(&entry).err(), Image::decode(&snapshot).err()] {
+        assert!(format!("{error:?}").contains(&expected), "{error:?}");
+    }
+}
