@@ -22,6 +22,7 @@ fn image() -> Image {
         default_address_pool: Vec::new(),
         subnet_size: 24,
         data_path_port: 4789,
+        format_version: Default::default(),
     });
     draft.seal();
     Image::of(draft.tables(), Vec::new(), Vec::new())

@@ -108,6 +108,7 @@ impl SystemBackend for Daemon {
             name: facts.hostname,
             labels: self.settings.labels.iter().map(|(key, value)| format!("{key}={value}")).collect(),
             server_version: VERSION.to_owned(),
+            format_version: shoal_proto::format::FORMAT_VERSION,
             runtimes: [("shoal".to_owned(), RuntimeInfo { path: "shoal-runtime".to_owned(), ..Default::default() })]
                 .into(),
             default_runtime: "shoal".to_owned(),
@@ -187,6 +188,7 @@ impl Daemon {
         match asked.await {
             Ok(((cluster, roots), nodes)) => {
                 info.cluster = Some(docker::cluster_info(&cluster, roots.wanted()));
+                info.warnings.extend(shoal_manager::version_skew(&nodes));
                 info.warnings.extend(rotation_waits(&cluster, &nodes));
                 info.warnings.extend(nodes.iter().filter_map(remark).take(HOSTS_NAMED));
                 info.nodes = nodes.len() as u64;
