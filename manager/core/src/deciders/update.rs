@@ -176,7 +176,9 @@ impl<'a> SlotView<'a> {
     /// for by the next.
     fn reached(&self, update: &Update<'_>) -> Option<Timestamp> {
         let ended = |task: &Arc<Task>| ended_by_itself(task).then_some(task.status.timestamp);
-        self.made(update).filter_map(|task| task.status.running_since().or_else(|| ended(task))).min()
+        // A slot that was scaled away and then refilled starts over, even if its removed task is still stopping.
+        let kept = self.made(update).filter(|task| task.desired != TaskState::Remove);
+        kept.filter_map(|task| task.status.running_since().or_else(|| ended(task))).min()
     }
 
     /// Whether it takes one of the update's places.
