@@ -73,6 +73,13 @@ pub enum Failure {
     },
 }
 
+impl Failure {
+    /// Whether the keeper could not parse the request, which is how an older keeper answers a newer kind of request.
+    pub(crate) fn is_unknown_request(&self) -> bool {
+        matches!(self, Self::Invalid { field, .. } if field == "request")
+    }
+}
+
 /// A start that failed: at which step, with which error, on what.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[error("{}", self.text())]

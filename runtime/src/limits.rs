@@ -51,3 +51,5 @@ pub const CGROUP_REMOVAL_MAX: Duration = Duration::from_secs(10);
 pub const SPARES_MAX: usize = 3;
 /// How long the keeper may wait for a child to take its task: the child does nothing but read.
 pub const TASK_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest remaining lease that is recognized in the memory of a version 1 keeper. Its daemon granted 10 seconds.
+pub const RECOVERED_LEASE_MAX: Duration = Duration::from_secs(600);

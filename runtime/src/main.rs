@@ -1,28 +1,45 @@
-//! The program `shoal-runtime`: `keep` runs the keeper.
+//! The program `shoal-runtime`: `keep` runs the keeper, and `take-over` makes a running keeper execute this program.
 
 use std::process::ExitCode;
 
-use shoal_runtime::keeper::{KeepOptions, error_chain, keep};
+use shoal_runtime::client::Takeover;
+use shoal_runtime::keeper::{KeepError, KeepOptions, TakeoverOptions, error_chain, keep, take_over};
 
 fn main() -> ExitCode {
+    abort_on_panic();
     let mut arguments = std::env::args().skip(1);
     match arguments.next().as_deref() {
         Some("keep") => match KeepOptions::parse(arguments) {
-            Ok(options) => match keep(&options) {
-                Ok(()) => ExitCode::SUCCESS,
-                Err(error) => {
-                    eprintln!("shoal-runtime: failed to {}", error_chain(&error));
-                    ExitCode::FAILURE
-                }
-            },
+            Ok(options) => exit_code(keep(&options)),
+            Err(error) => usage(&error.to_string()),
+        },
+        Some("take-over") => match TakeoverOptions::parse(arguments) {
+            Ok(options) => exit_code(take_over(&options).map(|replaced| {
+                println!("{}", if replaced { Takeover::DONE_MESSAGE } else { "the keeper already runs this program" });
+            })),
             Err(error) => usage(&error.to_string()),
         },
         Some("--version") => {
             println!("shoal-runtime {}", env!("CARGO_PKG_VERSION"));
             ExitCode::SUCCESS
         }
-        other => usage(&format!("{:?} is no subcommand; there are keep and --version", other.unwrap_or(""))),
+        other => usage(&format!("unknown subcommand {:?}; use keep, take-over or --version", other.unwrap_or(""))),
     }
+}
+
+/// This program forks. Unwinding in a child would run the destructors of state that it copied from the keeper.
+fn abort_on_panic() {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |info| {
+        report(info);
+        std::process::abort();
+    }));
+}
+
+fn exit_code(outcome: Result<(), KeepError>) -> ExitCode {
+    let Err(error) = outcome else { return ExitCode::SUCCESS };
+    eprintln!("shoal-runtime: failed to {}", error_chain(&error));
+    ExitCode::FAILURE
 }
 
 fn usage(message: &str) -> ExitCode {

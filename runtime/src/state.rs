@@ -1,6 +1,7 @@
 //! What the keeper knows and tells about containers: their state, how they ended, what they use, and events.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
@@ -66,6 +67,22 @@ pub struct ContainerState {
     pub created_at: Timestamp,
     /// It has a terminal: its output is one raw stream.
     pub terminal: bool,
+}
+
+/// A container record in the keeper's state directory that cannot be read or parsed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnreadableRecord {
+    /// The record file, which is left unchanged.
+    pub path: PathBuf,
+    /// The read or parse error.
+    pub reason: String,
+}
+
+impl UnreadableRecord {
+    /// The container ID in the file's name.
+    pub(crate) fn id(&self) -> Option<ContainerId> {
+        ContainerId::new(self.path.file_stem()?.to_str()?).ok()
+    }
 }
 
 /// How far a container is in its life.

@@ -10,4 +10,4 @@ mod usage;
 pub(crate) use apply::{CgroupError, apply, enter, kill, remove, remove_empty, rename};
 pub(crate) use hierarchy::{Controllers, Hierarchy};
 pub(crate) use plan::{CgroupPlan, Location, Step};
-pub(crate) use usage::{oom_kills, stats};
+pub(crate) use usage::{member_pids, oom_kills, stats};

@@ -9,14 +9,14 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use crate::client::KeeperError;
 use crate::client::events::Subscribers;
 use crate::client::holds::Holds;
 use crate::limits::CALL_TIMEOUT;
 use crate::state::Event;
-use crate::wire::{Answer, Decoder, Frame, Kind, Request, Welcome, receive, send_all};
+use crate::wire::{Answer, Decoder, Frame, FrameError, Kind, Request, Welcome, receive, send_all};
 
 /// An open connection. The locks guard the socket and the callers' channels, and are not held while waiting.
 #[derive(Debug)]
@@ -25,6 +25,8 @@ pub(super) struct Connection {
     writing: Mutex<()>,
     waiting: Mutex<Waiting>,
     sequence: AtomicU32,
+    /// The keeper's protocol version, if a mismatch ended the connection.
+    unsupported_version: OnceLock<u8>,
 }
 
 /// What comes without being asked for.
@@ -54,6 +56,7 @@ impl Connection {
             writing: Mutex::new(()),
             waiting: Mutex::new(Some(HashMap::new())),
             sequence: AtomicU32::new(1),
+            unsupported_version: OnceLock::new(),
         })
     }
 
@@ -79,20 +82,20 @@ impl Connection {
         let (sender, receiver) = sync_channel(1);
         match self.waiting.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
             Some(waiting) => waiting.insert(sequence, sender),
-            None => return Err(KeeperError::Disconnected),
+            None => return Err(self.disconnected()),
         };
         {
             let _one_at_a_time = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
             let descriptors: Vec<_> = frame.descriptors.iter().map(AsFd::as_fd).collect();
             if send_all(self.socket.as_fd(), &bytes, &descriptors).is_err() {
                 self.forget(sequence);
-                return Err(KeeperError::Disconnected);
+                return Err(self.disconnected());
             }
         }
         match receiver.recv_timeout(CALL_TIMEOUT) {
             Ok(Reply { answer: Answer::Failed(failure), .. }) => Err(KeeperError::Refused(failure)),
             Ok(reply) => Ok(reply),
-            Err(RecvTimeoutError::Disconnected) => Err(KeeperError::Disconnected),
+            Err(RecvTimeoutError::Disconnected) => Err(self.disconnected()),
             Err(RecvTimeoutError::Timeout) => {
                 self.forget(sequence);
                 Err(KeeperError::Timeout { seconds: CALL_TIMEOUT.as_secs() })
@@ -103,7 +106,11 @@ impl Connection {
     /// Reads until the connection ends; then every waiting call fails.
     pub(super) fn read(&self, inbox: &Inbox) {
         // Whatever ended it (the keeper is gone, or speaks nonsense), the connection is of no further use.
-        let _ended = self.read_frames(inbox);
+        if let Err(error) = self.read_frames(inbox)
+            && let Ok(FrameError::Version(version)) = error.downcast()
+        {
+            self.unsupported_version.get_or_init(|| version);
+        }
         self.close();
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
@@ -155,6 +162,12 @@ impl Connection {
             Kind::Request => return Err(io::Error::other("the keeper sent a request")),
         }
         Ok(())
+    }
+
+    fn disconnected(&self) -> KeeperError {
+        self.unsupported_version
+            .get()
+            .map_or(KeeperError::Disconnected, |&version| KeeperError::UnsupportedVersion { version })
     }
 
     fn forget(&self, sequence: u32) {

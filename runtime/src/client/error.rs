@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use crate::failure::Failure;
+use crate::wire::PROTOCOL_VERSION;
 
 /// Why a call to the keeper failed. `Refused` is the keeper's own answer; with every other variant the outcome of the
 /// call is unknown, and `list` tells it.
@@ -44,6 +45,15 @@ pub enum KeeperError {
     Timeout {
         /// How long was waited.
         seconds: u64,
+    },
+    /// The keeper belongs to a newer release.
+    #[error(
+        "the running keeper uses protocol version {version}, but this program supports only version \
+         {PROTOCOL_VERSION}; install the release that started the keeper, or a newer one"
+    )]
+    UnsupportedVersion {
+        /// The keeper's protocol version.
+        version: u8,
     },
     /// The keeper says something this program does not understand.
     #[error("the keeper broke the protocol: {0}")]

@@ -7,11 +7,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::client::connection::{Connection, Inbox, Reply, unexpected};
-use crate::client::{Events, KeeperError, KeeperOptions};
+use crate::client::{Events, KeeperError, KeeperOptions, Takeover};
 use crate::limits::{GRACE_MAX, SPAWN_TIMEOUT};
 use crate::signal::Signal;
 use crate::spec::{ContainerId, ContainerSpec, ExecSpec};
-use crate::state::{ContainerState, Event, ExecId, Stats};
+use crate::state::{ContainerState, Event, ExecId, Stats, UnreadableRecord};
 use crate::wire::{Answer, Held, Request, Streams, Welcome};
 
 /// The keeper. Clones share one connection; every method may block and be called from any thread.
@@ -82,16 +82,45 @@ impl Keeper {
     /// # Errors
     /// When nobody answers there, or in another version of the protocol.
     pub fn connect(socket: impl Into<PathBuf>) -> Result<Self, KeeperError> {
-        Self::begin(Target { socket: socket.into(), launch: None })
+        Self::begin(Target { socket: socket.into(), launch: None, takeover: Takeover::NotNeeded })
     }
 
     /// Connects to the keeper, and starts it first when it does not run. It outlives the caller: it is in a session and
-    /// a cgroup of its own.
+    /// a cgroup of its own. A keeper that runs another program than `options.binary` is taken over first.
     ///
     /// # Errors
     /// When it cannot be started or does not answer.
     pub fn launch(options: KeeperOptions) -> Result<Self, KeeperError> {
-        Self::begin(Target { socket: options.socket.clone(), launch: Some(options) })
+        let takeover = Takeover::attempt(&options);
+        Self::begin(Target { socket: options.socket.clone(), launch: Some(options), takeover })
+    }
+
+    /// The result of the takeover that `launch` attempted.
+    pub fn takeover(&self) -> &Takeover {
+        &self.shared.target.takeover
+    }
+
+    /// The container records that the keeper cannot read. A version 1 keeper reports none.
+    ///
+    /// # Errors
+    /// When the keeper is unreachable.
+    pub fn unreadable_records(&self) -> Result<Vec<UnreadableRecord>, KeeperError> {
+        match self.call(&Request::UnreadableRecords).map(|reply| reply.answer) {
+            Ok(Answer::UnreadableRecords { records }) => Ok(records),
+            Ok(other) => Err(unexpected(&other)),
+            Err(KeeperError::Refused(failure)) if failure.is_unknown_request() => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Asks the keeper to execute `program`. Success shows as `KeeperError::Disconnected`.
+    pub(crate) fn hand_over(&self, program: OwnedFd, arguments: Vec<String>) -> Result<(), KeeperError> {
+        self.shared.connection()?.call_with(&Request::HandOver { arguments }, vec![program]).map(drop)
+    }
+
+    /// Copies of the containers' terminal masters.
+    pub(crate) fn terminals(&self) -> Vec<(ContainerId, OwnedFd)> {
+        self.shared.inbox.holds.terminals()
     }
 
     /// Who the keeper is.
@@ -368,6 +397,7 @@ impl Drop for Shared {
 struct Target {
     socket: PathBuf,
     launch: Option<KeeperOptions>,
+    takeover: Takeover,
 }
 
 /// A connection and the thread that reads it.
@@ -392,10 +422,6 @@ impl Target {
             .name("keeper-events".to_owned())
             .spawn(move || reading.read(&heard))
             .map_err(|source| KeeperError::Connect { socket: self.socket.clone(), source })?;
-        if let Err(error) = connection.greet() {
-            connection.close();
-            return Err(error);
-        }
         for (id, master) in inbox.holds.terminals() {
             // Refused by a keeper that has it already, or whose container ended: neither needs it.
             if let Err(KeeperError::Refused(_)) =
@@ -403,6 +429,11 @@ impl Target {
             {
                 inbox.holds.release(&id, Held::Terminal);
             }
+        }
+        // The greeting comes last because it makes the keeper send new copies, which must not be released above.
+        if let Err(error) = connection.greet() {
+            connection.close();
+            return Err(error);
         }
         Ok((connection, reader))
     }

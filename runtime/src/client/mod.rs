@@ -9,8 +9,10 @@ mod events;
 mod handle;
 mod holds;
 mod launch;
+mod takeover;
 
 pub use error::KeeperError;
 pub use events::Events;
 pub use handle::{Attachment, Created, ExecHandle, Keeper, KeeperInfo, Stdio};
 pub use launch::KeeperOptions;
+pub use takeover::Takeover;

@@ -1,4 +1,5 @@
-//! The socket between the keeper and a child: a task down, reports up. Both ends are one build of one program.
+//! The socket between the keeper and a child: a task down, reports up. Both ends are one build of one program,
+//! except that a created container can outlast a takeover: `ToChild::Go` and the reports after it must stay compatible.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};

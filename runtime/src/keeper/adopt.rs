@@ -1,5 +1,6 @@
 //! Taking over from a keeper that is gone: the records say what there was, the kernel what there still is.
 
+use std::collections::HashMap;
 use std::io;
 use std::os::fd::OwnedFd;
 
@@ -8,6 +9,7 @@ use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use crate::failure::Failure;
 use crate::keeper::container::{Container, Phase, Watched};
 use crate::keeper::fifo;
+use crate::keeper::handover::ContainerHandover;
 use crate::keeper::log::Log;
 use crate::keeper::poll::{Serial, Source, Stream};
 use crate::keeper::record::{Record, start_ticks};
@@ -19,25 +21,27 @@ use crate::state::{Ending, ExitStatus, Timestamp};
 use crate::{cgroup, sys};
 
 impl Keeper {
-    /// Adopts every container that is on record.
-    pub(super) fn adopt(&mut self) -> io::Result<()> {
+    /// Adopts every container that is on record. `handed_over` is empty unless this process was their keeper before.
+    pub(super) fn adopt(&mut self, handed_over: &HashMap<ContainerId, ContainerHandover>) -> io::Result<()> {
         self.records.remove_strays()?;
-        let (records, broken) = self.records.read_all()?;
-        for why in broken {
-            eprintln!("a record cannot be read and is left as it is: {why}");
+        let (records, unreadable) = self.records.read_all()?;
+        for record in &unreadable {
+            eprintln!("cannot read {}; leaving it unchanged: {}", record.path.display(), record.reason);
         }
+        self.unreadable = unreadable;
         for record in records {
             self.next_serial += 1;
             let serial = self.next_serial;
             self.serials.insert(record.id.clone(), serial);
-            let container = self.adopt_one(serial, record);
+            let handover = handed_over.get(&record.id);
+            let container = self.adopt_one(serial, record, handover);
             self.containers.insert(serial, Box::new(container));
             self.try_removal(serial);
         }
         Ok(())
     }
 
-    fn adopt_one(&mut self, serial: Serial, record: Record) -> Container {
+    fn adopt_one(&mut self, serial: Serial, record: Record, handover: Option<&ContainerHandover>) -> Container {
         if record.exit.is_some() {
             return Container::new(record, Phase::Exited, None);
         }
@@ -46,9 +50,9 @@ impl Keeper {
             return Container::new(record, Phase::Forgotten { reply: None }, None);
         }
         match self.find_alive(serial, &record) {
-            Some(process) if record.started_at.is_some() => {
+            Some(process) if record.started_at.is_some() || handover.is_some() => {
                 let mut container = Container::new(record, Phase::Running, Some(process));
-                self.reopen(serial, &mut container);
+                self.reopen(serial, &mut container, handover);
                 container
             }
             Some(process) => {
@@ -77,7 +81,7 @@ impl Keeper {
     }
 
     /// Takes up the streams again. The master of a terminal comes from the client that holds it.
-    fn reopen(&mut self, serial: Serial, container: &mut Container) {
+    fn reopen(&mut self, serial: Serial, container: &mut Container, handover: Option<&ContainerHandover>) {
         let id = container.record.id.clone();
         match container.record.log.as_ref().map(Log::open).transpose() {
             Ok(log) => container.streams.log = log,
@@ -89,6 +93,12 @@ impl Keeper {
             && let Err(error) = self.oom.watch(&location)
         {
             eprintln!("watch the memory of {id}: {error}");
+        }
+        if let Some(handover) = handover {
+            if let Err(error) = self.resume_container(serial, container, handover) {
+                eprintln!("resume {id}: {error}");
+            }
+            return;
         }
         if container.record.terminal {
             return;

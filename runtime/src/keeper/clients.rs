@@ -14,13 +14,18 @@ use crate::keeper::poll::{Source, Token};
 use crate::keeper::run::Keeper;
 use crate::limits::{CLIENT_QUEUE_BYTES_MAX, CLIENTS_MAX};
 use crate::state::Event;
-use crate::wire::{Answer, Decoder, Frame, Held, Hold, Kind, Request, receive, send};
+use crate::wire::{Answer, Decoder, Frame, FrameError, Held, Hold, Kind, Request, receive, send};
 
 /// Whom an answer goes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ReplyTo {
     client: u64,
     sequence: u32,
+}
+
+impl ReplyTo {
+    /// Discards the answer: client keys start at 1.
+    pub(super) const NOBODY: Self = Self { client: 0, sequence: 0 };
 }
 
 /// One connection.
@@ -113,6 +118,11 @@ impl Keeper {
                     }
                 }
                 Ok(None) => return,
+                Err(FrameError::Version(_)) => {
+                    // The header of any frame tells the client which version this keeper uses.
+                    self.done(ReplyTo { client: key, sequence: 0 });
+                    return self.disconnect(key);
+                }
                 _ => return self.disconnect(key),
             }
         }

@@ -1,6 +1,7 @@
 //! From a command line to a keeper that serves: a read-only copy of the program, a session and a cgroup of its own, the
 //! lock, the socket.
 
+use std::collections::HashMap;
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -17,9 +18,10 @@ use rustix::process::{Resource, Rlimit, chdir, getrlimit, setrlimit, setsid};
 
 use crate::cgroup::{self, Step};
 use crate::executor::Inherited;
+use crate::keeper::handover::Handover;
 use crate::keeper::host::Host;
 use crate::keeper::run::Keeper;
-use crate::keeper::{KeepError, KeepOptions};
+use crate::keeper::{KeepError, KeepOptions, format};
 use crate::sys::{self, Cloned, MountAttributes, SingleThread};
 
 /// Runs a keeper until it is told to end (or, detached, until it serves).
@@ -30,6 +32,9 @@ pub fn keep(options: &KeepOptions) -> Result<(), KeepError> {
     let single = SingleThread::prove().map_err(KeepError::host("count the threads"))?;
     if !options.sealed {
         return Err(KeepError::Host { what: "execute a read-only copy of this program".to_owned(), source: seal() });
+    }
+    if options.resume {
+        return resume(single, options);
     }
     if !options.detach {
         return serve(single, options, &mut None);
@@ -66,9 +71,7 @@ fn launch_error(said: &str) -> KeepError {
 /// `/proc/PID/exe` of a process on its way in cannot write through it (CVE-2019-5736).
 fn seal() -> io::Error {
     let try_seal = || -> io::Result<io::Error> {
-        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-        let mount = open_tree(CWD, std::env::current_exe()?, flags)?;
-        sys::set_attributes(&mount, MountAttributes { set: sys::ATTR_RDONLY, ..MountAttributes::default() })?;
+        let mount = read_only_program()?;
         let path = std::ffi::CString::new(format!("/proc/self/fd/{}", mount.as_fd().as_raw_fd()))?;
         let mut arguments: Vec<std::ffi::CString> = Vec::new();
         for argument in std::env::args_os() {
@@ -81,6 +84,14 @@ fn seal() -> io::Error {
     try_seal().unwrap_or_else(|error| error)
 }
 
+/// A detached read-only mount of this program's file.
+pub(super) fn read_only_program() -> io::Result<OwnedFd> {
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+    let mount = open_tree(CWD, std::env::current_exe()?, flags)?;
+    sys::set_attributes(&mount, MountAttributes { set: sys::ATTR_RDONLY, ..MountAttributes::default() })?;
+    Ok(mount)
+}
+
 fn pipe() -> io::Result<(File, OwnedFd)> {
     let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
     Ok((File::from(reader), writer))
@@ -91,9 +102,8 @@ fn serve(single: SingleThread, options: &KeepOptions, ready: &mut Option<File>) 
     let bad_state = |source| KeepError::StateDirectory { path: state.clone(), source };
     make_private(state).map_err(bad_state)?;
     let lock = lock(state)?;
-    sys::default_signals();
-    // The program's file name is a descriptor's number now, which tells nobody anything.
-    rustix::thread::set_name(c"shoal-keeper").map_err(|e| KeepError::host("take a name")(e.into()))?;
+    format::check(state).and_then(|()| format::mark(state)).map_err(bad_state)?;
+    reset_signals_and_name()?;
     if options.detach {
         detach(state).map_err(bad_state)?;
     }
@@ -102,15 +112,41 @@ fn serve(single: SingleThread, options: &KeepOptions, ready: &mut Option<File>) 
     let _allowed = std::fs::write("/proc/self/oom_score_adj", "-999");
     let host = Host::detect(options)?;
     enter_own_cgroup(&host)?;
-    let keeper = Keeper::new(single, options, host, inherited)?;
+    let mut keeper = Keeper::new(single, options, host, inherited, lock.into())?;
+    keeper.adopt(&HashMap::new()).map_err(bad_state)?;
     let listener = listen(&options.socket)?;
     let keeper = keeper.listen(listener)?;
     if let Some(mut ready) = ready.take() {
         ready.write_all(SERVING.as_bytes()).map_err(KeepError::host("tell the launcher"))?;
     }
-    let outcome = keeper.run();
-    drop(lock);
-    outcome
+    keeper.run()
+}
+
+/// Continues after a takeover. The session, cgroup, lock and socket are those of the previous program, and
+/// `shoal-runtime take-over` has checked the format version.
+fn resume(single: SingleThread, options: &KeepOptions) -> Result<(), KeepError> {
+    let state = &options.state_directory;
+    let bad_state = |source| KeepError::StateDirectory { path: state.clone(), source };
+    let handover = Handover::take(state).map_err(bad_state)?;
+    let lock = sys::inherit_descriptor(handover.lock).map_err(KeepError::host("inherit the lock"))?;
+    let listener = sys::inherit_descriptor(handover.listener).map_err(KeepError::host("inherit the socket"))?;
+    if let Err(error) = format::mark(state) {
+        // Exiting would kill the leased containers.
+        eprintln!("write the format version in {}: {error}", state.display());
+    }
+    reset_signals_and_name()?;
+    let (_, hard_limit) = raise_open_files()?.open_files;
+    let inherited = Inherited { open_files: (handover.open_files.min(hard_limit), hard_limit) };
+    let mut keeper = Keeper::new(single, options, Host::detect(options)?, inherited, lock)?;
+    keeper.adopt(&handover.containers).map_err(bad_state)?;
+    keeper.resume(handover);
+    keeper.listen(listener.into())?.run()
+}
+
+fn reset_signals_and_name() -> Result<(), KeepError> {
+    sys::default_signals();
+    // The program's file name is a descriptor's number now, which tells nobody anything.
+    rustix::thread::set_name(c"shoal-keeper").map_err(|e| KeepError::host("take a name")(e.into()))
 }
 
 fn make_private(directory: &Path) -> io::Result<()> {

@@ -30,7 +30,7 @@ pub(super) struct Exec {
     id: ExecId,
     container: ContainerId,
     serial: Serial,
-    pid: u32,
+    pub(super) pid: u32,
     process: Watched,
     control: Option<(Control, Token)>,
     /// Who waits for it to be started, until it is or fails.
@@ -39,7 +39,7 @@ pub(super) struct Exec {
     streams: Streams,
     /// The client's ends, until the answer takes them along.
     ends: Vec<OwnedFd>,
-    master: Option<OwnedFd>,
+    pub(super) master: Option<OwnedFd>,
 }
 
 /// Pipes: the child's ends, and the client's.
@@ -108,7 +108,7 @@ impl Keeper {
         let streams = Streams { terminal: spec.terminal, stdin: spec.stdin, stdout: spec.stdout, stderr: spec.stderr };
         self.next_exec += 1;
         let key = self.next_exec;
-        let exec_id = ExecId(format!("{id}:{}-{key}", std::process::id()));
+        let exec_id = ExecId(format!("{id}:{}-{key}", self.host.instance));
         let (exit_token, control_token) = match self.watch_exec(key, &child) {
             Ok(tokens) => tokens,
             Err(error) => {

@@ -5,6 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 
 use crate::cgroup::{CgroupPlan, Hierarchy, Location};
+use crate::clock::boot_time;
 use crate::failure::Failure;
 use crate::keeper::{KeepError, KeepOptions};
 use crate::plan::HostFacts;
@@ -19,6 +20,8 @@ pub(super) struct Host {
     pub(super) boot_id: String,
     /// Tells this keeper's cgroups from another's.
     pub(super) mark: String,
+    /// Distinguishes this run of the program from earlier ones, which may have had the same process ID.
+    pub(super) instance: String,
 }
 
 impl Host {
@@ -36,6 +39,7 @@ impl Host {
             facts: HostFacts { cgroups, cgroup_parent: options.cgroup_parent.clone(), kernel, arch: Arch::host() },
             boot_id: read("/proc/sys/kernel/random/boot_id")?.trim().to_owned(),
             mark: format!("{:016x}", hasher.finish()),
+            instance: format!("{:x}", boot_time().as_micros()),
         })
     }
 

@@ -22,6 +22,7 @@ use crate::sys::{self, SignalError, WaitStatus};
 impl Keeper {
     /// The container of that id.
     pub(super) fn find(&self, id: &ContainerId) -> Result<Serial, Failure> {
+        self.check_readable(id)?;
         self.serials.get(id).copied().ok_or_else(|| Failure::NotFound { id: id.clone() })
     }
 

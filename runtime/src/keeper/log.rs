@@ -35,6 +35,16 @@ impl Log {
         Ok(Self { spec: spec.clone(), attributes, file, size, partial: [Vec::new(), Vec::new()] })
     }
 
+    /// The bytes after the last newline of stdout and of stderr, which are not written yet.
+    pub(super) fn partial_lines(&self) -> [Vec<u8>; 2] {
+        self.partial.clone()
+    }
+
+    /// Restores `partial_lines` after a takeover.
+    pub(super) fn set_partial_lines(&mut self, lines: [Vec<u8>; 2]) {
+        self.partial = lines;
+    }
+
     /// Takes what a stream said.
     ///
     /// # Errors
@@ -117,7 +127,7 @@ impl Log {
 
 /// Where a line without a newline is long enough to be written in parts.
 fn full(partial: &[u8], bytes: &[u8]) -> Option<usize> {
-    (partial.len() + bytes.len() >= LOG_LINE_BYTES_MAX).then(|| LOG_LINE_BYTES_MAX - partial.len())
+    (partial.len() + bytes.len() >= LOG_LINE_BYTES_MAX).then(|| LOG_LINE_BYTES_MAX.saturating_sub(partial.len()))
 }
 
 fn open(path: &Path) -> io::Result<File> {

@@ -1,4 +1,4 @@
-//! The command line of `shoal-runtime keep`.
+//! The command lines of `shoal-runtime keep` and `shoal-runtime take-over`.
 
 use std::path::PathBuf;
 
@@ -19,11 +19,38 @@ pub struct KeepOptions {
     pub spares: usize,
     /// This process runs from a read-only copy of the program already.
     pub sealed: bool,
+    /// This process was a keeper before it executed this program, and continues from the handover file.
+    pub resume: bool,
+}
+
+/// Which keeper to take over.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TakeoverOptions {
+    /// Its socket.
+    pub socket: PathBuf,
+    /// Its state directory.
+    pub state_directory: PathBuf,
+    /// Treat it as a version 1 keeper. This lets tests cover that path without old binaries.
+    pub ptrace: bool,
+}
+
+impl TakeoverOptions {
+    /// Parses the arguments after `take-over`: those of `keep`, and `--ptrace`.
+    ///
+    /// # Errors
+    /// When an argument is unknown, has no value or is missing.
+    pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Self, OptionsError> {
+        let (ptrace, others): (Vec<_>, Vec<_>) = arguments.into_iter().partition(|argument| argument == "--ptrace");
+        let KeepOptions { socket, state_directory, .. } = KeepOptions::parse(others)?;
+        Ok(Self { socket, state_directory, ptrace: !ptrace.is_empty() })
+    }
 }
 
 /// A command line that is none.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}; usage: shoal-runtime keep --socket PATH --state-dir PATH [--cgroup-parent PATH] [--spares N] [--detach]")]
+#[error(
+    "{0}; usage: shoal-runtime keep|take-over --socket PATH --state-dir PATH [--cgroup-parent PATH] [--spares N] [--detach]"
+)]
 pub struct OptionsError(String);
 
 impl KeepOptions {
@@ -41,6 +68,7 @@ impl KeepOptions {
             detach: false,
             spares: SPARES_MAX,
             sealed: false,
+            resume: false,
         };
         while let Some(argument) = arguments.next() {
             let mut value = || arguments.next().ok_or_else(|| OptionsError(format!("{argument} lacks its value")));
@@ -56,6 +84,7 @@ impl KeepOptions {
                 }
                 "--detach" => options.detach = true,
                 "--sealed" => options.sealed = true,
+                "--resume" => options.resume = true,
                 other => return Err(OptionsError(format!("{other:?} is no option"))),
             }
         }

@@ -27,6 +27,8 @@ pub(super) enum Source {
     ExecExit(u64),
     ExecControl(u64),
     Spare(u64),
+    /// The pidfd of an `InheritedChild`, by process ID.
+    InheritedChild(u32),
     Oom,
 }
 

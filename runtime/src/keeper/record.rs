@@ -4,7 +4,7 @@
 //! Not synced to disk: the files tell about processes of this boot, and end with it as those do.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::signal::Signal;
 use crate::spec::{ContainerId, ContainerSpec, LogSpec};
-use crate::state::{ContainerState, ContainerStatus, ExitStatus, Timestamp};
+use crate::state::{ContainerState, ContainerStatus, ExitStatus, Timestamp, UnreadableRecord};
 use crate::sys::WaitStatus;
 
 /// What is known of one container. Everything else is found from it.
@@ -87,16 +87,21 @@ impl Records {
         Self { directory: directory.to_owned() }
     }
 
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
     /// A container's file of this kind.
     pub(super) fn path(&self, id: &ContainerId, kind: &str) -> PathBuf {
         self.directory.join(format!("{id}.{kind}"))
     }
 
-    /// Begins a container's file.
+    /// Creates a container's file atomically: without a complete first line it would be unreadable.
     pub(super) fn begin(&self, record: &Record, spec: &ContainerSpec) -> io::Result<()> {
-        let path = self.path(&record.id, STATE);
-        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-        add(file, &Line::Begun { record: Box::new(record.clone()), spec })
+        let temporary = self.path(&record.id, TEMPORARY);
+        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+        add(file, &Line::Begun { record: Box::new(record.clone()), spec })?;
+        fs::rename(temporary, self.path(&record.id, STATE))
     }
 
     /// Notes that the container is made, and when its command was allowed to be executed, if it was.
@@ -114,8 +119,15 @@ impl Records {
         add(self.reopen(id)?, &Line::<()>::Ended { status: status.clone() })
     }
 
+    /// Opens a record for appending. A torn last line is cut off first, or it would corrupt the next line.
     fn reopen(&self, id: &ContainerId) -> io::Result<File> {
-        OpenOptions::new().append(true).open(self.path(id, STATE))
+        let mut file = OpenOptions::new().read(true).append(true).open(self.path(id, STATE))?;
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)?;
+        if let Some(last) = bytes.iter().rposition(|byte| *byte == b'\n').filter(|last| last + 1 < bytes.len()) {
+            file.set_len(last as u64 + 1)?;
+        }
+        Ok(file)
     }
 
     /// Reads the description.
@@ -128,14 +140,14 @@ impl Records {
     }
 
     /// Every record; those that cannot be read are named.
-    pub(super) fn read_all(&self) -> io::Result<(Vec<Record>, Vec<String>)> {
+    pub(super) fn read_all(&self) -> io::Result<(Vec<Record>, Vec<UnreadableRecord>)> {
         let (mut records, mut broken) = (Vec::new(), Vec::new());
         for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
             if path.extension().is_some_and(|kind| kind == STATE) {
                 match fs::read_to_string(&path).and_then(|text| fold(&text)) {
                     Ok(record) => records.push(record),
-                    Err(error) => broken.push(format!("{}: {error}", path.display())),
+                    Err(error) => broken.push(UnreadableRecord { path, reason: error.to_string() }),
                 }
             }
         }
@@ -147,7 +159,7 @@ impl Records {
         for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
             let kind = path.extension().and_then(|kind| kind.to_str()).unwrap_or_default();
-            if PIPES.contains(&kind) && !path.with_extension(STATE).exists() {
+            if COMPANIONS.contains(&kind) && !path.with_extension(STATE).exists() {
                 fs::remove_file(path)?;
             }
         }
@@ -157,7 +169,7 @@ impl Records {
     /// Removes everything that is kept of a container.
     pub(super) fn remove(&self, id: &ContainerId) {
         // The record last: as long as it is there, a successor knows of the rest.
-        for kind in PIPES.iter().chain(&[STATE]) {
+        for kind in COMPANIONS.iter().chain(&[STATE]) {
             match fs::remove_file(self.path(id, kind)) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
                     eprintln!("remove {}: {error}", self.path(id, kind).display());
@@ -177,7 +189,7 @@ fn add<S: Serialize>(mut file: File, line: &Line<S>) -> io::Result<()> {
 /// The record that the lines of a file tell.
 fn fold(text: &str) -> io::Result<Record> {
     let mut lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
-    let first = lines.next().ok_or_else(|| io::Error::other("nothing was written"))?;
+    let first = lines.next().ok_or_else(|| io::Error::other("the first line is incomplete"))?;
     let Line::Begun { mut record, .. } = serde_json::from_str::<Line<IgnoredAny>>(first)? else {
         return Err(io::Error::other("the first line does not begin a container"));
     };
@@ -226,7 +238,9 @@ fn stat_field<T: FromStr>(stat: &str, field: usize) -> Option<T> {
 const START_TIME_FIELD: usize = 22;
 const EXIT_CODE_FIELD: usize = 52;
 const STATE: &str = "state";
-const PIPES: [&str; 3] = ["stdin", "stdout", "stderr"];
+const TEMPORARY: &str = "new";
+/// The extensions of the files that belong to a record.
+const COMPANIONS: [&str; 4] = ["stdin", "stdout", "stderr", TEMPORARY];
 
 #[cfg(test)]
 mod tests {
@@ -280,6 +294,18 @@ mod tests {
         assert_eq!(records.read_spec(&first.id).unwrap(), spec("a"));
         records.remove(&first.id);
         assert_eq!(records.read_all().unwrap().0, [record("a.state")]);
+    }
+
+    #[test]
+    fn a_record_stays_readable_when_a_line_follows_a_torn_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let records = Records::new(directory.path());
+        let mut one = record("a");
+        records.begin(&one, &spec("a")).unwrap();
+        records.reopen(&one.id).unwrap().write_all(b"{\"made\":{\"sta").unwrap();
+        records.made(&one.id, 9).unwrap();
+        one.start_ticks = Some(9);
+        assert_eq!(records.read_all().unwrap(), (vec![one], vec![]));
     }
 
     #[test]

@@ -66,15 +66,25 @@ impl Keeper {
                 let outcome = self.restore(&id, descriptors.into_iter().next());
                 self.settle(reply, outcome);
             }
-            Request::Shutdown => {
-                let held = self.containers.len();
-                if held > 0 {
-                    return self.refuse(reply, Failure::InUse { held });
-                }
-                self.done(reply);
-                self.ending = true;
+            Request::Shutdown => self.shut_down(reply),
+            Request::HandOver { arguments } => {
+                let failure = self.hand_over_to(descriptors.first(), arguments);
+                self.refuse(reply, failure);
+            }
+            Request::UnreadableRecords => {
+                let records = self.unreadable_records().cloned().collect();
+                self.answer(reply, &Answer::UnreadableRecords { records }, Vec::new());
             }
         }
+    }
+
+    fn shut_down(&mut self, reply: ReplyTo) {
+        let held = self.containers.len();
+        if held > 0 {
+            return self.refuse(reply, Failure::InUse { held });
+        }
+        self.done(reply);
+        self.ending = true;
     }
 
     fn settle(&mut self, reply: ReplyTo, outcome: Result<(), Failure>) {
@@ -95,6 +105,7 @@ impl Keeper {
                 )
             })
             .map(|container| container.record.state())
+            .chain(self.unreadable_running())
             .collect()
     }
 

@@ -1,6 +1,7 @@
 //! The loop: one event after another, each done wholly before the next.
 
 use std::collections::HashMap;
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixListener;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use crate::executor::Inherited;
 use crate::keeper::clients::Client;
 use crate::keeper::container::Container;
 use crate::keeper::exec::Exec;
+use crate::keeper::handover::InheritedChild;
 use crate::keeper::host::Host;
 use crate::keeper::oom::OomWatch;
 use crate::keeper::poll::{Poller, Ready, Serial, Source};
@@ -18,6 +20,7 @@ use crate::keeper::{KeepError, KeepOptions};
 use crate::limits::OUTPUT_READ_BYTES;
 use crate::plan::Filters;
 use crate::spec::ContainerId;
+use crate::state::UnreadableRecord;
 use crate::sys::SingleThread;
 
 /// The keeper's whole state. What of it must outlive the process is in `records` already.
@@ -29,6 +32,9 @@ pub(super) struct Keeper {
     pub(super) poller: Poller,
     pub(super) timers: Timers,
     pub(super) records: Records,
+    pub(super) unreadable: Vec<UnreadableRecord>,
+    /// The exclusive lock on the state directory.
+    pub(super) lock: OwnedFd,
     pub(super) listener: Option<UnixListener>,
     pub(super) clients: HashMap<u64, Client>,
     pub(super) next_client: u64,
@@ -37,6 +43,8 @@ pub(super) struct Keeper {
     pub(super) next_serial: Serial,
     pub(super) execs: HashMap<u64, Exec>,
     pub(super) next_exec: u64,
+    /// By process ID.
+    pub(super) inherited_children: HashMap<u32, InheritedChild>,
     pub(super) spares: Spares,
     pub(super) filters: Filters,
     pub(super) oom: OomWatch,
@@ -49,21 +57,24 @@ pub(super) struct Keeper {
 }
 
 impl Keeper {
-    /// A keeper that has adopted what an earlier one left, and listens to nobody yet.
+    /// A keeper without containers or a socket.
     pub(super) fn new(
         single: SingleThread,
         options: &KeepOptions,
         host: Host,
         inherited: Inherited,
+        lock: OwnedFd,
     ) -> Result<Self, KeepError> {
         let mut poller = Poller::new().map_err(KeepError::Poll)?;
         let oom = OomWatch::new(&mut poller, &host).map_err(KeepError::host("watch for kills for memory"))?;
-        let mut keeper = Self {
+        Ok(Self {
             single,
             inherited,
             poller,
             timers: Timers::default(),
             records: Records::new(&options.state_directory),
+            unreadable: Vec::new(),
+            lock,
             listener: None,
             clients: HashMap::new(),
             next_client: 0,
@@ -72,6 +83,7 @@ impl Keeper {
             next_serial: 0,
             execs: HashMap::new(),
             next_exec: 0,
+            inherited_children: HashMap::new(),
             spares: Spares::new(&host, options.spares),
             filters: Filters::default(),
             oom,
@@ -80,9 +92,7 @@ impl Keeper {
             lease: Duration::ZERO,
             ending: false,
             host,
-        };
-        keeper.adopt().map_err(|source| KeepError::StateDirectory { path: options.state_directory.clone(), source })?;
-        Ok(keeper)
+        })
     }
 
     /// Begins to listen.
@@ -119,6 +129,7 @@ impl Keeper {
             Source::ExecControl(key) => self.exec_control_ready(key),
             Source::ExecExit(key) => self.exec_exit_ready(key),
             Source::Spare(key) => self.spare_ready(key),
+            Source::InheritedChild(pid) => self.inherited_child_ready(pid),
             Source::Oom => self.oom_ready(),
         }
     }

@@ -50,8 +50,12 @@ impl Spares {
     pub(super) fn new(host: &Host, wanted: usize) -> Self {
         let wanted = if matches!(host.facts.cgroups, Hierarchy::V1(_)) { wanted } else { 0 };
         let family = format!("spare-{}-", host.mark);
-        let prefix = format!("{family}{}-", std::process::id());
+        let prefix = format!("{family}{}-", host.instance);
         Self { wanted, prefix, next: 0, children: Vec::new(), stale: find_stale(host, &family), stale_pause: None }
+    }
+
+    pub(super) fn pids(&self) -> impl Iterator<Item = u32> {
+        self.children.iter().map(|spare| spare.child.pid)
     }
 }
 

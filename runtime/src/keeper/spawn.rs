@@ -39,7 +39,7 @@ pub(super) fn spawn(single: &SingleThread, birth: &Birth<'_>) -> io::Result<Chil
         Cloned::Child => child_main(single, theirs, birth.parking),
         Cloned::Parent { pid, pidfd } => {
             rustix::io::ioctl_fionbio(&ours, true)?;
-            Ok(Child { pid, pidfd, control: Control { socket: ours, decoder: Decoder::default() } })
+            Ok(Child { pid, pidfd, control: Control::new(ours) })
         }
     }
 }
@@ -68,6 +68,11 @@ impl AsFd for Control {
 }
 
 impl Control {
+    /// Wraps a non-blocking socket.
+    pub(super) fn new(socket: OwnedFd) -> Self {
+        Self { socket, decoder: Decoder::default() }
+    }
+
     /// Sends a message; the child only reads, so this takes no longer than that.
     pub(super) fn send(&self, message: &ToChild, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
         let body = serde_json::to_vec(message)?;

@@ -39,6 +39,9 @@ impl Keeper {
 
     fn begin(&mut self, reply: ReplyTo, spec: &ContainerSpec, start: bool) -> Result<(), Failure> {
         let id = &spec.id;
+        self.check_readable(id)?;
+        // An unreadable record that was removed must not be confused with the new one at the same path.
+        self.unreadable.retain(|record| record.id().as_ref() != Some(id));
         if self.serials.contains_key(id) {
             return Err(Failure::AlreadyExists { id: id.clone() });
         }

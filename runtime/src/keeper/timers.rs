@@ -40,6 +40,12 @@ impl Timers {
         Some(at.saturating_duration_since(Instant::now()))
     }
 
+    /// The time until `due`, if it is pending.
+    pub(super) fn remaining(&self, due: Due) -> Option<Duration> {
+        let Reverse((at, _)) = self.heap.iter().find(|Reverse((_, pending))| *pending == due)?;
+        Some(at.saturating_duration_since(Instant::now()))
+    }
+
     /// One that has come.
     pub(super) fn pop(&mut self) -> Option<Due> {
         let Reverse((at, _)) = self.heap.peek()?;

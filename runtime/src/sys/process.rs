@@ -281,6 +281,30 @@ pub(crate) fn close_on_exec_from(first: u32) -> io::Result<()> {
     close_range(first, libc::CLOSE_RANGE_CLOEXEC as libc::c_ulong)
 }
 
+/// Clears a descriptor's close-on-exec flag.
+///
+/// # Errors
+/// As fcntl(2).
+pub(crate) fn keep_on_exec(number: RawFd) -> io::Result<()> {
+    // SAFETY: no memory is involved.
+    check(unsafe { libc::fcntl(number, libc::F_SETFD, 0) }).map(drop)
+}
+
+/// Takes ownership of a descriptor that stayed open across execve(2), and marks it close-on-exec.
+///
+/// # Errors
+/// EBADF if it is not open, is a standard stream, or already has an owner.
+pub(crate) fn inherit_descriptor(number: RawFd) -> io::Result<OwnedFd> {
+    // SAFETY: no memory is involved.
+    if number <= libc::STDERR_FILENO || unsafe { libc::fcntl(number, libc::F_GETFD) } != 0 {
+        return Err(io::Error::from_raw_os_error(libc::EBADF));
+    }
+    // SAFETY: it is open, and it has no owner: every descriptor that this program opens or inherits is close-on-exec.
+    let descriptor = unsafe { OwnedFd::from_raw_fd(number) };
+    rustix::io::fcntl_setfd(&descriptor, rustix::io::FdFlags::CLOEXEC)?;
+    Ok(descriptor)
+}
+
 /// Closes every descriptor from a number up to another, which stays open.
 ///
 /// # Errors

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::failure::Failure;
 use crate::signal::Signal;
 use crate::spec::{ContainerId, ContainerSpec, ExecSpec};
-use crate::state::{ContainerState, ExecId, Stats};
+use crate::state::{ContainerState, ExecId, Stats, UnreadableRecord};
 
 /// Raised by every change that an older peer would misread.
 pub(crate) const PROTOCOL_VERSION: u8 = 1;
@@ -14,7 +14,7 @@ pub(crate) const PROTOCOL_VERSION: u8 = 1;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Request {
-    /// The first message of a connection.
+    /// Asks for a `Welcome`, and for a `Hold` of every terminal and stdin.
     Hello,
     /// Make a container, and start it too when told so.
     Create {
@@ -78,6 +78,13 @@ pub(crate) enum Request {
     },
     /// The keeper ends once it holds no container; refused before.
     Shutdown,
+    /// Execute the program whose descriptor is attached, with this command line. Only a failure is answered; success
+    /// closes the connection. Unknown to version 1 keepers.
+    HandOver {
+        arguments: Vec<String>,
+    },
+    /// Unknown to version 1 keepers.
+    UnreadableRecords,
 }
 
 /// What the keeper answers; the failure is the other half of `Reply`.
@@ -103,6 +110,9 @@ pub(crate) enum Answer {
     },
     Stats(Box<Stats>),
     Failed(Failure),
+    UnreadableRecords {
+        records: Vec<UnreadableRecord>,
+    },
 }
 
 /// Who the keeper is.

@@ -5,6 +5,6 @@ mod frame;
 mod message;
 mod socket;
 
-pub(crate) use frame::{Decoder, Frame, Kind};
-pub(crate) use message::{Answer, Held, Hold, Request, Streams, Welcome};
+pub(crate) use frame::{Decoder, Frame, FrameError, Kind};
+pub(crate) use message::{Answer, Held, Hold, PROTOCOL_VERSION, Request, Streams, Welcome};
 pub(crate) use socket::{receive, send, send_all};

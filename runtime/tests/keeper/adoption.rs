@@ -13,7 +13,7 @@ use shoal_runtime::state::{ContainerStatus, Ending, Event};
 use crate::house::House;
 
 /// Kills the keeper without warning, and waits for its successor.
-fn replace(house: &House) {
+pub(crate) fn replace(house: &House) {
     let before = house.keeper.info().unwrap().pid;
     kill_process(Pid::from_raw(before.cast_signed()).unwrap(), RawSignal::KILL).unwrap();
     house.expect("loss of the connection", |event| matches!(event, Event::Lagged).then_some(()));

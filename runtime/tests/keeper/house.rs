@@ -37,7 +37,7 @@ impl House {
         })
     }
 
-    fn with_program(program: impl Fn(&Path) -> PathBuf) -> Self {
+    pub(crate) fn with_program(program: impl Fn(&Path) -> PathBuf) -> Self {
         let directory = tempfile::Builder::new().prefix("keeper-").tempdir().unwrap();
         let mut options = KeeperOptions::in_directory(program(directory.path()), directory.path().join("run"));
         let name = directory.path().file_name().unwrap().to_str().unwrap().replace('.', "");
@@ -129,7 +129,9 @@ impl House {
     /// What a container's log holds: all text, both streams.
     pub(crate) fn said(&self, id: &ContainerId) -> String {
         let text = fs::read_to_string(self.path(id.as_str()).join("log")).unwrap_or_default();
-        text.lines()
+        // The keeper may be in the middle of writing the last entry.
+        text.split_inclusive('\n')
+            .filter(|line| line.ends_with('\n'))
             .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap()["log"].as_str().unwrap().to_owned())
             .collect()
     }
@@ -185,8 +187,9 @@ impl House {
         let lock = fs::File::open(self.path("run/lock")).unwrap();
         rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockExclusive).unwrap();
         let run = fs::read_dir(self.path("run")).unwrap().map(|entry| entry.unwrap().file_name());
-        let mut left: Vec<_> =
-            run.filter(|name| !["lock", "keeper.log", "keeper.sock"].contains(&name.to_str().unwrap())).collect();
+        let mut left: Vec<_> = run
+            .filter(|name| !["lock", "format-version", "keeper.log", "keeper.sock"].contains(&name.to_str().unwrap()))
+            .collect();
         left.sort();
         assert!(left.is_empty(), "state files left: {left:?}");
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();

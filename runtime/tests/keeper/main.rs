@@ -10,3 +10,5 @@ mod house;
 mod isolation;
 mod lifecycle;
 mod logs;
+mod state;
+mod takeover;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Weak;
 
 use shoal_proto::model::Timestamp;
-use shoal_runtime::client::Events;
+use shoal_runtime::client::{Events, Takeover};
 use shoal_runtime::state::{ContainerStatus, Event, ExitStatus};
 use shoal_worker_core::Input;
 
@@ -28,6 +28,10 @@ impl Observer {
 
     /// Serves until the keeper's handle is gone.
     pub(super) fn run(self) {
+        if let Some(containers) = self.containers.upgrade() {
+            containers.log_takeover();
+            containers.log_unreadable_records();
+        }
         while let Some(event) = self.heard.next() {
             let Some(containers) = self.containers.upgrade() else { return };
             containers.observe(event);
@@ -36,6 +40,28 @@ impl Observer {
 }
 
 impl Inner {
+    fn log_takeover(&self) {
+        match self.keeper.takeover() {
+            Takeover::NotNeeded => {}
+            Takeover::Done => tracing::info!("the installed shoal-runtime took over from the running keeper"),
+            Takeover::Failed(reason) => tracing::warn!(
+                ?reason,
+                "the installed shoal-runtime could not take over; continuing with the previous keeper"
+            ),
+        }
+    }
+
+    fn log_unreadable_records(&self) {
+        // If the keeper is unreachable, the next connection calls this again through `catch_up`.
+        for record in self.keeper.unreadable_records().unwrap_or_default() {
+            tracing::error!(
+                path = %record.path.display(),
+                reason = ?record.reason,
+                "the keeper cannot read a container record; the container and its files are left untouched"
+            );
+        }
+    }
+
     fn observe(&self, event: Event) {
         match event {
             Event::Started { id, pid, at } => {
@@ -89,6 +115,7 @@ impl Inner {
                 return;
             }
         };
+        self.log_unreadable_records();
         for view in self.registry.all().into_iter().filter(|view| !view.life.is_over()) {
             let id = view.record.id.as_str();
             let Some(state) = kept.iter().find(|state| state.id.as_str() == id) else {

@@ -1,0 +1,32 @@
+//! The format version of the keeper's state directory. A directory without a version file has version 1.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+/// Covers the records, the handover file, and the messages to a created container that waits for its start.
+const VERSION: u32 = 2;
+const FILE: &str = "format-version";
+
+/// Fails, naming the version file, unless this program can read the directory.
+pub(super) fn check(directory: &Path) -> io::Result<()> {
+    let path = directory.join(FILE);
+    let problem = match fs::read_to_string(&path).map(|text| text.trim().parse::<u32>()) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        Ok(Ok(version)) if version <= VERSION => return Ok(()),
+        Ok(Ok(version)) => format!(
+            "the state has format version {version}, but this shoal-runtime supports up to version {VERSION}; \
+             install a newer release"
+        ),
+        Ok(Err(error)) => format!("invalid format version: {error}"),
+        Err(error) => error.to_string(),
+    };
+    Err(io::Error::other(format!("{}: {problem}", path.display())))
+}
+
+/// Atomically marks the directory as having this program's version.
+pub(super) fn mark(directory: &Path) -> io::Result<()> {
+    let temporary = directory.join(FILE).with_extension("tmp");
+    fs::write(&temporary, format!("{VERSION}\n"))?;
+    fs::rename(temporary, directory.join(FILE))
+}
