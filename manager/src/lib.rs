@@ -14,6 +14,7 @@ pub mod backup;
 pub mod ca;
 mod config;
 mod driver;
+pub mod files;
 mod grpc;
 mod handle;
 mod http;

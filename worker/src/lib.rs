@@ -23,6 +23,7 @@ mod probe;
 mod resolver;
 mod session;
 mod state;
+pub mod state_file;
 mod swarm;
 #[cfg(test)]
 mod testing;
