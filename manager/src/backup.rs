@@ -77,9 +77,7 @@ pub enum BackupError {
     #[error("read the backup: this is not a file that 'shoal swarm backup' wrote")]
     Foreign,
     /// Of a later release.
-    #[error(
-        "read the backup: its format is of version {found}, this shoald reads up to {VERSION}; use a newer release"
-    )]
+    #[error("read the backup: its format is of version {found}, this shoald reads up to {VERSION}; upgrade Shoal")]
     Newer {
         /// Which.
         found: u32,

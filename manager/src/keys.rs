@@ -16,6 +16,7 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use shoal_proto::model::Sensitive;
 
+use crate::files::has_newer_magic;
 use crate::seal::{FileKey, SALT_BYTES, TAG_BYTES, new_salt};
 
 /// 32 random bytes under which a manager's log, snapshots and private key are encrypted.
@@ -63,6 +64,12 @@ pub enum KeyError {
     #[error("failed to read {path}: it is damaged; restore it, or leave the swarm with --force and join it again")]
     Damaged {
         /// Which.
+        path: PathBuf,
+    },
+    /// The file has a format that this version cannot read.
+    #[error("failed to read {path}: a newer version of Shoal wrote it; upgrade Shoal on this node")]
+    Newer {
+        /// The file, which is left unchanged.
         path: PathBuf,
     },
     /// Text is sealed under a data key that this manager does not have, or was changed.
@@ -191,6 +198,9 @@ impl KeyFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(source) => return Err(self.failed("read", source)),
         };
+        if has_newer_magic(&bytes, FILE_MAGIC) {
+            return Err(KeyError::Newer { path: self.path.clone() });
+        }
         let plain = match (bytes.strip_prefix(FILE_MAGIC), unlock) {
             (None, _) => bytes,
             (Some(_), None) => return Err(KeyError::Locked),
@@ -318,6 +328,15 @@ mod tests {
         }
         fs::write(folder.path().join("data.key"), FILE_MAGIC).unwrap();
         assert!(matches!(file.load(Some(&UnlockKey::generate())), Err(KeyError::WrongKey)));
+    }
+
+    #[test]
+    fn a_newer_file_is_not_mistaken_for_unencrypted_keys() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("data.key");
+        fs::write(&path, [b"SHOALKY2".as_slice(), &[0; 24]].concat()).unwrap();
+        let message = KeyFile::new(directory.path()).load(None).unwrap_err().to_string();
+        assert!(message.contains(path.to_str().unwrap()) && message.contains("upgrade"), "{message}");
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod record;
 mod segment;
 mod snapshot;
 
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -90,6 +91,12 @@ pub enum LogError {
         /// Where in it.
         offset: u64,
     },
+    /// The file has a format that this version cannot read.
+    #[error("failed to read {path}: a newer version of Shoal wrote it; upgrade Shoal on this node")]
+    Newer {
+        /// The file, which is left unchanged.
+        path: PathBuf,
+    },
     /// The file is whole, but was written under another key, or is another's.
     #[error("decrypt {path}: it was not written with this manager's data key; restore the key that belongs to it")]
     Key {
@@ -127,4 +134,8 @@ impl LogError {
             _ => Self::Io { action, path, source },
         }
     }
+}
+
+fn sync_directory(directory: &Path) -> Result<(), LogError> {
+    File::open(directory).and_then(|directory| directory.sync_all()).map_err(LogError::io("sync", directory))
 }

@@ -16,7 +16,7 @@ use shoal_manager_core::{LogEntry, Persist, Restored, SnapshotRecord};
 use super::record::Record;
 use super::segment::{SegmentContents, SegmentWriter, Tail};
 use super::snapshot::{self, SnapshotWriter};
-use super::{LogError, LogStore};
+use super::{LogError, LogStore, sync_directory};
 use crate::keys::{DataKey, DataKeys};
 use crate::limits::SEGMENT_BYTES;
 use crate::priority;
@@ -73,8 +73,8 @@ impl FileLog {
             match contents.tail {
                 Tail::None => {}
                 // A segment that another followed was finished first, and has no tail.
-                Tail::Torn if !last => return Err(LogError::Corrupt { path, offset: contents.end }),
-                Tail::Torn | Tail::Zeros => contents.cut_tail(&path)?,
+                Tail::Torn(_) if !last => return Err(LogError::Corrupt { path, offset: contents.end }),
+                Tail::Torn(_) | Tail::Zeros => contents.cut_tail(&path)?,
             }
             let highest =
                 replay.take(contents.records).map_err(|()| LogError::Corrupt { path: path.clone(), offset: 0 })?;
@@ -388,10 +388,6 @@ fn segment_path(directory: &Path, sequence: u64) -> PathBuf {
 
 fn snapshot_path(directory: &Path, index: u64) -> PathBuf {
     directory.join(format!("snapshot-{index:016x}"))
-}
-
-fn sync_directory(directory: &Path) -> Result<(), LogError> {
-    File::open(directory).and_then(|directory| directory.sync_all()).map_err(LogError::io("sync", directory))
 }
 
 fn lock(directory: &Path) -> Result<File, LogError> {

@@ -38,7 +38,7 @@ impl Record {
 
     /// `None` when the bytes are no record, which a sealed record can only be by our own mistake.
     pub(super) fn read(mut bytes: Bytes) -> Option<Self> {
-        let flags = bytes.try_get_u8().ok()?;
+        let flags = bytes.try_get_u8().ok().filter(|flags| flags & !(HAS_RESET | HAS_HARD_STATE) == 0)?;
         let mut record = Self::default();
         if flags & HAS_RESET != 0 {
             record.reset = Some(bytes.try_get_u64_le().ok()?);

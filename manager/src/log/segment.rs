@@ -9,8 +9,9 @@ use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use super::LogError;
 use super::record::Record;
+use super::{LogError, sync_directory};
+use crate::files::has_newer_magic;
 use crate::keys::{DataKey, DataKeys};
 use crate::limits::SEGMENT_GROWTH_BYTES;
 use crate::seal::{FileKey, SALT_BYTES, TAG_BYTES, new_salt};
@@ -43,14 +44,14 @@ pub(super) struct SegmentContents {
 }
 
 /// What follows the last sound frame.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) enum Tail {
     /// The end of the file.
     None,
     /// Room that was never written.
     Zeros,
-    /// A frame that was being written when the machine stopped.
-    Torn,
+    /// A last frame that is incomplete or damaged, without trailing zeros. The two cases cannot be told apart.
+    Torn(Vec<u8>),
 }
 
 struct KeyInUse(FileKey);
@@ -126,6 +127,9 @@ impl SegmentContents {
     pub(super) fn read(path: &Path, keys: &DataKeys) -> Result<Self, LogError> {
         let mut bytes = Vec::new();
         File::open(path).and_then(|mut file| file.read_to_end(&mut bytes)).map_err(LogError::io("read", path))?;
+        if has_newer_magic(&bytes, HEADER_MAGIC) {
+            return Err(LogError::Newer { path: path.to_owned() });
+        }
         let corrupt = |offset: usize| LogError::Corrupt { path: path.to_owned(), offset: offset as u64 };
         let salt = header_salt(&bytes).ok_or_else(|| corrupt(0))?;
         let key = opening_key(keys, &salt, frame_at(&bytes, HEADER_BYTES), path)?;
@@ -142,7 +146,7 @@ impl SegmentContents {
             [] => Tail::None,
             rest if rest.iter().all(|byte| *byte == 0) => Tail::Zeros,
             rest if (1..rest.len()).any(|at| frame_at(rest, at).is_some()) => return Err(corrupt(offset)),
-            _ => Tail::Torn,
+            rest => Tail::Torn(rest[..rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)].to_vec()),
         };
         Ok(contents)
     }
@@ -160,8 +164,22 @@ impl SegmentContents {
         std::fs::rename(&building, path).map_err(LogError::io("rename", &building))
     }
 
-    /// Takes away what follows the last sound frame.
+    /// Truncates the segment after its last valid frame. A torn frame is first copied to `<segment>.dropped`.
     pub(super) fn cut_tail(&self, path: &Path) -> Result<(), LogError> {
+        if let Tail::Torn(bytes) = &self.tail {
+            let copy = path.with_extension("dropped");
+            let saved = File::create(&copy).and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
+            saved.map_err(LogError::io("write", &copy))?;
+            sync_directory(path.parent().unwrap_or(path))?;
+            tracing::warn!(
+                segment = %path.display(),
+                offset = self.end,
+                bytes = bytes.len(),
+                copy = %copy.display(),
+                "dropping an incomplete or damaged frame at the end of the Raft log; this is expected after a crash \
+                 during a write, but otherwise this manager has lost its last write"
+            );
+        }
         let file = OpenOptions::new().write(true).open(path).map_err(LogError::io("open", path))?;
         cut(&file, path, self.end)
     }

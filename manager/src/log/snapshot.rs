@@ -13,6 +13,7 @@ use bytes::Bytes;
 use shoal_manager_core::SnapshotRecord;
 
 use super::LogError;
+use crate::files::has_newer_magic;
 use crate::keys::{DataKey, DataKeys};
 use crate::limits::SNAPSHOT_PART_BYTES;
 use crate::seal::{FileKey, SALT_BYTES, new_salt};
@@ -109,6 +110,9 @@ fn fill(file: &mut File, path: &Path, key: &DataKey, snapshot: SnapshotRecord) -
 /// Reads the snapshot at `path`.
 pub(super) fn read(path: &Path, keys: &DataKeys) -> Result<SnapshotRecord, LogError> {
     let bytes = fs::read(path).map_err(LogError::io("read", path))?;
+    if has_newer_magic(&bytes, MAGIC) {
+        return Err(LogError::Newer { path: path.to_owned() });
+    }
     let corrupt = |offset: usize| LogError::Corrupt { path: path.to_owned(), offset: offset as u64 };
     let (header, body) = bytes.split_at_checked(HEADER_BYTES).ok_or_else(|| corrupt(0))?;
     let (signed, checksum) = header.split_at(HEADER_BYTES - 4);

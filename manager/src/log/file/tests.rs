@@ -206,6 +206,47 @@ fn refuses_damage_with_sound_records_behind_it() {
 }
 
 #[test]
+fn keeps_a_copy_of_a_damaged_last_frame_but_not_of_preallocated_space() {
+    let directory = TempDir::new().unwrap();
+    let (mut log, _) = open(directory.path());
+    log.append(entries(1..=2, 1)).unwrap();
+    let start = usize::try_from(log.current.as_ref().unwrap().len()).unwrap();
+    log.append(entries(3..=4, 1)).unwrap();
+    let end = usize::try_from(log.current.as_ref().unwrap().len()).unwrap();
+    drop(log);
+    let path = last_segment(directory.path());
+    let intact = copy(directory.path());
+    open(intact.path());
+    assert!(!intact.path().join(path.file_name().unwrap()).with_extension("dropped").exists());
+
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[end - 1] = if bytes[end - 1] == 1 { 3 } else { bytes[end - 1] ^ 1 };
+    fs::write(&path, &bytes).unwrap();
+    for _ in 0..2 {
+        assert_eq!(open(directory.path()).1.entries.len(), 2);
+        assert_eq!(fs::read(path.with_extension("dropped")).unwrap(), bytes[start..end]);
+    }
+}
+
+#[test]
+fn keeps_files_of_a_newer_version_and_asks_for_an_upgrade() {
+    let directory = TempDir::new().unwrap();
+    let (mut log, _) = open(directory.path());
+    log.append(entries(1..=2, 1)).unwrap();
+    save(&mut log, &snapshot(2, 1));
+    for file in [last_segment(directory.path()), snapshot_path(directory.path(), 2)] {
+        let newer = copy(directory.path());
+        let path = newer.path().join(file.file_name().unwrap());
+        let mut bytes = fs::read(&path).unwrap();
+        bytes[7] += 1;
+        fs::write(&path, &bytes).unwrap();
+        let message = FileLog::open(newer.path(), key()).unwrap_err().to_string();
+        assert!(message.contains(path.to_str().unwrap()) && message.contains("upgrade"), "{message}");
+        assert_eq!(fs::read(&path).unwrap(), bytes);
+    }
+}
+
+#[test]
 fn begins_anew_after_a_snapshot_from_the_leader() {
     let directory = TempDir::new().unwrap();
     let (mut log, _) = open(directory.path());

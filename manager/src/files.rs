@@ -1,0 +1,58 @@
+//! File handling that the Raft log, the key file and the node's swarm directory share: crash-safe removal of a
+//! directory, and recognizing a file of a newer format.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Removes a directory tree so that a crash leaves either all of it or nothing under its name. Succeeds if the
+/// directory does not exist.
+///
+/// # Errors
+/// Fails if the directory cannot be renamed or deleted.
+pub fn remove_directory(path: &Path) -> io::Result<()> {
+    finish_removal(path)?;
+    match fs::rename(path, removed_name(path)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        renamed => renamed?,
+    }
+    File::open(path.parent().ok_or(io::ErrorKind::InvalidInput)?)?.sync_all()?;
+    finish_removal(path)
+}
+
+/// Deletes what an interrupted [`remove_directory`] left behind, if anything.
+///
+/// # Errors
+/// Fails if that cannot be deleted.
+pub fn finish_removal(path: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(removed_name(path)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+fn removed_name(path: &Path) -> PathBuf {
+    path.with_added_extension("removed")
+}
+
+/// Whether `bytes` start with a later version of `magic`, whose last byte is a version digit.
+pub(crate) fn has_newer_magic(bytes: &[u8], magic: &[u8]) -> bool {
+    let Some((supported, name)) = magic.split_last() else { return false };
+    bytes.strip_prefix(name).and_then(<[u8]>::first).is_some_and(|found| found.is_ascii_digit() && found > supported)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removal_also_deletes_what_an_interrupted_one_left() {
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().join("raft");
+        for directories in [&["raft/log", "raft.removed/log"][..], &["raft.removed/log"], &[]] {
+            directories.iter().for_each(|name| fs::create_dir_all(root.path().join(name)).unwrap());
+            remove_directory(&path).unwrap();
+            assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
+        }
+    }
+}
