@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use shoal_manager::backup::Backup;
+use shoal_manager::files::remove_directory;
 use shoal_manager::keys::UnlockKey;
 use shoal_manager::tls::NodeTls;
 use shoal_manager::{Manager, ManagerConfig, ManagerEnd, ManagerError};
@@ -216,13 +217,13 @@ impl Member {
     /// Whether it is gone.
     async fn forget_log(&self) -> bool {
         let directory = self.raft_directory();
-        match tokio::fs::remove_dir_all(&directory).await {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                tracing::warn!(path = %directory.display(), %error, "the log of the former manager stays");
-                false
-            }
-            _ => true,
+        let path = directory.clone();
+        let removed = tokio::task::spawn_blocking(move || remove_directory(&path)).await;
+        let removed = removed.unwrap_or_else(|error| Err(error.into()));
+        if let Err(error) = &removed {
+            tracing::warn!(path = %directory.display(), %error, "the log of the former manager stays");
         }
+        removed.is_ok()
     }
 
     /// Gets the next certificate from the first manager that gives one, keeps it, and uses it from now on.

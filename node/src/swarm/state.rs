@@ -8,6 +8,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use shoal_manager::files::{finish_removal, remove_directory};
 
 use super::address::{self, AddressError, AddressFlags, InterfaceAddress};
 
@@ -112,6 +113,9 @@ impl StateFile {
     /// # Errors
     /// [`StateError`] when a file is there and can't be used.
     pub fn load(&self) -> Result<Option<SwarmState>, StateError> {
+        if let Err(error) = finish_removal(&self.directory) {
+            tracing::warn!(path = %self.directory.display(), %error, "failed to delete the files of a previous swarm");
+        }
         let path = self.path();
         match fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|source| StateError::Parse { path, source }),
@@ -138,22 +142,13 @@ impl StateFile {
         attempt().map_err(|source| StateError::Io { action: "write", path: path.clone(), source })
     }
 
-    /// Forgets the swarm: everything in its directory, the state file first.
+    /// Removes the swarm directory. After a crash, the node has either all of its swarm state or none.
     ///
     /// # Errors
-    /// [`StateError::Io`]; the state file is gone before anything else, so that a next start is in no swarm.
+    /// [`StateError::Io`].
     pub fn forget(&self) -> Result<(), StateError> {
-        let path = self.path();
-        match fs::remove_file(&path) {
-            Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(source) => return Err(StateError::Io { action: "remove", path, source }),
-        }
-        match fs::remove_dir_all(&self.directory) {
-            Ok(()) => Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(source) => Err(StateError::Io { action: "remove", path: self.directory.clone(), source }),
-        }
+        let failed = |source| StateError::Io { action: "remove", path: self.directory.clone(), source };
+        remove_directory(&self.directory).map_err(failed)
     }
 
     fn path(&self) -> PathBuf {
