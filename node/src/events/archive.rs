@@ -29,7 +29,7 @@ pub(super) struct Archive {
 
 /// What the files held at a moment.
 #[derive(Debug, Default)]
-pub(super) struct Past(Vec<io::Take<File>>);
+pub(super) struct Past(Vec<(PathBuf, io::Take<File>)>);
 
 impl Archive {
     /// Goes on with the files of this name.
@@ -60,10 +60,10 @@ impl Archive {
     pub(super) fn past(&self) -> io::Result<Past> {
         let mut files = Vec::new();
         for path in [before(&self.path), self.path.clone()] {
-            match File::open(path) {
+            match File::open(&path) {
                 Ok(file) => {
                     let length = file.metadata()?.len();
-                    files.push(file.take(length));
+                    files.push((path, file.take(length)));
                 }
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
@@ -74,10 +74,21 @@ impl Archive {
 }
 
 impl Past {
-    /// The events, oldest first. Lines that were cut off are left out.
+    /// The events, oldest first. Lines that cannot be parsed stay in the file and cause one warning per file.
     pub(super) fn records(self) -> impl Iterator<Item = Record> {
-        let lines = self.0.into_iter().flat_map(|file| BufReader::new(file).split(b'\n').map_while(Result::ok));
-        lines.filter_map(|line| serde_json::from_slice(&line).ok())
+        self.0.into_iter().flat_map(|(path, file)| {
+            let lines = BufReader::new(file).split(b'\n').map_while(Result::ok).filter(|line| !line.is_empty());
+            let mut warned = false;
+            lines.filter_map(move |line| {
+                let record = serde_json::from_slice(&line);
+                if let Err(error) = &record
+                    && !std::mem::replace(&mut warned, true)
+                {
+                    tracing::warn!(path = %path.display(), %error, "the event history has lines that cannot be parsed");
+                }
+                record.ok()
+            })
+        })
     }
 }
 

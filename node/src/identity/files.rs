@@ -10,11 +10,12 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use shoal_manager::ca::{CaError, Identity};
+use shoal_manager::ca::Identity;
 use shoal_manager::keys::{DataKeys, KeyError, is_sealed_pem};
 use shoal_proto::model::Sensitive;
 
 use super::Credentials;
+use super::tls::{certified_key, roots};
 
 const CERTIFICATE: &str = "swarm-node.crt";
 const KEY: &str = "swarm-node.key";
@@ -40,9 +41,15 @@ pub enum FilesError {
         #[source]
         source: io::Error,
     },
-    /// What is there is none of a swarm's.
-    #[error(transparent)]
-    Certificate(#[from] CaError),
+    /// A certificate or key cannot be parsed, or the files do not belong together.
+    #[error("failed to load {path}")]
+    Invalid {
+        /// The file, or the directory if any of its files may be at fault.
+        path: PathBuf,
+        /// The parser's error.
+        #[source]
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
     /// The private key is sealed, or the keys that open it can't be had.
     #[error(transparent)]
     Key(#[from] KeyError),
@@ -61,8 +68,11 @@ impl CertificateFiles {
     /// [`FilesError`] when a file is there and can't be read, or is none of a swarm's.
     pub fn holder(&self) -> Result<Option<Identity>, FilesError> {
         self.finish_swap()?;
-        let certificate = read(&self.directory.join(CERTIFICATE))?;
-        Ok(certificate.map(|certificate| Identity::from_pem(&certificate)).transpose()?)
+        if !self.directory.exists() {
+            return Ok(None);
+        }
+        let path = self.directory.join(CERTIFICATE);
+        Identity::from_pem(&read(&path)?).map(Some).map_err(invalid(&path))
     }
 
     /// What is on disk; `None` when this node has none. `keys` open a private key that is sealed.
@@ -70,21 +80,20 @@ impl CertificateFiles {
     /// # Errors
     /// [`FilesError`] when a file is there and can't be read, or is none of a swarm's.
     pub fn load(&self, keys: Option<&DataKeys>) -> Result<Option<Credentials>, FilesError> {
-        self.finish_swap()?;
-        let Some(certificate) = read(&self.directory.join(CERTIFICATE))? else { return Ok(None) };
-        let key = read(&self.directory.join(KEY))?;
-        let root = read(&self.directory.join(ROOT))?;
-        match (key, root) {
-            (Some(key), Some(root)) => {
-                let key = match keys {
-                    _ if !is_sealed_pem(&key) => Sensitive(key),
-                    Some(keys) => keys.open_pem(&key)?,
-                    None => return Err(KeyError::Locked.into()),
-                };
-                Ok(Some(Credentials::new(certificate, key, root)?))
-            }
-            _ => Ok(None),
+        if self.holder()?.is_none() {
+            return Ok(None);
         }
+        let [certificate_path, key_path, root_path] = [CERTIFICATE, KEY, ROOT].map(|name| self.directory.join(name));
+        let (key, root) = (read(&key_path)?, read(&root_path)?);
+        let key = match keys {
+            _ if !is_sealed_pem(&key) => Sensitive(key),
+            Some(keys) => keys.open_pem(&key).map_err(invalid(&key_path))?,
+            None => return Err(KeyError::Locked.into()),
+        };
+        roots(&root).map_err(invalid(&root_path))?;
+        let credentials = Credentials::new(read(&certificate_path)?, key, root).map_err(invalid(&self.directory))?;
+        certified_key(&credentials).map_err(invalid(&key_path))?;
+        Ok(Some(credentials))
     }
 
     /// Replaces what is on disk, as one. With `seal`, the private key is sealed.
@@ -143,12 +152,12 @@ impl CertificateFiles {
     }
 }
 
-fn read(path: &Path) -> Result<Option<String>, FilesError> {
-    match fs::read_to_string(path) {
-        Ok(text) => Ok(Some(text)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(source) => Err(failed("read", path, source)),
-    }
+fn read(path: &Path) -> Result<String, FilesError> {
+    fs::read_to_string(path).map_err(|source| failed("read", path, source))
+}
+
+fn invalid<E: std::error::Error + Send + Sync + 'static>(path: &Path) -> impl FnOnce(E) -> FilesError {
+    move |source| FilesError::Invalid { path: path.to_owned(), source: Box::new(source) }
 }
 
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), FilesError> {

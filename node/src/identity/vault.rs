@@ -192,6 +192,23 @@ mod tests {
         assert_eq!((vault.keys().cloned(), credentials.key_pem), (keys, manager.credentials.key_pem));
     }
 
+    #[test]
+    fn a_damaged_or_missing_file_is_named_in_the_error() {
+        let directory = tempfile::tempdir().unwrap();
+        Vault::create(directory.path(), &enrolled(Role::Manager, None)).unwrap();
+        let error = || Vault::open(directory.path(), None).unwrap_err().to_string();
+        for name in ["swarm-node.crt", "swarm-node.key", "swarm-root-ca.crt"] {
+            let path = directory.path().join("certificates").join(name);
+            let intact = fs::read(&path).unwrap();
+            fs::write(&path, "damaged").unwrap();
+            assert!(error().contains(path.to_str().unwrap()), "{}", error());
+            fs::remove_file(&path).unwrap();
+            assert!(error().contains(path.to_str().unwrap()), "{}", error());
+            fs::write(&path, intact).unwrap();
+        }
+        assert!(Vault::open(directory.path(), None).unwrap().is_some());
+    }
+
     /// Every state of the disk on the way from one unlock key to the next starts with one of them.
     #[test]
     fn a_change_of_the_unlock_key_can_be_cut_off_anywhere() {
