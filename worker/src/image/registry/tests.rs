@@ -9,10 +9,19 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-use super::{super::error::ImageError, Transport, transport::NoAnswer};
+use super::{
+    super::{config::RegistryPolicy, error::ImageError},
+    Transport,
+    transport::{Ask, Endpoint, NoAnswer, authority_of},
+};
 
 /// A server for `localhost` whose certificate only `authority` (PEM) vouches for; returns its URL.
 async fn serve(authority: &Path) -> Uri {
+    serve_status(authority, "204 No Content".to_owned()).await
+}
+
+/// Like [`serve`]; `status` is the status line of every response, and may be followed by headers.
+async fn serve_status(authority: &Path, status: String) -> Uri {
     let mut parameters = rcgen::CertificateParams::new(Vec::new()).unwrap();
     parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let authority_key = rcgen::KeyPair::generate().unwrap();
@@ -35,7 +44,7 @@ async fn serve(authority: &Path) -> Uri {
             let mut seen = [0; 4096];
             let count = stream.read(&mut seen).await.unwrap();
             assert!(seen[..count].starts_with(b"GET /v2/ "));
-            stream.write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n").await.unwrap();
+            stream.write_all(format!("HTTP/1.1 {status}\r\nConnection: close\r\n\r\n").as_bytes()).await.unwrap();
             stream.shutdown().await.unwrap();
         }
     });
@@ -79,4 +88,30 @@ fn a_certificate_of_the_system_is_believed() {
         .unwrap();
     let said = String::from_utf8_lossy(&child.stdout).into_owned() + &String::from_utf8_lossy(&child.stderr);
     assert!(child.status.success() && said.contains("1 passed"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redirect_never_moves_credentials_to_plain_http() {
+    let scratch = tempfile::tempdir().unwrap();
+    let policy = RegistryPolicy::parse(&[], &[]).unwrap();
+    for scheme in ["http", "https"] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let target = listener.local_addr().unwrap().to_string();
+        let received = tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut request = [0; 4096];
+            let count = stream.read(&mut request).await.unwrap();
+            stream.write_all(b"HTTP/1.1 401 X\r\nWWW-Authenticate: Basic\r\nContent-Length: 0\r\n\r\n").await.unwrap();
+            String::from_utf8_lossy(&request[..count]).into_owned()
+        });
+        let redirect = format!("307 X\r\nLocation: {scheme}://{target}/v2/");
+        let url = serve_status(&scratch.path().join("ca.pem"), redirect).await;
+        let endpoint = Endpoint::of_registry(authority_of(&url), &policy, &[]);
+        let headers = HeaderMap::from_iter([(hyper::header::AUTHORIZATION, "Bearer secret".parse().unwrap())]);
+        let ask = Ask { path: "/v2/".to_owned(), headers };
+        let error = Transport::default().send(&endpoint, &policy, &ask).await.unwrap_err().error;
+        // A second attempt at the registry over plain HTTP would end with an error about the registry instead.
+        assert!(error.to_string().contains(&target), "{scheme}: {error}");
+        assert!(!received.await.unwrap().contains("secret"));
+    }
 }

@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{
-    HeaderMap, Method, Request, Response, Uri,
+    HeaderMap, Method, Request, Response, StatusCode, Uri,
     body::Incoming,
     header::{AUTHORIZATION, LOCATION, USER_AGENT},
 };
@@ -123,6 +123,8 @@ impl Transport {
         Err(last.unwrap_or_else(|| NoAnswer { error: ImageError::Cancelled, at_connect: true, not_tls: false }))
     }
 
+    /// Follows redirects. Once one leads to another host, port or scheme, the `Authorization` header is dropped and
+    /// authentication challenges are no longer passed on, so only the endpoint decides where its credentials go.
     async fn follow(
         &self,
         url: String,
@@ -133,14 +135,25 @@ impl Transport {
         let mut url = parse(&url, &url)?;
         let mut headers = ask.headers.clone();
         let mut insecure = insecure;
+        let (origin, mut left_origin) = (url.clone(), false);
         for _ in 0..=limits::REDIRECTS_MAX {
-            let response = self.exchange(&url, headers.clone(), None, insecure).await?;
+            let response = self.exchange(&url, headers.clone(), None, insecure).await;
+            // Another host's TLS failure must not make the caller repeat the request, with credentials, over plain HTTP.
+            let response =
+                response.map_err(|failure| NoAnswer { not_tls: failure.not_tls && !left_origin, ..failure })?;
+            if left_origin && response.status() == StatusCode::UNAUTHORIZED {
+                let host = authority_of(&url);
+                let reason =
+                    format!("it redirects to {host}, which asks for credentials; they are sent only to the registry");
+                return Err(protocol(&origin, &reason));
+            }
             let target = match response.headers().get(LOCATION) {
                 Some(target) if response.status().is_redirection() => target.to_str().unwrap_or_default(),
                 _ => return Ok(response),
             };
             let next = parse(&resolve(&url, target), authority_of(&url))?;
             if authority_of(&next) != authority_of(&url) || next.scheme_str() != url.scheme_str() {
+                left_origin = true;
                 headers.remove(AUTHORIZATION);
                 let next_insecure = policy.is_insecure(authority_of(&next), &[]);
                 if next.scheme_str() == Some("http") && url.scheme_str() == Some("https") && !insecure && !next_insecure

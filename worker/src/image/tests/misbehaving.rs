@@ -136,6 +136,40 @@ async fn credentials_do_not_follow_a_redirect_elsewhere() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_host_reached_by_redirect_gets_no_credentials_or_tokens() {
+    let thief = Server::with(|_, _| Some(Reply::new(200, r#"{"token":"stolen"}"#))).await;
+    let challenge = format!(r#"Bearer realm="http://{}/token""#, thief.address);
+    let elsewhere = Server::with(move |_, _| Some(Reply::new(401, "").header("WWW-Authenticate", &challenge))).await;
+    let credentials = [
+        RegistryAuth::basic("u", "secret"),
+        RegistryAuth { identity_token: "secret".into(), ..RegistryAuth::default() },
+        RegistryAuth { registry_token: "secret".into(), ..RegistryAuth::default() },
+    ];
+    for redirected in ["/manifests/", "/blobs/", "/token"] {
+        let location = format!("http://{}/moved", elsewhere.address);
+        let server = Server::with(move |seen, _| {
+            if seen.path.contains(redirected) {
+                return Some(Reply::new(307, "").header("Location", &location));
+            }
+            let challenge = format!(r#"Bearer realm="http://{}/token""#, seen.header("host"));
+            (redirected == "/token").then(|| Reply::new(401, "").header("WWW-Authenticate", challenge))
+        })
+        .await;
+        server.put("web", "1", &image("web"));
+        let name = reference(&format!("{}/web:1", server.address));
+        for auth in &credentials {
+            let scratch = tempfile::tempdir().unwrap();
+            let error = open(scratch.path()).pull(&name, with_auth(auth.clone()), None).await.unwrap_err().to_string();
+            assert!(error.contains(if redirected == "/token" { "307" } else { &elsewhere.address }), "{error}");
+        }
+    }
+    assert!(thief.seen().is_empty(), "{:?}", thief.seen());
+    let seen = elsewhere.seen();
+    assert!(!seen.is_empty());
+    assert!(seen.iter().all(|seen| seen.header("authorization").is_empty() && seen.body.is_empty()), "{seen:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn broken_downloads_are_resumed_and_refusals_waited_out() {
     let made = large_image();
     let blob = made.layers[0].1.clone();
