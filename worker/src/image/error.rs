@@ -225,6 +225,9 @@ pub enum ImageError {
         /// What is wrong with it.
         reason: String,
     },
+    /// An image's record or content cannot be read. The message names the file, the cause and the remedy.
+    #[error("{0}")]
+    Unreadable(String),
     /// A container's root filesystem is still mounted.
     #[error("root filesystem of container {0} is still mounted: stop the container first")]
     StillMounted(String),
@@ -283,7 +286,9 @@ impl ImageError {
             | Self::Malformed { .. }
             | Self::Layer { .. }
             | Self::TooLarge { .. } => ErrorKind::Registry,
-            Self::DiskFull { .. } | Self::Storage { .. } | Self::Damaged { .. } => ErrorKind::Storage,
+            Self::DiskFull { .. } | Self::Storage { .. } | Self::Damaged { .. } | Self::Unreadable(_) => {
+                ErrorKind::Storage
+            }
             Self::Cancelled => ErrorKind::Cancelled,
         }
     }

@@ -5,7 +5,7 @@
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
-    io::{self, Write as _},
+    io,
     os::fd::AsFd as _,
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
@@ -13,6 +13,7 @@ use std::{
 };
 
 use super::{digest::Digest, error::ImageError};
+use crate::state_file::{self, Durability};
 
 /// Where everything of the store lies.
 #[derive(Debug, Clone)]
@@ -98,12 +99,6 @@ impl Unfinished {
         &self.path
     }
 
-    /// Renames it to `target`, and syncs the folder that now holds it.
-    pub(super) fn place(self, target: &Path) -> Result<(), ImageError> {
-        self.place_unsynced(target)?;
-        sync_folder_of(target)
-    }
-
     /// Renames it to `target`; a crash of the whole host may undo it or leave it incomplete.
     pub(super) fn place_unsynced(mut self, target: &Path) -> Result<(), ImageError> {
         fs::rename(&self.path, target).map_err(|e| ImageError::storage("create", target, e))?;
@@ -138,13 +133,8 @@ pub(super) fn discard(path: &Path) {
 /// Replaces `path` by `bytes`, whole or not at all.
 pub(super) fn replace(path: &Path, bytes: &[u8], unfinished: PathBuf) -> Result<(), ImageError> {
     let temporary = Unfinished::new(unfinished);
-    let write = || {
-        let mut file = create_private(temporary.path())?;
-        file.write_all(bytes)?;
-        file.sync_all()
-    };
-    write().map_err(|e| ImageError::storage("write", path, e))?;
-    temporary.place(path)
+    state_file::replace_via(temporary.path(), path, bytes, Durability::Synced)
+        .map_err(|e| ImageError::storage("write", path, e))
 }
 
 pub(super) fn create_private(path: &Path) -> io::Result<File> {

@@ -6,12 +6,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
+    fs, io,
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
 };
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     digest::{Digest, ImageId},
@@ -21,6 +21,7 @@ use super::{
     record::{ConfigDocument, Descriptor, ImageRecord},
     reference::Reference,
 };
+use crate::{executor::chain, state_file::unreadable};
 
 /// One image as its file holds it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +63,10 @@ pub(super) struct Image {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Snapshot {
     pub(super) images: BTreeMap<ImageId, Arc<Image>>,
+    /// Includes the names of unreadable images.
     pub(super) names: BTreeMap<Reference, ImageId>,
+    /// Images whose record or content cannot be read, each with the message for the user.
+    pub(super) unreadable: BTreeMap<ImageId, String>,
 }
 
 impl Snapshot {
@@ -78,12 +82,23 @@ impl Snapshot {
         }
     }
 
-    /// The image that a person means: a name, an id, or the beginning of an id.
+    /// Finds a usable image by name, ID or ID prefix.
     pub(super) fn resolve(&self, text: &str) -> Result<(ImageId, Option<Reference>), ImageError> {
+        let (id, name) = self.resolve_any(text)?;
+        self.check_readable(&id)?;
+        Ok((id, name))
+    }
+
+    pub(super) fn check_readable(&self, id: &ImageId) -> Result<(), ImageError> {
+        self.unreadable.get(id).map_or(Ok(()), |message| Err(ImageError::Unreadable(message.clone())))
+    }
+
+    /// Like [`Self::resolve`], but also finds unreadable images.
+    pub(super) fn resolve_any(&self, text: &str) -> Result<(ImageId, Option<Reference>), ImageError> {
         let missing = || ImageError::NoSuchImage(text.into());
         let hex = text.strip_prefix("sha256:").unwrap_or(text);
         if let Ok(id) = format!("sha256:{hex}").parse::<ImageId>() {
-            return self.images.contains_key(&id).then_some((id, None)).ok_or_else(missing);
+            return self.contains(&id).then_some((id, None)).ok_or_else(missing);
         }
         if let Ok(reference) = Reference::parse(text)
             && let Some(id) = self.named(&reference)
@@ -95,12 +110,16 @@ impl Snapshot {
             // Tell a malformed name apart from one that is merely absent.
             return Err(Reference::parse(text).err().map_or_else(missing, ImageError::from));
         }
-        let mut found = self.images.keys().filter(|id| id.0.hex().starts_with(hex));
+        let mut found = self.images.keys().chain(self.unreadable.keys()).filter(|id| id.0.hex().starts_with(hex));
         match (found.next(), found.next()) {
             (Some(id), None) => Ok((id.clone(), None)),
             (Some(_), Some(_)) => Err(ImageError::AmbiguousId(text.into())),
             (None, _) => Err(missing()),
         }
+    }
+
+    fn contains(&self, id: &ImageId) -> bool {
+        self.images.contains_key(id) || self.unreadable.contains_key(id)
     }
 
     pub(super) fn names_of<'a>(&'a self, id: &'a ImageId) -> impl Iterator<Item = &'a Reference> {
@@ -177,27 +196,34 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// Reads the index. An image whose file or content is damaged is dropped with a warning: it can be pulled again.
+    /// Reads the index. An unreadable image is kept and reported; an unreadable `repositories.json` is an error.
     pub(super) fn open(paths: &Paths) -> Result<Self, ImageError> {
         let mut snapshot = Snapshot::default();
         for name in files::names_in(&paths.images())? {
+            let id = name.strip_suffix(".json").and_then(|hex| format!("sha256:{hex}").parse::<ImageId>().ok());
+            let Some(id) = id else { continue };
             let path = paths.images().join(&name);
-            match read_image(paths, &path) {
+            match read_image(paths, &path, &id) {
                 Ok(image) => {
-                    snapshot.images.insert(image.stored.id.clone(), Arc::new(image));
+                    snapshot.images.insert(id, Arc::new(image));
                 }
                 Err(error) => {
-                    tracing::warn!(path = %path.display(), error = &error as &dyn std::error::Error, "dropping a damaged image");
-                    files::remove_file(&path)?;
+                    let message = unreadable_message(&id, &error);
+                    tracing::error!("{message}");
+                    snapshot.unreadable.insert(id, message);
                 }
             }
         }
-        for (name, id) in read_names(&paths.repositories())? {
-            match Reference::parse(&name) {
-                Ok(reference) if snapshot.images.contains_key(&id) => {
-                    snapshot.names.insert(reference, id);
-                }
-                _ => tracing::warn!(name, image = %id, "dropping the name of an image that is not here"),
+        let path = paths.repositories();
+        let names = read_names(&path).map_err(|reason| {
+            let source = unreadable(reason, "delete it: images then keep their IDs and lose their names");
+            ImageError::storage("read", &path, source)
+        })?;
+        for (name, id) in names {
+            if snapshot.contains(&id) {
+                snapshot.names.insert(name, id);
+            } else {
+                tracing::warn!(%name, image = %id, "dropping the name of an image that is not here");
             }
         }
         Ok(Self { paths: paths.clone(), snapshot: RwLock::new(Arc::new(snapshot)), writer: Mutex::new(()) })
@@ -230,8 +256,18 @@ impl Writer<'_> {
     /// Adds or replaces an image and gives it names.
     pub(super) fn add(&mut self, image: Image, names: &[Reference]) -> Result<(), ImageError> {
         let id = image.stored.id.clone();
+        let is_new = !self.next.contains(&id);
+        if self.next.unreadable.remove(&id).is_some() {
+            // Pulling or loading the image again repairs it. The previous record stays available for inspection.
+            let path = self.image_path(&id);
+            match fs::copy(&path, path.with_extension("damaged")) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(ImageError::storage("copy", path, error));
+                }
+                _ => {}
+            }
+        }
         let known = self.next.images.get(&id);
-        let is_new = known.is_none();
         if known.is_none_or(|known| known.stored != image.stored) {
             self.write_image(&image.stored)?;
             self.next.images.insert(id.clone(), Arc::new(image));
@@ -271,6 +307,7 @@ impl Writer<'_> {
         files::remove_file(&path)?;
         files::sync_folder_of(&path)?;
         self.next.images.remove(id);
+        self.next.unreadable.remove(id);
         self.publish();
         Ok(())
     }
@@ -299,12 +336,36 @@ fn to_json<T: Serialize>(value: &T) -> Result<Vec<u8>, ImageError> {
     serde_json::to_vec_pretty(value).map_err(|e| ImageError::malformed("index entry", e.to_string()))
 }
 
-fn read_image(paths: &Paths, path: &Path) -> Result<Image, ImageError> {
+fn unreadable_message(id: &ImageId, error: &ImageError) -> String {
+    let cause = match error {
+        ImageError::Damaged { path, reason } => format!("failed to read {}: {reason}", path.display()),
+        error => chain(error),
+    };
+    let id = id.0.short();
+    format!(
+        "image {id} is unavailable, and no unused layers are deleted meanwhile: {cause}; restore the file and restart \
+         shoald, pull the image again, or delete it with 'docker rmi {id}'"
+    )
+}
+
+/// Checks the version first, because the other fields of a newer version may not parse.
+fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    #[derive(Deserialize)]
+    struct Header {
+        version: u32,
+    }
+    match serde_json::from_slice::<Header>(bytes).map_err(|error| error.to_string())?.version {
+        VERSION => serde_json::from_slice(bytes).map_err(|error| error.to_string()),
+        version => Err(format!("it has version {version}, but this shoald reads version {VERSION}: upgrade Shoal")),
+    }
+}
+
+fn read_image(paths: &Paths, path: &Path, id: &ImageId) -> Result<Image, ImageError> {
     let damaged = |reason: String| ImageError::Damaged { path: path.into(), reason };
     let bytes = fs::read(path).map_err(|e| ImageError::storage("read", path, e))?;
-    let stored: StoredImage = serde_json::from_slice(&bytes).map_err(|e| damaged(e.to_string()))?;
-    if stored.version != VERSION {
-        return Err(damaged(format!("version {} is not {VERSION}", stored.version)));
+    let stored: StoredImage = parse(&bytes).map_err(damaged)?;
+    if stored.id != *id {
+        return Err(damaged(format!("it describes image {}", stored.id)));
     }
     if let Some(manifest) = &stored.manifest {
         let path = paths.blob(&manifest.digest);
@@ -313,7 +374,7 @@ fn read_image(paths: &Paths, path: &Path) -> Result<Image, ImageError> {
     let config_path = paths.blob(&stored.id.0);
     let config = fs::read(&config_path).map_err(|e| ImageError::storage("read", &config_path, e))?;
     if !stored.id.0.verifies(&config) {
-        return Err(damaged("its configuration does not have the digest that is its id".into()));
+        return Err(ImageError::Damaged { path: config_path, reason: "its content does not match its digest".into() });
     }
     let document = ConfigDocument::parse(&config)?;
     if !document.rootfs.diff_ids.iter().eq(stored.layers.iter().map(|layer| &layer.diff_id)) {
@@ -325,21 +386,11 @@ fn read_image(paths: &Paths, path: &Path) -> Result<Image, ImageError> {
     Ok(Image::new(stored, document))
 }
 
-fn read_names(path: &Path) -> Result<BTreeMap<String, ImageId>, ImageError> {
+fn read_names(path: &Path) -> Result<Vec<(Reference, ImageId)>, String> {
     let bytes = match fs::read(path) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
-        Err(error) => return Err(ImageError::storage("read", path, error)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        bytes => bytes.map_err(|error| error.to_string())?,
     };
-    match serde_json::from_slice::<RepositoriesFile>(&bytes) {
-        Ok(file) if file.version == VERSION => Ok(file.names),
-        outcome => {
-            // Names can be given again and images found by id: a damaged file must not keep the daemon down.
-            let reason = outcome.err().map_or_else(|| "unknown version".into(), |error| error.to_string());
-            let aside = path.with_extension("damaged");
-            tracing::warn!(path = %path.display(), reason, aside = %aside.display(), "image names are damaged and were put aside");
-            fs::rename(path, &aside).map_err(|e| ImageError::storage("put aside", path, e))?;
-            Ok(BTreeMap::new())
-        }
-    }
+    let names = parse::<RepositoriesFile>(&bytes)?.names.into_iter();
+    names.map(|(name, id)| Ok((Reference::parse(&name).map_err(|error| format!("{name:?}: {error}"))?, id))).collect()
 }

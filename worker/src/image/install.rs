@@ -174,7 +174,11 @@ impl Installer {
             let id = ImageId(Digest::sha256(&image.config));
             let keep = |digest: &Digest, bytes: &[u8]| {
                 let path = inner.paths.blob(digest);
-                if path.exists() { Ok(()) } else { files::replace(&path, bytes, inner.paths.unfinished("blob")) }
+                if fs::read(&path).is_ok_and(|stored| stored == bytes) {
+                    Ok(())
+                } else {
+                    files::replace(&path, bytes, inner.paths.unfinished("blob"))
+                }
             };
             keep(&id.0, &image.config)?;
             let mut manifest = None;
@@ -182,6 +186,7 @@ impl Installer {
                 keep(&descriptor.digest, &bytes)?;
                 manifest = Some(descriptor);
             }
+            image.layers.iter().try_for_each(|layer| layers::check(&inner.paths, &layer.chain_id))?;
             // Layers that an image names are on the disk already; one call for all files of the others.
             let known = inner.index.snapshot().needed();
             if image.layers.iter().any(|layer| !known.contains(&layer.chain_id)) {

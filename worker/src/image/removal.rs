@@ -94,7 +94,7 @@ impl Inner {
     fn remove(&self, writer: &mut Writer<'_>, text: &str, force: bool) -> Result<Vec<Removed>, ImageError> {
         // Held to the end: no container may begin to use the image meanwhile.
         let uses = self.uses.lock();
-        let (id, name) = writer.snapshot().resolve(text)?;
+        let (id, name) = writer.snapshot().resolve_any(text)?;
         let user = uses.iter().filter(|(_, image)| **image == id).map(|(container, _)| container).min();
         let doomed = plan(writer.snapshot(), &id, name.as_ref(), force, user.map(String::as_str))?;
         let mut removed = forget(writer, &doomed.names)?;

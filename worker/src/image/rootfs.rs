@@ -146,6 +146,8 @@ fn make_folders(folder: &Path, image: &ImageId, top: Option<&Path>) -> io::Resul
     fs::set_permissions(&upper, fs::Permissions::from_mode(mode))?;
     let link = folder.join(IMAGE_LINK);
     match symlink(image.as_str(), &link) {
+        // Replacing the link is not atomic, and without it nothing protects the image from being pruned.
+        Err(_) if fs::read_link(&link).is_ok_and(|target| target == Path::new(image.as_str())) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             fs::remove_file(&link)?;
             symlink(image.as_str(), &link)

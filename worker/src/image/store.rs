@@ -48,7 +48,7 @@ pub(super) struct Inner {
 
 impl ImageStore {
     /// Opens the store below the data root, making it if it is not there, and repairs what a crash left: unfinished
-    /// work is removed, a damaged image dropped with a warning. Reads and may write the disk: call before serving.
+    /// work is removed, and an unreadable image is kept and reported. Reads and may write the disk: call before serving.
     ///
     /// # Errors
     /// When an option is malformed, or the disk refuses.
@@ -103,6 +103,12 @@ impl ImageStore {
         snapshot.record(&id).ok_or_else(|| ImageError::NoSuchImage(name.into()))
     }
 
+    /// One message for each unreadable image, with the file, the cause and the remedy.
+    #[must_use]
+    pub fn unreadable(&self) -> Vec<String> {
+        self.snapshot().unreadable.values().cloned().collect()
+    }
+
     /// Bytes of all layers, each once however many images share it.
     #[must_use]
     pub fn layers_size(&self) -> u64 {
@@ -122,6 +128,7 @@ impl ImageStore {
     /// When the image is not here.
     pub fn layers(&self, id: &ImageId) -> Result<Vec<PathBuf>, ImageError> {
         let snapshot = self.snapshot();
+        snapshot.check_readable(id)?;
         let image = snapshot.images.get(id).ok_or_else(|| ImageError::NoSuchImage(id.to_string()))?;
         Ok(image.stored.layers.iter().rev().map(|layer| layers::diff(&self.inner.paths, &layer.chain_id)).collect())
     }
@@ -169,6 +176,10 @@ impl Inner {
     /// Removes every layer and blob that no image needs and no operation leases.
     pub(super) fn sweep(&self) -> Result<(), ImageError> {
         let writer = self.index.write();
+        if !writer.snapshot().unreadable.is_empty() {
+            // Any layer or blob may belong to an unreadable image.
+            return Ok(());
+        }
         let needed = writer.snapshot().needed();
         let mut trash = Vec::new();
         {

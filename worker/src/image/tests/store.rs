@@ -172,19 +172,63 @@ async fn what_a_crash_leaves_is_repaired() {
         (0, 2, 2)
     );
     assert!(layers.iter().all(|layer| layer.is_dir()));
-    drop(store);
+}
 
-    // A name without its image, then a damaged image, then damaged names.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unreadable_image_is_kept_until_it_is_repaired_or_removed() {
+    let scratch = tempfile::tempdir().unwrap();
+    let root = scratch.path().join("image");
+    let (store, id) = with_image(scratch.path(), &image("web")).await;
+    let layers = store.layers(&id).unwrap();
+    let record = root.join(format!("images/{}.json", id.0.hex()));
+    let config = root.join("content/sha256").join(id.0.hex());
+    let server = Server::start().await;
+    server.put("other", "1", &image("other"));
+    let layer = layers[0].with_file_name("layer.json");
+    for (path, damaged, cause) in [
+        (&record, "", "EOF"),
+        (&record, r#"{"version":2}"#, "upgrade"),
+        (&config, "{}", "digest"),
+        (&layer, "{", "EOF"),
+    ] {
+        let intact = fs::read(path).unwrap();
+        fs::write(path, damaged).unwrap();
+        let store = open(scratch.path());
+        // Rewrites the names and collects unused layers.
+        pull(&store, &format!("{}/other:1", server.address)).await.unwrap();
+        store.prune(|_| true).await.unwrap();
+        let message = store.inspect("web:1").unwrap_err().to_string();
+        assert!(message.contains(path.to_str().unwrap()) && message.contains(cause), "{message}");
+        assert_eq!(store.unreadable(), [message]);
+        assert_eq!(fs::read_to_string(path).unwrap(), damaged);
+        fs::write(path, intact).unwrap();
+        assert_eq!(open(scratch.path()).inspect("web:1").unwrap().id, id);
+    }
+
+    fs::write(&record, "{").unwrap();
+    fs::write(&config, "{").unwrap();
+    with_image(scratch.path(), &image("web")).await;
+    assert_eq!(open(scratch.path()).inspect("web:1").unwrap().id, id, "pulling repairs it");
+    assert_eq!(fs::read(record.with_extension("damaged")).unwrap(), b"{");
+
+    fs::remove_file(record.with_extension("damaged")).unwrap();
     fs::remove_dir_all(layers[0].parent().unwrap()).unwrap();
-    let store = open(scratch.path());
-    assert!(matches!(store.inspect("web:1"), Err(ImageError::NoSuchImage(_))));
+    open(scratch.path()).remove(id.0.short(), false).await.unwrap();
     assert_tidy(scratch.path(), 0);
-    drop(store);
-    fs::write(root.join("images/x.json"), "{").unwrap();
-    fs::write(root.join("repositories.json"), "{").unwrap();
-    let (_store, _id) = with_image(scratch.path(), &image("web")).await;
-    assert_eq!(names(&root.join("images")).len(), 1);
-    assert!(root.join("repositories.damaged").exists());
+}
+
+#[test]
+fn the_store_does_not_open_with_unreadable_names() {
+    let scratch = tempfile::tempdir().unwrap();
+    open(scratch.path());
+    let path = scratch.path().join("image/repositories.json");
+    for (damaged, cause) in [("{", "EOF"), (r#"{"version":2,"names":[]}"#, "upgrade")] {
+        fs::write(&path, damaged).unwrap();
+        let config = super::StoreConfig { root: scratch.path().into(), ..super::StoreConfig::default() };
+        let message = crate::executor::chain(&ImageStore::open(&config).unwrap_err());
+        assert!(message.contains(path.to_str().unwrap()) && message.contains(cause), "{message}");
+        assert_eq!(fs::read_to_string(&path).unwrap(), damaged);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
