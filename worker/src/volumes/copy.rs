@@ -189,13 +189,12 @@ mod tests {
             fs::write(layer.join(format!("data/own{number}")), "").unwrap();
         }
         let aside = folder.path().join("aside");
-        for root in [open_layers(&layers), open_layers_aside(&layers, &aside)].into_iter().flatten() {
+        for root in [open_image(&layers, &aside).unwrap(), open_layers_aside(&layers, &aside).unwrap()] {
             let inside = PathBuf::from(format!("/proc/self/fd/{}/data", root.as_raw_fd()));
             assert_eq!(fs::read_to_string(inside.join("shared")).unwrap(), "0");
             assert_eq!(fs::read_dir(&inside).unwrap().count(), 4);
             assert!(!aside.exists());
         }
-        open_layers_aside(&layers, &aside).unwrap();
     }
 
     #[test]

@@ -51,6 +51,20 @@ pub enum VolumeError {
     /// No volume has this name.
     #[error("get {0}: no such volume")]
     NotFound(String),
+    /// The volume's `volume.json` cannot be read, so its options are unknown.
+    #[error(
+        "volume {name} is unavailable: failed to read {}: {reason}; repair or restore the file, or delete it to make the \
+         volume a plain local directory that can be used or removed",
+        path.display()
+    )]
+    Unreadable {
+        /// The volume's name.
+        name: String,
+        /// The path of `volume.json`.
+        path: PathBuf,
+        /// The I/O or parse error.
+        reason: io::Error,
+    },
     /// A mounted volume that was empty can't be filled.
     #[error("failed to fill volume {name} from the image; with the option nocopy it stays empty")]
     Fill {

@@ -80,15 +80,28 @@ impl Volumes {
 
     /// Takes over what a former daemon left mounted, for these volumes of containers that live on.
     pub(crate) fn adopt(&self, used: impl Iterator<Item = (String, String)>) -> Result<(), VolumeError> {
-        let mut mounted = self.mounted()?;
-        // What a person mounted on a volume's folder is theirs.
-        mounted.retain(|volume| self.inspect(volume).is_ok_and(|volume| !volume.options.is_empty()));
+        let mounted = self.mounted_by_daemon()?;
         for (volume, container) in used.filter(|(volume, _)| mounted.contains(volume)) {
             self.needs().entry(volume).or_default().containers.insert(container);
         }
         // Before anyone uses them: a daemon that was killed may have bound one and not yet made it read-only.
         mounted.iter().for_each(|volume| self.unmount_unneeded(volume));
         Ok(())
+    }
+
+    /// Keeps every mounted volume mounted until `container` is released. Call it before [`Self::adopt`].
+    pub(crate) fn hold_all_mounted(&self, container: &str) -> Result<(), VolumeError> {
+        for volume in self.mounted_by_daemon()? {
+            self.needs().entry(volume).or_default().containers.insert(container.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Leaves out file systems that the user mounted on a volume without options.
+    fn mounted_by_daemon(&self) -> Result<BTreeSet<String>, VolumeError> {
+        let mut mounted = self.mounted()?;
+        mounted.retain(|volume| self.inspect(volume).is_ok_and(|volume| !volume.options.is_empty()));
+        Ok(mounted)
     }
 
     /// Whether a container needs its file system.
@@ -278,6 +291,10 @@ mod tests {
         let host = Host::new(&[("left", &[("type", "tmpfs"), ("device", "tmpfs")])]);
         host.mount("left", "one").await.unwrap();
         let next = Volumes::open(host.root.path()).unwrap();
+        next.hold_all_mounted("unreadable").unwrap();
+        next.adopt(std::iter::empty()).unwrap();
+        assert_eq!(next.mounted().unwrap().len(), 1, "a container with an unreadable record may use it");
+        let next = Volumes::open(host.root.path()).unwrap();
         next.adopt(std::iter::empty()).unwrap();
         assert!(next.mounted().unwrap().is_empty());
     }
@@ -312,10 +329,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_server_that_is_away_holds_up_nobody_else() {
-        let Ok(server) = fs::File::options().read(true).write(true).open("/dev/fuse") else {
-            eprintln!("this kernel has no FUSE: no server can be played that does not answer");
-            return;
-        };
+        let server = fs::File::options().read(true).write(true).open("/dev/fuse");
+        let server = server.expect("this test needs /dev/fuse: run 'modprobe fuse'");
         let connection = format!("fd={},rootmode=40000,user_id=0,group_id=0", server.as_raw_fd());
         let host = Host::new(&[
             ("away", &[("type", "fuse"), ("device", "server"), ("o", &connection)]),

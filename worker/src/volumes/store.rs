@@ -1,9 +1,8 @@
 //! The volumes on disk: one folder each, with `volume.json` beside the data.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::os::unix::fs::{MetadataExt, chown};
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -15,6 +14,7 @@ use super::mounts::Needs;
 use super::{DriverOptions, VolumeError, copy};
 use crate::disk::bytes_below;
 use crate::events::now;
+use crate::state_file::{self, Durability};
 
 /// The volumes of this host. Clones share them. Methods touch the disk and block.
 #[derive(Debug, Clone)]
@@ -86,35 +86,49 @@ impl Volumes {
         let root = data_root.join("volumes");
         let made = DirBuilder::new().recursive(true).mode(0o701).create(&root);
         made.map_err(|error| VolumeError::file("create", &root, error))?;
-        Ok(Self { shared: Arc::new(Shared { root, making: Mutex::new(()), needs: Needs::default() }) })
+        let volumes = Self { shared: Arc::new(Shared { root, making: Mutex::new(()), needs: Needs::default() }) };
+        for name in volumes.names()?.into_iter().filter(|name| name.starts_with(REMOVED_PREFIX)) {
+            let path = volumes.root().join(name);
+            if let Err(error) = fs::remove_dir_all(&path) {
+                tracing::warn!(path = %path.display(), %error, "failed to finish removing a volume");
+            }
+        }
+        volumes.unreadable().iter().for_each(|message| tracing::error!("{message}"));
+        Ok(volumes)
     }
 
-    /// All volumes, by name.
+    /// All volumes, sorted by name, except those that [`Self::unreadable`] reports.
     ///
     /// # Errors
     /// When the folder can't be read.
     pub fn list(&self) -> Result<Vec<Volume>, VolumeError> {
-        let root = &self.shared.root;
-        let entries = fs::read_dir(root).map_err(|error| VolumeError::file("list", root, error))?;
-        let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-        let mut volumes: Vec<Volume> = names.filter_map(|name| self.inspect(&name).ok()).collect();
+        let mut volumes: Vec<Volume> = self.names()?.iter().filter_map(|name| self.inspect(name).ok()).collect();
         volumes.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(volumes)
+    }
+
+    /// One message for each volume whose `volume.json` cannot be read, with the file, the cause and the remedy.
+    #[must_use]
+    pub fn unreadable(&self) -> Vec<String> {
+        let errors = self.names().into_iter().flatten().filter_map(|name| self.inspect(&name).err());
+        errors.filter(|error| matches!(error, VolumeError::Unreadable { .. })).map(|error| error.to_string()).collect()
+    }
+
+    fn names(&self) -> Result<Vec<String>, VolumeError> {
+        let entries = fs::read_dir(self.root()).map_err(|error| VolumeError::file("list", self.root(), error))?;
+        Ok(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect())
     }
 
     /// One volume.
     ///
     /// # Errors
-    /// When there is none of this name.
+    /// Fails if the volume does not exist or its `volume.json` cannot be read.
     pub fn inspect(&self, name: &str) -> Result<Volume, VolumeError> {
         let folder = self.folder(name)?;
         if !is_made(&folder) {
             return Err(VolumeError::NotFound(name.to_owned()));
         }
-        let description = fs::read(folder.join(DESCRIPTION)).ok();
-        let description: Description =
-            description.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
-        let Description { labels, options, created_at, anonymous } = description;
+        let Description { labels, options, created_at, anonymous } = read_description(name, &folder)?;
         Ok(Volume { name: name.to_owned(), mountpoint: folder.join(DATA), labels, options, created_at, anonymous })
     }
 
@@ -190,6 +204,9 @@ impl Volumes {
         if self.is_needed(name) {
             return Err(VolumeError::InUse(name.to_owned()));
         }
+        if let Err(error @ VolumeError::Unreadable { .. }) = self.inspect(name) {
+            return Err(error);
+        }
         // The kernel removes no folder that something is mounted on, and says so before it looks whether it is empty.
         let data = folder.join(DATA);
         let is_mounted = || fs::remove_dir(&data).is_err_and(|error| error.kind() == io::ErrorKind::ResourceBusy);
@@ -199,9 +216,12 @@ impl Volumes {
                 return Err(VolumeError::InUse(name.to_owned()));
             }
         }
-        match fs::remove_dir_all(&folder) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(VolumeError::file("remove", folder, error)),
-            _ => Ok(()),
+        // Renamed first, so that a crash cannot leave a volume that has lost some of its files.
+        let removed = self.root().join(format!("{REMOVED_PREFIX}{:016x}", rand::random::<u64>()));
+        match fs::rename(&folder, &removed) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(VolumeError::file("remove", folder, error)),
+            Ok(()) => fs::remove_dir_all(&removed).map_err(|error| VolumeError::file("remove", &removed, error)),
         }
     }
 
@@ -234,24 +254,22 @@ fn subpath(volume: &Path, subpath: &str) -> Result<PathBuf, VolumeError> {
     if inside.starts_with(root) { Ok(inside) } else { Err(refused()) }
 }
 
+/// A volume without the file is a plain local directory.
+fn read_description(name: &str, folder: &Path) -> Result<Description, VolumeError> {
+    let path = folder.join(DESCRIPTION);
+    match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Description::default()),
+        parsed => parsed.map_err(|reason| VolumeError::Unreadable { name: name.to_owned(), path, reason }),
+    }
+}
+
 /// The data comes last, so that what has it is whole.
 fn make(folder: &Path, description: &Description) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o701).create(folder)?;
-    let (path, fresh) = (folder.join(DESCRIPTION), folder.join(FRESH_DESCRIPTION));
-    // Options may have a password.
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
-    file.write_all(&serde_json::to_vec(description)?)?;
-    // Without its options a volume would be another one. Others need not wait for the disk.
-    let lasts = !description.options.is_empty();
-    if lasts {
-        file.sync_data()?;
-    }
-    fs::rename(&fresh, &path)?;
-    if lasts {
-        File::open(folder)?.sync_all()?;
-    }
+    state_file::replace(&folder.join(DESCRIPTION), &serde_json::to_vec(description)?, Durability::Synced)?;
     DirBuilder::new().mode(0o755).create(folder.join(DATA))?;
-    if lasts {
+    // If a volume with options were lost, its next user would silently get a local directory instead.
+    if !description.options.is_empty() {
         File::open(folder)?.sync_all()?;
         File::open(folder.parent().unwrap_or(folder))?.sync_all()?;
     }
@@ -303,7 +321,8 @@ const FRESH: &str = "_data.new";
 /// A whole copy, as far as it was not moved in yet: whoever finds it goes on.
 const READY: &str = "_data.ready";
 const DESCRIPTION: &str = "volume.json";
-const FRESH_DESCRIPTION: &str = "volume.new";
+/// Marks a directory that is being deleted. No volume name starts with a dot.
+const REMOVED_PREFIX: &str = ".removed-";
 
 #[cfg(test)]
 mod tests {
@@ -331,6 +350,33 @@ mod tests {
         let data = ensure("/full");
         assert!(data.join("deep").is_dir());
         assert_eq!(fs::metadata(data).unwrap().ino(), mounted.metadata().unwrap().ino());
+    }
+
+    #[test]
+    fn an_unreadable_volume_is_reported_and_neither_used_nor_removed() {
+        let root = tempfile::tempdir().unwrap();
+        let (volumes, labels) = (Volumes::open(root.path()).unwrap(), Labels::new());
+        let data = volumes.ensure(wanted("nfs", &labels, None)).unwrap();
+        let path = data.with_file_name(DESCRIPTION);
+        for damaged in ["", r#"{"options":7}"#] {
+            fs::write(&path, damaged).unwrap();
+            let errors =
+                [volumes.ensure(wanted("nfs", &labels, None)).unwrap_err(), volumes.remove("nfs").unwrap_err()];
+            for message in [errors[0].to_string(), errors[1].to_string(), volumes.unreadable().concat()] {
+                assert!(message.contains(path.to_str().unwrap()), "{message}");
+            }
+            assert!(data.exists() && fs::read_to_string(&path).unwrap() == damaged);
+        }
+        fs::remove_file(&path).unwrap();
+        volumes.remove("nfs").unwrap();
+        assert!(is_empty(volumes.root()).unwrap());
+    }
+
+    #[test]
+    fn an_interrupted_removal_is_finished_at_startup() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir_all(root.path().join(format!("volumes/{REMOVED_PREFIX}1/{DATA}/file"))).unwrap();
+        assert!(is_empty(Volumes::open(root.path()).unwrap().root()).unwrap());
     }
 
     #[test]
