@@ -3,11 +3,10 @@
 //! The same files are below `<exec-root>/worker`, written first and never synced: a daemon that was killed finds there what
 //! the disk did not have yet. After a loss of power they are gone, or older, or torn, and then the disk's are good.
 //!
-//! A file that can't be read is put aside with a warning, never trusted: containers then wait for the first assignments.
+//! A file that cannot be parsed is left in place, and the daemon refuses to start.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
@@ -15,6 +14,9 @@ use shoal_proto::codec;
 use shoal_worker_core::{Record, Saved};
 
 use crate::WorkerError;
+use crate::executor::chain;
+use crate::network::check_tunnel_keys;
+use crate::state_file::{self, Durability, unreadable};
 
 /// The files.
 #[derive(Debug, Clone)]
@@ -35,7 +37,7 @@ impl StateFiles {
             for name in [ASSIGNMENTS, ENDED] {
                 remove(&files.notes.join(name))?;
             }
-            fs::write(&noted, boot).map_err(|source| failed("write", &noted, source))?;
+            replace(&files.notes, BOOT, &boot, Durability::Unsynced)?;
         }
         Ok(files)
     }
@@ -45,10 +47,17 @@ impl StateFiles {
         Ok(Saved { assignments: self.read(ASSIGNMENTS)?, ended: self.read(ENDED)?.unwrap_or_default() })
     }
 
+    /// Like [`Self::load`], but also checks the tunnel keys. Called at startup, before any container is touched.
+    pub(crate) fn verify(&self) -> Result<Saved, WorkerError> {
+        let keys = self.tunnel_keys();
+        check_tunnel_keys(&keys).map_err(|source| failed("read", &keys, source))?;
+        self.load()
+    }
+
     /// Writes what changed where a daemon that is killed finds it again.
     pub(crate) fn note(&self, record: &Record) -> Result<(), WorkerError> {
         for (name, bytes) in encoded(record)? {
-            if let Err(error) = replace(&self.notes, name, &bytes, Kept::WhileUp) {
+            if let Err(error) = replace(&self.notes, name, &bytes, Durability::Unsynced) {
                 // An older one would be taken for newer than what the disk has.
                 remove(&self.notes.join(name))?;
                 return Err(error);
@@ -60,7 +69,7 @@ impl StateFiles {
     /// Writes what changed to disk.
     pub(crate) fn save(&self, record: &Record) -> Result<(), WorkerError> {
         for (name, bytes) in encoded(record)? {
-            replace(&self.directory, name, &bytes, Kept::ForGood)?;
+            replace(&self.directory, name, &bytes, Durability::Synced)?;
         }
         Ok(())
     }
@@ -82,24 +91,17 @@ impl StateFiles {
     }
 
     fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, WorkerError> {
-        let saved = read_file(&self.directory.join(name))?;
-        if let Some(noted) = read_file(&self.notes.join(name))?
-            && let Some(value) = decode_or_put_aside(&self.notes.join(name), &noted)?
-        {
-            if saved.as_ref() != Some(&noted) {
-                replace(&self.directory, name, &noted, Kept::ForGood)?;
-            }
-            return Ok(Some(value));
-        }
-        saved.map_or(Ok(None), |saved| decode_or_put_aside(&self.directory.join(name), &saved))
+        let (saved_path, noted_path) = (self.directory.join(name), self.notes.join(name));
+        let saved = read_file(&saved_path)?;
+        // Parsed even if the exec root has a newer copy, so that an unreadable file is never overwritten.
+        let saved_value = saved.as_ref().map(|bytes| decode(&saved_path, bytes)).transpose()?;
+        let Some(noted) = read_file(&noted_path)?.filter(|noted| Some(noted) != saved.as_ref()) else {
+            return Ok(saved_value);
+        };
+        let value = decode(&noted_path, &noted)?;
+        replace(&self.directory, name, &noted, Durability::Synced)?;
+        Ok(Some(value))
     }
-}
-
-/// How long a file is wanted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kept {
-    WhileUp,
-    ForGood,
 }
 
 /// The files that changed, in the order in which they must be written.
@@ -118,35 +120,14 @@ fn read_file(path: &Path) -> Result<Option<Vec<u8>>, WorkerError> {
     }
 }
 
-fn decode_or_put_aside<T: DeserializeOwned>(path: &Path, bytes: &[u8]) -> Result<Option<T>, WorkerError> {
-    match codec::decode(bytes) {
-        Ok(value) => Ok(Some(value)),
-        Err(error) => {
-            let aside = path.with_extension("damaged");
-            tracing::warn!(error = &error as &dyn std::error::Error, path = %aside.display(), "a damaged file was put aside");
-            fs::rename(path, &aside).map_err(|source| failed("put aside", path, source))?;
-            Ok(None)
-        }
-    }
+fn decode<T: DeserializeOwned>(path: &Path, bytes: &[u8]) -> Result<T, WorkerError> {
+    let alternative = "delete it: containers keep running, and the node gets its tasks from the managers again";
+    codec::decode(bytes).map_err(|error| failed("read", path, unreadable(chain(&error), alternative)))
 }
 
-fn replace(directory: &Path, name: &str, bytes: &[u8], kept: Kept) -> Result<(), WorkerError> {
+fn replace(directory: &Path, name: &str, bytes: &[u8], durability: Durability) -> Result<(), WorkerError> {
     let path = directory.join(name);
-    let temporary = path.with_extension("new");
-    let write = || -> io::Result<()> {
-        // A write that outlives its worker uses the same names.
-        let folder = File::open(directory)?;
-        folder.lock()?;
-        // Environments of tasks are in it.
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        file.write_all(bytes)?;
-        if kept == Kept::ForGood {
-            file.sync_data()?;
-        }
-        fs::rename(&temporary, &path)
-    };
-    write().map_err(|source| failed("write", &path, source))?;
-    if kept == Kept::ForGood { sync(directory) } else { Ok(()) }
+    state_file::replace(&path, bytes, durability).map_err(|source| failed("write", &path, source))
 }
 
 fn remove(path: &Path) -> Result<(), WorkerError> {
@@ -188,19 +169,27 @@ mod tests {
     }
 
     #[test]
-    fn what_is_saved_is_loaded_and_what_is_damaged_is_put_aside() {
+    fn an_unreadable_file_is_kept_and_named_in_the_error() {
         let root = tempfile::tempdir().unwrap();
         let (data, exec) = (root.path().join("data"), root.path().join("exec"));
         let files = StateFiles::open(&data, &exec).unwrap();
         assert_eq!(files.load().unwrap(), Saved::default());
         files.save(&record(1)).unwrap();
         assert_eq!(files.load().unwrap().assignments.as_ref(), record(1).assignments.as_ref());
-        fs::write(data.join("worker/assignments"), b"\xc1torn").unwrap();
-        assert_eq!(files.load().unwrap(), Saved::default());
-        assert!(data.join("worker/assignments.damaged").exists());
+        files.note(&record(2)).unwrap();
+        let paths = [exec.join("worker/assignments"), data.join("worker/assignments"), data.join("worker/ended")];
+        for path in paths.into_iter().chain([files.tunnel_keys()]) {
+            fs::write(&path, b"damaged").unwrap();
+            let message = chain(&files.verify().unwrap_err());
+            assert!(message.contains(path.to_str().unwrap()) && message.contains("or delete it"), "{message}");
+            assert_eq!(fs::read(&path).unwrap(), b"damaged");
+            fs::remove_file(&path).unwrap();
+            files.verify().unwrap();
+            files.note(&record(2)).unwrap();
+        }
         files.save(&Record { assignments: None, ended: Some(Arc::default()) }).unwrap();
         files.forget().unwrap();
-        assert_eq!(fs::read_dir(data.join("worker")).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(data.join("worker")).unwrap().count(), 0);
     }
 
     #[test]
@@ -216,6 +205,7 @@ mod tests {
         fs::write(exec.join("worker/boot"), "another").unwrap();
         assert_eq!(assigned(&open()).as_ref(), record(2).assignments.as_ref(), "it was saved when it was loaded");
         fs::write(exec.join("worker/assignments"), b"\xc1torn").unwrap();
+        fs::write(exec.join("worker/boot"), "before a power failure").unwrap();
         assert_eq!(assigned(&open()).as_ref(), record(2).assignments.as_ref());
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,7 @@ use shoal_worker_core::ContainerExit;
 use super::ContainerError;
 use crate::image::ContainerConfig;
 use crate::network::{HostPort, MacAddress};
+use crate::state_file::{self, Durability};
 
 /// What a container is. Written once, before it is made.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -327,50 +328,72 @@ impl Folder {
         self.mounted.join("payloads")
     }
 
-    /// What the container is, and how it ended if it did; `None` when there is no record that can be read.
-    pub(super) fn load(&self) -> Result<Option<(ContainerRecord, Option<ContainerEnd>)>, ContainerError> {
+    /// Reads the record and, if the container has exited, its exit status. `None` if the file does not exist.
+    pub(super) fn load(&self) -> io::Result<Option<(ContainerRecord, Option<ContainerEnd>)>> {
         let path = self.file(RECORD);
         let bytes = match fs::read(&path) {
-            Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(ContainerError::file("read", path, error)),
+            bytes => bytes?,
         };
-        let mut lines = bytes.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n"));
-        // A line that is torn is as good as none.
-        let record = lines.next().and_then(|line| serde_json::from_slice(line).ok());
-        let end = lines.next().and_then(|line| serde_json::from_slice(line).ok());
-        Ok(record.map(|record| (record, end)))
+        // Line breaks are not significant, so a record that was repaired in an editor may be formatted in any way.
+        let mut values = serde_json::Deserializer::from_slice(&bytes);
+        let record = ContainerRecord::deserialize(&mut values)?;
+        let end = match values.into_iter().next().transpose() {
+            Ok(end) => end,
+            Err(error) if error.is_data() => return Err(error.into()),
+            Err(error) => {
+                tracing::warn!(path = %path.display(), %error, "ignoring an exit status that a crash left incomplete");
+                None
+            }
+        };
+        Ok(Some((record, end)))
     }
 
-    /// Not synced: after a crash of the host the container is gone anyway, and a torn record makes its folder a leftover.
+    /// Atomically replaces the record, which also clears the exit status.
     pub(super) fn save_record(&self, record: &ContainerRecord) -> Result<(), ContainerError> {
-        self.append(record, true)
+        self.write_line(record, |path, line| state_file::replace(path, line, Durability::Synced))
     }
 
-    /// Adds how it ended to the record. Not synced: how a task ended is the core's to remember.
+    /// Appends the exit status. Not synced: the worker core persists how a task ended.
     pub(super) fn save_end(&self, end: &ContainerEnd) -> Result<(), ContainerError> {
-        self.append(end, false)
+        self.write_line(end, |path, line| OpenOptions::new().append(true).open(path)?.write_all(line))
     }
 
-    /// One file and no rename: each new inode costs every start and every removal.
-    fn append(&self, value: &impl Serialize, anew: bool) -> Result<(), ContainerError> {
+    /// The first step of a removal. If the daemon is killed after it, the next start finishes the removal instead of
+    /// showing a container that has lost some of its files.
+    pub(super) fn mark_removed(&self) -> Result<(), ContainerError> {
+        match fs::rename(self.file(RECORD), self.file(REMOVED)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(ContainerError::file("remove", self.file(RECORD), error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a directory that has no record was left by an interrupted creation or removal.
+    pub(super) fn is_leftover(&self) -> bool {
+        self.file(REMOVED).exists()
+            || match fs::read_dir(self.file("upper")) {
+                Ok(mut written) => written.next().is_none() && !self.file(STANDALONE_OPTIONS).exists(),
+                Err(error) => error.kind() == io::ErrorKind::NotFound,
+            }
+    }
+
+    fn write_line(
+        &self,
+        value: &impl Serialize,
+        write: impl FnOnce(&Path, &[u8]) -> io::Result<()>,
+    ) -> Result<(), ContainerError> {
         let path = self.file(RECORD);
-        let write = || -> io::Result<()> {
-            let mut line = serde_json::to_vec(value)?;
-            line.push(b'\n');
-            let mut options = OpenOptions::new();
-            if anew {
-                options.write(true).create(true).truncate(true)
-            } else {
-                options.append(true)
-            };
-            options.open(&path)?.write_all(&line)
-        };
-        write().map_err(|error| ContainerError::file("write", path.clone(), error))
+        let written = serde_json::to_string(value).map_err(io::Error::from);
+        let written = written.and_then(|json| write(&path, format!("{json}\n").as_bytes()));
+        written.map_err(|error| ContainerError::file("write", path, error))
     }
 }
 
-const RECORD: &str = "record.json";
+pub(super) const RECORD: &str = "record.json";
+pub(super) const STANDALONE_OPTIONS: &str = "person.json";
+const REMOVED: &str = "record.removed";
 
 #[cfg(test)]
 mod tests {
@@ -378,7 +401,7 @@ mod tests {
     use shoal_proto::model::Id;
 
     #[test]
-    fn a_record_is_whole_or_none() {
+    fn only_a_torn_exit_status_is_ignored() {
         let root = tempfile::tempdir().unwrap();
         let folder = Folder { path: root.path().to_owned(), mounted: root.path().to_owned() };
         assert_eq!(folder.load().unwrap(), None);
@@ -418,10 +441,26 @@ mod tests {
         folder.save_end(&end).unwrap();
         assert_eq!(folder.load().unwrap(), Some((record.clone(), Some(end))));
         let bytes = fs::read(folder.file(RECORD)).unwrap();
-        for length in 0..bytes.len() {
+        let record_length = bytes.iter().position(|byte| *byte == b'\n').unwrap();
+        for length in 0..bytes.len() - 1 {
             fs::write(folder.file(RECORD), &bytes[..length]).unwrap();
-            let loaded = folder.load().unwrap();
-            assert!(loaded.is_none() || loaded == Some((record.clone(), None)), "{length}");
+            let expected = (length >= record_length).then(|| Some((record.clone(), None)));
+            assert_eq!(folder.load().ok(), expected, "{length}");
         }
+        fs::write(folder.file(RECORD), [&bytes[..=record_length], b"{\"code\":\"unknown\"}\n"].concat()).unwrap();
+        folder.load().unwrap_err();
+    }
+
+    #[test]
+    fn a_directory_with_data_is_a_leftover_only_after_removal_began() {
+        let root = tempfile::tempdir().unwrap();
+        let folder = Folder { path: root.path().to_owned(), mounted: root.path().to_owned() };
+        fs::create_dir(folder.file("upper")).unwrap();
+        assert!(folder.is_leftover());
+        fs::write(folder.file("upper/data"), "").unwrap();
+        assert!(!folder.is_leftover());
+        fs::write(folder.file(RECORD), "").unwrap();
+        folder.mark_removed().unwrap();
+        assert!(folder.is_leftover() && folder.load().unwrap().is_none());
     }
 }

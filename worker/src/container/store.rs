@@ -25,13 +25,14 @@ use super::logs::Shippers;
 use super::observer::Observer;
 use super::plan::{ETC_FILES, container_id};
 use super::process::parse_signal;
-use super::record::{Folder, Roots};
+use super::record::{Folder, RECORD, Roots};
 use super::registry::Registry;
+use super::unreadable::UnreadableContainers;
 use super::{ContainerEnd, ContainerError, ContainerLife, ContainerRecord, ContainerView, Owner};
 use crate::events::{LocalEvent, LocalEventKind, LocalEvents, now};
 use crate::executor::{Containers, Creation, Found, Started};
 use crate::image::ImageStore;
-use crate::volumes::Volumes;
+use crate::volumes::{VolumeError, Volumes};
 
 pub(crate) use super::plan::ContainerDefaults;
 
@@ -64,6 +65,7 @@ pub(super) struct Inner {
     pub(super) events: LocalEvents,
     pub(super) defaults: ContainerDefaults,
     pub(super) registry: Registry,
+    pub(super) unreadable: UnreadableContainers,
     pub(super) execs: Execs,
     pub(super) health: HealthBook,
     pub(super) shippers: Shippers,
@@ -94,6 +96,7 @@ impl LocalContainers {
             events,
             defaults,
             registry: Registry::default(),
+            unreadable: UnreadableContainers::default(),
             execs: Execs::default(),
             health: HealthBook::default(),
             shippers: Shippers::default(),
@@ -136,7 +139,7 @@ impl LocalContainers {
     /// # Errors
     /// When there is none, or several.
     pub fn inspect(&self, name: &str) -> Result<ContainerView, ContainerError> {
-        self.inner.registry.find(name)
+        self.inner.registry.find(name).map_err(|error| self.inner.unreadable.explain(error))
     }
 
     /// Runs work that may block on a thread that may.
@@ -164,14 +167,19 @@ impl Containers for LocalContainers {
     }
 
     async fn found(&self) -> Result<Vec<Found>, Failure> {
-        Ok(self.inner.registry.all().into_iter().filter_map(|view| self.inner.found(view)).collect())
+        let readable = self.inner.registry.all().into_iter().filter(|view| view.record.owner == Owner::Task);
+        let readable = readable.map(|view| (view.record.id.clone(), view.record.task, view.life));
+        let all = readable.chain(self.inner.unreadable.tasks());
+        Ok(all.filter_map(|(id, task, life)| self.inner.found(id, task, life)).collect())
     }
 
     async fn mount_volumes(&self, task: &Task, image: &str) -> Result<(), Failure> {
+        self.inner.unreadable.check_task(task.id)?;
         Self::mount_volumes(self, task, image).await.map_err(|error| error.failure())
     }
 
     async fn create(&self, creation: Creation) -> Result<(), Failure> {
+        self.inner.unreadable.check_task(creation.task.id)?;
         self.blocking(move |inner| inner.create(creation)).await.map_err(|error| error.failure())
     }
 
@@ -184,7 +192,8 @@ impl Containers for LocalContainers {
     }
 
     async fn stop(&self, container: &str, signal: Option<String>, grace: Duration) -> Result<(), Failure> {
-        let Some(mut life) = self.inner.registry.watch(container) else { return Ok(()) };
+        let life = self.inner.registry.watch(container).or_else(|| self.inner.unreadable.watch(container));
+        let Some(mut life) = life else { return Ok(()) };
         let id = container.to_owned();
         let stop = self.blocking(move |inner| inner.ask_to_stop(&id, signal.as_deref(), grace));
         stop.await.map_err(|error| error.failure())?;
@@ -199,6 +208,9 @@ impl Containers for LocalContainers {
     }
 
     async fn remove(&self, container: &str, last: bool) -> Result<(), Failure> {
+        if self.inner.unreadable.contains(container) {
+            return Ok(());
+        }
         let id = container.to_owned();
         self.blocking(move |inner| inner.remove(&id, last)).await.map_err(|error| error.failure())
     }
@@ -209,50 +221,70 @@ impl Inner {
     fn load(&self) -> Result<(), ContainerError> {
         let mut kept: HashMap<String, ContainerState> =
             self.keeper.list()?.into_iter().map(|state| (state.id.as_str().to_owned(), state)).collect();
-        for name in names_in(&self.roots.folders())? {
-            match self.roots.folder(&name).load()? {
-                Some((record, end)) if record.id == name => {
-                    let life = match life_of(kept.remove(&name), end.as_ref()) {
-                        ContainerLife::Lost => super::personal::life_of_lost(record.owner),
-                        life => life,
-                    };
-                    if let ContainerLife::Exited(told) = &life
-                        && end.is_none()
-                    {
-                        self.roots.folder(&name).save_end(told)?;
-                    }
-                    if life.is_over() {
-                        clear_away(&self.roots.folder(&name).payloads())?;
-                    }
-                    self.registry.insert(record, life);
+        let mut ids = names_in(&self.roots.folders())?;
+        ids.extend(kept.keys().cloned());
+        for id in ids {
+            let (folder, state) = (self.roots.folder(&id), kept.remove(&id));
+            let reason = match folder.load() {
+                Ok(Some((record, end))) if record.id == id => {
+                    self.adopt(record, end.as_ref(), state)?;
+                    continue;
                 }
-                _ => self.discard(&name)?,
+                Ok(None) if state.is_none() && folder.is_leftover() => {
+                    self.discard(&id)?;
+                    continue;
+                }
+                Ok(None) => "the file is missing".to_owned(),
+                Ok(Some((record, _))) => format!("it describes container {}", record.id),
+                Err(error) => error.to_string(),
+            };
+            let life = life_of(state, None);
+            if life.is_over() {
+                self.release(&id);
+            } else {
+                // Only the record says which volumes it uses.
+                self.volumes.hold_all_mounted(&id)?;
             }
-        }
-        for id in kept.into_keys() {
-            // Its record is gone, so nobody will ask for it again.
-            tracing::warn!(container = %id, "a container without a record is removed");
-            self.delete_kept(&id)?;
+            self.add_unreadable(&id, &folder.file(RECORD), reason, life);
         }
         self.adopt_volumes()
     }
 
-    fn found(&self, view: ContainerView) -> Option<Found> {
-        if view.record.owner != Owner::Task {
-            return None;
+    fn adopt(
+        &self,
+        record: ContainerRecord,
+        end: Option<&ContainerEnd>,
+        state: Option<ContainerState>,
+    ) -> Result<(), ContainerError> {
+        let folder = self.roots.folder(&record.id);
+        let life = match life_of(state, end) {
+            ContainerLife::Lost => super::personal::life_of_lost(record.owner),
+            life => life,
+        };
+        if let ContainerLife::Exited(exit) = &life
+            && end.is_none()
+        {
+            folder.save_end(exit)?;
         }
-        let state = match view.life {
+        if life.is_over() {
+            clear_away(&folder.payloads())?;
+        }
+        self.registry.insert(record, life);
+        Ok(())
+    }
+
+    fn found(&self, container: String, task: TaskId, life: ContainerLife) -> Option<Found> {
+        let state = match life {
             ContainerLife::Created { .. } => AdoptedState::Created,
             ContainerLife::Running { pid, started_at } => {
-                let healthy =
-                    matches!(self.health.get(&view.record.id).status, HealthStatus::None | HealthStatus::Healthy);
+                let healthy = matches!(self.health.get(&container).status, HealthStatus::None | HealthStatus::Healthy);
                 AdoptedState::Running { pid, started_at, healthy }
             }
             ContainerLife::Exited(end) => AdoptedState::Exited(end.exit()),
             ContainerLife::Lost => AdoptedState::Lost,
             ContainerLife::Removed => return None,
         };
-        Some(Found { container: view.record.id.clone(), task: view.record.task, state })
+        Some(Found { container, task, state })
     }
 
     fn start(&self, id: &str) -> Result<i32, ContainerError> {
@@ -311,7 +343,12 @@ impl Inner {
         self.volumes.release(id);
         if last && let Some(record) = &record {
             for name in self.anonymous_volumes(record) {
-                self.volumes.remove(&name)?;
+                match self.volumes.remove(&name) {
+                    Err(error @ VolumeError::Unreadable { .. }) => {
+                        tracing::warn!("keeping an anonymous volume: {error}")
+                    }
+                    removed => removed?,
+                }
             }
         }
         self.health.forget(id);
@@ -345,8 +382,9 @@ impl Inner {
 
     /// Removes a container's folders.
     pub(super) fn discard(&self, id: &str) -> Result<(), ContainerError> {
-        self.images.remove_rootfs(id)?;
         let folder = self.roots.folder(id);
+        folder.mark_removed()?;
+        self.images.remove_rootfs(id)?;
         clear_away(&folder.payloads())?;
         let Folder { path, mounted } = folder;
         for folder in [mounted, path] {
@@ -419,7 +457,7 @@ pub(super) fn key(id: &str) -> Result<ContainerId, ContainerError> {
 }
 
 /// How far a container is, by the keeper, else by what was written at its end.
-fn life_of(kept: Option<ContainerState>, end: Option<&ContainerEnd>) -> ContainerLife {
+pub(super) fn life_of(kept: Option<ContainerState>, end: Option<&ContainerEnd>) -> ContainerLife {
     match (kept, end) {
         (Some(state), _) => match state.status {
             ContainerStatus::Created => ContainerLife::Created { pid: pid_of(&state) },

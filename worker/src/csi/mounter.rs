@@ -175,7 +175,12 @@ impl Mounter {
     fn begin(&mut self, id: VolumeId, wanted: Option<Arc<VolumeAssignment>>) {
         let (presence, folder) = (self.present.entry(id).or_default(), self.root.join(id.to_string()));
         // In this order: who makes a container lets go when that is listed.
-        let is_used = || presence.held.strong_count() > 0 || self.containers.mount_below(&folder);
+        let is_used = || {
+            presence.held.strong_count() > 0
+                || self.containers.mount_below(&folder)
+                // A container with an unreadable record may use any volume.
+                || !self.containers.live_unreadable().is_empty()
+        };
         let rests = presence.failed_at.is_some_and(|at| at.elapsed() < CSI_RETRY);
         if presence.is_busy || rests || (wanted.is_none() && is_used()) {
             return;

@@ -16,6 +16,7 @@ use shoal_proto::model::{Cidr, NetworkId};
 
 use super::plan::{EndpointPlace, PlacedLocal, PlacedNetwork};
 use super::{Endpoint, EndpointRequest, NetworkError};
+use crate::state_file::{self, Durability};
 
 /// The files of one daemon.
 #[derive(Debug)]
@@ -136,8 +137,7 @@ fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, NetworkError> {
 fn write(path: &Path, value: &impl Serialize) -> Result<(), NetworkError> {
     let failed = |source: io::Error| NetworkError::File { path: path.to_owned(), source };
     let bytes = serde_json::to_vec(value).map_err(|error| failed(error.into()))?;
-    let temporary = path.with_extension("new");
-    fs::write(&temporary, bytes).and_then(|()| fs::rename(&temporary, path)).map_err(failed)
+    state_file::replace(path, &bytes, Durability::Unsynced).map_err(failed)
 }
 
 fn remove(path: &Path) -> Result<(), NetworkError> {

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use futures_util::StreamExt;
@@ -23,6 +23,7 @@ use super::reader::LogReader;
 use super::{LogQuery, LogRecord};
 use crate::container::{ContainerLife, LocalContainers};
 use crate::limits::{LOG_CURSOR_SAVED, LOG_SINK_ANSWER, LOG_SINK_RETRY};
+use crate::state_file::{self, Durability, unreadable};
 
 /// Those at work, by container.
 #[derive(Debug, Default)]
@@ -57,6 +58,25 @@ struct Shipper {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Cursor(Timestamp, u64);
 
+impl Cursor {
+    /// The cursor is saved too often to be synced. A file that a power failure left without data means the start of
+    /// the log, so lines are sent twice rather than lost.
+    async fn load(path: &Path) -> io::Result<Self> {
+        let parsed = match tokio::fs::read(path).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
+            Ok(bytes) if bytes.iter().all(|byte| *byte == 0) => {
+                tracing::warn!(path = %path.display(), "the log cursor is empty; sending the whole log again");
+                Ok(Self::default())
+            }
+            bytes => bytes.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+        };
+        parsed.map_err(|error| {
+            let reason = format!("failed to read {}: {error}", path.display());
+            unreadable(reason, "delete it to send the whole log again; then restart shoald")
+        })
+    }
+}
+
 impl Shipper {
     async fn run(mut self) {
         if let Err(error) = self.ship().await {
@@ -67,8 +87,7 @@ impl Shipper {
     async fn ship(&mut self) -> io::Result<()> {
         let query = LogQuery { follow: true, stdout: true, stderr: true, ..LogQuery::default() };
         let mut lines = LogReader::open(self.log.clone(), query, self.life.clone()).await?.stream();
-        let noted = tokio::fs::read(self.log.with_file_name(CURSOR)).await;
-        let before: Cursor = noted.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        let before = Cursor::load(&self.log.with_file_name(CURSOR)).await?;
         let (mut read, mut sent, mut saved) = (Cursor::default(), before, before);
         let mut saving = interval(LOG_CURSOR_SAVED);
         saving.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -94,11 +113,9 @@ impl Shipper {
 
     /// Where that fails lines may be sent twice, which is better than to stop.
     async fn save(&self, cursor: Cursor) -> Cursor {
-        let [path, fresh] = [CURSOR, "shipped.new"].map(|name| self.log.with_file_name(name));
-        let written = async {
-            tokio::fs::write(&fresh, serde_json::to_vec(&cursor)?).await?;
-            tokio::fs::rename(&fresh, path).await
-        };
+        let path = self.log.with_file_name(CURSOR);
+        let write = move || state_file::replace(&path, &serde_json::to_vec(&cursor)?, Durability::Unsynced);
+        let written = async { tokio::task::spawn_blocking(write).await? };
         if let Err(error) = written.await {
             tracing::debug!(container = self.origin.name, %error, "it is not noted how much of its log was sent");
         }
@@ -184,3 +201,20 @@ impl Connection {
 
 /// Beside the log.
 const CURSOR: &str = "shipped";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_unreadable_cursor_is_an_error_that_names_the_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(CURSOR);
+        for (text, cursor) in [("[5,2]", Cursor(Timestamp(5), 2)), ("", Cursor::default())] {
+            std::fs::write(&path, text).unwrap();
+            assert_eq!(Cursor::load(&path).await.unwrap(), cursor);
+        }
+        std::fs::write(&path, "[5,").unwrap();
+        assert!(Cursor::load(&path).await.unwrap_err().to_string().contains(path.to_str().unwrap()));
+    }
+}

@@ -7,9 +7,8 @@
 //!
 //! Invariant: what was told to others is on disk before.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use shoal_proto::model::TunnelKey;
 
 use super::link::OwnKey;
 use crate::network::limits::TUNNEL_KEY_SETTLED;
+use crate::state_file::{self, Durability, unreadable};
 
 /// The keys, the one in use first.
 #[derive(Debug)]
@@ -47,12 +47,7 @@ pub(in crate::network) enum KeyStep {
 impl Keyring {
     /// Reads the keys, or makes the first. `now` counts from 1970.
     pub(in crate::network) fn open(path: &Path, now: Duration) -> io::Result<Self> {
-        let mut ring = Self { path: path.to_owned(), keys: Vec::new() };
-        match fs::read_to_string(path) {
-            Ok(text) => ring.keys = text.lines().filter_map(parse).take(2).collect(),
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
-        }
+        let mut ring = Self { path: path.to_owned(), keys: read(path)? };
         if ring.keys.is_empty() {
             ring.keys.push(DatedKey::draw(now));
             ring.save()?;
@@ -109,13 +104,11 @@ impl Keyring {
     }
 
     fn save(&self) -> io::Result<()> {
-        let temporary = self.path.with_extension("new");
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+        let mut text = Vec::new();
         for dated in &self.keys {
-            writeln!(file, "{} {}", dated.born.as_secs(), TunnelKey(dated.key.secret().to_bytes()))?;
+            writeln!(text, "{} {}", dated.born.as_secs(), TunnelKey(dated.key.secret().to_bytes()))?;
         }
-        file.sync_data()?;
-        fs::rename(&temporary, &self.path)
+        state_file::replace(&self.path, &text, Durability::Synced)
     }
 }
 
@@ -127,7 +120,22 @@ impl DatedKey {
     }
 }
 
-/// A line that can't be read is none: its key is replaced by a fresh one.
+/// Fails if the key file exists and cannot be parsed.
+pub(crate) fn check_tunnel_keys(path: &Path) -> io::Result<()> {
+    read(path).map(drop)
+}
+
+/// Returns no keys only if the file does not exist.
+fn read(path: &Path) -> io::Result<Vec<DatedKey>> {
+    let bytes = match fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        bytes => bytes?,
+    };
+    let keys: Option<Vec<DatedKey>> = String::from_utf8_lossy(&bytes).lines().map(parse).collect();
+    keys.filter(|keys| matches!(keys.len(), 1 | 2))
+        .ok_or_else(|| unreadable("expected one or two keys", "delete it: the node then generates a new key"))
+}
+
 fn parse(line: &str) -> Option<DatedKey> {
     let (born, secret) = line.split_once(' ')?;
     let secret: TunnelKey = secret.parse().ok()?;
