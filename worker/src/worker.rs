@@ -197,6 +197,7 @@ impl Parts {
         for root in [&config.data_root, &config.exec_root] {
             make_root(root)?;
         }
+        let saved = StateFiles::open(&config.data_root, &config.exec_root)?.verify()?;
         let images = ImageStore::open(&StoreConfig {
             root: config.data_root.clone(),
             insecure_registries: config.insecure_registries.clone(),
@@ -227,6 +228,7 @@ impl Parts {
             },
         });
         let containers = containers.map_err(WorkerError::Containers)?;
+        containers.match_unreadable_to_tasks(&saved);
         let roots = (config.data_root.as_path(), config.exec_root.as_path());
         let assignments = watch::Sender::default();
         let told = (events.clone(), assignments.clone());

@@ -11,7 +11,7 @@
 //! with its secrets and configs.
 //!
 //! Invariants: a container's id is a function of its task, and its record is on disk before the keeper knows it, so that
-//! no crash makes a second one or loses one; a folder without a record is a leftover and is removed.
+//! no crash makes a second one or loses one; a container whose record cannot be read is kept (`unreadable`).
 
 mod create;
 mod environment;
@@ -31,6 +31,7 @@ mod record;
 mod registry;
 mod stats;
 mod store;
+mod unreadable;
 mod volumes;
 
 pub use error::ContainerError;

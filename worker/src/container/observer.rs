@@ -63,6 +63,7 @@ impl Inner {
     }
 
     fn observe(&self, event: Event) {
+        self.observe_unreadable(&event);
         match event {
             Event::Started { id, pid, at } => {
                 let pid = i32::try_from(pid).unwrap_or_default();

@@ -186,6 +186,7 @@ impl Inner {
     }
 
     fn refuse_taken(&self, name: &str) -> Result<(), ContainerError> {
+        self.unreadable.check_name(name)?;
         match self.registry.all().into_iter().find(|view| view.record.name == name) {
             None => Ok(()),
             Some(holder) => Err(ContainerError::NameTaken { name: name.to_owned(), holder: holder.record.id.clone() }),

@@ -59,4 +59,5 @@ pub use sharing::{IpvlanMode, IpvlanReach, LinkSharing, MacvlanMode, SharedLink}
 pub(crate) use sockets::NamespaceDoor;
 pub use sockets::ResolverSockets;
 pub use traffic::count_traffic;
+pub(crate) use tunnel::check_tunnel_keys;
 pub use tunnel_keys::TunnelKeys;

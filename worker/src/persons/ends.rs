@@ -60,7 +60,7 @@ impl PersonsKeeper {
         let persons = self.persons.clone();
         let turn = persons.turn().await;
         let kept = persons.inner.kept().clone();
-        let (mut standing, mut ended) = (Vec::new(), Vec::new());
+        let (mut standing, mut ended) = (persons.unreadable_endpoints(), Vec::new());
         for (id, kept) in kept {
             if persons.stands(&id)? {
                 if kept.spec.mode != "host" {
@@ -87,7 +87,8 @@ impl PersonsKeeper {
     fn settle(&self) {
         let known: Vec<String> = self.persons.inner.kept().keys().cloned().collect();
         let comes = |id: &String| self.tried.contains_key(id) || self.persons.stands(id).is_ok_and(|stands| stands);
-        self.persons.inner.networks.settle(&known.into_iter().filter(comes).collect());
+        let unreadable = self.persons.inner.containers.live_unreadable();
+        self.persons.inner.networks.settle(&known.into_iter().filter(comes).chain(unreadable).collect());
     }
 
     async fn see_to(&mut self, id: &str, code: i32) {

@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use shoal_proto::model::{AssignmentSet, Id, TaskId};
 use tokio::sync::{MutexGuard as Turn, mpsc, watch};
 
-use super::files::{load, save};
+use super::files::{read, save};
 use super::limits::{CODES_REMEMBERED, ENDS_WAITING, KILL_WAIT};
 use super::spec::Kept;
 use super::{LocalNetworks, PersonSpec, PersonsError, PersonsKeeper};
@@ -66,8 +66,10 @@ impl Persons {
         containers.watch_persons(told);
         let mut kept = BTreeMap::new();
         for view in containers.list().into_iter().filter(|view| view.record.owner != Owner::Task) {
-            if let Some(known) = load::<Kept>(&file_of(&containers, &view.record.id))? {
-                kept.insert(view.record.id.clone(), known);
+            let (id, path) = (&view.record.id, file_of(&containers, &view.record.id));
+            match read::<Kept>(&path) {
+                Ok(known) => kept.extend(known.map(|known| (id.clone(), known))),
+                Err(error) => containers.mark_unreadable(id, &path, error),
             }
         }
         let (kept, codes) = (Mutex::new(kept), Mutex::default());
@@ -175,6 +177,9 @@ impl Persons {
     /// # Errors
     /// When it runs and `force` is not said.
     pub async fn remove(&self, reference: &str, force: bool, volumes: bool) -> Result<(), PersonsError> {
+        if force && self.remove_unreadable(reference).await? {
+            return Ok(());
+        }
         let (id, view) = self.find(reference)?;
         if view.life.is_running() {
             if !force {
@@ -423,7 +428,7 @@ impl Inner {
     }
 }
 
-fn file_of(containers: &LocalContainers, id: &str) -> PathBuf {
+pub(super) fn file_of(containers: &LocalContainers, id: &str) -> PathBuf {
     containers.folder(id).join("person.json")
 }
 

@@ -23,6 +23,7 @@ mod network_spec;
 mod networks;
 mod ports;
 mod spec;
+mod unreadable;
 
 pub use error::PersonsError;
 pub use keeper::{Persons, Wait, WaitFor};

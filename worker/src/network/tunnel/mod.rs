@@ -31,6 +31,7 @@ use shoal_proto::model::TunnelKey;
 
 pub(super) use engine::{Tunnel, TunnelConfig};
 pub(super) use frame::{Checksum, DEVICE_MAC};
+pub(crate) use keyring::check_tunnel_keys;
 pub(super) use keyring::{KeyStep, Keyring};
 
 /// A host at the other end.

@@ -446,6 +446,9 @@ fn keys_survive_a_restart_and_are_replaced_in_steps() {
     assert_eq!(Keyring::open(&path, later).unwrap().public(), both[1..]);
     assert_eq!(ring.step(later, age, true), KeyStep::Keep, "a key is as old as it is, not as long as it is used");
     std::fs::write(&path, "torn").unwrap();
+    Keyring::open(&path, later).unwrap_err();
+    assert_eq!(std::fs::read(&path).unwrap(), b"torn");
+    ring.remove().unwrap();
     let fresh: Vec<TunnelKey> = Keyring::open(&path, later).unwrap().public();
     assert!(fresh.len() == 1 && !both.contains(&fresh[0]));
     ring.remove().unwrap();
