@@ -16,6 +16,7 @@ mod secrets;
 mod services;
 mod swarm;
 mod system;
+mod unreadable;
 mod usage;
 mod volume_orders;
 mod volumes;

@@ -77,6 +77,9 @@ impl SwarmBackend for Daemon {
         if !force && self.swarm.view().membership == Membership::Locked {
             return Err(ApiError::unavailable(LEAVES_LOCKED));
         }
+        if !force {
+            self.check_swarm_state_is_loaded()?;
+        }
         if !force && let Ok(control) = self.control() {
             return Err(ApiError::unavailable(leave_warning(&control.manager().local_status().members)));
         }

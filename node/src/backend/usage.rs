@@ -77,6 +77,7 @@ impl UsageBackend for Daemon {
     }
 
     async fn prune_volumes(&self, query: PruneQuery, all: bool) -> Result<VolumesPruneResponse, ApiError> {
+        self.check_volume_users_are_known()?;
         let volumes = self.worker.volumes().clone();
         let found = volumes.list().map_err(volume_error)?;
         let used: BTreeSet<String> = self.used_volumes().map(|(name, _)| name).collect();

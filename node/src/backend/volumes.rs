@@ -20,7 +20,9 @@ impl Daemon {
             Ok(control) if filters.matches("driver", |driver| driver != "local") => control.volumes().await,
             _ => Ok(Vec::new()),
         };
-        let warnings = of_swarm.as_ref().err().map(|error| vec![format!("cluster volumes are left out: {error}")]);
+        let mut warnings = self.worker.volumes().unreadable();
+        warnings.extend(of_swarm.as_ref().err().map(|error| format!("cluster volumes are left out: {error}")));
+        let warnings = Some(warnings).filter(|warnings| !warnings.is_empty());
         let of_swarm = of_swarm.unwrap_or_default();
         let taken = of_swarm.iter().filter(|volume| !volume.users.is_empty()).map(|volume| volume.spec.name.clone());
         let used: BTreeSet<String> = self.used_volumes().map(|(name, _)| name).chain(taken).collect();
@@ -61,6 +63,7 @@ impl Daemon {
 
     pub(super) async fn remove_local_volume(&self, name: &str) -> Result<(), ApiError> {
         self.worker.volumes().inspect(name).map_err(volume_error)?;
+        self.check_volume_users_are_known()?;
         let users: Vec<String> = self.used_volumes().filter(|(used, _)| used == name).map(|(_, user)| user).collect();
         if !users.is_empty() {
             let message = format!("remove {name}: volume is in use - [{}]", users.join(", "));

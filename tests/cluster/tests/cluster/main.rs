@@ -42,5 +42,6 @@ mod secrets;
 mod silence;
 mod simulate;
 mod stacks;
+mod unreadable;
 mod updates;
 mod upgrade;
