@@ -171,22 +171,20 @@ fn the_network_is_the_one_that_was_given() {
 
 #[test]
 fn limits_are_set_or_refused_with_the_reason() {
+    // The keeper inherits this thread's bounding set, so the refusals are tested on every host.
+    rustix::thread::remove_capability_from_bounding_set(rustix::thread::CapabilitySet::SYS_RESOURCE).unwrap();
     let house = House::new();
     let mut spec = house.shell("c", "ulimit -n; ulimit -Hn");
     spec.process.rlimits = vec![Rlimit { kind: RlimitKind::Nofile, soft: 100, hard: 200 }];
     assert_eq!(house.output(&spec), (0, "100\n200\n".to_owned()));
-    let held = fs::read_to_string("/proc/self/status").unwrap();
-    let bounding = held.lines().find_map(|line| line.strip_prefix("CapBnd:\t")).unwrap().to_owned();
-    if u64::from_str_radix(&bounding, 16).unwrap() & (1 << 24) == 0 {
-        let mut spec = house.shell("c", "true");
-        spec.process.rlimits = vec![Rlimit { kind: RlimitKind::Nofile, soft: u64::MAX, hard: u64::MAX }];
-        let error = house.keeper.run(&spec).unwrap_err().to_string();
-        assert!(error.contains("CAP_SYS_RESOURCE"), "{error}");
-        let mut spec = house.shell("c", "true");
-        spec.process.capabilities = Capabilities::same(shoal_runtime::capability::CapabilitySet::ALL);
-        let error = house.keeper.run(&spec).unwrap_err().to_string();
-        assert!(error.contains("CAP_SYS_RESOURCE"), "{error}");
-    }
+    let mut spec = house.shell("c", "true");
+    spec.process.rlimits = vec![Rlimit { kind: RlimitKind::Nofile, soft: u64::MAX, hard: u64::MAX }];
+    let error = house.keeper.run(&spec).unwrap_err().to_string();
+    assert!(error.contains("CAP_SYS_RESOURCE"), "{error}");
+    let mut spec = house.shell("c", "true");
+    spec.process.capabilities = Capabilities::same(shoal_runtime::capability::CapabilitySet::ALL);
+    let error = house.keeper.run(&spec).unwrap_err().to_string();
+    assert!(error.contains("CAP_SYS_RESOURCE"), "{error}");
 }
 
 /// A root file system of the test's own, as an image could bring it.
