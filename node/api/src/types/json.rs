@@ -5,6 +5,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_path_to_error::{Path, Segment};
 
+use super::json_keys::{EMBEDDED, KeyCase, Reader};
+
 /// Why a JSON document could not be read as an API object.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
@@ -22,7 +24,7 @@ pub enum DecodeError {
     },
 }
 
-/// Reads an API object: unknown fields are ignored, `null` counts as absent.
+/// Reads an API object: field names match in any letter case, unknown fields are ignored, `null` counts as absent.
 ///
 /// # Errors
 /// [`DecodeError::Syntax`] for text that is not one JSON document, [`DecodeError::Field`] for a value of the wrong type.
@@ -30,7 +32,16 @@ pub fn decode<T: DeserializeOwned>(document: &[u8]) -> Result<T, DecodeError> {
     decode_rest(document, 0).map(|(object, _)| object)
 }
 
-/// The same without fields that can't be read, and what is wrong with each of these.
+/// Like [`decode`], but field names must match exactly. For input that Docker does not read with `encoding/json`, such as
+/// Compose files.
+///
+/// # Errors
+/// As [`decode`].
+pub fn decode_exact<T: DeserializeOwned>(document: &[u8]) -> Result<T, DecodeError> {
+    decode_with(document, 0, KeyCase::Exact).map(|(object, _)| object)
+}
+
+/// Like [`decode`], without fields that can't be read, and what is wrong with each of these.
 ///
 /// # Errors
 /// As [`decode`], when more than `left_out_max` are wrong, or what is wrong can't be left out.
@@ -38,20 +49,34 @@ pub fn decode_rest<T: DeserializeOwned>(
     document: &[u8],
     left_out_max: usize,
 ) -> Result<(T, Vec<DecodeError>), DecodeError> {
+    decode_with(document, left_out_max, KeyCase::Ignored)
+}
+
+fn decode_with<T: DeserializeOwned>(
+    document: &[u8],
+    left_out_max: usize,
+    case: KeyCase,
+) -> Result<(T, Vec<DecodeError>), DecodeError> {
     let mut value: Value = serde_json::from_slice(document).map_err(DecodeError::Syntax)?;
     drop_nulls(&mut value);
     let mut wrong = Vec::new();
     loop {
-        let error = match serde_path_to_error::deserialize(&value) {
+        let error = match serde_path_to_error::deserialize(Reader { value: &mut value, case }) {
             Ok(object) => return Ok((object, wrong)),
             Err(error) => error,
         };
         let goes_on = wrong.len() < left_out_max && leave_out(&mut value, error.path()).is_some();
-        wrong.push(DecodeError::Field { path: error.path().to_string(), source: error.into_inner() });
+        wrong.push(DecodeError::Field { path: display_path(error.path()), source: error.into_inner() });
         if !goes_on {
             return Err(wrong.swap_remove(0));
         }
     }
+}
+
+/// The path as the client wrote it: a top-level embedded struct has no key of its own.
+fn display_path(path: &Path) -> String {
+    let path = path.to_string();
+    path.strip_prefix(&format!("{EMBEDDED}.")).unwrap_or(&path).to_owned()
 }
 
 fn leave_out(document: &mut Value, path: &Path) -> Option<Value> {

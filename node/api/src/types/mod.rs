@@ -20,6 +20,7 @@ mod foresight;
 mod image;
 mod info;
 mod json;
+mod json_keys;
 mod mount;
 mod network;
 mod node;
@@ -63,7 +64,7 @@ pub use image::{
     ImageSummary, OciPlatform, RootFs,
 };
 pub use info::{Commit, IndexConfig, PluginsInfo, RegistryConfig, RuntimeInfo, SystemInfo};
-pub use json::{DecodeError, decode, decode_rest, unknown_word};
+pub use json::{DecodeError, decode, decode_exact, decode_rest, unknown_word};
 pub use mount::{BindOptions, ClusterOptions, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
 pub use network::{
     ConfigReferenceName, EndpointIpamConfig, EndpointResource, EndpointSettings, HostVerification, Ipam, IpamConfig,
