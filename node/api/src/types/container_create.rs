@@ -10,12 +10,31 @@ use super::network::EndpointSettings;
 
 /// `POST /containers/create`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase", from = "CreateBody")]
 pub struct ContainerCreateRequest {
     #[serde(flatten)]
     pub config: ContainerConfig,
     pub host_config: HostConfig,
     pub networking_config: NetworkingConfig,
+}
+
+/// Reads a [`ContainerCreateRequest`] without `flatten`, which would match keys only in their exact case.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct CreateBody {
+    /// See `json_keys::EMBEDDED`.
+    #[serde(rename = "*")]
+    config: ContainerConfig,
+    #[serde(default)]
+    host_config: HostConfig,
+    #[serde(default)]
+    networking_config: NetworkingConfig,
+}
+
+impl From<CreateBody> for ContainerCreateRequest {
+    fn from(CreateBody { config, host_config, networking_config }: CreateBody) -> Self {
+        Self { config, host_config, networking_config }
+    }
 }
 
 /// The networks that a container is made with.
