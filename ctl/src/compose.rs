@@ -20,7 +20,7 @@ use std::path::PathBuf;
 
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-use shoal_api::types::{DecodeError, Ipam, IpamConfig, NetworkCreateRequest, SecretSpec, ServiceSpec, decode};
+use shoal_api::types::{DecodeError, Ipam, IpamConfig, NetworkCreateRequest, SecretSpec, ServiceSpec, decode_exact};
 
 use container_file::ContainerFile;
 use file::{IGNORED_KEYS, NetworkFile, OTHER_KEYS, SERVICE_KEYS, STACK_KEYS, Scalar, ServiceFile};
@@ -238,7 +238,7 @@ fn typed_all<T: DeserializeOwned + Default>(
 
 fn typed<T: DeserializeOwned>(place: &str, value: Value) -> Result<T, StackError> {
     let wrong = |place: String, source| StackError::Value { place, source };
-    decode(value.to_string().as_bytes()).map_err(|error| match error {
+    decode_exact(value.to_string().as_bytes()).map_err(|error| match error {
         DecodeError::Field { path, source } if path != "." => wrong(format!("{place}.{path}"), source.into()),
         DecodeError::Field { source, .. } | DecodeError::Syntax(source) => wrong(place.to_owned(), source.into()),
     })

@@ -5,7 +5,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use shoal_api::types::{Timestamp, decode};
+use shoal_api::types::{Timestamp, decode_exact};
 
 use super::evaluate::key;
 use crate::flags::duration::Nanoseconds;
@@ -16,8 +16,9 @@ pub(super) type EmptyField = fn(object: &Value, path: &[String]) -> Option<Value
 
 /// Tries values there: a field refuses at least one of them, and what is no field is passed over.
 pub(super) fn empty_field<T: DeserializeOwned>(object: &Value, path: &[String]) -> Option<Value> {
-    let takes =
-        |path: &[String], value: &Value| decode::<T>(with(object, path, value.clone()).to_string().as_bytes()).is_ok();
+    let takes = |path: &[String], value: &Value| {
+        decode_exact::<T>(with(object, path, value.clone()).to_string().as_bytes()).is_ok()
+    };
     let is_there = |path: &[String]| [json!(0.5), json!(true)].iter().any(|value| !takes(path, value));
     let is_in_map = is_there(&[path.split_last()?.1, &["-".to_owned()]].concat());
     let zero = [json!(false), json!(0), json!("")].into_iter().find(|zero| !is_in_map && takes(path, zero));
