@@ -83,5 +83,7 @@ pub struct AttachQuery {
 pub struct AttachedContainer {
     /// It has a terminal: its output is sent without frames.
     pub tty: bool,
+    /// False if the client attached before starting it.
+    pub running: bool,
     pub streams: ExecStreams,
 }

@@ -33,6 +33,16 @@ pub(crate) const UPLOAD_CHUNKS_MAX: usize = 16;
 /// How long a client may go on sending to a process that has ended, so that it reads the end of the output.
 pub(crate) const HIJACK_LINGER: Duration = Duration::from_secs(2);
 
+/// How long the output of a hijacked Unix connection waits for the client to read the response headers. It covers a
+/// client that an overloaded host does not schedule, and is the whole cost to one that reads only later.
+pub(crate) const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Interval between checks during that wait: the resolution of the runtime's timer.
+pub(crate) const HEADER_READ_POLL: Duration = Duration::from_millis(1);
+
+/// The same wait over TCP, where reads are not visible: long enough for a client to wake up, too short to notice.
+pub(crate) const HEADER_DELAY_TCP: Duration = Duration::from_millis(30);
+
 /// Longest backup that is taken: the managers' largest snapshot is 1 GiB, and the rest is some hundred bytes.
 pub(crate) const BACKUP_BYTES_MAX: usize = (1 << 30) + (1 << 20);
 

@@ -98,6 +98,10 @@ impl ContainerBackend for Daemon {
 
     async fn start_exec(&self, id: &str, request: ExecStartRequest) -> Result<ExecStarted, ApiError> {
         let containers = self.worker.containers();
+        let container = containers.inspect_exec(id).map_err(container_error)?.container;
+        if !containers.inspect(&container).map_err(container_error)?.life.is_running() {
+            return Err(container_error(ContainerError::NotRunning(container)));
+        }
         if let Some((rows, columns)) = request.console_size.and_then(size) {
             containers.resize_exec(id, rows, columns).await.map_err(container_error)?;
         }

@@ -1,20 +1,14 @@
 //! Commands run in a running container: create, start (with the connection handed over), resize, inspect.
 
-use axum::Extension;
-use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::{Request, StatusCode, header};
-use axum::response::IntoResponse as _;
-use hyper::upgrade::OnUpgrade;
+use axum::http::StatusCode;
 
 use super::answer::{self, Answer};
 use super::hijack::Hijack;
 use super::params::Params;
-use super::request_body::{self, JsonBody};
+use super::request_body::JsonBody;
 use super::serve::App;
-use super::stdcopy::{MULTIPLEXED, RAW};
-use super::version::ApiVersion;
-use crate::backend::ExecStarted;
+use crate::backend::{ExecOutput, ExecStarted, ExecStreams};
 use crate::error::ApiError;
 use crate::query::TerminalSize;
 use crate::types::{ExecCreateRequest, ExecStartRequest, IdResponse};
@@ -35,30 +29,27 @@ pub(super) async fn create(
 /// to start it is told as its output.
 pub(super) async fn start(
     State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
     Path(id): Path<String>,
-    request: Request<Body>,
+    hijack: Hijack,
+    JsonBody(request): JsonBody<ExecStartRequest>,
 ) -> Answer {
-    let (mut parts, body) = request.into_parts();
-    let request: ExecStartRequest = request_body::read(parts.headers.get(header::CONTENT_TYPE), body).await?;
-    let upgrade = parts.extensions.remove::<OnUpgrade>().filter(|_| parts.headers.contains_key(header::UPGRADE));
-    let tty = request.tty;
-    if request.detach {
-        return match app.backend.start_exec(&id, request).await? {
-            ExecStarted::Failed(reason) => Err(ApiError::invalid_parameter(reason)),
-            ExecStarted::Detached | ExecStarted::Attached(_) => answer::empty(StatusCode::OK),
-        };
+    let (detach, tty) = (request.detach, request.tty);
+    if !detach {
+        hijack.check_stdin(app.backend.inspect_exec(&id).await?.open_stdin)?;
     }
-    let Some(upgrade) = upgrade else {
-        return Err(ApiError::invalid_parameter(
-            "an exec that is not detached needs the connection for itself: send Connection: Upgrade and Upgrade: tcp",
-        ));
+    let streams = match app.backend.start_exec(&id, request).await? {
+        ExecStarted::Failed(reason) if detach => return Err(ApiError::invalid_parameter(reason)),
+        ExecStarted::Failed(reason) => failure_output(&reason),
+        ExecStarted::Attached(streams) => streams,
+        ExecStarted::Detached => return answer::empty(StatusCode::OK),
     };
-    let started = app.backend.start_exec(&id, request).await?;
-    app.spawn(Hijack { upgrade, started, tty }.run());
-    let content_type = if tty || version.before(42) { RAW } else { MULTIPLEXED };
-    let headers = [(header::CONTENT_TYPE, content_type), (header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")];
-    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
+    Ok(hijack.respond(&app, streams, tty))
+}
+
+fn failure_output(reason: &str) -> ExecStreams {
+    let message = std::io::Cursor::new(format!("{reason}\r\n"));
+    let output = ExecOutput::Pipes { stdout: Some(Box::pin(message)), stderr: None };
+    ExecStreams { stdin: None, output, finished: Box::pin(async {}) }
 }
 
 pub(super) async fn resize(State(app): State<App>, Path(id): Path<String>, params: Params) -> Answer {

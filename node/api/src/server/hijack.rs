@@ -1,74 +1,136 @@
 //! A connection that was handed over to a process: its input one way, its output, in frames unless there is a
 //! terminal, the other. Owns the connection until the process has ended and its exit code can be asked for.
+//!
+//! A request with an `Upgrade` header is answered with 101 and carries both directions. One without is answered with 200
+//! and carries only output, as a body that ends when the connection closes. In both cases the process already runs when
+//! the headers are sent, and its output is held back until the client has read them.
 
 use std::io;
 
-use hyper::upgrade::{OnUpgrade, Upgraded};
+use axum::body::Body;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{StatusCode, Version, header};
+use axum::response::{IntoResponse as _, Response};
+use futures_util::FutureExt as _;
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio_util::io::ReaderStream;
 
-use super::stdcopy::{FrameStream, frame};
-use crate::backend::{ByteReader, ByteWriter, ExecOutput, ExecStarted, ExecStreams};
+use super::header_wait::HeaderWait;
+use super::serve::App;
+use super::stdcopy::{FrameStream, MULTIPLEXED, RAW, frame};
+use super::version::{self, ApiVersion};
+use crate::backend::{ByteReader, ByteWriter, ExecOutput, ExecStreams};
+use crate::error::ApiError;
 use crate::limits::{EXEC_CHUNK_BYTES, HIJACK_LINGER};
 
-/// A process waiting for its connection.
+/// The connection of a request, before it is handed over to a process.
 pub(super) struct Hijack {
-    pub(super) upgrade: OnUpgrade,
-    pub(super) started: ExecStarted,
-    /// Whether the client expects bytes without frames.
-    pub(super) tty: bool,
+    upgrade: Option<OnUpgrade>,
+    header_wait: Option<HeaderWait>,
+    version: ApiVersion,
 }
 
-type Client = TokioIo<Upgraded>;
+impl<S: Sync> FromRequestParts<S> for Hijack {
+    type Rejection = std::convert::Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
+        Ok(Self {
+            upgrade: parts.extensions.remove::<OnUpgrade>().filter(|_| parts.headers.contains_key(header::UPGRADE)),
+            header_wait: parts.extensions.remove(),
+            version: parts.extensions.remove().unwrap_or(version::MAX),
+        })
+    }
+}
 
 impl Hijack {
-    /// Connects client and process until the process has ended.
-    pub(super) async fn run(self) {
-        let client = match self.upgrade.await {
-            Ok(upgraded) => TokioIo::new(upgraded),
-            Err(error) => return tracing::debug!(%error, "a client left before its exec began"),
-        };
-        let (from_client, to_client) = tokio::io::split(client);
-        let mut output = Output { to_client, framed: !self.tty };
-        let ended = match self.started {
-            ExecStarted::Attached(streams) => attach(streams, from_client, &mut output).await,
-            ExecStarted::Failed(reason) => {
-                let told = output.send(FrameStream::Stdout, format!("{reason}\r\n").as_bytes()).await;
-                told.map(|()| (from_client, None))
-            }
-            ExecStarted::Detached => Ok((from_client, None)),
-        };
-        match ended {
-            Ok((from_client, stdin)) => hang_up(output, from_client, stdin).await,
-            Err(error) => tracing::debug!(%error, "a client left its exec"),
+    /// Refuses a request for stdin on a connection that cannot carry it.
+    pub(super) fn check_stdin(&self, stdin: bool) -> Result<(), ApiError> {
+        if stdin && self.upgrade.is_none() {
+            return Err(ApiError::invalid_parameter(
+                "attaching stdin needs an upgraded connection: send Connection: Upgrade and Upgrade: tcp",
+            ));
         }
+        Ok(())
+    }
+
+    /// Drops the fixed delay over TCP, for a container that the client has yet to start. No output can be early then,
+    /// and a burst during the delay could overflow the container's output queue.
+    pub(super) fn skip_delay(&mut self) {
+        self.header_wait.take_if(|wait| *wait == HeaderWait::Tcp);
+    }
+
+    /// Returns the response headers, and connects the client to `streams` once they are sent. With `tty`, the output
+    /// has no frames.
+    pub(super) fn respond(self, app: &App, streams: ExecStreams, tty: bool) -> Response {
+        let content_type = (header::CONTENT_TYPE, if tty || self.version.before(42) { RAW } else { MULTIPLEXED });
+        let header_wait = self.header_wait;
+        let headers_read = async move {
+            if let Some(header_wait) = header_wait {
+                header_wait.wait().await;
+            }
+        };
+        let Some(upgrade) = self.upgrade else {
+            let (to_client, output) = tokio::io::duplex(EXEC_CHUNK_BYTES);
+            let to_client = Output { to_client: Box::pin(to_client), framed: !tty };
+            app.spawn(connect(streams, Box::pin(tokio::io::empty()), to_client, async {}));
+            let body = async move {
+                // hyper flushes the headers when the body is first pending.
+                tokio::task::yield_now().await;
+                headers_read.await;
+                ReaderStream::with_capacity(output, EXEC_CHUNK_BYTES)
+            };
+            let headers = [content_type, (header::CONNECTION, "close")];
+            let mut response = (headers, Body::from_stream(body.flatten_stream())).into_response();
+            // Turns off chunked encoding, which clients that read the socket itself would take for output.
+            *response.version_mut() = Version::HTTP_10;
+            return response;
+        };
+        app.spawn(async move {
+            let (from_client, to_client) = match upgrade.await {
+                Ok(upgraded) => tokio::io::split(TokioIo::new(upgraded)),
+                Err(error) => return tracing::debug!(%error, "the client disconnected before the upgrade"),
+            };
+            let to_client = Output { to_client: Box::pin(to_client), framed: !tty };
+            connect(streams, Box::pin(from_client), to_client, headers_read).await;
+        });
+        let headers = [content_type, (header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")];
+        (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
     }
 }
 
 /// Carries bytes both ways until the process's output ends and its exit code is known. The end of the client's input
-/// is the end of the process's, no more: its output goes on.
-async fn attach(
+/// is the end of the process's, no more: its output goes on. Output starts when `headers_read` completes.
+async fn connect(
     streams: ExecStreams,
-    from_client: ReadHalf<Client>,
-    output: &mut Output,
-) -> io::Result<(ReadHalf<Client>, Option<ByteWriter>)> {
+    from_client: ByteReader,
+    mut output: Output,
+    headers_read: impl Future<Output = ()>,
+) {
     let mut input = Input { from_client, stdin: streams.stdin };
     let outward = async {
+        headers_read.await;
         match streams.output {
             ExecOutput::Terminal(terminal) => output.copy_one(terminal).await?,
             ExecOutput::Pipes { stdout, stderr } => output.copy_two(stdout, stderr).await?,
         }
         streams.finished.await;
-        Ok(())
+        io::Result::Ok(())
     };
-    tokio::select! {
-        done = outward => done.map(|()| (input.from_client, input.stdin)),
+    let ended = tokio::select! {
+        ended = outward => ended,
         never = input.copy() => match never {},
+    };
+    match ended {
+        Ok(()) => hang_up(output, input.from_client, input.stdin).await,
+        Err(error) => tracing::debug!(%error, "a client left its exec"),
     }
 }
 
 /// Tells the client the end, then reads what it still sends: a socket closed with unread bytes loses the end.
-async fn hang_up(mut output: Output, mut from_client: ReadHalf<Client>, stdin: Option<ByteWriter>) {
+async fn hang_up(mut output: Output, mut from_client: ByteReader, stdin: Option<ByteWriter>) {
     drop(stdin);
     if let Err(error) = output.to_client.shutdown().await {
         return tracing::debug!(%error, "a client left before the end of its exec");
@@ -81,7 +143,7 @@ async fn hang_up(mut output: Output, mut from_client: ReadHalf<Client>, stdin: O
 }
 
 struct Input {
-    from_client: ReadHalf<Client>,
+    from_client: ByteReader,
     stdin: Option<ByteWriter>,
 }
 
@@ -114,7 +176,7 @@ impl Input {
 }
 
 struct Output {
-    to_client: WriteHalf<Client>,
+    to_client: ByteWriter,
     framed: bool,
 }
 

@@ -12,6 +12,7 @@ mod distribution;
 mod events;
 mod exec;
 mod foresight;
+mod header_wait;
 mod hijack;
 mod images;
 mod lifecycle;

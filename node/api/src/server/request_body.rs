@@ -37,7 +37,7 @@ impl<T: DeserializeOwned + Default, S: Sync> FromRequest<S> for ReadableBody<T> 
 }
 
 /// Reads a body that `dispatch` has already bounded.
-pub(super) async fn read<T: DeserializeOwned + Default>(
+async fn read<T: DeserializeOwned + Default>(
     content_type: Option<&header::HeaderValue>,
     body: Body,
 ) -> Result<T, ApiError> {

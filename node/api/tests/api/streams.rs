@@ -125,6 +125,47 @@ async fn a_command_that_cannot_run_says_so_in_the_stream() {
     assert_eq!(again.error(), (409, format!("exec {id} has already run")));
 }
 
+#[tokio::test]
+async fn output_waits_until_the_client_has_read_the_headers() {
+    let running = Running::start().await;
+    let upgrade = [JSON, "Connection: Upgrade", "Upgrade: tcp"];
+    for (headers, status) in [(&upgrade[..], "101 Switching Protocols"), (&[JSON, "Connection: keep-alive"], "200 OK")]
+    {
+        let cmd = vec!["echo".into(), "early".into()];
+        let request = ExecCreateRequest { attach_stdout: true, cmd, ..ExecCreateRequest::default() };
+        let id = create_exec_of(&running.socket, &request).await;
+        let exec = format!("POST /exec/{id}/start");
+        for (line, output) in [(exec.as_str(), "early\n"), ("POST /containers/db/attach?stdout=1", "said\n")] {
+            let mut stream = UnixStream::connect(&running.socket).await.unwrap();
+            stream.write_all(&wire::request(line, headers, b"{}")).await.unwrap();
+            // A slow client: the headers and the output are both ready some round trips before it reads.
+            stream.readable().await.unwrap();
+            while running.fake.exec(&id).unwrap().exit_code.is_none() {
+                tokio::task::yield_now().await;
+            }
+            for _ in 0..3 {
+                wire::ask(&running.socket, "GET /_ping", &[], b"").await;
+            }
+            let mut first_read = Vec::with_capacity(8192);
+            stream.read_buf(&mut first_read).await.unwrap();
+            let answer = wire::parse(&first_read);
+            assert_eq!((answer.status.as_str(), answer.body.len()), (status, 0), "{line}");
+            let mut rest = Vec::new();
+            stream.read_to_end(&mut rest).await.unwrap();
+            assert_eq!(wire::frames(&rest), [(1, output.as_bytes().to_vec())], "{line}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_exec_with_stdin_needs_an_upgrade() {
+    let running = Running::start().await;
+    let id = create_exec(&running.socket, "cat").await;
+    let answer = wire::ask(&running.socket, &format!("POST /exec/{id}/start"), &[JSON], b"{}").await;
+    assert_eq!(answer.error().0, 400);
+    assert!(!running.fake.exec(&id).unwrap().running);
+}
+
 fn event(kind: &str, action: &str, seconds: i64) -> EventMessage {
     EventMessage {
         kind: kind.into(),

@@ -91,7 +91,12 @@ impl ContainerBackend for Fake {
         let mut state = self.noted(format!("create_exec({id}, {:?}, tty: {})", request.cmd, request.tty));
         container(id)?;
         let id = format!("exec{:0>60}", state.number());
-        let inspect = ExecInspect { id: id.clone(), container_id: CONTAINER_ID.into(), ..ExecInspect::default() };
+        let inspect = ExecInspect {
+            id: id.clone(),
+            container_id: CONTAINER_ID.into(),
+            open_stdin: request.attach_stdin,
+            ..ExecInspect::default()
+        };
         state.execs.insert(id.clone(), Exec { inspect, request, terminal: None, size: TerminalSize::default() });
         Ok(id)
     }

@@ -65,7 +65,7 @@ impl LifecycleBackend for Fake {
         let output =
             ExecOutput::Pipes { stdout: Some(Box::pin(&b"said\n"[..])), stderr: Some(Box::pin(&b"complained\n"[..])) };
         let streams = ExecStreams { stdin: None, output, finished: std::future::ready(()).boxed() };
-        Ok(AttachedContainer { tty: false, streams })
+        Ok(AttachedContainer { tty: false, running: true, streams })
     }
 
     async fn resize_container(&self, id: &str, size: TerminalSize) -> Result<(), ApiError> {
