@@ -2,23 +2,17 @@
 
 use std::time::Duration;
 
-use axum::Extension;
-use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::{Request, StatusCode, header};
-use axum::response::IntoResponse as _;
+use axum::http::StatusCode;
 use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
-use hyper::upgrade::OnUpgrade;
 
 use super::answer::{self, Answer};
 use super::hijack::Hijack;
 use super::params::Params;
 use super::request_body::JsonBody;
 use super::serve::App;
-use super::stdcopy::{MULTIPLEXED, RAW};
-use super::version::ApiVersion;
-use crate::backend::{ExecOutput, ExecStarted};
+use crate::backend::ExecOutput;
 use crate::error::ApiError;
 use crate::lifecycle::{AttachQuery, ContainerRemoveQuery, StopQuery, WaitCondition};
 use crate::query::TerminalSize;
@@ -97,33 +91,25 @@ pub(super) async fn wait(State(app): State<App>, Path(id): Path<String>, params:
 
 pub(super) async fn attach(
     State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
     Path(id): Path<String>,
     params: Params,
-    request: Request<Body>,
+    mut hijack: Hijack,
 ) -> Answer {
-    let mut parts = request.into_parts().0;
-    let upgrade = parts.extensions.remove::<OnUpgrade>().filter(|_| parts.headers.contains_key(header::UPGRADE));
-    let Some(upgrade) = upgrade else {
-        return Err(ApiError::invalid_parameter(
-            "attaching needs the connection for itself: send Connection: Upgrade and Upgrade: tcp",
-        ));
-    };
     if params.flag("logs") {
         return Err(ApiError::invalid_parameter("invalid value for logs: ask for the logs by themselves"));
     }
     let query =
         AttachQuery { stdin: params.flag("stdin"), stdout: params.flag("stdout"), stderr: params.flag("stderr") };
+    hijack.check_stdin(query.stdin)?;
     let mut attached = app.backend.attach_container(&id, query).await?;
     if let ExecOutput::Pipes { stdout, stderr } = &mut attached.streams.output {
         stdout.take_if(|_| !query.stdout);
         stderr.take_if(|_| !query.stderr);
     }
-    let tty = attached.tty;
-    app.spawn(Hijack { upgrade, started: ExecStarted::Attached(attached.streams), tty }.run());
-    let content_type = if tty || version.before(42) { RAW } else { MULTIPLEXED };
-    let headers = [(header::CONTENT_TYPE, content_type), (header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")];
-    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
+    if !attached.running {
+        hijack.skip_delay();
+    }
+    Ok(hijack.respond(&app, attached.streams, attached.tty))
 }
 
 pub(super) async fn resize(State(app): State<App>, Path(id): Path<String>, params: Params) -> Answer {

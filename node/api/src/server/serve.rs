@@ -6,6 +6,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 
 use hyper::server::conn::http1;
@@ -18,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::dispatch::Dispatcher;
+use super::header_wait::HeaderWait;
 use super::listen::Listener;
 use super::request_line::ByHand;
 use super::tls::ServerTls;
@@ -84,11 +86,11 @@ impl Acceptor {
         loop {
             let Ok(place) = Arc::clone(&self.places).acquire_owned().await else { return };
             match self.listener.accept().await {
-                Ok(accepted) => {
+                Ok((accepted, header_wait)) => {
                     let (dispatcher, shutdown) = (self.dispatcher.clone(), self.app.shutdown.clone());
                     self.app.spawn(async move {
                         if let Some(socket) = shutdown.run_until_cancelled(accepted.handshake()).await.flatten() {
-                            Connection { socket, dispatcher, shutdown }.run().await;
+                            Connection { socket, header_wait, dispatcher, shutdown }.run().await;
                         }
                         drop(place);
                     });
@@ -104,6 +106,7 @@ impl Acceptor {
 
 struct Connection {
     socket: Socket,
+    header_wait: HeaderWait,
     dispatcher: Dispatcher,
     shutdown: CancellationToken,
 }
@@ -111,7 +114,8 @@ struct Connection {
 impl Connection {
     async fn run(self) {
         let dispatcher = self.dispatcher;
-        let service = service_fn(move |request| {
+        let service = service_fn(move |mut request: hyper::Request<_>| {
+            request.extensions_mut().insert(self.header_wait);
             let dispatcher = dispatcher.clone();
             async move { Ok::<_, std::convert::Infallible>(dispatcher.answer(request).await) }
         });
@@ -132,16 +136,21 @@ impl Connection {
 }
 
 impl Listener {
-    async fn accept(&self) -> io::Result<Accepted> {
+    async fn accept(&self) -> io::Result<(Accepted, HeaderWait)> {
         Ok(match self {
-            Self::Unix(listener) => Accepted::Plain(Box::new(listener.accept().await?.0)),
+            Self::Unix(listener) => {
+                let (stream, _) = listener.accept().await?;
+                let header_wait = HeaderWait::Unix(stream.as_raw_fd());
+                (Accepted::Plain(Box::new(stream)), header_wait)
+            }
             Self::Tcp(listener, tls) => {
                 let (stream, peer) = listener.accept().await?;
                 stream.set_nodelay(true)?;
-                match tls {
+                let accepted = match tls {
                     Some(tls) => Accepted::Tls(stream, peer, tls.clone()),
                     None => Accepted::Plain(Box::new(stream)),
-                }
+                };
+                (accepted, HeaderWait::Tcp)
             }
         })
     }
