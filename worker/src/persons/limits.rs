@@ -21,6 +21,10 @@ pub(super) const RESTART_SETTLED: Duration = Duration::from_secs(10);
 /// it waits for a disk.
 pub(super) const KILL_WAIT: Duration = Duration::from_secs(10);
 
+/// How long a start waits for the keeper's event that confirms it. The keeper sends the event before its reply, so only
+/// a backlog of earlier events delays it.
+pub(super) const START_WAIT: Duration = Duration::from_secs(10);
+
 /// How long a container waits for an address of a network of the swarm: an election and a search for the new leader fit in,
 /// and whoever starts it does not give up before.
 pub(super) const SEAT_WAIT: Duration = Duration::from_secs(10);
