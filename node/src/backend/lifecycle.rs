@@ -43,12 +43,7 @@ impl LifecycleBackend for Daemon {
     }
 
     async fn restart_container(&self, id: &str, stop: StopQuery) -> Result<(), ApiError> {
-        match self.persons().stop(id, stop.signal, stop.grace).await {
-            // One that does not run is started all the same.
-            Ok(()) | Err(PersonsError::Container(ContainerError::Unchanged(_))) => {}
-            Err(error) => return Err(persons_error(error)),
-        }
-        self.persons().start(id).await.map_err(persons_error)
+        self.persons().restart(id, stop.signal, stop.grace).await.map_err(persons_error)
     }
 
     async fn kill_container(&self, id: &str, signal: &str) -> Result<(), ApiError> {
@@ -83,7 +78,8 @@ impl LifecycleBackend for Daemon {
 
     async fn attach_container(&self, id: &str, query: AttachQuery) -> Result<AttachedContainer, ApiError> {
         let (tty, streams) = self.persons().attach(id, query.stdin).await.map_err(persons_error)?;
-        Ok(AttachedContainer { tty, streams: exec_streams(streams) })
+        let running = self.worker.containers().inspect(id).is_ok_and(|view| view.life.is_running());
+        Ok(AttachedContainer { tty, running, streams: exec_streams(streams) })
     }
 
     async fn resize_container(&self, id: &str, size: TerminalSize) -> Result<(), ApiError> {

@@ -44,6 +44,8 @@ impl PersonsKeeper {
         self.settle();
         loop {
             tokio::select! {
+                // Exits first: a start waits for the observer, which blocks while the queue of exits is full.
+                biased;
                 end = self.ends.recv() => match end {
                     Some((id, code)) => self.see_to(&id, code).await,
                     None => return,
@@ -95,6 +97,9 @@ impl PersonsKeeper {
         let persons = self.persons.clone();
         let _turn = persons.turn().await;
         persons.inner.remember(id, code);
+        if persons.inner.restarting().contains(id) {
+            return;
+        }
         let Ok(view) = persons.inner.containers.inspect(id) else { return };
         let ContainerLife::Exited(end) = &view.life else { return };
         let Ok(kept) = persons.kept(id) else { return };

@@ -3,7 +3,7 @@
 //! One change at a time, each whole before the next: persons start containers one by one, and a port that one gives up is
 //! another's at once. Waiting for an end is outside of the turn.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,10 +11,13 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use shoal_proto::model::{AssignmentSet, Id, TaskId};
+use shoal_runtime::client::KeeperError;
+use shoal_runtime::failure::Failure;
+use shoal_runtime::signal::Signal;
 use tokio::sync::{MutexGuard as Turn, mpsc, watch};
 
 use super::files::{read, save};
-use super::limits::{CODES_REMEMBERED, ENDS_WAITING, KILL_WAIT};
+use super::limits::{CODES_REMEMBERED, ENDS_WAITING, KILL_WAIT, START_WAIT};
 use super::spec::Kept;
 use super::{LocalNetworks, PersonSpec, PersonsError, PersonsKeeper};
 use crate::container::{ContainerError, ContainerLife, ContainerView, ExecStreams, LocalContainers, Owner};
@@ -51,6 +54,8 @@ pub(super) struct Inner {
     kept: Mutex<BTreeMap<String, Kept>>,
     turn: tokio::sync::Mutex<()>,
     codes: Mutex<VecDeque<(String, i32)>>,
+    /// Containers between the stop and the start of a restart request.
+    restarting: Mutex<BTreeSet<String>>,
 }
 
 impl Persons {
@@ -72,8 +77,8 @@ impl Persons {
                 Err(error) => containers.mark_unreadable(id, &path, error),
             }
         }
-        let (kept, codes) = (Mutex::new(kept), Mutex::default());
-        let inner = Inner { containers, images, networks, kept, turn: tokio::sync::Mutex::new(()), codes };
+        let (kept, codes, restarting) = (Mutex::new(kept), Mutex::default(), Mutex::default());
+        let inner = Inner { containers, images, networks, kept, turn: tokio::sync::Mutex::new(()), codes, restarting };
         let persons = Self { inner: Arc::new(inner) };
         let keeper = PersonsKeeper::new(persons.clone(), ends);
         Ok((persons, keeper))
@@ -119,7 +124,7 @@ impl Persons {
         Ok(id)
     }
 
-    /// Starts a container.
+    /// Starts a container. When this returns, the container is reported as running or has already exited.
     ///
     /// # Errors
     /// When it runs already, or it can't be made or started: then it has no ports and no addresses.
@@ -141,11 +146,13 @@ impl Persons {
         signal: Option<String>,
         grace: Option<Duration>,
     ) -> Result<(), PersonsError> {
-        let (id, view) = self.find(reference)?;
-        {
+        let (id, _) = self.find(reference)?;
+        let view = {
             let _turn = self.turn().await;
             self.want(&id, false)?;
-        }
+            // Read under the lock: the restart policy may have been starting the container.
+            self.inner.containers.inspect(&id)?
+        };
         if !view.life.is_running() {
             return Err(ContainerError::Unchanged(id).into());
         }
@@ -156,7 +163,28 @@ impl Persons {
         self.release(&id).await
     }
 
-    /// Sends it a signal.
+    /// Stops the container if it runs, then starts it. The exit in between does not trigger auto-removal.
+    ///
+    /// # Errors
+    /// As [`Persons::stop`] and [`Persons::start`].
+    pub async fn restart(
+        &self,
+        reference: &str,
+        signal: Option<String>,
+        grace: Option<Duration>,
+    ) -> Result<(), PersonsError> {
+        let (id, _) = self.find(reference)?;
+        self.inner.restarting().insert(id.clone());
+        let stopped = match self.stop(&id, signal, grace).await {
+            Ok(()) | Err(PersonsError::Container(ContainerError::Unchanged(_))) => Ok(self.gather(&id).await),
+            Err(error) => Err(error),
+        };
+        let _turn = self.turn().await;
+        self.inner.restarting().remove(&id);
+        self.start_gathered(&id, stopped?).await
+    }
+
+    /// Sends it a signal. After SIGKILL, returns when the container has exited and released its ports, as Docker does.
     ///
     /// # Errors
     /// When it does not run, or there is no such signal.
@@ -165,11 +193,24 @@ impl Persons {
         if !view.life.is_running() {
             return Err(ContainerError::NotRunning(id).into());
         }
-        if matches!(signal.trim_start_matches("SIG"), "KILL" | "9") {
+        let is_sigkill = Signal::parse(signal).is_ok_and(|signal| signal == Signal::KILL);
+        if is_sigkill {
             let _turn = self.turn().await;
             self.want(&id, false)?;
         }
-        Ok(self.inner.containers.signal(&id, signal).await?)
+        match self.inner.containers.signal(&id, signal).await {
+            // The container has just exited.
+            Err(ContainerError::Keeper(KeeperError::Refused(Failure::WrongStatus { .. }))) => {
+                self.await_state(&id, KILL_WAIT, ContainerLife::is_over).await;
+                Err(ContainerError::NotRunning(id).into())
+            }
+            Ok(()) if is_sigkill => {
+                self.await_state(&id, KILL_WAIT, ContainerLife::is_over).await;
+                let _turn = self.turn().await;
+                self.release(&id).await
+            }
+            sent => Ok(sent?),
+        }
     }
 
     /// Removes it; with `volumes`, those without a name too.
@@ -185,14 +226,11 @@ impl Persons {
             if !force {
                 return Err(ContainerError::Running(id).into());
             }
-            {
-                let _turn = self.turn().await;
-                self.want(&id, false)?;
+            match self.kill(&id, "KILL").await {
+                // Whether or not it was heard of in time, its removal kills what is left.
+                Ok(()) | Err(PersonsError::Container(ContainerError::NotRunning(_))) => {}
+                Err(error) => return Err(error),
             }
-            let mut life = self.inner.containers.life(&id)?;
-            self.inner.containers.signal(&id, "KILL").await?;
-            // Whether or not it was heard of in time, its removal kills what is left.
-            let _ended = tokio::time::timeout(KILL_WAIT, life.wait_for(ContainerLife::is_over)).await;
         }
         let _turn = self.turn().await;
         self.remove_in_turn(&id, volumes).await
@@ -255,9 +293,10 @@ impl Persons {
         let id = view.record.id.clone();
         let mut life = self.inner.containers.life(&id)?;
         let inner = Arc::clone(&self.inner);
+        // A short run can begin and end between two polls, so exits are compared instead of watching for the start.
+        let initial = life.borrow().clone();
         let waiting = async move {
             let mut code = 0;
-            let mut awaits_start = what == WaitFor::NextExit && life.borrow().is_over();
             loop {
                 let now = life.borrow_and_update().clone();
                 if let ContainerLife::Exited(end) = &now {
@@ -268,10 +307,9 @@ impl Persons {
                         return inner.code_of(&id).unwrap_or(code);
                     }
                     (WaitFor::NotRunning, life) => !life.is_running(),
-                    (WaitFor::NextExit, life) => life.is_over() && !awaits_start,
+                    (WaitFor::NextExit, life) => life.is_over() && *life != initial,
                     (WaitFor::Removed, _) => false,
                 };
-                awaits_start &= now.is_over();
                 if over || life.changed().await.is_err() {
                     return code;
                 }
@@ -348,8 +386,19 @@ impl Persons {
         };
         if started.is_err() {
             self.give_up(id).await?;
+        } else {
+            self.await_state(id, START_WAIT, |life| !matches!(life, ContainerLife::Created { .. })).await;
         }
         started
+    }
+
+    /// Waits until the container's recorded state is `reached`. The state follows the keeper's events, which another
+    /// thread handles, so it can lag behind the keeper's reply to a request.
+    async fn await_state(&self, id: &str, limit: Duration, reached: fn(&ContainerLife) -> bool) {
+        let Ok(mut life) = self.inner.containers.life(id) else { return };
+        if tokio::time::timeout(limit, life.wait_for(reached)).await.is_err() {
+            tracing::warn!(container = id, ?limit, "timed out waiting for the container's state to change");
+        }
     }
 
     /// It could not be started.
@@ -411,6 +460,10 @@ impl Persons {
 impl Inner {
     pub(super) fn kept(&self) -> MutexGuard<'_, BTreeMap<String, Kept>> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn restarting(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.restarting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn remember(&self, id: &str, code: i32) {
