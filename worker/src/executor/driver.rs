@@ -128,7 +128,7 @@ impl Driver {
             let inputs = tokio::select! {
                 command = self.commands.recv() => match command {
                     None => return,
-                    Some(command) => self.obey(command),
+                    Some(command) => self.obey(command).await,
                 },
                 Some(input) = self.inbox.recv() => vec![input],
                 Ok(()) = self.guests.changed(), if self.leaving.is_none() => vec![self.guests_wished()],
@@ -178,7 +178,7 @@ impl Driver {
         Input::Guests(self.guests.borrow_and_update().as_deref().cloned().unwrap_or_default())
     }
 
-    fn obey(&mut self, command: Command) -> Vec<Input> {
+    async fn obey(&mut self, command: Command) -> Vec<Input> {
         match command {
             Command::Serve(session) => {
                 self.session.abort_all();
@@ -203,11 +203,13 @@ impl Driver {
                 vec![Input::SessionDown]
             }
             Command::Leave(reply) => {
-                self.session.abort_all();
+                // Everything that the session sent must be handled before the empty assignment set. Otherwise a queued
+                // set would replace it, and the node would keep its tasks and networks.
+                self.session.shutdown().await;
                 let deadline = tokio::time::Instant::now() + LEAVE_TIMEOUT;
                 self.leaving = Some(Leaving { reply, deadline });
                 let nothing = AssignmentDiff { result: Revision(1), ..AssignmentDiff::default() };
-                vec![Input::SessionDown, Input::Guests(BTreeMap::new()), Input::Assignments(nothing)]
+                self.after_inbox(vec![Input::SessionDown, Input::Guests(BTreeMap::new()), Input::Assignments(nothing)])
             }
         }
     }

@@ -257,6 +257,21 @@ async fn leaving_ends_everything() {
     assert_eq!(saved, shoal_worker_core::Saved::default());
 }
 
+#[tokio::test]
+async fn assignments_that_are_still_queued_do_not_block_leaving() {
+    // The driver picks at random between the queued input and the command.
+    for _ in 0..10 {
+        let host = Host::new();
+        let mut manager = FakeManager::start().await;
+        let worker = host.start(&[&manager]).await;
+        let _leading = in_time(manager.session()).await;
+        let whole_set = AssignmentSet::default().difference(&mesh(), shoal_proto::model::Revision(0));
+        host.containers.queue(shoal_worker_core::Input::Assignments(whole_set));
+        in_time(worker.handle.leave()).await.unwrap();
+        assert!(host.endpoints.is_torn_down());
+    }
+}
+
 /// Who is probed changes with each step of a start; what was said first must not be heard last.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_word_on_who_is_probed_counts() {

@@ -200,6 +200,11 @@ impl FakeContainers {
         }
     }
 
+    /// Queues an input for the driver without giving it a chance to run.
+    pub(super) fn queue(&self, input: Input) {
+        self.inputs.lock().unwrap().as_ref().unwrap().try_send(input).unwrap();
+    }
+
     /// The host is restarted.
     pub(super) fn lose_all(&self) {
         self.lives.send_modify(|lives| lives.values_mut().for_each(|life| *life = Life::Lost));
