@@ -8,6 +8,7 @@
 mod actor;
 pub mod address;
 mod beacon;
+mod dial;
 mod error;
 mod handle;
 mod join;

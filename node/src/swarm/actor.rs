@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::address::{AddressError, AddressFlags, host_addresses, towards};
+use super::dial::Connector;
 use super::handle::Request;
 use super::join;
 use super::lock::Locked;
@@ -274,7 +275,11 @@ impl SwarmNode {
             node: holder.node,
             managers: member.state.managers.clone(),
             data_path_address: member.state.data_path,
-            connect: Arc::new(Connector(ManagerConnector::new(&member.tls.client))),
+            connect: Arc::new(Connector {
+                tls: ManagerConnector::new(&member.tls.client),
+                state: member.state.clone(),
+                role: holder.role,
+            }),
             certificate: member.identity.current().certificate.clone(),
         };
         self.worker.join_swarm(session).await.map_err(|error| SwarmError::Worker(Box::new(error)))
@@ -471,17 +476,3 @@ async fn address_news(watch: &Option<AddressWatch>) -> std::io::Result<()> {
 /// What is wrong with a node that the managers removed.
 const REMOVED: &str =
     "This node was removed from the swarm: its tasks were stopped. Leave the swarm and join it again.";
-
-/// Connections to managers, as the worker asks for them.
-#[derive(Debug)]
-struct Connector(ManagerConnector);
-
-#[async_trait::async_trait]
-impl shoal_worker::Connect for Connector {
-    async fn connect(
-        &self,
-        address: &str,
-    ) -> Result<tonic::transport::Channel, Box<dyn std::error::Error + Send + Sync>> {
-        Ok(self.0.channel(address)?)
-    }
-}
