@@ -158,7 +158,8 @@ impl Session {
             node: self.node,
             session: self.id,
             description: Box::new(description),
-            observed_address: self.observed,
+            // A manager behind NAT connects to itself over loopback, which is not the node's address.
+            observed_address: data_path_address.filter(|_| self.observed.is_loopback()).unwrap_or(self.observed),
             data_path_address,
         })
     }

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::SwarmError;
 use super::beacon::Beacon;
+use super::dial::dial_address;
 use super::state::SwarmState;
 use crate::identity::{Credentials, NodeIdentity, Vault, node_tls, renew};
 use crate::limits::RENEW_RETRY;
@@ -232,7 +233,7 @@ impl Member {
         let mut last = SwarmError::NoRemote;
         self.owes_renewal = true;
         for remote in self.state.managers.clone() {
-            match renew(&remote, &self.tls, &present).await {
+            match renew(&dial_address(&self.state, self.role(), &remote), &self.tls, &present).await {
                 Ok(enrolled) => {
                     self.vault.keep(&enrolled)?;
                     let role = enrolled.credentials.holder.role;
