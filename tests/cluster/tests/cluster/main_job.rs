@@ -56,7 +56,12 @@ fn created_and_answered_everywhere(swarm: &Swarm, image: &str) {
             image,
         ],
     );
-    assert!(created.ok().contains("converged") || !created.out.is_empty(), "{}", created.out);
+    let id = swarm.order("service inspect --format {{.ID}} web");
+    let lines: Vec<&str> = created.ok().lines().map(str::trim).collect();
+    assert_eq!(lines.first(), Some(&id.as_str()), "{}", created.out);
+    // Older docker clients leave out the id.
+    let verdict = lines.last().map(|line| line.replace(&format!("{id} "), ""));
+    assert_eq!(verdict.as_deref(), Some("verify: Service converged"), "{}", created.out);
     let list = swarm.ask(0, &["service", "ls", "--format", "{{.Name}} {{.Mode}} {{.Replicas}}"]);
     assert_eq!(list.ok(), "web replicated 3/3");
     swarm.wait_running(0, "web", 3, &[]);
