@@ -106,7 +106,7 @@ fn mounted(mount: &Mount, context: MountContext<'_>) -> Result<Mounted, Containe
 
 fn bind(mount: &Mount, source: &str, options: &BindOptions) -> Result<Mounted, ContainerError> {
     let source = PathBuf::from(source);
-    if options.create_source {
+    if options.create_source && !source.exists() {
         fs::create_dir_all(&source).map_err(|error| ContainerError::file("create", &source, error))?;
     }
     let (propagation, word) = propagation(options.propagation);
@@ -229,6 +229,21 @@ mod tests {
         assert_eq!(shown, [("volume", "/db/"), ("tmpfs", "/tmp"), ("bind", "/host"), ("volume", "/cache")]);
         assert_eq!(made[3].point.name, Some(anonymous_name(TaskId::from_random(1), "/cache")));
         assert_eq!(volumes.list().unwrap().len(), 2);
+    }
+
+    #[test]
+    fn only_a_missing_bind_source_is_created() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().join(name);
+        fs::write(path("file"), "text").unwrap();
+        std::os::unix::fs::symlink(path("file"), path("link")).unwrap();
+        let _listener = std::os::unix::net::UnixListener::bind(path("socket")).unwrap();
+        let options = BindOptions { create_source: true, ..BindOptions::default() };
+        for name in ["file", "link", "socket", "missing/directory"] {
+            let source = path(name).display().to_string();
+            let mounted = bind(&bind_of(&source, "/target"), &source, &options).unwrap();
+            assert_eq!(mounted.point.source.is_dir(), name == "missing/directory", "{name}");
+        }
     }
 
     #[test]
