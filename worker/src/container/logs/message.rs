@@ -47,7 +47,9 @@ impl Message<'_> {
 
     /// RFC 3164, section 4.1, and RFC 5424, section 6. Times are by UTC.
     fn syslog(&self, text: &str, facility: u8, header: SyslogHeader) -> Result<String, time::Error> {
-        let (priority, host, tag) = (facility << 3 | self.severity(), &self.origin.host, self.tag());
+        let priority = facility << 3 | self.severity();
+        // A newline ends a syslog message. The other formats escape or length-prefix their fields.
+        let [host, tag] = [self.origin.host.as_str(), self.tag()].map(|field| field.replace(char::is_control, "_"));
         let at = OffsetDateTime::from_unix_timestamp_nanos(self.record.time.0.into())?;
         let old = format_description!("[month repr:short] [day padding:space] [hour]:[minute]:[second]");
         let new = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]Z");
@@ -132,6 +134,21 @@ mod tests {
         let (details, line) = ([("a.b".to_owned(), "c".to_owned())].into(), line.to_owned().into());
         let record = LogRecord { stream: OutputStream::Stderr, time: Timestamp(1_500_000_000), details, line };
         Message { origin: &origin, record: &record }.packets(&(format, LogAddress::Udp(String::new()))).unwrap()
+    }
+
+    #[test]
+    fn control_characters_in_a_tag_cannot_end_a_message() {
+        let origin =
+            Origin { host: "h\n".into(), id: "0123456789abcdef".into(), name: "web".into(), image: "i".into() };
+        let details = [(TAG.to_owned(), "a\n\0b".to_owned())].into();
+        let line = "hi\n".to_owned().into();
+        let record = LogRecord { stream: OutputStream::Stderr, time: Timestamp(0), details, line };
+        let message = Message { origin: &origin, record: &record };
+        let stream = |format| message.packets(&(format, LogAddress::Tcp(String::new()))).unwrap().concat();
+        let syslog = stream(LogFormat::Syslog { facility: 3, header: SyslogHeader::Rfc3164 });
+        assert_eq!(syslog, b"<27>Jan  1 00:00:00 h_ a__b: hi\n");
+        let gelf = stream(LogFormat::Gelf);
+        assert_eq!(gelf.iter().position(u8::is_ascii_control), Some(gelf.len() - 1));
     }
 
     #[test]
