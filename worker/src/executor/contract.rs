@@ -15,7 +15,7 @@ use shoal_proto::model::{
 use shoal_worker_core::{AdoptedState, ContainerFile, EndpointInfo, EndpointPlan, Failure, Input, ProbedHost};
 use tokio::sync::mpsc;
 
-use crate::container::ContainerInterface;
+use crate::container::{ContainerInterface, StandaloneOptions};
 use crate::network::{HostPort, PortsHeard};
 
 /// Images, brought to this host.
@@ -130,6 +130,8 @@ pub(crate) struct Personal {
     pub(crate) bindings: Vec<HostPort>,
     /// Its command is about to be executed.
     pub(crate) prepared: bool,
+    /// Settings that the task spec has no field for.
+    pub(crate) options: StandaloneOptions,
 }
 
 /// A container that was started.

@@ -451,6 +451,7 @@ impl Persons {
             mode: kept.spec.mode.clone(),
             bindings,
             prepared: kept.wanted || endpoint.is_some(),
+            options: kept.spec.options.clone(),
         };
         let (image, personal) = (kept.image.clone(), Some(personal));
         Creation { task: Box::new(kept.task()), image, endpoint, files: Vec::new(), personal }
