@@ -11,6 +11,8 @@ mod backend;
 #[cfg(feature = "server")]
 mod error;
 #[cfg(feature = "server")]
+pub mod fields;
+#[cfg(feature = "server")]
 mod lifecycle;
 #[cfg(feature = "server")]
 mod limits;

@@ -15,7 +15,13 @@ use crate::types::{ContainerCreateRequest, NetworkConnectRequest, NetworkDisconn
 #[async_trait]
 pub trait LifecycleBackend: Send + Sync + 'static {
     /// Answers its id. An empty name is the daemon's to choose.
-    async fn create_container(&self, name: &str, request: ContainerCreateRequest) -> Result<String, ApiError>;
+    /// If `platform` is not empty, the image must match it.
+    async fn create_container(
+        &self,
+        name: &str,
+        platform: &str,
+        request: ContainerCreateRequest,
+    ) -> Result<String, ApiError>;
 
     async fn start_container(&self, id: &str) -> Result<(), ApiError>;
 

@@ -5,6 +5,12 @@ use std::time::Duration;
 /// Longest body that is read into memory. A config may hold 1,000 KiB, a third more as base64, beside its labels.
 pub(crate) const JSON_BODY_BYTES_MAX: usize = 4 << 20;
 
+/// Unsupported fields that one error names. A request can repeat a field as often as its size allows.
+pub(crate) const REFUSED_FIELDS_MAX: usize = 16;
+
+/// Characters of an unsupported value that an error quotes: enough to recognize it.
+pub(crate) const REFUSED_VALUE_CHARS_MAX: usize = 80;
+
 /// How long open requests may go on once the daemon stops. It must be gone within 20 s, and has more to stop.
 pub(crate) const DRAIN_DEADLINE: Duration = Duration::from_secs(5);
 

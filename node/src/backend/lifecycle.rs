@@ -10,6 +10,7 @@ use shoal_api::{
 };
 use shoal_proto::model::NetworkId;
 use shoal_worker::container::ContainerError;
+use shoal_worker::image::Platform;
 use shoal_worker::network::{AttachmentNetwork, NetworkError};
 use shoal_worker::persons::{NetworkWish, Persons, PersonsError, WaitFor};
 
@@ -18,16 +19,27 @@ use super::containers::{container_kind, exec_streams};
 use super::control::bad_word;
 use super::images::image_error;
 use crate::docker;
+use crate::host::HostFacts;
 
 #[async_trait]
 impl LifecycleBackend for Daemon {
-    async fn create_container(&self, name: &str, request: ContainerCreateRequest) -> Result<String, ApiError> {
+    async fn create_container(
+        &self,
+        name: &str,
+        platform: &str,
+        mut request: ContainerCreateRequest,
+    ) -> Result<String, ApiError> {
         let name = match name {
             "" => docker::drawn_name(rand::random()),
             name => name.to_owned(),
         };
+        docker::check_cgroup_support(&request.host_config, HostFacts::gather().cgroup_version).map_err(bad_word)?;
+        docker::normalize_networking(&mut request).map_err(bad_word)?;
         let networks = self.wished_networks(&request).await?;
         let image = self.images().inspect(&request.config.image).ok();
+        if let Some(image) = image.as_ref().filter(|_| !platform.is_empty()) {
+            check_platform(&request.config.image, &image.platform, platform)?;
+        }
         let exposed = image.map(|image| image.config.exposed_ports).unwrap_or_default();
         let mut spec = docker::person_spec(name, request, &exposed).map_err(bad_word)?;
         spec.networks = networks;
@@ -191,6 +203,17 @@ impl Daemon {
         }
         let stands = told.networks.iter().any(|(id, network)| is_it(id, &network.name));
         Err(if stands { closed() } else { ApiError::not_found(format!("network {reference} not found")) })
+    }
+}
+
+/// A mismatch is "not found", so that the client pulls the image for the requested platform and tries again.
+fn check_platform(image: &str, actual: &Platform, requested: &str) -> Result<(), ApiError> {
+    let requested = requested.parse::<Platform>().map_err(|error| ApiError::invalid_parameter(error.to_string()))?;
+    match requested.rank(actual) {
+        Some(_) => Ok(()),
+        None => Err(ApiError::not_found(format!(
+            "image {image} was found but does not match the specified platform: wanted {requested}, actual {actual}"
+        ))),
     }
 }
 

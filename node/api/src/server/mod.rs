@@ -6,6 +6,7 @@
 
 mod answer;
 mod backup;
+mod checked_body;
 mod containers;
 mod dispatch;
 mod distribution;

@@ -8,6 +8,7 @@ mod autolock;
 mod backup;
 mod bad_input;
 mod cluster_volumes;
+mod container_fields;
 mod containers;
 mod crashes;
 mod daemon_settings;

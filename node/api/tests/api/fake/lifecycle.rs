@@ -13,7 +13,7 @@ use super::{CONTAINER_ID, Fake};
 
 #[async_trait]
 impl LifecycleBackend for Fake {
-    async fn create_container(&self, name: &str, request: ContainerCreateRequest) -> Result<String, ApiError> {
+    async fn create_container(&self, name: &str, _: &str, request: ContainerCreateRequest) -> Result<String, ApiError> {
         let ports: Vec<String> = request
             .host_config
             .port_bindings
