@@ -10,6 +10,8 @@ mod container;
 mod drawn_name;
 mod event;
 mod explanation;
+#[cfg(test)]
+mod fields;
 mod foresight;
 mod generic;
 mod local;
@@ -22,6 +24,8 @@ mod ps;
 mod secret;
 mod service;
 mod simulation;
+mod standalone;
+mod standalone_inspect;
 mod task;
 mod task_spec;
 #[cfg(test)]
@@ -47,6 +51,7 @@ pub use ps::{Moment, process_list};
 pub use secret::{config, config_spec, secret, secret_spec};
 pub use service::{insert_defaults, keep_bindings, service, service_spec, service_spec_in_part};
 pub use simulation::{script, simulation};
+pub use standalone::{check_cgroup_support, normalize_networking};
 pub use task::task;
 pub use usage::container_stats;
 pub use volume::{cluster_volume, task_volumes, volume_spec};

@@ -222,6 +222,8 @@ impl Parts {
             events: events.clone(),
             defaults: ContainerDefaults {
                 ulimits: config.default_ulimits.clone(),
+                no_new_privileges: config.no_new_privileges,
+                seccomp_profile: config.default_seccomp_profile.clone(),
                 log_driver: config.default_log_driver.clone(),
                 cgroup_parent: config.cgroup_parent.clone(),
                 hostname: config.description.hostname.clone(),

@@ -12,7 +12,6 @@ use super::word::{Refusals, WordError, duration, nanoseconds, said};
 
 /// The container that a client wants.
 pub(super) fn container_spec(spec: types::ContainerSpec, wrong: &mut Refusals) -> ContainerSpec {
-    wrong.take(refuse_absent(&spec));
     let whole = ContainerSpec {
         image: spec.image,
         labels: spec.labels.into_iter().collect(),
@@ -29,13 +28,15 @@ pub(super) fn container_spec(spec: types::ContainerSpec, wrong: &mut Refusals) -
         tty: spec.tty,
         open_stdin: spec.open_stdin,
         read_only: spec.read_only,
-        mounts: wrong.all(spec.mounts.into_iter().map(mount)),
+        mounts: wrong.all(spec.mounts.into_iter().map(|one| mount("TaskTemplate.ContainerSpec.Mounts", one))),
         stop_grace_period: wrong.take(
             spec.stop_grace_period
                 .map(|period| duration("TaskTemplate.ContainerSpec.StopGracePeriod", period))
                 .transpose(),
         ),
-        health_check: wrong.take(spec.healthcheck.map(health_check).transpose()),
+        health_check: wrong.take(
+            spec.healthcheck.map(|check| health_check("TaskTemplate.ContainerSpec.Healthcheck", check)).transpose(),
+        ),
         hosts: spec.hosts,
         dns: spec.dns_config.map(dns).unwrap_or_default(),
         sysctls: spec.sysctls.into_iter().collect(),
@@ -56,33 +57,15 @@ pub(super) fn container_spec(spec: types::ContainerSpec, wrong: &mut Refusals) -
     whole
 }
 
-fn refuse_absent(spec: &types::ContainerSpec) -> Result<(), WordError> {
-    if !matches!(spec.isolation.as_str(), "" | "default") {
-        return Err(WordError::new(
-            "TaskTemplate.ContainerSpec.Isolation",
-            &spec.isolation,
-            "only default exists on Linux",
-        ));
-    }
-    Ok(())
-}
-
 fn privileges(privileges: Option<types::Privileges>) -> Result<Privileges, WordError> {
     const FIELD: &str = "TaskTemplate.ContainerSpec.Privileges";
     let Some(privileges) = privileges else { return Ok(Privileges::default()) };
-    if privileges.credential_spec.is_some() {
-        return Err(WordError::new(&format!("{FIELD}.CredentialSpec"), "set", "it exists on Windows only"));
-    }
-    if privileges.selinux_context.is_some_and(|context| !context.disable) {
-        return Err(WordError::absent(&format!("{FIELD}.SELinuxContext"), "set"));
-    }
-    if let Some(armor) =
-        privileges.app_armor.filter(|armor| !matches!(armor.mode.as_str(), "" | "default" | "disabled"))
-    {
-        return Err(WordError::new(&format!("{FIELD}.AppArmor.Mode"), armor.mode, "default or disabled is expected"));
-    }
     let mut taken = Privileges { no_new_privileges: privileges.no_new_privileges, ..Privileges::default() };
     if let Some(seccomp) = privileges.seccomp {
+        if seccomp.mode != "custom" && !seccomp.profile.0.is_empty() {
+            let remedy = "set it to custom, or leave out Seccomp.Profile";
+            return Err(WordError::new(&format!("{FIELD}.Seccomp.Mode"), seccomp.mode, remedy));
+        }
         match seccomp.mode.as_str() {
             "" | "default" => {}
             "unconfined" => taken.seccomp_unconfined = true,
@@ -101,36 +84,60 @@ fn privileges(privileges: Option<types::Privileges>) -> Result<Privileges, WordE
     Ok(taken)
 }
 
-pub(super) fn mount(mount: types::Mount) -> Result<Mount, WordError> {
-    const FIELD: &str = "TaskTemplate.ContainerSpec.Mounts";
+/// Converts one element of the list `field`.
+pub(super) fn mount(field: &str, mount: types::Mount) -> Result<Mount, WordError> {
+    refuse_options_of_other_types(field, &mount)?;
     let kind = match mount.kind {
-        Some(types::MountType::Bind) => {
-            MountKind::Bind { source: mount.source, options: bind_options(mount.bind_options.unwrap_or_default())? }
-        }
+        Some(types::MountType::Bind) => MountKind::Bind {
+            source: mount.source,
+            options: bind_options(field, mount.bind_options.unwrap_or_default())?,
+        },
         None | Some(types::MountType::Volume) => MountKind::Volume {
             source: mount.source,
             options: volume_options(mount.volume_options.unwrap_or_default()),
         },
         Some(types::MountType::Tmpfs) => {
             if !mount.source.is_empty() {
-                return Err(WordError::new(&format!("{FIELD}.Source"), mount.source, "a tmpfs has no source"));
+                return Err(WordError::new(&format!("{field}.Source"), mount.source, "a tmpfs has no source"));
             }
-            MountKind::Tmpfs { options: tmpfs_options(mount.tmpfs_options.unwrap_or_default())? }
+            MountKind::Tmpfs { options: tmpfs_options(field, mount.tmpfs_options.unwrap_or_default())? }
         }
         Some(types::MountType::Cluster) => MountKind::Cluster { source: mount.source },
         Some(other) => {
             let name = format!("{other:?}").to_lowercase();
-            return Err(WordError::new(&format!("{FIELD}.Type"), name, "bind, volume, tmpfs or cluster is expected"));
+            return Err(WordError::new(&format!("{field}.Type"), name, "bind, volume, tmpfs or cluster is expected"));
         }
     };
     let consistency = MountConsistency::of_word(&mount.consistency).ok_or_else(|| {
         let remedy = "default, consistent, cached or delegated is expected";
-        WordError::new(&format!("{FIELD}.Consistency"), mount.consistency, remedy)
+        WordError::new(&format!("{field}.Consistency"), mount.consistency, remedy)
     })?;
     Ok(Mount { kind, target: mount.target, read_only: mount.read_only, consistency })
 }
 
-fn bind_options(options: types::BindOptions) -> Result<BindOptions, WordError> {
+fn refuse_options_of_other_types(field: &str, mount: &types::Mount) -> Result<(), WordError> {
+    fn is_set<T: Default + PartialEq>(options: Option<&T>) -> bool {
+        options.is_some_and(|options| *options != T::default())
+    }
+    let kind = mount.kind.unwrap_or(types::MountType::Volume);
+    for (name, owner, is_set) in [
+        ("BindOptions", types::MountType::Bind, is_set(mount.bind_options.as_ref())),
+        ("VolumeOptions", types::MountType::Volume, is_set(mount.volume_options.as_ref())),
+        ("TmpfsOptions", types::MountType::Tmpfs, is_set(mount.tmpfs_options.as_ref())),
+    ] {
+        if is_set && kind != owner {
+            let remedy = format!("this type of mount does not take {name}; change the type or leave them out");
+            return Err(WordError::new(&format!("{field}.Type"), format!("{kind:?}").to_lowercase(), remedy));
+        }
+    }
+    Ok(())
+}
+
+fn bind_options(field: &str, options: types::BindOptions) -> Result<BindOptions, WordError> {
+    if options.read_only_force_recursive && options.read_only_non_recursive {
+        let remedy = "it conflicts with ReadOnlyNonRecursive; set only one of them";
+        return Err(WordError::new(&format!("{field}.BindOptions.ReadOnlyForceRecursive"), true, remedy));
+    }
     let propagation = match options.propagation.as_str() {
         "" | "rprivate" => MountPropagation::RPrivate,
         "private" => MountPropagation::Private,
@@ -140,8 +147,7 @@ fn bind_options(options: types::BindOptions) -> Result<BindOptions, WordError> {
         "slave" => MountPropagation::Slave,
         other => {
             let remedy = "rprivate, private, rshared, shared, rslave or slave is expected";
-            let field = "TaskTemplate.ContainerSpec.Mounts.BindOptions.Propagation";
-            return Err(WordError::new(field, other, remedy));
+            return Err(WordError::new(&format!("{field}.BindOptions.Propagation"), other, remedy));
         }
     };
     Ok(BindOptions {
@@ -163,22 +169,24 @@ fn volume_options(options: types::VolumeOptions) -> VolumeOptions {
     }
 }
 
-fn tmpfs_options(options: types::TmpfsOptions) -> Result<TmpfsOptions, WordError> {
-    const FIELD: &str = "TaskTemplate.ContainerSpec.Mounts.TmpfsOptions";
+fn tmpfs_options(field: &str, options: types::TmpfsOptions) -> Result<TmpfsOptions, WordError> {
     let exec = options.options.iter().try_fold(false, |_, option| match option.join("=").as_str() {
         "exec" => Ok(true),
         "noexec" => Ok(false),
-        other => Err(WordError::new(&format!("{FIELD}.Options"), other, "exec or noexec is expected")),
+        other => Err(WordError::new(&format!("{field}.TmpfsOptions.Options"), other, "exec or noexec is expected")),
     })?;
     let size_bytes = u64::try_from(options.size_bytes).map_err(|_| {
-        WordError::new(&format!("{FIELD}.SizeBytes"), options.size_bytes, "zero or more bytes are expected")
+        WordError::new(
+            &format!("{field}.TmpfsOptions.SizeBytes"),
+            options.size_bytes,
+            "zero or more bytes are expected",
+        )
     })?;
     Ok(TmpfsOptions { size_bytes, mode: (options.mode != 0).then_some(options.mode), exec })
 }
 
-pub(super) fn health_check(check: types::HealthConfig) -> Result<HealthCheck, WordError> {
-    const FIELD: &str = "TaskTemplate.ContainerSpec.Healthcheck";
-    let period = |name: &str, value| duration(&format!("{FIELD}.{name}"), value);
+pub(super) fn health_check(field: &str, check: types::HealthConfig) -> Result<HealthCheck, WordError> {
+    let period = |name: &str, value| duration(&format!("{field}.{name}"), value);
     Ok(HealthCheck {
         test: check.test,
         interval: period("Interval", check.interval)?,
@@ -186,7 +194,7 @@ pub(super) fn health_check(check: types::HealthConfig) -> Result<HealthCheck, Wo
         start_period: period("StartPeriod", check.start_period)?,
         start_interval: period("StartInterval", check.start_interval)?,
         retries: u32::try_from(check.retries).map_err(|_| {
-            WordError::new(&format!("{FIELD}.Retries"), check.retries, "a number of zero or more is expected")
+            WordError::new(&format!("{field}.Retries"), check.retries, "a number of zero or more is expected")
         })?,
     })
 }
@@ -255,7 +263,7 @@ fn shown_privileges(privileges: Privileges) -> Option<types::Privileges> {
     })
 }
 
-fn shown_mount(mount: Mount) -> types::Mount {
+pub(super) fn shown_mount(mount: Mount) -> types::Mount {
     let shown = types::Mount {
         target: mount.target,
         read_only: mount.read_only,

@@ -12,9 +12,6 @@ pub(super) fn reserved_generic(list: Vec<types::GenericResource>) -> Result<BTre
     const FIELD: &str = "TaskTemplate.Resources.Reservations.GenericResources";
     let mut reserved = BTreeMap::new();
     for one in list {
-        if let Some(named) = one.named_resource_spec {
-            return Err(WordError::new(FIELD, format!("{}={}", named.kind, named.value), "a number is expected"));
-        }
         let Some(types::DiscreteGenericResource { kind, value }) = one.discrete_resource_spec else { continue };
         let count = u64::try_from(value)
             .map_err(|_| WordError::new(FIELD, format!("{kind}={value}"), "it can't be negative"))?;

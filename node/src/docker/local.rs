@@ -9,7 +9,8 @@ use shoal_api::types::{
 };
 use shoal_proto::model::{PortProtocol, Timestamp};
 use shoal_worker::container::{
-    ContainerInterface, ContainerLife, ContainerRecord, ContainerView, Health, HealthResult, HealthStatus, Owner,
+    ContainerInterface, ContainerLife, ContainerRecord, ContainerView, Health, HealthResult, HealthStatus,
+    MASKED_PATHS, Owner, READONLY_PATHS, SHM_SIZE,
 };
 
 use super::container::{shown_health_check, shown_ulimit};
@@ -172,6 +173,7 @@ fn host_config(view: &ContainerView) -> HostConfig {
     let options = &record.options;
     let (limits, reservations) = (record.resources.limits, record.resources.reservations);
     let listed = |names: &[String]| (!names.is_empty()).then(|| names.to_vec());
+    let paths = |paths: &[&str]| Some(paths.iter().map(|path| (*path).to_owned()).collect());
     HostConfig {
         log_config: LogConfig {
             kind: record.log.driver.clone(),
@@ -186,6 +188,15 @@ fn host_config(view: &ContainerView) -> HostConfig {
         runtime: "shoal".to_owned(),
         memory: limits.memory_bytes,
         memory_reservation: reservations.memory_bytes,
+        memory_swap: match record.resources.swap_bytes {
+            None => 0,
+            Some(-1) => -1,
+            Some(swap) => limits.memory_bytes.saturating_add(swap),
+        },
+        memory_swappiness: record.resources.memory_swappiness,
+        shm_size: SHM_SIZE.cast_signed(),
+        masked_paths: paths(MASKED_PATHS),
+        readonly_paths: paths(READONLY_PATHS),
         nano_cpus: limits.nano_cpus,
         pids_limit: (limits.pids != 0).then_some(limits.pids),
         init: record.init.then_some(true),

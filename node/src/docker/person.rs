@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use shoal_api::types::{self, ContainerCreateRequest, ContainerInspect, EndpointSettings, HostConfig};
 use shoal_proto::model::{
-    BindOptions, ContainerSpec, DnsConfig, LogDriver, Mount, MountKind, MountPropagation, PortProtocol, Privileges,
-    ResourceLimits, ResourceReservations, Resources, TaskSpec, TmpfsOptions, Ulimit, VolumeOptions,
+    BindOptions, ContainerSpec, DnsConfig, LogDriver, Mount, MountKind, MountPropagation, PortProtocol, ResourceLimits,
+    ResourceReservations, Resources, TaskSpec, TmpfsOptions, Ulimit, VolumeOptions,
 };
-use shoal_worker::network::AttachmentNetwork;
+use shoal_worker::network::{AttachmentNetwork, MacAddress};
 use shoal_worker::persons::{NetworkWish, PersonSpec, PortWish, RestartWish};
 
 use super::container::{health_check, mount};
+use super::standalone::{check_names, refuse_control_characters, security_options, standalone_options};
+use super::standalone_inspect::add_standalone_settings;
 use super::word::{WordError, said};
 
 /// The container that a client wants, its networks aside; `exposed` are ports that its image names.
@@ -22,7 +24,8 @@ use super::word::{WordError, said};
 /// [`WordError`], naming the field.
 pub fn person_spec(name: String, request: ContainerCreateRequest, exposed: &[String]) -> Result<PersonSpec, WordError> {
     let ContainerCreateRequest { config, host_config, .. } = request;
-    refuse_absent(&host_config)?;
+    check_names(&config, &host_config)?;
+    let options = standalone_options(&config, &host_config)?;
     let ports = ports(&config, &host_config, exposed)?;
     let mode = match host_config.network_mode.as_str() {
         "" => "default".to_owned(),
@@ -31,12 +34,12 @@ pub fn person_spec(name: String, request: ContainerCreateRequest, exposed: &[Str
     let restart = restart(&host_config.restart_policy)?;
     let resources = resources(&host_config)?;
     let log = &host_config.log_config;
-    let log_driver = (!log.kind.is_empty())
+    let log_driver = (*log != types::LogConfig::default())
         .then(|| LogDriver { name: log.kind.clone(), options: log.config.clone().into_iter().collect() });
     let (auto_remove, stdin_once) = (host_config.auto_remove, config.stdin_once);
     let container = container(config, host_config)?;
     let task = TaskSpec { container, resources, log_driver, ..TaskSpec::default() };
-    Ok(PersonSpec { name, task, mode, networks: Vec::new(), ports, stdin_once, auto_remove, restart })
+    Ok(PersonSpec { name, task, mode, networks: Vec::new(), ports, stdin_once, auto_remove, restart, options })
 }
 
 /// A wish for a network, as a client says it.
@@ -45,13 +48,12 @@ pub fn person_spec(name: String, request: ContainerCreateRequest, exposed: &[Str
 /// [`WordError`], naming the field.
 pub fn network_wish(network: AttachmentNetwork, settings: &EndpointSettings) -> Result<NetworkWish, WordError> {
     const FIELD: &str = "EndpointConfig";
-    if let Some(link) = settings.links.iter().flatten().next() {
-        return Err(WordError::absent(&format!("{FIELD}.Links"), link));
-    }
-    if settings.gw_priority != 0 {
-        let remedy = "the first network that leads out has the default route: name that one first";
-        return Err(WordError::new(&format!("{FIELD}.GwPriority"), settings.gw_priority, remedy));
-    }
+    refuse_control_characters(&format!("{FIELD}.Aliases"), settings.aliases.iter().flatten())?;
+    let mac = parsed("MacAddress", settings.mac_address.clone(), "one such as 02:42:ac:11:00:02 is expected")?;
+    // Settings copied from inspect output carry the MAC address that was generated from the old IP address. Reusing it
+    // would clash with the next container that gets that IP address.
+    let old_address = settings.ip_address.parse().or_else(|_| settings.global_ipv6_address.parse::<IpAddr>());
+    let mac = mac.filter(|mac| old_address.map(MacAddress::of) != Ok(*mac));
     let ipam = settings.ipam_config.clone().unwrap_or_default();
     let link_local = ipam.link_local_ips.iter().map(|text| {
         let is_near = |address: &IpAddr| match address {
@@ -68,7 +70,7 @@ pub fn network_wish(network: AttachmentNetwork, settings: &EndpointSettings) -> 
         address: parsed("IPAMConfig.IPv4Address", ipam.ipv4_address, "an IPv4 address is expected")?,
         address6: parsed("IPAMConfig.IPv6Address", ipam.ipv6_address, "an IPv6 address is expected")?,
         link_local: link_local.collect::<Result<_, _>>()?,
-        mac: parsed("MacAddress", settings.mac_address.clone(), "one such as 02:42:ac:11:00:02 is expected")?,
+        mac,
         options: settings.driver_opts.clone().unwrap_or_default().into_iter().collect(),
     })
 }
@@ -82,7 +84,10 @@ fn parsed<T: FromStr>(field: &str, text: String, remedy: &str) -> Result<Option<
 
 /// Adds what only its person's wish says to a container as `inspect` shows it.
 pub fn fill_person(shown: &mut ContainerInspect, spec: &PersonSpec) {
+    add_standalone_settings(shown, spec);
     let host = &mut shown.host_config;
+    // The requested bindings replace the active ones, which `NetworkSettings.Ports` shows.
+    host.port_bindings.clear();
     host.auto_remove = spec.auto_remove;
     host.restart_policy = shown_restart(spec.restart);
     host.dns.clone_from(&spec.task.container.dns.nameservers);
@@ -111,9 +116,10 @@ pub(super) fn protocol_name(protocol: PortProtocol) -> &'static str {
 
 fn container(config: types::ContainerConfig, host: HostConfig) -> Result<ContainerSpec, WordError> {
     let entrypoint = config.entrypoint.unwrap_or_default();
-    if entrypoint.iter().any(String::is_empty) {
-        return Err(WordError::new("Entrypoint", "", "name a command; the image's can be replaced, not taken away"));
+    if matches!(&entrypoint[..], [program, _, ..] if program.is_empty()) {
+        return Err(WordError::new("Entrypoint", "", "the first element must name a program"));
     }
+    let (privileges, _) = security_options(&host)?;
     let seconds = config.stop_timeout.map(|seconds| {
         let refused = |_| WordError::new("StopTimeout", seconds, "zero or more seconds are expected");
         u64::try_from(seconds).map(Duration::from_secs).map_err(refused)
@@ -128,7 +134,7 @@ fn container(config: types::ContainerConfig, host: HostConfig) -> Result<Contain
         dir: said(config.working_dir),
         user: said(config.user),
         groups: host.group_add.unwrap_or_default(),
-        privileges: privileges(host.security_opt.as_deref().unwrap_or_default())?,
+        privileges,
         init: host.init,
         stop_signal: said(config.stop_signal),
         tty: config.tty,
@@ -136,7 +142,7 @@ fn container(config: types::ContainerConfig, host: HostConfig) -> Result<Contain
         read_only: host.readonly_rootfs,
         mounts: mounts(host.binds.unwrap_or_default(), host.mounts, config.volumes.unwrap_or_default(), &host.tmpfs)?,
         stop_grace_period: seconds.transpose()?,
-        health_check: config.healthcheck.map(health_check).transpose()?,
+        health_check: config.healthcheck.map(|check| health_check("Healthcheck", check)).transpose()?,
         hosts: host.extra_hosts.unwrap_or_default().iter().map(|entry| host_entry(entry)).collect::<Result<_, _>>()?,
         dns: DnsConfig { nameservers: host.dns, search: host.dns_search, options: host.dns_options },
         sysctls: host.sysctls.into_iter().collect(),
@@ -155,56 +161,21 @@ fn container(config: types::ContainerConfig, host: HostConfig) -> Result<Contain
     })
 }
 
-/// What this release has not, by name.
-fn refuse_absent(host: &HostConfig) -> Result<(), WordError> {
-    let named = |field: &str, value: &str, fine: &[&str]| {
-        if fine.contains(&value) { Ok(()) } else { Err(WordError::absent(&format!("HostConfig.{field}"), value)) }
-    };
-    named("Privileged", if host.privileged { "true" } else { "" }, &[""])?;
-    named("PidMode", &host.pid_mode, &[""])?;
-    named("UTSMode", &host.uts_mode, &[""])?;
-    named("UsernsMode", &host.userns_mode, &[""])?;
-    named("IpcMode", &host.ipc_mode, &["", "private", "shareable"])?;
-    named("CgroupnsMode", &host.cgroup_ns_mode, &["", "private"])?;
-    named("CgroupParent", &host.cgroup_parent, &[""])?;
-    named("Runtime", &host.runtime, &["", "shoal", "runc"])?;
-    named("Links", host.links.first().map_or("", String::as_str), &[""])?;
-    named("VolumesFrom", host.volumes_from.first().map_or("", String::as_str), &[""])?;
-    named("Devices", if host.devices.is_empty() { "" } else { "set" }, &[""])?;
-    named("CpuShares", if host.cpu_shares == 0 { "" } else { "set" }, &[""])?;
-    let usual_shm = [0, 64 << 20].contains(&host.shm_size);
-    named("ShmSize", if usual_shm { "" } else { "set" }, &[""])?;
-    if let Some(other) = host.network_mode.strip_prefix("container:") {
-        return Err(WordError::absent("HostConfig.NetworkMode", format!("container:{other}")));
-    }
-    Ok(())
-}
-
-fn privileges(options: &[String]) -> Result<Privileges, WordError> {
-    let mut taken = Privileges::default();
-    for option in options {
-        match option.as_str() {
-            "no-new-privileges" | "no-new-privileges:true" | "no-new-privileges=true" => taken.no_new_privileges = true,
-            "no-new-privileges:false" | "no-new-privileges=false" => taken.no_new_privileges = false,
-            "seccomp=unconfined" | "seccomp:unconfined" => taken.seccomp_unconfined = true,
-            other => match other.strip_prefix("seccomp=").or_else(|| other.strip_prefix("seccomp:")) {
-                Some(profile) => taken.seccomp_profile = Some(profile.to_owned()),
-                None => return Err(WordError::absent("HostConfig.SecurityOpt", other)),
-            },
-        }
-    }
-    Ok(taken)
-}
-
 /// `NAME:ADDRESS` becomes a line of /etc/hosts.
 fn host_entry(entry: &str) -> Result<String, WordError> {
     let refused = || WordError::new("HostConfig.ExtraHosts", entry, "a name, a colon and an IP address are expected");
     let (name, address) = entry.split_once([':', '=']).ok_or_else(refused)?;
+    if address == "host-gateway" {
+        return Ok(format!("{address} {name}"));
+    }
     let address: IpAddr = address.trim_matches(['[', ']']).parse().map_err(|_| refused())?;
     Ok(format!("{address} {name}"))
 }
 
 fn resources(host: &HostConfig) -> Result<Resources, WordError> {
+    if let Some(swappiness) = host.memory_swappiness.filter(|swappiness| !(-1..=100).contains(swappiness)) {
+        return Err(WordError::new("HostConfig.MemorySwappiness", swappiness, "use 0 to 100, or -1 for the host's"));
+    }
     let swap_bytes = match (host.memory_swap, host.memory) {
         (0, _) => None,
         (-1, _) => Some(-1),
@@ -234,12 +205,12 @@ fn restart(policy: &types::RestartPolicyConfig) -> Result<RestartWish, WordError
         WordError::new(&field, policy.maximum_retry_count, "a number of zero or more is expected")
     })?;
     match policy.name.as_str() {
-        "" | "no" => Ok(RestartWish::No),
         "on-failure" => Ok(RestartWish::OnFailure(count)),
-        "always" | "unless-stopped" if count > 0 => {
+        "" | "no" | "always" | "unless-stopped" if count > 0 => {
             let remedy = "maximum retry count cannot be used with this restart policy";
             Err(WordError::new(&format!("{FIELD}.MaximumRetryCount"), count, remedy))
         }
+        "" | "no" => Ok(RestartWish::No),
         "always" => Ok(RestartWish::Always),
         "unless-stopped" => Ok(RestartWish::UnlessStopped),
         other => {
@@ -267,10 +238,11 @@ fn mounts(
 ) -> Result<Vec<Mount>, WordError> {
     let mut all = binds.iter().map(|text| bind(text)).collect::<Result<Vec<_>, _>>()?;
     for one in mounts {
-        all.push(mount(one)?);
+        all.push(mount("HostConfig.Mounts", one)?);
     }
     for (target, options) in tmpfs {
-        all.push(Mount::new(MountKind::Tmpfs { options: tmpfs_options(options)? }, target));
+        let read_only = options.split(',').rfind(|option| matches!(*option, "ro" | "rw")) == Some("ro");
+        all.push(Mount { read_only, ..Mount::new(MountKind::Tmpfs { options: tmpfs_options(options)? }, target) });
     }
     let named: Vec<String> = all.iter().map(|mount| mount.target.trim_end_matches('/').to_owned()).collect();
     let own = volumes.into_keys().filter(|target| !named.contains(&target.trim_end_matches('/').to_owned()));
@@ -324,14 +296,17 @@ fn propagation(word: &str) -> Option<MountPropagation> {
     })
 }
 
-/// `size=64m,mode=1777`, and flags that are set anyway.
+/// Validates options such as `size=64m,mode=1777`. The runtime also gets the text, and applies what the result omits.
 fn tmpfs_options(text: &str) -> Result<TmpfsOptions, WordError> {
     const FIELD: &str = "HostConfig.Tmpfs";
     let mut options = TmpfsOptions::default();
-    for option in text.split(',').filter(|option| !matches!(*option, "" | "rw" | "nosuid" | "nodev" | "noexec")) {
-        let refused = || WordError::new(FIELD, option, "size=BYTES, mode=OCTAL and exec are expected");
+    for option in text.split(',') {
+        let remedy = "use size=BYTES, mode=OCTAL, uid=N, gid=N, nr_inodes=N, ro, rw, [no]exec, [no]suid or [no]dev";
+        let refused = || WordError::new(FIELD, option, remedy);
         match option.split_once('=') {
-            None if option == "exec" => options.exec = true,
+            None if matches!(option, "" | "ro" | "rw" | "suid" | "nosuid" | "dev" | "nodev") => {}
+            None if matches!(option, "exec" | "noexec") => options.exec = option == "exec",
+            Some(("uid" | "gid" | "nr_inodes", number)) if number.parse::<u32>().is_ok() => {}
             Some(("mode", mode)) => options.mode = Some(u32::from_str_radix(mode, 8).map_err(|_| refused())?),
             Some(("size", size)) => {
                 let lower = size.to_ascii_lowercase();
@@ -459,11 +434,8 @@ mod tests {
     #[test]
     fn what_there_is_not_is_refused_by_name() {
         let refused = |change: &dyn Fn(&mut HostConfig)| spec(|request| change(&mut request.host_config)).unwrap_err();
-        assert!(refused(&|host| host.privileged = true).contains("HostConfig.Privileged"));
-        assert!(refused(&|host| host.network_mode = "container:a".to_owned()).contains("NetworkMode"));
         assert!(refused(&|host| host.binds = Some(vec!["/a".to_owned()])).contains("HostConfig.Binds"));
         assert!(refused(&|host| host.restart_policy.name = "sometimes".to_owned()).contains("sometimes"));
-        assert!(refused(&|host| host.security_opt = Some(vec!["label=x".to_owned()])).contains("label=x"));
         assert!(refused(&|host| host.extra_hosts = Some(vec!["db".to_owned()])).contains("ExtraHosts"));
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use shoal_api::types;
+use shoal_api::{fields, types};
 use shoal_proto::model::{
     Cidr, Endpoint, EndpointMode, EndpointSpec, FailureAction, HostBinding, Network, NetworkId, PortConfig,
     PortProtocol, PublishMode, ScheduleOutlook, Service, ServiceMode, ServiceSpec, ServiceView, UpdateConfig,
@@ -27,13 +27,23 @@ pub fn service_spec(spec: types::ServiceSpec) -> Result<ServiceSpec, WordError> 
 #[must_use]
 pub fn service_spec_in_part(spec: types::ServiceSpec) -> (ServiceSpec, Option<WordError>) {
     let mut wrong = Refusals::default();
+    // `types::ServiceSpec` has every field of the schema. Checking here also covers `plan` and `simulate`.
+    match serde_json::to_value(&spec) {
+        Ok(document) => fields::refusals(fields::SERVICE_SPEC, &document).iter().for_each(|field| wrong.add(field)),
+        Err(error) => wrong.add(&error),
+    }
     let mut task = task_spec(spec.task_template, &mut wrong);
     let mode = wrong.take(mode(spec.mode));
     if mode.is_job() && spec.update_config.is_some() {
         wrong.add(&"Jobs may not have an update config: leave out UpdateConfig");
     }
+    if mode.is_job() && spec.rollback_config.is_some() {
+        wrong.add(&"Jobs may not have a rollback config: leave out RollbackConfig");
+    }
     if task.networks.is_empty() {
         task.networks = spec.networks.into_iter().map(network_attachment).collect();
+    } else if !spec.networks.is_empty() {
+        wrong.add(&"Networks conflicts with TaskTemplate.Networks: set only TaskTemplate.Networks");
     }
     let whole = ServiceSpec {
         name: spec.name,
@@ -424,7 +434,7 @@ mod tests {
             (r#"{"TaskTemplate":{"ContainerSpec":{"Mounts":[{"Target":"/x","Consistency":"odd"}]}}}"#, "odd"),
             (
                 r#"{"TaskTemplate":{"Resources":{"Reservations":{"GenericResources":[{"NamedResourceSpec":{"Kind":"gpu","Value":"a"}}]}}}}"#,
-                "gpu=a",
+                "NamedResourceSpec",
             ),
         ];
         for (body, word) in cases {

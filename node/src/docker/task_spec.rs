@@ -12,11 +12,6 @@ use super::word::{Refusals, WordError, duration, nanoseconds};
 
 /// What a client wants each task to be.
 pub(super) fn task_spec(spec: types::TaskSpec, wrong: &mut Refusals) -> TaskSpec {
-    if spec.plugin_spec.is_some() || spec.runtime == "plugin" {
-        wrong.add(&WordError::absent("TaskTemplate.PluginSpec", "plugin"));
-    } else if spec.network_attachment_spec.is_some() || !matches!(spec.runtime.as_str(), "" | "container") {
-        wrong.add(&WordError::new("TaskTemplate.Runtime", spec.runtime, "container is expected"));
-    }
     TaskSpec {
         container: container_spec(spec.container_spec.unwrap_or_default(), wrong),
         resources: wrong.take(resources(spec.resources.unwrap_or_default())),

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use shoal_proto::model::{Mount, MountKind};
 
-use super::etc_files::{hosts, hosts_of_host, resolv_conf, with_gateway};
+use super::etc_files::{check_values, hosts, hosts_of_host, resolv_conf, with_gateway};
 use super::files::lay_out;
 use super::mounts::{MountContext, anonymous_name, mounts};
-use super::plan::{ContainerPlan, PlanInput, addresses, container_id, hostname, plan};
+use super::plan::{ContainerPlan, PlanInput, addresses, container_id, plan};
 use super::record::Folder;
 use super::store::Inner;
 use super::{ContainerError, ContainerLife};
@@ -108,7 +108,12 @@ impl Inner {
         fs::create_dir_all(&folder.mounted).map_err(|error| ContainerError::file("create", &folder.mounted, error))?;
         let spec = &creation.task.spec.container;
         let shares_host = creation.endpoint.is_none();
-        let name = hostname(&creation.task, &planned.record.id, shares_host, &self.defaults);
+        let name = &planned.record.hostname;
+        let names = match &planned.spec.domainname {
+            Some(domain) => format!("{name}.{domain} {name}"),
+            None => name.clone(),
+        };
+        check_values(&names, &spec.hosts, &spec.dns)?;
         let hosts = if shares_host {
             hosts_of_host(
                 &read_host(Path::new("/etc/hosts"))?,
@@ -116,7 +121,7 @@ impl Inner {
             )
         } else {
             let gateway = creation.endpoint.as_ref().and_then(|endpoint| endpoint.host);
-            hosts(&name, &addresses(creation.endpoint.as_ref()), &with_gateway(&spec.hosts, gateway))
+            hosts(&names, &addresses(creation.endpoint.as_ref()), &with_gateway(&spec.hosts, gateway))
         };
         let resolvers = resolv_conf(&read_host(Path::new("/etc/resolv.conf"))?, &spec.dns, shares_host);
         for (file, text) in [("hosts", hosts), ("hostname", format!("{name}\n")), ("resolv.conf", resolvers)] {

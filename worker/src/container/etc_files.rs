@@ -5,6 +5,28 @@ use std::net::IpAddr;
 
 use shoal_proto::model::DnsConfig;
 
+use super::ContainerError;
+
+/// Refuses control characters in the values that go into these files, where they could add lines. The API checks
+/// requests too, but a service's templates expand later, and older stored specs were never checked.
+pub(super) fn check_values(hostname: &str, extra_hosts: &[String], dns: &DnsConfig) -> Result<(), ContainerError> {
+    // Tabs are legal separators in a hosts line.
+    let extra_hosts: Vec<String> = extra_hosts.iter().map(|line| line.replace('\t', " ")).collect();
+    for (field, values) in [
+        ("host name", &[hostname.to_owned()][..]),
+        ("extra host", &extra_hosts),
+        ("DNS server", &dns.nameservers),
+        ("DNS search domain", &dns.search),
+        ("DNS option", &dns.options),
+    ] {
+        if let Some(value) = values.iter().find(|value| value.contains(char::is_control)) {
+            let value = value.escape_debug().to_string();
+            return Err(ContainerError::invalid(field, value, "remove the control characters"));
+        }
+    }
+    Ok(())
+}
+
 /// `/etc/hosts` of a container with its own network: the usual names, the spec's, and itself.
 pub(super) fn hosts(hostname: &str, addresses: &[IpAddr], extra: &[String]) -> String {
     let mut text = String::from(
@@ -100,6 +122,24 @@ mod tests {
         let text = hosts("web", &["10.0.0.3".parse().unwrap()], &["10.1.1.1  db  db.local".into(), String::new()]);
         assert!(text.ends_with("10.1.1.1\tdb db.local\n10.0.0.3\tweb\n"), "{text}");
         assert_eq!(hosts_of_host("127.0.0.1 localhost", &["1.2.3.4 a".into()]), "127.0.0.1 localhost\n1.2.3.4\ta\n");
+    }
+
+    #[test]
+    fn control_characters_are_refused() {
+        let (bad, dns) = (vec!["a\nb".to_owned()], DnsConfig::default);
+        for (field, outcome) in [
+            ("host name", check_values("a\nb", &[], &dns())),
+            ("extra host", check_values("web", &bad, &dns())),
+            ("DNS server", check_values("web", &[], &DnsConfig { nameservers: bad.clone(), ..dns() })),
+            ("DNS search domain", check_values("web", &[], &DnsConfig { search: bad.clone(), ..dns() })),
+            ("DNS option", check_values("web", &[], &DnsConfig { options: bad.clone(), ..dns() })),
+        ] {
+            assert_eq!(
+                outcome.unwrap_err().to_string(),
+                format!("invalid {field} 'a\\nb': remove the control characters")
+            );
+        }
+        check_values("web", &["10.0.0.1\tdb".into()], &dns()).unwrap();
     }
 
     #[test]

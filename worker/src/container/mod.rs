@@ -29,6 +29,7 @@ mod process;
 mod ps;
 mod record;
 mod registry;
+mod standalone;
 mod stats;
 mod store;
 mod unreadable;
@@ -45,6 +46,8 @@ pub use record::{
     ContainerEnd, ContainerInterface, ContainerLife, ContainerOptions, ContainerRecord, ContainerView, LogSettings,
     MountPoint, NetworkSettings, Owner,
 };
+pub use shoal_runtime::defaults::{MASKED_PATHS, READONLY_PATHS, SHM_SIZE};
+pub use standalone::{CpuOptions, HostNamespaces, StandaloneOptions};
 pub use stats::{InterfaceCounters, StatsSample, TrafficCounters};
 pub use store::LocalContainers;
 pub(crate) use store::{ContainerDefaults, LocalContainersParts};

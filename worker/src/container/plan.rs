@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use shoal_proto::model::{LogDriver, Resources as Wished, Task, TaskId, Timestamp, Ulimit};
+use shoal_runtime::seccomp::SeccompProfile;
 use shoal_runtime::spec as runtime;
 use shoal_worker_core::ContainerFile;
 
@@ -16,7 +17,9 @@ use super::logs::plan_log;
 use super::mounts::Mounted;
 use super::process::{merge, process, seccomp, stop_signal};
 use super::record::Folder;
-use super::{ContainerError, ContainerOptions, ContainerRecord, LogSettings, NetworkSettings, Owner};
+use super::{
+    ContainerError, ContainerOptions, ContainerRecord, LogSettings, NetworkSettings, Owner, StandaloneOptions,
+};
 use crate::executor::{Personal, StandingEndpoint};
 use crate::image::{ImageRecord, Rootfs};
 
@@ -25,6 +28,10 @@ use crate::image::{ImageRecord, Rootfs};
 pub(crate) struct ContainerDefaults {
     /// Resource limits.
     pub(crate) ulimits: Vec<Ulimit>,
+    /// Sets `no_new_privs` unless a standalone container turns it off.
+    pub(crate) no_new_privileges: bool,
+    /// For containers that do not name a profile.
+    pub(crate) seccomp_profile: SeccompProfile,
     /// Where output goes.
     pub(crate) log_driver: Option<LogDriver>,
     /// Absolute cgroup path.
@@ -71,44 +78,43 @@ pub(crate) fn short_container_id(task: TaskId) -> String {
 
 const SHORT_ID: usize = 12;
 
-/// The host name inside: the spec's, the host's on its network, else the id's first twelve digits.
-pub(super) fn hostname(task: &Task, id: &str, shares_host_network: bool, defaults: &ContainerDefaults) -> String {
-    match &task.spec.container.hostname {
-        Some(name) => name.clone(),
-        None if shares_host_network && !defaults.hostname.is_empty() => defaults.hostname.clone(),
-        None => id[..SHORT_ID].to_owned(),
+/// The spec's host name. Without one: the host's if the container shares its network or UTS namespace, else the short ID.
+fn hostname(input: &PlanInput<'_>, options: &StandaloneOptions) -> Result<String, ContainerError> {
+    let (host, shares_uts) = (&input.defaults.hostname, options.host_namespaces.uts);
+    match &input.task.spec.container.hostname {
+        Some(name) if shares_uts && name != host => {
+            Err(ContainerError::invalid("Hostname", name, "it conflicts with HostConfig.UTSMode host; leave it out"))
+        }
+        Some(name) => Ok(name.clone()),
+        None if (shares_uts || input.endpoint.is_none()) && !host.is_empty() => Ok(host.clone()),
+        None => Ok(input.id[..SHORT_ID].to_owned()),
     }
 }
 
 /// Plans a container.
 pub(super) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError> {
     let spec = &input.task.spec.container;
-    let hostname = hostname(input.task, input.id, input.endpoint.is_none(), input.defaults);
+    let options = input.personal.map(|personal| personal.options.clone()).unwrap_or_default();
+    let hostname = hostname(&input, &options)?;
     let mut merged = merge(&input.image.config, spec, &hostname);
+    options.apply_to_config(&mut merged);
     if input.personal.is_none() {
         merged.labels.extend(swarm_labels(input.task));
     }
-    let process = process(&merged, spec, &input.defaults.ulimits)?;
+    let mut process = process(&merged, spec, &input.defaults.ulimits)?;
+    process.no_new_privileges |= input.defaults.no_new_privileges && !options.allow_new_privileges;
     Check::of(&merged)?;
     let id = runtime::ContainerId::new(input.id)
         .map_err(|error| ContainerError::invalid("container id", error.value, "this is a mistake of shoald"))?;
-    let rootfs = runtime::RootFs {
-        layers: runtime::Layers::Overlay {
-            lower: input.rootfs.lower.clone(),
-            upper: input.rootfs.upper.clone(),
-            work: input.rootfs.work.clone(),
-        },
-        mountpoint: input.rootfs.merged.clone(),
-        read_only: spec.read_only,
-    };
+    let driver = log_driver(&input);
     let command = process.args.clone();
-    let mut container = runtime::ContainerSpec::new(id, rootfs, process);
+    let mut container = runtime::ContainerSpec::new(id, rootfs(&input.rootfs, spec.read_only), process);
     container.hostname = Some(hostname.clone());
     container.mounts = etc_mounts(&input);
     container.mounts.extend(input.mounts.iter().map(|mounted| mounted.mount.clone()));
     container.mounts.extend(file_mounts(&input.folder.payloads(), input.files));
     container.sysctls.clone_from(&spec.sysctls);
-    container.seccomp = seccomp(spec)?;
+    container.seccomp = seccomp(spec)?.unwrap_or_else(|| input.defaults.seccomp_profile.clone());
     if let Some(endpoint) = input.endpoint {
         container.namespaces.network = runtime::NetworkNamespace::Path(endpoint.namespace.clone());
     }
@@ -117,6 +123,7 @@ pub(super) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
     container.init = spec.init.unwrap_or(false);
     container.stop_signal = stop_signal(&merged)?;
     container.leased = input.task.is_at_most_one();
+    options.apply_to_runtime(&mut container);
     let mut record = ContainerRecord {
         id: input.id.to_owned(),
         name: input.personal.map_or_else(|| input.task.name(), |personal| personal.name.clone()),
@@ -140,9 +147,28 @@ pub(super) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
         log: LogSettings::default(),
         stop_timeout_s: spec.stop_grace_period.map_or(10, |grace| grace.as_secs()),
     };
-    let driver = input.task.spec.log_driver.as_ref().or(input.defaults.log_driver.as_ref());
-    (record.log, container.log) = plan_log(driver.cloned(), &record, input.folder)?;
+    (record.log, container.log) = plan_log(driver, &record, input.folder)?;
     Ok(ContainerPlan { spec: container, record })
+}
+
+fn rootfs(rootfs: &Rootfs, read_only: bool) -> runtime::RootFs {
+    let layers = runtime::Layers::Overlay {
+        lower: rootfs.lower.clone(),
+        upper: rootfs.upper.clone(),
+        work: rootfs.work.clone(),
+    };
+    runtime::RootFs { layers, mountpoint: rootfs.merged.clone(), read_only }
+}
+
+/// A standalone container's log options without a driver name extend the daemon's default driver.
+fn log_driver(input: &PlanInput<'_>) -> Option<LogDriver> {
+    match (&input.task.spec.log_driver, input.defaults.log_driver.clone()) {
+        (Some(own), Some(mut default)) if own.name.is_empty() && input.personal.is_some() => {
+            default.options.extend(own.options.clone());
+            Some(default)
+        }
+        (own, default) => own.clone().or(default),
+    }
 }
 
 /// The addresses that a container's own name stands for.

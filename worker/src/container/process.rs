@@ -129,14 +129,15 @@ pub(super) fn parse_signal(text: &str) -> Result<Signal, ContainerError> {
     Signal::parse(text).map_err(|_| ContainerError::invalid("stop signal", text, "name one as SIGTERM or 15"))
 }
 
-/// The system calls that the process may make.
-pub(super) fn seccomp(spec: &ContainerSpec) -> Result<SeccompProfile, ContainerError> {
+/// The spec's own seccomp profile; `None` if the daemon's default applies.
+pub(super) fn seccomp(spec: &ContainerSpec) -> Result<Option<SeccompProfile>, ContainerError> {
     if spec.privileges.seccomp_unconfined {
-        return Ok(SeccompProfile::Unconfined);
+        return Ok(Some(SeccompProfile::Unconfined));
     }
-    match &spec.privileges.seccomp_profile {
-        None => Ok(SeccompProfile::default()),
-        Some(json) => SeccompProfile::parse(json).map_err(|error| {
+    match spec.privileges.seccomp_profile.as_deref() {
+        None => Ok(None),
+        Some("builtin") => Ok(Some(SeccompProfile::Default)),
+        Some(json) => SeccompProfile::parse(json).map(Some).map_err(|error| {
             let begin: String = json.chars().take(40).collect();
             ContainerError::invalid("seccomp profile", begin, format!("give Docker's JSON form: {error}"))
         }),

@@ -11,6 +11,7 @@ use shoal_proto::model::{
 
 use super::PersonsError;
 use super::limits::PORTS_MAX;
+use crate::container::StandaloneOptions;
 use crate::events::now;
 use crate::network::{AttachmentNetwork, MacAddress};
 
@@ -33,6 +34,9 @@ pub struct PersonSpec {
     pub auto_remove: bool,
     /// What follows its end.
     pub restart: RestartWish,
+    /// Settings that `task` has no field for.
+    #[serde(default)]
+    pub options: StandaloneOptions,
 }
 
 /// A wish to be on a network.

@@ -2,6 +2,7 @@
 //!
 //! Needs root, a C compiler, and the program `shoal-runtime` beside the tests (`cargo build -p shoal-runtime`).
 
+mod security_defaults;
 mod stage;
 
 use std::sync::Arc;

@@ -8,12 +8,14 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
 
 use super::answer::{self, Answer};
+use super::checked_body;
 use super::hijack::Hijack;
 use super::params::Params;
 use super::request_body::JsonBody;
 use super::serve::App;
 use crate::backend::ExecOutput;
 use crate::error::ApiError;
+use crate::fields;
 use crate::lifecycle::{AttachQuery, ContainerRemoveQuery, StopQuery, WaitCondition};
 use crate::query::TerminalSize;
 use crate::types::{
@@ -21,17 +23,24 @@ use crate::types::{
     NetworkDisconnectRequest,
 };
 
-pub(super) async fn create(
-    State(app): State<App>,
-    params: Params,
-    JsonBody(request): JsonBody<ContainerCreateRequest>,
-) -> Answer {
+pub(super) async fn create(State(app): State<App>, params: Params, request: axum::extract::Request) -> Answer {
+    let request: ContainerCreateRequest = checked_body::read(fields::CONTAINER_CREATE, request).await?;
     if request.config.image.is_empty() {
         return Err(ApiError::invalid_parameter("no image specified: send the name of one under Image"));
     }
     let name = params.text("name").trim_start_matches('/');
-    let id = app.backend.create_container(name, request).await?;
-    answer::json_with(StatusCode::CREATED, &ContainerCreateResponse { id, warnings: Vec::new() })
+    let warnings = Vec::from_iter(unpublished_ports_warning(&request));
+    let id = app.backend.create_container(name, params.text("platform"), request).await?;
+    answer::json_with(StatusCode::CREATED, &ContainerCreateResponse { id, warnings })
+}
+
+/// Like dockerd, warns instead of refusing: many Compose files list ports next to `network_mode: host`.
+fn unpublished_ports_warning(request: &ContainerCreateRequest) -> Option<String> {
+    let host = &request.host_config;
+    let mode = if request.config.network_disabled { "none" } else { &host.network_mode };
+    let publishes = host.publish_all_ports || !host.port_bindings.is_empty();
+    (publishes && matches!(mode, "host" | "none"))
+        .then(|| format!("HostConfig.PortBindings and PublishAllPorts have no effect in network mode {mode}"))
 }
 
 pub(super) async fn start(State(app): State<App>, Path(id): Path<String>) -> Answer {
@@ -125,8 +134,9 @@ pub(super) async fn resize(State(app): State<App>, Path(id): Path<String>, param
 pub(super) async fn connect(
     State(app): State<App>,
     Path(network): Path<String>,
-    JsonBody(request): JsonBody<NetworkConnectRequest>,
+    request: axum::extract::Request,
 ) -> Answer {
+    let request: NetworkConnectRequest = checked_body::read(fields::NETWORK_CONNECT, request).await?;
     app.backend.connect_network(&network, request).await?;
     answer::empty(StatusCode::OK)
 }

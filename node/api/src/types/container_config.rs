@@ -34,12 +34,19 @@ pub struct ContainerConfig {
     pub volumes: Option<BTreeMap<String, Empty>>,
     pub working_dir: String,
     pub entrypoint: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "unset")]
+    pub network_disabled: bool,
+    /// Of the primary interface. Clients before API 1.44 send it here instead of in the endpoint settings.
+    #[serde(skip_serializing_if = "unset")]
+    pub mac_address: String,
     pub labels: StringMap,
     #[serde(skip_serializing_if = "unset")]
     pub stop_signal: String,
     /// Seconds.
     #[serde(skip_serializing_if = "unset")]
     pub stop_timeout: Option<i64>,
+    #[serde(skip_serializing_if = "unset")]
+    pub shell: Vec<String>,
 }
 
 /// The part that does.
@@ -81,6 +88,12 @@ pub struct HostConfig {
     /// Billionths of a CPU.
     pub nano_cpus: i64,
     pub cgroup_parent: String,
+    /// Microseconds.
+    pub cpu_period: i64,
+    /// Microseconds per period; -1 is unlimited.
+    pub cpu_quota: i64,
+    pub cpuset_cpus: String,
+    pub cpuset_mems: String,
     pub memory_reservation: i64,
     pub memory_swap: i64,
     pub memory_swappiness: Option<i64>,
@@ -92,15 +105,11 @@ pub struct HostConfig {
     #[serde(skip_serializing_if = "unset")]
     pub tmpfs: StringMap,
     #[serde(skip_serializing_if = "unset")]
-    pub links: Vec<String>,
-    #[serde(skip_serializing_if = "unset")]
-    pub volumes_from: Vec<String>,
-    #[serde(skip_serializing_if = "unset")]
     pub publish_all_ports: bool,
-    #[serde(skip_serializing_if = "unset")]
-    pub devices: Vec<StringMap>,
-    pub masked_paths: Vec<String>,
-    pub readonly_paths: Vec<String>,
+    /// `None` selects the default list; an empty list masks nothing.
+    pub masked_paths: Option<Vec<String>>,
+    /// `None` selects the default list.
+    pub readonly_paths: Option<Vec<String>>,
     #[serde(skip_serializing_if = "unset")]
     pub init: Option<bool>,
 }

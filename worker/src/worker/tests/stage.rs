@@ -125,9 +125,17 @@ impl Stage {
         self.root.path().join("run")
     }
 
-    pub(super) async fn start(&self, manager: &FakeManager) -> Running {
+    pub(super) fn config(&self) -> WorkerConfig {
         let mut config = WorkerConfig::new(self.data_root(), self.exec_root(), runtime_binary());
         config.cgroup_parent = Some(self.cgroup.clone());
+        config
+    }
+
+    pub(super) async fn start(&self, manager: &FakeManager) -> Running {
+        self.start_with(self.config(), manager).await
+    }
+
+    pub(super) async fn start_with(&self, config: WorkerConfig, manager: &FakeManager) -> Running {
         let (worker, handle, _events) = Worker::start(config).await.unwrap();
         let serving = tokio::spawn(worker.run());
         let session = SwarmSession {

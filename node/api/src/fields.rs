@@ -1,0 +1,129 @@
+//! Refuses the fields of container-create and service requests that Shoal does not support.
+//!
+//! `table` classifies every field of those schemas; this module checks a JSON document against it. Keys match
+//! case-insensitively, as in Go. Keys that are in no schema are ignored, as dockerd ignores them. A zero value is
+//! never refused, because clients send zero values for all the options that the user left out.
+
+mod table;
+
+use serde_json::Value;
+
+use crate::limits::{REFUSED_FIELDS_MAX, REFUSED_VALUE_CHARS_MAX};
+
+pub use table::{CONTAINER_CREATE, NETWORK_CONNECT, SERVICE_SPEC};
+
+/// The fields of one JSON object, by Docker's names.
+pub type Schema = &'static [(&'static str, Handling)];
+
+/// What Shoal does with a non-zero value of a field.
+///
+/// In a list of values, a trailing `*` matches any suffix. If the field is an array, each element is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Handling {
+    /// Takes effect. The code that converts it still validates the value.
+    Applied,
+    /// The listed values take effect; all others are refused.
+    AppliedOnly(&'static [&'static str]),
+    /// The listed values are refused; all others take effect.
+    AppliedExcept(&'static [&'static str]),
+    /// Refused.
+    Refused,
+    /// Refused, except for the listed values, which describe what Shoal does anyway.
+    RefusedExcept(&'static [&'static str]),
+    /// Accepted, although there is nothing for the daemon to do, for the given reason.
+    NoEffect(&'static str),
+    /// An object with these fields, or an array of such objects.
+    Object(Schema),
+    /// An object whose keys the user chooses. Each value is an `Object` with these fields.
+    Map(Schema),
+}
+
+/// Returns an error message for each refused field in `document`. Values of the wrong type are left to the decoder.
+#[must_use]
+pub fn refusals(schema: Schema, document: &Value) -> Vec<String> {
+    let mut messages = Vec::new();
+    check("", Handling::Object(schema), document, &mut messages);
+    messages
+}
+
+fn check(path: &str, handling: Handling, value: &Value, messages: &mut Vec<String>) {
+    if is_zero(value) || messages.len() >= REFUSED_FIELDS_MAX {
+        return;
+    }
+    let remedy = match (handling, value) {
+        (Handling::Applied | Handling::NoEffect(_), _) => return,
+        (Handling::Refused, _) => "Shoal does not support this field; leave it out".to_owned(),
+        (_, Value::Array(elements)) => {
+            return elements.iter().for_each(|element| check(path, handling, element, messages));
+        }
+        (Handling::Object(schema), _) => {
+            for (key, member) in value.as_object().into_iter().flatten() {
+                if let Some((name, handling)) = schema.iter().find(|(name, _)| name.eq_ignore_ascii_case(key)) {
+                    check(format!("{path}.{name}").trim_start_matches('.'), *handling, member, messages);
+                }
+            }
+            return;
+        }
+        (Handling::Map(schema), _) => {
+            for (key, member) in value.as_object().into_iter().flatten() {
+                check(&format!("{path}.{}", printable(key)), Handling::Object(schema), member, messages);
+            }
+            return;
+        }
+        (Handling::AppliedOnly(values) | Handling::RefusedExcept(values), _) if !is_listed(values, value) => {
+            format!("Shoal supports only {}", values.join(", "))
+        }
+        (Handling::AppliedExcept(values), _) if is_listed(values, value) => {
+            format!("Shoal does not support {}; use another value", values.join(", "))
+        }
+        _ => return,
+    };
+    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    messages.push(format!("invalid value '{}' for {path}: {remedy}", printable(&text)));
+}
+
+/// Whether `value` is Go's zero value for its type, or an empty collection.
+fn is_zero(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Bool(value) => !value,
+        Value::Number(number) => number.as_f64() == Some(0.0),
+        Value::String(text) => text.is_empty(),
+        Value::Array(elements) => elements.is_empty(),
+        Value::Object(members) => members.is_empty(),
+    }
+}
+
+fn is_listed(patterns: &[&str], value: &Value) -> bool {
+    let Some(text) = value.as_str() else { return false };
+    patterns.iter().any(|pattern| pattern.strip_suffix('*').map_or(text == *pattern, |prefix| text.starts_with(prefix)))
+}
+
+/// Shortens client input and replaces its control characters, for use in an error message.
+fn printable(text: &str) -> String {
+    text.chars().take(REFUSED_VALUE_CHARS_MAX).map(|char| if char.is_control() { '?' } else { char }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn keys_match_in_any_case_and_unknown_keys_are_ignored() {
+        let request = json!({ "Colour": 1, "hostconfig": { "PRIVILEGED": true, "Privileged": false, "Colour": 1 } });
+        assert_eq!(
+            refusals(CONTAINER_CREATE, &request),
+            ["invalid value 'true' for HostConfig.Privileged: Shoal does not support this field; leave it out"]
+        );
+    }
+
+    #[test]
+    fn messages_are_bounded_and_printable() {
+        let options = vec![format!("\n{}", "x".repeat(1000)); 100];
+        let messages = refusals(CONTAINER_CREATE, &json!({ "HostConfig": { "SecurityOpt": options } }));
+        assert_eq!(messages.len(), REFUSED_FIELDS_MAX);
+        assert!(messages[0].len() < 400 && messages[0].contains("'?xxx"), "{}", messages[0]);
+    }
+}
