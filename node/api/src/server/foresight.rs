@@ -1,23 +1,17 @@
 //! Questions about what would be. They change nothing.
 
-use axum::Extension;
 use axum::extract::State;
 
 use super::answer::{self, Answer};
 use super::params::Params;
 use super::request_body::JsonBody;
 use super::serve::App;
-use super::version::ApiVersion;
 use super::version_gates;
 use crate::types::PlanRequest;
 
-pub(super) async fn plan(
-    State(app): State<App>,
-    Extension(version): Extension<ApiVersion>,
-    JsonBody(mut request): JsonBody<PlanRequest>,
-) -> Answer {
+pub(super) async fn plan(State(app): State<App>, JsonBody(mut request): JsonBody<PlanRequest>) -> Answer {
     if let Some(spec) = &mut request.spec {
-        version_gates::service_spec(version, spec);
+        version_gates::service_spec(spec);
     }
     answer::json(&app.backend.plan(request).await?)
 }

@@ -31,7 +31,7 @@ pub(super) async fn create(
     RegistryAuth(registry_auth): RegistryAuth,
     ReadableBody(mut spec, wrong): ReadableBody<ServiceSpec>,
 ) -> Answer {
-    version_gates::service_spec(version, &mut spec);
+    version_gates::service_spec(&mut spec);
     refuse_unreadable(&app, &spec, wrong).await?;
     let query = ServiceCreateQuery { registry_auth, resolve_image: version.before(30) };
     answer::json_with(StatusCode::CREATED, &app.backend.create_service(spec, query).await?)
@@ -63,7 +63,7 @@ pub(super) async fn update(
     (params, RegistryAuth(registry_auth)): (Params, RegistryAuth),
     ReadableBody(mut spec, wrong): ReadableBody<ServiceSpec>,
 ) -> Answer {
-    version_gates::service_spec(version, &mut spec);
+    version_gates::service_spec(&mut spec);
     refuse_unreadable(&app, &spec, wrong).await?;
     let query = ServiceUpdateQuery {
         version: params.object_version("service")?,
