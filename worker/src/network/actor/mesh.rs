@@ -240,6 +240,10 @@ impl Actor {
         let tunnels = self.overlay_port().map(TunnelPlace::clear_ports).unwrap_or_default();
         if let Some(programs) = &mut self.mesh.programs {
             programs.set_faces(&faces, tunnels).map_err(failed("tell the programs the bridges"))?;
+            // After an upgrade, the old programs serve published ports until the new maps can be filled.
+            if !self.rules.are_known() && programs.has_former().map_err(failed("list pinned eBPF programs"))? {
+                return Ok(Vec::new());
+            }
         }
         let outer = self.mesh.outer.keys().map(|name| (name.clone(), MeshPlace::Outer));
         let bridges = self.mesh.faces.keys().map(|name| (name.clone(), MeshPlace::Bridge));

@@ -5,6 +5,7 @@
 //! Invariant: between two commands the files on disk, the fields here and the kernel agree, or the command was answered with an
 //! error and left nothing behind.
 
+mod adopted;
 mod endpoints;
 mod fronts;
 mod guests;

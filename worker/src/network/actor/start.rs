@@ -104,6 +104,7 @@ impl Actor {
         for network in actor.networks.clone().values() {
             actor.recall_peers(network)?;
         }
+        actor.update_adopted_links(&present)?;
         actor.restore_ports();
         actor.remove_former_mesh()?;
         actor.restore_recall()?;

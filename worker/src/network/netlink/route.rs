@@ -237,11 +237,14 @@ fn pair(step: &Step, bridge: u32, inside: Option<&OwnedFd>) -> io::Result<Vec<Re
 
 fn port_options(name: &str, port: Port) -> LinkMessage {
     // Where the bridge runs its frames through the host's translations, what comes back to its sender is no loop.
-    let mut options = vec![InfoBridgePort::HairpinMode(true)];
+    // On the tunnel's port it is one: frames have no hop limit, and a peer address that is local returns them forever.
+    let mut options = vec![InfoBridgePort::HairpinMode(port != Port::Tunnel)];
     match port {
         Port::Learning | Port::Apart => {}
         Port::Isolated => options.push(InfoBridgePort::Isolated(true)),
-        Port::Stated => options.extend([InfoBridgePort::Learning(false), InfoBridgePort::UnicastFlood(false)]),
+        Port::Stated | Port::Tunnel => {
+            options.extend([InfoBridgePort::Learning(false), InfoBridgePort::UnicastFlood(false)]);
+        }
     }
     let mut message = port_settings(name, options);
     message.attributes.extend((port == Port::Apart).then_some(LinkAttribute::Group(APART_GROUP)));

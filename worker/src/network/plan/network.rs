@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::Cidr;
 
-use super::{NetworkPlan, Port, Route, Step};
+use super::{NetworkPlan, Place, Port, Route, Step};
 use crate::network::{MacAddress, NetworkPlanInput};
 
 /// A network on this host, all names and numbers chosen.
@@ -35,6 +35,11 @@ pub(in crate::network) struct Underlay {
 }
 
 impl PlacedNetwork {
+    /// The step that attaches the VXLAN device to the bridge and sets its port options.
+    pub(in crate::network) fn tunnel_port(&self) -> Option<Step> {
+        Some(Step::Join { name: self.tunnel.clone()?, bridge: self.bridge.clone(), port: Port::Tunnel })
+    }
+
     /// The host's ways to tasks, from its own address of each family.
     fn subnet_routes(&self) -> impl Iterator<Item = Route> {
         let own: Vec<IpAddr> = self.wish.with_beside(self.wish.node_address).collect();
@@ -96,7 +101,7 @@ pub(in crate::network) fn network_plan(
             // It answers who has which address, and must know the family for that.
             plan.host(Step::Setting { path: format!("ipv6/conf/{tunnel}/disable_ipv6"), value: "0" });
         }
-        plan.host(Step::Join { name: tunnel.clone(), bridge: network.bridge.clone(), port: Port::Stated });
+        plan.steps.extend(network.tunnel_port().map(|step| (Place::Host, step)));
         plan.host(Step::LinkUp { name: tunnel.clone() });
     }
     if wish.node_address.is_some() {

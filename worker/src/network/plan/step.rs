@@ -186,6 +186,8 @@ pub(in crate::network) enum Port {
     Apart,
     /// Knows what is behind it from forwarding entries only: nothing is learned, no frame to an unknown receiver.
     Stated,
+    /// The port of a VXLAN device: like `Stated`, but a frame never leaves through the port that it arrived on.
+    Tunnel,
 }
 
 /// A route.
@@ -304,6 +306,7 @@ impl fmt::Display for Port {
             Self::Isolated => "isolated",
             Self::Apart => "apart",
             Self::Stated => "stated",
+            Self::Tunnel => "tunnel",
         })
     }
 }

@@ -160,11 +160,12 @@ impl Host {
     }
 
     pub(super) fn nft(&self) -> String {
-        let output = Command::new("nsenter")
-            .arg(format!("--net={}", self.namespace.display()))
-            .args(["nft", "list", "ruleset"])
-            .output()
-            .unwrap();
+        self.run_nft("list ruleset")
+    }
+
+    pub(super) fn run_nft(&self, command: &str) -> String {
+        let output = within(&self.namespace, || Command::new("nft").arg(command).output().unwrap());
+        assert!(output.status.success(), "nft {command}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     }
 

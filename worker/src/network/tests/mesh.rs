@@ -209,7 +209,12 @@ async fn connections_go_on_by_the_programs_of_another_build() {
             let kind = build.file_name().into_string().unwrap().split('-').next().unwrap().to_owned();
             std::fs::rename(build.path(), pins.join(format!("{kind}-former"))).unwrap();
         }
+        // With this policy, only eBPF programs can serve a published port.
+        let host = &mesh.fabric.hosts[index];
+        host.run_nft("table inet filter { chain FORWARD { type filter hook forward priority 0; policy drop; }; }");
+        let address = at(host.address());
         start_again(&mut mesh, index, Mechanism::Ebpf).await;
+        within(&mesh.client().namespace, || connect(address).expect("the old programs serve until they are replaced"));
         mesh.publish(&[103]).await;
         assert!(!pins.join("mesh-former").exists(), "the former programs are still there");
         for stream in &mut streams {

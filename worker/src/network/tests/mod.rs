@@ -14,4 +14,5 @@ mod names_restart;
 mod paths;
 mod sctp;
 mod single;
+mod tunnel_loop;
 mod verify;

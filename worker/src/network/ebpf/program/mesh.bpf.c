@@ -105,6 +105,7 @@ INLINE int leave_by(struct __sk_buff *packet, u32 link, struct station *station,
 	if (!read(packet, &tuple, &flags)) {
 		packet->cb[0] = link;
 		packet->cb[1] = inwards;
+		packet->cb[2] = station != 0;
 		go_on_with(packet, &steps, LEAVE_REST);
 		return NEXT;
 	}
@@ -262,7 +263,7 @@ SECTION("classifier") int receive(struct __sk_buff *packet)
 	return changed ? into(packet, to) : DROP;
 }
 
-INLINE int leave_piece(struct __sk_buff *packet, u32 link)
+INLINE int leave_piece(struct __sk_buff *packet, u32 link, int from_local_task)
 {
 	struct station station = { .network = link };
 	struct tuple tuple = { .back = 1 };
@@ -274,6 +275,9 @@ INLINE int leave_piece(struct __sk_buff *packet, u32 link)
 	if (!known)
 		return NEXT;
 	struct flow flow = *known;
+	/* Only a local task's reply is relayed: a frame that arrived through the tunnel must not go back into it. */
+	if (flow.relayed && !from_local_task)
+		return NEXT;
 	if (ports_at && flow.relayed) {
 		if (!change_client(packet, &tuple, ports_at, flow.port))
 			return DROP;
@@ -306,11 +310,11 @@ INLINE int leave_piece(struct __sk_buff *packet, u32 link)
 }
 
 /* What `leave_by` can't read of what tasks send: pieces of datagrams, and SCTP. cb[0] is the bridge, and cb[1] the link by
- * which the host's stack is to see it, if not this one. */
+ * which the host's stack is to see it, if not this one. cb[2] is nonzero if a task on this host sent it. */
 SECTION("classifier") int leave_rest(struct __sk_buff *packet)
 {
 	u32 inwards = packet->cb[1];
-	int next = leave_piece(packet, packet->cb[0]);
+	int next = leave_piece(packet, packet->cb[0], packet->cb[2]);
 	return next == NEXT && inwards ? redirect(inwards, INWARDS) : next;
 }
 
