@@ -1,6 +1,7 @@
 //! Plans never show half a set, layouts come back as they were put, and the object is what the source gives.
 
 use std::collections::BTreeMap;
+use std::ffi::CStr;
 use std::net::IpAddr;
 use std::path::Path;
 use std::process::Command;
@@ -117,24 +118,33 @@ fn plans_print_one_change_a_line() {
     assert_eq!(plan.to_string(), "forget namespace 7\n");
 }
 
-#[test]
-fn the_objects_are_what_the_sources_give() {
-    let Ok(version) = Command::new("clang").arg("--version").output() else {
-        println!("skipped: clang is not installed");
-        return;
+/// The sections of a 64-bit little-endian ELF object by name, without DWARF. The loader does not read DWARF, and it holds the
+/// compiler's vendor and patch version, which differ between distributions.
+fn sections(object: &[u8]) -> BTreeMap<&str, &[u8]> {
+    let number = |at: usize, bytes: usize| {
+        object[at..at + bytes].iter().rev().fold(0, |sum, byte| sum << 8 | usize::from(*byte))
     };
-    let version = String::from_utf8(version.stdout).unwrap();
-    let version = version.lines().next().unwrap_or_default().trim();
-    if !OBJECT.windows(version.len()).any(|part| part == version.as_bytes()) {
-        println!("skipped: the object was made by another compiler than {version}");
-        return;
-    }
+    let header = |index: usize| number(0x28, 8) + index * number(0x3a, 2);
+    let content = |index: usize| &object[number(header(index) + 0x18, 8)..][..number(header(index) + 0x20, 8)];
+    let names = content(number(0x3e, 2));
+    let name = |index| CStr::from_bytes_until_nul(&names[number(header(index), 4)..]).unwrap().to_str().unwrap();
+    (1..number(0x3c, 2))
+        .filter(|index| !name(*index).contains(".debug_"))
+        .map(|index| (name(index), content(index)))
+        .collect()
+}
+
+#[test]
+fn the_committed_objects_match_their_sources() {
     let scratch = tempfile::tempdir().unwrap();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/network/ebpf/program/build.sh");
-    assert!(Command::new(script).arg(scratch.path()).status().unwrap().success());
-    for (name, object) in [("vip", OBJECT), ("mesh", MESH)] {
-        let made = std::fs::read(scratch.path().join(format!("{name}.bpf.o"))).unwrap();
-        assert!(made == object, "{name}.bpf.o is not what {name}.bpf.c gives: run build.sh");
+    let built = Command::new(script).arg(scratch.path()).status().unwrap();
+    assert!(built.success(), "build.sh failed; it needs the package clang-14");
+    for (name, committed) in [("vip", OBJECT), ("mesh", MESH)] {
+        let built = std::fs::read(scratch.path().join(format!("{name}.bpf.o"))).unwrap();
+        let committed = sections(committed);
+        assert!(committed.contains_key("classifier") && committed.contains_key(".BTF"), "{:?}", committed.keys());
+        assert!(sections(&built) == committed, "{name}.bpf.o does not match {name}.bpf.c: run build.sh");
     }
 }
 

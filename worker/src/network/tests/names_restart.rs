@@ -67,8 +67,9 @@ async fn programs_take_over_from_rules_without_a_gap() {
     restart_under_load(&stage, Mechanism::Ebpf).await;
     exchange(&mut open, "still here").unwrap();
     assert_eq!(stage.answers(20), BTreeMap::from([("t13".to_owned(), 20)]));
-    let listed = within(&stage.client, || Command::new("nft").args(["list", "ruleset"]).output().unwrap().stdout);
-    assert!(!String::from_utf8(listed).unwrap().contains("10.91.1."), "the table still translates");
+    let listed = within(&stage.client, || Command::new("nft").args(["list", "ruleset"]).output().unwrap());
+    assert!(listed.status.success(), "{listed:?}");
+    assert!(!String::from_utf8(listed.stdout).unwrap().contains("10.91.1."), "the table still translates");
 }
 
 #[tokio::test]
