@@ -1,16 +1,19 @@
 //! The routing mesh over several hosts: every host answers, evenly, with the client's address kept.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::libc;
 use nix::sys::socket::{
     AddressFamily, SockFlag, SockType, SockaddrIn, SockaddrStorage, bind, setsockopt, socket, sockopt,
 };
+use nix::sys::time::TimeVal;
 
 use super::fabric::{BYE, Fabric, Host, ask, connect, ingress, serve, service, task_address, task_request, within};
 use crate::network::{Mechanism, NetworkConfig, Networks, Peer};
@@ -74,7 +77,7 @@ pub(super) fn answers(namespace: &Path, address: SocketAddr, times: usize) -> (B
     within(namespace, || {
         let (mut tasks, mut clients) = (BTreeMap::new(), Vec::new());
         for _ in 0..times {
-            for greeting in [connect(address).unwrap().1, ask(address).unwrap()] {
+            for greeting in [SockType::Stream, SockType::Datagram].map(|kind| greeting_from_new_port(kind, address)) {
                 let (task, client) = greeting.split_once(' ').unwrap();
                 *tasks.entry(task.to_owned()).or_insert(0) += 1;
                 clients.push(client.to_owned());
@@ -84,6 +87,30 @@ pub(super) fn answers(namespace: &Path, address: SocketAddr, times: usize) -> (B
         clients.dedup();
         (tasks, clients)
     })
+}
+
+/// Opens a flow from a source port that this process has not used yet, and returns the task's greeting.
+///
+/// The kernel picks ephemeral ports at random and sometimes repeats one. A datagram from a repeated port belongs to the
+/// earlier flow and goes to the same task, which takes no turn in the round robin.
+fn greeting_from_new_port(kind: SockType, to: SocketAddr) -> String {
+    /// Below the ephemeral range.
+    static NEXT_PORT: AtomicU16 = AtomicU16::new(10_000);
+    let (family, any) =
+        if to.is_ipv4() { (AddressFamily::Inet, IpAddr::from([0; 4])) } else { (AddressFamily::Inet6, [0; 16].into()) };
+    let socket = socket(family, kind, SockFlag::SOCK_CLOEXEC, None).unwrap();
+    let from = SocketAddr::new(any, NEXT_PORT.fetch_add(1, Ordering::Relaxed));
+    bind(socket.as_raw_fd(), &SockaddrStorage::from(from)).unwrap();
+    setsockopt(&socket, sockopt::SendTimeout, &TimeVal::new(3, 0)).unwrap();
+    setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::new(3, 0)).unwrap();
+    connect_socket(&socket, to);
+    let mut socket = File::from(socket);
+    if kind == SockType::Datagram {
+        socket.write_all(b"?").unwrap();
+    }
+    let mut buffer = [0; 100];
+    let length = socket.read(&mut buffer).unwrap();
+    String::from_utf8_lossy(&buffer[..length]).into_owned()
 }
 
 async fn every_host_reaches_all_tasks(mesh_forwarding: Mechanism) {
