@@ -10,13 +10,19 @@ use std::time::Duration;
 
 use shoal_proto::model::{Cidr, Id, NodeId};
 
+use super::BridgeSettings;
+
 /// What a daemon says once about its networks.
 #[derive(Debug, Clone)]
 pub struct NetworkConfig {
     /// Name of the bridge for local egress, at most 15 characters; `None`: made from the tag.
     pub bridge_name: Option<String>,
-    /// Subnet of that bridge; `None`: the first of 172.17.0.0/16 to 172.31.0.0/16 that meets no route, kept on disk.
-    pub bridge_subnet: Option<Cidr>,
+    /// The daemon's bridge settings. `bridge_address` applies only in the local scope.
+    pub bridges: BridgeSettings,
+    /// Subnets of stored networks. That bridge must not use them, although they have no route yet after a reboot.
+    pub reserved_subnets: Vec<Cidr>,
+    /// The directory that records whether this daemon enabled IP forwarding. Both scopes use the same one.
+    pub forwarding_records: PathBuf,
     /// This node. Daemons of one swarm answer a port starting at different backends because of it.
     pub node_id: NodeId,
     /// This host's address for overlay traffic.
@@ -93,7 +99,9 @@ impl NetworkConfig {
     pub fn new(node_id: NodeId, data_path_addr: IpAddr, exec_root: PathBuf) -> Self {
         Self {
             bridge_name: None,
-            bridge_subnet: None,
+            bridges: BridgeSettings::default(),
+            reserved_subnets: Vec::new(),
+            forwarding_records: exec_root.clone(),
             node_id,
             data_path_addr,
             tunnel_keys: exec_root.join("tunnel.keys"),

@@ -115,6 +115,13 @@ pub struct EndpointRequest {
     pub passing: Vec<LocalNetwork>,
 }
 
+impl EndpointRequest {
+    /// Whether the container is on the bridge only for external traffic, which is the role of Docker's gateway bridge.
+    pub(super) fn uses_bridge_as_gateway(&self) -> bool {
+        self.attachments.iter().any(|one| one.network == AttachmentNetwork::Bridge && one.wish.apart)
+    }
+}
+
 /// One interface of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
@@ -244,7 +251,8 @@ impl LocalNetwork {
 pub struct HostPort {
     /// Transport.
     pub protocol: PortProtocol,
-    /// On this address of the host only; `None`: on all, loopback included.
+    /// On this address of the host only; `None`: on all, loopback included. In a request, `None` takes the default bridge's
+    /// `--ip`, and an unspecified address overrides that.
     pub host_ip: Option<IpAddr>,
     /// The host's port; zero: one is chosen.
     pub published: u16,

@@ -51,11 +51,11 @@ pub enum NetworkError {
     /// A container has that address.
     #[error("Address already in use: {0}")]
     AddressTaken(IpAddr),
-    /// All default pools of local networks meet something.
+    /// Every subnet of the address pools is in use.
     #[error(
-        "could not find an available, non-overlapping IPv4 address pool among the defaults to assign to the network: name a subnet, or remove networks"
+        "could not find an available, non-overlapping address pool: every subnet of {0} overlaps a route or a network of this host; remove unused networks or add a --default-address-pool"
     )]
-    PoolsExhausted,
+    PoolsExhausted(String),
     /// The container is there already, or is not.
     #[error("container {container} is {} network {network}", if *.attached { "already on" } else { "not on" })]
     Attachment {
@@ -72,9 +72,26 @@ pub enum NetworkError {
     /// Every address of the bridge is given out.
     #[error("no address is free in {0}: stop containers or give the bridge a larger subnet")]
     AddressesExhausted(Cidr),
-    /// Every candidate for the bridge's subnet meets a route.
-    #[error("every subnet from 172.17.0.0/16 to 172.31.0.0/16 meets a route of this host: set the bridge's subnet")]
-    NoFreeSubnet,
+    /// `--bip` changed while containers use the default bridge.
+    #[error(
+        "--bip {requested} cannot be applied while containers are attached to the default bridge at {current}: start the daemon without --bip, stop those containers, and try again"
+    )]
+    BridgeInUse {
+        /// The value of `--bip`.
+        requested: Cidr,
+        /// The address that the bridge has.
+        current: Cidr,
+    },
+    /// `--bip` overlaps another network.
+    #[error(
+        "--bip {requested} overlaps the network {taken} on this host: choose another subnet or remove that network"
+    )]
+    BridgeOverlap {
+        /// The value of `--bip`.
+        requested: Cidr,
+        /// The other network's subnet.
+        taken: Cidr,
+    },
     /// The kernel refused a step.
     #[error("failed to {step}")]
     Kernel {

@@ -106,12 +106,12 @@ impl Networks {
         self.ask(|reply| Command::RemoveEndpoint(container_id.to_owned(), reply)).await
     }
 
-    /// A subnet of the default local pools that meets no route of this host, no network of it and none of `taken`.
+    /// A subnet of one family from the address pools that overlaps no route or network of this host and none of `taken`.
     ///
     /// # Errors
     /// Fails when none is left.
-    pub async fn free_subnet(&self, taken: Vec<Cidr>) -> Result<Cidr, NetworkError> {
-        self.ask(|reply| Command::FreeSubnet(taken, reply)).await
+    pub async fn free_subnet(&self, ipv4: bool, taken: Vec<Cidr>) -> Result<Cidr, NetworkError> {
+        self.ask(|reply| Command::FreeSubnet(ipv4, taken, reply)).await
     }
 
     /// Makes a bridge of this host's own; the bridge's name.
@@ -287,7 +287,7 @@ pub(super) enum Command {
     RemoveNetwork(NetworkId, Reply<()>),
     CreateEndpoint(EndpointRequest, Reply<Endpoint>),
     RemoveEndpoint(String, Reply<()>),
-    FreeSubnet(Vec<Cidr>, Reply<Cidr>),
+    FreeSubnet(bool, Vec<Cidr>, Reply<Cidr>),
     EnsureLocal(LocalNetwork, Reply<String>),
     RemoveLocal(NetworkId, Reply<()>),
     Bridge(Reply<(String, Cidr, Cidr)>),

@@ -132,6 +132,10 @@ pub(super) const HOST_ROUTES_PERIOD: Duration = Duration::from_secs(10);
 /// compared with all. Lists of the world's evil have tens of thousands; they are told of as not understood.
 pub(super) const SUBNETS_IN_SET_MAX: usize = 256;
 
+/// Host interfaces named `br-...` that the forwarding filter tells apart from dockerd's bridges. Each adds two expressions to
+/// a rule, and the kernel allows 128.
+pub(super) const DOCKER_LOOKALIKES_MAX: usize = 60;
+
 /// Differences that are told of one comparison: enough to see what is wrong, few enough to be read.
 pub(super) const DIFFERENCES_MAX: usize = 100;
 

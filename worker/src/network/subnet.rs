@@ -3,9 +3,11 @@
 //! Pure. Leaves finding out which routes and endpoints there are to `actor`.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv6Addr};
 
 use shoal_proto::model::Cidr;
+
+use super::AddressPool;
 
 /// Addresses of IPv6 on the bridge of every host, beside those of IPv4: a unique local prefix (RFC 4193), drawn once for
 /// Shoal, which no packet bears beyond its host.
@@ -16,38 +18,30 @@ pub(super) const BRIDGE_IPV6: Cidr =
 pub(super) const LOCAL_BRIDGE_IPV6: Cidr =
     Cidr { address: IpAddr::V6(Ipv6Addr::new(0xfd53, 0x9b1c, 0x74e4, 0, 0, 0, 0, 0)), prefix: 64 };
 
-/// The first of 172.17.0.0/16 to 172.31.0.0/16 that shares no address with `taken`.
-pub(super) fn free_subnet(taken: &[Cidr]) -> Option<Cidr> {
-    (17..=31)
-        .map(|second| Cidr { address: IpAddr::V4(Ipv4Addr::new(172, second, 0, 0)), prefix: 16 })
-        .find(|candidate| !taken.iter().any(|other| candidate.overlaps(other)))
+/// The first subnet of `pools` that shares no address with `taken`.
+pub(super) fn free_subnet(pools: &[AddressPool], taken: &[Cidr]) -> Option<Cidr> {
+    pools.iter().find_map(|pool| {
+        let mut start = pool.base.bounds().0;
+        // An IPv6 pool can hold billions of subnets, so each step skips all that one taken range covers.
+        loop {
+            let candidate = Cidr { address: pool.base.numbered(start)?, prefix: pool.size };
+            let Some(other) = taken.iter().find(|other| candidate.overlaps(other)) else { return Some(candidate) };
+            start = candidate.bounds().1.max(other.bounds().1).checked_add(1)?;
+        }
+    })
 }
 
-/// The bridge's own address: the first of its subnet.
+/// The bridge's own address: `subnet` itself if it has host bits, otherwise its first host address. `None` unless that is a
+/// host address in an IPv4 subnet with room for a container.
 pub(super) fn gateway(subnet: Cidr) -> Option<Cidr> {
-    let (lowest, highest) = subnet.ipv4_bounds()?;
-    (highest - lowest >= 3).then(|| Cidr { address: IpAddr::V4(Ipv4Addr::from(lowest + 1)), prefix: subnet.prefix })
+    let (lowest, highest) = subnet.bounds();
+    let number = Cidr::host(subnet.address).bounds().0.max(lowest.checked_add(1)?);
+    let is_usable = subnet.address.is_ipv4() && (1..=30).contains(&subnet.prefix) && number < highest;
+    Some(Cidr { address: subnet.numbered(number).filter(|_| is_usable)?, prefix: subnet.prefix })
 }
 
-/// The next free address after `last`, going round. Addresses come back late, so that what still speaks to a former
-/// holder does not reach the new one.
-pub(super) fn next_address(subnet: Cidr, taken: &BTreeSet<Ipv4Addr>, last: Option<Ipv4Addr>) -> Option<Ipv4Addr> {
-    let (lowest, highest) = subnet.ipv4_bounds()?;
-    // Not the network's, the gateway's or the broadcast address.
-    let (first, end) = (lowest.checked_add(2)?, highest);
-    let start = last.map_or(first, |last| u32::from(last).saturating_add(1)).clamp(first, end);
-    (start..end).chain(first..start).map(Ipv4Addr::from).find(|address| !taken.contains(address))
-}
-
-/// The first subnet of the default local pools (172.17.0.0/16 to 172.31.0.0/16, and 192.168.0.0/16 in pieces of 20 bits)
-/// that shares no address with `taken`.
-pub(super) fn free_local_subnet(taken: &[Cidr]) -> Option<Cidr> {
-    let pieces = (0..16).map(|piece: u8| Cidr { address: IpAddr::from([192, 168, piece << 4, 0]), prefix: 20 });
-    let whole = (17..=31).map(|second| Cidr { address: IpAddr::from([172, second, 0, 0]), prefix: 16 });
-    whole.chain(pieces).find(|candidate| !taken.iter().any(|other| candidate.overlaps(other)))
-}
-
-/// The next free address of a part of a subnet after `last`, going round.
+/// The next free address of a part of a subnet after `last`, going round. Addresses are reused late, so that packets for a
+/// former holder do not reach the new one.
 pub(super) fn next_in_range(
     subnet: Cidr,
     range: Option<Cidr>,
@@ -66,41 +60,64 @@ pub(super) fn next_in_range(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::network::BridgeSettings;
 
     fn cidr(text: &str) -> Cidr {
         text.parse().unwrap()
     }
 
+    fn first_free(pools: &[(&str, u8)], ipv4: bool, taken: &[&str]) -> Option<Cidr> {
+        let address_pools = pools.iter().map(|(base, size)| AddressPool { base: cidr(base), size: *size }).collect();
+        let settings = BridgeSettings { address_pools, ..BridgeSettings::default() };
+        free_subnet(&settings.pools(ipv4), &taken.iter().copied().map(cidr).collect::<Vec<_>>())
+    }
+
     #[test]
-    fn subnet_avoids_routes() {
-        assert_eq!(free_subnet(&[]), Some(cidr("172.17.0.0/16")));
-        assert_eq!(free_subnet(&[cidr("172.17.4.0/24"), cidr("172.18.0.0/15")]), Some(cidr("172.20.0.0/16")));
-        assert_eq!(free_subnet(&[cidr("172.16.0.0/12")]), None);
+    fn built_in_pools_end_with_192_168() {
+        let free = |taken: &[&str]| first_free(&[], true, taken);
+        assert_eq!(free(&[]), Some(cidr("172.17.0.0/16")));
+        assert_eq!(free(&["172.17.4.0/24", "172.18.0.0/15"]), Some(cidr("172.20.0.0/16")));
+        assert_eq!(
+            free(&["172.16.0.0/13", "172.24.0.0/14", "172.28.0.0/15", "172.30.0.0/16"]),
+            Some(cidr("172.31.0.0/16"))
+        );
+        assert_eq!(free(&["172.16.0.0/12", "192.168.0.9/32"]), Some(cidr("192.168.16.0/20")));
+        assert_eq!(free(&["172.16.0.0/12", "192.168.0.0/16"]), None);
+    }
+
+    #[test]
+    fn configured_pools_replace_the_built_in_ones_of_their_family() {
+        let pools = [("10.61.0.0/23", 24), ("fd61::/16", 112), ("10.70.0.0/16", 16)];
+        assert_eq!(first_free(&pools, true, &["10.61.0.7/32"]), Some(cidr("10.61.1.0/24")));
+        assert_eq!(first_free(&pools, true, &["10.61.0.0/16"]), Some(cidr("10.70.0.0/16")));
+        assert_eq!(first_free(&pools, true, &["10.0.0.0/8"]), None);
+        assert_eq!(first_free(&pools, false, &["fd61::/17"]), Some(cidr("fd61:8000::/112")));
+        assert_eq!(first_free(&pools[1..2], true, &[]), Some(cidr("172.17.0.0/16")));
+    }
+
+    #[test]
+    fn the_gateway_is_a_host_address() {
+        assert_eq!(gateway(cidr("172.17.0.0/29")), Some(cidr("172.17.0.1/29")));
+        assert_eq!(gateway(cidr("172.17.0.6/29")), Some(cidr("172.17.0.6/29")));
+        for unusable in ["172.17.0.7/29", "172.17.0.0/31", "fd00::1/16"] {
+            assert_eq!(gateway(cidr(unusable)), None, "{unusable}");
+        }
     }
 
     #[test]
     fn addresses_go_round_and_end() {
         let subnet = cidr("172.17.0.0/29");
-        assert_eq!(gateway(subnet), Some(cidr("172.17.0.1/29")));
-        assert_eq!(gateway(cidr("172.17.0.0/31")), None);
-        let address = |last: u8| Ipv4Addr::new(172, 17, 0, last);
-        let mut taken = BTreeSet::new();
+        let address = |last: u8| IpAddr::from([172, 17, 0, last]);
+        let mut taken = BTreeSet::from([address(1)]);
         let mut last = None;
         for expected in [2, 3, 4, 5, 6] {
-            last = next_address(subnet, &taken, last);
+            last = next_in_range(subnet, None, &taken, last);
             assert_eq!(last, Some(address(expected)));
             taken.insert(address(expected));
         }
-        assert_eq!(next_address(subnet, &taken, last), None);
+        assert_eq!(next_in_range(subnet, None, &taken, last), None);
         taken.remove(&address(2));
-        assert_eq!(next_address(subnet, &taken, last), Some(address(2)));
-    }
-
-    #[test]
-    fn local_pools_are_docker_s() {
-        assert_eq!(free_local_subnet(&[cidr("172.17.0.0/16")]), Some(cidr("172.18.0.0/16")));
-        assert_eq!(free_local_subnet(&[cidr("172.16.0.0/12"), cidr("192.168.0.9/32")]), Some(cidr("192.168.16.0/20")));
-        assert_eq!(free_local_subnet(&[cidr("172.16.0.0/12"), cidr("192.168.0.0/16")]), None);
+        assert_eq!(next_in_range(subnet, None, &taken, last), Some(address(2)));
     }
 
     #[test]

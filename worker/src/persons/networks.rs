@@ -22,7 +22,8 @@ use super::network_spec::drawn_ipv6_subnet;
 use super::{LocalNetworkRecord, LocalNetworkSpec, NetworkWish, PersonsError};
 use crate::events::{LocalEvent, LocalEventKind, LocalEvents, now};
 use crate::network::{
-    AttachmentNetwork, LocalMedium, LocalNetwork, MacAddress, NetworkConfig, NetworkError, Networks, VirtualService,
+    AttachmentNetwork, BridgeSettings, LocalMedium, LocalNetwork, MacAddress, NetworkConfig, NetworkError, Networks,
+    VirtualService,
 };
 use crate::resolver::{Resolver, Zones};
 
@@ -58,6 +59,10 @@ pub struct LocalMember {
 struct Inner {
     file: PathBuf,
     exec_root: PathBuf,
+    /// The daemon's exec root, of which `exec_root` is a subdirectory.
+    daemon_exec_root: PathBuf,
+    /// Held while a network is created, so that concurrent requests get different subnets.
+    creating: tokio::sync::Mutex<()>,
     events: LocalEvents,
     live: OnceCell<Live>,
     guests: Guests,
@@ -75,6 +80,7 @@ struct Live {
 
 #[derive(Debug, Default)]
 struct Known {
+    bridges: BridgeSettings,
     networks: BTreeMap<NetworkId, LocalNetworkRecord>,
     members: BTreeMap<AttachmentNetwork, BTreeMap<String, LocalMember>>,
     /// Name servers that containers chose.
@@ -115,9 +121,24 @@ impl LocalNetworks {
         let networks = saved.networks.into_iter().chain(saved.configurations);
         let networks = networks.map(|record| (record.id, record)).collect();
         let known = Mutex::new(Known { networks, ..Known::default() });
-        let exec_root = exec_root.join("local");
-        let guests = Guests::new(told);
-        Ok(Self { inner: Arc::new(Inner { file, exec_root, events, live: OnceCell::new(), guests, known }) })
+        let (daemon_exec_root, exec_root) = (exec_root.to_owned(), exec_root.join("local"));
+        let (guests, live, creating) = (Guests::new(told), OnceCell::new(), tokio::sync::Mutex::new(()));
+        Ok(Self { inner: Arc::new(Inner { file, exec_root, daemon_exec_root, creating, events, live, guests, known }) })
+    }
+
+    /// Sets the daemon's bridge settings, before any network is used. Settings other than the defaults create the default
+    /// bridge at once, so that one that cannot be applied stops the daemon from starting.
+    pub(crate) async fn configure(&self, bridges: &BridgeSettings) -> Result<(), PersonsError> {
+        self.inner.lock().bridges = bridges.clone();
+        if *bridges != BridgeSettings::default() {
+            self.live().await?;
+        }
+        Ok(())
+    }
+
+    /// The subnets of all stored networks.
+    pub(crate) fn subnets(&self) -> Vec<Cidr> {
+        self.inner.lock().networks.values().flat_map(LocalNetworkRecord::subnets).map(|part| part.subnet).collect()
     }
 
     /// All networks, by name.
@@ -166,6 +187,7 @@ impl LocalNetworks {
     /// When the name is taken, a field can't be honoured, or no subnet is free; then nothing is left.
     pub async fn create(&self, spec: LocalNetworkSpec, taken: Vec<Cidr>) -> Result<LocalNetworkRecord, PersonsError> {
         spec.check()?;
+        let _creating = self.inner.creating.lock().await;
         if self.inner.lock().networks.values().any(|one| one.spec.name == spec.name) {
             return Err(PersonsError::NameTaken(spec.name));
         }
@@ -182,8 +204,14 @@ impl LocalNetworks {
         }
         DriverOptions::read(&spec)?;
         let live = self.live().await?;
-        let free = if spec.lacks(true) { Some(live.networks.free_subnet(taken).await?) } else { None };
-        let free6 = spec.lacks(false).then(|| drawn_ipv6_subnet(rand::random()));
+        let taken = [taken, self.subnets()].concat();
+        let free = if spec.lacks(true) { Some(live.networks.free_subnet(true, taken.clone()).await?) } else { None };
+        let has_ipv6_pools = !self.inner.lock().bridges.pools(false).is_empty();
+        let free6 = match spec.lacks(false) {
+            true if has_ipv6_pools => Some(live.networks.free_subnet(false, taken).await?),
+            true => Some(drawn_ipv6_subnet(rand::random())),
+            false => None,
+        };
         let subnets = spec.subnets(free, free6);
         let record = LocalNetworkRecord::new(id, now(), spec, &subnets);
         let wish = record.wish()?;
@@ -267,14 +295,19 @@ impl LocalNetworks {
             return Err(PersonsError::Configuration(reason));
         }
         let subnets = spec.subnets(None, None);
-        let known = self.inner.lock();
-        let all = known.networks.values().flat_map(LocalNetworkRecord::subnets).map(|part| part.subnet);
-        for taken in all {
+        for taken in self.subnets() {
             if let Some(own) = subnets.iter().find(|own| own.subnet.overlaps(&taken)) {
                 return Err(NetworkError::Overlap { wanted: own.subnet, taken }.into());
             }
         }
         LocalNetworkRecord::new(attachment.network, now(), spec, &subnets).wish()
+    }
+
+    /// The `host_binding_ipv4` option of such a network.
+    pub(crate) fn default_host_ip(&self, attachment: &HostAttachment) -> Result<Option<IpAddr>, PersonsError> {
+        let configuration = self.configuration(&attachment.made.configuration)?;
+        let spec = LocalNetworkSpec { driver: attachment.made.driver, internal: attachment.internal, ..configuration };
+        Ok(DriverOptions::read(&spec)?.binding.map(IpAddr::V4))
     }
 
     /// Whether a wish for a network can be met, as far as the network goes.
@@ -360,7 +393,13 @@ impl LocalNetworks {
     }
 
     async fn start(&self) -> Result<Live, PersonsError> {
-        let config = NetworkConfig::local(self.inner.exec_root.clone());
+        let bridges = self.inner.lock().bridges.clone();
+        let config = NetworkConfig {
+            bridges,
+            reserved_subnets: self.subnets(),
+            forwarding_records: self.inner.daemon_exec_root.clone(),
+            ..NetworkConfig::local(self.inner.exec_root.clone())
+        };
         let started = tokio::task::spawn_blocking(move || {
             std::fs::create_dir_all(&config.exec_root)
                 .map_err(|source| NetworkError::File { path: config.exec_root.clone(), source })?;

@@ -15,8 +15,10 @@ use crate::network::plan::{
 };
 use crate::network::ports::{self, HeldPort};
 use crate::network::state::PlacedEndpoint;
-use crate::network::subnet::next_address;
-use crate::network::{Attachment, AttachmentNetwork, Endpoint, EndpointRequest, HostPort, NetworkError, NetworkKind};
+use crate::network::subnet::next_in_range;
+use crate::network::{
+    Attachment, AttachmentNetwork, Endpoint, EndpointRequest, HostPort, InterfaceWish, NetworkError, NetworkKind,
+};
 
 impl Actor {
     pub(super) fn create_endpoint(&mut self, request: EndpointRequest) -> Result<Endpoint, NetworkError> {
@@ -45,7 +47,7 @@ impl Actor {
             self.remove_endpoint(&request.container_id)?;
         }
         let place = self.place_endpoint(&request)?;
-        let (host_ports, held) = self.hold_ports(&request)?;
+        let (host_ports, held) = self.hold_ports(&request, &place)?;
         let placed = PlacedEndpoint {
             endpoint: Endpoint {
                 netns_path: place.namespace.clone(),
@@ -247,13 +249,15 @@ impl Actor {
         let address = match attachment.address {
             Some(address) => address,
             None => {
-                let taken = self.bridge_addresses();
-                let next = next_address(self.bridge.subnet, &taken, self.bridge.last)
+                let mut taken = self.addresses_on(AttachmentNetwork::Bridge);
+                taken.insert(self.bridge.gateway.address);
+                let next = next_in_range(self.bridge.subnet, None, &taken, self.bridge.last)
                     .ok_or(NetworkError::AddressesExhausted(self.bridge.subnet))?;
                 self.bridge.last = Some(next);
-                Cidr { address: IpAddr::V4(next), prefix: self.bridge.subnet.prefix }
+                Cidr { address: next, prefix: self.bridge.subnet.prefix }
             }
         };
+        let apart = attachment.wish.apart || !self.config.bridges.inter_container;
         Ok(Interface {
             network: attachment.network,
             link,
@@ -263,7 +267,7 @@ impl Actor {
             near: Vec::new(),
             mtu: self.bridge.mtu,
             role: InterfaceRole::Bridge { gateway: self.bridge.gateway.address },
-            wish: attachment.wish.clone(),
+            wish: InterfaceWish { apart, ..attachment.wish.clone() },
         })
     }
 
@@ -297,22 +301,18 @@ impl Actor {
         Ok(Interface { network, link, bridge, address, beside, near, mtu, role, wish })
     }
 
-    fn bridge_addresses(&self) -> BTreeSet<Ipv4Addr> {
-        self.endpoints
-            .values()
-            .flat_map(|placed| &placed.place.interfaces)
-            .filter(|one| one.network == AttachmentNetwork::Bridge)
-            .filter_map(|one| match one.address.address {
-                IpAddr::V4(address) => Some(address),
-                IpAddr::V6(_) => None,
-            })
-            .collect()
-    }
-
-    fn hold_ports(&mut self, request: &EndpointRequest) -> Result<(Vec<HostPort>, Vec<HeldPort>), NetworkError> {
+    fn hold_ports(
+        &mut self,
+        request: &EndpointRequest,
+        place: &EndpointPlace,
+    ) -> Result<(Vec<HostPort>, Vec<HeldPort>), NetworkError> {
+        let is_on_bridge = place.primary().is_some_and(|primary| primary.network == AttachmentNetwork::Bridge);
+        let default_ip =
+            self.config.bridges.default_host_ip.filter(|_| is_on_bridge && !request.uses_bridge_as_gateway());
         let mut ports = request.host_ports.clone();
         let mut held = Vec::new();
         for port in &mut ports {
+            port.host_ip = port.host_ip.or(default_ip).filter(|address| !address.is_unspecified());
             if let Some(holder) = self.container_with(port) {
                 let (port, protocol) = (port.published, port.protocol);
                 return Err(NetworkError::PortTaken { port, protocol, holder: format!("container {holder}") });

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use shoal_proto::model::{Cidr, NetworkId};
 
 use super::Actor;
+use super::bridge_address::subnet_from_pools;
 use super::endpoints::check_interfaces;
 use super::start::{kernel, link_names};
 use crate::network::config::NetworkScope;
@@ -16,7 +17,7 @@ use crate::network::limits::{ATTACHMENTS_MAX, IPV6_MTU, LOCAL_NETWORKS_MAX};
 use crate::network::plan::{
     Interface, InterfaceRole, PlacedLocal, interface_plan, interface_removal, local_plan, local_removal,
 };
-use crate::network::subnet::{free_local_subnet, next_in_range};
+use crate::network::subnet::next_in_range;
 use crate::network::{Attachment, AttachmentNetwork, Endpoint, LocalMedium, LocalNetwork, LocalSubnet, NetworkError};
 
 /// The bridges of this host's own.
@@ -34,11 +35,9 @@ impl Locals {
 }
 
 impl Actor {
-    pub(super) fn free_subnet(&mut self, taken: &[Cidr]) -> Result<Cidr, NetworkError> {
-        let mut met = self.executor.routes.route_destinations().map_err(kernel("list routes"))?;
-        met.extend(taken);
-        met.extend(self.local_subnets(None));
-        free_local_subnet(&met).ok_or(NetworkError::PoolsExhausted)
+    pub(super) fn free_subnet(&mut self, ipv4: bool, mut taken: Vec<Cidr>) -> Result<Cidr, NetworkError> {
+        taken.extend(self.local_subnets(None));
+        subnet_from_pools(&self.config.bridges, &mut self.executor, ipv4, taken)
     }
 
     pub(super) fn ensure_local(&mut self, wish: LocalNetwork) -> Result<String, NetworkError> {
@@ -223,6 +222,14 @@ impl Actor {
         usual.chain(named).collect()
     }
 
+    /// Bridges with inter-container communication turned off.
+    pub(super) fn isolated_bridges(&self) -> BTreeSet<String> {
+        let locals = self.locals.networks.values();
+        let locals = locals.filter(|local| local.wish.isolated && local.wish.medium == LocalMedium::Bridge);
+        let default = (!self.config.bridges.inter_container).then_some(&self.bridge.name);
+        locals.map(|local| &local.bridge).chain(default).cloned().collect()
+    }
+
     fn check_local(&self, wish: &LocalNetwork) -> Result<(), NetworkError> {
         let invalid = |field, value: String, remedy| Err(NetworkError::Invalid { field, value, remedy });
         for (position, part) in wish.subnets().enumerate() {
@@ -288,7 +295,7 @@ impl Actor {
         others.flat_map(|local| local.wish.subnets()).map(|part| part.subnet).chain([self.bridge.subnet])
     }
 
-    fn addresses_on(&self, network: AttachmentNetwork) -> BTreeSet<IpAddr> {
+    pub(super) fn addresses_on(&self, network: AttachmentNetwork) -> BTreeSet<IpAddr> {
         let interfaces = self.endpoints.values().flat_map(|placed| &placed.place.interfaces);
         let on_it = interfaces.filter(|one| one.network == network);
         on_it.flat_map(Interface::addresses).map(|own| own.address).collect()

@@ -6,7 +6,9 @@
 //! error and left nothing behind.
 
 mod adopted;
+mod bridge_address;
 mod endpoints;
+mod forwarding;
 mod fronts;
 mod guests;
 mod homing;
@@ -52,7 +54,7 @@ struct LocalBridge {
     /// Bytes.
     mtu: u32,
     /// The last address given out.
-    last: Option<Ipv4Addr>,
+    last: Option<IpAddr>,
 }
 
 /// All that the network thread owns.
@@ -130,7 +132,7 @@ impl Actor {
             Command::RemoveNetwork(id, reply) => drop(reply.send(self.remove_network(id))),
             Command::CreateEndpoint(request, reply) => drop(reply.send(self.create_endpoint(request))),
             Command::RemoveEndpoint(id, reply) => drop(reply.send(self.remove_endpoint(&id))),
-            Command::FreeSubnet(taken, reply) => drop(reply.send(self.free_subnet(&taken))),
+            Command::FreeSubnet(ipv4, taken, reply) => drop(reply.send(self.free_subnet(ipv4, taken))),
             Command::EnsureLocal(wish, reply) => drop(reply.send(self.ensure_local(wish))),
             Command::RemoveLocal(id, reply) => drop(reply.send(self.remove_local(id))),
             Command::Bridge(reply) => {
@@ -164,7 +166,7 @@ impl Actor {
 
     fn state(&self) -> NetworkState {
         NetworkState {
-            bridge_subnet: Some(self.bridge.subnet),
+            bridge_subnet: Some(self.bridge.gateway),
             data_path_addr: Some(self.config.data_path_addr),
             networks: self.networks.clone(),
             locals: self.locals.networks.clone(),

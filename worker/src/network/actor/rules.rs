@@ -309,6 +309,7 @@ impl Actor {
         HostRules {
             ranges: self.source_ranges(),
             locals: self.local_ranges(),
+            isolated: self.isolated_bridges(),
             host_ports,
             services,
             tunnel: self.tunnel_guard(),

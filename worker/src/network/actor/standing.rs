@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::Actor;
 use super::start::kernel;
 use crate::network::NetworkError;
-use crate::network::executor::{has_setting, routes_ipv6};
+use crate::network::executor::has_setting;
 use crate::network::netlink::Namespace;
 use crate::network::plan::{
     Interface, NetworkPlan, PeerTable, Place, PlacedNetwork, Step, Underlay, bridge_plan, network_plan, peer_plan,
@@ -31,14 +31,11 @@ impl Actor {
         for (place, step) in plan.steps {
             let shows = match &step {
                 Step::Setting { path, value } => has_setting(path, value),
-                Step::RoutesIpv6 => routes_ipv6(),
                 Step::Route(route) => self.executor.routes.has_route(route).map_err(kernel("look for a route"))?,
                 Step::Bridge { .. } | Step::Vxlan { .. } => false,
                 step => standing.shows(step).unwrap_or(true),
             };
-            // Each bridge asks for the host's settings.
-            let is_noted = step == Step::RoutesIpv6 && missing.steps.contains(&(place, Step::RoutesIpv6));
-            if !shows && !is_noted {
+            if !shows {
                 missing.steps.push((place, step));
             }
         }

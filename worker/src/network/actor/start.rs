@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::net::IpAddr;
 use std::sync::mpsc::sync_channel;
+use std::sync::{Mutex, PoisonError};
 
 use tokio::sync::mpsc;
 
+use super::bridge_address::bridge_address;
 use super::fronts::Fronts;
 use super::homing::Homing;
 use super::local::Locals;
@@ -24,6 +26,9 @@ use crate::network::news::News;
 use crate::network::plan::bridge_plan;
 use crate::network::state::{NetworkState, StateFiles};
 use crate::network::{NetworkConfig, NetworkError, Workarounds, subnet};
+
+/// Held from choosing a bridge's subnet until its route exists: a daemon starts its two network threads at the same time.
+static CHOOSING_SUBNET: Mutex<()> = Mutex::new(());
 
 /// Starts the thread, which inherits the caller's network namespace, and waits until the bridge and the table stand.
 pub(in crate::network) fn start(
@@ -57,11 +62,13 @@ impl Actor {
         let state = files.load()?;
         let mut executor =
             Executor::open(config.spare_namespaces, tag.retired_group()).map_err(kernel("open netlink sockets"))?;
+        let choosing = CHOOSING_SUBNET.lock().unwrap_or_else(PoisonError::into_inner);
         let bridge = local_bridge(&config, &state, &mut executor)?;
         let present = link_names(&mut executor)?;
         // Written down first: a daemon that dies here finds its subnet again.
-        files.save(&NetworkState { bridge_subnet: Some(bridge.subnet), ..state.clone() })?;
+        files.save(&NetworkState { bridge_subnet: Some(bridge.gateway), ..state.clone() })?;
         executor.perform(&bridge_plan(&bridge.name, (bridge.gateway, bridge.beside), bridge.mtu, &present))?;
+        drop(choosing);
         let networks =
             state.networks.clone().into_iter().filter(|(_, network)| present.contains(&network.bridge)).collect();
         let endpoints = files.load_endpoints()?;
@@ -101,29 +108,40 @@ impl Actor {
             workarounds: Workarounds::default(),
             config,
         };
-        for network in actor.networks.clone().values() {
-            actor.recall_peers(network)?;
+        actor.resume(&present, state.data_path_addr)?;
+        Ok(actor)
+    }
+
+    /// Takes over the kernel state of an earlier run, which used the data path address `previous`, and adds what is missing.
+    fn resume(&mut self, present: &BTreeSet<String>, previous: Option<IpAddr>) -> Result<(), NetworkError> {
+        for network in self.networks.clone().values() {
+            self.recall_peers(network)?;
         }
-        actor.update_adopted_links(&present)?;
-        actor.restore_ports();
-        actor.remove_former_mesh()?;
-        actor.restore_recall()?;
-        actor.tell_offloads();
-        actor.tell_detours()?;
-        actor.look_for_tunnels()?;
-        actor.start_rules()?;
-        actor.serve_bridges();
-        if state.data_path_addr.is_some_and(|before| before != actor.config.data_path_addr) {
-            actor.renew_tunnels()?;
+        self.update_adopted_links(present)?;
+        self.restore_ports();
+        self.remove_former_mesh()?;
+        self.restore_recall()?;
+        self.tell_offloads();
+        self.tell_detours()?;
+        self.look_for_tunnels()?;
+        self.start_rules()?;
+        if self.rules.lacks_bridge_table && !self.config.bridges.inter_container {
+            let remedy = "isolating containers needs a kernel with NF_TABLES_BRIDGE";
+            return Err(NetworkError::Invalid { field: "--icc", value: "false".to_owned(), remedy });
         }
-        let encrypted = actor.networks.values().find(|network| network.wish.encrypted && network.tunnel.is_some());
+        self.start_forwarding()?;
+        self.serve_bridges();
+        if previous.is_some_and(|before| before != self.config.data_path_addr) {
+            self.renew_tunnels()?;
+        }
+        let encrypted = self.networks.values().find(|network| network.wish.encrypted && network.tunnel.is_some());
         if let Some(port) = encrypted.map(|network| network.wish.data_path_port)
-            && let Err(error) = actor.ensure_tunnel(port)
+            && let Err(error) = self.ensure_tunnel(port)
         {
             // It is tried again with the network; the clear ones don't wait for it.
             tracing::warn!(error = &error as &dyn std::error::Error, "the tunnel for encrypted networks is not up");
         }
-        Ok(actor)
+        Ok(())
     }
 }
 
@@ -132,18 +150,6 @@ fn local_bridge(
     state: &NetworkState,
     executor: &mut Executor,
 ) -> Result<LocalBridge, NetworkError> {
-    let subnet = match config.bridge_subnet.or(state.bridge_subnet) {
-        Some(subnet) => subnet.network(),
-        None => {
-            let taken = executor.routes.route_destinations().map_err(kernel("list routes"))?;
-            subnet::free_subnet(&taken).ok_or(NetworkError::NoFreeSubnet)?
-        }
-    };
-    let gateway = subnet::gateway(subnet).ok_or_else(|| NetworkError::Invalid {
-        field: "bridge subnet",
-        value: subnet.to_string(),
-        remedy: "give an IPv4 subnet with a prefix of at most 30 bits",
-    })?;
     let name = config.bridge_name.clone().unwrap_or_else(|| config.tag().local_bridge());
     if name.is_empty() || name.len() > 15 || name.contains(['/', ' ']) {
         return Err(NetworkError::Invalid {
@@ -152,6 +158,7 @@ fn local_bridge(
             remedy: "give 1 to 15 characters without slash or space",
         });
     }
+    let gateway = bridge_address(config, executor, &name, state.bridge_subnet)?;
     let underlay = underlay_link(executor, config.data_path_addr)?;
     if underlay.is_none() {
         let address = config.data_path_addr;
@@ -160,7 +167,7 @@ fn local_bridge(
     let mtu = underlay_mtu(underlay.as_ref());
     let own = if config.scope == NetworkScope::Swarm { subnet::BRIDGE_IPV6 } else { subnet::LOCAL_BRIDGE_IPV6 };
     let beside = own.ending_as(gateway.address).filter(|_| knows_ipv6());
-    Ok(LocalBridge { name, subnet, gateway, beside, mtu, last: None })
+    Ok(LocalBridge { name, subnet: gateway.network(), gateway, beside, mtu, last: None })
 }
 
 /// The link with the data path address; none where the address is another device's that stands before this host.

@@ -27,7 +27,8 @@ pub(super) const NOT_APART: &str =
 type Part = fn(&mut Actor, Occasion) -> Result<Vec<String>, NetworkError>;
 
 /// Tunnels must be there before what leads through them.
-const PARTS: [Part; 5] = [
+const PARTS: [Part; 6] = [
+    |actor, _| actor.ensure_forwarding(),
     |actor, _| actor.verify_standing(),
     Actor::verify_rules,
     |actor, _| actor.verify_mesh(),

@@ -45,6 +45,8 @@ pub(in crate::network) struct HostRules {
     pub(in crate::network) ranges: Vec<SourceRange>,
     /// Bridges of this host's own.
     pub(in crate::network) locals: Vec<LocalRange>,
+    /// Bridges whose containers must not reach each other, not even by using the host as a router.
+    pub(in crate::network) isolated: BTreeSet<String>,
     /// Host ports of single containers, by address of the host (`None`: all).
     pub(in crate::network) host_ports: BTreeMap<(Option<IpAddr>, Front), Target>,
     /// Published ports; where no target is, connections are refused.
@@ -103,7 +105,7 @@ impl HostRules {
     /// reason that [`NameRules::difference`](super::NameRules::difference) gives. Steps of nothing are among them.
     pub(in crate::network) fn difference(&self, newer: &HostRules, table: &str) -> [Transaction; 3] {
         let [mut changes, named, removed] = self.port_changes(newer);
-        if (&self.ranges, &self.locals) != (&newer.ranges, &newer.locals) {
+        if (&self.ranges, &self.locals, &self.isolated) != (&newer.ranges, &newer.locals, &newer.isolated) {
             changes.extend(
                 ["guard", "entering", "leaving", FORGING].map(|name| Change::ChainEmptied { name: name.to_owned() }),
             );
@@ -257,6 +259,10 @@ impl HostRules {
                 vec![Match::OutLink(link.clone()), Match::InLinkNot(link.clone())],
                 Action::Drop,
             ));
+        }
+        for link in &self.isolated {
+            let matches = vec![Match::InLink(link.clone()), Match::OutLink(link.clone())];
+            changes.push(rule("entering", matches, Action::Drop));
         }
         changes.push(rule("leaving", vec![Match::OutLink("lo".to_owned())], Action::Accept));
         for range in &self.ranges {

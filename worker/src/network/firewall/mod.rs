@@ -9,6 +9,7 @@ mod batch;
 mod container;
 mod denials;
 mod detours;
+mod forwarding;
 mod homing;
 mod host;
 mod local;
@@ -23,6 +24,7 @@ use batch::ElementBatch;
 pub(super) use container::container_rules;
 pub(super) use denials::{Asks, FoundRule, FoundTable, FoundVerdict, PortVerdict, verdicts};
 pub(super) use detours::detour_rules;
+pub(super) use forwarding::{BRIDGE_GROUP, FORWARD_CHAIN, forwarding_rules, forwarding_table_removal};
 pub(super) use homing::{homing_rules, homing_table};
 pub(super) use host::{
     Front, HOST_ADDRESS_PORTS, HOST_PORTS, HostRules, PortKey, REFUSED_PORTS, SERVICES, SourceRange, Target,

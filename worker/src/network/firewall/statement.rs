@@ -22,6 +22,8 @@ pub(in crate::network) struct Transaction {
 pub(in crate::network) enum Family {
     /// IPv4 and IPv6.
     Inet,
+    /// One version of IP.
+    Ip(IpFamily),
     /// Frames of one device.
     Netdev,
     /// Frames on bridges.
@@ -87,6 +89,8 @@ pub(in crate::network) enum SetKind {
     Addresses(IpFamily),
     /// Address -> chain.
     AddressChains(IpFamily),
+    /// Pairs of interface indexes, which rules add.
+    LinkPairs,
 }
 
 /// A member of a set.
@@ -126,6 +130,12 @@ pub(in crate::network) enum Match {
     InLinkNot(String),
     OutLink(String),
     OutLinkNot(String),
+    InLinkPrefix(&'static str),
+    OutLinkPrefix(&'static str),
+    /// The input interface is a bridge.
+    InBridge,
+    /// The pair of input and output interface is in this set.
+    LinksAmong(&'static str),
     InGroup(u32),
     OutGroup(u32),
     /// The frame bore the host's Ethernet address when it came.
@@ -194,6 +204,8 @@ pub(in crate::network) enum Action {
     Mark(u32),
     /// The packet comes by the loopback interface instead.
     HandToLoopback,
+    /// Adds the input interface, paired with itself, to this set.
+    AddInLinkPair(&'static str),
 }
 
 impl IpFamily {
@@ -239,6 +251,7 @@ impl fmt::Display for Transaction {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let family = match self.family {
             Family::Inet => "inet",
+            Family::Ip(family) => &family.to_string(),
             Family::Netdev => "netdev",
             Family::Bridge => "bridge",
         };
@@ -307,7 +320,7 @@ impl fmt::Display for IpFamily {
 impl fmt::Display for SetKind {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
-            Self::Ports | Self::Addresses(_) => "set",
+            Self::Ports | Self::Addresses(_) | Self::LinkPairs => "set",
             Self::PortChains | Self::PortTargets(_) | Self::AddressPortTargets(_) | Self::AddressChains(_) => "map",
         })
     }
@@ -349,6 +362,10 @@ impl fmt::Display for Match {
             Self::InLinkNot(name) => write!(out, "iifname != {name}"),
             Self::OutLink(name) => write!(out, "oifname {name}"),
             Self::OutLinkNot(name) => write!(out, "oifname != {name}"),
+            Self::InLinkPrefix(prefix) => write!(out, "iifname {prefix}*"),
+            Self::OutLinkPrefix(prefix) => write!(out, "oifname {prefix}*"),
+            Self::InBridge => write!(out, "meta iifkind bridge"),
+            Self::LinksAmong(set) => write!(out, "iif . oif @{set}"),
             Self::SourceIn(subnet) => write!(out, "{} saddr {subnet}", IpFamily::of(subnet.address)),
             Self::DestinationIn(subnet) => write!(out, "{} daddr {subnet}", IpFamily::of(subnet.address)),
             Self::DestinationLocal => write!(out, "fib daddr type local"),
@@ -409,6 +426,7 @@ impl fmt::Display for Action {
             Self::AnswerSender => write!(out, "@ll,16,32 set meta mark"),
             Self::Mark(mark) => write!(out, "meta mark set {mark:#x}"),
             Self::HandToLoopback => write!(out, "@ll,0,48 set 0 fwd to lo"),
+            Self::AddInLinkPair(set) => write!(out, "add @{set} {{ iif . iif }}"),
         }
     }
 }

@@ -120,6 +120,7 @@ fn host_rules() -> impl Strategy<Value = HostRules> {
     wish.prop_map(move |(count, hides_clients, host_ports, services, tunnel, overlay_port, locals)| HostRules {
         verdicts: refused(&services, count),
         ranges: all[..count].iter().map(|range| SourceRange { hides_clients, ..range.clone() }).collect(),
+        isolated: overlay_port.map(|_| "c".to_owned()).into_iter().collect(),
         locals,
         host_ports,
         services,

@@ -25,8 +25,8 @@ pub(super) use channel::{Channel, Refusal};
 pub(super) use cookie::{cookie_of, namespace_cookie};
 pub(super) use namespace::{Namespace, SparePool, in_throw_away_thread, mount_namespace, unmount_namespace};
 pub(super) use nftables::{
-    FoundChain, LegacyFilter, chains, commit, generation, host_ports, input_rules, legacy_filters, published,
-    translations,
+    FoundChain, LegacyFilter, chains, commit, find_chain, generation, host_ports, input_rules, legacy_filters,
+    published, translations,
 };
 pub(super) use offload::offload_checksums;
 pub use packet::FrameSocket;

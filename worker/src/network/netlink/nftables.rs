@@ -25,7 +25,7 @@ mod xtables;
 
 pub(in crate::network) use denials::input_rules;
 pub(in crate::network) use legacy::{LegacyFilter, legacy_filters};
-pub(in crate::network) use survey::{FoundChain, chains, generation};
+pub(in crate::network) use survey::{FoundChain, chains, find_chain, generation};
 pub(in crate::network) use translation::{host_ports, published, translations};
 
 /// Performs a transaction; on a refusal the position is that of the change.
@@ -113,13 +113,18 @@ impl Encoder<'_> {
     }
 
     fn push(&mut self, message_type: u8, flags: u16, attributes: Vec<DefaultNla>) {
-        let family = match self.transaction.family {
-            Family::Inet => NetfilterProtoFamily::Inet,
-            Family::Netdev => NetfilterProtoFamily::NetDev,
-            Family::Bridge => NetfilterProtoFamily::Bridge,
-        };
-        let header = NetfilterHeader::new(family, 0, 0);
+        let header = NetfilterHeader::new(protocol_family(self.transaction.family), 0, 0);
         self.messages.push((NetfilterMessage::new(header, NfTablesMessage::Other { message_type, attributes }), flags));
+    }
+}
+
+fn protocol_family(family: Family) -> NetfilterProtoFamily {
+    match family {
+        Family::Inet => NetfilterProtoFamily::Inet,
+        Family::Ip(IpFamily::V4) => NetfilterProtoFamily::IPv4,
+        Family::Ip(IpFamily::V6) => NetfilterProtoFamily::IPv6,
+        Family::Netdev => NetfilterProtoFamily::NetDev,
+        Family::Bridge => NetfilterProtoFamily::Bridge,
     }
 }
 
@@ -134,8 +139,13 @@ fn set_attributes(kind: SetKind) -> Vec<DefaultNla> {
         }
         SetKind::Addresses(family) => key_of_address(family, None),
         SetKind::AddressChains(family) => key_of_address(family, Some((DATA_VERDICT, 16))),
+        SetKind::LinkPairs => (TYPE_LINK_PAIR, 8, None),
     };
-    let flags = if data.is_some() { SET_MAP } else { 0 };
+    let flags = match (kind, data) {
+        (SetKind::LinkPairs, _) => SET_DYNAMIC,
+        (_, Some(_)) => SET_MAP,
+        (_, None) => 0,
+    };
     let mut attributes = vec![number(3, flags), number(4, key_type), number(5, key_length)];
     if let Some((data_type, data_length)) = data {
         attributes.extend([number(6, data_type), number(7, data_length)]);
@@ -206,7 +216,10 @@ const DELETE_ELEMENTS: u8 = 14;
 const LIST_ELEMENT: u16 = 1;
 const ACCEPT: u32 = 1;
 const SET_MAP: u32 = 8;
+const SET_DYNAMIC: u32 = 0x20;
 const VERDICT_GOTO: i32 = -4;
 const DATA_VERDICT: u32 = 0xffff_ff00;
 /// `nft`'s numbers of types, six bits each, so that it lists our sets readably: inet_proto . inet_service.
 const TYPE_PORT: u32 = (12 << 6) | 13;
+/// iface_index . iface_index.
+const TYPE_LINK_PAIR: u32 = (20 << 6) | 20;

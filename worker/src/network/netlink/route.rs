@@ -20,7 +20,7 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::libc::{EEXIST, ENODEV, EOPNOTSUPP, ESRCH};
 
 use super::channel::{Channel, Refusal, Request};
-use crate::network::firewall::APART_GROUP;
+use crate::network::firewall::{APART_GROUP, BRIDGE_GROUP};
 use crate::network::plan::{Port, Route, Step};
 
 mod neighbour;
@@ -119,8 +119,9 @@ impl RouteChannel {
                 let data = InfoData::Bridge(vec![InfoBridge::MulticastSnooping(false)]);
                 let mut message = link(name, Some((InfoKind::Bridge, Some(data))));
                 message.attributes.extend([LinkAttribute::Address(mac.0.to_vec()), LinkAttribute::Mtu(*mtu)]);
-                vec![make(raised(message))]
+                vec![make(raised(with_group(message, BRIDGE_GROUP)))]
             }
+            Step::BridgeGroup { name } => vec![change(with_group(link(name, None), BRIDGE_GROUP))],
             Step::Vxlan { name, vni, local, port, mtu, lower } => {
                 // One that is made again has another index.
                 self.indexes.remove(name);
@@ -165,8 +166,7 @@ impl RouteChannel {
             }
             Step::PortRetired { name } => {
                 self.indexes.remove(name);
-                let mut grouped = link(name, None);
-                grouped.attributes.push(LinkAttribute::Group(self.retired_group));
+                let grouped = with_group(link(name, None), self.retired_group);
                 let disabled = port_settings(name, vec![InfoBridgePort::State(BridgePortState::Disabled)]);
                 // It may be gone, and so may its bridge.
                 let request = |message| request(RouteNetlinkMessage::NewLink(message), 0, &[ENODEV, EOPNOTSUPP]);
@@ -246,9 +246,7 @@ fn port_options(name: &str, port: Port) -> LinkMessage {
             options.extend([InfoBridgePort::Learning(false), InfoBridgePort::UnicastFlood(false)]);
         }
     }
-    let mut message = port_settings(name, options);
-    message.attributes.extend((port == Port::Apart).then_some(LinkAttribute::Group(APART_GROUP)));
-    message
+    with_group(port_settings(name, options), if port == Port::Apart { APART_GROUP } else { 0 })
 }
 
 fn port_settings(name: &str, options: Vec<InfoBridgePort>) -> LinkMessage {
@@ -283,6 +281,11 @@ fn link(name: &str, kind: Option<(InfoKind, Option<InfoData>)>) -> LinkMessage {
 
 fn with_mtu(mut message: LinkMessage, mtu: u32) -> LinkMessage {
     message.attributes.push(LinkAttribute::Mtu(mtu));
+    message
+}
+
+fn with_group(mut message: LinkMessage, group: u32) -> LinkMessage {
+    message.attributes.push(LinkAttribute::Group(group));
     message
 }
 

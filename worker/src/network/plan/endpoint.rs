@@ -202,13 +202,17 @@ impl Interface {
         Step::Pair { name, bridge, port, inside, index, mac: self.mac(), mtu }
     }
 
+    /// The step that attaches the host's end to its bridge and sets its port options.
+    pub(in crate::network) fn bridge_port(&self) -> Step {
+        Step::Join { name: self.link.clone(), bridge: self.bridge.clone(), port: self.port() }
+    }
+
     /// What keeps it on its bridge, once it is made; nothing for an interface of the host's that it shares.
     pub(in crate::network) fn standing(&self) -> NetworkPlan {
         let mut plan = NetworkPlan::default();
         if !self.is_shared() {
-            let (name, bridge, port) = (self.link.clone(), self.bridge.clone(), self.port());
-            plan.host(Step::Join { name: name.clone(), bridge, port });
-            plan.host(Step::LinkUp { name });
+            plan.host(self.bridge_port());
+            plan.host(Step::LinkUp { name: self.link.clone() });
             self.host_steps(&mut plan);
         }
         plan

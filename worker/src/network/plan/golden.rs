@@ -307,6 +307,7 @@ fn rules() {
             SourceRange { link: "so00002a-1000".to_owned(), subnet: cidr("fd00::/64"), hides_clients: false },
         ],
         locals: Vec::new(),
+        isolated: BTreeSet::new(),
         host_ports: BTreeMap::from([
             ((None, tcp(9000)), target(5)),
             ((Some(address("192.168.77.1")), (IpFamily::V4, (PortProtocol::Udp, 53))), target(6)),

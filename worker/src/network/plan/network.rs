@@ -61,7 +61,6 @@ pub(in crate::network) fn bridge_plan(
     present: &BTreeSet<String>,
 ) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
-    plan.host(Step::Setting { path: "ipv4/ip_forward".to_owned(), value: "1" });
     let speaks_ipv6 = std::iter::once(gateway).chain(beside).any(|own| own.address.is_ipv6());
     bridge_steps(&mut plan, (bridge, speaks_ipv6), (gateway.address, mtu), present);
     route_loopback(&mut plan, bridge, speaks_ipv6);
@@ -135,7 +134,6 @@ fn bridge_steps(
     }
     let setting = |name: &str, value| Step::Setting { path: format!("ipv6/conf/{bridge}/{name}"), value };
     if speaks_ipv6 {
-        plan.host(Step::RoutesIpv6);
         plan.host(setting("accept_ra", "0"));
         // The kernel asks for containers' MACs from the bridge's own address, which would be doubtful for two seconds.
         plan.host(setting("accept_dad", "0"));

@@ -39,6 +39,10 @@ pub(in crate::network) enum Step {
         mac: MacAddress,
         mtu: u32,
     },
+    /// Puts an existing bridge in the link group that new bridges are created in.
+    BridgeGroup {
+        name: String,
+    },
     Vxlan {
         name: String,
         vni: u32,
@@ -256,8 +260,9 @@ impl fmt::Display for Step {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Setting { path, value } => write!(out, "set {path} = {value}"),
-            Self::RoutesIpv6 => write!(out, "route ipv6"),
+            Self::RoutesIpv6 => write!(out, "enable IPv6 forwarding"),
             Self::Bridge { name, mac, mtu } => write!(out, "add bridge {name} mac {mac} mtu {mtu}"),
+            Self::BridgeGroup { name } => write!(out, "set group of bridge {name}"),
             Self::Vxlan { name, vni, local, port, mtu, lower } => {
                 write!(out, "add vxlan {name} vni {vni} port {port} mtu {mtu}")?;
                 local.map_or(Ok(()), |local| write!(out, " local {local}"))?;

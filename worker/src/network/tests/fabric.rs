@@ -1,7 +1,7 @@
 //! Hosts, clients and tasks for tests, all gone when dropped.
 
 use std::fs::{self, File};
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -95,15 +95,16 @@ impl Host {
         ip(&format!("-n {name} link set up0 up"));
         let exec_root = std::env::temp_dir().join(&name);
         let host = Self { number, namespace: Path::new("/run/netns").join(&name), exec_root };
+        // Links have further addresses where packets are handed on.
+        host.set("ipv6/conf/all/forwarding", "1");
+        // A new namespace inherits this from the machine.
+        host.set("ipv4/ip_forward", "0");
         // Hosts differ in whether bridged frames pass the host's translations: with Docker's module they do.
-        let bridged = Path::new("/proc/sys/net/bridge/bridge-nf-call-iptables");
-        within(&host.namespace, || {
-            // Links have further addresses where packets are handed on.
-            fs::write("/proc/sys/net/ipv6/conf/all/forwarding", "1").unwrap();
-            if bridged.exists() {
-                fs::write(bridged, if number.is_multiple_of(2) { "1" } else { "0" }).unwrap();
-            }
-        });
+        assert!(
+            Path::new("/proc/sys/net/bridge").exists(),
+            "these tests need br_netfilter: run `modprobe br_netfilter`"
+        );
+        host.set("bridge/bridge-nf-call-iptables", if number.is_multiple_of(2) { "1" } else { "0" });
         host
     }
 
@@ -167,6 +168,13 @@ impl Host {
         let output = within(&self.namespace, || Command::new("nft").arg(command).output().unwrap());
         assert!(output.status.success(), "nft {command}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Writes a setting below /proc/sys/net.
+    pub(super) fn set(&self, setting: &str, value: &str) {
+        let path = Path::new("/proc/sys/net").join(setting);
+        within(&self.namespace, || fs::write(&path, value))
+            .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     }
 
     pub(super) fn ip(&self, arguments: &str) -> String {
@@ -266,6 +274,12 @@ pub(super) fn connect(address: SocketAddr) -> std::io::Result<(TcpStream, String
     let mut buffer = [0; 100];
     let length = stream.read(&mut buffer)?;
     Ok((stream, String::from_utf8_lossy(&buffer[..length]).into_owned()))
+}
+
+/// Whether a connection attempt gets no answer. The wait is short, so a test must also show that the path works otherwise.
+pub(super) fn is_dropped(from: &Path, to: SocketAddr) -> bool {
+    let outcome = within(from, || TcpStream::connect_timeout(&to, Duration::from_millis(300)));
+    outcome.is_err_and(|error| error.kind() == ErrorKind::TimedOut)
 }
 
 /// Sends a datagram and returns the answer: `name client-address`.

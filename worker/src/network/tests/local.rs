@@ -19,7 +19,7 @@ fn start(host: &Host) -> Networks {
     within(&host.namespace, move || Networks::start(config).unwrap())
 }
 
-fn local(number: u8) -> LocalNetwork {
+pub(super) fn local(number: u8) -> LocalNetwork {
     LocalNetwork {
         id: NetworkId::from_random(number.into()),
         subnet: Cidr { address: IpAddr::from([10, 93, number, 0]), prefix: 24 },
@@ -36,23 +36,23 @@ fn local(number: u8) -> LocalNetwork {
     }
 }
 
-fn on(number: u8) -> Attachment {
+pub(super) fn on(number: u8) -> Attachment {
     Attachment::plain(AttachmentNetwork::Local(NetworkId::from_random(number.into())), None)
 }
 
-fn request(container: &str, attachments: Vec<Attachment>, host_ports: Vec<HostPort>) -> EndpointRequest {
+pub(super) fn request(container: &str, attachments: Vec<Attachment>, host_ports: Vec<HostPort>) -> EndpointRequest {
     EndpointRequest { container_id: container.to_owned(), attachments, host_ports, ..EndpointRequest::default() }
 }
 
-fn port(host_ip: Option<Ipv4Addr>, published: u16) -> HostPort {
+pub(super) fn port(host_ip: Option<Ipv4Addr>, published: u16) -> HostPort {
     HostPort { protocol: PortProtocol::Tcp, host_ip: host_ip.map(IpAddr::V4), published, target: 80 }
 }
 
-fn own_address(endpoint: &Endpoint) -> SocketAddr {
+pub(super) fn own_address(endpoint: &Endpoint) -> SocketAddr {
     SocketAddr::from((endpoint.addresses[0].1.address, 80))
 }
 
-fn greeting(from: &Path, to: impl Into<SocketAddr>) -> Result<String, ErrorKind> {
+pub(super) fn greeting(from: &Path, to: impl Into<SocketAddr>) -> Result<String, ErrorKind> {
     let to = to.into();
     within(from, || connect(to)).map(|(_, greeting)| greeting).map_err(|error| error.kind())
 }
@@ -215,7 +215,7 @@ async fn a_restart_finds_bridges_and_containers_again() {
     // What meets another network is refused, and a free subnet meets none.
     let overlap = networks.ensure_local(LocalNetwork { id: NetworkId::from_random(9), ..local(2) }).await.unwrap_err();
     assert!(matches!(overlap, NetworkError::Overlap { .. }), "{overlap}");
-    let free = networks.free_subnet(vec!["172.16.0.0/13".parse().unwrap()]).await.unwrap();
+    let free = networks.free_subnet(true, vec!["172.16.0.0/13".parse().unwrap()]).await.unwrap();
     assert_eq!(free.to_string(), "172.24.0.0/16");
     networks.remove_endpoint("a").await.unwrap();
     networks.remove_local(on(1).network.local()).await.unwrap();

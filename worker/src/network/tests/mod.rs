@@ -2,9 +2,11 @@
 //!
 //! Needs root. `fabric` builds and removes hosts; the other files hold one part of the promise each.
 
+mod bridge_settings;
 mod fabric;
 mod forwarding;
 mod fronts;
+mod ip_forward;
 mod local;
 mod measure;
 mod mesh;

@@ -241,6 +241,8 @@ async fn filters_of_others_that_drop_forwarded_packets_are_seen() {
 async fn teardown_leaves_nothing() {
     let fabric = Fabric::new(2);
     let host = &fabric.hosts[0];
+    // Otherwise the forwarding filter would stay, as it must.
+    host.set("ipv4/ip_forward", "1");
     let before = snapshot(host);
     let networks = host.start_with_ingress().await;
     let mut request = task_request(101);
@@ -262,7 +264,7 @@ async fn a_ruleset_that_others_flushed_is_made_anew() {
     let endpoint = networks.create_endpoint(task_request(101)).await.unwrap();
     serve(&endpoint, "task101");
     networks.set_services(vec![service(8080, &[101])], Vec::new()).await.unwrap();
-    within(&host.namespace, || std::process::Command::new("nft").args(["flush", "ruleset"]).status().unwrap());
+    host.run_nft("flush ruleset");
     networks.set_services(vec![service(8080, &[101]), service(8081, &[101])], Vec::new()).await.unwrap();
     for port in [8080, 8081] {
         let address = SocketAddr::from((host.address(), port));
@@ -281,7 +283,7 @@ async fn a_ruleset_that_others_flushed_is_repaired_unasked() {
     let endpoint = networks.create_endpoint(task_request(101)).await.unwrap();
     serve(&endpoint, "task101");
     networks.set_services(vec![service(8080, &[101])], Vec::new()).await.unwrap();
-    within(&host.namespace, || std::process::Command::new("nft").args(["flush", "ruleset"]).status().unwrap());
+    host.run_nft("flush ruleset");
     let address = SocketAddr::from((host.address(), 8080));
     let begin = Instant::now();
     let answered = || within(&client.namespace, || connect(address)).is_ok();

@@ -84,10 +84,11 @@ async fn links_addresses_neighbours_routes_and_settings() {
     within(&other.namespace, || connect((host.address(), 8080).into()).unwrap());
     let forwards = "/proc/sys/net/ipv4/ip_forward";
     within(&host.namespace, || std::fs::write(forwards, "0").unwrap());
-    assert_eq!(networks.verify().await.unwrap(), ["somebody else undid: set ipv4/ip_forward = 1"]);
+    assert_eq!(networks.verify().await.unwrap(), ["IPv4 forwarding was disabled"]);
     assert_eq!(within(&host.namespace, || std::fs::read_to_string(forwards).unwrap()), "1\n");
     within(&host.namespace, || std::fs::write("/proc/sys/net/ipv6/conf/all/forwarding", "0").unwrap());
-    assert_eq!(networks.verify().await.unwrap().len(), 1);
+    let expected = ["the IPv6 forwarding filter was missing or modified", "IPv6 forwarding was disabled"];
+    assert_eq!(networks.verify().await.unwrap(), expected);
     assert_eq!(networks.verify().await.unwrap(), Vec::<String>::new());
     let flush = || Command::new("ip").args(["-4", "address", "flush", "dev", "eth0"]).status().unwrap();
     assert!(within(&endpoint.netns_path, flush).success());

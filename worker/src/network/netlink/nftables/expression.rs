@@ -85,6 +85,14 @@ impl Program {
                 self.load_meta(META_OIFNAME, FIRST);
                 self.compare(false, &link_name(name));
             }
+            Match::InLinkPrefix(prefix) => self.meta_is(META_IIFNAME, prefix.as_bytes()),
+            Match::OutLinkPrefix(prefix) => self.meta_is(META_OIFNAME, prefix.as_bytes()),
+            Match::InBridge => self.meta_is(META_IIFKIND, &link_name("bridge")),
+            Match::LinksAmong(set) => {
+                self.load_meta(META_IIF, FIRST);
+                self.load_meta(META_OIF, FIRST + 1);
+                self.add("lookup", vec![text(1, set), number(2, FIRST)]);
+            }
             Match::InGroup(group) => self.meta_is(META_IIFGROUP, &group.to_ne_bytes()),
             Match::OutGroup(group) => self.meta_is(META_OIFGROUP, &group.to_ne_bytes()),
             Match::SentToHost => self.meta_is(META_PKTTYPE, &[libc::PACKET_HOST]),
@@ -194,14 +202,21 @@ impl Program {
                 self.load_value(&mark.to_ne_bytes());
                 self.add("meta", vec![number(2, META_MARK), number(3, FIRST)]);
             }
-            Action::HandToLoopback => {
-                // Its address there is all zeros, and its index in every namespace 1.
-                self.load_value(&[0; 6]);
-                self.write_link_header(0, 6);
-                self.load_value(&1u32.to_ne_bytes());
-                self.add("fwd", vec![number(1, FIRST)]);
+            Action::HandToLoopback => self.forward_to_loopback(),
+            Action::AddInLinkPair(set) => {
+                self.load_meta(META_IIF, FIRST);
+                self.load_meta(META_IIF, FIRST + 1);
+                self.add("dynset", vec![text(1, set), number(3, DYNSET_ADD), number(4, FIRST)]);
             }
         }
+    }
+
+    fn forward_to_loopback(&mut self) {
+        // The loopback interface's MAC address is all zeros, and its index is 1 in every namespace.
+        self.load_value(&[0; 6]);
+        self.write_link_header(0, 6);
+        self.load_value(&1u32.to_ne_bytes());
+        self.add("fwd", vec![number(1, FIRST)]);
     }
 
     fn load_value(&mut self, value: &[u8]) {
@@ -373,6 +388,7 @@ const NAMELESS_MAP: &str = "__map%d";
 const SET_ANONYMOUS: u32 = 1;
 const SET_CONSTANT: u32 = 2;
 const TYPE_INTEGER: u32 = 4;
+const DYNSET_ADD: u32 = 0;
 
 const REGISTER_VERDICT: u32 = 0;
 /// The first of sixteen registers of four bytes; longer values run on into those after it.
@@ -387,6 +403,8 @@ const PAYLOAD_NETWORK: u32 = 1;
 const PAYLOAD_TRANSPORT: u32 = 2;
 
 const META_MARK: u32 = 3;
+const META_IIF: u32 = 4;
+const META_OIF: u32 = 5;
 const META_IIFNAME: u32 = 6;
 const META_OIFNAME: u32 = 7;
 const META_NFPROTO: u32 = 15;
@@ -394,6 +412,7 @@ const META_L4PROTO: u32 = 16;
 const META_PKTTYPE: u32 = 19;
 const META_IIFGROUP: u32 = 21;
 const META_OIFGROUP: u32 = 22;
+const META_IIFKIND: u32 = 26;
 const NFPROTO_IPV4: u8 = 2;
 const NFPROTO_IPV6: u8 = 10;
 

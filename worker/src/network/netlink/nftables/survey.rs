@@ -9,6 +9,8 @@ use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessa
 
 use super::super::channel::Channel;
 use super::denials::rules_of;
+use super::protocol_family;
+use crate::network::firewall::Family;
 
 /// A chain that is there, whoever made it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,11 +46,34 @@ pub(in crate::network) fn chains(channel: &mut Channel) -> io::Result<Vec<FoundC
         })
         .collect();
     // firewalld's has the policy accept, and ends with a rule that refuses the rest.
-    for chain in found.iter_mut().filter(|chain| chain.forward && chain.uses > 0 && !chain.drops_forwarded) {
+    let foreign = found.iter_mut().filter(|chain| !chain.table.starts_with("shoal-"));
+    for chain in foreign.filter(|chain| chain.forward && chain.uses > 0 && !chain.drops_forwarded) {
         let rules = rules_of(channel, (chain.family, &chain.table), Some(&chain.name))?;
         chain.drops_forwarded = rules.iter().any(|(_, rule)| rule.refuses_all());
     }
     Ok(found)
+}
+
+/// One chain, or `None` if it or its table does not exist.
+pub(in crate::network) fn find_chain(
+    channel: &mut Channel,
+    family: Family,
+    table: &str,
+    name: &str,
+) -> io::Result<Option<FoundChain>> {
+    let attributes = vec![ChainAttribute::Table(table.to_owned()), ChainAttribute::Name(name.to_owned())];
+    let mut request = question(NfTablesMessage::GetChain(ChainMessage { attributes }));
+    request.header.family = protocol_family(family);
+    let found = match channel.get(request) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        found => found?,
+    };
+    Ok(found.iter().find_map(|message| match &message.inner {
+        NetfilterMessageInner::NfTables(NfTablesMessage::NewChain(chain)) => {
+            Some(of_family(message.header.family.into(), found_chain(chain)))
+        }
+        _ => None,
+    }))
 }
 
 /// A number that changes whenever anyone changes a table of the namespace.

@@ -117,6 +117,11 @@ impl Standing {
         }
     }
 
+    /// Whether any link is a port of this bridge.
+    pub(in crate::network) fn has_ports(&self, bridge: &str) -> bool {
+        self.joined.iter().any(|(_, controller)| controller == bridge)
+    }
+
     /// Whether the step still shows. `None`: that is not seen here.
     pub(in crate::network) fn shows(&self, step: &Step) -> Option<bool> {
         Some(match step {

@@ -112,10 +112,10 @@ impl RouteChannel {
         Ok(links.iter().flatten().filter(of_ethernet).filter_map(found_link).collect())
     }
 
-    /// Destinations of all IPv4 routes but the default.
-    pub(in crate::network) fn route_destinations(&mut self) -> io::Result<Vec<Cidr>> {
+    /// Destinations of all routes of one address family, except the default route.
+    pub(in crate::network) fn route_destinations(&mut self, ipv4: bool) -> io::Result<Vec<Cidr>> {
         let mut wanted = RouteMessage::default();
-        wanted.header.address_family = AddressFamily::Inet;
+        wanted.header.address_family = if ipv4 { AddressFamily::Inet } else { AddressFamily::Inet6 };
         let found = self.channel.dump(RouteNetlinkMessage::GetRoute(wanted))?;
         Ok(found.iter().filter_map(route_destination).collect())
     }
@@ -128,6 +128,12 @@ impl RouteChannel {
     /// IPv4 subnets of routing meshes: of overlay networks, the host has routes to these alone.
     pub(in crate::network) fn mesh_subnets(&mut self) -> io::Result<Vec<Cidr>> {
         let routes = self.routes_by(|link| tag_of_link(link).is_some() && link.starts_with("so"))?;
+        Ok(routes.into_iter().map(|route| route.subnet).collect())
+    }
+
+    /// IPv4 subnets of the bridges that any Shoal daemon created, other than `except`.
+    pub(in crate::network) fn bridge_subnets(&mut self, except: &str) -> io::Result<Vec<Cidr>> {
+        let routes = self.routes_by(|link| tag_of_link(link).is_some() && link != except)?;
         Ok(routes.into_iter().map(|route| route.subnet).collect())
     }
 
@@ -182,12 +188,12 @@ fn is_forwarding(link: &LinkMessage) -> bool {
 
 fn route_destination(message: &RouteNetlinkMessage) -> Option<Cidr> {
     let RouteNetlinkMessage::NewRoute(message) = message else { return None };
-    message.attributes.iter().find_map(|attribute| match attribute {
-        RouteAttribute::Destination(RouteAddress::Inet(address)) => {
-            Some(Cidr { address: IpAddr::V4(*address), prefix: message.header.destination_prefix_length })
-        }
+    let address = message.attributes.iter().find_map(|attribute| match attribute {
+        RouteAttribute::Destination(RouteAddress::Inet(address)) => Some(IpAddr::V4(*address)),
+        RouteAttribute::Destination(RouteAddress::Inet6(address)) => Some(IpAddr::V6(*address)),
         _ => None,
-    })
+    })?;
+    Some(Cidr { address, prefix: message.header.destination_prefix_length })
 }
 
 fn host_route(message: &RouteNetlinkMessage, links: &BTreeSet<u32>) -> Option<HostRoute> {
