@@ -71,6 +71,7 @@ impl Worker {
         let settings = config.clone();
         let opened = tokio::task::spawn_blocking(move || Parts::open(&settings)).await;
         let (parts, persons) = opened.map_err(|_| WorkerError::Stopped)??;
+        parts.persons.networks().configure(&config.bridges).await.map_err(WorkerError::Persons)?;
         let (requests_in, requests) = mpsc::channel(REQUESTS_WAITING);
         let (events, events_out) = mpsc::channel(EVENTS_WAITING);
         let handle = WorkerHandle { requests: requests_in, parts: parts.clone() };
@@ -135,6 +136,8 @@ impl Membership {
         }
         let state = StateFiles::open(&self.config.data_root, &self.config.exec_root)?;
         let network = NetworkConfig {
+            bridges: self.config.bridges.clone(),
+            reserved_subnets: self.parts.persons.networks().subnets(),
             vip_translation: self.config.vip_translation,
             mesh_forwarding: self.config.mesh_forwarding,
             tunnel_keys: state.tunnel_keys(),

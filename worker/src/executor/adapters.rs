@@ -229,9 +229,10 @@ impl Endpoints for SwarmEndpoints {
             let (network, address) = (AttachmentNetwork::Overlay(attachment.network), Some(attachment.address));
             attachments.push(Attachment { network, address, wish: interface_wish(plan, attachment.network)? });
         }
-        let mut passing = Vec::new();
+        let (mut passing, mut default_ip) = (Vec::new(), None);
         for own in &plan.per_host {
             passing.push(self.persons.own_of(own).map_err(|error| fatal(&error))?);
+            default_ip = default_ip.or(self.persons.default_host_ip(own).map_err(|error| fatal(&error))?);
             let (network, address) = (AttachmentNetwork::Local(own.network), None);
             attachments.push(Attachment { network, address, wish: interface_wish(plan, own.network)? });
         }
@@ -246,7 +247,7 @@ impl Endpoints for SwarmEndpoints {
         let request = EndpointRequest {
             container_id: container.to_owned(),
             attachments,
-            host_ports: host_ports(plan)?,
+            host_ports: host_ports(plan, default_ip)?,
             nameservers: plan.nameservers.iter().filter_map(|text| text.parse().ok()).collect(),
             passing,
         };
@@ -320,13 +321,13 @@ fn interface_wish(plan: &EndpointPlan, network: NetworkId) -> Result<InterfaceWi
 }
 
 /// A task's ports in host mode, each once for every address that it is bound to.
-fn host_ports(plan: &EndpointPlan) -> Result<Vec<HostPort>, Failure> {
+fn host_ports(plan: &EndpointPlan, default_ip: Option<IpAddr>) -> Result<Vec<HostPort>, Failure> {
     let mut ports = Vec::new();
     for port in &plan.host_ports {
         let (protocol, published, target) = (port.protocol, port.published_port, port.target_port);
         let at = |host_ip| HostPort { protocol, host_ip, published, target };
         match port.host_address.as_ref().map(bound_addresses).transpose().map_err(|error| fatal(&error))? {
-            None => ports.push(at(None)),
+            None => ports.push(at(default_ip)),
             Some(addresses) => ports.extend(addresses.into_iter().map(Some).map(at)),
         }
     }
