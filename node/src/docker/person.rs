@@ -349,8 +349,6 @@ fn ports(config: &types::ContainerConfig, host: &HostConfig, exposed: &[String])
             {
                 return Err(refused("a port from 0 to 65535, or a range such as 8000-8010, is expected"));
             }
-            // Every address is what nobody chose.
-            let host_ip = host_ip.filter(|address| !address.is_unspecified());
             wishes.push(PortWish { protocol, host_ip, first, last, target });
         }
     }
@@ -412,7 +410,7 @@ mod tests {
         let wish =
             |host_ip, first, last| Ok(vec![PortWish { protocol: PortProtocol::Tcp, host_ip, first, last, target: 80 }]);
         assert_eq!(published("80/tcp", "127.0.0.1", "8080"), wish(loopback, 8080, 8080));
-        assert_eq!(published("80", "0.0.0.0", "8080"), wish(None, 8080, 8080));
+        assert_eq!(published("80", "0.0.0.0", "8080"), wish("0.0.0.0".parse().ok(), 8080, 8080));
         assert_eq!(published("80/tcp", "", "8000-8010"), wish(None, 8000, 8010));
         assert_eq!(published("80/tcp", "", ""), wish(None, 0, 0));
         for (key, host_ip, host_port) in [
