@@ -18,6 +18,12 @@ const OPTION_MTU: &str = "com.docker.network.driver.mtu";
 const OPTION_VNI: &str = "com.docker.network.driver.overlay.vxlanid_list";
 const OPTION_ENCRYPTED: &str = "encrypted";
 
+/// Bridge options that restrict access, which an overlay network cannot honour, with their values that restrict nothing.
+const BRIDGE_RESTRICTIONS: [(&str, &[&str]); 2] = [
+    ("com.docker.network.bridge.enable_icc", &["1", "t", "T", "true", "TRUE", "True"]),
+    ("com.docker.network.bridge.host_binding_ipv4", &["0.0.0.0"]),
+];
+
 /// Docker's label of the networks that a swarm is born with.
 const PREDEFINED: &str = "com.docker.swarm.predefined";
 
@@ -212,6 +218,10 @@ fn check_options(tables: &Tables, spec: &NetworkSpec, problems: &mut Problems) -
         problems.add_if(key.to_lowercase().contains("crypt"), || {
             format!("option '{key}' encrypts nothing: write {OPTION_ENCRYPTED}")
         });
+    }
+    for (key, defaults) in BRIDGE_RESTRICTIONS {
+        let value = spec.driver_options.get(key).filter(|value| !defaults.contains(&value.as_str()));
+        problems.add_if(value.is_some(), || format!("option {key} applies only to bridge networks: leave it out"));
     }
     for address in spec.reserved.values() {
         problems.add_if(!spec.ipam.iter().any(|config| config.subnet.contains(*address)), || {
