@@ -7,6 +7,7 @@ mod attachable;
 mod autolock;
 mod backup;
 mod bad_input;
+mod bridge_settings;
 mod cluster_volumes;
 mod container_fields;
 mod containers;
