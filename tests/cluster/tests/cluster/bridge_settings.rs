@@ -31,8 +31,8 @@ fn bridge_flags_take_effect() {
     let exhausted = refused("network create four");
     assert!(exhausted.contains("10.61.0.0/22") && exhausted.contains("--default-address-pool"), "{exhausted}");
 
-    swarm.order(&format!("run -d --name a -p 8080:80 {image}"));
-    swarm.order(&format!("run -d --name b -p 0.0.0.0:8081:80 {image}"));
+    swarm.order(&format!("run -d --name first -p 8080:80 {image}"));
+    swarm.order(&format!("run -d --name second -p 0.0.0.0:8081:80 {image}"));
     swarm.order(&format!("service create -d --name plain -p mode=host,published=8082,target=80 {image}"));
     let binding = "-o com.docker.network.bridge.host_binding_ipv4=127.0.0.1";
     swarm.order(&format!("network create --config-only --subnet 10.62.0.0/24 {binding} template"));
@@ -45,7 +45,7 @@ fn bridge_flags_take_effect() {
         assert_eq!(host.get(&host.address(), port).is_ok(), port == 8081, "{port}");
     }
 
-    let b = format!("/proc/{}/ns/net", swarm.order("inspect -f {{.State.Pid}} b"));
+    let b = format!("/proc/{}/ns/net", swarm.order("inspect -f {{.State.Pid}} second"));
     let a = SocketAddr::from(([10, 200, 0, 1], 80));
     assert!(host.get("10.200.0.1", 80).is_ok());
     assert!(within(b.as_ref(), || TcpStream::connect_timeout(&a, Duration::from_millis(300))).is_err());
