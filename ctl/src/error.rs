@@ -13,6 +13,7 @@ use clap::error::ErrorKind;
 use crate::compose::StackError;
 use crate::flags::FlagError;
 use crate::flags::pair::PairError;
+use crate::output::escape;
 use crate::output::template::TemplateError;
 use crate::transport::host::{HostError, Origin};
 use crate::transport::stream::FrameError;
@@ -184,9 +185,10 @@ impl Error {
     pub(crate) fn report(&self) -> String {
         match self {
             Self::OutputClosed => return String::new(),
-            Self::Arguments(problem) => return problem.to_string(),
+            Self::Arguments(problem) => return escape::text(&problem.to_string()),
             Self::Several(errors) => return errors.iter().map(Self::report).collect(),
             Self::Interrupted { service } => {
+                let service = escape::line(service);
                 return format!(
                     "Operation continuing in background.\nUse `shoal service ps {service}` to check progress.\n"
                 );
@@ -199,9 +201,9 @@ impl Error {
             let _infallible = write!(text, ": {}", reason(error));
             cause = error.source();
         }
-        text.push('\n');
+        text = escape::message(&text) + "\n";
         if let Some(hint) = self.hint() {
-            let _infallible = writeln!(text, "hint: {hint}");
+            let _infallible = writeln!(text, "hint: {}", escape::message(&hint));
         }
         text
     }

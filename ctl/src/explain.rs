@@ -8,7 +8,8 @@ use shoal_api::types::{ServiceExplanation, TaskExplanation};
 
 use crate::error::{EXIT_DONE, Error};
 use crate::output::Inspection;
-use crate::output::console::print;
+use crate::output::console::{print, print_formatted};
+use crate::output::escape::decode_for_display;
 use crate::transport::Client;
 use text::service_text;
 pub(crate) use text::task_text;
@@ -38,14 +39,12 @@ pub(crate) async fn explain(args: ExplainArgs, client: &Client) -> Result<u8, Er
             Err(error) => failures.push(error),
         }
     }
-    let text = match inspection {
-        Some(inspection) => inspection.render(&told.into_iter().map(Explained::into_value).collect::<Vec<_>>())?,
-        None => {
-            let texts = told.into_iter().map(Explained::into_text).collect::<Result<Vec<_>, _>>()?;
-            texts.join("\n")
+    match inspection {
+        Some(inspection) => {
+            print_formatted(&inspection.render(&told.into_iter().map(Explained::into_value).collect::<Vec<_>>())?)?;
         }
-    };
-    print(&text)?;
+        None => print(&told.into_iter().map(Explained::into_text).collect::<Result<Vec<_>, _>>()?.join("\n"))?,
+    }
     Error::all(failures).map(|()| EXIT_DONE)
 }
 
@@ -71,14 +70,13 @@ impl Explained {
     }
 
     fn into_text(self) -> Result<String, Error> {
-        let wrong = |source: serde_json::Error| Error::Answer { action: "explain the service", source: source.into() };
         match self {
             Self::Service(value) => {
-                let told: ServiceExplanation = serde_json::from_value(value).map_err(wrong)?;
+                let told: ServiceExplanation = decode_for_display(value, "explain the service")?;
                 Ok(service_text(&told))
             }
             Self::Task(value) => {
-                let told: TaskExplanation = serde_json::from_value(value).map_err(wrong)?;
+                let told: TaskExplanation = decode_for_display(value, "explain the task")?;
                 Ok(task_text(&told))
             }
         }

@@ -2,6 +2,7 @@
 //! for sizes and ages, `console` the two output streams.
 
 pub(crate) mod console;
+pub(crate) mod escape;
 pub(crate) mod human;
 pub(crate) mod inspection;
 pub(crate) mod listing;

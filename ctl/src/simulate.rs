@@ -16,7 +16,8 @@ use crate::flags::duration::PositiveNanoseconds;
 use crate::flags::quantity::{Bytes, NanoCpus};
 use crate::limits::SIMULATED_NODES_MAX;
 use crate::output::Inspection;
-use crate::output::console::print;
+use crate::output::console::{print, print_formatted};
+use crate::output::escape::decode_for_display;
 use crate::stack::load;
 use label::NodeLabel;
 
@@ -71,12 +72,11 @@ pub(crate) fn simulate(args: SimulateArgs) -> Result<u8, Error> {
     let inspection = args.format.as_deref().map(|format| Inspection::new(Some(format))).transpose()?;
     let request = args.request()?;
     let answer = simulator::ask(&request)?;
-    let wrong = |source: serde_json::Error| Error::Answer { action: simulator::ACTION, source: source.into() };
-    let told: Simulation = serde_json::from_value(answer.clone()).map_err(wrong)?;
-    print(&match inspection {
-        Some(inspection) => inspection.render(&[answer])?,
-        None => text::text(&request, &told),
-    })?;
+    let told: Simulation = decode_for_display(answer.clone(), simulator::ACTION)?;
+    match inspection {
+        Some(inspection) => print_formatted(&inspection.render(&[answer])?)?,
+        None => print(&text::text(&request, &told))?,
+    }
     Ok(if is_well(&told) { EXIT_DONE } else { EXIT_FAILED })
 }
 

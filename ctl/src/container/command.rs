@@ -8,7 +8,7 @@ use super::list::{ListArgs, list};
 use super::logs::{LogsArgs, logs};
 use crate::error::{EXIT_DONE, Error};
 use crate::output::Inspection;
-use crate::output::console::print;
+use crate::output::console::print_formatted;
 use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
@@ -55,6 +55,6 @@ async fn inspect(args: ContainerInspectArgs, client: &Client) -> Result<u8, Erro
             Err(error) => failures.push(error),
         }
     }
-    print(&inspection.render(&found)?)?;
+    print_formatted(&inspection.render(&found)?)?;
     Error::all(failures).map(|()| EXIT_DONE)
 }

@@ -6,7 +6,7 @@ use time::OffsetDateTime;
 
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::ListFlags;
-use crate::output::console::print;
+use crate::output::console::print_formatted;
 use crate::output::{Listing, Row, human};
 use crate::transport::Client;
 
@@ -44,7 +44,7 @@ pub(crate) async fn list(args: ListArgs, client: &Client) -> Result<u8, Error> {
         call = call.query("size", "1");
     }
     let containers: Vec<ContainerSummary> = call.fetch().await?;
-    print(&listing(&containers, &args, OffsetDateTime::now_utc()).render(&args.list.style())?)?;
+    print_formatted(&listing(&containers, &args, OffsetDateTime::now_utc()).render(&args.list.style())?)?;
     Ok(EXIT_DONE)
 }
 

@@ -12,7 +12,8 @@ use crate::explain::task_text;
 use crate::flags::FlagError;
 use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
-use crate::output::console::print;
+use crate::output::console::{print, print_formatted};
+use crate::output::escape::decode_for_display;
 use crate::output::table::aligned;
 use crate::output::{Inspection, human};
 use crate::service::CreateArgs;
@@ -42,12 +43,11 @@ pub(crate) async fn plan(args: PlanArgs, client: &Client) -> Result<u8, Error> {
     let inspection = args.format.as_deref().map(|format| Inspection::new(Some(format))).transpose()?;
     let request = PlanRequest { spec: args.spec(client).await?, drain: args.drain, lose: args.lose };
     let answer: Value = client.post("/shoal/plan", ACTION).json(&request).fetch().await?;
-    let wrong = |source: serde_json::Error| Error::Answer { action: ACTION, source: source.into() };
-    let told: Forecast = serde_json::from_value(answer.clone()).map_err(wrong)?;
-    print(&match inspection {
-        Some(inspection) => inspection.render(&[answer])?,
-        None => text(&told),
-    })?;
+    let told: Forecast = decode_for_display(answer.clone(), ACTION)?;
+    match inspection {
+        Some(inspection) => print_formatted(&inspection.render(&[answer])?)?,
+        None => print(&text(&told))?,
+    }
     let all_run = told.whole && told.services.iter().all(|service| service.waiting.is_empty());
     Ok(if all_run { EXIT_DONE } else { EXIT_FAILED })
 }

@@ -8,7 +8,8 @@ use shoal_api::types::{DomainSurvival, Survival};
 
 use crate::error::{EXIT_DONE, EXIT_FAILED, Error};
 use crate::output::Inspection;
-use crate::output::console::print;
+use crate::output::console::{print, print_formatted};
+use crate::output::escape::decode_for_display;
 use crate::output::order::natural;
 use crate::output::table::aligned;
 use crate::transport::Client;
@@ -31,13 +32,12 @@ pub(crate) async fn survive(args: SurviveArgs, client: &Client) -> Result<u8, Er
         call = call.query("by", by);
     }
     let answer: Value = call.fetch().await?;
-    let wrong = |source: serde_json::Error| Error::Answer { action: ACTION, source: source.into() };
-    let told: Survival = serde_json::from_value(answer.clone()).map_err(wrong)?;
+    let told: Survival = decode_for_display(answer.clone(), ACTION)?;
     let survives = told.domains.iter().all(|domain| domain.survives);
-    print(&match inspection {
-        Some(inspection) => inspection.render(&[answer])?,
-        None => text(told),
-    })?;
+    match inspection {
+        Some(inspection) => print_formatted(&inspection.render(&[answer])?)?,
+        None => print(&text(told))?,
+    }
     Ok(if survives { EXIT_DONE } else { EXIT_FAILED })
 }
 

@@ -8,7 +8,7 @@ use super::fetch::{LoadArgs, PullArgs, load, pull};
 use super::list::{ImageListArgs, list};
 use crate::error::{EXIT_DONE, Error};
 use crate::output::Inspection;
-use crate::output::console::{print, print_line};
+use crate::output::console::{print_formatted, print_line};
 use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
@@ -72,7 +72,7 @@ async fn inspect(args: ImageInspectArgs, client: &Client) -> Result<u8, Error> {
             Err(error) => failures.push(error),
         }
     }
-    print(&inspection.render(&found)?)?;
+    print_formatted(&inspection.render(&found)?)?;
     Error::all(failures).map(|()| EXIT_DONE)
 }
 

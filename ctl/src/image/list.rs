@@ -6,7 +6,7 @@ use time::OffsetDateTime;
 
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::ListFlags;
-use crate::output::console::print;
+use crate::output::console::print_formatted;
 use crate::output::reference::familiar;
 use crate::output::{Listing, Row, human};
 use crate::transport::Client;
@@ -40,7 +40,7 @@ pub(crate) async fn list(args: ImageListArgs, client: &Client) -> Result<u8, Err
     }
     let images: Vec<ImageSummary> = call.fetch().await?;
     let listing = listing(&images, &args, OffsetDateTime::now_utc());
-    print(&listing.render(&args.list.style())?)?;
+    print_formatted(&listing.render(&args.list.style())?)?;
     Ok(EXIT_DONE)
 }
 

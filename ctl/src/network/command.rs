@@ -9,7 +9,7 @@ use super::connection::{NetworkConnectArgs, NetworkDisconnectArgs, connect, disc
 use super::verify::{NetworkVerifyArgs, verify};
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::ListFlags;
-use crate::output::console::print;
+use crate::output::console::print_formatted;
 use crate::output::order::natural;
 use crate::output::{Inspection, Listing, Row, human};
 use crate::transport::Client;
@@ -87,14 +87,14 @@ async fn inspect(args: NetworkInspectArgs, client: &Client) -> Result<u8, Error>
             Err(error) => failures.push(error),
         }
     }
-    print(&inspection.render_as::<NetworkResource>(&found)?)?;
+    print_formatted(&inspection.render_as::<NetworkResource>(&found)?)?;
     Error::all(failures).map(|()| EXIT_DONE)
 }
 
 async fn list(args: NetworkListArgs, client: &Client) -> Result<u8, Error> {
     let call = client.get("/networks", "list the networks").filters(&args.list.filters());
     let networks: Vec<NetworkResource> = call.fetch().await?;
-    print(&listing(networks, args.no_trunc).render(&args.list.style())?)?;
+    print_formatted(&listing(networks, args.no_trunc).render(&args.list.style())?)?;
     Ok(EXIT_DONE)
 }
 

@@ -4,7 +4,7 @@ use clap::Args;
 use shoal_api::types::HostVerification;
 
 use crate::error::{EXIT_DONE, EXIT_FAILED, Error};
-use crate::output::console::print;
+use crate::output::console::print_formatted;
 use crate::output::order::natural;
 use crate::output::{Listing, Row, Style};
 use crate::transport::Client;
@@ -24,7 +24,7 @@ pub(super) async fn verify(args: NetworkVerifyArgs, client: &Client) -> Result<u
     let hosts: Vec<HostVerification> = client.get("/shoal/networks/verify", "verify the networks").fetch().await?;
     let is_well = hosts.iter().all(|host| matches!(host.state.as_str(), "ok" | "down"));
     let style = Style::new(args.format.as_deref(), args.quiet);
-    print(&listing(hosts, args.quiet).render(&style)?)?;
+    print_formatted(&listing(hosts, args.quiet).render(&style)?)?;
     Ok(if is_well { EXIT_DONE } else { EXIT_FAILED })
 }
 

@@ -12,7 +12,8 @@ use shoal_api::types::{EngineDescription, Node, NodeRole, TlsInfo};
 use super::command::resolve;
 use super::list::{availability, manager, state};
 use crate::error::{EXIT_DONE, Error};
-use crate::output::console::print;
+use crate::output::console::{print, print_formatted};
+use crate::output::escape::decode_for_display;
 use crate::output::{Inspection, human};
 use crate::service::{TaskListFlags, listed_tasks};
 use crate::transport::{Client, Filters};
@@ -44,12 +45,11 @@ pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Er
     let (found, failures) = fetch_all(client, &args.nodes).await;
     if args.pretty {
         for node in found {
-            let node = serde_json::from_value(node)
-                .map_err(|source| Error::Answer { action: "inspect the node", source: source.into() })?;
+            let node = decode_for_display(node, "inspect the node")?;
             print(&(pretty(&node) + "\n"))?;
         }
     } else {
-        print(&inspection.render_as::<Node>(&found)?)?;
+        print_formatted(&inspection.render_as::<Node>(&found)?)?;
     }
     Error::all(failures).map(|()| EXIT_DONE)
 }
@@ -60,7 +60,7 @@ pub(crate) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error>
     if !ids.is_empty() {
         let wanted = ids.into_iter().map(|id| (id.to_owned(), true)).collect();
         let filters = Filters::from([("node".to_owned(), wanted)]);
-        print(&listed_tasks(client, &args.list, &filters).await?)?;
+        print_formatted(&listed_tasks(client, &args.list, &filters).await?)?;
     }
     Error::all(failures).map(|()| EXIT_DONE)
 }
@@ -151,7 +151,8 @@ fn write_tls(out: &mut String, tls: &TlsInfo) -> fmt::Result {
     if tls.trust_root.is_empty() {
         return Ok(());
     }
-    writeln!(out, "TLS Info:\n TrustRoot:\n{}", tls.trust_root)?;
+    // PEM is the one value that is meant to span lines, so its newlines are restored.
+    writeln!(out, "TLS Info:\n TrustRoot:\n{}", tls.trust_root.replace("\\n", "\n"))?;
     writeln!(out, " Issuer Subject:\t{}", STANDARD.encode(&tls.cert_issuer_subject.0))?;
     writeln!(out, " Issuer Public Key:\t{}", STANDARD.encode(&tls.cert_issuer_public_key.0))
 }

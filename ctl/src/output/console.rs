@@ -1,18 +1,28 @@
 //! Writing to the user's two streams. A reader that went away (`shoal ps | head`) ends the command without noise.
+//!
+//! Control characters are escaped here. The only exceptions are raw data (logs, `exec` output, backups) and
+//! [`print_formatted`].
 
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 
+use super::escape;
 use crate::error::Error;
 use crate::limits::CONFIRMATION_BYTES_MAX;
 
-/// Writes text to standard output.
+/// Writes text to standard output. Newlines and tabs are kept, so values in `text` must already be escaped.
 pub(crate) fn print(text: &str) -> Result<(), Error> {
-    write_all(&mut io::stdout().lock(), text.as_bytes())
+    print_bytes(escape::text(text).as_bytes())
 }
 
-/// Writes one line to standard output.
+/// Writes what a `Listing` or an `Inspection` rendered. They do their own escaping, because a template's output must
+/// reach a pipe unchanged.
+pub(crate) fn print_formatted(rendered: &str) -> Result<(), Error> {
+    print_bytes(rendered.as_bytes())
+}
+
+/// Writes exactly one line to standard output; a newline in `line` is escaped.
 pub(crate) fn print_line(line: &str) -> Result<(), Error> {
-    print(&format!("{line}\n"))
+    print_bytes((escape::line(line) + "\n").as_bytes())
 }
 
 /// Writes raw bytes to standard output.
@@ -28,7 +38,7 @@ pub(crate) fn print_error_bytes(bytes: &[u8]) -> Result<(), Error> {
 /// Writes one line to standard error: warnings and notes that are not the command's result.
 pub(crate) fn note(line: &str) {
     // Nothing is left to tell the user with when standard error itself is gone.
-    let _gone = writeln!(io::stderr().lock(), "{line}");
+    let _gone = writeln!(io::stderr().lock(), "{}", escape::message(line));
 }
 
 /// Asks whether to go on after a warning. Anything but a yes is a no, the end of the input too.

@@ -5,6 +5,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_json::ser::{PrettyFormatter, Serializer};
 
+use super::escape;
 use super::template::{Template, TemplateError};
 
 /// How objects are printed. A template is parsed before anything is asked of the API, so that a broken one costs nothing.
@@ -38,8 +39,8 @@ impl Inspection {
     /// All objects as text, lines ended.
     pub(crate) fn render(&self, objects: &[Value]) -> Result<String, TemplateError> {
         match self {
-            Self::Pretty => Ok(indented(&Value::Array(objects.to_vec()))),
-            Self::JsonLines => Ok(objects.iter().map(|object| format!("{object}\n")).collect()),
+            Self::Pretty => Ok(escape::text(&indented(&Value::Array(objects.to_vec())))),
+            Self::JsonLines => Ok(objects.iter().map(|object| escape::text(&format!("{object}\n"))).collect()),
             Self::Template(template) => objects.iter().map(|object| Ok(template.render(object)? + "\n")).collect(),
         }
     }

@@ -5,7 +5,8 @@
 
 use serde_json::{Map, Value};
 
-use super::table::aligned;
+use super::escape;
+use super::table::{aligned, aligned_verbatim};
 use super::template::{Template, TemplateError};
 
 /// One column of a list: the placeholder and the header above it.
@@ -83,12 +84,12 @@ impl Listing {
         match style {
             Style::Table => Ok(self.default_table()),
             Style::TableTemplate(template) => self.template_table(&unescaped(template)),
-            Style::Json => Ok(self.rows.iter().map(|row| format!("{}\n", sorted_json(row))).collect()),
+            Style::Json => Ok(self.rows.iter().map(|row| escape::text(&format!("{}\n", sorted_json(row)))).collect()),
             Style::Template(template) => {
                 let template = Template::parse(&unescaped(template))?;
                 self.rows.iter().map(|row| Ok(template.render_strict(&Value::Object(row.0.clone()))? + "\n")).collect()
             }
-            Style::Quiet => Ok(self.rows.iter().map(|row| row.text(self.identifier) + "\n").collect()),
+            Style::Quiet => Ok(self.rows.iter().map(|row| escape::line(&row.text(self.identifier)) + "\n").collect()),
         }
     }
 
@@ -107,10 +108,10 @@ impl Listing {
             .collect();
         let mut lines = vec![template.render_strict(&Value::Object(headers))?];
         for row in &self.rows {
-            lines.push(template.render_strict(&Value::Object(row.0.clone()))?);
+            lines.push(template.render_strict(&escape::strings(Value::Object(row.0.clone())))?);
         }
         let cells = |line: &String| line.split('\t').map(str::to_owned).collect();
-        Ok(aligned(&lines.iter().map(cells).collect::<Vec<_>>()))
+        Ok(aligned_verbatim(&lines.iter().map(cells).collect::<Vec<_>>()))
     }
 }
 

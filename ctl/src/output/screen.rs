@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::console::{is_terminal, print_line};
+use super::escape;
 use crate::error::Error;
 
 /// A line of progress. The same line keeps its `id` from one moment to the next.
@@ -69,7 +70,7 @@ impl Screen {
                 }
             }
             Self::Terminal { lines, bars } => {
-                let added = || lines.add(ProgressBar::new(1).with_prefix(line.id.clone()));
+                let added = || lines.add(ProgressBar::new(1).with_prefix(escape::line(&line.id)));
                 draw(bars.entry(line.id.clone()).or_insert_with(added), line);
             }
         }
@@ -98,7 +99,7 @@ fn draw(bar: &ProgressBar, line: &Line) {
     // The templates are ours and sound; without one the default still shows the line.
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_spinner());
     bar.set_style(style.progress_chars("=> "));
-    bar.set_message(line.text.clone());
+    bar.set_message(escape::line(&line.text));
     if let Some((current, total)) = line.bar {
         bar.set_length(total);
         bar.set_position(current);

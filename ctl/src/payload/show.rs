@@ -10,7 +10,8 @@ use time::OffsetDateTime;
 use super::command::Kind;
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::ListFlags;
-use crate::output::console::print;
+use crate::output::console::{print, print_formatted};
+use crate::output::escape::decode_for_display;
 use crate::output::order::natural;
 use crate::output::{Inspection, Listing, Row, human};
 use crate::transport::Client;
@@ -32,7 +33,7 @@ pub(super) async fn list(kind: Kind, flags: ListFlags, client: &Client) -> Resul
     let action = kind.choose("list the secrets", "list the configs");
     // A list shows no content, so that one type serves both.
     let all: Vec<Secret> = client.get(kind.path(), action).filters(&flags.filters()).fetch().await?;
-    print(&listing(kind, all, OffsetDateTime::now_utc()).render(&flags.style())?)?;
+    print_formatted(&listing(kind, all, OffsetDateTime::now_utc()).render(&flags.style())?)?;
     Ok(EXIT_DONE)
 }
 
@@ -69,8 +70,7 @@ pub(super) async fn inspect(kind: Kind, args: InspectArgs, client: &Client) -> R
     }
     if args.pretty {
         for one in found {
-            let one: Config =
-                serde_json::from_value(one).map_err(|source| Error::Answer { action, source: source.into() })?;
+            let one: Config = decode_for_display(one, action)?;
             print(&pretty(kind, &one))?;
         }
     } else {
@@ -78,7 +78,7 @@ pub(super) async fn inspect(kind: Kind, args: InspectArgs, client: &Client) -> R
             Kind::Secret => inspection.render_as::<Secret>(&found)?,
             Kind::Config => inspection.render_as::<Config>(&found)?,
         };
-        print(&text)?;
+        print_formatted(&text)?;
     }
     Error::all(failures).map(|()| EXIT_DONE)
 }

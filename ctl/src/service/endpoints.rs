@@ -4,7 +4,7 @@ use clap::Args;
 use shoal_api::types::{Service, TaskEndpoint};
 
 use crate::error::{EXIT_DONE, Error};
-use crate::output::console::print;
+use crate::output::console::print_formatted;
 use crate::output::order::natural;
 use crate::output::{Listing, Row, Style, human};
 use crate::transport::Client;
@@ -25,7 +25,7 @@ pub(crate) struct EndpointsArgs {
 pub(crate) async fn endpoints(args: EndpointsArgs, client: &Client) -> Result<u8, Error> {
     let found = fetch(client, &args.service).await?;
     let style = Style::new(args.format.as_deref(), args.quiet);
-    print(&listing(found, args.quiet).render(&style)?)?;
+    print_formatted(&listing(found, args.quiet).render(&style)?)?;
     Ok(EXIT_DONE)
 }
 

@@ -10,7 +10,8 @@ use super::pretty::pretty;
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::FlagError;
 use crate::output::Inspection;
-use crate::output::console::print;
+use crate::output::console::{print, print_formatted};
+use crate::output::escape::{self, decode_for_display};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
@@ -42,13 +43,12 @@ pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Er
     }
     if args.pretty {
         for service in found {
-            let service: Service = serde_json::from_value(service)
-                .map_err(|source| Error::Answer { action: "inspect the service", source: source.into() })?;
+            let service: Service = decode_for_display(service, "inspect the service")?;
             print(&(pretty(&service, &networks(client, &service).await?) + "\n"))?;
             print(&super::endpoints::section(client, &service).await?)?;
         }
     } else {
-        print(&inspection.render_as::<Service>(&found)?)?;
+        print_formatted(&inspection.render_as::<Service>(&found)?)?;
     }
     Error::all(failures).map(|()| EXIT_DONE)
 }
@@ -59,5 +59,5 @@ async fn networks(client: &Client, service: &Service) -> Result<BTreeMap<String,
         return Ok(BTreeMap::new());
     }
     let all: Vec<NetworkResource> = client.get("/networks", "list the networks").fetch().await?;
-    Ok(all.into_iter().map(|network| (network.id, network.name)).collect())
+    Ok(all.into_iter().map(|network| (network.id, escape::line(&network.name))).collect())
 }

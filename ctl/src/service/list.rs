@@ -4,7 +4,7 @@ use shoal_api::types::{Service, ServiceMode};
 
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::ListFlags;
-use crate::output::console::print;
+use crate::output::console::print_formatted;
 use crate::output::order::natural;
 use crate::output::reference::familiar;
 use crate::output::{Listing, Row, Style, human, port};
@@ -23,7 +23,7 @@ pub(crate) async fn list_services(flags: &ListFlags, filters: &Filters, client: 
     }
     let services: Vec<Service> = call.fetch().await?;
     let count = services.len();
-    print(&listing(services).render(&style)?)?;
+    print_formatted(&listing(services).render(&style)?)?;
     Ok(count)
 }
 

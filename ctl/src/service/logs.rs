@@ -12,6 +12,7 @@ use super::tasks::place;
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::{FlagError, LogFlags};
 use crate::output::console::{print_bytes, print_error_bytes};
+use crate::output::escape;
 use crate::output::human::short_id;
 use crate::transport::Client;
 use crate::transport::stream::{Channel, Frames, next_chunk};
@@ -115,7 +116,7 @@ impl Labels<'_> {
         if self.details {
             let rest: Vec<&str> =
                 parts.details.split(',').filter(|detail| !detail.starts_with("com.docker.swarm.")).collect();
-            text.extend_from_slice(rest.join(",").as_bytes());
+            text.extend_from_slice(escape::line(&rest.join(",")).as_bytes());
             text.push(b' ');
         }
         text.extend_from_slice(parts.message);
@@ -138,7 +139,7 @@ impl Labels<'_> {
         if !self.args.no_task_ids {
             name += &format!(".{}", short(task));
         }
-        Ok(format!("{name}@{host}"))
+        Ok(escape::line(&format!("{name}@{host}")))
     }
 }
 

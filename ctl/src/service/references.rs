@@ -123,9 +123,9 @@ pub(crate) async fn pin_image(client: &Client, delivery: DeliveryFlags, spec: &m
             let placement: &mut Placement = task.placement.get_or_insert_default();
             placement.platforms = found.platforms.into_iter().map(platform).collect();
         }
-        Ok(_) | Err(Error::Api { .. }) => note(&format!(
+        Ok(_) | Err(Error::Api { .. }) => format!(
             "image {tagged} could not be accessed on a registry to record\nits digest. Each node will access {tagged} independently,\npossibly leading to different nodes running different\nversions of the image.\n"
-        )),
+).split('\n').for_each(note),
         Err(other) => return Err(other),
     }
     Ok(())

@@ -10,7 +10,7 @@ use super::progress::is_by_node;
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::ListFlags;
 use crate::limits::LIST_ERROR_WIDTH;
-use crate::output::console::{note, print};
+use crate::output::console::{note, print_formatted};
 use crate::output::order::natural;
 use crate::output::reference::familiar;
 use crate::output::{Listing, Row, Style, human, port};
@@ -52,7 +52,7 @@ pub(crate) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error>
         }
     }
     if failures.len() < args.services.len() {
-        print(&listed(client, &args.list, &filters).await?)?;
+        print_formatted(&listed(client, &args.list, &filters).await?)?;
     }
     if args.list.list.style() == Style::Table {
         schedules.iter().for_each(|text| note(text));

@@ -10,7 +10,7 @@ use super::members::of_stack;
 use crate::compose::STACK_LABEL;
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::ListFlags;
-use crate::output::console::{note, print};
+use crate::output::console::{note, print_formatted};
 use crate::output::order::natural;
 use crate::output::{Listing, Row, Style};
 use crate::service::{TaskListFlags, list_services, listed_tasks};
@@ -38,7 +38,7 @@ pub(crate) struct ServicesArgs {
 pub(super) async fn list(flags: &FormatArgs, client: &Client) -> Result<u8, Error> {
     let filters = Filters::from([("label".to_owned(), BTreeMap::from([(STACK_LABEL.to_owned(), true)]))]);
     let services: Vec<Service> = client.get("/services", "list the services").filters(&filters).fetch().await?;
-    print(&listing(&services).render(&Style::new(flags.format.as_deref(), false))?)?;
+    print_formatted(&listing(&services).render(&Style::new(flags.format.as_deref(), false))?)?;
     Ok(EXIT_DONE)
 }
 
@@ -64,7 +64,7 @@ pub(super) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error>
     if all.is_empty() {
         return Err(Error::EmptyStack { name: args.stack });
     }
-    print(&listed_tasks(client, &args.list, &filters).await?)?;
+    print_formatted(&listed_tasks(client, &args.list, &filters).await?)?;
     Ok(EXIT_DONE)
 }
 

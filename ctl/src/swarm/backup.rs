@@ -20,7 +20,8 @@ use tokio_util::io::ReaderStream;
 
 use crate::error::Error;
 use crate::input::read_hidden;
-use crate::output::console::{note, print_bytes, print_line};
+use crate::output::console::{note, print, print_bytes, print_line};
+use crate::output::escape::decode_for_display;
 use crate::output::human::size;
 use crate::transport::Client;
 use crate::transport::stream::next_chunk;
@@ -91,14 +92,14 @@ pub(crate) async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Er
         .query("data-path-addr", &args.data_path_addr)
         .header("content-type", "application/octet-stream")
         .header("x-shoal-passphrase", STANDARD.encode(passphrase));
-    let summary: BackupSummary = call.stream(body).fetch().await?;
-    print_line(&described(&summary))?;
+    let summary: BackupSummary = decode_for_display(call.stream(body).fetch().await?, "restore the swarm")?;
+    print(&(described(&summary) + "\n"))?;
     if args.dry_run {
         return print_line("The file is sound. Nothing was changed.");
     }
-    print_line(&format!(
+    print(&format!(
         "Swarm restored: current node ({}) is now its only manager. Services are placed again. Nodes of before come back\n\
-         by themselves if this is the address of a manager of theirs; else they leave and join it.",
+         by themselves if this is the address of a manager of theirs; else they leave and join it.\n",
         summary.node_id
     ))
 }

@@ -111,7 +111,7 @@ async fn unlock_key(args: UnlockKeyArgs, client: &Client) -> Result<(), Error> {
         let rotation = Rotation { unlock_key: true, ..Rotation::default() };
         send(client, swarm.version.index, &swarm.spec, rotation).await?;
         if !args.quiet {
-            print_line("Successfully rotated manager unlock key.\n")?;
+            print("Successfully rotated manager unlock key.\n\n")?;
         }
     }
     let key = fetch_unlock_key(client).await?;

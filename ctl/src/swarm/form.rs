@@ -80,10 +80,10 @@ pub(crate) async fn init(args: InitArgs, client: &Client) -> Result<(), Error> {
     args.settings.apply(&mut request.spec);
     request.spec.encryption_config.auto_lock_managers = args.autolock;
     let node: String = client.post("/swarm/init", "initialize the swarm").json(&request).fetch().await?;
-    print_line(&format!("Swarm initialized: current node ({node}) is now a manager.\n"))?;
+    print(&format!("Swarm initialized: current node ({node}) is now a manager.\n\n"))?;
     let swarm = fetch(client).await?;
     print(&join_text(client, &node, JoinRole::Worker, &swarm).await?)?;
-    print_line("To add a manager to this swarm, run 'shoal swarm join-token manager' and follow the instructions.\n")?;
+    print("To add a manager to this swarm, run 'shoal swarm join-token manager' and follow the instructions.\n\n")?;
     if args.autolock {
         print(&unlock_text(&fetch_unlock_key(client).await?))?;
     }

@@ -6,7 +6,7 @@ use shoal_api::types::{InitRequest, SystemInfo};
 use super::command::fetch;
 use super::tokens::{JoinRole, join_text};
 use crate::error::Error;
-use crate::output::console::{print, print_line};
+use crate::output::console::print;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
@@ -31,10 +31,10 @@ pub(crate) async fn recover(args: RecoverArgs, client: &Client) -> Result<(), Er
         ..InitRequest::default()
     };
     let node: String = client.post("/swarm/init", "recover the swarm").json(&request).fetch().await?;
-    print_line(&format!(
+    print(&format!(
         "Swarm recovered: current node ({node}) is now its only manager. Services run on.\n\n\
          Managers of before that come back become workers, and what they decided meanwhile is void;\n\
-         promote them with 'shoal node promote'.\n"
+         promote them with 'shoal node promote'.\n\n"
     ))?;
     let swarm = fetch(client).await?;
     print(&join_text(client, &node, JoinRole::Manager, &swarm).await?)

@@ -7,6 +7,7 @@ use super::command::fetch;
 use super::settings::{Rotation, send};
 use crate::error::Error;
 use crate::output::console::{print, print_line};
+use crate::output::escape;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
@@ -54,7 +55,7 @@ pub(crate) async fn join_token(args: JoinTokenArgs, client: &Client) -> Result<(
         send(client, swarm.cluster.version.index, &swarm.cluster.spec, rotation).await?;
         swarm = fetch(client).await?;
         if !args.quiet {
-            print_line(&format!("Successfully rotated {} join token.\n", role.word()))?;
+            print(&format!("Successfully rotated {} join token.\n\n", role.word()))?;
         }
     }
     if args.quiet {
@@ -67,7 +68,7 @@ pub(crate) async fn join_token(args: JoinTokenArgs, client: &Client) -> Result<(
 /// The command to type on the host that shall enter, with the address of a manager.
 pub(super) async fn join_text(client: &Client, node: &str, role: JoinRole, swarm: &Swarm) -> Result<String, Error> {
     let node: Node = client.get(format!("/nodes/{node}"), "find this node").fetch().await?;
-    let address = node.manager_status.map(|status| status.addr).unwrap_or_default();
+    let address = escape::line(&node.manager_status.map(|status| status.addr).unwrap_or_default());
     let (word, token) = (role.word(), role.token(swarm));
     Ok(format!(
         "To add a {word} to this swarm, run the following command:\n\n    shoal swarm join --token {token} {address}\n\n"

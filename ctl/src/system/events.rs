@@ -11,7 +11,8 @@ use crate::error::{EXIT_DONE, Error};
 use crate::flags::moment::seconds;
 use crate::flags::pair::{Filter, to_filters};
 use crate::output::Inspection;
-use crate::output::console::{print, print_line};
+use crate::output::console::{print_formatted, print_line};
+use crate::output::escape::decode_for_display;
 use crate::transport::Client;
 use crate::transport::stream::JsonStream;
 
@@ -44,11 +45,10 @@ pub(crate) async fn events(args: EventsArgs, client: &Client) -> Result<u8, Erro
     let mut stream = JsonStream::new(call.answer().await?.into_body(), ACTION);
     while let Some(event) = stream.next::<Value>().await? {
         if let Inspection::Pretty = inspection {
-            let event = serde_json::from_value(event)
-                .map_err(|source| Error::Answer { action: ACTION, source: source.into() })?;
+            let event = decode_for_display(event, ACTION)?;
             print_line(&line(&event))?;
         } else {
-            print(&inspection.render(&[event])?)?;
+            print_formatted(&inspection.render(&[event])?)?;
         }
     }
     Ok(EXIT_DONE)

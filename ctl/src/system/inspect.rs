@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::FlagError;
 use crate::output::Inspection;
-use crate::output::console::print;
+use crate::output::console::print_formatted;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
@@ -47,7 +47,7 @@ pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Er
             Err(error) => failures.push(error),
         }
     }
-    print(&inspection.render(&found)?)?;
+    print_formatted(&inspection.render(&found)?)?;
     Error::all(failures).map(|()| EXIT_DONE)
 }
 

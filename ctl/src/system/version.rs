@@ -7,15 +7,15 @@ use super::command::FormatArgs;
 use crate::error::{EXIT_DONE, Error};
 use crate::limits::{API_VERSION_MAX, API_VERSION_MIN};
 use crate::output::Inspection;
-use crate::output::console::print;
+use crate::output::console::{print, print_formatted};
+use crate::output::escape::decode_for_display;
 use crate::transport::Client;
 
 pub(crate) async fn version(args: FormatArgs, client: &Client) -> Result<u8, Error> {
     let inspection = Inspection::new(args.format.as_deref())?;
     let server: Value = client.get("/version", ACTION).fetch().await?;
     if let Inspection::Pretty = inspection {
-        let server: SystemVersion =
-            serde_json::from_value(server).map_err(|source| Error::Answer { action: ACTION, source: source.into() })?;
+        let server: SystemVersion = decode_for_display(server, ACTION)?;
         print(&format!("{}\n{}", client_text(&client.version()), server_text(&server)))?;
     } else {
         let client = json!({
@@ -25,7 +25,7 @@ pub(crate) async fn version(args: FormatArgs, client: &Client) -> Result<u8, Err
             "Os": std::env::consts::OS,
             "Arch": arch(),
         });
-        print(&inspection.render(&[json!({ "Client": client, "Server": server })])?)?;
+        print_formatted(&inspection.render(&[json!({ "Client": client, "Server": server })])?)?;
     }
     Ok(EXIT_DONE)
 }

@@ -10,7 +10,7 @@ use super::list::{ListArgs, list};
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::pair::{Filter, to_filters};
 use crate::flags::word::word;
-use crate::output::console::{confirmed, print, print_line};
+use crate::output::console::{confirmed, print_formatted, print_line};
 use crate::output::{Inspection, human};
 use crate::transport::Client;
 
@@ -86,7 +86,7 @@ async fn inspect(client: &Client, format: Option<&str>, names: &[String]) -> Res
         let asked = client.get(format!("/volumes/{name}"), "inspect the volume").fetch().await;
         found.extend(asked.map_err(|error| failures.push(error)));
     }
-    print(&inspection.render_as::<Volume>(&found)?)?;
+    print_formatted(&inspection.render_as::<Volume>(&found)?)?;
     Error::all(failures)
 }
 
@@ -95,7 +95,9 @@ async fn prune(client: &Client, all: bool, mut filters: Vec<Filter>) -> Result<(
     let call = client.post("/volumes/prune", "prune the volumes").filters(&to_filters(&filters));
     let pruned: VolumesPruneResponse = call.fetch().await?;
     if let Some(names) = pruned.volumes_deleted.filter(|names| !names.is_empty()) {
-        print_line(&format!("Deleted Volumes:\n{}\n", names.join("\n")))?;
+        print_line("Deleted Volumes:")?;
+        names.iter().try_for_each(|name| print_line(name))?;
+        print_line("")?;
     }
     let bytes = i64::try_from(pruned.space_reclaimed).unwrap_or(i64::MAX);
     print_line(&format!("Total reclaimed space: {}", human::size(bytes, 4)))

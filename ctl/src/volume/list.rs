@@ -5,7 +5,7 @@ use shoal_api::types::{ClusterVolume, Volume, VolumeListResponse};
 
 use crate::error::Error;
 use crate::flags::ListFlags;
-use crate::output::console::{note, print};
+use crate::output::console::{note, print_formatted};
 use crate::output::order::natural;
 use crate::output::{Listing, Row};
 use crate::transport::Client;
@@ -30,7 +30,7 @@ pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {
     let further = [&of_cluster[..], &[("Scope", "SCOPE"), ("Mountpoint", "MOUNTPOINT"), ("Labels", "LABELS")]].concat();
     let table = if args.cluster { of_cluster } else { vec![driver, name] };
     let listing = Listing { table, further, identifier: "Name", rows: volumes.iter().map(row).collect() };
-    print(&listing.render(&args.flags.style())?)
+    print_formatted(&listing.render(&args.flags.style())?)
 }
 
 fn row(volume: &Volume) -> Row {

@@ -4,6 +4,7 @@
 
 mod beside_docker;
 mod convergence;
+mod escapes;
 mod exec;
 mod fake;
 mod foresight;

@@ -1,10 +1,15 @@
 //! Walks the tree of a template over a value.
+//!
+//! Programs depend on a template's exact output, so it is unchanged in a pipe or a file. On a terminal, control
+//! characters in the output of actions are escaped, except newline and tab. The template's own text is never changed.
 
 use serde_json::{Map, Value};
 
 use super::parse::{Base, Command, Node, Operand, Pipeline, Range};
 use super::typed::{EmptyField, printed};
 use super::{TemplateError, functions, show};
+use crate::output::console::is_terminal;
+use crate::output::escape;
 
 /// What becomes of a field that a value has not.
 #[derive(Clone, Copy)]
@@ -18,7 +23,7 @@ pub(super) enum Missing {
 
 pub(super) fn render(nodes: &[Node], value: &Value, missing: Missing) -> Result<String, TemplateError> {
     let variables = vec![(String::new(), value.clone())];
-    let mut walk = Walk { text: String::new(), variables, whole: value, missing };
+    let mut walk = Walk { text: String::new(), variables, whole: value, missing, on_terminal: is_terminal() };
     walk.nodes(nodes, value)?;
     Ok(walk.text)
 }
@@ -29,6 +34,7 @@ struct Walk<'a> {
     variables: Vec<(String, Value)>,
     whole: &'a Value,
     missing: Missing,
+    on_terminal: bool,
 }
 
 impl Walk<'_> {
@@ -49,7 +55,8 @@ impl Walk<'_> {
                     [Command::Value(operand)] => self.printed(operand, dot)?,
                     _ => self.pipeline(pipeline, dot)?,
                 };
-                self.text.push_str(&show::plain(&value));
+                let text = show::plain(&value);
+                self.text.push_str(&if self.on_terminal { escape::text(&text) } else { text });
             }
             Node::Set { variable, value, declares } => {
                 let value = self.pipeline(value, dot)?;
