@@ -16,9 +16,9 @@ use crate::service::ServiceCommand;
 use crate::simulate::{SimulateArgs, simulate};
 use crate::stack::StackCommand;
 use crate::swarm::SwarmCommand;
-use crate::system::{EventsArgs, FormatArgs, InspectArgs, SystemCommand, client_text};
-use crate::transport::Client;
-use crate::transport::host::{Host, Origin};
+use crate::system::{EventsArgs, FormatArgs, InspectArgs, SystemCommand, client_text, dial_stdio};
+use crate::transport::select::ConnectionFlags;
+use crate::transport::{Client, Endpoint};
 use crate::usage::refusal;
 use crate::volume::VolumeCommand;
 
@@ -26,9 +26,8 @@ use crate::volume::VolumeCommand;
 #[derive(Debug, Parser)]
 #[command(name = "shoal", version, disable_help_subcommand = true)]
 pub(crate) struct Arguments {
-    /// Daemon socket to connect to; else SHOAL_HOST, then DOCKER_HOST [default: unix:///var/run/shoal.sock]
-    #[arg(short = 'H', long, value_name = "string")]
-    pub(crate) host: Option<String>,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionFlags,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
@@ -123,8 +122,12 @@ impl Arguments {
 
 impl Command {
     /// Connects and does what was asked; the number is the exit code.
-    pub(crate) async fn run(self, host: Host, origin: Origin) -> Result<u8, Error> {
-        let client = Client::connect(host, origin).await;
+    pub(crate) async fn run(self, endpoint: Endpoint) -> Result<u8, Error> {
+        if let Self::System(SystemCommand::DialStdio) = self {
+            // The client at the other end negotiates the API version.
+            return dial_stdio(&endpoint).await;
+        }
+        let client = Client::connect(endpoint).await;
         if let (Self::Version(FormatArgs { format: None }), Err(_)) = (&self, &client) {
             // Of the two sides this one is known even now.
             print(&client_text("not agreed"))?;

@@ -15,7 +15,8 @@ use crate::flags::FlagError;
 use crate::flags::pair::PairError;
 use crate::output::escape;
 use crate::output::template::TemplateError;
-use crate::transport::host::{HostError, Origin};
+use crate::transport::endpoint::Origin;
+use crate::transport::host::HostError;
 use crate::transport::stream::FrameError;
 
 /// The command did what was asked.
@@ -46,6 +47,18 @@ pub(crate) enum Error {
     Host { value: String, origin: Origin, source: HostError },
     #[error("failed to connect to {host}")]
     Connect { host: String, origin: Origin, source: io::Error },
+    #[error("failed to connect to {host}: {reason}")]
+    Handshake { host: String, reason: String, hint: &'static str },
+    #[error("failed to run ssh")]
+    SshProgram { source: io::Error },
+    #[error("context {name:?}, selected by {selected_by}: context not found")]
+    NoContext { name: String, selected_by: &'static str },
+    #[error("invalid client configuration in {path}")]
+    ConfigFile { path: PathBuf, source: serde_json::Error },
+    #[error("invalid TLS file {path}: {reason}")]
+    TlsFile { path: PathBuf, reason: String },
+    #[error("failed to set up TLS")]
+    Tls(#[source] rustls::Error),
     #[error("the daemon speaks API version {server}, older than any that shoal speaks")]
     VersionTooOld { server: String },
     #[error("failed to {action}: Error response from daemon: {message}")]
@@ -213,8 +226,12 @@ impl Error {
             Self::Connect { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
                 "the socket belongs to root: run the command with sudo, or as a user of the socket's group".into()
             }
-            Self::Connect { origin, .. } => format!("is shoald running? {}", address_advice(*origin)),
-            Self::Host { origin, .. } => address_advice(*origin).into(),
+            Self::Connect { origin, .. } => format!("is shoald running? {}", address_advice(origin)),
+            Self::Host { origin, .. } => address_advice(origin),
+            Self::Handshake { hint, .. } => (*hint).into(),
+            Self::SshProgram { .. } => "ssh:// addresses need the OpenSSH client on the PATH".into(),
+            Self::NoContext { .. } => "`docker context ls` lists the contexts; `--context default` uses none".into(),
+            Self::ConfigFile { .. } => "correct the file, or use another directory with --config".into(),
             Self::VersionTooOld { .. } => "upgrade the daemon; `shoal version` shows both sides".into(),
             Self::Transport { .. } | Self::Body { .. } => {
                 "the daemon may be restarting: run the command again, and see its log if that fails too".into()
@@ -282,14 +299,17 @@ fn exec_code(message: &str) -> u8 {
     }
 }
 
-fn address_advice(origin: Origin) -> &'static str {
+fn address_advice(origin: &Origin) -> String {
     match origin {
-        Origin::Flag => "check the address given with --host",
-        Origin::ShoalHost => "check the address in the environment variable SHOAL_HOST",
+        Origin::Flag => "check the address given with --host".into(),
+        Origin::ShoalHost => "check the address in the environment variable SHOAL_HOST".into(),
         Origin::DockerHost => {
-            "the address comes from the environment variable DOCKER_HOST; --host or SHOAL_HOST overrides it"
+            "the address comes from the environment variable DOCKER_HOST; --host or SHOAL_HOST overrides it".into()
         }
-        Origin::Default => "start it, or name another daemon with --host or SHOAL_HOST",
+        Origin::Context { name, selected_by } => {
+            format!("the address comes from context {name:?}, selected by {selected_by}; `--context default` uses none")
+        }
+        Origin::Default => "start it, or name another daemon with --host or SHOAL_HOST".into(),
     }
 }
 

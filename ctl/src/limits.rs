@@ -45,3 +45,14 @@ pub(crate) const SIMULATED_NODES_MAX: u64 = 1000;
 pub(crate) const CONFIRMATION_BYTES_MAX: u64 = 64;
 /// Bytes of a file that holds a service spec: the managers take half a megabyte, written more tightly.
 pub(crate) const SPEC_BYTES_MAX: u64 = 4 << 20;
+
+/// Size of `config.json`, a context or a PEM file. A bundle of all public CAs is about 200 kB.
+pub(crate) const CLIENT_FILE_BYTES_MAX: u64 = 16 << 20;
+/// Time for a TLS handshake, and `ConnectTimeout` for ssh; `docker` passes ssh the same value.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Error output of ssh that is kept for the error message. Its changed-host-key warning is about 1 kB.
+pub(crate) const SSH_STDERR_BYTES_MAX: u64 = 16 << 10;
+/// Time to wait for the end of that output after ssh has exited; a `ProxyCommand` can keep the pipe open.
+pub(crate) const SSH_STDERR_WAIT: Duration = Duration::from_secs(5);
+/// Time for an ssh connection to become idle after a response. It stays busy only if the daemon left the request unread.
+pub(crate) const SSH_IDLE_WAIT: Duration = Duration::from_secs(1);

@@ -33,7 +33,6 @@ use command::{Arguments, Command};
 use error::Error;
 use simulate::simulate;
 use stack::{StackCommand, config};
-use transport::host::Host;
 
 fn main() -> ExitCode {
     let arguments = match Arguments::read() {
@@ -60,9 +59,7 @@ async fn run(arguments: Arguments) -> Result<u8, Error> {
         Command::Stack { command: StackCommand::Config(args), .. } => return config(&args),
         _ => {}
     }
-    let (origin, host) = Host::choose(arguments.host, |name| std::env::var(name).ok());
-    let host = host.map_err(|(value, source)| Error::Host { value, origin, source })?;
-    arguments.command.run(host, origin).await
+    arguments.command.run(arguments.connection.endpoint()?).await
 }
 
 fn report(error: &Error) -> ExitCode {

@@ -1,12 +1,22 @@
-//! Reaching a daemon: which one (`host`), over what (`client`), one request at a time (`call`), and answers that
-//! arrive bit by bit (`stream`). `stdin` is what goes the other way. `registry_auth` adds what a registry wants to know of the user.
+//! Connections to a daemon.
+//!
+//! `select` chooses the daemon from flags, the environment and Docker's contexts (`config`). The result is an `endpoint`:
+//! an address (`host`) that is reached directly, over `tls` or through `ssh`. `client` speaks HTTP to it, `call` builds
+//! one request, and `stream` reads streaming responses. `stdin` reads standard input, and `registry_auth` supplies
+//! registry credentials.
 
 pub(crate) mod call;
 pub(crate) mod client;
+mod config;
+pub(crate) mod endpoint;
 pub(crate) mod host;
 pub(crate) mod registry_auth;
+pub(crate) mod select;
+mod ssh;
 pub(crate) mod stdin;
 pub(crate) mod stream;
+mod tls;
 
 pub(crate) use call::Filters;
 pub(crate) use client::Client;
+pub(crate) use endpoint::Endpoint;

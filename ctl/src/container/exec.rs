@@ -19,6 +19,7 @@ use crate::flags::pair::{environment, variable};
 use crate::output::console::{print_bytes, print_error_bytes};
 use crate::terminal::{TerminalMode, size, stdin_is_terminal};
 use crate::transport::Client;
+use crate::transport::endpoint::read_hijacked;
 use crate::transport::stdin::stdin;
 use crate::transport::stream::{Channel, Frames};
 
@@ -137,7 +138,7 @@ async fn send_input(mut input: WriteHalf<TokioIo<Upgraded>>) -> Result<(), Error
 async fn receive_raw(mut output: ReadHalf<TokioIo<Upgraded>>) -> Result<(), Error> {
     let mut buffer = vec![0; CHUNK];
     loop {
-        match output.read(&mut buffer).await.map_err(broken)? {
+        match read_hijacked(&mut output, &mut buffer).await.map_err(broken)? {
             0 => return Ok(()),
             count => print_bytes(&buffer[..count])?,
         }
@@ -148,7 +149,7 @@ async fn receive_frames(mut output: ReadHalf<TokioIo<Upgraded>>) -> Result<(), E
     let mut frames = Frames::default();
     let mut buffer = vec![0; CHUNK];
     loop {
-        let count = output.read(&mut buffer).await.map_err(broken)?;
+        let count = read_hijacked(&mut output, &mut buffer).await.map_err(broken)?;
         if count == 0 {
             return Ok(());
         }

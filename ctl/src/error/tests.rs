@@ -39,7 +39,7 @@ fn shown(errors: Vec<Error>) -> String {
 fn reaching_the_daemon() {
     let connect = |origin, kind| Error::Connect { host: "unix:///x.sock".into(), origin, source: io_error(kind) };
     let text = shown(vec![
-        Error::Host { value: "ssh://x".into(), origin: Origin::Flag, source: HostError::Scheme("ssh".into()) },
+        Error::Host { value: "ftp://x".into(), origin: Origin::Flag, source: HostError::Scheme("ftp".into()) },
         connect(Origin::Default, io::ErrorKind::NotFound),
         connect(Origin::DockerHost, io::ErrorKind::ConnectionRefused),
         connect(Origin::ShoalHost, io::ErrorKind::ConnectionRefused),

@@ -48,7 +48,7 @@ pub(crate) struct LoadArgs {
 pub(crate) async fn pull(args: PullArgs, client: &Client) -> Result<u8, Error> {
     let (name, tag) = split(&args.image);
     let mut call = client.post("/images/create", PULL).query("fromImage", &name).query("tag", &tag);
-    call = call.header(registry_auth::HEADER, registry_auth::for_image(&args.image)?);
+    call = call.header(registry_auth::HEADER, registry_auth::for_image(client, &args.image)?);
     if let Some(platform) = &args.platform {
         call = call.query("platform", platform);
     }

@@ -116,7 +116,7 @@ pub(crate) async fn create(args: CreateArgs, client: &Client) -> Result<u8, Erro
     let delivery = args.shared.delivery;
     let mut call = client.post("/services/create", "create the service");
     if delivery.with_registry_auth {
-        call = call.header(registry_auth::HEADER, registry_auth::for_image(&args.image_and_command[0])?);
+        call = call.header(registry_auth::HEADER, registry_auth::for_image(client, &args.image_and_command[0])?);
     }
     let spec = args.resolved(client).await?;
     let created: ServiceCreateResponse = call.json(&spec).fetch().await?;

@@ -115,7 +115,7 @@ pub(crate) async fn pin_image(client: &Client, delivery: DeliveryFlags, spec: &m
     }
     let mut call = client.get(format!("/distribution/{tagged}/json"), "find the image");
     if delivery.with_registry_auth {
-        call = call.header(registry_auth::HEADER, registry_auth::for_image(&image)?);
+        call = call.header(registry_auth::HEADER, registry_auth::for_image(client, &image)?);
     }
     match call.fetch::<DistributionInspect>().await {
         Ok(found) if !found.descriptor.digest.is_empty() => {

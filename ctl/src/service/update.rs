@@ -136,7 +136,7 @@ pub(crate) async fn send(
         Credentials::Standing => call = call.query("registryAuthFrom", "spec"),
         Credentials::Sent => {
             let image = spec.task_template.container_spec.as_ref().map_or("", |container| container.image.as_str());
-            call = call.header(registry_auth::HEADER, registry_auth::for_image(image)?);
+            call = call.header(registry_auth::HEADER, registry_auth::for_image(client, image)?);
         }
     }
     let answer: ServiceUpdateResponse = call.json(spec).fetch().await?;

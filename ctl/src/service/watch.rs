@@ -165,7 +165,7 @@ impl<'a> Watch<'a> {
 pub(crate) fn passes(error: &Error) -> bool {
     match error {
         Error::Api { status, .. } => *status >= 500,
-        Error::Transport { .. } | Error::Body { .. } | Error::Connect { .. } => true,
+        Error::Transport { .. } | Error::Body { .. } | Error::Connect { .. } | Error::Handshake { .. } => true,
         _ => false,
     }
 }

@@ -250,7 +250,7 @@ impl DeployArgs {
         pin_image(client, self.delivery(self.resolve_image != Resolve::Never), &mut spec).await?;
         let mut call = client.post("/services/create", "create the service");
         if self.with_registry_auth {
-            call = call.header(registry_auth::HEADER, registry_auth::for_image(image(&spec))?);
+            call = call.header(registry_auth::HEADER, registry_auth::for_image(client, image(&spec))?);
         }
         let created: ServiceCreateResponse = call.json(&spec).fetch().await?;
         created.warnings.iter().for_each(|warning| note(warning));

@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 
+use super::dial_stdio::dial_stdio;
 use super::events::{EventsArgs, events};
 use super::info::info;
 use super::inspect::{InspectArgs, inspect};
@@ -11,6 +12,9 @@ use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SystemCommand {
+    /// Relay standard input and output to the daemon; used by ssh:// connections
+    #[command(hide = true)]
+    DialStdio,
     /// Get real time events from the server
     Events(EventsArgs),
     /// Display system-wide information
@@ -31,6 +35,7 @@ pub(crate) struct FormatArgs {
 impl SystemCommand {
     pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
         match self {
+            Self::DialStdio => dial_stdio(client.endpoint()).await,
             Self::Events(args) => events(args, client).await,
             Self::Info(args) => info(args, client).await,
             Self::Inspect(args) => inspect(args, client).await,

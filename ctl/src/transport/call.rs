@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shoal_api::types::{ErrorResponse, decode};
 
-use super::client::Client;
+use super::client::{Client, Connection};
 use crate::error::Error;
 use crate::limits::ANSWER_BYTES_MAX;
 
@@ -81,14 +81,14 @@ impl<'a> Call<'a> {
     /// The answer's JSON.
     pub(crate) async fn fetch<T: DeserializeOwned>(self) -> Result<T, Error> {
         let action = self.action;
-        let bytes = read(self.answer().await?, action).await?;
+        let bytes = self.buffered().await?.into_body();
         decode(&bytes).map_err(|source| Error::Answer { action, source: source.into() })
     }
 
     /// The answer's JSON; `None` when it has no body.
     pub(crate) async fn fetch_if_any<T: DeserializeOwned>(self) -> Result<Option<T>, Error> {
         let action = self.action;
-        let bytes = read(self.answer().await?, action).await?;
+        let bytes = self.buffered().await?.into_body();
         if bytes.is_empty() {
             return Ok(None);
         }
@@ -97,24 +97,34 @@ impl<'a> Call<'a> {
 
     /// Waits for success; the answer's text is of no interest.
     pub(crate) async fn done(self) -> Result<(), Error> {
-        let action = self.action;
-        read(self.answer().await?, action).await.map(drop)
+        self.buffered().await.map(drop)
+    }
+
+    /// Like `answer`, but reads the whole body, which frees the connection for another call.
+    pub(super) async fn buffered(self) -> Result<Response<Bytes>, Error> {
+        let (client, action) = (self.client, self.action);
+        let (response, connection) = self.send().await?;
+        let response = read(response, action).await?;
+        client.release(connection).await;
+        if response.status().is_success() { Ok(response) } else { Err(failure(&response, action)) }
     }
 
     /// The answer, once its status says success; anything else becomes an error with the server's message.
     pub(crate) async fn answer(self) -> Result<Response<Incoming>, Error> {
-        let (action, answer) = self.send().await?;
-        if answer.status().is_success() { Ok(answer) } else { Err(failure(answer, action).await) }
+        let action = self.action;
+        let (answer, _) = self.send().await?;
+        if answer.status().is_success() { Ok(answer) } else { Err(failure(&read(answer, action).await?, action)) }
     }
 
     /// Takes the connection over, for raw bytes in both directions; also tells the content type of what comes back.
     pub(crate) async fn take_over(self) -> Result<(Option<String>, TokioIo<Upgraded>), Error> {
         let call = self.header(CONNECTION.as_str(), "Upgrade").header(UPGRADE.as_str(), "tcp");
-        let (action, answer) = call.send().await?;
+        let action = call.action;
+        let (answer, _) = call.send().await?;
         if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(match answer.status().is_success() {
                 true => Error::NotTakenOver { action, status: answer.status().as_u16() },
-                false => failure(answer, action).await,
+                false => failure(&read(answer, action).await?, action),
             });
         }
         let content = header_text(&answer, CONTENT_TYPE.as_str());
@@ -122,11 +132,11 @@ impl<'a> Call<'a> {
         Ok((content, TokioIo::new(upgraded)))
     }
 
-    async fn send(self) -> Result<(&'static str, Response<Incoming>), Error> {
+    async fn send(self) -> Result<(Response<Incoming>, Connection), Error> {
         let action = self.action;
         let body = self.body.map_err(|source| Error::Encode { action, source })?;
         let mut request = Request::builder().method(&self.method).uri(&self.target);
-        request = request.header(HOST, self.client.host().header());
+        request = request.header(HOST, self.client.endpoint().host.header());
         request = request.header("user-agent", concat!("shoal/", env!("CARGO_PKG_VERSION")));
         if self.json {
             request = request.header(CONTENT_TYPE, "application/json");
@@ -139,32 +149,29 @@ impl<'a> Call<'a> {
         }
         let body = body.unwrap_or_else(|| Full::default().map_err(|never| match never {}).boxed());
         let request = request.body(body).map_err(|source| Error::Request { action, source })?;
-        Ok((action, self.client.send(request, action).await?))
+        self.client.send(request, action).await
     }
 }
 
 /// A header of an answer, as text.
-pub(super) fn header_text(answer: &Response<Incoming>, name: &str) -> Option<String> {
+pub(super) fn header_text<B>(answer: &Response<B>, name: &str) -> Option<String> {
     answer.headers().get(name)?.to_str().ok().map(str::to_owned)
 }
 
-async fn read(answer: Response<Incoming>, action: &'static str) -> Result<Bytes, Error> {
-    match Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await {
-        Ok(body) => Ok(body.to_bytes()),
+async fn read(answer: Response<Incoming>, action: &'static str) -> Result<Response<Bytes>, Error> {
+    let (head, body) = answer.into_parts();
+    match Limited::new(body, ANSWER_BYTES_MAX).collect().await {
+        Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
         Err(source) => Err(Error::Body { action, source }),
     }
 }
 
-async fn failure(answer: Response<Incoming>, action: &'static str) -> Error {
-    let status = answer.status();
-    let bytes = match read(answer, action).await {
-        Ok(bytes) => bytes,
-        Err(error) => return error,
-    };
+fn failure(answer: &Response<Bytes>, action: &'static str) -> Error {
+    let (status, bytes) = (answer.status(), answer.body());
     let message =
-        decode(&bytes).map(|body: ErrorResponse| body.message).ok().filter(|text| !text.is_empty()).unwrap_or_else(
+        decode(bytes).map(|body: ErrorResponse| body.message).ok().filter(|text| !text.is_empty()).unwrap_or_else(
             || {
-                let text = String::from_utf8_lossy(&bytes).trim().to_owned();
+                let text = String::from_utf8_lossy(bytes).trim().to_owned();
                 if text.is_empty() { status.canonical_reason().unwrap_or("no message").to_owned() } else { text }
             },
         );

@@ -1,33 +1,42 @@
-//! One daemon's API over HTTP/1.1, on a unix socket or TCP.
+//! One daemon's API over HTTP/1.1.
 //!
-//! Owns connecting, agreeing on the API version, and building calls. A command makes few calls and each has its own
-//! connection: nothing needs to be kept, and a stream or a taken-over connection never holds up the next call.
+//! Owns agreeing on the API version and building calls. Each call opens its own connection, so a stream or a hijacked
+//! connection never holds up the next call. Only ssh connections are reused, because each one costs a login.
+
+use std::sync::{Mutex, PoisonError};
 
 use hyper::body::Incoming;
-use hyper::client::conn::http1::{Connection, SendRequest, handshake};
-use hyper::{Method, Request};
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
 
 use super::call::{Call, RequestBody, header_text};
-use super::host::{Host, Origin};
+use super::endpoint::Endpoint;
+use super::host::Host;
 use crate::error::Error;
-use crate::limits::{API_VERSION_MAX, API_VERSION_MIN};
+use crate::limits::{API_VERSION_MAX, API_VERSION_MIN, SSH_IDLE_WAIT};
+
+/// The sending side of an HTTP connection.
+pub(super) type Connection = SendRequest<RequestBody>;
 
 /// A daemon whose API version is agreed.
 #[derive(Debug)]
 pub(crate) struct Client {
-    host: Host,
-    origin: Origin,
+    endpoint: Endpoint,
     version: (u16, u16),
+    /// Idle ssh connections: at most as many as there were concurrent calls.
+    idle: Mutex<Vec<Connection>>,
 }
 
 impl Client {
     /// Asks the daemon for its version and settles on the newest that both speak.
-    pub(crate) async fn connect(host: Host, origin: Origin) -> Result<Self, Error> {
-        let mut client = Self { host, origin, version: API_VERSION_MAX };
-        let ping = Call::unversioned(&client, Method::HEAD, "/_ping", "reach the daemon").answer().await?;
+    pub(crate) async fn connect(endpoint: Endpoint) -> Result<Self, Error> {
+        let mut client = Self { endpoint, version: API_VERSION_MAX, idle: Mutex::default() };
+        let ping = match Call::unversioned(&client, Method::HEAD, "/_ping", "reach the daemon").buffered().await {
+            // A failed ssh login, or a client certificate rejected under TLS 1.3, shows only in the first response.
+            Err(Error::Transport { source, .. }) => return Err(client.endpoint.handshake_error(&source)),
+            result => result?,
+        };
         if let Some(version) = header_text(&ping, "api-version").as_deref().and_then(parse_version) {
             if version < API_VERSION_MIN {
                 return Err(Error::VersionTooOld { server: format!("{}.{}", version.0, version.1) });
@@ -37,8 +46,8 @@ impl Client {
         Ok(client)
     }
 
-    pub(crate) fn host(&self) -> &Host {
-        &self.host
+    pub(crate) fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
     }
 
     /// The agreed API version.
@@ -63,44 +72,37 @@ impl Client {
         self.call(Method::DELETE, path, action)
     }
 
-    /// Sends one request over a fresh connection.
+    /// Sends one request. The connection stays open until the response is read, even if it is dropped.
     pub(super) async fn send(
         &self,
         request: Request<RequestBody>,
         action: &'static str,
-    ) -> Result<hyper::Response<Incoming>, Error> {
-        let refused = |source| Error::Connect { host: self.host.to_string(), origin: self.origin, source };
-        match &self.host {
-            Host::Unix(path) => exchange(UnixStream::connect(path).await.map_err(refused)?, request).await,
-            Host::Tcp(address, port) => {
-                let stream = TcpStream::connect((address.as_str(), *port)).await.map_err(refused)?;
-                exchange(stream, request).await
-            }
+    ) -> Result<(Response<Incoming>, Connection), Error> {
+        let broken = |source| Error::Transport { action, source };
+        if let Some(mut connection) = self.take_idle() {
+            return Ok((connection.send_request(request).await.map_err(broken)?, connection));
         }
-        .map_err(|source| Error::Transport { action, source })
+        let (mut connection, driver) = handshake(TokioIo::new(self.endpoint.dial().await?)).await.map_err(broken)?;
+        // The request is queued before the driver starts, so that even an immediate failure reaches it with its cause.
+        let response = connection.send_request(request);
+        tokio::spawn(driver.with_upgrades());
+        Ok((response.await.map_err(broken)?, connection))
     }
-}
 
-async fn exchange<S>(stream: S, request: Request<RequestBody>) -> hyper::Result<hyper::Response<Incoming>>
-where
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    let (sender, connection) = handshake(TokioIo::new(stream)).await?;
-    let mut sender: SendRequest<RequestBody> = spawn(sender, connection);
-    sender.send_request(request).await
-}
+    /// Offers a connection for reuse after its response was read to the end.
+    pub(super) async fn release(&self, mut connection: Connection) {
+        if matches!(self.endpoint.host, Host::Ssh(_))
+            && matches!(tokio::time::timeout(SSH_IDLE_WAIT, connection.ready()).await, Ok(Ok(())))
+        {
+            self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
+        }
+    }
 
-/// Drives a connection in the background until its last byte is read or it is taken over.
-fn spawn<S>(
-    sender: SendRequest<RequestBody>,
-    connection: Connection<TokioIo<S>, RequestBody>,
-) -> SendRequest<RequestBody>
-where
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    // Its failure reaches the caller through the answer or its body.
-    tokio::spawn(connection.with_upgrades());
-    sender
+    fn take_idle(&self) -> Option<Connection> {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        idle.retain(Connection::is_ready);
+        idle.pop()
+    }
 }
 
 fn parse_version(text: &str) -> Option<(u16, u16)> {

@@ -1,8 +1,7 @@
-//! Which daemon to speak to: `--host`, else `SHOAL_HOST`, else `DOCKER_HOST`, else the first of the two usual sockets
-//! that exists.
+//! Parses the address of a daemon: `unix://`, `tcp://` or `ssh://`.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The address of a daemon's API.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -10,20 +9,21 @@ pub(crate) enum Host {
     Unix(PathBuf),
     /// Host name or address, and port.
     Tcp(String, u16),
+    Ssh(SshHost),
 }
 
-/// Where the address was found, for messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
-    Flag,
-    ShoalHost,
-    DockerHost,
-    Default,
+/// `ssh://[user@]name[:port][/socket]`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SshHost {
+    pub(super) user: Option<String>,
+    pub(super) name: String,
+    pub(super) port: Option<u16>,
+    pub(super) socket: Option<String>,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HostError {
-    #[error("{0:?} is not a way to reach a daemon: use unix:///path/to/socket or tcp://address:port")]
+    #[error("unsupported scheme {0:?}: use unix:///path/to/socket, tcp://address:port or ssh://user@host")]
     Scheme(String),
     #[error("the path of the socket must be absolute, as in unix:///var/run/shoal.sock")]
     RelativePath,
@@ -31,56 +31,29 @@ pub(crate) enum HostError {
     NoAddress,
     #[error("{0:?} is not a port number")]
     Port(String),
+    #[error("plain-text passwords are not supported: use an SSH key")]
+    SshPassword,
+    #[error("invalid {0}: use ssh://[user@]host[:port][/socket]")]
+    SshPart(&'static str),
 }
 
 impl Host {
-    /// Chooses the daemon. `lookup` reads an environment variable.
-    pub(crate) fn choose(
-        flag: Option<String>,
-        lookup: impl Fn(&str) -> Option<String>,
-    ) -> (Origin, Result<Self, (String, HostError)>) {
-        let given = |name| lookup(name).filter(|value: &String| !value.is_empty());
-        let (origin, text) = match (flag, given("SHOAL_HOST"), given("DOCKER_HOST")) {
-            (Some(text), ..) => (Origin::Flag, text),
-            (None, Some(text), _) => (Origin::ShoalHost, text),
-            (None, None, Some(text)) => (Origin::DockerHost, text),
-            (None, None, None) => return (Origin::Default, Ok(Self::usual())),
-        };
-        let parsed = Self::parse(&text).map_err(|error| (text, error));
-        (origin, parsed)
-    }
-
-    /// Shoal's socket, or docker's where only that exists.
-    fn usual() -> Self {
-        let exists = Path::new(SOCKETS[0]).exists() || !Path::new(SOCKETS[1]).exists();
-        Self::Unix(PathBuf::from(if exists { SOCKETS[0] } else { SOCKETS[1] }))
-    }
-
-    pub(crate) fn parse(text: &str) -> Result<Self, HostError> {
+    /// Parses an address. `tls` selects the default TCP port.
+    pub(crate) fn parse(text: &str, tls: bool) -> Result<Self, HostError> {
         let (scheme, rest) = match text.split_once("://") {
             Some(pair) => pair,
             None if text.starts_with('/') => ("unix", text),
             None => ("tcp", text),
         };
         match scheme {
-            "unix" if rest.is_empty() => Ok(Self::usual()),
+            "unix" if rest.is_empty() => Ok(Self::Unix(DEFAULT_SOCKET.into())),
             "unix" if rest.starts_with('/') => Ok(Self::Unix(PathBuf::from(rest))),
             "unix" => Err(HostError::RelativePath),
             "tcp" | "http" => {
-                let rest = rest.trim_end_matches('/');
-                let (address, port) = match rest.rsplit_once(':') {
-                    // The colons of a bracketed IPv6 address are its own.
-                    Some((address, port)) if !port.ends_with(']') => {
-                        (address, port.parse().map_err(|_| HostError::Port(port.to_owned()))?)
-                    }
-                    _ => (rest, TCP_PORT),
-                };
-                let address = address.trim_start_matches('[').trim_end_matches(']');
-                if address.is_empty() {
-                    return Err(HostError::NoAddress);
-                }
-                Ok(Self::Tcp(address.to_owned(), port))
+                let (address, port) = split_port(rest.trim_end_matches('/'))?;
+                Ok(Self::Tcp(address.to_owned(), port.unwrap_or(if tls { TLS_PORT } else { TCP_PORT })))
             }
+            "ssh" => SshHost::parse(rest).map(Self::Ssh),
             other => Err(HostError::Scheme(other.to_owned())),
         }
     }
@@ -88,57 +61,116 @@ impl Host {
     /// The `Host` header of requests; a socket has no name, and any will do.
     pub(crate) fn header(&self) -> String {
         match self {
-            Self::Unix(_) => "shoal".into(),
-            Self::Tcp(address, port) => authority(address, *port),
+            Self::Unix(_) | Self::Ssh(_) => "shoal".into(),
+            Self::Tcp(address, port) => authority(address, Some(*port)),
         }
     }
+}
+
+impl SshHost {
+    fn parse(text: &str) -> Result<Self, HostError> {
+        let (login, path) = text.split_at(text.find('/').unwrap_or(text.len()));
+        let (user, address) = login.rsplit_once('@').map_or((None, login), |(user, address)| (Some(user), address));
+        if user.is_some_and(|user| user.contains(':')) {
+            return Err(HostError::SshPassword);
+        }
+        if text.contains(['?', '#']) {
+            return Err(HostError::SshPart("query or fragment"));
+        }
+        let (name, port) = split_port(address)?;
+        let is_path = |path: &String| !path.contains(char::is_control);
+        let socket = percent_decode(path).filter(is_path).ok_or(HostError::SshPart("socket path"))?;
+        Ok(Self {
+            user: user.map(|user| ssh_word(user, "user name")).transpose()?,
+            name: ssh_word(name, "host name")?,
+            port,
+            socket: (socket.len() > 1).then_some(socket),
+        })
+    }
+}
+
+/// Decodes a user or host name. `ssh` can substitute these into a `ProxyCommand`, so shell syntax is refused.
+fn ssh_word(text: &str, part: &'static str) -> Result<String, HostError> {
+    let is_safe = |character: char| character.is_alphanumeric() || "-_.+:@%".contains(character);
+    let is_word = |word: &String| !word.is_empty() && !word.starts_with('-') && word.chars().all(is_safe);
+    percent_decode(text).filter(is_word).ok_or(HostError::SshPart(part))
+}
+
+fn percent_decode(text: &str) -> Option<String> {
+    let mut parts = text.split('%');
+    let mut bytes = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend_from_slice(rest.as_bytes());
+    }
+    String::from_utf8(bytes).ok()
+}
+
+fn split_port(text: &str) -> Result<(&str, Option<u16>), HostError> {
+    let (address, port) = match text.rsplit_once(':') {
+        // The colons of a bracketed IPv6 address are its own.
+        Some((address, port)) if !port.ends_with(']') => {
+            (address, Some(port.parse().map_err(|_| HostError::Port(port.to_owned()))?))
+        }
+        _ => (text, None),
+    };
+    let address = address.trim_start_matches('[').trim_end_matches(']');
+    if address.is_empty() { Err(HostError::NoAddress) } else { Ok((address, port)) }
 }
 
 impl fmt::Display for Host {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unix(path) => write!(out, "unix://{}", path.display()),
-            Self::Tcp(address, port) => write!(out, "tcp://{}", authority(address, *port)),
+            Self::Tcp(address, port) => write!(out, "tcp://{}", authority(address, Some(*port))),
+            Self::Ssh(SshHost { user, name, port, socket }) => {
+                let user = user.as_ref().map(|user| format!("{user}@")).unwrap_or_default();
+                write!(out, "ssh://{user}{}{}", authority(name, *port), socket.as_deref().unwrap_or_default())
+            }
         }
     }
 }
 
-fn authority(address: &str, port: u16) -> String {
-    if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
+fn authority(address: &str, port: Option<u16>) -> String {
+    let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+    if address.contains(':') { format!("[{address}]{port}") } else { format!("{address}{port}") }
 }
 
-/// The sockets that are tried without an address, in order.
-const SOCKETS: [&str; 2] = ["/var/run/shoal.sock", "/var/run/docker.sock"];
+/// Where `shoald` listens by default.
+pub(super) const DEFAULT_SOCKET: &str = "/var/run/shoal.sock";
 /// Docker's port for its API without TLS.
 const TCP_PORT: u16 = 2375;
+/// Docker's port for its API with TLS.
+const TLS_PORT: u16 = 2376;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_flag_wins_then_shoal_host_then_docker_host() {
-        let both = |name: &str| Some(format!("tcp://{}", if name == "SHOAL_HOST" { "shoal" } else { "docker" }));
-        let docker = |name: &str| (name == "DOCKER_HOST").then(|| "unix:///d.sock".to_owned());
-        let chosen = |flag: Option<&str>, env: &dyn Fn(&str) -> Option<String>| {
-            let (origin, host) = Host::choose(flag.map(str::to_owned), env);
-            (origin, host.unwrap().to_string())
-        };
-        assert_eq!(chosen(Some("tcp://f:1"), &both), (Origin::Flag, "tcp://f:1".into()));
-        assert_eq!(chosen(None, &both), (Origin::ShoalHost, "tcp://shoal:2375".into()));
-        assert_eq!(chosen(None, &docker), (Origin::DockerHost, "unix:///d.sock".into()));
-        assert_eq!(Host::choose(None, |_| Some(String::new())).0, Origin::Default);
+    fn parse(text: &str) -> Result<Host, HostError> {
+        Host::parse(text, false)
     }
 
     #[test]
     fn addresses_parse_or_say_why_not() {
-        assert_eq!(Host::parse("tcp://[fe80::1]:77").unwrap(), Host::Tcp("fe80::1".into(), 77));
-        assert_eq!(Host::parse("tcp://[fe80::1]").unwrap().to_string(), "tcp://[fe80::1]:2375");
-        assert_eq!(Host::parse("10.0.0.1:99").unwrap(), Host::Tcp("10.0.0.1".into(), 99));
-        assert_eq!(Host::parse("/tmp/x.sock").unwrap(), Host::Unix("/tmp/x.sock".into()));
-        assert!(matches!(Host::parse("ssh://me@there"), Err(HostError::Scheme(scheme)) if scheme == "ssh"));
-        assert!(matches!(Host::parse("tcp://a:b"), Err(HostError::Port(_))));
-        assert!(matches!(Host::parse("unix://x"), Err(HostError::RelativePath)));
-        assert!(matches!(Host::parse("tcp://:1"), Err(HostError::NoAddress)));
+        assert_eq!(parse("tcp://[fe80::1]:77").unwrap(), Host::Tcp("fe80::1".into(), 77));
+        assert_eq!(parse("tcp://[fe80::1]").unwrap().to_string(), "tcp://[fe80::1]:2375");
+        assert_eq!(Host::parse("tcp://a", true).unwrap().to_string(), "tcp://a:2376");
+        assert_eq!(parse("10.0.0.1:99").unwrap(), Host::Tcp("10.0.0.1".into(), 99));
+        assert_eq!(parse("/tmp/x.sock").unwrap(), Host::Unix("/tmp/x.sock".into()));
+        assert!(matches!(parse("ftp://there"), Err(HostError::Scheme(scheme)) if scheme == "ftp"));
+        assert!(matches!(parse("tcp://a:b"), Err(HostError::Port(_))));
+        assert!(matches!(parse("unix://x"), Err(HostError::RelativePath)));
+        assert!(matches!(parse("tcp://:1"), Err(HostError::NoAddress)));
+    }
+
+    #[test]
+    fn ssh_addresses_are_decoded_and_validated() {
+        assert_eq!(parse("ssh://a%40b@[::1]:22/x%20y.sock").unwrap().to_string(), "ssh://a@b@[::1]:22/x y.sock");
+        assert_eq!(parse("ssh://host/").unwrap().to_string(), "ssh://host");
+        for invalid in ["", "-v", "%2Dv", "-v@h", "@h", "a b", "$x", "a;b@h", "me:pw@h", "h?x", "h:x", "h/%0a", "h/%"] {
+            assert!(parse(&format!("ssh://{invalid}")).is_err(), "{invalid}");
+        }
     }
 }

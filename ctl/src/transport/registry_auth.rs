@@ -1,25 +1,22 @@
-//! Credentials for registries, from docker's own file (`$DOCKER_CONFIG/config.json`, else `~/.docker/config.json`).
+//! Credentials for registries, from `config.json` in Docker's configuration directory.
 //!
 //! Owns finding the registry of an image and encoding its credentials as the `X-Registry-Auth` header wants them.
-//! Credentials kept by an outside credential helper are left alone: shoal runs no other program.
+//! Credentials kept by an outside credential helper are not read.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use shoal_api::types::AuthConfig;
 
+use super::client::Client;
 use crate::error::Error;
 
 /// The header's value for an image; credentials are empty when there are none for its registry.
-pub(crate) fn for_image(image: &str) -> Result<String, Error> {
+pub(crate) fn for_image(client: &Client, image: &str) -> Result<String, Error> {
     let registry = registry_of(image);
-    let entry = match config_path() {
-        Some(path) => read(path)?.auths.remove(registry),
-        None => None,
-    };
+    let entry = client.endpoint().config.settings::<Config>()?.auths.remove(registry);
     Ok(encoded(entry.unwrap_or_default(), registry))
 }
 
@@ -29,23 +26,6 @@ fn registry_of(image: &str) -> &str {
         Some((first, _)) if first.contains(['.', ':']) || first == "localhost" => first,
         _ => DOCKER_HUB,
     }
-}
-
-fn config_path() -> Option<PathBuf> {
-    let folder = match std::env::var_os("DOCKER_CONFIG") {
-        Some(folder) => PathBuf::from(folder),
-        None => PathBuf::from(std::env::var_os("HOME")?).join(".docker"),
-    };
-    Some(folder.join("config.json"))
-}
-
-fn read(path: PathBuf) -> Result<Config, Error> {
-    let bytes = match std::fs::read(&path) {
-        Ok(bytes) => bytes,
-        Err(source) if source.kind() == std::io::ErrorKind::NotFound => return Ok(Config::default()),
-        Err(source) => return Err(Error::ReadFile { path, source }),
-    };
-    serde_json::from_slice(&bytes).map_err(|source| Error::ReadFile { path, source: source.into() })
 }
 
 fn encoded(entry: AuthConfig, registry: &str) -> String {

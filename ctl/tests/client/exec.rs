@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::fake::{Answer, Fake, Request, SHOAL, ok, refuse, text};
 
 /// A daemon with the container `c`, in which `play` acts the command, and the given exit code.
-fn daemon(play: impl Fn(UnixStream) + Send + Sync + Clone + 'static, state: Value) -> Fake {
+pub(crate) fn daemon(play: impl Fn(UnixStream) + Send + Sync + Clone + 'static, state: Value) -> Fake {
     Fake::start(move |request: &Request| match (request.method.as_str(), request.path()) {
         ("POST", "/containers/c/exec") => Answer::Json(201, json!({"Id": "e1"})),
         ("POST", "/exec/e1/start") if request.json()["Detach"] == json!(true) => ok(Value::Null),
@@ -46,7 +46,7 @@ fn run(fake: &Fake, arguments: &[&str], input: &[u8]) -> Output {
 }
 
 /// Reads to the end of input, and only then answers: it hangs unless the client closes its half.
-fn echo(mut stream: UnixStream) {
+pub(crate) fn echo(mut stream: UnixStream) {
     let mut input = Vec::new();
     stream.read_to_end(&mut input).unwrap();
     let answer = [frame(1, &input), frame(2, b"done\n")].concat();

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test's helpers fail the test")]
 
 mod beside_docker;
+mod contexts;
 mod convergence;
 mod escapes;
 mod exec;
@@ -12,4 +13,8 @@ mod objects;
 mod output;
 mod recorded;
 mod refusals;
+mod sandbox;
+mod ssh;
 mod stack;
+mod tls;
+mod tls_proxy;

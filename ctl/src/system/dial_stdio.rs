@@ -1,0 +1,32 @@
+//! `shoal system dial-stdio`: relays standard input and output to the daemon. It is the remote half of `ssh://`.
+
+use std::io::ErrorKind;
+
+use tokio::io::{AsyncWriteExt, copy, split};
+
+use crate::error::{EXIT_DONE, Error};
+use crate::output::console::print_bytes;
+use crate::transport::Endpoint;
+use crate::transport::endpoint::read_hijacked;
+use crate::transport::stdin::stdin;
+
+/// Relays until the daemon closes the connection. The end of standard input closes only the sending half.
+pub(crate) async fn dial_stdio(endpoint: &Endpoint) -> Result<u8, Error> {
+    let (mut from_daemon, mut to_daemon) = split(endpoint.dial().await?);
+    let mut input = stdin()?;
+    tokio::spawn(async move {
+        // If the daemon stops reading, its response still has to be relayed, so errors here are not fatal.
+        let _copied = copy(&mut input, &mut to_daemon).await;
+        let _closed = to_daemon.shutdown().await;
+    });
+    let mut buffer = vec![0; 32 * 1024];
+    loop {
+        match read_hijacked(&mut from_daemon, &mut buffer).await {
+            Ok(0) => return Ok(EXIT_DONE),
+            Ok(count) => print_bytes(&buffer[..count])?,
+            // A Unix socket reports a reset after its last byte if the daemon left input unread.
+            Err(error) if error.kind() == ErrorKind::ConnectionReset => return Ok(EXIT_DONE),
+            Err(error) => return Err(Error::Body { action: "relay the connection", source: error.into() }),
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Opens byte streams to the selected daemon. Every kind of stream supports half-close, which `exec` needs.
+
+use std::io;
+use std::sync::Arc;
+
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::TlsConnector;
+
+use super::config::ConfigDir;
+use super::host::Host;
+use super::ssh::SshStream;
+use crate::error::{Error, reason};
+use crate::limits::CONNECT_TIMEOUT;
+
+/// A daemon and the settings for talking to it.
+#[derive(Debug)]
+pub(crate) struct Endpoint {
+    pub(super) host: Host,
+    pub(super) origin: Origin,
+    /// Set only for a TCP address.
+    pub(super) tls: Option<Arc<ClientConfig>>,
+    pub(super) config: ConfigDir,
+}
+
+/// Where the address was found, for messages.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Flag,
+    ShoalHost,
+    DockerHost,
+    Context { name: String, selected_by: &'static str },
+    Default,
+}
+
+/// A connection over any transport.
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+impl Endpoint {
+    pub(crate) async fn dial(&self) -> Result<Box<dyn Stream>, Error> {
+        let refused = |source| Error::Connect { host: self.host.to_string(), origin: self.origin.clone(), source };
+        match &self.host {
+            Host::Unix(path) => Ok(Box::new(UnixStream::connect(path).await.map_err(refused)?)),
+            Host::Tcp(address, port) => {
+                let stream = TcpStream::connect((address.as_str(), *port)).await.map_err(refused)?;
+                stream.set_nodelay(true).map_err(refused)?;
+                let Some(config) = &self.tls else { return Ok(Box::new(stream)) };
+                let name = ServerName::try_from(address.clone()).map_err(|error| self.handshake_error(&error))?;
+                let handshake = TlsConnector::from(Arc::clone(config)).connect(name, stream);
+                let result = tokio::time::timeout(CONNECT_TIMEOUT, handshake).await;
+                let result = result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+                Ok(Box::new(result.map_err(|error| self.handshake_error(&error))?))
+            }
+            Host::Ssh(host) => Ok(Box::new(SshStream::open(host).map_err(|source| Error::SshProgram { source })?)),
+        }
+    }
+
+    /// Describes a connection that was opened but failed before the first response.
+    pub(super) fn handshake_error(&self, error: &(dyn std::error::Error + 'static)) -> Error {
+        let hint = match (&self.host, &self.tls) {
+            (Host::Ssh(_), _) => {
+                "check that ssh can log in, and that the remote host has shoal on its PATH and runs shoald"
+            }
+            (Host::Tcp(..), Some(_)) => {
+                "check that the daemon serves TLS on this port, that its certificate names this host and is signed by \
+                 your CA (--tlscacert), and that it accepts your client certificate (--tlscert, --tlskey)"
+            }
+            (Host::Tcp(..), None) => "if the daemon requires TLS, add --tlsverify or set DOCKER_TLS_VERIFY=1",
+            (Host::Unix(_), _) => "the daemon may be restarting: run the command again, then check its log",
+        };
+        let mut root_cause = error;
+        while let Some(source) = root_cause.source() {
+            root_cause = source;
+        }
+        Error::Handshake { host: self.host.to_string(), reason: reason(root_cause), hint }
+    }
+}
+
+/// Reads from a hijacked connection. As in `docker`, a TLS peer that closes without `close_notify` ends the stream.
+pub(crate) async fn read_hijacked(stream: &mut (impl AsyncRead + Unpin), buffer: &mut [u8]) -> io::Result<usize> {
+    match stream.read(buffer).await {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
+        result => result,
+    }
+}

@@ -1,0 +1,168 @@
+//! Selects the daemon and the TLS settings from the global flags, the environment and Docker's contexts.
+//!
+//! The first of these wins: `--host` or `--context`, `SHOAL_HOST`, `DOCKER_HOST`, `DOCKER_CONTEXT`, the current context
+//! in `config.json`, the default socket. The choice never depends on which daemon happens to be running.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+
+use super::config::{ConfigDir, is_missing};
+use super::endpoint::{Endpoint, Origin};
+use super::host::{DEFAULT_SOCKET, Host, HostError};
+use super::tls::{TlsSettings, identity_in};
+use crate::error::Error;
+use crate::output::console::note;
+
+#[derive(Args, Debug)]
+pub(crate) struct ConnectionFlags {
+    /// Location of client config files [default: DOCKER_CONFIG, then ~/.docker]
+    #[arg(long, value_name = "string")]
+    config: Option<PathBuf>,
+    /// Docker context to use; overrides SHOAL_HOST, DOCKER_HOST, DOCKER_CONTEXT and "docker context use"
+    #[arg(short, long, value_name = "string")]
+    context: Option<String>,
+    /// Daemon to connect to (unix://, tcp:// or ssh://) [default: SHOAL_HOST, then DOCKER_HOST, then the current
+    /// context, then unix:///var/run/shoal.sock]
+    #[arg(short = 'H', long, value_name = "string")]
+    host: Option<String>,
+    #[command(flatten)]
+    tls_flags: TlsFlags,
+}
+
+#[derive(Args, Debug, Default, PartialEq)]
+struct TlsFlags {
+    /// Use TLS; implied by --tlsverify [default: true if DOCKER_TLS is set]
+    #[arg(long)]
+    tls: Option<bool>,
+    /// Trust certs signed only by this CA [default: ca.pem in DOCKER_CERT_PATH or ~/.docker]
+    #[arg(long, value_name = "string")]
+    tlscacert: Option<PathBuf>,
+    /// Path to TLS certificate file [default: cert.pem in DOCKER_CERT_PATH or ~/.docker]
+    #[arg(long, value_name = "string")]
+    tlscert: Option<PathBuf>,
+    /// Path to TLS key file [default: key.pem in DOCKER_CERT_PATH or ~/.docker]
+    #[arg(long, value_name = "string")]
+    tlskey: Option<PathBuf>,
+    /// Use TLS and verify the remote [default: true if DOCKER_TLS_VERIFY is set]
+    #[arg(long)]
+    tlsverify: Option<bool>,
+}
+
+impl ConnectionFlags {
+    /// Selects the daemon and loads its TLS files. Does not connect.
+    pub(crate) fn endpoint(&self) -> Result<Endpoint, Error> {
+        let config = ConfigDir(self.config.clone().unwrap_or_else(default_config_dir));
+        let (origin, address, tls) = match self.selected_context(&config)? {
+            Some((name, selected_by)) if name != DEFAULT_CONTEXT => {
+                let context = config.context(&name)?;
+                let context = context.ok_or_else(|| Error::NoContext { name: name.clone(), selected_by })?;
+                if self.tls_flags != TlsFlags::default() {
+                    return Err(misused(
+                        format!("conflicting options: TLS flags do not apply to context {name:?}"),
+                        "a context has its own TLS settings: remove the flags, or name the daemon with --host",
+                    ));
+                }
+                let ca = Some(context.tls_dir.join("ca.pem")).filter(|path| !is_missing(path));
+                let tls = TlsSettings { verify: !context.skip_tls_verify, ca, identity: identity_in(&context.tls_dir) };
+                let uses_tls = !tls.verify || tls.ca.is_some() || tls.identity.is_some();
+                (Origin::Context { name, selected_by }, context.host, uses_tls.then_some(tls))
+            }
+            _ => {
+                let tls = self.tls_flags.settings()?;
+                let (origin, address) = self.given_address().unwrap_or_else(|| {
+                    let tls_by_flag = tls.is_some() && self.tls_flags != TlsFlags::default();
+                    (Origin::Default, if tls_by_flag { "tcp://localhost" } else { DEFAULT_SOCKET }.to_owned())
+                });
+                (origin, address, tls)
+            }
+        };
+        let host = Host::parse(&address, tls.is_some()).map_err(|source| invalid_address(&address, &origin, source))?;
+        let tls = tls.filter(|_| matches!(host, Host::Tcp(..))).map(|settings| settings.load()).transpose()?;
+        Ok(Endpoint { host, origin, tls, config })
+    }
+
+    /// The name of the context, and the setting that selected it.
+    fn selected_context(&self, config: &ConfigDir) -> Result<Option<(String, &'static str)>, Error> {
+        if let Some(name) = self.context.clone().filter(|name| !name.is_empty()) {
+            if self.host.is_some() {
+                return Err(misused(
+                    "conflicting options: cannot specify both --host and --context",
+                    "remove one of them",
+                ));
+            }
+            return Ok(Some((name, "--context")));
+        }
+        match (self.given_address(), variable("DOCKER_CONTEXT")) {
+            (Some((Origin::DockerHost, _)), Some(name)) if name != DEFAULT_CONTEXT => {
+                note(&format!("WARNING: DOCKER_HOST overrides DOCKER_CONTEXT; not using context {name:?}"));
+                Ok(None)
+            }
+            (Some(_), _) => Ok(None),
+            (None, Some(name)) => Ok(Some((name, "DOCKER_CONTEXT"))),
+            (None, None) => Ok(config.current_context()?.map(|name| (name, "`docker context use`"))),
+        }
+    }
+
+    fn given_address(&self) -> Option<(Origin, String)> {
+        let sources = [
+            (Origin::Flag, self.host.clone()),
+            (Origin::ShoalHost, variable("SHOAL_HOST")),
+            (Origin::DockerHost, variable("DOCKER_HOST")),
+        ];
+        sources.into_iter().find_map(|(origin, address)| Some((origin, address?)))
+    }
+}
+
+impl TlsFlags {
+    /// Returns `None` if TLS is off. As in `docker`, even `--tlsverify=false` turns TLS on.
+    fn settings(&self) -> Result<Option<TlsSettings>, Error> {
+        let verify = self.tlsverify.unwrap_or_else(|| variable("DOCKER_TLS_VERIFY").is_some());
+        let enabled =
+            verify || self.tlsverify.is_some() || self.tls.unwrap_or_else(|| variable("DOCKER_TLS").is_some());
+        let has_identity = self.tlscert.is_some() || self.tlskey.is_some();
+        if !enabled {
+            if has_identity || self.tlscacert.is_some() {
+                return Err(misused("--tlscacert, --tlscert and --tlskey require TLS", "add --tlsverify"));
+            }
+            return Ok(None);
+        }
+        if !verify && self.tlscacert.is_some() {
+            note("WARNING: --tlscacert has no effect without --tlsverify; the daemon's certificate is not verified");
+        }
+        // `docker` does not look in the directory given with --config either.
+        let dir = variable("DOCKER_CERT_PATH").map_or_else(default_config_dir, PathBuf::from);
+        let file = |flag: &Option<PathBuf>, name: &str| flag.clone().unwrap_or_else(|| dir.join(name));
+        let identity = if has_identity {
+            Some((file(&self.tlscert, "cert.pem"), file(&self.tlskey, "key.pem")))
+        } else {
+            identity_in(&dir)
+        };
+        Ok(Some(TlsSettings { verify, ca: Some(file(&self.tlscacert, "ca.pem")), identity }))
+    }
+}
+
+/// Reads an environment variable. An empty value counts as unset.
+fn variable(name: &str) -> Option<String> {
+    std::env::var_os(name).filter(|value| !value.is_empty()).map(|value| value.to_string_lossy().into_owned())
+}
+
+fn default_config_dir() -> PathBuf {
+    let in_home = || std::env::home_dir().as_deref().unwrap_or(Path::new("/")).join(".docker");
+    variable("DOCKER_CONFIG").map_or_else(in_home, PathBuf::from)
+}
+
+fn invalid_address(address: &str, origin: &Origin, source: HostError) -> Error {
+    let value = match (&source, address.rsplit_once('@')) {
+        (HostError::SshPassword, Some((_, host))) => format!("ssh://***@{host}"),
+        _ => address.to_owned(),
+    };
+    Error::Host { value, origin: origin.clone(), source }
+}
+
+fn misused(message: impl Into<String>, hint: &str) -> Error {
+    Error::Misused { message: message.into(), hint: hint.to_owned() }
+}
+
+/// The built-in context, which stands for the flags, the environment and the default socket.
+const DEFAULT_CONTEXT: &str = "default";

@@ -1,0 +1,125 @@
+//! Builds the TLS client configuration from PEM files.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::ring::default_provider;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, DigitallySignedStruct, InconsistentKeys, RootCertStore, SignatureScheme};
+
+use super::config::is_missing;
+use crate::error::Error;
+use crate::input;
+use crate::limits::CLIENT_FILE_BYTES_MAX;
+
+#[derive(Debug)]
+pub(super) struct TlsSettings {
+    /// Whether to verify the daemon's certificate.
+    pub(super) verify: bool,
+    /// `None` trusts the system's CAs.
+    pub(super) ca: Option<PathBuf>,
+    /// The client certificate and its key.
+    pub(super) identity: Option<(PathBuf, PathBuf)>,
+}
+
+/// The paths of `cert.pem` and `key.pem` in `dir`, or `None` if neither exists.
+pub(super) fn identity_in(dir: &Path) -> Option<(PathBuf, PathBuf)> {
+    Some((dir.join("cert.pem"), dir.join("key.pem"))).filter(|(cert, key)| !is_missing(cert) || !is_missing(key))
+}
+
+impl TlsSettings {
+    pub(super) fn load(&self) -> Result<Arc<ClientConfig>, Error> {
+        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(Error::Tls)?;
+        let builder = if self.verify {
+            builder.with_root_certificates(roots(self.ca.as_deref())?)
+        } else {
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyServer))
+        };
+        Ok(Arc::new(match &self.identity {
+            Some((cert, key)) => {
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key_pair(cert, key)?)))
+            }
+            None => builder.with_no_client_auth(),
+        }))
+    }
+}
+
+fn roots(ca: Option<&Path>) -> Result<RootCertStore, Error> {
+    let mut roots = RootCertStore::empty();
+    let Some(path) = ca else {
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        return Ok(roots);
+    };
+    for certificate in certificates(path)? {
+        roots.add(certificate).map_err(|error| invalid(path, error))?;
+    }
+    Ok(roots)
+}
+
+fn key_pair(cert: &Path, key: &Path) -> Result<CertifiedKey, Error> {
+    let chain = certificates(cert)?;
+    let der = PrivateKeyDer::from_pem_slice(&input::read(key, CLIENT_FILE_BYTES_MAX)?)
+        .map_err(|_| invalid(key, "expected an unencrypted private key in PEM format"))?;
+    let signer = default_provider().key_provider.load_private_key(der).map_err(|error| invalid(key, error))?;
+    let pair = CertifiedKey::new(chain, signer);
+    // rustls cannot parse the X.509 v1 certificates that OpenSSL before 3.2 can issue, so only a proven mismatch fails.
+    if let Err(rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) = pair.keys_match() {
+        return Err(invalid(key, format!("the key does not match the certificate {}", cert.display())));
+    }
+    Ok(pair)
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
+    let pem = input::read(path, CLIENT_FILE_BYTES_MAX)?;
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
+    parsed.ok().filter(|all| !all.is_empty()).ok_or_else(|| invalid(path, "expected a certificate in PEM format"))
+}
+
+fn invalid(path: &Path, reason: impl ToString) -> Error {
+    Error::TlsFile { path: path.to_owned(), reason: reason.to_string() }
+}
+
+/// Accepts every server, for `--tls` and `SkipTLSVerify`. A signature by an unverified key proves nothing, so
+/// handshake signatures are not checked either.
+#[derive(Debug)]
+struct AnyServer;
+
+impl ServerCertVerifier for AnyServer {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        default_provider().signature_verification_algorithms.supported_schemes()
+    }
+}
