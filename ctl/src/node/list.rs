@@ -4,7 +4,7 @@ use shoal_api::types::{Node, NodeAvailability, NodeState, Reachability, SystemIn
 
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::ListFlags;
-use crate::output::console::{note, print};
+use crate::output::console::{note, print_formatted};
 use crate::output::order::natural;
 use crate::output::{Listing, Row, Style};
 use crate::transport::Client;
@@ -15,7 +15,7 @@ pub(crate) async fn list(flags: ListFlags, client: &Client) -> Result<u8, Error>
     let info: SystemInfo = client.get("/info", "find this node").fetch().await?;
     let wanted = info.swarm.cluster.map(|cluster| cluster.tls_info).unwrap_or_default();
     let style = flags.style();
-    print(&listing(nodes, &info.swarm.node_id, &wanted, &style).render(&style)?)?;
+    print_formatted(&listing(nodes, &info.swarm.node_id, &wanted, &style).render(&style)?)?;
     info.warnings.iter().flatten().for_each(|warning| note(warning));
     Ok(EXIT_DONE)
 }

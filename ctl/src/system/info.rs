@@ -8,7 +8,8 @@ use shoal_api::types::{ClusterInfo, LocalNodeState, SwarmInfo, SystemInfo};
 use super::command::FormatArgs;
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::duration::Nanoseconds;
-use crate::output::console::{note, print};
+use crate::output::console::{note, print, print_formatted};
+use crate::output::escape::decode_for_display;
 use crate::output::{Inspection, human};
 use crate::transport::Client;
 
@@ -16,12 +17,11 @@ pub(crate) async fn info(args: FormatArgs, client: &Client) -> Result<u8, Error>
     let inspection = Inspection::new(args.format.as_deref()).map_err(Error::Format)?;
     let answer: Value = client.get("/info", ACTION).fetch().await?;
     if let Inspection::Pretty = inspection {
-        let info: SystemInfo =
-            serde_json::from_value(answer).map_err(|source| Error::Answer { action: ACTION, source: source.into() })?;
+        let info: SystemInfo = decode_for_display(answer, ACTION)?;
         print(&pretty(&info))?;
         info.warnings.iter().flatten().for_each(|warning| note(warning));
     } else {
-        print(&inspection.render(&[answer])?)?;
+        print_formatted(&inspection.render(&[answer])?)?;
     }
     Ok(EXIT_DONE)
 }
