@@ -38,3 +38,6 @@ pub use logs::{LogLine, LogLines, LogStream};
 pub use manager::{Manager, ManagerEnd, ManagerError};
 pub use member::MemberFileError;
 pub use shoal_manager_core::{Change, ChangeSet, Difference, Leadership, Member, version_skew, watch_interval};
+
+#[cfg(test)]
+mod formats;

@@ -232,6 +232,9 @@ fn same(one: Option<&ManagerHandle>, other: Option<&ManagerHandle>) -> bool {
 }
 
 #[cfg(test)]
+mod formats;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -28,3 +28,6 @@ pub use error::{LOCKED, SwarmError};
 pub use handle::{InitParameters, JoinParameters, SwarmHandle};
 pub use restore::RestoreParameters;
 pub use view::{Membership, SwarmView};
+
+#[cfg(test)]
+mod formats;

@@ -433,3 +433,6 @@ async fn next_frames<S: AsRawFd, A>(
     }
     Ok(frames)
 }
+
+#[cfg(test)]
+mod formats;

@@ -161,6 +161,9 @@ impl Word {
 }
 
 #[cfg(test)]
+mod formats;
+
+#[cfg(test)]
 mod tests {
     use shoal_proto::model::Id;
 

@@ -243,6 +243,9 @@ const TEMPORARY: &str = "new";
 const COMPANIONS: [&str; 4] = ["stdin", "stdout", "stderr", TEMPORARY];
 
 #[cfg(test)]
+mod formats;
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::spec::{Layers, ProcessSpec, RootFs};

@@ -8,3 +8,6 @@ mod socket;
 pub(crate) use frame::{Decoder, Frame, FrameError, Kind};
 pub(crate) use message::{Answer, Held, Hold, PROTOCOL_VERSION, Request, Streams, Welcome};
 pub(crate) use socket::{receive, send, send_all};
+
+#[cfg(test)]
+mod formats;

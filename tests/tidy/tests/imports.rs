@@ -20,6 +20,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("sim", &["shoal-manager-core", "shoal-worker-core", "shoal-proto"]),
     ("tests/cluster", &[]),
     ("tests/bench", &["shoal-cluster-tests"]),
+    ("tests/formats", &["shoal-proto"]),
     ("tests/tidy", &[]),
 ];
 

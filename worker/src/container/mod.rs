@@ -51,3 +51,6 @@ pub use standalone::{CpuOptions, HostNamespaces, StandaloneOptions};
 pub use stats::{InterfaceCounters, StatsSample, TrafficCounters};
 pub use store::LocalContainers;
 pub(crate) use store::{ContainerDefaults, LocalContainersParts};
+
+#[cfg(test)]
+mod formats;

@@ -47,7 +47,7 @@ pub(super) struct StoredLayer {
 pub(super) const VERSION: u32 = 1;
 
 #[derive(Debug, Serialize, Deserialize)]
-struct RepositoriesFile {
+pub(super) struct RepositoriesFile {
     version: u32,
     names: BTreeMap<String, ImageId>,
 }

@@ -61,3 +61,6 @@ pub use tally::{PullState, PullTally};
 
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+mod formats;

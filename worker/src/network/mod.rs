@@ -61,3 +61,6 @@ pub use sockets::ResolverSockets;
 pub use traffic::count_traffic;
 pub(crate) use tunnel::check_tunnel_keys;
 pub use tunnel_keys::TunnelKeys;
+
+#[cfg(test)]
+mod formats;

@@ -33,3 +33,6 @@ pub use spec::{NetworkWish, PersonSpec, PortWish, RestartWish};
 
 pub(crate) use ends::PersonsKeeper;
 pub(crate) use guests::GuestWishes;
+
+#[cfg(test)]
+mod formats;

@@ -96,7 +96,7 @@ struct Known {
 /// The file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Saved {
+pub(super) struct Saved {
     networks: Vec<LocalNetworkRecord>,
     /// Apart from those that have addresses, which is what former versions read.
     configurations: Vec<LocalNetworkRecord>,

@@ -17,3 +17,6 @@ pub(crate) use mounts::MountWish;
 pub use options::DriverOptions;
 pub(crate) use store::{Content, Wanted};
 pub use store::{Volume, Volumes};
+
+#[cfg(test)]
+mod formats;

@@ -49,7 +49,7 @@ pub struct Volume {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Description {
+pub(super) struct Description {
     labels: Labels,
     #[serde(skip_serializing_if = "DriverOptions::is_empty")]
     options: DriverOptions,

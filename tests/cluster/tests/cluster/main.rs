@@ -21,6 +21,7 @@ mod events;
 mod external_ca;
 mod filters;
 mod foresight;
+mod formats;
 mod full_disk;
 mod generic_resources;
 mod image_watch;

@@ -17,3 +17,6 @@ pub use line::{LogRecord, OutputStream};
 pub(super) use plan::plan_log;
 pub use reader::LogQuery;
 pub(super) use shipper::Shippers;
+
+#[cfg(test)]
+mod formats;

@@ -56,7 +56,7 @@ struct Shipper {
 
 /// A place in a log: behind so many lines of one time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Cursor(Timestamp, u64);
+pub(super) struct Cursor(Timestamp, u64);
 
 impl Cursor {
     /// The cursor is saved too often to be synced. A file that a power failure left without data means the start of
