@@ -113,7 +113,12 @@ impl SystemBackend for Daemon {
                 .into(),
             default_runtime: "shoal".to_owned(),
             warnings: Some(
-                exposure.iter().chain(&swarm.warnings).chain(&self.unreadable_objects()).map(|warning| format!("WARNING: {warning}")).collect(),
+                exposure
+                    .iter()
+                    .chain(&swarm.warnings)
+                    .chain(&self.unreadable_objects())
+                    .map(|warning| format!("WARNING: {warning}"))
+                    .collect(),
             ),
             swarm,
             live_restore_enabled: true,
