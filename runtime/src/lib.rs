@@ -11,6 +11,7 @@ pub mod clock;
 pub mod defaults;
 mod executor;
 pub mod failure;
+pub mod json_keys;
 pub mod keeper;
 pub mod limits;
 mod plan;

@@ -22,7 +22,11 @@ impl SeccompProfile {
     /// # Errors
     /// When the text is no such profile.
     pub fn parse(json: &str) -> Result<Self, ProfileError> {
-        Ok(Self::Custom(Box::new(serde_json::from_str(json)?)))
+        let fields = "defaultAction defaultErrnoRet syscalls names name action errnoRet args index value valueTwo op \
+                      includes excludes caps arches minKernel";
+        let mut profile = serde_json::from_str(json)?;
+        crate::json_keys::normalize(&mut profile, &Vec::from_iter(fields.split(' ')), &[]);
+        Ok(Self::Custom(Box::new(serde_json::from_value(profile)?)))
     }
 }
 

@@ -182,8 +182,14 @@ pub(super) struct RootFs {
 impl ConfigDocument {
     /// Parses a configuration.
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, ImageError> {
-        let mut document: Self = serde_json::from_slice(bytes)
-            .map_err(|error| ImageError::malformed("image configuration", error.to_string()))?;
+        let malformed = |error: serde_json::Error| ImageError::malformed("image configuration", error.to_string());
+        let fields = "created author comment architecture os variant rootfs diff_ids history created_by empty_layer \
+                      config User Env Entrypoint Cmd WorkingDir StopSignal StopTimeout Shell OnBuild Healthcheck Test \
+                      Interval Timeout StartPeriod StartInterval Retries";
+        let mut json = serde_json::from_slice(bytes).map_err(malformed)?;
+        let maps = ["ExposedPorts", "Volumes", "Labels"];
+        shoal_runtime::json_keys::normalize(&mut json, &Vec::from_iter(fields.split(' ')), &maps);
+        let mut document: Self = serde_json::from_value(json).map_err(malformed)?;
         if document.platform.os.is_empty() {
             document.platform.os = "linux".into();
         }
@@ -232,6 +238,15 @@ fn words_or_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Ve
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_match_in_any_case() {
+        let json =
+            br#"{"Config": {"user": "app", "HealthCheck": {"test": ["NONE"]}, "labels": {"USER": "x"}}, "RootFS": {}}"#;
+        let config = ConfigDocument::parse(json).unwrap().config;
+        assert_eq!((config.user.as_str(), config.labels["USER"].as_str()), ("app", "x"));
+        assert_eq!(config.healthcheck.unwrap().test, ["NONE"]);
+    }
 
     #[test]
     fn a_docker_configuration_is_read_whole() {

@@ -1,0 +1,48 @@
+//! Case-insensitive keys for JSON files that Docker reads with Go's `encoding/json`.
+//!
+//! Without this, a seccomp profile with `Syscalls` would have no rules, and an image with `user` would run as root.
+
+use serde_json::Value;
+
+/// Renames every key that differs from one of `fields` only in ASCII case to that field, at any depth.
+///
+/// `maps` are fields too, but the keys inside them are data and keep their case. As in Go, a later duplicate wins.
+pub fn normalize(value: &mut Value, fields: &[&str], maps: &[&str]) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| normalize(item, fields, maps)),
+        Value::Object(members) => {
+            for (key, mut member) in std::mem::take(members) {
+                let field = fields.iter().chain(maps).find(|field| field.eq_ignore_ascii_case(&key));
+                if field.is_some_and(|field| !maps.contains(field)) {
+                    normalize(&mut member, fields, maps);
+                }
+                members.insert(field.map_or(key, |field| (*field).to_owned()), member);
+            }
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::seccomp::SeccompProfile;
+
+    #[test]
+    fn fields_are_renamed_and_map_keys_are_not() {
+        let mut value = json!({"CONFIG": [{"user": "a", "labels": {"user": "b"}}], "other": 1});
+        normalize(&mut value, &["config", "User"], &["Labels"]);
+        assert_eq!(value, json!({"config": [{"User": "a", "Labels": {"user": "b"}}], "other": 1}));
+    }
+
+    #[test]
+    fn a_seccomp_profile_keeps_its_rules_in_any_case() {
+        let exact = r#"{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["KILL"], "action": "SCMP_ACT_ERRNO",
+            "errnoRet": 2, "args": [{"index": 1, "value": 3, "valueTwo": 2, "op": "SCMP_CMP_MASKED_EQ"}],
+            "includes": {"minKernel": "4.8"}, "excludes": {"caps": ["CAP_KILL"]}}]}"#;
+        let upper = exact.to_ascii_uppercase();
+        assert_eq!(SeccompProfile::parse(&upper).unwrap(), SeccompProfile::parse(exact).unwrap());
+    }
+}
