@@ -77,7 +77,8 @@ fn standard(spec: &ContainerSpec) -> Vec<PlannedMount> {
         mount("/dev/pts", PlannedKind::Terminals),
         mount("/sys", PlannedKind::Sysfs),
         mount("/sys/fs/cgroup", PlannedKind::Cgroups),
-        mount("/dev/mqueue", if host_ipc { shared("/dev/mqueue") } else { PlannedKind::MessageQueues }),
+        // An mqueue mount shows the queues of the mounting process's IPC namespace, which may be the host's.
+        mount("/dev/mqueue", PlannedKind::MessageQueues),
         mount("/dev/shm", if host_ipc { shared("/dev/shm") } else { shm }),
     ]
 }
