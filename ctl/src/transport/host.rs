@@ -38,8 +38,8 @@ pub(crate) enum HostError {
 }
 
 impl Host {
-    /// Parses an address. `tls` selects the default TCP port.
-    pub(crate) fn parse(text: &str, tls: bool) -> Result<Self, HostError> {
+    /// Parses an address. As in `docker` and `dockerd`, the default TCP port is the same with and without TLS.
+    pub(crate) fn parse(text: &str) -> Result<Self, HostError> {
         let (scheme, rest) = match text.split_once("://") {
             Some(pair) => pair,
             None if text.starts_with('/') => ("unix", text),
@@ -51,7 +51,7 @@ impl Host {
             "unix" => Err(HostError::RelativePath),
             "tcp" | "http" => {
                 let (address, port) = split_port(rest.trim_end_matches('/'))?;
-                Ok(Self::Tcp(address.to_owned(), port.unwrap_or(if tls { TLS_PORT } else { TCP_PORT })))
+                Ok(Self::Tcp(address.to_owned(), port.unwrap_or(TCP_PORT)))
             }
             "ssh" => SshHost::parse(rest).map(Self::Ssh),
             other => Err(HostError::Scheme(other.to_owned())),
@@ -141,22 +141,19 @@ fn authority(address: &str, port: Option<u16>) -> String {
 pub(super) const DEFAULT_SOCKET: &str = "/var/run/shoal.sock";
 /// Docker's port for its API without TLS.
 const TCP_PORT: u16 = 2375;
-/// Docker's port for its API with TLS.
-const TLS_PORT: u16 = 2376;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn parse(text: &str) -> Result<Host, HostError> {
-        Host::parse(text, false)
+        Host::parse(text)
     }
 
     #[test]
     fn addresses_parse_or_say_why_not() {
         assert_eq!(parse("tcp://[fe80::1]:77").unwrap(), Host::Tcp("fe80::1".into(), 77));
         assert_eq!(parse("tcp://[fe80::1]").unwrap().to_string(), "tcp://[fe80::1]:2375");
-        assert_eq!(Host::parse("tcp://a", true).unwrap().to_string(), "tcp://a:2376");
         assert_eq!(parse("10.0.0.1:99").unwrap(), Host::Tcp("10.0.0.1".into(), 99));
         assert_eq!(parse("/tmp/x.sock").unwrap(), Host::Unix("/tmp/x.sock".into()));
         assert!(matches!(parse("ftp://there"), Err(HostError::Scheme(scheme)) if scheme == "ftp"));

@@ -1,7 +1,7 @@
 //! Selects the daemon and the TLS settings from the global flags, the environment and Docker's contexts.
 //!
 //! The first of these wins: `--host` or `--context`, `SHOAL_HOST`, `DOCKER_HOST`, `DOCKER_CONTEXT`, the current context
-//! in `config.json`, the default socket. The choice never depends on which daemon happens to be running.
+//! in `config.json`, the default socket. A daemon that is down is never replaced by another one.
 
 use std::path::{Path, PathBuf};
 
@@ -72,12 +72,12 @@ impl ConnectionFlags {
                 let tls = self.tls_flags.settings()?;
                 let (origin, address) = self.given_address().unwrap_or_else(|| {
                     let tls_by_flag = tls.is_some() && self.tls_flags != TlsFlags::default();
-                    (Origin::Default, if tls_by_flag { "tcp://localhost" } else { DEFAULT_SOCKET }.to_owned())
+                    (Origin::Default, if tls_by_flag { "tcp://localhost:2376" } else { local_socket() }.to_owned())
                 });
                 (origin, address, tls)
             }
         };
-        let host = Host::parse(&address, tls.is_some()).map_err(|source| invalid_address(&address, &origin, source))?;
+        let host = Host::parse(&address).map_err(|source| invalid_address(&address, &origin, source))?;
         let tls = tls.filter(|_| matches!(host, Host::Tcp(..))).map(|settings| settings.load()).transpose()?;
         Ok(Endpoint { host, origin, tls, config })
     }
@@ -112,6 +112,20 @@ impl ConnectionFlags {
         ];
         sources.into_iter().find_map(|(origin, address)| Some((origin, address?)))
     }
+}
+
+/// Shoal's own socket, or Docker's if that is where `shoald` listens instead. A dockerd is never selected this way.
+fn local_socket() -> &'static str {
+    const DOCKER_SOCKET: &str = "/var/run/docker.sock";
+    let is_shoald = || server_name(DOCKER_SOCKET).is_some_and(|name| name.trim_end() == "shoald");
+    if is_missing(Path::new(DEFAULT_SOCKET)) && is_shoald() { DOCKER_SOCKET } else { DEFAULT_SOCKET }
+}
+
+/// The name of the process that listens on a Unix socket. Sends no request.
+fn server_name(socket: &str) -> Option<String> {
+    let connection = std::os::unix::net::UnixStream::connect(socket).ok()?;
+    let server = rustix::net::sockopt::socket_peercred(&connection).ok()?.pid;
+    std::fs::read_to_string(format!("/proc/{}/comm", server.as_raw_nonzero())).ok()
 }
 
 impl TlsFlags {

@@ -80,3 +80,13 @@ fn protection_is_applied_or_the_daemon_does_not_start() {
     assert_eq!(swarm.within("app", 0, script).ok(), confined);
     assert!(swarm.order("info --format {{.SecurityOptions}}").contains("name=no-new-privileges"));
 }
+
+#[test]
+fn the_client_finds_a_shoald_that_listens_on_dockers_socket() {
+    let swarm = Swarm::apart(1);
+    let script = r#"mount -t tmpfs none /var/run && ln -s "$1" /var/run/docker.sock && "$0" info --format {{.Name}}"#;
+    let mut command = std::process::Command::new("unshare");
+    command.args(["--mount", "sh", "-c", script]).arg(binary("shoal")).arg(swarm.hosts[0].socket());
+    command.env_clear().env("PATH", "/usr/bin:/bin").env("DOCKER_CONFIG", swarm.folder().join("client"));
+    assert_eq!(run(&mut command, Duration::from_secs(30)).ok(), "host1");
+}
