@@ -5,6 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 tests/scripts/install-packages.sh
+[ -d /proc/sys/net/bridge ] || modprobe br_netfilter
 
 # Snapshots are compared, never written.
 export INSTA_UPDATE=no
@@ -13,6 +14,7 @@ step() { printf '\n== %s (after %d s)\n' "$*" "$SECONDS"; }
 step format
 cargo fmt --all --check
 tests/scripts/mistakes/try --check
+tests/scripts/lint.sh
 # Clippy's compiler lints what it builds, so nothing is compiled once for each. It takes its arguments as cargo-clippy
 # gives them.
 export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__

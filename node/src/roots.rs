@@ -5,12 +5,13 @@
 //! look like orphans and be removed.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
 use shoal_proto::format::FORMAT_VERSION;
+use shoal_worker::state_file::{self, Durability};
 
 const LOCK_FILE: &str = "shoald.lock";
 /// In both roots: the format version in decimal. A root without this file is version 1.
@@ -161,15 +162,7 @@ fn store(root: &Path, name: &str, text: &str) -> Result<(), RootError> {
     if read(&path)?.as_deref() == Some(text.trim()) {
         return Ok(());
     }
-    let replace = || {
-        let temporary = path.with_extension("new");
-        let mut file = File::create(&temporary)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&temporary, &path)?;
-        File::open(root)?.sync_all()
-    };
-    replace().map_err(failed(&path))
+    state_file::replace(&path, text.as_bytes(), Durability::Synced).map_err(failed(&path))
 }
 
 #[cfg(test)]

@@ -60,7 +60,7 @@ fn a_failed_takeover_leaves_the_keeper_working() {
 
 #[test]
 #[ignore = "needs the binaries of commit fc443f3 in the directory SHOAL_OLD_BINARIES"]
-fn a_version_1_keeper_is_taken_over() {
+fn the_keeper_of_an_old_release_is_taken_over() {
     let directory = std::env::var_os("SHOAL_OLD_BINARIES").expect("SHOAL_OLD_BINARIES is not set");
     let old = Path::new(&directory).join("shoal-runtime");
     containers_survive(&old, Method::Launch);

@@ -1,0 +1,15 @@
+#!/usr/bin/env bash
+# Lints the Python files, and the shell and C files listed below. Clippy covers Rust as part of the build.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+tools=target/lint-tools
+if [ ! -x "$tools/bin/mypy" ]; then
+    python3 -m venv "$tools"
+    "$tools/bin/pip" install --quiet --disable-pip-version-check ruff==0.17.8 mypy==2.5.0
+fi
+"$tools/bin/ruff" check --quiet --no-cache --line-length 120 tests
+"$tools/bin/mypy" --strict --no-error-summary --cache-dir "$tools/cache" tests/formats/recorder
+# Add new shell and C files here; the older ones predate these checks.
+shellcheck tests/upgrade.sh tests/scripts/{build-commit,install-packages,lint}.sh
+cc -fsyntax-only -Wall -Wextra -Werror tests/formats/recorder/app.c
