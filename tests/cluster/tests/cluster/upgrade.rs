@@ -115,7 +115,9 @@ fn check_mixed_swarm(swarm: &Swarm, upgraded: usize) {
     }
     wait_for("`node ls` names the nodes to upgrade", SOON, || {
         let note = swarm.hosts[upgraded].shoal(&["node", "ls"]).err;
-        let is_right = if upgraded + 1 == HOSTS { note.is_empty() } else { note.contains(&format!("host{HOSTS}")) };
+        // Under a leader of version 1, only that leader is named.
+        let first_named = (0..HOSTS).find(|index| note.contains(&format!("host{}", index + 1)));
+        let is_right = if upgraded + 1 == HOSTS { note.is_empty() } else { first_named > Some(upgraded) };
         if is_right { Ok(()) } else { Err(note) }
     });
 }
