@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds an earlier release from git, runs a swarm with it, and upgrades that swarm to the working tree under traffic.
 # Usage, as root: tests/upgrade.sh [COMMIT]. The default is the first release, format version 1.
+# Run it on an otherwise idle machine: each daemon must restart within the default heartbeat timeout of three seconds.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
