@@ -11,5 +11,5 @@ fi
 "$tools/bin/ruff" check --quiet --no-cache --line-length 120 tests
 "$tools/bin/mypy" --strict --no-error-summary --cache-dir "$tools/cache" tests/formats/recorder
 # Add new shell and C files here; the older ones predate these checks.
-shellcheck tests/upgrade.sh tests/scripts/{build-commit,install-packages,lint}.sh
+shellcheck deploy/sandbox.sh tests/upgrade.sh tests/scripts/{build-commit,install-packages,lint}.sh
 cc -fsyntax-only -Wall -Wextra -Werror tests/formats/recorder/app.c
