@@ -47,6 +47,7 @@ mod secrets;
 mod silence;
 mod simulate;
 mod stacks;
+mod tutorial;
 mod unreadable;
 mod updates;
 mod upgrade;
