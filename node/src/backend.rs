@@ -27,8 +27,8 @@ use std::sync::Arc;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use shoal_api::ApiError;
+use shoal_image::ImageStore;
 use shoal_worker::WorkerHandle;
-use shoal_worker::image::ImageStore;
 
 use crate::events::EventBoard;
 use crate::settings::Settings;

@@ -7,9 +7,9 @@ use std::time::Instant;
 
 use clap::ArgMatches;
 use shoal_api::{ListenAccess, ListenAddress, ServerTls};
+use shoal_network::host_routes;
 use shoal_proto::model::NodeDescription;
 use shoal_worker::csi::CsiPlugins;
-use shoal_worker::network::host_routes;
 use shoal_worker::{Worker, WorkerConfig, WorkerError, WorkerHandle};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -51,7 +51,7 @@ pub enum DaemonError {
     Worker(#[from] WorkerError),
     /// The registries' settings can't be used.
     #[error(transparent)]
-    Images(shoal_worker::image::ImageError),
+    Images(shoal_image::ImageError),
     /// The API can't be served.
     #[error(transparent)]
     Listen(#[from] shoal_api::ListenError),

@@ -10,8 +10,8 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
+use shoal_fs::state_file::{self, Durability};
 use shoal_proto::format::FORMAT_VERSION;
-use shoal_worker::state_file::{self, Durability};
 
 const LOCK_FILE: &str = "shoald.lock";
 /// In both roots: the format version in decimal. A root without this file is version 1.

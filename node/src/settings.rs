@@ -23,8 +23,8 @@ pub use flags::{SIMULATE, command};
 pub use protection::ContainerProtection;
 use value::Values;
 
+use shoal_network::{BridgeSettings, Mechanism};
 use shoal_proto::model::{GenericAmount, GenericResources, LogDriver, LogWish};
-use shoal_worker::network::{BridgeSettings, Mechanism};
 
 use crate::limits::KEY_AGES;
 

@@ -8,6 +8,7 @@ mod assignment;
 mod cidr;
 mod cluster;
 mod container;
+mod container_id;
 mod control;
 mod endpoint_options;
 mod explanation;
@@ -45,6 +46,7 @@ pub use container::{
     BindOptions, ContainerSpec, DnsConfig, HealthCheck, Mount, MountConsistency, MountKind, MountPropagation,
     Privileges, PullCredentials, TmpfsOptions, Ulimit, VolumeOptions,
 };
+pub use container_id::{SHORT_ID, container_id, short_container_id};
 pub use control::{
     ControlError, ControlErrorKind, ControlReply, ControlRequest, NodeView, Reference, Rollback, ServiceStatus,
     ServiceView, TaskFilter,
@@ -63,7 +65,7 @@ pub use log_options::{LOG_DRIVERS, LOG_FILES_MAX, LogAddress, LogFormat, LogWish
 pub use meta::{Labels, Meta, Timestamp, Version};
 pub use network::{
     AddressFamilies, IpamConfig, Listening, LocalDriver, LocalNetwork, Network, NetworkDriver, NetworkSpec, PathFaults,
-    PerHost,
+    PerHost, ProbedHost,
 };
 pub use node::{
     Availability, HostRoute, ManagerStatus, Node, NodeCertificate, NodeDescription, NodeSpec, NodeState, NodeStatus,

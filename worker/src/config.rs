@@ -8,8 +8,7 @@ pub use shoal_runtime::seccomp::SeccompProfile;
 pub use shoal_runtime::spec::RlimitKind;
 
 use crate::csi::CsiPlugins;
-use crate::limits::TUNNEL_KEY_AGE;
-use crate::network::{BridgeSettings, Mechanism};
+use shoal_network::{BridgeSettings, Mechanism, TUNNEL_KEY_AGE};
 
 /// What a worker is told once.
 #[derive(Debug, Clone)]

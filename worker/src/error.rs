@@ -3,12 +3,12 @@
 use std::io;
 use std::path::PathBuf;
 
+use shoal_image::ImageError;
+use shoal_network::NetworkError;
 use shoal_proto::codec::CodecError;
 use shoal_runtime::client::KeeperError;
 
 use crate::container::ContainerError;
-use crate::image::ImageError;
-use crate::network::NetworkError;
 use crate::persons::PersonsError;
 
 /// Why the worker as a whole could not do what the node asked.

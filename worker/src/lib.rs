@@ -11,23 +11,16 @@
 pub mod config;
 pub mod container;
 pub mod csi;
-mod disk;
 mod error;
 pub mod events;
 mod executor;
-pub mod image;
 mod limits;
-pub mod network;
 pub mod persons;
-mod probe;
-mod resolver;
 mod session;
 mod state;
-pub mod state_file;
 mod swarm;
 #[cfg(test)]
 mod testing;
-pub mod volumes;
 mod worker;
 
 pub use config::WorkerConfig;

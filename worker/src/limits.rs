@@ -71,78 +71,12 @@ pub(crate) const PUBLICATIONS_MAX: usize = 64;
 pub(crate) const LOG_BATCHES_WAITING: usize = 2;
 /// A batch of lines is sent once it has this many bytes: it spares messages, and is far below what managers take.
 pub(crate) const LOG_BATCH_BYTES: usize = 64 << 10;
-/// Volumes' folders nest no deeper than this while they are copied from an image; the kernel's paths end before.
-pub(crate) const COPY_DEPTH_MAX: usize = 256;
-/// For a volume's file system to be mounted and, when it is empty, filled: a server that starts again is back by then.
-/// What takes longer goes on, and serves the next attempt.
-pub(crate) const VOLUME_MOUNT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Results of health checks kept for each container: Docker's number.
 pub(crate) const HEALTH_RESULTS_KEPT: usize = 5;
 /// Output kept of each stream of a health check: Docker's number.
 pub(crate) const HEALTH_OUTPUT_BYTES_MAX: u64 = 4096;
 /// Characters of a check's output in a task's status: a line of a terminal or two.
 pub(crate) const HEALTH_COMPLAINT_LENGTH: usize = 200;
-/// Between two probes of a host: with [`PROBES_MISSED`] a host that is cut off is avoided within half a second.
-pub(crate) const PROBE_PERIOD: Duration = Duration::from_millis(100);
-/// Probes that may go unanswered: two lost frames and a pause of the host's processor are borne.
-pub(crate) const PROBES_MISSED: u64 = 3;
-/// A beat that comes later than this after the one before counts against nobody when nobody was heard meanwhile: this
-/// host was held up itself.
-pub(crate) const PROBE_LATENESS_MAX: Duration = Duration::from_millis(200);
-/// Beats from one look at how long packets to a host may be to the next: two packets of the usual length each two seconds
-/// are 6 kbit/s, and a path that takes less than it did is known within three.
-pub(crate) const PATH_TRIAL_EVERY: u64 = 20;
-/// Such looks a beat, on average at most: with more than 40 hosts each has to wait longer.
-pub(crate) const PATH_TRIALS_A_BEAT: u64 = 2;
-/// Times that a packet is sent unless it is answered: by chance one in ten thousand is lost so where one in twenty is.
-pub(crate) const PATH_TRIAL_REPEATS: u64 = 3;
-/// Beats after which what was not answered counts as lost: half a second takes an answer round the world.
-pub(crate) const PATH_TRIAL_BEATS: u64 = 5;
-/// One look in so many is for a longer packet than the path took: every ten seconds.
-pub(crate) const PATH_LONGER_EVERY: u64 = 5;
-/// Bytes of a packet that every path takes.
-pub(crate) const PATH_MTU_SHORT: u16 = 128;
-/// What paths take at most, as a rule: links, providers' networks, tunnels of several kinds, and some steps between. All
-/// up to 1,500 together are 20 kB.
-pub(crate) const PATH_MTUS_USUAL: [u16; 20] = [
-    576, 1024, 1280, 1300, 1330, 1350, 1370, 1400, 1420, 1438, 1450, 1460, 1476, 1492, 1500, 2800, 4352, 8500, 8896,
-    9000,
-];
-/// What a path must take for IPv6 within networks of the swarm, bytes: 1,280, and the tunnel's headers over IPv4.
-pub(crate) const PATH_MTU_IPV6_V4: u16 = 1330;
-/// As above, over IPv6.
-pub(crate) const PATH_MTU_IPV6_V6: u16 = 1350;
-/// Beats from one round of datagrams with and without checksums to the next.
-pub(crate) const SUMS_EVERY: u64 = 10;
-/// Rounds in which a checksum may be lost alone: a card that writes wrong ones is known within five seconds.
-pub(crate) const SUMS_MISSED: u64 = 2;
-/// Datagrams with a checksum in each of the later of those rounds: where a fifth is lost, all are by chance once in centuries.
-pub(crate) const SUMS_REPEATS: usize = 8;
-/// Beats from one round of trials of TCP to the next.
-pub(crate) const STREAMS_EVERY: u64 = 20;
-/// Trials in a row that fail before that is said: within eight seconds.
-pub(crate) const STREAMS_FAILED: u32 = 3;
-/// How long one may take: a segment that was lost by chance is sent again by then.
-pub(crate) const STREAM_PATIENCE: Duration = Duration::from_millis(1500);
-/// Bytes of one: more than a jumbo frame, so that the card has to cut.
-pub(crate) const STREAM_BYTES: usize = 10_000;
-/// Trials of others that are answered at once: twice as many as may probe this host.
-pub(crate) const STREAMS_SERVED: usize = 64;
-/// Beats from one round of questions by the usual and the spare port to the next.
-pub(crate) const DETOURS_EVERY: u64 = 5;
-/// Answers by the spare port alone after which packets take it: fewer may be chance. That is within four seconds.
-pub(crate) const DETOUR_ANSWERS: u64 = 3;
-/// Rounds that a doubt lasts, or a detour that is not answered: enough for those answers, and some that are lost.
-pub(crate) const DETOUR_MEMORY: u64 = 8;
-/// Further hosts that are tried in a round once there is a detour: a thousand in sixteen seconds.
-pub(crate) const DETOUR_HOSTS_A_ROUND: usize = 32;
-/// From an attempt to open the probes' sockets to the next: a network that is made anew stands again by then.
-pub(crate) const PROBE_REOPEN: Duration = Duration::from_secs(1);
-/// Frames taken before others have their turn: the probes of a second from all who may probe this host.
-pub(crate) const PROBE_FRAMES_A_TURN: usize = 320;
-
-/// Age at which the key of encrypted networks is replaced: dockerd's.
-pub(crate) const TUNNEL_KEY_AGE: Duration = Duration::from_secs(12 * 60 * 60);
 
 /// How long a CSI plugin may take: a cloud attaches a disk, or a file system is made, in a minute or two.
 pub(crate) const CSI_ANSWER: Duration = Duration::from_secs(120);

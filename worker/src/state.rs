@@ -10,13 +10,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
+use shoal_fs::state_file::{self, Durability, unreadable};
+use shoal_network::check_tunnel_keys;
 use shoal_proto::codec;
 use shoal_worker_core::{Record, Saved};
 
 use crate::WorkerError;
 use crate::executor::chain;
-use crate::network::check_tunnel_keys;
-use crate::state_file::{self, Durability, unreadable};
 
 /// The files.
 #[derive(Debug, Clone)]

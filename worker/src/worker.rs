@@ -5,8 +5,12 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use shoal_image::{ImageStore, StoreConfig};
+use shoal_network::resolver::Resolver;
+use shoal_network::{NetworkConfig, Networks};
 use shoal_proto::model::AssignmentSet;
 use shoal_runtime::client::{Keeper, KeeperOptions};
+use shoal_volume::Volumes;
 use shoal_worker_core::CoreConfig;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -15,13 +19,9 @@ use crate::container::{ContainerDefaults, LocalContainers, LocalContainersParts}
 use crate::csi::{ClusterVolumes, Mounter, VOLUMES_FOLDER};
 use crate::events::{LocalEventFeed, LocalEvents};
 use crate::executor::{Driver, DriverHandle, DriverParts, Hands, StoreImages, SwarmEndpoints};
-use crate::image::{ImageStore, StoreConfig};
 use crate::limits::{EVENTS_WAITING, REQUESTS_WAITING};
-use crate::network::{NetworkConfig, Networks};
 use crate::persons::{Persons, PersonsKeeper};
-use crate::resolver::Resolver;
 use crate::state::StateFiles;
-use crate::volumes::Volumes;
 use crate::{SwarmSession, WorkerConfig, WorkerError, WorkerEvent};
 
 /// The worker. Nothing runs until [`Worker::run`], but its parts are up: images and containers can be asked for.

@@ -9,7 +9,9 @@ use shoal_api::types::{
     ProgressMessage,
 };
 use shoal_api::{ApiError, ErrorKind, ImageBackend, ImageListQuery, ImageRemoveQuery, PullRequest};
-use shoal_worker::image::{self, ImageError, ImageFilters, ImageRecord, PullOptions, Reference, RegistryAuth, Removed};
+use shoal_image::{
+    self as image, ImageError, ImageFilters, ImageRecord, PullOptions, Reference, RegistryAuth, Removed,
+};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::StreamReader;

@@ -8,10 +8,10 @@ use shoal_api::{
     ApiError, AttachQuery, AttachedContainer, ContainerRemoveQuery, ErrorKind, LifecycleBackend, StopQuery,
     TerminalSize, WaitCondition,
 };
+use shoal_image::Platform;
+use shoal_network::{AttachmentNetwork, NetworkError};
 use shoal_proto::model::NetworkId;
 use shoal_worker::container::ContainerError;
-use shoal_worker::image::Platform;
-use shoal_worker::network::{AttachmentNetwork, NetworkError};
 use shoal_worker::persons::{NetworkWish, Persons, PersonsError, WaitFor};
 
 use super::Daemon;

@@ -8,9 +8,9 @@ use shoal_api::types::{
 };
 use shoal_api::{ApiError, PruneQuery, UsageBackend};
 use shoal_proto::model::Timestamp;
+use shoal_volume::VolumeError;
 use shoal_worker::container::{ContainerError, Owner};
 use shoal_worker::persons::PersonsError;
-use shoal_worker::volumes::VolumeError;
 use tokio::task::spawn_blocking;
 
 use super::Daemon;

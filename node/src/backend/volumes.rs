@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use shoal_api::types::{Filters, Volume, VolumeCreateRequest, VolumeListResponse, VolumeUsage};
 use shoal_api::{ApiError, ErrorKind};
-use shoal_worker::volumes::{self, DriverOptions, VolumeError};
+use shoal_volume::{self as volumes, DriverOptions, VolumeError};
 use tokio::task::spawn_blocking;
 
 use super::Daemon;

@@ -5,8 +5,8 @@
 use serde_json::{Value, json};
 use shoal_api::fields::{CONTAINER_CREATE, Handling, SERVICE_SPEC, Schema, refusals};
 use shoal_api::types::{self, ContainerCreateRequest, ContainerInspect, HostConfig};
+use shoal_network::AttachmentNetwork;
 use shoal_proto::model::ServiceSpec;
-use shoal_worker::network::AttachmentNetwork;
 use shoal_worker::persons::PersonSpec;
 
 use super::task_spec::shown_task_spec;

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use shoal_api::types;
+use shoal_network::MacAddress;
 use shoal_proto::model::{Cidr, IpamConfig, LocalDriver};
-use shoal_worker::network::MacAddress;
 use shoal_worker::persons::{LocalMember, LocalNetworkSpec, LocalNetworkView};
 
 use super::network::{families, ipam_config, reserved_addresses};

@@ -6,11 +6,11 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use shoal_api::types::{self, ContainerCreateRequest, ContainerInspect, EndpointSettings, HostConfig};
+use shoal_network::{AttachmentNetwork, MacAddress};
 use shoal_proto::model::{
     BindOptions, ContainerSpec, DnsConfig, LogDriver, Mount, MountKind, MountPropagation, PortProtocol, ResourceLimits,
     ResourceReservations, Resources, TaskSpec, TmpfsOptions, Ulimit, VolumeOptions,
 };
-use shoal_worker::network::{AttachmentNetwork, MacAddress};
 use shoal_worker::persons::{NetworkWish, PersonSpec, PortWish, RestartWish};
 
 use super::container::{health_check, mount};

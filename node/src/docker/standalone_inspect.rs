@@ -3,9 +3,9 @@
 //! The output is complete enough to create an equivalent container from it, as tools that update containers do.
 
 use shoal_api::types::{self, ContainerInspect, Empty, EndpointIpamConfig, EndpointSettings, HostConfig};
+use shoal_network::AttachmentNetwork;
 use shoal_proto::model::{Mount, MountKind, VolumeOptions};
 use shoal_worker::container::StandaloneOptions;
-use shoal_worker::network::AttachmentNetwork;
 use shoal_worker::persons::{NetworkWish, PersonSpec};
 
 use super::container::shown_mount;

@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use shoal_network::{AddressPool, BridgeSettings};
 use shoal_proto::model::Cidr;
-use shoal_worker::network::{AddressPool, BridgeSettings};
 
 use super::error::SettingsError;
 use super::value::Values;

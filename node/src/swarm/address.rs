@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
-use shoal_worker::network::tag_of_link;
+use shoal_network::tag_of_link;
 
 /// The managers' port unless another is named.
 pub const DEFAULT_PORT: u16 = 2377;

@@ -247,3 +247,14 @@ pub struct PathFaults {
     #[serde(default)]
     pub taken: BTreeSet<String>,
 }
+
+/// A host that is probed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProbedHost {
+    /// Its own address on the network.
+    pub address: IpAddr,
+    /// Where packets between hosts go.
+    pub host: IpAddr,
+    /// Asked all the time whether it answers; the others only now and then how long packets may be.
+    pub watched: bool,
+}

@@ -8,14 +8,30 @@ use std::path::Path;
 
 /// Folder, and the crates of ours that it may name.
 const TABLE: &[(&str, &[&str])] = &[
+    ("fs", &[]),
     ("proto", &[]),
     ("manager/core", &["shoal-proto"]),
     ("manager", &["shoal-proto", "shoal-manager-core"]),
     ("worker/core", &["shoal-proto"]),
-    ("worker", &["shoal-proto", "shoal-worker-core", "shoal-runtime"]),
+    ("worker/image", &["shoal-runtime"]),
+    ("worker/network", &["shoal-proto"]),
+    ("worker/volume", &["shoal-proto"]),
+    ("worker", &["shoal-proto", "shoal-worker-core", "shoal-runtime", "shoal-image", "shoal-network", "shoal-volume"]),
     ("runtime", &[]),
     ("node/api", &[]),
-    ("node", &["shoal-api", "shoal-manager", "shoal-worker", "shoal-proto", "shoal-sim"]),
+    (
+        "node",
+        &[
+            "shoal-api",
+            "shoal-manager",
+            "shoal-worker",
+            "shoal-image",
+            "shoal-network",
+            "shoal-volume",
+            "shoal-proto",
+            "shoal-sim",
+        ],
+    ),
     ("ctl", &["shoal-api"]),
     ("sim", &["shoal-manager-core", "shoal-worker-core", "shoal-proto"]),
     ("tests/cluster", &[]),
@@ -23,6 +39,9 @@ const TABLE: &[(&str, &[&str])] = &[
     ("tests/formats", &["shoal-proto"]),
     ("tests/tidy", &[]),
 ];
+
+/// Crates that may not use `shoal-fs`, because they do no I/O. Every other crate may.
+const WITHOUT_FILES: &[&str] = &["proto", "manager/core", "worker/core"];
 
 /// What a core may not name: anything that has effects.
 const BANNED_IN_CORES: &[&str] = &["tokio", "tonic", "hyper", "nix", "rustix", "libc", "rand", "time", "anyhow"];
@@ -49,7 +68,8 @@ fn dependencies(manifest: &str) -> BTreeSet<String> {
 #[test]
 fn no_crate_imports_upward() {
     for (folder, allowed) in TABLE {
-        let ours = |name: &String| name.starts_with("shoal") && !allowed.contains(&name.as_str());
+        let is_allowed = |name: &str| allowed.contains(&name) || name == "shoal-fs" && !WITHOUT_FILES.contains(folder);
+        let ours = |name: &String| name.starts_with("shoal") && !is_allowed(name);
         let wrong: Vec<String> = dependencies(&manifest(folder)).into_iter().filter(ours).collect();
         assert!(wrong.is_empty(), "{folder} may not import {wrong:?}");
     }

@@ -6,16 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-
 use shoal_proto::model::{
     AssignmentSet, GuestId, GuestWish, HostAttachment, Labels, NetworkAssignment, NetworkAttachment, NetworkId, NodeId,
-    PathFaults, Peers, PortConfig, PullCredentials, Revision, SensitiveBytes, ServiceSet, Task, TaskId, TaskReport,
-    TaskStatus, Timestamp, Verification,
+    PathFaults, Peers, PortConfig, ProbedHost, PullCredentials, Revision, SensitiveBytes, ServiceSet, Task, TaskId,
+    TaskReport, TaskStatus, Timestamp, Verification,
 };
 
 /// Names a pull, from its action to its result.
@@ -217,17 +215,6 @@ impl fmt::Display for PullId {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "#{}", self.0)
     }
-}
-
-/// A host that is probed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProbedHost {
-    /// Its own address on the network.
-    pub address: IpAddr,
-    /// Where packets between hosts go.
-    pub host: IpAddr,
-    /// Asked all the time whether it answers; the others only now and then how long packets may be.
-    pub watched: bool,
 }
 
 /// One line, for logs and golden scripts; secrets are left out.

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-
 use shoal_proto::model::{
     AssignmentDiff, GuestId, GuestWish, Listening, NetworkId, PathFaults, PortConfig, TaskExit, TaskId, TaskTraffic,
     Timestamp,
@@ -179,6 +178,12 @@ pub enum Input {
     },
     /// The time that `ArmTimer` asked for has come, or any other time: never harmful.
     Tick,
+}
+
+impl From<PathFaults> for Input {
+    fn from(faults: PathFaults) -> Self {
+        Self::PathFaults(faults)
+    }
 }
 
 impl Input {

@@ -35,8 +35,9 @@ mod turn;
 mod verifier;
 
 pub use self::core::WorkerCore;
-pub use action::{Action, ContainerFile, EndpointPlan, NetworkNamespace, ProbedHost, PullId};
+pub use action::{Action, ContainerFile, EndpointPlan, NetworkNamespace, PullId};
 pub use config::{CoreConfig, CoreLimits};
 pub use input::{AdoptedContainer, AdoptedState, ContainerExit, EndpointInfo, Failure, FailureKind, Input, Operation};
 pub use ledger::{Ledger, Record};
 pub use saved::Saved;
+pub use shoal_proto::model::ProbedHost;

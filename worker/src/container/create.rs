@@ -4,6 +4,7 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
+use shoal_image::{ImageId, ImageRecord};
 use shoal_proto::model::{Mount, MountKind};
 
 use super::etc_files::{check_values, hosts, hosts_of_host, resolv_conf, with_gateway};
@@ -15,7 +16,6 @@ use super::store::Inner;
 use super::{ContainerError, ContainerLife};
 use crate::events::now;
 use crate::executor::Creation;
-use crate::image::{ImageId, ImageRecord};
 
 impl Inner {
     /// Makes a task's container, not started. One that was made before a crash is the result.

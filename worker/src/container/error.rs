@@ -3,12 +3,11 @@
 use std::io;
 use std::path::PathBuf;
 
+use shoal_image::ImageError;
 use shoal_runtime::client::KeeperError;
 use shoal_runtime::failure::Failure as Refusal;
+use shoal_volume::VolumeError;
 use shoal_worker_core::{Failure, FailureKind};
-
-use crate::image::ImageError;
-use crate::volumes::VolumeError;
 
 /// Why something could not be done with a container.
 #[derive(Debug, thiserror::Error)]

@@ -9,6 +9,7 @@ use std::fs::{self, File};
 use std::sync::{Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use shoal_image::ContainerConfig;
 use shoal_proto::model::Timestamp;
 use shoal_worker_core::Input;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -19,7 +20,6 @@ use super::record::Folder;
 use super::store::Inner;
 use super::{ContainerError, ContainerLife, ContainerRecord, ExecOutput, ExecRequest, LocalContainers};
 use crate::events::now;
-use crate::image::ContainerConfig;
 use crate::limits::{HEALTH_COMPLAINT_LENGTH, HEALTH_OUTPUT_BYTES_MAX, HEALTH_RESULTS_KEPT};
 
 /// How well a container is.
@@ -300,8 +300,9 @@ const HEALTHY_MARKER: &str = "healthy";
 
 #[cfg(test)]
 mod tests {
+    use shoal_image::Healthcheck;
+
     use super::*;
-    use crate::image::Healthcheck;
 
     fn result(exit_code: i32) -> HealthResult {
         HealthResult { start: Timestamp(0), end: Timestamp(1), exit_code, output: String::new() }

@@ -39,7 +39,6 @@ pub use error::ContainerError;
 pub use exec::{ExecInput, ExecOutput, ExecRequest, ExecStreams, ExecView};
 pub use health::{Health, HealthResult, HealthStatus};
 pub use logs::{LogQuery, LogRecord, OutputStream};
-pub(crate) use plan::short_container_id;
 pub use process::process_problems;
 pub use ps::Process;
 pub use record::{

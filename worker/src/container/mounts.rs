@@ -10,9 +10,9 @@ use shoal_proto::model::{
     BindOptions, ContainerSpec, Labels, Mount, MountKind, MountPropagation, TaskId, TmpfsOptions, VolumeOptions,
 };
 use shoal_runtime::spec as runtime;
+use shoal_volume::{Content, DriverOptions, VolumeError, Volumes, Wanted};
 
 use super::{ContainerError, MountPoint};
-use crate::volumes::{Content, DriverOptions, VolumeError, Volumes, Wanted};
 
 /// What the mounts of one container are made from.
 #[derive(Debug, Clone, Copy)]
@@ -202,8 +202,9 @@ fn trimmed(target: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use shoal_proto::model::Id;
+
+    use super::*;
 
     fn spec(mounts: Vec<Mount>) -> ContainerSpec {
         ContainerSpec { mounts, ..ContainerSpec::default() }

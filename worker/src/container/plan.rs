@@ -6,7 +6,8 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use shoal_proto::model::{LogDriver, Resources as Wished, Task, TaskId, Timestamp, Ulimit};
+pub(super) use shoal_proto::model::container_id;
+use shoal_proto::model::{LogDriver, Resources as Wished, SHORT_ID, Task, Timestamp, Ulimit};
 use shoal_runtime::seccomp::SeccompProfile;
 use shoal_runtime::spec as runtime;
 use shoal_worker_core::ContainerFile;
@@ -21,7 +22,7 @@ use super::{
     ContainerError, ContainerOptions, ContainerRecord, LogSettings, NetworkSettings, Owner, StandaloneOptions,
 };
 use crate::executor::{Personal, StandingEndpoint};
-use crate::image::{ImageRecord, Rootfs};
+use shoal_image::{ImageRecord, Rootfs};
 
 /// What containers get unless their spec says otherwise.
 #[derive(Debug, Clone, Default)]
@@ -64,19 +65,6 @@ pub(super) struct ContainerPlan {
     pub(super) spec: runtime::ContainerSpec,
     pub(super) record: ContainerRecord,
 }
-
-/// The id of a task's container.
-pub(super) fn container_id(task: TaskId) -> String {
-    use sha2::{Digest, Sha256};
-    hex(&Sha256::digest(format!("shoal container {task}")))
-}
-
-/// Its first digits, by which people and other containers name it.
-pub(crate) fn short_container_id(task: TaskId) -> String {
-    container_id(task)[..SHORT_ID].to_owned()
-}
-
-const SHORT_ID: usize = 12;
 
 /// The spec's host name. Without one: the host's if the container shares its network or UTS namespace, else the short ID.
 fn hostname(input: &PlanInput<'_>, options: &StandaloneOptions) -> Result<String, ContainerError> {
@@ -261,6 +249,8 @@ pub(super) const ETC_FILES: [&str; 3] = ["hosts", "hostname", "resolv.conf"];
 
 #[cfg(test)]
 mod tests {
+    use shoal_proto::model::TaskId;
+
     use super::*;
 
     #[test]

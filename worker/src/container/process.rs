@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use shoal_image::{ContainerConfig, Healthcheck};
 use shoal_proto::model::{ContainerSpec, HealthCheck, Ulimit};
 use shoal_runtime::capability::{Capabilities, CapabilitySet};
 use shoal_runtime::seccomp::SeccompProfile;
@@ -10,7 +11,6 @@ use shoal_runtime::spec::{ProcessSpec, Rlimit, RlimitKind};
 
 use super::ContainerError;
 use super::environment::environment;
-use crate::image::{ContainerConfig, Healthcheck};
 
 /// The image's configuration with the spec's merged in, as `inspect` shows it.
 pub(super) fn merge(image: &ContainerConfig, spec: &ContainerSpec, hostname: &str) -> ContainerConfig {

@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use shoal_fs::state_file::{self, Durability};
+use shoal_image::ContainerConfig;
+use shoal_network::{HostPort, MacAddress};
 use shoal_proto::model::{
     Cidr, ContainerSpec, DnsConfig, HealthCheck, Labels, PortConfig, Resources, TaskExit, TaskId, Timestamp, Ulimit,
 };
 use shoal_worker_core::ContainerExit;
 
 use super::ContainerError;
-use crate::image::ContainerConfig;
-use crate::network::{HostPort, MacAddress};
-use crate::state_file::{self, Durability};
 
 /// What a container is. Written once, before it is made.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -397,8 +397,9 @@ const REMOVED: &str = "record.removed";
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use shoal_proto::model::Id;
+
+    use super::*;
 
     #[test]
     fn only_a_torn_exit_status_is_ignored() {

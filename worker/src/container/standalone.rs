@@ -5,10 +5,9 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use shoal_image::ContainerConfig;
 use shoal_proto::model::Labels;
 use shoal_runtime::spec as runtime;
-
-use crate::image::ContainerConfig;
 
 /// The options. The default value changes nothing, and is what tasks get.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,11 +10,13 @@ use std::thread;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use shoal_image::ImageStore;
 use shoal_proto::model::{Task, TaskId, Timestamp};
 use shoal_runtime::client::{Keeper, KeeperError};
 use shoal_runtime::failure::Failure as Refusal;
 use shoal_runtime::spec::ContainerId;
 use shoal_runtime::state::{ContainerState, ContainerStatus};
+use shoal_volume::{VolumeError, Volumes};
 use shoal_worker_core::{AdoptedState, Failure, Input};
 use tokio::sync::mpsc;
 
@@ -31,8 +33,6 @@ use super::unreadable::UnreadableContainers;
 use super::{ContainerEnd, ContainerError, ContainerLife, ContainerRecord, ContainerView, Owner};
 use crate::events::{LocalEvent, LocalEventKind, LocalEvents, now};
 use crate::executor::{Containers, Creation, Found, Started};
-use crate::image::ImageStore;
-use crate::volumes::{VolumeError, Volumes};
 
 pub(crate) use super::plan::ContainerDefaults;
 

@@ -13,6 +13,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde::Deserialize;
 use serde_json::Value;
+use shoal_fs::state_file::unreadable;
 use shoal_proto::model::{TaskId, Timestamp};
 use shoal_runtime::state::Event;
 use shoal_worker_core::{Failure, FailureKind, Input, Saved};
@@ -23,7 +24,6 @@ use super::record::{Folder, RECORD, STANDALONE_OPTIONS};
 use super::store::{Inner, life_of};
 use super::{ContainerEnd, ContainerError, ContainerLife, LocalContainers};
 use crate::events::now;
-use crate::state_file::unreadable;
 
 /// The unreadable containers, by ID.
 #[derive(Debug, Default)]

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use rustix::fs::{major, minor};
 use shoal_proto::model::{ContainerSpec, MountKind, Task, TaskId};
 use shoal_runtime::spec::BlockDevice;
+use shoal_volume::{DriverOptions, MountWish, Wanted};
 
 use super::mounts::{check, volume_name};
 use super::plan::container_id;
 use super::store::Inner;
 use super::{ContainerError, ContainerLife, ContainerRecord, LocalContainers, MountPoint};
 use crate::csi::VOLUMES_FOLDER;
-use crate::volumes::{DriverOptions, MountWish, Wanted};
 
 impl LocalContainers {
     /// Mounts them for a container that is about to be made. They stay until it ends, is removed, or is

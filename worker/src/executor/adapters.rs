@@ -7,6 +7,14 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use shoal_image::{ImageStore, Progress, PullOptions, PullTally, Reference, RegistryAuth};
+use shoal_network::probe::Prober;
+use shoal_network::resolver::{NamedNetwork, Resolver, Scope, Zones};
+use shoal_network::{
+    Attachment, AttachmentNetwork, Backend, Endpoint, EndpointRequest, HostPort, InterfaceWish, NetworkError,
+    NetworkPlanInput, Networks, Peer, PortsHeard, PublishedPort, PublishedService, TunnelEnd, VirtualService,
+    await_listeners, bound_addresses, count_traffic,
+};
 use shoal_proto::model::{
     EndpointOptions, HostAttachment, HostBinding, NetworkAssignment, NetworkId, NetworkService, NetworkTask, NodeId,
     Peers, PortConfig, PublishMode, PullCredentials, ServiceEndpoints, ServiceId, ServiceSet, TaskId, TaskTraffic,
@@ -19,16 +27,8 @@ use super::contract::{Endpoints, Images, StandingEndpoint};
 use super::failure::{fatal, temporary};
 use crate::container::ContainerInterface;
 use crate::events::{LocalEvent, LocalEventKind, LocalEvents, now};
-use crate::image::{ImageStore, Progress, PullOptions, PullTally, Reference, RegistryAuth};
 use crate::limits::{PULL_MESSAGES, PULL_TOLD_EVERY};
-use crate::network::{
-    Attachment, AttachmentNetwork, Backend, Endpoint, EndpointRequest, HostPort, InterfaceWish, NetworkError,
-    NetworkPlanInput, Networks, Peer, PortsHeard, PublishedPort, PublishedService, TunnelEnd, VirtualService,
-    await_listeners, bound_addresses, count_traffic,
-};
 use crate::persons::LocalNetworks;
-use crate::probe::Prober;
-use crate::resolver::{NamedNetwork, Resolver, Scope, Zones};
 
 /// The image store, with the pull policy of swarm services.
 #[derive(Debug, Clone)]

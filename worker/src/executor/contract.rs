@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use shoal_network::{HostPort, PortsHeard};
 use shoal_proto::model::{
     NetworkAssignment, NetworkId, NodeId, Peers, PullCredentials, ServiceSet, Task, TaskId, TaskTraffic,
 };
@@ -16,7 +17,6 @@ use shoal_worker_core::{AdoptedState, ContainerFile, EndpointInfo, EndpointPlan,
 use tokio::sync::mpsc;
 
 use crate::container::{ContainerInterface, StandaloneOptions};
-use crate::network::{HostPort, PortsHeard};
 
 /// Images, brought to this host.
 #[async_trait]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_network::TunnelKeys;
 use shoal_proto::model::{AssignmentDiff, AssignmentSet, NodeDescription, Revision, Timestamp};
 use shoal_worker_core::{Action, CoreConfig, Input, Ledger, PullId, Saved, WorkerCore};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -14,7 +15,6 @@ use super::hands::{Hands, WantedImage};
 use crate::limits::{
     INPUTS_A_TURN, INPUTS_WAITING, LEAVE_GRACE, LEAVE_TIMEOUT, LOG_REQUESTS_WAITING, REQUESTS_WAITING,
 };
-use crate::network::TunnelKeys;
 use crate::persons::GuestWishes;
 use crate::session::{LogPublisher, LogSource, Outgoing, Session, SessionParts};
 use crate::state::StateFiles;

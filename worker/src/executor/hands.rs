@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use shoal_network::PortsHeard;
 use shoal_proto::model::{NetworkId, PullCredentials, TaskId};
 use shoal_worker_core::{
     Action, AdoptedContainer, AdoptedState, EndpointPlan, Failure, FailureKind, Input, NetworkNamespace, Operation,
@@ -15,7 +16,6 @@ use tokio::sync::{Semaphore, mpsc};
 use super::contract::{Containers, Creation, Endpoints, Images, StandingEndpoint};
 use crate::csi::ClusterVolumes;
 use crate::limits::{PULLS_AT_ONCE, REMOVALS_AT_ONCE, STARTS_AT_ONCE};
-use crate::network::PortsHeard;
 
 /// Performs actions. Clones share the work.
 #[derive(Debug, Clone)]

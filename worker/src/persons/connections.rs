@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use shoal_network::{AttachmentNetwork, HostPort, NetworkError, Networks};
 use shoal_proto::model::{Guest, GuestId};
 use tokio::sync::watch;
 
@@ -13,7 +14,6 @@ use super::ports::{first_choice, next_choice};
 use super::spec::Kept;
 use super::{GuestWishes, NetworkWish, Persons, PersonsError, PortWish};
 use crate::executor::StandingEndpoint;
-use crate::network::{AttachmentNetwork, HostPort, NetworkError, Networks};
 
 impl Persons {
     /// Puts a container on a network: at once when it runs, else when it is started.

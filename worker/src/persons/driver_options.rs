@@ -2,10 +2,10 @@
 
 use std::net::Ipv4Addr;
 
+use shoal_network::{IpvlanMode, IpvlanReach, LinkSharing, LocalMedium, MacvlanMode, SharedLink};
 use shoal_proto::model::{Labels, LocalDriver};
 
 use super::{LocalNetworkSpec, PersonsError};
-use crate::network::{IpvlanMode, IpvlanReach, LinkSharing, LocalMedium, MacvlanMode, SharedLink};
 
 /// What the options of a network say.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,9 +3,10 @@
 use std::io;
 use std::path::PathBuf;
 
+use shoal_image::ImageError;
+use shoal_network::NetworkError;
+
 use crate::container::ContainerError;
-use crate::image::ImageError;
-use crate::network::NetworkError;
 
 /// Why a person's wish was not met.
 #[derive(Debug, thiserror::Error)]

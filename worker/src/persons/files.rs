@@ -6,9 +6,9 @@ use std::path::Path;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use shoal_fs::state_file::{self, Durability, unreadable};
 
 use super::PersonsError;
-use crate::state_file::{self, Durability, unreadable};
 
 /// Puts a value in a file's place; after a crash there is the old one or the new one.
 pub(super) fn save(path: &Path, value: &impl Serialize) -> Result<(), PersonsError> {

@@ -8,6 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use shoal_network::{
+    AttachmentNetwork, Endpoint, GuestPort, GuestPorts, LentNetwork, NetworkError, NetworkPlanInput, Networks,
+};
 use shoal_proto::model::{
     AssignmentSet, Cidr, Guest, GuestId, GuestPlace, GuestWish, Id, NetworkAssignment, NetworkId,
 };
@@ -16,9 +19,6 @@ use tokio::time::timeout;
 
 use super::PersonsError;
 use super::limits::SEAT_WAIT;
-use crate::network::{
-    AttachmentNetwork, Endpoint, GuestPort, GuestPorts, LentNetwork, NetworkError, NetworkPlanInput, Networks,
-};
 
 /// All that persons' containers wish of the swarm's networks.
 pub(crate) type GuestWishes = Arc<BTreeMap<GuestId, GuestWish>>;

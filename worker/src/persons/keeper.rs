@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use shoal_image::{ImageStore, Reference};
+use shoal_network::HostPort;
 use shoal_proto::model::{AssignmentSet, Id, TaskId};
 use shoal_runtime::client::KeeperError;
 use shoal_runtime::failure::Failure;
@@ -23,8 +25,6 @@ use super::{LocalNetworks, PersonSpec, PersonsError, PersonsKeeper};
 use crate::container::{ContainerError, ContainerLife, ContainerView, ExecStreams, LocalContainers, Owner};
 use crate::events::LocalEvents;
 use crate::executor::{Containers, Creation, Personal, StandingEndpoint};
-use crate::image::{ImageStore, Reference};
-use crate::network::HostPort;
 
 /// The containers of persons. Clones share them.
 #[derive(Debug, Clone)]

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
+use shoal_network::{LocalMedium, LocalNetwork, LocalSubnet};
 use shoal_proto::model::{AddressFamilies, Cidr, IpamConfig, Labels, LocalDriver, NetworkId, Timestamp};
 
 use super::PersonsError;
 use super::driver_options::DriverOptions;
-use crate::network::{LocalMedium, LocalNetwork, LocalSubnet};
 
 /// A network of this host, as a person wishes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

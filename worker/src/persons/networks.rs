@@ -12,6 +12,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
+use shoal_network::resolver::{Resolver, Zones};
+use shoal_network::{
+    AttachmentNetwork, BridgeSettings, LocalMedium, LocalNetwork, MacAddress, NetworkConfig, NetworkError, Networks,
+    VirtualService,
+};
 use shoal_proto::model::{AssignmentSet, Cidr, EndpointOptions, HostAttachment, Id, NetworkId, PortProtocol};
 use tokio::sync::{OnceCell, watch};
 
@@ -21,11 +26,6 @@ use super::guests::Guests;
 use super::network_spec::drawn_ipv6_subnet;
 use super::{LocalNetworkRecord, LocalNetworkSpec, NetworkWish, PersonsError};
 use crate::events::{LocalEvent, LocalEventKind, LocalEvents, now};
-use crate::network::{
-    AttachmentNetwork, BridgeSettings, LocalMedium, LocalNetwork, MacAddress, NetworkConfig, NetworkError, Networks,
-    VirtualService,
-};
-use crate::resolver::{Resolver, Zones};
 
 /// The networks of this host. Clones share them.
 #[derive(Debug, Clone)]

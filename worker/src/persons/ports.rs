@@ -1,9 +1,9 @@
 //! Which port of the host a wish gets: the first of its range that nobody has.
 
+use shoal_network::HostPort;
 use shoal_proto::model::PortProtocol;
 
 use super::PortWish;
-use crate::network::HostPort;
 
 /// Where a wish is tried first.
 pub(super) fn first_choice(wish: &PortWish) -> HostPort {

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use shoal_network::{AttachmentNetwork, MacAddress};
 use shoal_proto::model::{
     GenericResources, Id, Labels, Meta, PortProtocol, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus,
     Timestamp, Version,
@@ -13,7 +14,6 @@ use super::PersonsError;
 use super::limits::PORTS_MAX;
 use crate::container::StandaloneOptions;
 use crate::events::now;
-use crate::network::{AttachmentNetwork, MacAddress};
 
 /// A container, as a person wishes it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use shoal_network::TunnelKeys;
 use shoal_proto::model::{AssignmentDiff, LogRequest, NodeDescription};
 use shoal_worker_core::Input;
 use tokio::sync::mpsc;
@@ -15,7 +16,6 @@ use super::silence::Silence;
 use super::stream::{SessionEnd, Stream};
 use crate::csi::ClusterVolumes;
 use crate::limits::{REDIRECTS_MAX, REMOVALS_BELIEVED, REMOVED_RETRY};
-use crate::network::TunnelKeys;
 use crate::{Authority, Connect, WorkerEvent};
 
 /// Keeps a session up.

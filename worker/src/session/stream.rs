@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use shoal_network::{host_routes, host_routes_changed_from};
 use shoal_proto::codec;
 use shoal_proto::grpc::dispatcher_client::DispatcherClient;
 use shoal_proto::grpc::manager_frame::Kind as FromManager;
@@ -26,7 +27,6 @@ use super::pressure::PressureGauge;
 use crate::limits::{
     ASSIGNMENT_BYTES_MAX, FRAMES_WAITING, HEARTBEAT_DEFAULT, HEARTBEAT_RANGE, HEARTBEATS_MISSED, REGISTER_TIMEOUT,
 };
-use crate::network::{host_routes, host_routes_changed_from};
 use crate::{Authority, WorkerEvent};
 
 /// Why a session ended.

@@ -11,6 +11,7 @@ use std::sync::{Mutex, PoisonError};
 
 use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
+use shoal_fs::state_file::{self, Durability, unreadable};
 use shoal_proto::model::{LogAddress, LogDriver, LogFormat, LogWish, Timestamp};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpStream, UdpSocket, UnixDatagram, UnixStream, lookup_host};
@@ -23,7 +24,6 @@ use super::reader::LogReader;
 use super::{LogQuery, LogRecord};
 use crate::container::{ContainerLife, LocalContainers};
 use crate::limits::{LOG_CURSOR_SAVED, LOG_SINK_ANSWER, LOG_SINK_RETRY};
-use crate::state_file::{self, Durability, unreadable};
 
 /// Those at work, by container.
 #[derive(Debug, Default)]

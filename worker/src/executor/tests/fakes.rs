@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use shoal_network::PortsHeard;
 use shoal_proto::model::{
     GenericResources, Id, LocalNetwork, Meta, NetworkAssignment, NetworkId, NodeId, Peers, PullCredentials, ServiceId,
     ServiceSet, Task, TaskAssignment, TaskExit, TaskId, TaskSpec, TaskState, TaskStatus, TaskTraffic, Timestamp,
@@ -17,7 +18,6 @@ use shoal_worker_core::{
 use tokio::sync::{mpsc, watch};
 
 use crate::executor::contract::{Containers, Creation, Endpoints, Found, Images, StandingEndpoint, Started};
-use crate::network::PortsHeard;
 use crate::testing::task_id;
 
 pub(super) fn node() -> NodeId {

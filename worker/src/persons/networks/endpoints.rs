@@ -8,6 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use shoal_network::resolver::{NamedNetwork, Scope, Zones};
+use shoal_network::{
+    Attachment, AttachmentNetwork, Endpoint, EndpointRequest, HostPort, InterfaceWish, NetworkError, Networks,
+    VirtualService,
+};
 use shoal_proto::model::{Cidr, EndpointOptions, Guest, GuestId, GuestWish, NetworkId, PortProtocol};
 use shoal_worker_core::EndpointInfo;
 use tokio::sync::watch;
@@ -15,13 +20,8 @@ use tokio::sync::watch;
 use super::{Asker, Live, LocalMember, LocalNetworks};
 use crate::container::ContainerInterface;
 use crate::executor::StandingEndpoint;
-use crate::network::{
-    Attachment, AttachmentNetwork, Endpoint, EndpointRequest, HostPort, InterfaceWish, NetworkError, Networks,
-    VirtualService,
-};
 use crate::persons::guests::{GuestWishes, guest_wish};
 use crate::persons::{LocalNetworkRecord, NetworkWish, PersonsError};
-use crate::resolver::{NamedNetwork, Scope, Zones};
 
 impl LocalNetworks {
     /// Makes a container's endpoint, and has its names known.

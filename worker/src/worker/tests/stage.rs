@@ -100,9 +100,9 @@ impl Stage {
         let root = tempfile::tempdir().unwrap();
         let name = root.path().file_name().unwrap().to_string_lossy().into_owned();
         let stage = Self { cgroup: format!("/shoal-test{}", name.replace('.', "-")), root };
-        let store = crate::image::StoreConfig { root: stage.data_root(), ..Default::default() };
+        let store = shoal_image::StoreConfig { root: stage.data_root(), ..Default::default() };
         fs::create_dir_all(stage.data_root()).unwrap();
-        let images = crate::image::ImageStore::open(&store).unwrap();
+        let images = shoal_image::ImageStore::open(&store).unwrap();
         let loaded = images.load(Cursor::new(archive(stage.root.path()))).await.unwrap();
         assert_eq!(loaded[0].names[0].to_string(), IMAGE);
         stage
@@ -202,7 +202,7 @@ fn archive(folder: &Path) -> Vec<u8> {
     let layer = layer.into_inner().unwrap();
     let digest = |bytes: &[u8]| Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let config = serde_json::json!({
-        "architecture": crate::image::Platform::host().architecture, "os": "linux",
+        "architecture": shoal_image::Platform::host().architecture, "os": "linux",
         "config": { "Entrypoint": ["/probe"], "Env": ["GREETING=image"] },
         "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{}", digest(&layer))] },
     });

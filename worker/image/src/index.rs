@@ -1,0 +1,397 @@
+//! The index of the store: which images are here, by which names, made of which layers.
+//!
+//! Owns `images/*.json` and `repositories.json`, and a snapshot of both in memory that readers take without waiting on
+//! the disk. Writers are serialised by [`Index::write`]. Order on disk: content before an image's file, the file before
+//! its names, and the reverse when removing; so whatever moment a crash picks, what is named is whole.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::Path,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
+};
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use shoal_fs::chain;
+use shoal_fs::state_file::unreadable;
+
+use super::{
+    digest::{Digest, ImageId},
+    error::ImageError,
+    files::{self, Paths},
+    layers,
+    record::{ConfigDocument, Descriptor, ImageRecord},
+    reference::Reference,
+};
+
+/// One image as its file holds it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StoredImage {
+    pub(super) version: u32,
+    pub(super) id: ImageId,
+    /// The manifest it was pulled by; kept as a blob when present.
+    pub(super) manifest: Option<Descriptor>,
+    /// Bottom first.
+    pub(super) layers: Vec<StoredLayer>,
+    pub(super) last_tag_time: i64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StoredLayer {
+    pub(super) chain_id: Digest,
+    pub(super) diff_id: Digest,
+    /// Bytes unpacked.
+    pub(super) size: u64,
+}
+
+/// The form of `images/*.json` and `repositories.json` that this code writes.
+pub(super) const VERSION: u32 = 1;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct RepositoriesFile {
+    version: u32,
+    names: BTreeMap<String, ImageId>,
+}
+
+/// One image in memory.
+#[derive(Debug)]
+pub(super) struct Image {
+    pub(super) stored: StoredImage,
+    document: ConfigDocument,
+}
+
+/// All that is known of the images, at one moment.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Snapshot {
+    pub(super) images: BTreeMap<ImageId, Arc<Image>>,
+    /// Includes the names of unreadable images.
+    pub(super) names: BTreeMap<Reference, ImageId>,
+    /// Images whose record or content cannot be read, each with the message for the user.
+    pub(super) unreadable: BTreeMap<ImageId, String>,
+}
+
+impl Snapshot {
+    /// The image that a name stands for.
+    pub(super) fn named(&self, reference: &Reference) -> Option<&ImageId> {
+        match reference.digest() {
+            Some(digest) => self
+                .names
+                .get(&reference.at_digest(digest.clone()))
+                // An image may be asked for by its id in place of a registry digest, as Docker allows.
+                .or_else(|| self.images.get_key_value(&ImageId(digest.clone())).map(|(id, _)| id)),
+            None => self.names.get(reference),
+        }
+    }
+
+    /// Finds a usable image by name, ID or ID prefix.
+    pub(super) fn resolve(&self, text: &str) -> Result<(ImageId, Option<Reference>), ImageError> {
+        let (id, name) = self.resolve_any(text)?;
+        self.check_readable(&id)?;
+        Ok((id, name))
+    }
+
+    pub(super) fn check_readable(&self, id: &ImageId) -> Result<(), ImageError> {
+        self.unreadable.get(id).map_or(Ok(()), |message| Err(ImageError::Unreadable(message.clone())))
+    }
+
+    /// Like [`Self::resolve`], but also finds unreadable images.
+    pub(super) fn resolve_any(&self, text: &str) -> Result<(ImageId, Option<Reference>), ImageError> {
+        let missing = || ImageError::NoSuchImage(text.into());
+        let hex = text.strip_prefix("sha256:").unwrap_or(text);
+        if let Ok(id) = format!("sha256:{hex}").parse::<ImageId>() {
+            return self.contains(&id).then_some((id, None)).ok_or_else(missing);
+        }
+        if let Ok(reference) = Reference::parse(text)
+            && let Some(id) = self.named(&reference)
+        {
+            return Ok((id.clone(), Some(reference)));
+        }
+        let is_prefix = !hex.is_empty() && hex.len() < 64 && hex.bytes().all(super::digest::is_lower_hex);
+        if !is_prefix {
+            // Tell a malformed name apart from one that is merely absent.
+            return Err(Reference::parse(text).err().map_or_else(missing, ImageError::from));
+        }
+        let mut found = self.images.keys().chain(self.unreadable.keys()).filter(|id| id.0.hex().starts_with(hex));
+        match (found.next(), found.next()) {
+            (Some(id), None) => Ok((id.clone(), None)),
+            (Some(_), Some(_)) => Err(ImageError::AmbiguousId(text.into())),
+            (None, _) => Err(missing()),
+        }
+    }
+
+    fn contains(&self, id: &ImageId) -> bool {
+        self.images.contains_key(id) || self.unreadable.contains_key(id)
+    }
+
+    pub(super) fn names_of<'a>(&'a self, id: &'a ImageId) -> impl Iterator<Item = &'a Reference> {
+        self.names.iter().filter(move |(_, named)| *named == id).map(|(reference, _)| reference)
+    }
+
+    pub(super) fn record(&self, id: &ImageId) -> Option<ImageRecord> {
+        let image = self.images.get(id)?;
+        let (tagged, digested): (Vec<_>, Vec<_>) = self.names_of(id).partition(|name| name.digest().is_none());
+        let mut record = image.record();
+        record.repo_tags = tagged.into_iter().map(Reference::familiar).collect();
+        record.repo_digests = digested.into_iter().map(Reference::familiar).collect();
+        record.repo_tags.sort();
+        record.repo_digests.sort();
+        Some(record)
+    }
+
+    /// All images.
+    pub(super) fn records(&self) -> impl Iterator<Item = ImageRecord> {
+        self.images.keys().filter_map(|id| self.record(id))
+    }
+
+    /// Bytes of all layers, each once however many images share it.
+    pub(super) fn layers_size(&self) -> u64 {
+        let layers = self.images.values().flat_map(|image| &image.stored.layers);
+        layers.map(|layer| (&layer.chain_id, layer.size)).collect::<BTreeMap<_, _>>().values().sum()
+    }
+
+    /// Every blob and layer (by chain id) that some image needs.
+    pub(super) fn needed(&self) -> BTreeSet<Digest> {
+        let of_image = |image: &Arc<Image>| {
+            let stored = &image.stored;
+            let manifest = stored.manifest.iter().map(|manifest| manifest.digest.clone());
+            let layers = stored.layers.iter().map(|layer| layer.chain_id.clone());
+            manifest.chain([stored.id.0.clone()]).chain(layers).collect::<Vec<_>>()
+        };
+        self.images.values().flat_map(of_image).collect()
+    }
+}
+
+impl Image {
+    pub(super) fn new(stored: StoredImage, document: ConfigDocument) -> Self {
+        Self { stored, document }
+    }
+
+    /// The record but for its names.
+    fn record(&self) -> ImageRecord {
+        let document = self.document.clone();
+        ImageRecord {
+            id: self.stored.id.clone(),
+            repo_tags: Vec::new(),
+            repo_digests: Vec::new(),
+            manifest: self.stored.manifest.clone(),
+            created: document.created,
+            size: self.stored.layers.iter().map(|layer| layer.size).sum(),
+            layer_sizes: self.stored.layers.iter().map(|layer| layer.size).collect(),
+            platform: document.platform,
+            author: document.author,
+            comment: document.comment,
+            config: document.config,
+            diff_ids: document.rootfs.diff_ids,
+            history: document.history,
+            last_tag_time: self.stored.last_tag_time,
+        }
+    }
+}
+
+/// The index: a snapshot for readers, one writer at a time.
+#[derive(Debug)]
+pub(super) struct Index {
+    paths: Paths,
+    snapshot: RwLock<Arc<Snapshot>>,
+    writer: Mutex<()>,
+}
+
+impl Index {
+    /// Reads the index. An unreadable image is kept and reported; an unreadable `repositories.json` is an error.
+    pub(super) fn open(paths: &Paths) -> Result<Self, ImageError> {
+        let mut snapshot = Snapshot::default();
+        for name in files::names_in(&paths.images())? {
+            let id = name.strip_suffix(".json").and_then(|hex| format!("sha256:{hex}").parse::<ImageId>().ok());
+            let Some(id) = id else { continue };
+            let path = paths.images().join(&name);
+            match read_image(paths, &path, &id) {
+                Ok(image) => {
+                    snapshot.images.insert(id, Arc::new(image));
+                }
+                Err(error) => {
+                    let message = unreadable_message(&id, &error);
+                    tracing::error!("{message}");
+                    snapshot.unreadable.insert(id, message);
+                }
+            }
+        }
+        let path = paths.repositories();
+        let names = read_names(&path).map_err(|reason| {
+            let source = unreadable(reason, "delete it: images then keep their IDs and lose their names");
+            ImageError::storage("read", &path, source)
+        })?;
+        for (name, id) in names {
+            if snapshot.contains(&id) {
+                snapshot.names.insert(name, id);
+            } else {
+                tracing::warn!(%name, image = %id, "dropping the name of an image that is not here");
+            }
+        }
+        Ok(Self { paths: paths.clone(), snapshot: RwLock::new(Arc::new(snapshot)), writer: Mutex::new(()) })
+    }
+
+    pub(super) fn snapshot(&self) -> Arc<Snapshot> {
+        Arc::clone(&self.snapshot.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Becomes the one writer. Blocks; call on blocking threads only.
+    pub(super) fn write(&self) -> Writer<'_> {
+        let turn = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        Writer { index: self, next: Snapshot::clone(&self.snapshot()), _turn: turn }
+    }
+}
+
+/// The right to change the index; each method is durable when it returns.
+#[derive(Debug)]
+pub(super) struct Writer<'a> {
+    index: &'a Index,
+    next: Snapshot,
+    _turn: MutexGuard<'a, ()>,
+}
+
+impl Writer<'_> {
+    pub(super) fn snapshot(&self) -> &Snapshot {
+        &self.next
+    }
+
+    /// Adds or replaces an image and gives it names.
+    pub(super) fn add(&mut self, image: Image, names: &[Reference]) -> Result<(), ImageError> {
+        let id = image.stored.id.clone();
+        let is_new = !self.next.contains(&id);
+        if self.next.unreadable.remove(&id).is_some() {
+            // Pulling or loading the image again repairs it. The previous record stays available for inspection.
+            let path = self.image_path(&id);
+            match fs::copy(&path, path.with_extension("damaged")) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(ImageError::storage("copy", path, error));
+                }
+                _ => {}
+            }
+        }
+        let known = self.next.images.get(&id);
+        if known.is_none_or(|known| known.stored != image.stored) {
+            self.write_image(&image.stored)?;
+            self.next.images.insert(id.clone(), Arc::new(image));
+        }
+        let named = self.name(&id, names);
+        if named.is_err() && is_new {
+            // Nobody would find it, and what it needs is about to be removed.
+            files::discard(&self.image_path(&id));
+        }
+        named
+    }
+
+    /// Points names at an image that is here.
+    pub(super) fn name(&mut self, id: &ImageId, names: &[Reference]) -> Result<(), ImageError> {
+        let mut changed = false;
+        for name in names {
+            changed |= self.next.names.insert(name.clone(), id.clone()).as_ref() != Some(id);
+        }
+        if changed {
+            self.write_names()?;
+        }
+        self.publish();
+        Ok(())
+    }
+
+    /// Takes names away.
+    pub(super) fn forget(&mut self, names: &[Reference]) -> Result<(), ImageError> {
+        self.next.names.retain(|name, _| !names.contains(name));
+        self.write_names()?;
+        self.publish();
+        Ok(())
+    }
+
+    /// Removes an image without names.
+    pub(super) fn remove(&mut self, id: &ImageId) -> Result<(), ImageError> {
+        let path = self.image_path(id);
+        files::remove_file(&path)?;
+        files::sync_folder_of(&path)?;
+        self.next.images.remove(id);
+        self.next.unreadable.remove(id);
+        self.publish();
+        Ok(())
+    }
+
+    fn publish(&self) {
+        *self.index.snapshot.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(self.next.clone());
+    }
+
+    fn image_path(&self, id: &ImageId) -> std::path::PathBuf {
+        self.index.paths.images().join(format!("{}.json", id.0.hex()))
+    }
+
+    fn write_image(&self, stored: &StoredImage) -> Result<(), ImageError> {
+        let bytes = to_json(stored)?;
+        files::replace(&self.image_path(&stored.id), &bytes, self.index.paths.unfinished("index"))
+    }
+
+    fn write_names(&self) -> Result<(), ImageError> {
+        let names = self.next.names.iter().map(|(name, id)| (name.to_string(), id.clone())).collect();
+        let bytes = to_json(&RepositoriesFile { version: VERSION, names })?;
+        files::replace(&self.index.paths.repositories(), &bytes, self.index.paths.unfinished("index"))
+    }
+}
+
+fn to_json<T: Serialize>(value: &T) -> Result<Vec<u8>, ImageError> {
+    serde_json::to_vec_pretty(value).map_err(|e| ImageError::malformed("index entry", e.to_string()))
+}
+
+fn unreadable_message(id: &ImageId, error: &ImageError) -> String {
+    let cause = match error {
+        ImageError::Damaged { path, reason } => format!("failed to read {}: {reason}", path.display()),
+        error => chain(error),
+    };
+    let id = id.0.short();
+    format!(
+        "image {id} is unavailable, and no unused layers are deleted meanwhile: {cause}; restore the file and restart \
+         shoald, pull the image again, or delete it with 'docker rmi {id}'"
+    )
+}
+
+/// Checks the version first, because the other fields of a newer version may not parse.
+fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    #[derive(Deserialize)]
+    struct Header {
+        version: u32,
+    }
+    match serde_json::from_slice::<Header>(bytes).map_err(|error| error.to_string())?.version {
+        VERSION => serde_json::from_slice(bytes).map_err(|error| error.to_string()),
+        version => Err(format!("it has version {version}, but this shoald reads version {VERSION}: upgrade Shoal")),
+    }
+}
+
+fn read_image(paths: &Paths, path: &Path, id: &ImageId) -> Result<Image, ImageError> {
+    let damaged = |reason: String| ImageError::Damaged { path: path.into(), reason };
+    let bytes = fs::read(path).map_err(|e| ImageError::storage("read", path, e))?;
+    let stored: StoredImage = parse(&bytes).map_err(damaged)?;
+    if stored.id != *id {
+        return Err(damaged(format!("it describes image {}", stored.id)));
+    }
+    if let Some(manifest) = &stored.manifest {
+        let path = paths.blob(&manifest.digest);
+        fs::metadata(&path).map_err(|e| ImageError::storage("read", path, e))?;
+    }
+    let config_path = paths.blob(&stored.id.0);
+    let config = fs::read(&config_path).map_err(|e| ImageError::storage("read", &config_path, e))?;
+    if !stored.id.0.verifies(&config) {
+        return Err(ImageError::Damaged { path: config_path, reason: "its content does not match its digest".into() });
+    }
+    let document = ConfigDocument::parse(&config)?;
+    if !document.rootfs.diff_ids.iter().eq(stored.layers.iter().map(|layer| &layer.diff_id)) {
+        return Err(damaged("its layers are not those of its configuration".into()));
+    }
+    for layer in &stored.layers {
+        layers::check(paths, &layer.chain_id)?;
+    }
+    Ok(Image::new(stored, document))
+}
+
+fn read_names(path: &Path) -> Result<Vec<(Reference, ImageId)>, String> {
+    let bytes = match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        bytes => bytes.map_err(|error| error.to_string())?,
+    };
+    let names = parse::<RepositoriesFile>(&bytes)?.names.into_iter();
+    names.map(|(name, id)| Ok((Reference::parse(&name).map_err(|error| format!("{name:?}: {error}"))?, id))).collect()
+}

@@ -1,0 +1,31 @@
+//! Applies this run's options to the links that an earlier run created, possibly with other settings or an older version.
+//!
+//! Setting a link option again does not interrupt traffic.
+
+use std::collections::BTreeSet;
+
+use super::Actor;
+use crate::plan::{NetworkPlan, PlacedNetwork, Step};
+use crate::{AttachmentNetwork, LocalMedium, NetworkError};
+
+impl Actor {
+    /// `present` names the links that exist. Missing links get their options when they are created.
+    pub(super) fn update_adopted_links(&mut self, present: &BTreeSet<String>) -> Result<(), NetworkError> {
+        let mut steps: Vec<Step> = self.networks.values().filter_map(PlacedNetwork::tunnel_port).collect();
+        for placed in self.endpoints.values_mut() {
+            let apart = !self.config.bridges.inter_container || placed.request.uses_bridge_as_gateway();
+            for interface in placed.place.interfaces.iter_mut().filter(|one| one.network == AttachmentNetwork::Bridge) {
+                interface.wish.apart = apart;
+                steps.push(interface.bridge_port());
+            }
+        }
+        let locals = self.locals.networks.values().filter(|local| !matches!(local.wish.medium, LocalMedium::Shared(_)));
+        let overlays = self.networks.values().map(|network| &network.bridge);
+        let bridges = locals.map(|local| &local.bridge).chain(overlays).chain([&self.bridge.name]);
+        steps.extend(bridges.map(|name| Step::BridgeGroup { name: name.clone() }));
+        steps.retain(
+            |step| matches!(step, Step::Join { name, .. } | Step::BridgeGroup { name } if present.contains(name)),
+        );
+        self.executor.perform(&NetworkPlan::on_host(steps))
+    }
+}

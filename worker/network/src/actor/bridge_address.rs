@@ -1,0 +1,80 @@
+//! Chooses the address of this thread's default or gateway bridge, and subnets from the address pools.
+//!
+//! `--bip` comes first, then the stored address, then the pools. The stored value is the bridge's own address with its
+//! prefix length; format version 1 stored the subnet, which stands for its first host address.
+
+use shoal_proto::model::Cidr;
+
+use super::start::kernel;
+use crate::executor::Executor;
+use crate::plan::{NetworkPlan, Step};
+use crate::subnet::{free_subnet, gateway};
+use crate::{BridgeSettings, NetworkConfig, NetworkError, NetworkScope};
+
+/// Returns the address that the bridge `name` should have. If `--bip` changes it, deletes the existing bridge.
+pub(super) fn bridge_address(
+    config: &NetworkConfig,
+    executor: &mut Executor,
+    name: &str,
+    stored: Option<Cidr>,
+) -> Result<Cidr, NetworkError> {
+    let stored = stored.and_then(gateway);
+    match (config.bridges.bridge_address.filter(|_| config.scope == NetworkScope::Local), stored) {
+        (None, Some(stored)) => Ok(stored),
+        (Some(requested), Some(stored)) if requested == stored => Ok(stored),
+        (Some(requested), _) => {
+            check_requested(config, executor, name, requested)?;
+            if let Some(current) = stored {
+                if executor.routes.standing().map_err(kernel("list links"))?.has_ports(name) {
+                    return Err(NetworkError::BridgeInUse { requested, current });
+                }
+                executor.perform(&NetworkPlan::on_host([Step::LinkRemoved { name: name.to_owned() }]))?;
+            }
+            Ok(requested)
+        }
+        (None, None) => {
+            let subnet = subnet_from_pools(&config.bridges, executor, true, config.reserved_subnets.clone())?;
+            gateway(subnet).ok_or_else(|| NetworkError::Invalid {
+                field: "bridge subnet",
+                value: subnet.to_string(),
+                remedy: "give --default-address-pool a size of at most 30",
+            })
+        }
+    }
+}
+
+/// As in dockerd, `--bip` may overlap the host's own routes, but not another container network.
+fn check_requested(
+    config: &NetworkConfig,
+    executor: &mut Executor,
+    name: &str,
+    requested: Cidr,
+) -> Result<(), NetworkError> {
+    if gateway(requested) != Some(requested) {
+        return Err(NetworkError::Invalid {
+            field: "--bip",
+            value: requested.to_string(),
+            remedy: "give the bridge's own IPv4 address with a prefix length of at most 30, such as 10.200.0.1/24",
+        });
+    }
+    let bridges = executor.routes.bridge_subnets(name).map_err(kernel("list routes"))?;
+    match config.reserved_subnets.iter().chain(&bridges).find(|taken| taken.overlaps(&requested)) {
+        Some(taken) => Err(NetworkError::BridgeOverlap { requested, taken: *taken }),
+        None => Ok(()),
+    }
+}
+
+/// The first subnet in the pools of one family that overlaps neither a route of this host nor `taken`.
+pub(super) fn subnet_from_pools(
+    settings: &BridgeSettings,
+    executor: &mut Executor,
+    ipv4: bool,
+    mut taken: Vec<Cidr>,
+) -> Result<Cidr, NetworkError> {
+    taken.extend(executor.routes.route_destinations(ipv4).map_err(kernel("list routes"))?);
+    let pools = settings.pools(ipv4);
+    free_subnet(&pools, &taken).ok_or_else(|| {
+        let bases: Vec<String> = pools.iter().map(|pool| pool.base.to_string()).collect();
+        NetworkError::PoolsExhausted(bases.join(", "))
+    })
+}

@@ -1,0 +1,105 @@
+//! What a set of ports or addresses holds, from its keys as the kernel lists them.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::ops::RangeInclusive;
+
+use shoal_proto::model::Cidr;
+
+use crate::firewall::IpFamily;
+use crate::limits::SUBNETS_IN_SET_MAX;
+
+/// The ports of a set.
+pub(super) fn ranges(keys: &[(Vec<u8>, bool)]) -> Option<Vec<RangeInclusive<u16>>> {
+    let port = |number: u128| u16::try_from(number).ok();
+    intervals(keys, 2)?.into_iter().map(|range| Some(port(*range.start())?..=port(*range.end())?)).collect()
+}
+
+/// The addresses of a set; `None` of more than [`SUBNETS_IN_SET_MAX`] subnets too.
+pub(super) fn subnets(keys: &[(Vec<u8>, bool)], family: Option<IpFamily>) -> Option<Vec<Cidr>> {
+    let bits: u8 = if family? == IpFamily::V4 { 32 } else { 128 };
+    let mut found = Vec::new();
+    for range in intervals(keys, usize::from(bits / 8))? {
+        let (mut start, end) = (*range.start(), *range.end());
+        // The widest subnets that begin there and end in it.
+        loop {
+            let free = u8::try_from(start.trailing_zeros().min(u32::from(bits))).ok()?;
+            let last = |size: u8| start | 1_u128.checked_shl(u32::from(size)).map_or(u128::MAX, |count| count - 1);
+            let size = (0..=free).rev().find(|size| last(*size) <= end)?;
+            let address = match family? {
+                IpFamily::V4 => IpAddr::V4(Ipv4Addr::from(u32::try_from(start).ok()?)),
+                IpFamily::V6 => IpAddr::V6(Ipv6Addr::from(start)),
+            };
+            if found.len() == SUBNETS_IN_SET_MAX {
+                return None;
+            }
+            found.push(Cidr { address, prefix: bits - size });
+            if last(size) >= end {
+                break;
+            }
+            start = last(size) + 1;
+        }
+    }
+    Some(found)
+}
+
+/// The ranges of a set's keys, each of which is one value, the first of a range, or the first after one.
+fn intervals(keys: &[(Vec<u8>, bool)], length: usize) -> Option<Vec<RangeInclusive<u128>>> {
+    let number = |key: &Vec<u8>| {
+        (key.len() == length).then(|| key.iter().fold(0, |number, byte| number << 8 | u128::from(*byte)))
+    };
+    let mut bounds = Vec::new();
+    for (key, is_end) in keys {
+        bounds.push((number(key)?, *is_end));
+    }
+    bounds.sort_unstable();
+    let is_of_ranges = bounds.iter().any(|(_, is_end)| *is_end);
+    let highest = u128::MAX >> (128 - 8 * length);
+    let mut ranges: Vec<RangeInclusive<u128>> = Vec::new();
+    for (value, is_end) in bounds {
+        match (is_end, ranges.last_mut()) {
+            (true, Some(last)) => *last = *last.start()..=value.saturating_sub(1),
+            // The set begins with the end of nothing.
+            (true, None) => {}
+            (false, _) => ranges.push(value..=if is_of_ranges { highest } else { value }),
+        }
+    }
+    Some(ranges)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_of_addresses_are_subnets() {
+        let key = |last: u8, is_end| (vec![10, 0, 0, last], is_end);
+        let shown = |keys: &[(Vec<u8>, bool)]| {
+            let found = subnets(keys, Some(IpFamily::V4)).unwrap();
+            found.iter().map(ToString::to_string).collect::<Vec<_>>()
+        };
+        assert_eq!(shown(&[key(1, false), key(3, false)]), ["10.0.0.1/32", "10.0.0.3/32"]);
+        let range = [key(0, true), key(1, false), key(7, true)];
+        assert_eq!(shown(&range), ["10.0.0.1/32", "10.0.0.2/31", "10.0.0.4/31", "10.0.0.6/32"]);
+        let all = [(vec![0; 4], false), (vec![255, 255, 255, 255], false), (vec![1, 0, 0, 0], true)];
+        assert_eq!(shown(&all)[..2], ["0.0.0.0/8", "255.255.255.255/32"]);
+        assert_eq!(subnets(&[(vec![0; 16], false), (vec![255; 16], true)], Some(IpFamily::V6)).unwrap().len(), 128);
+        assert_eq!(subnets(&[(vec![0; 3], false)], Some(IpFamily::V4)), None);
+        let many = |count: usize| {
+            (0..count).map(|number| (vec![10, (number >> 8) as u8, number as u8, 1], false)).collect::<Vec<_>>()
+        };
+        assert_eq!(subnets(&many(SUBNETS_IN_SET_MAX), Some(IpFamily::V4)).unwrap().len(), SUBNETS_IN_SET_MAX);
+        assert_eq!(subnets(&many(SUBNETS_IN_SET_MAX + 1), Some(IpFamily::V4)), None);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn subnets_are_the_range(first: u32, last: u32) {
+            let (first, last) = (first.min(last), first.max(last));
+            let keys = [(first.to_be_bytes().to_vec(), false), (last.to_be_bytes().to_vec(), true)];
+            let found = subnets(&keys, Some(IpFamily::V4)).unwrap();
+            let sum: u128 = found.iter().map(|subnet| subnet.bounds().1 - subnet.bounds().0 + 1).sum();
+            proptest::prop_assert_eq!(sum, if first == last { 1 } else { u128::from(last - first) });
+            proptest::prop_assert!(found.iter().all(|subnet| subnet.network() == *subnet));
+        }
+    }
+}

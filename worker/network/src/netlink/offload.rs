@@ -1,0 +1,21 @@
+//! Whether a link leaves checksums to what lies beneath it: `ethtool -K LINK tx`.
+
+#![expect(unsafe_code, reason = "no library that is used here speaks to ethtool's ioctl")]
+
+use std::io;
+use std::net::UdpSocket;
+use std::os::fd::AsRawFd;
+
+use nix::libc;
+
+use super::tun::{checked, request_for};
+
+/// Sets it for a link of the calling thread's namespace. Without, the kernel also cuts segments itself.
+pub(crate) fn offload_checksums(link: &str, is_offloaded: bool) -> io::Result<()> {
+    const ETHTOOL_STXCSUM: u32 = 0x17;
+    let socket = UdpSocket::bind("0.0.0.0:0")?;
+    let (mut request, mut value) = (request_for(link)?, [ETHTOOL_STXCSUM, u32::from(is_offloaded)]);
+    request.ifr_ifru.ifru_data = (&raw mut value).cast();
+    // SAFETY: the kernel reads one `ifreq` and the `ethtool_value` that it points to; both live through the call.
+    checked(unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCETHTOOL as _, &raw mut request) })
+}

@@ -1,0 +1,213 @@
+//! Ports of the host that are one container's: chosen, held against other processes, and named when taken.
+//!
+//! A held port is a bound socket that never listens: the kernel's rules answer the port, the socket keeps others off.
+//! Leaves the rules to `firewall`. Invariant: a port is held as long as its [`HeldPort`] lives.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::OwnedFd;
+
+use nix::errno::Errno;
+use nix::sys::socket::{
+    AddressFamily, SockFlag, SockProtocol, SockType, SockaddrIn6, SockaddrStorage, bind, getsockname, setsockopt,
+    socket, sockopt,
+};
+use shoal_proto::model::{HostBinding, PortProtocol};
+
+use super::{HostPort, NetworkError};
+
+/// A port held, on one address, or on all of both families.
+#[derive(Debug)]
+pub(super) struct HeldPort {
+    _sockets: Vec<OwnedFd>,
+}
+
+/// Holds a port; a port of zero becomes one that the kernel chooses.
+pub(super) fn hold(port: &mut HostPort) -> Result<HeldPort, NetworkError> {
+    let address = port.host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+    let held = try_hold(port.protocol, SocketAddr::new(address, port.published)).and_then(|(held, chosen)| {
+        let both = port.host_ip.is_none().then(|| SocketAddr::from((Ipv6Addr::UNSPECIFIED, chosen)));
+        let beside = match both.map(|both| try_hold(port.protocol, both)) {
+            // A host may be without IPv6.
+            None | Some(Err(Errno::EAFNOSUPPORT | Errno::EADDRNOTAVAIL)) => None,
+            Some(beside) => Some(beside?.0),
+        };
+        Ok((std::iter::once(held).chain(beside).collect(), chosen))
+    });
+    match held {
+        Ok((sockets, chosen)) => {
+            port.published = chosen;
+            Ok(HeldPort { _sockets: sockets })
+        }
+        Err(Errno::EADDRINUSE) => Err(NetworkError::PortTaken {
+            port: port.published,
+            protocol: port.protocol,
+            holder: process_with(port.protocol, port.published),
+        }),
+        Err(Errno::EADDRNOTAVAIL) => Err(NetworkError::Invalid {
+            field: "host ip of a published port",
+            value: address.to_string(),
+            remedy: "give an address that this host has, or none",
+        }),
+        Err(error) => {
+            Err(NetworkError::Kernel { step: format!("bind {address}:{}", port.published), source: error.into() })
+        }
+    }
+}
+
+fn try_hold(protocol: PortProtocol, address: SocketAddr) -> Result<(OwnedFd, u16), Errno> {
+    let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    let kind = match protocol {
+        PortProtocol::Tcp | PortProtocol::Sctp => SockType::Stream,
+        PortProtocol::Udp => SockType::Datagram,
+    };
+    let open = |own: Option<SockProtocol>| socket(family, kind, SockFlag::SOCK_CLOEXEC, own);
+    let held = match open((protocol == PortProtocol::Sctp).then_some(SockProtocol::Sctp)) {
+        // Containers may speak it by themselves where the kernel does not: the number is kept among those of TCP.
+        Err(Errno::EPROTONOSUPPORT) => open(None)?,
+        opened => opened?,
+    };
+    if family == AddressFamily::Inet6 {
+        setsockopt(&held, sockopt::Ipv6V6Only, &true)?;
+    }
+    if kind == SockType::Stream {
+        // Connections that linger after a former listener are no reason to refuse; a listener is one all the same.
+        setsockopt(&held, sockopt::ReuseAddr, &true)?;
+    }
+    bind(std::os::fd::AsRawFd::as_raw_fd(&held), &SockaddrStorage::from(address))?;
+    if kind == SockType::Stream {
+        setsockopt(&held, sockopt::ReuseAddr, &false)?;
+    }
+    let bound: SockaddrStorage = getsockname(std::os::fd::AsRawFd::as_raw_fd(&held))?;
+    let chosen = bound
+        .as_sockaddr_in()
+        .map(nix::sys::socket::SockaddrIn::port)
+        .or_else(|| bound.as_sockaddr_in6().map(SockaddrIn6::port));
+    Ok((held, chosen.unwrap_or(address.port())))
+}
+
+/// The process of this host that has a port, as well as it can be told.
+fn process_with(protocol: PortProtocol, port: u16) -> String {
+    let unknown = || "another process of this host".to_owned();
+    let Some(inode) = socket_with(protocol, port) else { return unknown() };
+    let wanted = format!("socket:[{inode}]");
+    let Ok(processes) = fs::read_dir("/proc") else { return unknown() };
+    for process in processes.flatten() {
+        let name = process.file_name();
+        let Some(pid) = name.to_str().filter(|name| name.bytes().all(|byte| byte.is_ascii_digit())) else { continue };
+        let Ok(files) = fs::read_dir(process.path().join("fd")) else { continue };
+        let has =
+            |path: std::path::PathBuf| fs::read_link(path).is_ok_and(|target| target.as_os_str() == wanted.as_str());
+        if files.flatten().any(|file| has(file.path())) {
+            if pid == std::process::id().to_string() {
+                return format!("process {pid}, this daemon, for a container or service");
+            }
+            let command = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
+            return format!("process {pid}, {}", command.trim());
+        }
+    }
+    unknown()
+}
+
+/// The addresses that a port is bound to here: those that an interface has now, but for those of its link alone.
+///
+/// # Errors
+/// Fails when this host has no such interface, or that has no address.
+pub fn bound_addresses(binding: &HostBinding) -> Result<Vec<IpAddr>, NetworkError> {
+    let name = match binding {
+        HostBinding::Address(address) => return Ok(vec![*address]),
+        HostBinding::Interface(name) => name,
+    };
+    let failed = |error: Errno| NetworkError::Kernel { step: "list addresses".to_owned(), source: error.into() };
+    let own = nix::ifaddrs::getifaddrs().map_err(failed)?.filter(|found| found.interface_name == *name);
+    let of_ip = |address: SockaddrStorage| {
+        let ipv6 = address.as_sockaddr_in6().map(SockaddrIn6::ip).filter(|own| !own.is_unicast_link_local());
+        ipv6.map(IpAddr::V6).or_else(|| address.as_sockaddr_in().map(|own| own.ip().into()))
+    };
+    let addresses: Vec<IpAddr> = own.filter_map(|found| of_ip(found.address?)).collect();
+    if addresses.is_empty() {
+        let remedy = "name an address of this host, or an interface that has one";
+        return Err(NetworkError::Invalid { field: "host ip of a published port", value: name.clone(), remedy });
+    }
+    Ok(addresses)
+}
+
+/// Where servers of this host have a port.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum ServedAt {
+    /// At all addresses.
+    Everywhere,
+    /// At these alone; none of them is unspecified.
+    Addresses(BTreeSet<IpAddr>),
+}
+
+/// Where servers of this host have a port: root's processes, and whoever was let have a port that not everybody may bind.
+/// Others could take a service's clients away with it.
+pub(super) fn served_at(protocol: PortProtocol, port: u16) -> ServedAt {
+    let is_privileged = port < first_free_port();
+    let sockets = sockets_with(protocol, port);
+    let served = sockets.iter().filter(|socket| is_privileged || socket.user == "0");
+    let addresses: BTreeSet<IpAddr> = served.filter_map(|socket| listed_address(&socket.address)).collect();
+    if addresses.iter().any(IpAddr::is_unspecified) { ServedAt::Everywhere } else { ServedAt::Addresses(addresses) }
+}
+
+/// The first port that any process may bind.
+fn first_free_port() -> u16 {
+    const USUALLY: u16 = 1024;
+    let told = fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start");
+    told.ok().and_then(|told| told.trim().parse().ok()).unwrap_or(USUALLY)
+}
+
+/// An address as the kernel's tables of sockets have it: words of 32 bits in the host's order, each in hexadecimal.
+fn listed_address(listed: &str) -> Option<IpAddr> {
+    let word = |place: usize| u32::from_str_radix(listed.get(place * 8..place * 8 + 8)?, 16).ok().map(u32::to_ne_bytes);
+    match listed.len() {
+        8 => Some(IpAddr::from(word(0)?)),
+        32 => {
+            let words = [word(0)?, word(1)?, word(2)?, word(3)?];
+            let bytes: [u8; 16] = std::array::from_fn(|at| words[at / 4][at % 4]);
+            Some(IpAddr::from(bytes).to_canonical())
+        }
+        _ => None,
+    }
+}
+
+/// A socket as the kernel lists it.
+struct FoundSocket {
+    address: String,
+    user: String,
+    inode: String,
+}
+
+/// The inode of a socket that listens on, or is bound to, a port.
+fn socket_with(protocol: PortProtocol, port: u16) -> Option<String> {
+    sockets_with(protocol, port).into_iter().next().map(|socket| socket.inode)
+}
+
+/// Sockets that listen on, or are bound to, a port.
+fn sockets_with(protocol: PortProtocol, port: u16) -> Vec<FoundSocket> {
+    // TCP sockets that listen, and UDP sockets without a peer.
+    const LISTENING: &str = "0A";
+    const WITHOUT_PEER: &str = "07";
+    let tables = match protocol {
+        PortProtocol::Udp => ["udp", "udp6"],
+        PortProtocol::Tcp | PortProtocol::Sctp => ["tcp", "tcp6"],
+    };
+    let suffix = format!(":{port:04X}");
+    let mut found = Vec::new();
+    for table in tables {
+        // A kernel without IPv6 has no table of it.
+        let listing = fs::read_to_string(format!("/proc/thread-self/net/{table}")).unwrap_or_default();
+        found.extend(listing.lines().skip(1).filter_map(|line| {
+            let fields: Vec<&str> = line.split_whitespace().collect();
+            let address = fields.get(1)?.strip_suffix(&suffix)?;
+            let state = if protocol == PortProtocol::Udp { WITHOUT_PEER } else { LISTENING };
+            let holds = fields.get(3) == Some(&state);
+            let field = |place: usize| fields.get(place).map(|field| (*field).to_owned());
+            let found = || Some(FoundSocket { address: address.to_owned(), user: field(7)?, inode: field(9)? });
+            if holds { found() } else { None }
+        }));
+    }
+    found
+}

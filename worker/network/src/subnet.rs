@@ -1,0 +1,145 @@
+//! Choosing the bridge's subnet and addresses on it.
+//!
+//! Pure. Leaves finding out which routes and endpoints there are to `actor`.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv6Addr};
+
+use shoal_proto::model::Cidr;
+
+use super::AddressPool;
+
+/// Addresses of IPv6 on the bridge of every host, beside those of IPv4: a unique local prefix (RFC 4193), drawn once for
+/// Shoal, which no packet bears beyond its host.
+pub(super) const BRIDGE_IPV6: Cidr =
+    Cidr { address: IpAddr::V6(Ipv6Addr::new(0xfd53, 0x9b1c, 0x74e3, 0, 0, 0, 0, 0)), prefix: 64 };
+
+/// The same on the bridge of persons' containers, which stands beside.
+pub(super) const LOCAL_BRIDGE_IPV6: Cidr =
+    Cidr { address: IpAddr::V6(Ipv6Addr::new(0xfd53, 0x9b1c, 0x74e4, 0, 0, 0, 0, 0)), prefix: 64 };
+
+/// The first subnet of `pools` that shares no address with `taken`.
+pub(super) fn free_subnet(pools: &[AddressPool], taken: &[Cidr]) -> Option<Cidr> {
+    pools.iter().find_map(|pool| {
+        let mut start = pool.base.bounds().0;
+        // An IPv6 pool can hold billions of subnets, so each step skips all that one taken range covers.
+        loop {
+            let candidate = Cidr { address: pool.base.numbered(start)?, prefix: pool.size };
+            let Some(other) = taken.iter().find(|other| candidate.overlaps(other)) else { return Some(candidate) };
+            start = candidate.bounds().1.max(other.bounds().1).checked_add(1)?;
+        }
+    })
+}
+
+/// The bridge's own address: `subnet` itself if it has host bits, otherwise its first host address. `None` unless that is a
+/// host address in an IPv4 subnet with room for a container.
+pub(super) fn gateway(subnet: Cidr) -> Option<Cidr> {
+    let (lowest, highest) = subnet.bounds();
+    let number = Cidr::host(subnet.address).bounds().0.max(lowest.checked_add(1)?);
+    let is_usable = subnet.address.is_ipv4() && (1..=30).contains(&subnet.prefix) && number < highest;
+    Some(Cidr { address: subnet.numbered(number).filter(|_| is_usable)?, prefix: subnet.prefix })
+}
+
+/// The next free address of a part of a subnet after `last`, going round. Addresses are reused late, so that packets for a
+/// former holder do not reach the new one.
+pub(super) fn next_in_range(
+    subnet: Cidr,
+    range: Option<Cidr>,
+    taken: &BTreeSet<IpAddr>,
+    last: Option<IpAddr>,
+) -> Option<IpAddr> {
+    let ((lowest, highest), (first, end)) = (subnet.bounds(), range.unwrap_or(subnet).bounds());
+    // Neither the network's own nor the broadcast address.
+    let (first, end) = (first.max(lowest.checked_add(1)?), end.min(highest.checked_sub(1)?).checked_add(1)?);
+    let start = last.map_or(first, |last| Cidr::host(last).bounds().0.saturating_add(1));
+    let start = if (first..end).contains(&start) { start } else { first };
+    let free = |number: u128| subnet.numbered(number).filter(|address| !taken.contains(address));
+    (start..end).chain(first..start).find_map(free)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::BridgeSettings;
+
+    fn cidr(text: &str) -> Cidr {
+        text.parse().unwrap()
+    }
+
+    fn first_free(pools: &[(&str, u8)], ipv4: bool, taken: &[&str]) -> Option<Cidr> {
+        let address_pools = pools.iter().map(|(base, size)| AddressPool { base: cidr(base), size: *size }).collect();
+        let settings = BridgeSettings { address_pools, ..BridgeSettings::default() };
+        free_subnet(&settings.pools(ipv4), &taken.iter().copied().map(cidr).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn built_in_pools_end_with_192_168() {
+        let free = |taken: &[&str]| first_free(&[], true, taken);
+        assert_eq!(free(&[]), Some(cidr("172.17.0.0/16")));
+        assert_eq!(free(&["172.17.4.0/24", "172.18.0.0/15"]), Some(cidr("172.20.0.0/16")));
+        assert_eq!(
+            free(&["172.16.0.0/13", "172.24.0.0/14", "172.28.0.0/15", "172.30.0.0/16"]),
+            Some(cidr("172.31.0.0/16"))
+        );
+        assert_eq!(free(&["172.16.0.0/12", "192.168.0.9/32"]), Some(cidr("192.168.16.0/20")));
+        assert_eq!(free(&["172.16.0.0/12", "192.168.0.0/16"]), None);
+    }
+
+    #[test]
+    fn configured_pools_replace_the_built_in_ones_of_their_family() {
+        let pools = [("10.61.0.0/23", 24), ("fd61::/16", 112), ("10.70.0.0/16", 16)];
+        assert_eq!(first_free(&pools, true, &["10.61.0.7/32"]), Some(cidr("10.61.1.0/24")));
+        assert_eq!(first_free(&pools, true, &["10.61.0.0/16"]), Some(cidr("10.70.0.0/16")));
+        assert_eq!(first_free(&pools, true, &["10.0.0.0/8"]), None);
+        assert_eq!(first_free(&pools, false, &["fd61::/17"]), Some(cidr("fd61:8000::/112")));
+        assert_eq!(first_free(&pools[1..2], true, &[]), Some(cidr("172.17.0.0/16")));
+    }
+
+    #[test]
+    fn the_gateway_is_a_host_address() {
+        assert_eq!(gateway(cidr("172.17.0.0/29")), Some(cidr("172.17.0.1/29")));
+        assert_eq!(gateway(cidr("172.17.0.6/29")), Some(cidr("172.17.0.6/29")));
+        for unusable in ["172.17.0.7/29", "172.17.0.0/31", "fd00::1/16"] {
+            assert_eq!(gateway(cidr(unusable)), None, "{unusable}");
+        }
+    }
+
+    #[test]
+    fn addresses_go_round_and_end() {
+        let subnet = cidr("172.17.0.0/29");
+        let address = |last: u8| IpAddr::from([172, 17, 0, last]);
+        let mut taken = BTreeSet::from([address(1)]);
+        let mut last = None;
+        for expected in [2, 3, 4, 5, 6] {
+            last = next_in_range(subnet, None, &taken, last);
+            assert_eq!(last, Some(address(expected)));
+            taken.insert(address(expected));
+        }
+        assert_eq!(next_in_range(subnet, None, &taken, last), None);
+        taken.remove(&address(2));
+        assert_eq!(next_in_range(subnet, None, &taken, last), Some(address(2)));
+    }
+
+    #[test]
+    fn a_range_bounds_addresses() {
+        let subnet = cidr("10.9.0.0/24");
+        let address = |last: u8| IpAddr::from([10, 9, 0, last]);
+        let mut taken = BTreeSet::from([address(1)]);
+        assert_eq!(next_in_range(subnet, None, &taken, None), Some(address(2)));
+        let range = Some(cidr("10.9.0.128/30"));
+        let mut last = None;
+        for expected in [128, 129, 130, 131] {
+            last = next_in_range(subnet, range, &taken, last);
+            assert_eq!(last, Some(address(expected)));
+            taken.insert(address(expected));
+        }
+        assert_eq!(next_in_range(subnet, range, &taken, last), None);
+        assert_eq!(next_in_range(subnet, Some(cidr("10.9.0.252/30")), &taken, Some(address(254))), Some(address(252)));
+        assert_eq!(next_in_range(cidr("10.9.0.0/31"), None, &taken, None), None);
+        let [gateway, second, third] = ["fd00::1", "fd00::2", "fd00::3"].map(|text| text.parse::<IpAddr>().unwrap());
+        let next =
+            |taken: &[IpAddr], last| next_in_range(cidr("fd00::/64"), None, &taken.iter().copied().collect(), last);
+        assert_eq!(next(&[gateway], None), Some(second));
+        assert_eq!(next(&[gateway], Some(second)), Some(third));
+    }
+}
