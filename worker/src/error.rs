@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use shoal_image::ImageError;
-use shoal_network::NetworkError;
+use shoal_network::{HostNetworkError, NetworkError};
 use shoal_proto::codec::CodecError;
 use shoal_runtime::client::KeeperError;
 
@@ -39,6 +39,9 @@ pub enum WorkerError {
     /// What persons run outside of services.
     #[error("failed to take over the networks and containers of this host's own")]
     Persons(#[source] PersonsError),
+    /// The stored local networks, or the default bridge.
+    #[error("failed to restore this host's local networks")]
+    LocalNetworks(#[source] HostNetworkError),
     /// The data path.
     #[error("failed to set up the networks")]
     Networks(#[source] NetworkError),

@@ -6,8 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use shoal_image::{ImageStore, StoreConfig};
-use shoal_network::resolver::Resolver;
-use shoal_network::{NetworkConfig, Networks};
+use shoal_network::{HostNetworks, NetworkConfig, NetworkEvent, SwarmConfig};
 use shoal_proto::model::AssignmentSet;
 use shoal_runtime::client::{Keeper, KeeperOptions};
 use shoal_volume::Volumes;
@@ -17,7 +16,7 @@ use tokio::task::JoinSet;
 
 use crate::container::{ContainerDefaults, LocalContainers, LocalContainersParts};
 use crate::csi::{ClusterVolumes, Mounter, VOLUMES_FOLDER};
-use crate::events::{LocalEventFeed, LocalEvents};
+use crate::events::{LocalEvent, LocalEventFeed, LocalEventKind, LocalEvents, now};
 use crate::executor::{Driver, DriverHandle, DriverParts, Hands, StoreImages, SwarmEndpoints};
 use crate::limits::{EVENTS_WAITING, REQUESTS_WAITING};
 use crate::persons::{Persons, PersonsKeeper};
@@ -49,6 +48,7 @@ struct Parts {
     containers: LocalContainers,
     volumes: Volumes,
     cluster_volumes: ClusterVolumes,
+    networks: HostNetworks,
     persons: Persons,
     events: LocalEvents,
     /// What the managers said last; empty outside a swarm.
@@ -71,7 +71,7 @@ impl Worker {
         let settings = config.clone();
         let opened = tokio::task::spawn_blocking(move || Parts::open(&settings)).await;
         let (parts, persons) = opened.map_err(|_| WorkerError::Stopped)??;
-        parts.persons.networks().configure(&config.bridges).await.map_err(WorkerError::Persons)?;
+        parts.networks.apply_bridge_settings().await.map_err(WorkerError::LocalNetworks)?;
         let (requests_in, requests) = mpsc::channel(REQUESTS_WAITING);
         let (events, events_out) = mpsc::channel(EVENTS_WAITING);
         let handle = WorkerHandle { requests: requests_in, parts: parts.clone() };
@@ -135,28 +135,23 @@ impl Membership {
             return driver.serve(session).await;
         }
         let state = StateFiles::open(&self.config.data_root, &self.config.exec_root)?;
-        let network = NetworkConfig {
-            bridges: self.config.bridges.clone(),
-            reserved_subnets: self.parts.persons.networks().subnets(),
-            vip_translation: self.config.vip_translation,
-            mesh_forwarding: self.config.mesh_forwarding,
+        let swarm = SwarmConfig {
+            node_id: session.node,
+            data_path_addr: session.data_path_address,
             tunnel_keys: state.tunnel_keys(),
             tunnel_key_age: self.config.tunnel_key_age,
-            ..NetworkConfig::new(session.node, session.data_path_address, self.config.exec_root.clone())
         };
-        let networks = tokio::task::spawn_blocking(move || Networks::start(network)).await;
-        let networks = networks.map_err(|_| WorkerError::Stopped)?.map_err(WorkerError::Networks)?;
+        let networks = self.parts.networks.join_swarm(swarm).await.map_err(WorkerError::Networks)?;
         let images = StoreImages {
             store: self.parts.images.clone(),
             prefer_offline: self.config.prefer_offline_image,
             events: self.parts.events.clone(),
         };
-        let tunnel_keys = networks.tunnel_keys();
+        let tunnel_keys = networks.actor().tunnel_keys();
         let saved = state.load()?;
         let told = saved.assignments.as_ref().map(|set| set.guests.clone()).unwrap_or_default();
-        let guests = self.parts.persons.join_swarm(networks.clone(), &told).await.map_err(WorkerError::Networks)?;
-        let own = self.parts.persons.networks().clone();
-        let endpoints = SwarmEndpoints::new(networks, session.node, Resolver::spawn(), own);
+        let guests = self.parts.networks.request_attachments(&told, |id| self.parts.persons.should_run(id));
+        let endpoints = SwarmEndpoints::new(networks);
         let hands = Hands::new(
             Arc::new(images),
             Arc::new(endpoints.clone()),
@@ -185,7 +180,7 @@ impl Membership {
         let Some(Serving { driver, .. }) = &self.swarm else {
             return StateFiles::open(&self.config.data_root, &self.config.exec_root)?.forget();
         };
-        self.parts.persons.networks().leave_swarm().await.map_err(WorkerError::Networks)?;
+        self.parts.networks.begin_leave().await.map_err(WorkerError::Networks)?;
         driver.leave().await?;
         self.parts.cluster_volumes.leave();
         self.swarm = None;
@@ -234,17 +229,17 @@ impl Parts {
         });
         let containers = containers.map_err(WorkerError::Containers)?;
         containers.match_unreadable_to_tasks(&saved);
-        let roots = (config.data_root.as_path(), config.exec_root.as_path());
         let assignments = watch::Sender::default();
-        let told = (events.clone(), assignments.clone());
+        let networks = open_networks(config, assignments.clone(), events.clone())?;
         let (persons, keeper) =
-            Persons::open(containers.clone(), images.clone(), roots, told).map_err(WorkerError::Persons)?;
+            Persons::open(containers.clone(), images.clone(), networks.clone()).map_err(WorkerError::Persons)?;
         Ok((
             Self {
                 images,
                 containers,
                 volumes,
                 cluster_volumes: ClusterVolumes::default(),
+                networks,
                 persons,
                 events,
                 assignments,
@@ -252,6 +247,29 @@ impl Parts {
             keeper,
         ))
     }
+}
+
+fn open_networks(
+    config: &WorkerConfig,
+    assignments: watch::Sender<Arc<AssignmentSet>>,
+    events: LocalEvents,
+) -> Result<HostNetworks, WorkerError> {
+    let network = NetworkConfig {
+        bridges: config.bridges.clone(),
+        vip_translation: config.vip_translation,
+        mesh_forwarding: config.mesh_forwarding,
+        ..NetworkConfig::new(config.exec_root.clone())
+    };
+    let publish = move |NetworkEvent { action, id, attributes }| {
+        events.publish(LocalEvent {
+            time: now(),
+            kind: LocalEventKind::Network,
+            action: action.into(),
+            id,
+            attributes,
+        });
+    };
+    HostNetworks::open(&config.data_root, network, assignments, publish).map_err(WorkerError::LocalNetworks)
 }
 
 /// The keeper's socket and records, below the exec root.
@@ -304,6 +322,12 @@ impl WorkerHandle {
     #[must_use]
     pub fn persons(&self) -> &Persons {
         &self.parts.persons
+    }
+
+    /// The networks of this host.
+    #[must_use]
+    pub fn networks(&self) -> &HostNetworks {
+        &self.parts.networks
     }
 
     /// The volumes of this host.

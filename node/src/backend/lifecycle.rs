@@ -9,15 +9,16 @@ use shoal_api::{
     TerminalSize, WaitCondition,
 };
 use shoal_image::Platform;
-use shoal_network::{AttachmentNetwork, NetworkError};
+use shoal_network::{AttachmentNetwork, EndpointConfig, HostNetworkError};
 use shoal_proto::model::NetworkId;
 use shoal_worker::container::ContainerError;
-use shoal_worker::persons::{NetworkWish, Persons, PersonsError, WaitFor};
+use shoal_worker::persons::{Persons, PersonsError, WaitFor};
 
 use super::Daemon;
 use super::containers::{container_kind, exec_streams};
 use super::control::bad_word;
 use super::images::image_error;
+use super::networks::network_error;
 use crate::docker;
 use crate::host::HostFacts;
 
@@ -120,7 +121,7 @@ impl Daemon {
     }
 
     /// The networks that a container should be made with: that of its mode, then the others.
-    async fn wished_networks(&self, request: &ContainerCreateRequest) -> Result<Vec<NetworkWish>, ApiError> {
+    async fn wished_networks(&self, request: &ContainerCreateRequest) -> Result<Vec<EndpointConfig>, ApiError> {
         let mode = request.host_config.network_mode.as_str();
         let endpoints = &request.networking_config.endpoints_config;
         if matches!(mode, "host" | "none") {
@@ -133,7 +134,7 @@ impl Daemon {
             };
         }
         let mode = if matches!(mode, "" | "default") { "bridge" } else { mode };
-        let mut wishes: Vec<NetworkWish> = Vec::new();
+        let mut wishes: Vec<EndpointConfig> = Vec::new();
         let unsaid = EndpointSettings::default();
         // Clients name the network of the mode again, with what they wish there.
         for name in [mode].into_iter().chain(endpoints.keys().map(String::as_str).filter(|name| *name != mode)) {
@@ -175,10 +176,10 @@ impl Daemon {
             }
             _ => {}
         }
-        match self.persons().networks().find(reference) {
+        match self.worker.networks().find(reference) {
             Ok(view) => Ok(AttachmentNetwork::Local(view.record.id)),
-            Err(PersonsError::NoSuchNetwork(name)) => self.attachable(&name).await,
-            Err(error) => Err(persons_error(error)),
+            Err(HostNetworkError::NotFound(name)) => self.attachable(&name).await,
+            Err(error) => Err(network_error(&error)),
         }
     }
 
@@ -223,23 +224,12 @@ pub(super) fn persons_error(error: PersonsError) -> ApiError {
         PersonsError::Container(ContainerError::Unchanged(_)) => return ApiError::not_modified(),
         PersonsError::Container(error) => container_kind(error),
         PersonsError::Image(error) => return image_error(error),
-        PersonsError::NoSuchImage(_) | PersonsError::NoSuchNetwork(_) => ErrorKind::NotFound,
-        PersonsError::NameTaken(_) => ErrorKind::Conflict,
-        PersonsError::Ambiguous(_) | PersonsError::Invalid { .. } => ErrorKind::InvalidParameter,
-        PersonsError::AddressNeedsSubnet | PersonsError::AliasNeedsNetwork => ErrorKind::InvalidParameter,
-        PersonsError::InUse { .. }
-        | PersonsError::Connected { .. }
-        | PersonsError::NotConnected { .. }
-        | PersonsError::Unseated { .. }
-        | PersonsError::Configuration(_)
-        | PersonsError::Private(_) => ErrorKind::Forbidden,
-        PersonsError::Network(error) => match error {
-            NetworkError::Invalid { .. } => ErrorKind::InvalidParameter,
-            NetworkError::Overlap { .. } | NetworkError::AddressTaken(_) | NetworkError::Attached { .. } => {
-                ErrorKind::Forbidden
-            }
-            _ => ErrorKind::System,
-        },
+        PersonsError::NoSuchImage(_) => ErrorKind::NotFound,
+        PersonsError::Invalid { .. } => ErrorKind::InvalidParameter,
+        PersonsError::Connected { .. } | PersonsError::NotConnected { .. } | PersonsError::Private(_) => {
+            ErrorKind::Forbidden
+        }
+        PersonsError::Network(error) => return network_error(error),
         PersonsError::File { .. } => ErrorKind::System,
     };
     ApiError::new(kind, ApiError::from_source(&error).message)

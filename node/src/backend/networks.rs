@@ -8,14 +8,13 @@ use shoal_api::types::{
     NetworkResource, NodeAvailability, Volume, VolumeCreateRequest, VolumeListResponse,
 };
 use shoal_api::{ApiError, ErrorKind, NetworkBackend, NetworkInspectQuery, PruneQuery};
+use shoal_network::{HostNetworkError, NetworkError};
 use shoal_proto::model::{
     Cidr, ControlRequest, LocalDriver, Network, NetworkAssignment, NetworkId, TaskFilter, Version,
 };
-use shoal_worker::persons::PersonsError;
 
 use super::Daemon;
 use super::control::{Control, bad_word};
-use super::lifecycle::persons_error;
 use crate::docker;
 
 /// Every host has these, in a swarm or not.
@@ -49,7 +48,7 @@ impl NetworkBackend for Daemon {
         if dangling == Some(true) {
             networks.retain(|network| network.scope == "swarm");
         }
-        let own = self.persons().networks().list().into_iter();
+        let own = self.worker.networks().list().into_iter();
         let own = own.filter(|view| dangling.is_none_or(|dangling| view.members.is_empty() == dangling));
         networks.extend(own.map(|view| docker::local_network_resource(view, false)));
         networks.retain(|network| is_wanted(network, &filters));
@@ -62,10 +61,10 @@ impl NetworkBackend for Daemon {
             return Ok(self.usual_network(name, driver, true));
         }
         if query.scope != "swarm" {
-            match self.persons().networks().find(id) {
+            match self.worker.networks().find(id) {
                 Ok(view) => return Ok(docker::local_network_resource(view, true)),
-                Err(PersonsError::NoSuchNetwork(_)) => {}
-                Err(error) => return Err(persons_error(error)),
+                Err(HostNetworkError::NotFound(_)) => {}
+                Err(error) => return Err(network_error(&error)),
             }
         }
         let control = match self.control() {
@@ -91,7 +90,7 @@ impl NetworkBackend for Daemon {
         if request.config_only || is_unknown || (is_hosts_own && request.scope != "swarm") {
             return self.create_local(request).await;
         }
-        refuse_twice(&request.name, self.persons().networks().list().iter().map(|view| &view.record.spec.name))?;
+        refuse_twice(&request.name, self.worker.networks().list().iter().map(|view| &view.record.spec.name))?;
         let spec = docker::network_spec(request).map_err(bad_word)?;
         let request = ControlRequest::CreateNetwork { spec: Box::new(spec) };
         // As docker has it: a network of the swarm is not this host's to make.
@@ -105,10 +104,10 @@ impl NetworkBackend for Daemon {
             return Err(ApiError::forbidden(format!("{id} is a pre-defined network and cannot be removed")));
         }
         self.refuse_used_configuration(id)?;
-        match self.persons().networks().remove(id).await {
+        match self.worker.networks().remove(id).await {
             Ok(_) => return Ok(()),
-            Err(PersonsError::NoSuchNetwork(_)) => {}
-            Err(error) => return Err(persons_error(error)),
+            Err(HostNetworkError::NotFound(_)) => {}
+            Err(error) => return Err(network_error(&error)),
         }
         match self.control() {
             Ok(control) => control.done(ControlRequest::RemoveNetwork { reference: id.to_owned() }).await,
@@ -179,7 +178,7 @@ impl Daemon {
     /// One of those that every host has.
     fn usual_network(&self, name: &str, driver: &str, whole: bool) -> NetworkResource {
         let mut shown = local_network(name, driver);
-        let networks = self.persons().networks();
+        let networks = self.worker.networks();
         if name != "bridge" {
             return shown;
         }
@@ -209,13 +208,13 @@ impl Daemon {
             refuse_twice(&spec.name, overlays.iter().map(|network| &network.spec.name))?;
             taken.extend(overlays.iter().flat_map(Network::subnets));
         }
-        let record = self.persons().networks().create(spec, taken).await.map_err(persons_error)?;
+        let record = self.worker.networks().create(spec, taken).await.map_err(|error| network_error(&error))?;
         Ok(NetworkCreateResponse { id: record.id.to_string(), ..NetworkCreateResponse::default() })
     }
 
     /// Tasks of this host may be on networks that were made by it.
     fn refuse_used_configuration(&self, reference: &str) -> Result<(), ApiError> {
-        let Ok(view) = self.persons().networks().find(reference) else { return Ok(()) };
+        let Ok(view) = self.worker.networks().find(reference) else { return Ok(()) };
         let spec = &view.record.spec;
         let told = self.worker.assignments();
         let mut uses = told.tasks.values().filter(|_| spec.config_only);
@@ -229,17 +228,17 @@ impl Daemon {
 
     async fn prune_local(&self, query: &PruneQuery) -> Result<Vec<String>, ApiError> {
         let mut deleted = Vec::new();
-        let unused = self.persons().networks().list().into_iter().filter(|view| view.members.is_empty());
+        let unused = self.worker.networks().list().into_iter().filter(|view| view.members.is_empty());
         for view in unused.filter(|view| !view.record.spec.config_only) {
             let shown = docker::local_network_resource(view, false);
             if !is_to_prune(&shown, query) {
                 continue;
             }
-            match self.persons().networks().remove(&shown.id).await {
+            match self.worker.networks().remove(&shown.id).await {
                 Ok(_) => deleted.push(shown.name),
                 // Somebody uses it, or removed it, since it was looked at.
-                Err(PersonsError::InUse { .. } | PersonsError::NoSuchNetwork(_)) => {}
-                Err(error) => return Err(persons_error(error)),
+                Err(HostNetworkError::InUse { .. } | HostNetworkError::NotFound(_)) => {}
+                Err(error) => return Err(network_error(&error)),
             }
         }
         Ok(deleted)
@@ -339,6 +338,28 @@ fn local_network(name: &str, driver: &str) -> NetworkResource {
         enable_ipv4: true,
         ..NetworkResource::default()
     }
+}
+
+/// Converts an error to the status that Docker gives it.
+pub(super) fn network_error(error: &HostNetworkError) -> ApiError {
+    use HostNetworkError as E;
+    let kind = match error {
+        E::NotFound(_) => ErrorKind::NotFound,
+        E::NameTaken(_) => ErrorKind::Conflict,
+        E::Ambiguous(_)
+        | E::Invalid { .. }
+        | E::AddressNeedsSubnet
+        | E::AliasNeedsNetwork
+        | E::Kernel(NetworkError::Invalid { .. }) => ErrorKind::InvalidParameter,
+        E::InUse { .. }
+        | E::AttachFailed { .. }
+        | E::Configuration(_)
+        | E::Kernel(NetworkError::Overlap { .. } | NetworkError::AddressTaken(_) | NetworkError::Attached { .. }) => {
+            ErrorKind::Forbidden
+        }
+        E::Kernel(_) | E::File { .. } => ErrorKind::System,
+    };
+    ApiError::new(kind, ApiError::from_source(error).message)
 }
 
 #[cfg(test)]

@@ -3,9 +3,8 @@
 use std::net::IpAddr;
 
 use shoal_api::types;
-use shoal_network::MacAddress;
+use shoal_network::{LocalMember, LocalNetworkSpec, LocalNetworkView, MacAddress};
 use shoal_proto::model::{Cidr, IpamConfig, LocalDriver};
-use shoal_worker::persons::{LocalMember, LocalNetworkSpec, LocalNetworkView};
 
 use super::network::{families, ipam_config, reserved_addresses};
 use super::word::{WordError, timestamp};
@@ -45,7 +44,7 @@ pub fn local_network_spec(request: types::NetworkCreateRequest) -> Result<LocalN
         subnet: first.as_ref().map(|first| first.subnet),
         range: first.as_ref().and_then(|first| first.range),
         gateway: first.as_ref().and_then(|first| first.gateway),
-        further: named.collect(),
+        extra_subnets: named.collect(),
         families: families(request.enable_ipv4, request.enable_ipv6)?,
         reserved,
         internal: request.internal,
@@ -71,7 +70,7 @@ pub fn local_network_resource(view: LocalNetworkView, whole: bool) -> types::Net
     };
     let chosen = record.subnets().map(|part| shown(part.subnet, part.range, Some(part.gateway)));
     // A configuration has none but those that it names.
-    let named = record.spec.named_subnets().into_iter().filter(|_| record.spec.config_only);
+    let named = record.spec.specified_subnets().into_iter().filter(|_| record.spec.config_only);
     let config: Vec<_> = chosen.chain(named.map(|part| shown(part.subnet, part.range, part.gateway))).collect();
     let has = |ipv4: bool| record.spec.has_family(ipv4);
     let (enable_ipv4, enable_ipv6) = (has(true), has(false));
@@ -100,7 +99,7 @@ pub fn local_network_resource(view: LocalNetworkView, whole: bool) -> types::Net
 #[must_use]
 pub fn member((id, member): (String, LocalMember)) -> (String, types::EndpointResource) {
     let shown = |ipv4: bool| {
-        let mut own = std::iter::once(member.address).chain(member.beside);
+        let mut own = std::iter::once(member.address).chain(member.ipv6);
         own.find(|own| own.address.is_ipv4() == ipv4).map(|own| own.to_string()).unwrap_or_default()
     };
     let endpoint = types::EndpointResource {
@@ -159,7 +158,7 @@ mod tests {
         };
         let spec = local_network_spec(request).unwrap();
         assert_eq!((spec.driver, spec.config_from), (LocalDriver::Macvlan, None));
-        assert_eq!((spec.subnet, spec.further.len()), ("10.7.0.0/24".parse().ok(), 1));
+        assert_eq!((spec.subnet, spec.extra_subnets.len()), ("10.7.0.0/24".parse().ok(), 1));
         assert_eq!(spec.reserved["router"].to_string(), "10.7.0.9");
     }
 }

@@ -6,12 +6,12 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use shoal_api::types::{self, ContainerCreateRequest, ContainerInspect, EndpointSettings, HostConfig};
-use shoal_network::{AttachmentNetwork, MacAddress};
+use shoal_network::{AttachmentNetwork, EndpointConfig, MacAddress, PortRequest};
 use shoal_proto::model::{
     BindOptions, ContainerSpec, DnsConfig, LogDriver, Mount, MountKind, MountPropagation, PortProtocol, ResourceLimits,
     ResourceReservations, Resources, TaskSpec, TmpfsOptions, Ulimit, VolumeOptions,
 };
-use shoal_worker::persons::{NetworkWish, PersonSpec, PortWish, RestartWish};
+use shoal_worker::persons::{PersonSpec, RestartWish};
 
 use super::container::{health_check, mount};
 use super::standalone::{check_names, refuse_control_characters, security_options, standalone_options};
@@ -46,7 +46,7 @@ pub fn person_spec(name: String, request: ContainerCreateRequest, exposed: &[Str
 ///
 /// # Errors
 /// [`WordError`], naming the field.
-pub fn network_wish(network: AttachmentNetwork, settings: &EndpointSettings) -> Result<NetworkWish, WordError> {
+pub fn network_wish(network: AttachmentNetwork, settings: &EndpointSettings) -> Result<EndpointConfig, WordError> {
     const FIELD: &str = "EndpointConfig";
     refuse_control_characters(&format!("{FIELD}.Aliases"), settings.aliases.iter().flatten())?;
     let mac = parsed("MacAddress", settings.mac_address.clone(), "one such as 02:42:ac:11:00:02 is expected")?;
@@ -64,7 +64,7 @@ pub fn network_wish(network: AttachmentNetwork, settings: &EndpointSettings) -> 
         let refused = || WordError::new(&field, text, "an address of 169.254.0.0/16 or fe80::/10 is expected");
         text.parse().ok().filter(is_near).ok_or_else(refused)
     });
-    Ok(NetworkWish {
+    Ok(EndpointConfig {
         network,
         aliases: settings.aliases.clone().unwrap_or_default(),
         address: parsed("IPAMConfig.IPv4Address", ipam.ipv4_address, "an IPv4 address is expected")?,
@@ -326,7 +326,11 @@ fn tmpfs_options(text: &str) -> Result<TmpfsOptions, WordError> {
     Ok(options)
 }
 
-fn ports(config: &types::ContainerConfig, host: &HostConfig, exposed: &[String]) -> Result<Vec<PortWish>, WordError> {
+fn ports(
+    config: &types::ContainerConfig,
+    host: &HostConfig,
+    exposed: &[String],
+) -> Result<Vec<PortRequest>, WordError> {
     const FIELD: &str = "HostConfig.PortBindings";
     let mut wishes = Vec::new();
     for (key, bindings) in &host.port_bindings {
@@ -349,14 +353,14 @@ fn ports(config: &types::ContainerConfig, host: &HostConfig, exposed: &[String])
             {
                 return Err(refused("a port from 0 to 65535, or a range such as 8000-8010, is expected"));
             }
-            wishes.push(PortWish { protocol, host_ip, first, last, target });
+            wishes.push(PortRequest { protocol, host_ip, first, last, target });
         }
     }
     if host.publish_all_ports {
         for key in config.exposed_ports.keys().chain(exposed) {
             let (target, protocol) = container_port(key)?;
             if !wishes.iter().any(|wish| (wish.target, wish.protocol) == (target, protocol)) {
-                wishes.push(PortWish { protocol, host_ip: None, first: 0, last: 0, target });
+                wishes.push(PortRequest { protocol, host_ip: None, first: 0, last: 0, target });
             }
         }
     }
@@ -398,7 +402,7 @@ mod tests {
         person_spec("web".to_owned(), request(change), &["9/udp".to_owned()]).map_err(|error| error.to_string())
     }
 
-    fn published(key: &str, host_ip: &str, host_port: &str) -> Result<Vec<PortWish>, String> {
+    fn published(key: &str, host_ip: &str, host_port: &str) -> Result<Vec<PortRequest>, String> {
         let binding = types::PortBinding { host_ip: host_ip.to_owned(), host_port: host_port.to_owned() };
         spec(|request| drop(request.host_config.port_bindings.insert(key.to_owned(), vec![binding])))
             .map(|spec| spec.ports)
@@ -407,8 +411,9 @@ mod tests {
     #[test]
     fn ports_keep_their_address_and_range() {
         let loopback = "127.0.0.1".parse().ok();
-        let wish =
-            |host_ip, first, last| Ok(vec![PortWish { protocol: PortProtocol::Tcp, host_ip, first, last, target: 80 }]);
+        let wish = |host_ip, first, last| {
+            Ok(vec![PortRequest { protocol: PortProtocol::Tcp, host_ip, first, last, target: 80 }])
+        };
         assert_eq!(published("80/tcp", "127.0.0.1", "8080"), wish(loopback, 8080, 8080));
         assert_eq!(published("80", "0.0.0.0", "8080"), wish("0.0.0.0".parse().ok(), 8080, 8080));
         assert_eq!(published("80/tcp", "", "8000-8010"), wish(None, 8000, 8010));

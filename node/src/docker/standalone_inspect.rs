@@ -3,10 +3,10 @@
 //! The output is complete enough to create an equivalent container from it, as tools that update containers do.
 
 use shoal_api::types::{self, ContainerInspect, Empty, EndpointIpamConfig, EndpointSettings, HostConfig};
-use shoal_network::AttachmentNetwork;
+use shoal_network::{AttachmentNetwork, EndpointConfig};
 use shoal_proto::model::{Mount, MountKind, VolumeOptions};
 use shoal_worker::container::StandaloneOptions;
-use shoal_worker::persons::{NetworkWish, PersonSpec};
+use shoal_worker::persons::PersonSpec;
 
 use super::container::shown_mount;
 
@@ -87,7 +87,7 @@ fn network_id(network: AttachmentNetwork) -> String {
     }
 }
 
-fn add_endpoint_settings(endpoint: &mut EndpointSettings, attachment: &NetworkWish) {
+fn add_endpoint_settings(endpoint: &mut EndpointSettings, attachment: &EndpointConfig) {
     let ipam = EndpointIpamConfig {
         ipv4_address: attachment.address.map(|address| address.to_string()).unwrap_or_default(),
         ipv6_address: attachment.address6.map(|address| address.to_string()).unwrap_or_default(),

@@ -8,26 +8,16 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-use shoal_proto::model::{Cidr, Id, NodeId};
+use shoal_proto::model::{Id, NodeId};
 
 use super::BridgeSettings;
 
 /// What a daemon says once about its networks.
 #[derive(Debug, Clone)]
 pub struct NetworkConfig {
-    /// Name of the bridge for local egress, at most 15 characters; `None`: made from the tag.
-    pub bridge_name: Option<String>,
     /// The daemon's bridge settings. `bridge_address` applies only in the local scope.
     pub bridges: BridgeSettings,
-    /// Subnets of stored networks. That bridge must not use them, although they have no route yet after a reboot.
-    pub reserved_subnets: Vec<Cidr>,
-    /// The directory that records whether this daemon enabled IP forwarding. Both scopes use the same one.
-    pub forwarding_records: PathBuf,
-    /// This node. Daemons of one swarm answer a port starting at different backends because of it.
-    pub node_id: NodeId,
-    /// This host's address for overlay traffic.
-    pub data_path_addr: IpAddr,
-    /// Holds `netns/` (one bind-mounted file an endpoint) and `network.json` (what the kernel was told).
+    /// The daemon's exec root, which contains the state files and namespace mounts of both scopes.
     pub exec_root: PathBuf,
     /// Whether tasks see the addresses of clients of published ports. `None`: if the kernel can (Linux 5.16); all hosts
     /// of a swarm should be alike in this. Without, tasks see the host that the client spoke to.
@@ -45,21 +35,39 @@ pub struct NetworkConfig {
     /// host's table. Auto: by eBPF where no filter of others would have had a say, and where such a filter drops all
     /// that it does not know; else by the table.
     pub mesh_forwarding: Mechanism,
-    /// Whose networks these are.
-    pub scope: NetworkScope,
-    /// Holds this node's private keys of the tunnel; its folder exists.
+}
+
+/// What the swarm scope needs to know about this node.
+#[derive(Debug, Clone)]
+pub struct SwarmConfig {
+    /// Seeds the order of backends, so that nodes do not all send their first connection to the same one.
+    pub node_id: NodeId,
+    /// This host's address for overlay traffic.
+    pub data_path_addr: IpAddr,
+    /// The file with this node's private WireGuard keys. Its directory must exist.
     pub tunnel_keys: PathBuf,
-    /// Age at which such a key is replaced.
+    /// The age at which a WireGuard key is rotated.
     pub tunnel_key_age: Duration,
 }
 
-/// Whose networks a daemon's network thread carries. The swarm's come and go with it; this host's own stay.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+impl Default for SwarmConfig {
+    fn default() -> Self {
+        Self {
+            node_id: NodeId::from_random(0),
+            data_path_addr: Ipv4Addr::LOCALHOST.into(),
+            tunnel_keys: PathBuf::new(),
+            tunnel_key_age: super::limits::TUNNEL_KEY_AGE,
+        }
+    }
+}
+
+/// Whether a network or endpoint belongs to the swarm or to this host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum NetworkScope {
-    /// The swarm's: overlays, the mesh, and the way out of its tasks.
+    /// Overlay networks, the routing mesh, the gateway bridge and the endpoints of tasks. Removed when the node leaves.
     #[default]
     Swarm,
-    /// This host's: its bridges, each closed to the others and to the world but for published ports.
+    /// The default bridge, user-defined local networks and the endpoints of standalone containers.
     Local,
 }
 
@@ -94,18 +102,11 @@ impl FromStr for Mechanism {
 }
 
 impl NetworkConfig {
-    /// The defaults for a node, its overlay address and its exec-root.
+    /// The defaults for an exec root.
     #[must_use]
-    pub fn new(node_id: NodeId, data_path_addr: IpAddr, exec_root: PathBuf) -> Self {
+    pub fn new(exec_root: PathBuf) -> Self {
         Self {
-            bridge_name: None,
             bridges: BridgeSettings::default(),
-            reserved_subnets: Vec::new(),
-            forwarding_records: exec_root.clone(),
-            node_id,
-            data_path_addr,
-            tunnel_keys: exec_root.join("tunnel.keys"),
-            tunnel_key_age: crate::limits::TUNNEL_KEY_AGE,
             exec_root,
             keep_client_addresses: None,
             verify_period: super::limits::VERIFY_PERIOD,
@@ -113,26 +114,20 @@ impl NetworkConfig {
             spare_namespaces: super::limits::SPARE_NAMESPACES,
             vip_translation: Mechanism::default(),
             mesh_forwarding: Mechanism::default(),
-            scope: NetworkScope::default(),
         }
     }
 
-    /// That of this host's own networks, whose files lie below `exec_root`. No node and no other host is concerned.
-    #[must_use]
-    pub fn local(exec_root: PathBuf) -> Self {
-        Self {
-            keep_client_addresses: Some(true),
-            vip_translation: Mechanism::Nftables,
-            spare_namespaces: super::limits::SPARE_NAMESPACES_LOCAL,
-            scope: NetworkScope::Local,
-            ..Self::new(NodeId::from_random(0), Ipv4Addr::LOCALHOST.into(), exec_root)
+    /// Where a scope keeps its state files, namespace mounts and pinned eBPF objects.
+    pub(crate) fn directory(&self, scope: NetworkScope) -> PathBuf {
+        match scope {
+            NetworkScope::Swarm => self.exec_root.clone(),
+            NetworkScope::Local => self.exec_root.join("local"),
         }
     }
 
-    /// The tag of this daemon's kernel objects.
-    #[must_use]
-    pub fn tag(&self) -> Tag {
-        Tag::of_path(&self.exec_root)
+    /// The tag in the names of a scope's kernel objects.
+    pub(crate) fn tag(&self, scope: NetworkScope) -> Tag {
+        Tag::of_path(&self.directory(scope))
     }
 }
 

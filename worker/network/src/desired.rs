@@ -3,7 +3,6 @@
 //! Leaves to `plan` what has to be done for it. Invariant: a [`MacAddress`] is a function of the address, so hosts
 //! need not tell each other.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::PathBuf;
@@ -178,6 +177,17 @@ pub enum AttachmentNetwork {
     Local(NetworkId),
 }
 
+impl AttachmentNetwork {
+    /// The network's ID. The default and gateway bridges have none.
+    #[must_use]
+    pub fn id(self) -> Option<NetworkId> {
+        match self {
+            Self::Overlay(id) | Self::Local(id) => Some(id),
+            Self::Bridge => None,
+        }
+    }
+}
+
 /// A bridge of the user's that is on this host alone.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalNetwork {
@@ -284,31 +294,6 @@ pub struct Endpoint {
     /// An address at which it reached its host when it was made.
     #[serde(default)]
     pub host: Option<IpAddr>,
-}
-
-/// A network that another network thread of this host carries, for containers of this one.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LentNetwork {
-    /// Its bridge.
-    pub bridge: String,
-    /// Largest packet of containers, bytes.
-    pub mtu: u32,
-    /// All its subnets, those of IPv4 first.
-    pub subnets: Vec<Cidr>,
-}
-
-/// Containers of another network thread on the networks of this one, by network and address.
-pub type GuestPorts = BTreeMap<(NetworkId, IpAddr), GuestPort>;
-
-/// One of them.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GuestPort {
-    /// Whose.
-    pub container: String,
-    /// Its port of the bridge; `None`: it is about to get one.
-    pub link: Option<String>,
-    /// Its namespace, from then on.
-    pub namespace: Option<PathBuf>,
 }
 
 /// Another host on a network.

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 
 use shoal_proto::model::{Cidr, NetworkId, PortProtocol};
 
+use crate::NetworkScope;
+
 /// Why the data path could not be made as wished.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
@@ -116,6 +118,9 @@ pub enum NetworkError {
         /// Why.
         source: serde_json::Error,
     },
+    /// The scope has been removed, which happens to the swarm scope when the node leaves.
+    #[error("this host's {} networks have been removed", if *.0 == NetworkScope::Swarm { "swarm" } else { "local" })]
+    ScopeClosed(NetworkScope),
     /// The network thread has ended.
     #[error("the network thread has ended")]
     Stopped,

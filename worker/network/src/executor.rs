@@ -23,7 +23,7 @@ use super::netlink::{
     translations, unmount_namespace,
 };
 use super::plan::{NetworkPlan, Place, Step};
-use super::{LinkSharing, NetworkError};
+use super::{LinkSharing, NetworkError, NetworkScope};
 
 /// The doors to the kernel.
 #[derive(Debug)]
@@ -151,8 +151,13 @@ impl Executor {
     }
 
     /// Has connections that programs lead forgotten with the others.
-    pub(super) fn tend_mesh(&mut self, flows: MeshFlows) -> io::Result<()> {
-        self.reaper.tend_mesh(flows)
+    pub(super) fn tend_mesh(&mut self, scope: NetworkScope, flows: MeshFlows) -> io::Result<()> {
+        self.reaper.tend_mesh(scope, flows)
+    }
+
+    /// Closes the reaper's handles to a scope's eBPF maps, so that the kernel can free them.
+    pub(super) fn release_flow_maps(&mut self, scope: NetworkScope) {
+        self.reaper.release_flow_maps(scope);
     }
 
     /// Closes the door to a container's namespace.

@@ -5,9 +5,12 @@
 //! and leaves to others which addresses, ports and backends those are (manager, worker core) and what runs in a
 //! namespace (runtime).
 //!
+//! [`HostNetworks`] is the entry point for the daemon. It starts the one network actor and the one DNS resolver, and keeps
+//! the local networks that users created.
+//!
 //! How it is built: [`desired`] says what is wished, `plan` turns a wish and what is there into a [`NetworkPlan`] (data,
 //! printable), `executor` performs the plan over netlink and chooses nothing, `actor` owns both on one thread that lives
-//! in the namespace where [`Networks::start`] was called. `netlink` alone knows the kernel's encodings, `ebpf` has the
+//! in the namespace where [`NetworkActor::start`] was called. `netlink` alone knows the kernel's encodings, `ebpf` has the
 //! programs that translate virtual addresses.
 //!
 //! Invariants: no object is touched that does not carry this daemon's tag in its name; a change of the ruleset is one
@@ -21,7 +24,7 @@ mod ebpf;
 mod error;
 mod executor;
 mod firewall;
-mod handle;
+mod host;
 mod host_routes;
 mod limits;
 mod listening;
@@ -31,7 +34,7 @@ mod plan;
 mod ports;
 pub mod probe;
 mod probes;
-pub mod resolver;
+mod resolver;
 mod sharing;
 mod sockets;
 mod state;
@@ -43,15 +46,20 @@ mod tunnel_keys;
 #[cfg(test)]
 mod tests;
 
+pub use actor::{NetworkActor, Networks, ShownVips};
 pub use bridge_settings::{AddressPool, BridgeSettings};
-pub use config::{Mechanism, NetworkConfig, NetworkScope, Tag, UnknownMechanism, tag_of_link};
+pub use config::{Mechanism, NetworkConfig, NetworkScope, SwarmConfig, Tag, UnknownMechanism, tag_of_link};
 pub use desired::{
-    Attachment, AttachmentNetwork, Backend, Endpoint, EndpointRequest, GuestPort, GuestPorts, HostPort, InterfaceWish,
-    LentNetwork, LocalMedium, LocalNetwork, LocalSubnet, MacAddress, MacAddressError, NetworkKind, NetworkPlanInput,
-    Peer, PublishedPort, PublishedService, TunnelEnd, VirtualService,
+    Attachment, AttachmentNetwork, Backend, Endpoint, EndpointRequest, HostPort, InterfaceWish, LocalMedium,
+    LocalNetwork, LocalSubnet, MacAddress, MacAddressError, NetworkKind, NetworkPlanInput, Peer, PublishedPort,
+    PublishedService, TunnelEnd, VirtualService,
 };
 pub use error::NetworkError;
-pub use handle::{Networks, ShownVips};
+pub use host::{
+    ContainerEndpoint, ContainerInterface, ContainerRef, EndpointConfig, HostNetworkError, HostNetworks, LocalMember,
+    LocalNetworkRecord, LocalNetworkSpec, LocalNetworkView, NetworkEvent, PortRequest, RequestedAttachments,
+    SwarmNetworks,
+};
 pub use host_routes::{host_routes, host_routes_changed_from};
 pub use limits::TUNNEL_KEY_AGE;
 pub use listening::{PortsHeard, await_listeners};

@@ -9,9 +9,6 @@ pub(super) const COMMANDS_WAITING: usize = 256;
 /// Namespaces made ahead of need: a burst of task starts is served from them while more are made.
 pub(super) const SPARE_NAMESPACES: usize = 8;
 
-/// The same for this host's own networks: people start containers there one by one.
-pub(super) const SPARE_NAMESPACES_LOCAL: usize = 2;
-
 /// Local networks of one host: their default pools hold 31 subnets, and each bridge costs every container's neighbours
 /// a rule or two.
 pub(super) const LOCAL_NETWORKS_MAX: usize = 1000;
@@ -222,3 +219,7 @@ pub(crate) const PROBE_FRAMES_A_TURN: usize = 320;
 
 /// Age at which the key of encrypted networks is replaced: dockerd's.
 pub const TUNNEL_KEY_AGE: Duration = Duration::from_secs(12 * 60 * 60);
+
+/// How long a standalone container waits for an address on an overlay network. This covers a leader election and the search
+/// for the new leader, and is shorter than a client's timeout.
+pub(crate) const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(10);

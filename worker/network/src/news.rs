@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use super::tunnel_keys::KeyTeller;
 
 /// The network thread's ends.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct News {
     pub(super) keys: KeyTeller,
     /// Hosts that answer nothing in the tunnel.

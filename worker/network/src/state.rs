@@ -16,9 +16,9 @@ use shoal_fs::state_file::{self, Durability};
 use shoal_proto::model::{Cidr, NetworkId};
 
 use super::plan::{EndpointPlace, PlacedLocal, PlacedNetwork};
-use super::{Endpoint, EndpointRequest, NetworkError};
+use super::{AttachmentNetwork, Endpoint, EndpointRequest, NetworkError, NetworkScope};
 
-/// The files of one daemon.
+/// The files of one scope.
 #[derive(Debug)]
 pub(super) struct StateFiles {
     root: PathBuf,
@@ -50,16 +50,27 @@ pub(super) struct PlacedEndpoint {
     pub(super) place: EndpointPlace,
     /// The kernel has all of it.
     pub(super) complete: bool,
+    /// Follows from the directory that the file is in.
+    #[serde(skip)]
+    pub(super) scope: NetworkScope,
+}
+
+impl PlacedEndpoint {
+    pub(super) fn is_on_overlay(&self) -> bool {
+        self.place.interfaces.iter().any(|one| matches!(one.network, AttachmentNetwork::Overlay(_)))
+    }
 }
 
 impl StateFiles {
-    /// Makes the directories.
-    pub(super) fn open(root: &Path) -> Result<Self, NetworkError> {
-        let files = Self { root: root.to_owned() };
-        for directory in [files.namespaces(), files.endpoints()] {
+    pub(super) fn new(root: PathBuf) -> Self {
+        Self { root }
+    }
+
+    pub(super) fn create_directories(&self) -> Result<(), NetworkError> {
+        for directory in [self.namespaces(), self.endpoints()] {
             fs::create_dir_all(&directory).map_err(|source| NetworkError::File { path: directory, source })?;
         }
-        Ok(files)
+        Ok(())
     }
 
     /// The file that a container's namespace is kept on.

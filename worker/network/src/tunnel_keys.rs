@@ -14,23 +14,16 @@ pub struct TunnelKeys {
 }
 
 /// The network thread's end.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct KeyTeller {
     wished: watch::Sender<Vec<TunnelKey>>,
     told: Arc<Mutex<Vec<TunnelKey>>>,
 }
 
-/// The two ends.
-pub(super) fn tunnel_keys() -> (KeyTeller, TunnelKeys) {
-    let (wished, seen) = watch::channel(Vec::new());
-    let told = Arc::new(Mutex::new(Vec::new()));
-    (KeyTeller { wished, told: Arc::clone(&told) }, TunnelKeys { wished: seen, told })
-}
-
 impl Default for TunnelKeys {
     /// None, and none will come: for a worker without networks.
     fn default() -> Self {
-        tunnel_keys().1
+        KeyTeller::default().subscribe()
     }
 }
 
@@ -55,6 +48,10 @@ impl TunnelKeys {
 }
 
 impl KeyTeller {
+    pub(super) fn subscribe(&self) -> TunnelKeys {
+        TunnelKeys { wished: self.wished.subscribe(), told: Arc::clone(&self.told) }
+    }
+
     /// Has the managers told these keys.
     pub(super) fn tell(&self, keys: Vec<TunnelKey>) {
         self.wished.send_replace(keys);
@@ -72,7 +69,8 @@ mod tests {
 
     #[tokio::test]
     async fn tells_what_is_wished_and_what_was_told() {
-        let (teller, mut keys) = tunnel_keys();
+        let teller = KeyTeller::default();
+        let mut keys = teller.subscribe();
         assert!(teller.is_told(), "nothing was wished");
         let first = vec![TunnelKey([1; 32])];
         teller.tell(first.clone());

@@ -42,9 +42,10 @@ pub use logs::{LogQuery, LogRecord, OutputStream};
 pub use process::process_problems;
 pub use ps::Process;
 pub use record::{
-    ContainerEnd, ContainerInterface, ContainerLife, ContainerOptions, ContainerRecord, ContainerView, LogSettings,
-    MountPoint, NetworkSettings, Owner,
+    ContainerEnd, ContainerLife, ContainerOptions, ContainerRecord, ContainerView, LogSettings, MountPoint,
+    NetworkSettings, Owner,
 };
+pub use shoal_network::ContainerInterface;
 pub use shoal_runtime::defaults::{MASKED_PATHS, READONLY_PATHS, SHM_SIZE};
 pub use standalone::{CpuOptions, HostNamespaces, StandaloneOptions};
 pub use stats::{InterfaceCounters, StatsSample, TrafficCounters};

@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use shoal_fs::state_file::{self, Durability};
 use shoal_image::ContainerConfig;
-use shoal_network::{HostPort, MacAddress};
+use shoal_network::{ContainerInterface, HostPort};
 use shoal_proto::model::{
-    Cidr, ContainerSpec, DnsConfig, HealthCheck, Labels, PortConfig, Resources, TaskExit, TaskId, Timestamp, Ulimit,
+    ContainerSpec, DnsConfig, HealthCheck, Labels, PortConfig, Resources, TaskExit, TaskId, Timestamp, Ulimit,
 };
 use shoal_worker_core::ContainerExit;
 
@@ -147,57 +146,6 @@ pub struct NetworkSettings {
     pub bindings: Vec<HostPort>,
     /// Its namespace on the host.
     pub namespace: Option<PathBuf>,
-}
-
-/// A container's interface on a network.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ContainerInterface {
-    /// The network's identity; `bridge` for the host's own.
-    pub network: String,
-    /// The network's name when the interface was made.
-    pub name: String,
-    /// Its address there.
-    pub address: Cidr,
-    /// Its IPv6 address beside that.
-    #[serde(default)]
-    pub beside: Option<Cidr>,
-    /// The way out by this network, where there is one.
-    #[serde(default)]
-    pub gateway: Option<IpAddr>,
-    /// The same for its IPv6 address beside.
-    #[serde(default)]
-    pub gateway_beside: Option<IpAddr>,
-    /// Further names there.
-    #[serde(default)]
-    pub aliases: Vec<String>,
-    /// The Ethernet address that a person chose; `None`: it follows from the address.
-    #[serde(default)]
-    pub mac: Option<MacAddress>,
-}
-
-impl ContainerInterface {
-    /// Its Ethernet address.
-    #[must_use]
-    pub fn mac(&self) -> MacAddress {
-        self.mac.unwrap_or_else(|| MacAddress::of(self.address.address))
-    }
-
-    /// The way out for its address of a family.
-    #[must_use]
-    pub fn gateway_in(&self, ipv4: bool) -> Option<IpAddr> {
-        if self.address.address.is_ipv4() == ipv4 { self.gateway } else { self.gateway_beside }
-    }
-
-    /// Its addresses, of one family or both.
-    pub fn addresses(&self) -> impl Iterator<Item = Cidr> {
-        std::iter::once(self.address).chain(self.beside)
-    }
-
-    /// Its address of a family.
-    #[must_use]
-    pub fn address_in(&self, ipv4: bool) -> Option<Cidr> {
-        self.addresses().find(|one| one.address.is_ipv4() == ipv4)
-    }
 }
 
 /// Where a container's output goes.

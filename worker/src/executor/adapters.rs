@@ -3,21 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use shoal_image::{ImageStore, Progress, PullOptions, PullTally, Reference, RegistryAuth};
 use shoal_network::probe::Prober;
-use shoal_network::resolver::{NamedNetwork, Resolver, Scope, Zones};
 use shoal_network::{
-    Attachment, AttachmentNetwork, Backend, Endpoint, EndpointRequest, HostPort, InterfaceWish, NetworkError,
-    NetworkPlanInput, Networks, Peer, PortsHeard, PublishedPort, PublishedService, TunnelEnd, VirtualService,
-    await_listeners, bound_addresses, count_traffic,
+    Attachment, AttachmentNetwork, ContainerInterface, Endpoint, EndpointRequest, HostPort, InterfaceWish,
+    NetworkError, Peer, PortsHeard, SwarmNetworks, TunnelEnd, await_listeners, bound_addresses, count_traffic,
 };
 use shoal_proto::model::{
-    EndpointOptions, HostAttachment, HostBinding, NetworkAssignment, NetworkId, NetworkService, NetworkTask, NodeId,
-    Peers, PortConfig, PublishMode, PullCredentials, ServiceEndpoints, ServiceId, ServiceSet, TaskId, TaskTraffic,
+    EndpointOptions, HostBinding, NetworkAssignment, NetworkId, NodeId, Peers, PortConfig, PublishMode,
+    PullCredentials, ServiceSet, TaskId, TaskTraffic,
 };
 use shoal_worker_core::{EndpointInfo, EndpointPlan, Failure, Input, ProbedHost};
 use tokio::sync::mpsc;
@@ -25,10 +23,8 @@ use tokio::time::{Instant, interval_at};
 
 use super::contract::{Endpoints, Images, StandingEndpoint};
 use super::failure::{fatal, temporary};
-use crate::container::ContainerInterface;
 use crate::events::{LocalEvent, LocalEventKind, LocalEvents, now};
 use crate::limits::{PULL_MESSAGES, PULL_TOLD_EVERY};
-use crate::persons::LocalNetworks;
 
 /// The image store, with the pull policy of swarm services.
 #[derive(Debug, Clone)]
@@ -104,53 +100,25 @@ fn pull_event(name: &str) -> LocalEvent {
     }
 }
 
-/// The networks of this host, as assignments name them, and the resolver of those who are on them.
+/// Implements [`Endpoints`] with the swarm scope of the host's networks.
 #[derive(Debug, Clone)]
 pub(crate) struct SwarmEndpoints {
-    networks: Networks,
-    node: NodeId,
-    resolver: Resolver,
-    /// What networks are called, and which addresses they have.
-    names: Arc<Mutex<BTreeMap<NetworkId, NamedNetwork>>>,
-    /// Started with the core that it reports to.
+    networks: SwarmNetworks,
+    /// Started by [`Endpoints::watch`], which provides the channel for its reports.
     prober: Arc<OnceLock<Prober>>,
-    /// Where persons' containers are, some of them on networks of the swarm.
-    persons: LocalNetworks,
 }
 
 impl SwarmEndpoints {
-    pub(crate) fn new(networks: Networks, node: NodeId, resolver: Resolver, persons: LocalNetworks) -> Self {
-        Self { networks, node, resolver, names: Arc::default(), prober: Arc::default(), persons }
+    pub(crate) fn new(networks: SwarmNetworks) -> Self {
+        Self { networks, prober: Arc::default() }
     }
 
-    /// Other hosts reach this one at another address from now on.
+    /// Changes this node's data path address.
     pub(crate) async fn move_to(&self, address: IpAddr) -> Result<(), NetworkError> {
-        self.networks.move_to(address).await?;
+        self.networks.actor().move_to(address).await?;
         if let Some(prober) = self.prober.get() {
             prober.moved();
         }
-        Ok(())
-    }
-
-    /// What is known of networks.
-    fn names(&self) -> BTreeMap<NetworkId, NamedNetwork> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// Has the resolver serve a container, whose endpoint stands.
-    async fn serve_names(&self, container: &str, endpoint: &Endpoint) -> Result<(), Failure> {
-        let sockets = self.networks.open_resolver(container).await.map_err(|error| failure(&error))?;
-        let overlay = |(network, _): &(AttachmentNetwork, _)| match network {
-            AttachmentNetwork::Overlay(id) | AttachmentNetwork::Local(id) => Some(*id),
-            AttachmentNetwork::Bridge => None,
-        };
-        let scope = Scope {
-            networks: endpoint.addresses.iter().filter_map(overlay).collect(),
-            nameservers: endpoint.nameservers.clone(),
-            outside: !endpoint.closed
-                && endpoint.addresses.iter().any(|(network, _)| !matches!(network, AttachmentNetwork::Overlay(_))),
-        };
-        self.resolver.attach(container, sockets, scope).await;
         Ok(())
     }
 }
@@ -158,20 +126,15 @@ impl SwarmEndpoints {
 #[async_trait]
 impl Endpoints for SwarmEndpoints {
     async fn networks_found(&self) -> Result<Vec<NetworkId>, Failure> {
-        self.networks.networks().await.map_err(|error| failure(&error))
+        self.networks.actor().networks().await.map_err(failure)
     }
 
     async fn ensure_network(&self, network: NetworkId, assignment: &NetworkAssignment) -> Result<(), Failure> {
-        let input = NetworkPlanInput::assigned(network, assignment);
-        let named = NamedNetwork { name: assignment.name.clone(), subnets: assignment.subnets().collect() };
-        self.names.lock().unwrap_or_else(PoisonError::into_inner).insert(network, named);
-        self.networks.ensure_network(input).await.map_err(|error| failure(&error))
+        self.networks.ensure_network(network, assignment).await.map_err(failure)
     }
 
     async fn remove_network(&self, network: NetworkId) -> Result<(), Failure> {
-        self.networks.remove_network(network).await.map_err(|error| failure(&error))?;
-        self.names.lock().unwrap_or_else(PoisonError::into_inner).remove(&network);
-        Ok(())
+        self.networks.remove_network(network).await.map_err(failure)
     }
 
     async fn set_peers(&self, network: NetworkId, peers: &Peers) -> Result<(), Failure> {
@@ -182,11 +145,11 @@ impl Endpoints for SwarmEndpoints {
             tunnel: (!peer.tunnel_keys.is_empty()).then(|| TunnelEnd::of(*node, peer.tunnel_keys.clone())),
         });
         let peers = peers.collect();
-        self.networks.set_peers(network, peers).await.map_err(|error| failure(&error))
+        self.networks.actor().set_peers(network, peers).await.map_err(failure)
     }
 
     fn watch(&self, inputs: mpsc::Sender<Input>) {
-        self.prober.get_or_init(|| Prober::spawn(self.networks.clone(), inputs));
+        self.prober.get_or_init(|| Prober::spawn(self.networks.actor().clone(), inputs));
     }
 
     fn probe(&self, network: Option<NetworkId>, hosts: BTreeMap<NodeId, ProbedHost>) {
@@ -196,49 +159,26 @@ impl Endpoints for SwarmEndpoints {
     }
 
     async fn set_services(&self, services: &ServiceSet) -> Result<(), Failure> {
-        let published = services.published.iter().map(|(id, service)| self.published(*id, service)).collect();
-        let names = self.names();
-        let of_vips = |((network, _), service): (&(NetworkId, ServiceId), &Arc<NetworkService>)| {
-            let known = names.get(network);
-            let both = |given: IpAddr| std::iter::once(given).chain(known.and_then(|known| known.beside(given)));
-            let answers = |address: &IpAddr, task: &NetworkTask| task.listening.hears(address.is_ipv4());
-            let all = || service.tasks.values().flat_map(|task| both(task.address).map(move |own| (own, task)));
-            // Where nobody answers a family, each refuses at once.
-            let is_answered =
-                [true, false].map(|ipv4| all().any(|(own, task)| own.is_ipv4() == ipv4 && answers(&own, task)));
-            let is_led =
-                |own: &IpAddr, task: &NetworkTask| answers(own, task) || !is_answered[usize::from(own.is_ipv6())];
-            let tasks: Vec<IpAddr> = all().filter(|(own, task)| is_led(own, task)).map(|(own, _)| own).collect();
-            let led = |address: IpAddr| VirtualService { network: *network, address, tasks: tasks.clone() };
-            service.vip.into_iter().flat_map(both).map(led).collect::<Vec<_>>()
-        };
-        let virtuals: Vec<VirtualService> = services.names.iter().flat_map(of_vips).collect();
-        let zones = Arc::new(Zones::new(services, &names));
-        self.resolver.set_zones(Arc::clone(&zones));
-        let own = self.networks.set_services(published, virtuals.clone()).await;
-        let ports =
-            services.published.values().flat_map(|service| service.ports.iter().map(move |port| (port, service)));
-        let ports = ports.map(|(port, service)| ((port.protocol, port.published_port), service.name.clone())).collect();
-        let persons = self.persons.follow_swarm(zones, virtuals, ports).await;
-        own.and(persons).map_err(|error| failure(&error))
+        self.networks.set_services(services).await.map_err(failure)
     }
 
     async fn create(&self, container: &str, plan: &EndpointPlan) -> Result<StandingEndpoint, Failure> {
         let mut attachments = Vec::new();
         for attachment in &plan.attachments {
             let (network, address) = (AttachmentNetwork::Overlay(attachment.network), Some(attachment.address));
-            attachments.push(Attachment { network, address, wish: interface_wish(plan, attachment.network)? });
+            attachments.push(Attachment { network, address, wish: interface_options(plan, attachment.network)? });
         }
         let (mut passing, mut default_ip) = (Vec::new(), None);
-        for own in &plan.per_host {
-            passing.push(self.persons.own_of(own).map_err(|error| fatal(&error))?);
-            default_ip = default_ip.or(self.persons.default_host_ip(own).map_err(|error| fatal(&error))?);
-            let (network, address) = (AttachmentNetwork::Local(own.network), None);
-            attachments.push(Attachment { network, address, wish: interface_wish(plan, own.network)? });
+        for attachment in &plan.per_host {
+            let (instance, host_ip) = self.networks.host().instantiate(attachment).map_err(|error| fatal(&error))?;
+            passing.push(instance);
+            default_ip = default_ip.or(host_ip);
+            let (network, address) = (AttachmentNetwork::Local(attachment.network), None);
+            attachments.push(Attachment { network, address, wish: interface_options(plan, attachment.network)? });
         }
         if plan.bridge {
-            let is_all = attachments.is_empty();
-            attachments.push(if is_all {
+            let is_only_network = attachments.is_empty();
+            attachments.push(if is_only_network {
                 Attachment::plain(AttachmentNetwork::Bridge, None)
             } else {
                 Attachment::way_out()
@@ -251,17 +191,13 @@ impl Endpoints for SwarmEndpoints {
             nameservers: plan.nameservers.iter().filter_map(|text| text.parse().ok()).collect(),
             passing,
         };
-        let endpoint = self.networks.create_endpoint(request).await.map_err(|error| failure(&error))?;
-        self.serve_names(container, &endpoint).await?;
-        let mut names = self.names();
-        let named = |own: &HostAttachment| (own.network, NamedNetwork { name: own.name.clone(), subnets: Vec::new() });
-        names.extend(plan.per_host.iter().map(named));
-        Ok(standing(endpoint, &names))
+        let endpoint = self.networks.create_endpoint(request).await.map_err(failure)?;
+        let per_host = |id| plan.per_host.iter().find(|one| one.network == id).map(|one| one.name.clone());
+        Ok(task_endpoint(endpoint, |id| per_host(id).or_else(|| self.networks.name_of(id))))
     }
 
     async fn remove(&self, container: &str) -> Result<(), Failure> {
-        self.resolver.detach(container).await;
-        self.networks.remove_endpoint(container).await.map_err(|error| failure(&error))
+        self.networks.remove_endpoint(container).await.map_err(failure)
     }
 
     async fn await_ports(
@@ -274,17 +210,13 @@ impl Endpoints for SwarmEndpoints {
     }
 
     async fn adopt(&self, containers: Vec<String>) -> Result<Vec<(String, StandingEndpoint)>, Failure> {
-        let kept = self.networks.adopt(containers).await.map_err(|error| failure(&error))?;
-        for (container, endpoint) in &kept {
-            self.serve_names(container, endpoint).await?;
-        }
-        let names = self.names();
-        Ok(kept.into_iter().map(|(container, endpoint)| (container, standing(endpoint, &names))).collect())
+        let kept = self.networks.adopt(containers).await.map_err(failure)?;
+        let name_of = |id| self.networks.name_of(id);
+        Ok(kept.into_iter().map(|(container, endpoint)| (container, task_endpoint(endpoint, name_of))).collect())
     }
 
     async fn verify(&self) -> Result<Vec<String>, Failure> {
-        let both = tokio::try_join!(self.networks.verify(), self.persons.verify());
-        both.map(|(own, of_persons)| [own, of_persons].concat()).map_err(|error| failure(&error))
+        self.networks.actor().verify().await.map_err(failure)
     }
 
     async fn traffic(&self, namespaces: BTreeMap<TaskId, PathBuf>) -> BTreeMap<TaskId, TaskTraffic> {
@@ -292,35 +224,18 @@ impl Endpoints for SwarmEndpoints {
     }
 
     async fn teardown(&self) -> Result<(), Failure> {
-        self.networks.teardown().await.map_err(|error| failure(&error))
+        self.networks.teardown().await.map_err(failure)
     }
 }
 
-impl SwarmEndpoints {
-    fn published(&self, service_id: ServiceId, service: &ServiceEndpoints) -> PublishedService {
-        let ports = service.ports.iter().filter(|port| port.mode == PublishMode::Ingress).map(|port| PublishedPort {
-            protocol: port.protocol,
-            published: port.published_port,
-            target: port.target_port,
-        });
-        let backends = service.backends.iter().map(|(task, backend)| Backend {
-            task_id: *task,
-            address: backend.address,
-            local: backend.node == self.node,
-            listening: backend.listening,
-        });
-        PublishedService { service_id, ports: ports.collect(), backends: backends.collect() }
-    }
-}
-
-/// What a service's spec wishes of the interfaces on a network.
-fn interface_wish(plan: &EndpointPlan, network: NetworkId) -> Result<InterfaceWish, Failure> {
+/// The driver options that the service specifies for its interface on a network.
+fn interface_options(plan: &EndpointPlan, network: NetworkId) -> Result<InterfaceWish, Failure> {
     let Some(options) = plan.options.get(&network) else { return Ok(InterfaceWish::default()) };
     let EndpointOptions { name, settings } = EndpointOptions::read(options).map_err(|error| fatal(&error))?;
     Ok(InterfaceWish { name, settings, ..InterfaceWish::default() })
 }
 
-/// A task's ports in host mode, each once for every address that it is bound to.
+/// A task's host-mode ports, with one entry for each address that a port is bound to.
 fn host_ports(plan: &EndpointPlan, default_ip: Option<IpAddr>) -> Result<Vec<HostPort>, Failure> {
     let mut ports = Vec::new();
     for port in &plan.host_ports {
@@ -334,8 +249,8 @@ fn host_ports(plan: &EndpointPlan, default_ip: Option<IpAddr>) -> Result<Vec<Hos
     Ok(ports)
 }
 
-/// `names` are those of networks, as far as they are known.
-fn standing(endpoint: Endpoint, names: &BTreeMap<NetworkId, NamedNetwork>) -> StandingEndpoint {
+/// Converts an endpoint for the executor. A network whose name is not known yet is shown by its ID.
+fn task_endpoint(endpoint: Endpoint, name_of: impl Fn(NetworkId) -> Option<String>) -> StandingEndpoint {
     let ports = endpoint.host_ports.iter().map(|port| PortConfig {
         name: String::new(),
         protocol: port.protocol,
@@ -346,14 +261,10 @@ fn standing(endpoint: Endpoint, names: &BTreeMap<NetworkId, NamedNetwork>) -> St
     });
     let interfaces = endpoint.addresses.iter().map(|(network, address)| {
         let beside = endpoint.beside.iter().find(|(one, _)| one == network).map(|(_, address)| *address);
-        let (network, name) = match network {
-            AttachmentNetwork::Bridge => (BRIDGE.to_owned(), BRIDGE.to_owned()),
-            AttachmentNetwork::Overlay(id) | AttachmentNetwork::Local(id) => {
-                (id.to_string(), names.get(id).map_or_else(|| id.to_string(), |known| known.name.clone()))
-            }
-        };
+        let id = network.id().map_or_else(|| "bridge".to_owned(), |id| id.to_string());
+        let name = network.id().and_then(&name_of).unwrap_or_else(|| id.clone());
         let (gateway, gateway_beside, aliases, mac) = (None, None, Vec::new(), None);
-        ContainerInterface { network, name, address: *address, beside, gateway, gateway_beside, aliases, mac }
+        ContainerInterface { network: id, name, address: *address, beside, gateway, gateway_beside, aliases, mac }
     });
     StandingEndpoint {
         info: EndpointInfo { ports: ports.collect() },
@@ -363,13 +274,10 @@ fn standing(endpoint: Endpoint, names: &BTreeMap<NetworkId, NamedNetwork>) -> St
     }
 }
 
-/// What the host's own network for the way out is called.
-const BRIDGE: &str = "bridge";
-
-/// What the request itself asks wrongly stays wrong; a port that is taken or a kernel that refuses may change its mind.
-fn failure(error: &NetworkError) -> Failure {
+/// An invalid request fails permanently. Anything else, such as a port in use or a kernel error, may succeed on a retry.
+fn failure(error: NetworkError) -> Failure {
     match error {
-        NetworkError::Invalid { .. } => fatal(error),
-        _ => temporary(error),
+        NetworkError::Invalid { .. } => fatal(&error),
+        _ => temporary(&error),
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_network::RequestedAttachments;
 use shoal_network::TunnelKeys;
 use shoal_proto::model::{AssignmentDiff, AssignmentSet, NodeDescription, Revision, Timestamp};
 use shoal_worker_core::{Action, CoreConfig, Input, Ledger, PullId, Saved, WorkerCore};
@@ -15,7 +16,6 @@ use super::hands::{Hands, WantedImage};
 use crate::limits::{
     INPUTS_A_TURN, INPUTS_WAITING, LEAVE_GRACE, LEAVE_TIMEOUT, LOG_REQUESTS_WAITING, REQUESTS_WAITING,
 };
-use crate::persons::GuestWishes;
 use crate::session::{LogPublisher, LogSource, Outgoing, Session, SessionParts};
 use crate::state::StateFiles;
 use crate::{SwarmSession, WorkerError, WorkerEvent};
@@ -30,7 +30,7 @@ pub(crate) struct Driver {
     description: NodeDescription,
     tunnel_keys: TunnelKeys,
     logs: Arc<dyn LogSource>,
-    guests: watch::Receiver<Option<GuestWishes>>,
+    guests: watch::Receiver<Option<RequestedAttachments>>,
     assignments: watch::Sender<Arc<AssignmentSet>>,
     events: mpsc::Sender<WorkerEvent>,
     commands: mpsc::Receiver<Command>,
@@ -61,7 +61,7 @@ pub(crate) struct DriverParts {
     /// What containers wrote.
     pub(crate) logs: Arc<dyn LogSource>,
     /// Containers of persons that should be on networks of the swarm; `None` until it is known which there are.
-    pub(crate) guests: watch::Receiver<Option<GuestWishes>>,
+    pub(crate) guests: watch::Receiver<Option<RequestedAttachments>>,
     /// Where the present assignments are shown.
     pub(crate) assignments: watch::Sender<Arc<AssignmentSet>>,
     /// To the node.

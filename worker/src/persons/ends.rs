@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use shoal_network::ContainerRef;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::limits::{RESTART_FIRST, RESTART_LATE, RESTART_SETTLED};
-use super::networks::Asker;
 use super::spec::Kept;
 use super::{Persons, PersonsError, RestartWish};
 use crate::container::ContainerLife;
@@ -90,7 +90,7 @@ impl PersonsKeeper {
         let known: Vec<String> = self.persons.inner.kept().keys().cloned().collect();
         let comes = |id: &String| self.tried.contains_key(id) || self.persons.stands(id).is_ok_and(|stands| stands);
         let unreadable = self.persons.inner.containers.live_unreadable();
-        self.persons.inner.networks.settle(&known.into_iter().filter(comes).chain(unreadable).collect());
+        self.persons.inner.networks.finish_restore(&known.into_iter().filter(comes).chain(unreadable).collect());
     }
 
     async fn see_to(&mut self, id: &str, code: i32) {
@@ -119,10 +119,9 @@ impl PersonsKeeper {
         let ran = end.finished_at.since(end.started_at);
         let networks = &persons.inner.networks;
         if self.plan_restart(id, &kept, (code, ran)) {
-            networks.reserve_seats(Asker { container: id, name: &kept.spec.name }, &kept.spec.networks);
-        } else if let Err(error) = networks.give_up_seats(id, None).await {
-            let error = &error as &dyn std::error::Error;
-            tracing::warn!(container = id, error, "a container that ended keeps its place on a network");
+            networks.reserve_addresses(ContainerRef { id, name: &kept.spec.name }, &kept.spec.networks);
+        } else {
+            networks.release_addresses(id, None);
         }
     }
 

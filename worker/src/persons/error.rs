@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use shoal_image::ImageError;
-use shoal_network::NetworkError;
+use shoal_network::HostNetworkError;
 
 use crate::container::ContainerError;
 
@@ -16,33 +16,13 @@ pub enum PersonsError {
     Container(#[from] ContainerError),
     /// The data path.
     #[error(transparent)]
-    Network(#[from] NetworkError),
+    Network(#[from] HostNetworkError),
     /// The image is not here, or its name is none.
     #[error(transparent)]
     Image(#[from] ImageError),
     /// No image of that name is here.
     #[error("No such image: {0}")]
     NoSuchImage(String),
-    /// No network has this name or id.
-    #[error("network {0} not found")]
-    NoSuchNetwork(String),
-    /// Several networks have ids that begin so.
-    #[error("network {0} is ambiguous: several begin so, give more characters")]
-    Ambiguous(String),
-    /// The name is another network's.
-    #[error("network with name {0} already exists")]
-    NameTaken(String),
-    /// Containers are on the network.
-    #[error("error while removing network: network {network} has active endpoints ({users})")]
-    InUse {
-        /// Its name.
-        network: String,
-        /// `name:"c" id:"…"`, each.
-        users: String,
-    },
-    /// A configuration can't be what it should, or is missing, or is used.
-    #[error("{0}")]
-    Configuration(String),
     /// A field can't be honoured.
     #[error("invalid {field} '{value}': {remedy}")]
     Invalid {
@@ -52,20 +32,6 @@ pub enum PersonsError {
         value: String,
         /// What would be right.
         remedy: String,
-    },
-    /// An address was chosen on a network whose own were not.
-    #[error("user specified IP address is supported only when connecting to networks with user configured subnets")]
-    AddressNeedsSubnet,
-    /// An alias was chosen on the host's usual bridge.
-    #[error("network-scoped alias is supported only for containers in user defined networks")]
-    AliasNeedsNetwork,
-    /// The managers gave it no place on a network of the swarm.
-    #[error("Could not attach to network {network}: {reason}")]
-    Unseated {
-        /// The network's name.
-        network: String,
-        /// What they said.
-        reason: String,
     },
     /// It is on the network already.
     #[error("endpoint with name {container} already exists in network {network}")]

@@ -1,9 +1,8 @@
-//! Opens the released fixtures of standalone containers and local networks. See `tests/formats/README.md`.
+//! Opens the released fixtures of standalone containers. See `tests/formats/README.md`.
 
 use shoal_format_tests::{Host, Json};
 
 use super::RestartWish;
-use super::networks::Saved;
 use super::spec::Kept;
 
 #[test]
@@ -14,12 +13,4 @@ fn standalone_containers() {
     let spec = &records.iter().find(|record| record.spec.name == "standalone").unwrap().spec;
     assert!(matches!(spec.restart, RestartWish::Always));
     assert_eq!((spec.ports[0].first, spec.ports[0].target), (8081, 80));
-}
-
-#[test]
-fn local_networks() {
-    Json.check_samples::<Saved>("local-networks");
-    let file = Host::unpack("v1/manager.tar.gz").file("data/network/local-networks.json");
-    Json.round_trip::<Saved>(&file);
-    assert_eq!(Json.tree(&file)["configurations"][0]["spec"]["name"], "template");
 }

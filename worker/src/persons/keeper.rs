@@ -4,26 +4,25 @@
 //! another's at once. Waiting for an end is outside of the turn.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use shoal_image::{ImageStore, Reference};
-use shoal_network::HostPort;
-use shoal_proto::model::{AssignmentSet, Id, TaskId};
+use shoal_network::{HostNetworks, HostPort};
+use shoal_proto::model::{Id, TaskId};
 use shoal_runtime::client::KeeperError;
 use shoal_runtime::failure::Failure;
 use shoal_runtime::signal::Signal;
-use tokio::sync::{MutexGuard as Turn, mpsc, watch};
+use tokio::sync::{MutexGuard as Turn, mpsc};
 
 use super::files::{read, save};
 use super::limits::{CODES_REMEMBERED, ENDS_WAITING, KILL_WAIT, START_WAIT};
 use super::spec::Kept;
-use super::{LocalNetworks, PersonSpec, PersonsError, PersonsKeeper};
+use super::{PersonSpec, PersonsError, PersonsKeeper};
 use crate::container::{ContainerError, ContainerLife, ContainerView, ExecStreams, LocalContainers, Owner};
-use crate::events::LocalEvents;
 use crate::executor::{Containers, Creation, Personal, StandingEndpoint};
 
 /// The containers of persons. Clones share them.
@@ -50,7 +49,7 @@ pub type Wait = BoxFuture<'static, i32>;
 pub(super) struct Inner {
     pub(super) containers: LocalContainers,
     images: ImageStore,
-    pub(super) networks: LocalNetworks,
+    pub(super) networks: HostNetworks,
     kept: Mutex<BTreeMap<String, Kept>>,
     turn: tokio::sync::Mutex<()>,
     codes: Mutex<VecDeque<(String, i32)>>,
@@ -63,10 +62,8 @@ impl Persons {
     pub(crate) fn open(
         containers: LocalContainers,
         images: ImageStore,
-        (data_root, exec_root): (&Path, &Path),
-        told: (LocalEvents, watch::Sender<Arc<AssignmentSet>>),
+        networks: HostNetworks,
     ) -> Result<(Self, PersonsKeeper), PersonsError> {
-        let networks = LocalNetworks::open(data_root, exec_root, told)?;
         let (told, ends) = mpsc::channel(ENDS_WAITING);
         containers.watch_persons(told);
         let mut kept = BTreeMap::new();
@@ -84,10 +81,9 @@ impl Persons {
         Ok((persons, keeper))
     }
 
-    /// The networks of this host.
-    #[must_use]
-    pub fn networks(&self) -> &LocalNetworks {
-        &self.inner.networks
+    /// Whether a container is running or should be.
+    pub(crate) fn should_run(&self, id: &str) -> bool {
+        self.kept(id).is_ok_and(|kept| kept.wanted)
     }
 
     /// What a person wished of a container, when it is a person's.
@@ -409,7 +405,8 @@ impl Persons {
             return self.remove_in_turn(id, true).await;
         }
         self.release(id).await?;
-        Ok(self.inner.networks.give_up_seats(id, None).await?)
+        self.inner.networks.release_addresses(id, None);
+        Ok(())
     }
 
     /// Has it made, with its endpoint.
@@ -433,7 +430,7 @@ impl Persons {
     pub(super) async fn release(&self, id: &str) -> Result<(), PersonsError> {
         match self.inner.containers.inspect(id) {
             Ok(view) if view.life.is_running() => Ok(()),
-            _ => self.inner.networks.close_endpoint(id).await,
+            _ => Ok(self.inner.networks.close_endpoint(id).await?),
         }
     }
 
@@ -442,7 +439,8 @@ impl Persons {
         removed.map_err(|failure| failed(id, failure))?;
         self.inner.kept().remove(id);
         self.inner.networks.close_endpoint(id).await?;
-        Ok(self.inner.networks.give_up_seats(id, None).await?)
+        self.inner.networks.release_addresses(id, None);
+        Ok(())
     }
 
     fn creation(&self, kept: &Kept, endpoint: Option<StandingEndpoint>, bindings: Vec<HostPort>) -> Creation {

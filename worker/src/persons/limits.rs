@@ -25,9 +25,5 @@ pub(super) const KILL_WAIT: Duration = Duration::from_secs(10);
 /// a backlog of earlier events delays it.
 pub(super) const START_WAIT: Duration = Duration::from_secs(10);
 
-/// How long a container waits for an address of a network of the swarm: an election and a search for the new leader fit in,
-/// and whoever starts it does not give up before.
-pub(super) const SEAT_WAIT: Duration = Duration::from_secs(10);
-
 /// Ports of one container: each is a socket, and an element of the host's table.
 pub(super) const PORTS_MAX: usize = 4096;

@@ -12,27 +12,19 @@
 //! ports of one that ended are free before whoever asked for its end is answered.
 
 mod connections;
-mod driver_options;
 mod ends;
 mod error;
 mod files;
-mod guests;
 mod keeper;
 mod limits;
-mod network_spec;
-mod networks;
-mod ports;
 mod spec;
 mod unreadable;
 
 pub use error::PersonsError;
 pub use keeper::{Persons, Wait, WaitFor};
-pub use network_spec::{LocalNetworkRecord, LocalNetworkSpec};
-pub use networks::{LocalMember, LocalNetworkView, LocalNetworks};
-pub use spec::{NetworkWish, PersonSpec, PortWish, RestartWish};
+pub use spec::{PersonSpec, RestartWish};
 
 pub(crate) use ends::PersonsKeeper;
-pub(crate) use guests::GuestWishes;
 
 #[cfg(test)]
 mod formats;

@@ -1,13 +1,11 @@
 //! What persons wish of containers, as it is kept on disk.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use shoal_network::{AttachmentNetwork, MacAddress};
+use shoal_network::{EndpointConfig, PortRequest};
 use shoal_proto::model::{
-    GenericResources, Id, Labels, Meta, PortProtocol, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus,
-    Timestamp, Version,
+    GenericResources, Id, Labels, Meta, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
 
 use super::PersonsError;
@@ -25,9 +23,9 @@ pub struct PersonSpec {
     /// The network mode, as given: `default`, `bridge`, `host`, `none`, or a network's name.
     pub mode: String,
     /// Its networks, in order; none where the mode says so.
-    pub networks: Vec<NetworkWish>,
+    pub networks: Vec<EndpointConfig>,
     /// Ports of the host that it has while it runs.
-    pub ports: Vec<PortWish>,
+    pub ports: Vec<PortRequest>,
     /// Standard input ends with the first client's.
     pub stdin_once: bool,
     /// It is removed when it ended.
@@ -37,44 +35,6 @@ pub struct PersonSpec {
     /// Settings that `task` has no field for.
     #[serde(default)]
     pub options: StandaloneOptions,
-}
-
-/// A wish to be on a network.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NetworkWish {
-    /// Which.
-    pub network: AttachmentNetwork,
-    /// Further names there.
-    pub aliases: Vec<String>,
-    /// An address of its own choice.
-    pub address: Option<Ipv4Addr>,
-    /// An IPv6 address of its own choice.
-    #[serde(default)]
-    pub address6: Option<Ipv6Addr>,
-    /// Further addresses, good on the link alone.
-    #[serde(default)]
-    pub link_local: Vec<IpAddr>,
-    /// An Ethernet address of its own choice.
-    #[serde(default)]
-    pub mac: Option<MacAddress>,
-    /// Options of the driver for the interface, as given.
-    #[serde(default)]
-    pub options: Labels,
-}
-
-/// A wish for a port of the host.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PortWish {
-    /// Transport.
-    pub protocol: PortProtocol,
-    /// On this address of the host only; `None`: on all.
-    pub host_ip: Option<IpAddr>,
-    /// The first port that will do; zero: any.
-    pub first: u16,
-    /// The last that will do.
-    pub last: u16,
-    /// The container's port.
-    pub target: u16,
 }
 
 /// What follows a container's end.

@@ -3,12 +3,13 @@
 use super::files::read;
 use super::keeper::file_of;
 use super::spec::Kept;
-use super::{NetworkWish, Persons, PersonsError};
+use super::{Persons, PersonsError};
+use shoal_network::EndpointConfig;
 
 impl Persons {
     /// The ID, name and networks of each unreadable standalone container that is still running. If its options cannot
     /// be read either, it keeps its interfaces and ports but has no DNS names.
-    pub(super) fn unreadable_endpoints(&self) -> Vec<(String, String, Vec<NetworkWish>)> {
+    pub(super) fn unreadable_endpoints(&self) -> Vec<(String, String, Vec<EndpointConfig>)> {
         let containers = &self.inner.containers;
         let endpoint = |id: String| match read::<Kept>(&file_of(containers, &id)) {
             Ok(kept) => {
@@ -24,7 +25,7 @@ impl Persons {
         let Some(id) = self.inner.containers.remove_unreadable(reference).await? else { return Ok(false) };
         let _turn = self.turn().await;
         self.inner.networks.close_endpoint(&id).await?;
-        self.inner.networks.give_up_seats(&id, None).await?;
+        self.inner.networks.release_addresses(&id, None);
         Ok(true)
     }
 }

@@ -6,22 +6,26 @@ use std::collections::BTreeSet;
 
 use super::Actor;
 use crate::plan::{NetworkPlan, PlacedNetwork, Step};
-use crate::{AttachmentNetwork, LocalMedium, NetworkError};
+use crate::{AttachmentNetwork, LocalMedium, NetworkError, NetworkScope};
 
 impl Actor {
     /// `present` names the links that exist. Missing links get their options when they are created.
-    pub(super) fn update_adopted_links(&mut self, present: &BTreeSet<String>) -> Result<(), NetworkError> {
+    pub(super) fn update_adopted_links(
+        &mut self,
+        scope: NetworkScope,
+        present: &BTreeSet<String>,
+    ) -> Result<(), NetworkError> {
         let mut steps: Vec<Step> = self.networks.values().filter_map(PlacedNetwork::tunnel_port).collect();
-        for placed in self.endpoints.values_mut() {
+        for placed in self.endpoints.values_mut().filter(|placed| placed.scope == scope) {
             let apart = !self.config.bridges.inter_container || placed.request.uses_bridge_as_gateway();
             for interface in placed.place.interfaces.iter_mut().filter(|one| one.network == AttachmentNetwork::Bridge) {
                 interface.wish.apart = apart;
                 steps.push(interface.bridge_port());
             }
         }
-        let locals = self.locals.networks.values().filter(|local| !matches!(local.wish.medium, LocalMedium::Shared(_)));
+        let locals = self.locals.in_scope(scope).filter(|local| !matches!(local.wish.medium, LocalMedium::Shared(_)));
         let overlays = self.networks.values().map(|network| &network.bridge);
-        let bridges = locals.map(|local| &local.bridge).chain(overlays).chain([&self.bridge.name]);
+        let bridges = locals.map(|local| &local.bridge).chain(overlays).chain([&self.scope(scope)?.bridge.name]);
         steps.extend(bridges.map(|name| Step::BridgeGroup { name: name.clone() }));
         steps.retain(
             |step| matches!(step, Step::Join { name, .. } | Step::BridgeGroup { name } if present.contains(name)),

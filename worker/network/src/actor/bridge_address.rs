@@ -1,4 +1,4 @@
-//! Chooses the address of this thread's default or gateway bridge, and subnets from the address pools.
+//! Chooses the address of the default or gateway bridge, and subnets from the address pools.
 //!
 //! `--bip` comes first, then the stored address, then the pools. The stored value is the bridge's own address with its
 //! prefix length; format version 1 stored the subnet, which stands for its first host address.
@@ -11,19 +11,21 @@ use crate::plan::{NetworkPlan, Step};
 use crate::subnet::{free_subnet, gateway};
 use crate::{BridgeSettings, NetworkConfig, NetworkError, NetworkScope};
 
-/// Returns the address that the bridge `name` should have. If `--bip` changes it, deletes the existing bridge.
+/// Returns the address that a scope's bridge should have. If `--bip` changes it, deletes the existing bridge.
 pub(super) fn bridge_address(
     config: &NetworkConfig,
+    scope: NetworkScope,
     executor: &mut Executor,
-    name: &str,
+    reserved: &[Cidr],
     stored: Option<Cidr>,
 ) -> Result<Cidr, NetworkError> {
+    let name = &config.tag(scope).local_bridge();
     let stored = stored.and_then(gateway);
-    match (config.bridges.bridge_address.filter(|_| config.scope == NetworkScope::Local), stored) {
+    match (config.bridges.bridge_address.filter(|_| scope == NetworkScope::Local), stored) {
         (None, Some(stored)) => Ok(stored),
         (Some(requested), Some(stored)) if requested == stored => Ok(stored),
         (Some(requested), _) => {
-            check_requested(config, executor, name, requested)?;
+            check_requested(reserved, executor, name, requested)?;
             if let Some(current) = stored {
                 if executor.routes.standing().map_err(kernel("list links"))?.has_ports(name) {
                     return Err(NetworkError::BridgeInUse { requested, current });
@@ -33,7 +35,7 @@ pub(super) fn bridge_address(
             Ok(requested)
         }
         (None, None) => {
-            let subnet = subnet_from_pools(&config.bridges, executor, true, config.reserved_subnets.clone())?;
+            let subnet = subnet_from_pools(&config.bridges, executor, true, reserved.to_vec())?;
             gateway(subnet).ok_or_else(|| NetworkError::Invalid {
                 field: "bridge subnet",
                 value: subnet.to_string(),
@@ -45,7 +47,7 @@ pub(super) fn bridge_address(
 
 /// As in dockerd, `--bip` may overlap the host's own routes, but not another container network.
 fn check_requested(
-    config: &NetworkConfig,
+    reserved: &[Cidr],
     executor: &mut Executor,
     name: &str,
     requested: Cidr,
@@ -58,7 +60,7 @@ fn check_requested(
         });
     }
     let bridges = executor.routes.bridge_subnets(name).map_err(kernel("list routes"))?;
-    match config.reserved_subnets.iter().chain(&bridges).find(|taken| taken.overlaps(&requested)) {
+    match reserved.iter().chain(&bridges).find(|taken| taken.overlaps(&requested)) {
         Some(taken) => Err(NetworkError::BridgeOverlap { requested, taken: *taken }),
         None => Ok(()),
     }

@@ -7,6 +7,7 @@ use shoal_proto::model::Cidr;
 
 use super::start::link_names;
 use super::{Actor, ipv4};
+use crate::config::Tag;
 use crate::executor::is_namespace;
 use crate::limits::{ATTACHMENTS_MAX, CONTAINER_ID_LENGTH_MAX};
 use crate::plan::{
@@ -18,21 +19,26 @@ use crate::state::PlacedEndpoint;
 use crate::subnet::next_in_range;
 use crate::{
     Attachment, AttachmentNetwork, Endpoint, EndpointRequest, HostPort, InterfaceWish, NetworkError, NetworkKind,
+    NetworkScope, Workarounds,
 };
 
 impl Actor {
-    pub(super) fn create_endpoint(&mut self, request: EndpointRequest) -> Result<Endpoint, NetworkError> {
+    pub(super) fn create_endpoint(
+        &mut self,
+        scope: NetworkScope,
+        request: EndpointRequest,
+    ) -> Result<Endpoint, NetworkError> {
         check(&request)?;
         let passing = request.passing.clone();
-        let carried = passing.into_iter().try_for_each(|network| self.ensure_local(network).map(drop));
-        let made = carried.and_then(|()| self.make_endpoint(request));
+        let carried = passing.into_iter().try_for_each(|network| self.ensure_local(scope, network).map(drop));
+        let made = carried.and_then(|()| self.make_endpoint(scope, request));
         if made.is_err() {
             self.release_locals()?;
         }
         made
     }
 
-    fn make_endpoint(&mut self, request: EndpointRequest) -> Result<Endpoint, NetworkError> {
+    fn make_endpoint(&mut self, scope: NetworkScope, request: EndpointRequest) -> Result<Endpoint, NetworkError> {
         if let Some(known) = self.endpoints.get(&request.container_id) {
             if known.request != request {
                 return Err(NetworkError::Invalid {
@@ -46,8 +52,8 @@ impl Actor {
             }
             self.remove_endpoint(&request.container_id)?;
         }
-        let place = self.place_endpoint(&request)?;
-        let (host_ports, held) = self.hold_ports(&request, &place)?;
+        let place = self.place_endpoint(scope, &request)?;
+        let (host_ports, held) = self.hold_ports(scope, &request, &place)?;
         let placed = PlacedEndpoint {
             endpoint: Endpoint {
                 netns_path: place.namespace.clone(),
@@ -62,15 +68,20 @@ impl Actor {
             request,
             place,
             complete: false,
+            scope,
         };
         let container = placed.request.container_id.clone();
-        self.files.save_endpoint(&placed)?;
+        self.save_endpoint(&placed)?;
         let plan = endpoint_plan(&placed.place);
         let endpoint = placed.endpoint.clone();
         self.endpoints.insert(container.clone(), placed);
         self.held_ports.insert(container.clone(), held);
         let made = self.executor.perform(&plan);
-        let made = if endpoint.host_ports.is_empty() { made } else { made.and_then(|()| self.update_rules()) };
+        let made = if endpoint.host_ports.is_empty() {
+            made
+        } else {
+            made.and_then(|()| self.data_path(scope)?.update_rules())
+        };
         match made.and_then(|()| self.complete_endpoint(&container)) {
             Ok(()) => Ok(endpoint),
             Err(error) => {
@@ -90,15 +101,16 @@ impl Actor {
     fn complete_endpoint(&mut self, container: &str) -> Result<(), NetworkError> {
         let Some(placed) = self.endpoints.get_mut(container) else { return Ok(()) };
         placed.complete = true;
-        self.files.save_endpoint(placed)?;
+        self.save_endpoint(&self.endpoints[container])?;
         self.update_relays()
     }
 
     pub(super) fn remove_endpoint(&mut self, container: &str) -> Result<(), NetworkError> {
         let Some(known) = self.endpoints.remove(container) else { return Ok(()) };
         self.held_ports.remove(container);
-        self.forget_names(container);
-        let rules = if known.endpoint.host_ports.is_empty() { Ok(()) } else { self.update_rules() };
+        let mut path = self.data_path(known.scope)?;
+        path.forget_names(container);
+        let rules = if known.endpoint.host_ports.is_empty() { Ok(()) } else { path.update_rules() };
         let removed = rules.and_then(|()| self.executor.perform(&endpoint_removal(&known.place)));
         if let Err(error) = removed {
             // Still known, so that the next try finds it.
@@ -106,55 +118,71 @@ impl Actor {
             return Err(error);
         }
         self.update_relays()?;
-        self.forget_connections(known.place.interfaces.iter().map(|one| one.address.address));
-        self.files.remove_endpoint(container)?;
+        self.data_path(known.scope)?.forget_connections(known.place.interfaces.iter().map(|one| one.address.address));
+        self.scope(known.scope)?.files.remove_endpoint(container)?;
         self.release_locals()
     }
 
-    pub(super) fn adopt(&mut self, kept: &[String]) -> Result<Vec<(String, Endpoint)>, NetworkError> {
+    pub(super) fn adopt(
+        &mut self,
+        scope: NetworkScope,
+        kept: &[String],
+    ) -> Result<Vec<(String, Endpoint)>, NetworkError> {
         let unwanted: Vec<String> = self
             .endpoints
             .iter()
-            .filter(|(id, placed)| !kept.contains(id) || !stands(placed))
+            .filter(|(id, placed)| placed.scope == scope && (!kept.contains(id) || !stands(placed)))
             .map(|(id, _)| id.clone())
             .collect();
         for container in unwanted {
             self.remove_endpoint(&container)?;
         }
         self.release_locals()?;
-        self.sweep()?;
-        self.sweep_names();
-        Ok(self.endpoints.iter().map(|(id, placed)| (id.clone(), placed.endpoint.clone())).collect())
+        self.sweep(scope)?;
+        let mut path = self.data_path(scope)?;
+        path.sweep_names();
+        Ok(path.endpoints().map(|placed| (placed.request.container_id.clone(), placed.endpoint.clone())).collect())
     }
 
-    pub(super) fn teardown(&mut self) -> Result<(), NetworkError> {
-        let containers: Vec<String> = self.endpoints.keys().cloned().collect();
-        for container in containers {
-            self.remove_endpoint(&container)?;
+    /// Removes a scope with all its networks, endpoints, kernel objects and files. Returns the endpoints' container IDs.
+    pub(super) fn teardown(&mut self, scope: NetworkScope) -> Result<Vec<String>, NetworkError> {
+        let path = self.data_path(scope)?;
+        let containers: Vec<String> = path.endpoints().map(|placed| placed.request.container_id.clone()).collect();
+        let locals: Vec<_> = path.locals().map(|local| local.wish.id).collect();
+        containers.iter().try_for_each(|container| self.remove_endpoint(container))?;
+        locals.into_iter().try_for_each(|id| self.remove_local(id))?;
+        if scope == NetworkScope::Swarm {
+            for network in std::mem::take(&mut self.networks).into_values() {
+                self.executor.perform(&network_removal(&network))?;
+            }
+            self.release_tunnel()?;
+            self.remove_keys()?;
+            self.work_around(Workarounds::default())?;
         }
-        for network in std::mem::take(&mut self.networks).into_values() {
-            self.executor.perform(&network_removal(&network))?;
-        }
-        self.peers.clear();
-        self.release_tunnel()?;
-        self.remove_keys()?;
-        self.remove_mesh();
-        self.remove_table()?;
-        self.remove_names()?;
-        self.sweep()?;
-        for id in self.locals.networks.keys().copied().collect::<Vec<_>>() {
-            self.remove_local(id)?;
-        }
-        let bridge = Leftovers { links: vec![self.bridge.name.clone()], ..Leftovers::default() };
+        let mut path = self.data_path(scope)?;
+        path.remove_mesh();
+        path.remove_table()?;
+        path.remove_names()?;
+        let bridge = Leftovers { links: vec![path.bridge.name.clone()], ..Leftovers::default() };
+        self.sweep(scope)?;
         self.executor.perform(&sweep_plan(&bridge))?;
-        self.files.remove_all()
+        let removed = self.scope(scope)?.files.remove_all();
+        self.close(scope);
+        if scope == NetworkScope::Swarm {
+            self.each_path(|path| path.set_names(&[]).and_then(|()| path.update_rules()))?;
+        }
+        removed.map(|()| containers)
+    }
+
+    /// Whether containers themselves must remember which host sent a client's packets: programs do it for them.
+    fn namespaces_recall_hosts(&self) -> bool {
+        self.scope(NetworkScope::Swarm).is_ok_and(|swarm| swarm.keeps_clients && !swarm.mesh.has_programs())
     }
 
     /// Gives endpoints of a former run what its programs made up for, where there are none now.
     pub(super) fn restore_recall(&mut self) -> Result<(), NetworkError> {
-        if !self.namespaces_recall_hosts() {
-            return Ok(());
-        }
+        let swarm = self.scopes.get(&NetworkScope::Swarm).filter(|_| self.namespaces_recall_hosts());
+        let Some(swarm) = swarm else { return Ok(()) };
         for placed in self.endpoints.values_mut().filter(|placed| stands(placed)) {
             let roles = placed.place.interfaces.iter_mut().map(|one| &mut one.role);
             let lacking = roles.filter_map(|role| match role {
@@ -165,15 +193,15 @@ impl Actor {
             if !lacking.is_empty() {
                 lacking.into_iter().for_each(|recalls| *recalls = true);
                 self.executor.perform(&recall_plan(&placed.place))?;
-                self.files.save_endpoint(placed)?;
+                swarm.files.save_endpoint(placed)?;
             }
         }
         Ok(())
     }
 
     /// Holds the ports of endpoints of a former run again.
-    pub(super) fn restore_ports(&mut self) {
-        for (container, placed) in &mut self.endpoints {
+    pub(super) fn restore_ports(&mut self, scope: NetworkScope) {
+        for (container, placed) in self.endpoints.iter_mut().filter(|(_, placed)| placed.scope == scope) {
             for port in &mut placed.endpoint.host_ports {
                 match ports::hold(port) {
                     Ok(held) => self.held_ports.entry(container.clone()).or_default().push(held),
@@ -186,9 +214,11 @@ impl Actor {
         }
     }
 
-    /// Removes links and namespace files of this daemon that nothing names.
-    fn sweep(&mut self) -> Result<(), NetworkError> {
-        let mut named = BTreeSet::from([self.bridge.name.clone()]);
+    /// Removes links and namespace files of a scope that nothing names.
+    fn sweep(&mut self, scope: NetworkScope) -> Result<(), NetworkError> {
+        let state = self.scope(scope)?;
+        let (tag, namespaces) = (state.tag, state.files.namespace_files()?);
+        let mut named = BTreeSet::from([state.bridge.name.clone()]);
         named.extend(self.tunnel.is_up().then(|| self.tag.tunnel()));
         for network in self.networks.values() {
             named.extend(network.tunnel.iter().chain([&network.bridge]).cloned());
@@ -201,37 +231,42 @@ impl Actor {
         }
         self.executor.wait_for_retired()?;
         let links = link_names(&mut self.executor)?;
-        let unnamed = links.into_iter().filter(|name| self.tag.owns_link(name) && !named.contains(name));
-        let (ports, links) = unnamed.partition(|name| self.tag.endpoint_number(name).is_some());
+        let unnamed = links.into_iter().filter(|name| tag.owns_link(name) && !named.contains(name));
+        let (ports, links) = unnamed.partition(|name| tag.endpoint_number(name).is_some());
         let leftovers = Leftovers {
             ports,
             links,
-            namespaces: self.files.namespace_files()?.into_iter().filter(|file| !files.contains(file)).collect(),
+            namespaces: namespaces.into_iter().filter(|file| !files.contains(file)).collect(),
         };
         self.executor.perform(&sweep_plan(&leftovers))?;
         self.executor.wait_for_retired()
     }
 
-    fn place_endpoint(&mut self, request: &EndpointRequest) -> Result<EndpointPlace, NetworkError> {
+    fn place_endpoint(
+        &mut self,
+        scope: NetworkScope,
+        request: &EndpointRequest,
+    ) -> Result<EndpointPlace, NetworkError> {
         let mut interfaces = Vec::new();
-        let number = self.next_number();
+        let tag = self.scope(scope)?.tag;
+        let number = self.next_number(tag);
         for (position, attachment) in request.attachments.iter().enumerate() {
-            let link = self.tag.endpoint_link(number, position);
+            let link = tag.endpoint_link(number, position);
             interfaces.push(match attachment.network {
-                AttachmentNetwork::Bridge => self.bridge_interface(attachment, link)?,
+                AttachmentNetwork::Bridge => self.bridge_interface(scope, attachment, link)?,
                 AttachmentNetwork::Overlay(_) => self.overlay_interface(attachment, link)?,
                 AttachmentNetwork::Local(_) => self.local_interface(attachment, link)?,
             });
         }
         check_interfaces(&interfaces)?;
-        Ok(EndpointPlace { namespace: self.files.namespace(&request.container_id), interfaces })
+        Ok(EndpointPlace { namespace: self.scope(scope)?.files.namespace(&request.container_id), interfaces })
     }
 
     /// A number for links' names that is not in use. Numbers come back late, after links that were retired are deleted.
-    pub(super) fn next_number(&mut self) -> u32 {
+    pub(super) fn next_number(&mut self, tag: Tag) -> u32 {
         let mut living = BTreeSet::new();
         for interface in self.endpoints.values().flat_map(|placed| &placed.place.interfaces) {
-            living.extend(self.tag.endpoint_number(&interface.link));
+            living.extend(tag.endpoint_number(&interface.link));
         }
         loop {
             self.last_number = self.last_number.wrapping_add(1) & 0xff_ffff;
@@ -243,42 +278,38 @@ impl Actor {
 
     pub(super) fn bridge_interface(
         &mut self,
+        scope: NetworkScope,
         attachment: &Attachment,
         link: String,
     ) -> Result<Interface, NetworkError> {
+        let mut taken = self.addresses_on(AttachmentNetwork::Bridge);
+        let bridge = &mut self.scopes.get_mut(&scope).ok_or(NetworkError::ScopeClosed(scope))?.bridge;
         let address = match attachment.address {
             Some(address) => address,
             None => {
-                let mut taken = self.addresses_on(AttachmentNetwork::Bridge);
-                taken.insert(self.bridge.gateway.address);
-                let next = next_in_range(self.bridge.subnet, None, &taken, self.bridge.last)
-                    .ok_or(NetworkError::AddressesExhausted(self.bridge.subnet))?;
-                self.bridge.last = Some(next);
-                Cidr { address: next, prefix: self.bridge.subnet.prefix }
+                taken.insert(bridge.gateway.address);
+                let next = next_in_range(bridge.subnet, None, &taken, bridge.last)
+                    .ok_or(NetworkError::AddressesExhausted(bridge.subnet))?;
+                bridge.last = Some(next);
+                Cidr { address: next, prefix: bridge.subnet.prefix }
             }
         };
         let apart = attachment.wish.apart || !self.config.bridges.inter_container;
         Ok(Interface {
             network: attachment.network,
             link,
-            bridge: self.bridge.name.clone(),
+            bridge: bridge.name.clone(),
             address,
-            beside: self.bridge.beside.and_then(|own| own.ending_as(address.address)),
+            beside: bridge.beside.and_then(|own| own.ending_as(address.address)),
             near: Vec::new(),
-            mtu: self.bridge.mtu,
-            role: InterfaceRole::Bridge { gateway: self.bridge.gateway.address },
+            mtu: bridge.mtu,
+            role: InterfaceRole::Bridge { gateway: bridge.gateway.address },
             wish: InterfaceWish { apart, ..attachment.wish.clone() },
         })
     }
 
     pub(super) fn overlay_interface(&self, attachment: &Attachment, link: String) -> Result<Interface, NetworkError> {
         let AttachmentNetwork::Overlay(id) = attachment.network else { return Err(NetworkError::Stopped) };
-        if let (Some(lent), Some(address)) = (self.lent.get(&id), attachment.address) {
-            let (beside, near) = surroundings(address.address, &lent.subnets);
-            let (network, bridge, role) = (attachment.network, lent.bridge.clone(), InterfaceRole::Overlay);
-            let (mtu, wish) = (lent.mtu, attachment.wish.clone());
-            return Ok(Interface { network, link, bridge, address, beside, near, mtu, role, wish });
-        }
         let network = self.networks.get(&id).ok_or(NetworkError::UnknownNetwork(id))?;
         let own_subnet = |address: &Cidr| network.wish.subnets().find(|subnet| subnet.contains(address.address));
         let address = attachment.address.filter(|address| own_subnet(address).is_some());
@@ -303,6 +334,7 @@ impl Actor {
 
     fn hold_ports(
         &mut self,
+        scope: NetworkScope,
         request: &EndpointRequest,
         place: &EndpointPlace,
     ) -> Result<(Vec<HostPort>, Vec<HeldPort>), NetworkError> {
@@ -318,7 +350,7 @@ impl Actor {
                 return Err(NetworkError::PortTaken { port, protocol, holder: format!("container {holder}") });
             }
             // A service that publishes it is about to go, or the managers would not have given it to one container.
-            self.fronts.release((port.protocol, port.published));
+            self.data_path(scope)?.fronts.release((port.protocol, port.published));
             held.push(ports::hold(port)?);
         }
         Ok((ports, held))

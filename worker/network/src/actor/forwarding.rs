@@ -20,7 +20,7 @@ const IPV4_FORWARDING: &str = "ipv4/ip_forward";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 impl Actor {
-    /// Applies the forwarding settings when the thread starts.
+    /// Applies the forwarding settings when a scope is opened.
     pub(super) fn start_forwarding(&mut self) -> Result<(), NetworkError> {
         if !self.config.bridges.enable_forwarding && !is_forwarding(IpFamily::V4) {
             tracing::warn!(
@@ -80,11 +80,7 @@ impl Actor {
 
     fn forwarding_marker(&self, version: &str) -> Result<PathBuf, NetworkError> {
         let boot = fs::read_to_string(BOOT_ID).map_err(|source| NetworkError::File { path: BOOT_ID.into(), source })?;
-        Ok(self.config.forwarding_records.join(format!(
-            "enabled-{}-forwarding.{}",
-            version.to_lowercase(),
-            boot.trim()
-        )))
+        Ok(self.config.exec_root.join(format!("enabled-{}-forwarding.{}", version.to_lowercase(), boot.trim())))
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use shoal_proto::model::PortProtocol;
 use tokio::sync::watch;
 
-use super::Actor;
+use super::DataPath;
 use crate::error::protocol_name;
 use crate::firewall::PortKey;
 use crate::ports::{HeldPort, ServedAt, hold, served_at};
@@ -140,7 +140,7 @@ impl Fronts {
     }
 }
 
-impl Actor {
+impl DataPath<'_> {
     /// Looks who has the ports that services publish since now.
     pub(super) fn look_at_fronts(&mut self) {
         let wished = self.published_ports().collect();

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::Actor;
+use super::DataPath;
 use super::start::link_names;
 use crate::NetworkError;
 use crate::firewall::{homing_rules, homing_table};
@@ -15,7 +15,7 @@ use crate::netlink::FoundChain;
 #[derive(Debug, Default)]
 pub(super) struct Homing(Option<BTreeSet<String>>);
 
-impl Actor {
+impl DataPath<'_> {
     /// Brings the table up to date with the bridges that there are.
     pub(super) fn update_homing(&mut self) -> Result<(), NetworkError> {
         let mut wished = self.bridges_of_ipv6();
@@ -26,7 +26,7 @@ impl Actor {
             return Ok(());
         }
         // One that is about to be made comes with the next change.
-        let present = link_names(&mut self.executor)?;
+        let present = link_names(self.executor)?;
         wished.retain(|bridge| present.contains(bridge));
         self.lead_home(wished)
     }

@@ -6,10 +6,10 @@ use std::net::IpAddr;
 
 use shoal_proto::model::{Cidr, NetworkId};
 
-use super::Actor;
 use super::bridge_address::subnet_from_pools;
 use super::endpoints::check_interfaces;
 use super::start::{kernel, link_names};
+use super::{Actor, DataPath};
 use crate::config::NetworkScope;
 use crate::executor::knows_ipv6;
 use crate::firewall::LocalRange;
@@ -29,21 +29,27 @@ pub(super) struct Locals {
 }
 
 impl Locals {
-    pub(super) fn from_state(networks: BTreeMap<NetworkId, PlacedLocal>) -> Self {
-        Self { networks, last: BTreeMap::new() }
+    pub(super) fn in_scope(&self, scope: NetworkScope) -> impl Iterator<Item = &PlacedLocal> {
+        self.networks.values().filter(move |local| local.scope == scope)
     }
 }
 
 impl Actor {
-    pub(super) fn free_subnet(&mut self, ipv4: bool, mut taken: Vec<Cidr>) -> Result<Cidr, NetworkError> {
-        taken.extend(self.local_subnets(None));
+    pub(super) fn free_subnet(
+        &mut self,
+        scope: NetworkScope,
+        ipv4: bool,
+        mut taken: Vec<Cidr>,
+    ) -> Result<Cidr, NetworkError> {
+        taken.extend(self.local_subnets(scope, None));
         subnet_from_pools(&self.config.bridges, &mut self.executor, ipv4, taken)
     }
 
-    pub(super) fn ensure_local(&mut self, wish: LocalNetwork) -> Result<String, NetworkError> {
-        self.check_local(&wish)?;
+    pub(super) fn ensure_local(&mut self, scope: NetworkScope, wish: LocalNetwork) -> Result<String, NetworkError> {
+        self.scope(scope)?;
+        self.check_local(scope, &wish)?;
         if wish.medium == LocalMedium::Bridge && !self.locals.networks.contains_key(&wish.id) {
-            // The swarm's networks are another thread's.
+            // Read from the kernel, because the swarm scope may not be open yet.
             for taken in self.executor.routes.mesh_subnets().map_err(kernel("list routes"))? {
                 if let Some(part) = wish.subnets().find(|part| part.subnet.overlaps(&taken)) {
                     return Err(NetworkError::Overlap { wanted: part.subnet, taken });
@@ -52,18 +58,19 @@ impl Actor {
         }
         let present = link_names(&mut self.executor)?;
         let id = wish.id;
-        let placed = self.place_local(wish, &present)?;
+        let placed = self.place_local(scope, wish, &present)?;
         let bridge = placed.bridge.clone();
         let known = self.locals.networks.insert(id, placed.clone());
         let stands = present.contains(&bridge);
         if known.as_ref() == Some(&placed) && stands {
             return Ok(bridge);
         }
-        let made = self.files.save(&self.state()).and_then(|()| {
+        let made = self.save_networks().and_then(|()| {
             self.executor.perform(&local_plan(&placed, &present))?;
             self.try_sharing(&placed)?;
-            self.update_rules()?;
-            self.update_links()
+            let mut path = self.data_path(scope)?;
+            path.update_rules()?;
+            path.update_links()
         });
         if let Err(error) = made {
             self.forget_local(id)?;
@@ -79,19 +86,17 @@ impl Actor {
         }
         self.locals.networks.remove(&id);
         self.locals.last.retain(|(network, _), _| *network != id);
-        self.files.save(&self.state())
+        self.save_networks()
     }
 
     pub(super) fn remove_local(&mut self, id: NetworkId) -> Result<(), NetworkError> {
-        if !self.locals.networks.contains_key(&id) {
-            return Ok(());
-        }
+        let Some(scope) = self.locals.networks.get(&id).map(|local| local.scope) else { return Ok(()) };
         let is_on = |one: &Interface| one.network == AttachmentNetwork::Local(id);
         if let Some(user) = self.endpoints.values().find(|placed| placed.place.interfaces.iter().any(is_on)) {
             return Err(NetworkError::Attached { network: id, container: user.request.container_id.clone() });
         }
         self.forget_local(id)?;
-        self.update_rules()
+        self.data_path(scope)?.update_rules()
     }
 
     pub(super) fn connect(&mut self, container: &str, attachment: Attachment) -> Result<Endpoint, NetworkError> {
@@ -102,11 +107,13 @@ impl Actor {
             return Err(already(container, network, true));
         }
         let position = free_position(&placed.place.interfaces)?;
-        let number = self.next_number();
-        let link = self.tag.endpoint_link(number, position);
+        let scope = placed.scope;
+        let tag = self.scope(scope)?.tag;
+        let number = self.next_number(tag);
+        let link = tag.endpoint_link(number, position);
         let interface = match network {
             AttachmentNetwork::Local(_) => self.local_interface(&attachment, link)?,
-            AttachmentNetwork::Bridge => self.bridge_interface(&attachment, link)?,
+            AttachmentNetwork::Bridge => self.bridge_interface(scope, &attachment, link)?,
             AttachmentNetwork::Overlay(_) => self.overlay_interface(&attachment, link)?,
         };
         placed.place.interfaces.push(interface.clone());
@@ -116,12 +123,12 @@ impl Actor {
         placed.endpoint.links.push(interface.link.clone());
         placed.endpoint.closed = placed.place.primary().is_none();
         placed.request.attachments.push(attachment);
-        self.files.save_endpoint(&placed)?;
+        self.save_endpoint(&placed)?;
         let endpoint = placed.endpoint.clone();
         let plan = interface_plan(&placed.place, &interface);
         self.endpoints.insert(container.to_owned(), placed);
-        let made = self.executor.perform(&plan).and_then(|()| self.update_rules());
-        if let Err(error) = made {
+        let made = self.executor.perform(&plan).and_then(|()| self.data_path(scope)?.update_rules());
+        if let Err(error) = made.and_then(|()| self.update_relays()) {
             self.disconnect(container, network)?;
             return Err(error);
         }
@@ -140,11 +147,13 @@ impl Actor {
         placed.endpoint.closed = placed.place.primary().is_none();
         placed.request.attachments.retain(|one| one.network != network);
         self.executor.perform(&interface_removal(&placed.place, &interface))?;
-        self.files.save_endpoint(&placed)?;
-        let endpoint = placed.endpoint.clone();
+        self.save_endpoint(&placed)?;
+        let (scope, endpoint) = (placed.scope, placed.endpoint.clone());
         self.endpoints.insert(container.to_owned(), placed);
-        self.update_rules()?;
-        self.forget_connections([interface.address.address]);
+        self.update_relays()?;
+        let mut path = self.data_path(scope)?;
+        path.update_rules()?;
+        path.forget_connections([interface.address.address]);
         Ok(endpoint)
     }
 
@@ -189,48 +198,14 @@ impl Actor {
 
     /// Removes networks that are here only while somebody is on them.
     pub(super) fn release_locals(&mut self) -> Result<(), NetworkError> {
-        if self.config.scope == NetworkScope::Local {
-            return Ok(());
-        }
         let interfaces = self.endpoints.values().flat_map(|placed| &placed.place.interfaces);
         let used: BTreeSet<AttachmentNetwork> = interfaces.map(|one| one.network).collect();
-        let left = self.locals.networks.keys().filter(|id| !used.contains(&AttachmentNetwork::Local(**id)));
-        left.copied().collect::<Vec<_>>().into_iter().try_for_each(|id| self.remove_local(id))
+        let of_swarm = self.locals.in_scope(NetworkScope::Swarm).map(|local| local.wish.id);
+        let left = of_swarm.filter(|id| !used.contains(&AttachmentNetwork::Local(*id)));
+        left.collect::<Vec<_>>().into_iter().try_for_each(|id| self.remove_local(id))
     }
 
-    /// The bridges that rules close, when this thread carries the host's own networks.
-    pub(super) fn local_ranges(&self) -> Vec<LocalRange> {
-        let on_bridge = |local: &&PlacedLocal| !matches!(local.wish.medium, LocalMedium::Shared(_));
-        let ranges = |local: &PlacedLocal| -> Vec<LocalRange> {
-            let range = |part: LocalSubnet| LocalRange {
-                link: local.bridge.clone(),
-                subnet: part.subnet.network(),
-                internal: local.wish.internal,
-                masquerade: local.wish.masquerade,
-            };
-            local.wish.subnets().map(range).collect()
-        };
-        let named = self.locals.networks.values().filter(on_bridge).flat_map(ranges);
-        let usual = std::iter::once(self.bridge.subnet).chain(self.bridge.beside.map(|own| own.network()));
-        let usual = usual.filter(|_| self.config.scope == NetworkScope::Local);
-        let usual = usual.map(|subnet| LocalRange {
-            link: self.bridge.name.clone(),
-            subnet,
-            internal: false,
-            masquerade: true,
-        });
-        usual.chain(named).collect()
-    }
-
-    /// Bridges with inter-container communication turned off.
-    pub(super) fn isolated_bridges(&self) -> BTreeSet<String> {
-        let locals = self.locals.networks.values();
-        let locals = locals.filter(|local| local.wish.isolated && local.wish.medium == LocalMedium::Bridge);
-        let default = (!self.config.bridges.inter_container).then_some(&self.bridge.name);
-        locals.map(|local| &local.bridge).chain(default).cloned().collect()
-    }
-
-    fn check_local(&self, wish: &LocalNetwork) -> Result<(), NetworkError> {
+    fn check_local(&self, scope: NetworkScope, wish: &LocalNetwork) -> Result<(), NetworkError> {
         let invalid = |field, value: String, remedy| Err(NetworkError::Invalid { field, value, remedy });
         for (position, part) in wish.subnets().enumerate() {
             check_subnet(&part)?;
@@ -242,7 +217,7 @@ impl Actor {
             if wish.medium == LocalMedium::Bridge && before.any(twice) {
                 return invalid("network subnet", part.subnet.to_string(), "a bridge has one subnet of each family");
             }
-            let taken = self.local_subnets(Some(wish.id)).find(|taken| taken.overlaps(&part.subnet));
+            let taken = self.local_subnets(scope, Some(wish.id)).find(|taken| taken.overlaps(&part.subnet));
             if let Some(taken) = taken {
                 return Err(NetworkError::Overlap { wanted: part.subnet, taken });
             }
@@ -252,17 +227,23 @@ impl Actor {
         {
             return invalid("mtu", mtu.to_string(), "give 576 to 65485");
         }
-        if self.locals.networks.len() >= LOCAL_NETWORKS_MAX && !self.locals.networks.contains_key(&wish.id) {
+        if self.locals.in_scope(scope).count() >= LOCAL_NETWORKS_MAX && !self.locals.networks.contains_key(&wish.id) {
             return invalid("local networks", LOCAL_NETWORKS_MAX.to_string(), "remove one first");
         }
         Ok(())
     }
 
-    fn place_local(&mut self, wish: LocalNetwork, present: &BTreeSet<String>) -> Result<PlacedLocal, NetworkError> {
+    fn place_local(
+        &mut self,
+        scope: NetworkScope,
+        wish: LocalNetwork,
+        present: &BTreeSet<String>,
+    ) -> Result<PlacedLocal, NetworkError> {
         if let LocalMedium::Shared(link) = &wish.medium {
             let link = link.clone();
-            return self.place_shared(wish, &link);
+            return self.place_shared(scope, wish, &link);
         }
+        let state = self.scope(scope)?;
         let known = self.locals.networks.get(&wish.id).map(|known| known.bridge.clone());
         let bridge = match (known, &wish.bridge_name) {
             (Some(known), _) => known,
@@ -280,25 +261,60 @@ impl Actor {
             }
             (None, None) => {
                 let names: BTreeSet<&str> = self.locals.networks.values().map(|one| one.bridge.as_str()).collect();
-                let mut numbered = (1..).map(|number| self.tag.user_bridge(number));
+                let mut numbered = (1..).map(|number| state.tag.user_bridge(number));
                 // One of that name that stands and is nobody's is of a network that was being made.
                 numbered.find(|name| !names.contains(name.as_str())).unwrap_or_default()
             }
         };
-        let mtu = wish.mtu.unwrap_or(self.bridge.mtu);
+        let mtu = wish.mtu.unwrap_or(state.bridge.mtu);
         let has_ipv6 = wish.subnet_in(false).is_some();
-        Ok(PlacedLocal { wish, bridge, mtu: if has_ipv6 { mtu.max(IPV6_MTU) } else { mtu }, made_vlan: false })
+        Ok(PlacedLocal { wish, bridge, mtu: if has_ipv6 { mtu.max(IPV6_MTU) } else { mtu }, made_vlan: false, scope })
     }
 
-    fn local_subnets(&self, but: Option<NetworkId>) -> impl Iterator<Item = Cidr> {
-        let others = self.locals.networks.values().filter(move |local| Some(local.wish.id) != but);
-        others.flat_map(|local| local.wish.subnets()).map(|part| part.subnet).chain([self.bridge.subnet])
+    fn local_subnets(&self, scope: NetworkScope, but: Option<NetworkId>) -> impl Iterator<Item = Cidr> {
+        let bridge = self.scopes.get(&scope).map(|state| state.bridge.subnet);
+        let others = self.locals.in_scope(scope).filter(move |local| Some(local.wish.id) != but);
+        others.flat_map(|local| local.wish.subnets()).map(|part| part.subnet).chain(bridge)
     }
 
     pub(super) fn addresses_on(&self, network: AttachmentNetwork) -> BTreeSet<IpAddr> {
         let interfaces = self.endpoints.values().flat_map(|placed| &placed.place.interfaces);
         let on_it = interfaces.filter(|one| one.network == network);
         on_it.flat_map(Interface::addresses).map(|own| own.address).collect()
+    }
+}
+
+impl DataPath<'_> {
+    /// The bridges that the firewall isolates from each other and from other hosts.
+    pub(super) fn local_ranges(&self) -> Vec<LocalRange> {
+        let on_bridge = |local: &&PlacedLocal| !matches!(local.wish.medium, LocalMedium::Shared(_));
+        let ranges = |local: &PlacedLocal| -> Vec<LocalRange> {
+            let range = |part: LocalSubnet| LocalRange {
+                link: local.bridge.clone(),
+                subnet: part.subnet.network(),
+                internal: local.wish.internal,
+                masquerade: local.wish.masquerade,
+            };
+            local.wish.subnets().map(range).collect()
+        };
+        let named = self.locals().filter(on_bridge).flat_map(ranges);
+        let usual = std::iter::once(self.bridge.subnet).chain(self.bridge.beside.map(|own| own.network()));
+        let usual = usual.filter(|_| self.scope == NetworkScope::Local);
+        let usual = usual.map(|subnet| LocalRange {
+            link: self.bridge.name.clone(),
+            subnet,
+            internal: false,
+            masquerade: true,
+        });
+        usual.chain(named).collect()
+    }
+
+    /// Bridges with inter-container communication turned off.
+    pub(super) fn isolated_bridges(&self) -> BTreeSet<String> {
+        let locals = self.locals();
+        let locals = locals.filter(|local| local.wish.isolated && local.wish.medium == LocalMedium::Bridge);
+        let default = (!self.config.bridges.inter_container).then_some(&self.bridge.name);
+        locals.map(|local| &local.bridge).chain(default).cloned().collect()
     }
 }
 

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 
 use nix::net::if_::if_nametoindex;
 
-use super::Actor;
+use super::DataPath;
 use super::start::{kernel, underlay_link};
 use super::verify::compare;
 use crate::config::{NetworkScope, tag_of_link};
@@ -28,6 +28,7 @@ use crate::{AttachmentNetwork, LocalMedium, MacAddress, Mechanism, NetworkConfig
 /// The programs, and what their maps hold.
 #[derive(Debug, Default)]
 pub(super) struct MeshForwarding {
+    mechanism: Mechanism,
     programs: Option<MeshPrograms>,
     /// None: unknown, because telling it failed half-way.
     told: Option<MeshTables>,
@@ -64,15 +65,20 @@ struct Filters {
 }
 
 impl MeshForwarding {
-    pub(super) fn open(config: &NetworkConfig, executor: &mut Executor) -> Result<Self, NetworkError> {
+    pub(super) fn open(
+        scope: NetworkScope,
+        mechanism: Mechanism,
+        config: &NetworkConfig,
+        executor: &mut Executor,
+    ) -> Result<Self, NetworkError> {
         let open = |executor: &mut Executor| {
-            let programs = MeshPrograms::open(&config.exec_root, config.tag())?;
+            let programs = MeshPrograms::open(&config.directory(scope), config.tag(scope))?;
             let told = Some(programs.shown()?);
-            let tended = executor.tend_mesh(programs.flows()?);
+            let tended = executor.tend_mesh(scope, programs.flows()?);
             tended.map_err(|source| EbpfError::File { what: "reach the thread that deletes".to_owned(), source })?;
-            Ok(Self { programs: Some(programs), told, former_left: true, ..Self::default() })
+            Ok(Self { mechanism, programs: Some(programs), told, former_left: true, ..Self::default() })
         };
-        match (config.mesh_forwarding, open) {
+        match (mechanism, open) {
             (Mechanism::Nftables, _) => Ok(Self::default()),
             (Mechanism::Ebpf, open) => open(executor).map_err(failed("load the programs of published ports")),
             (Mechanism::Auto, open) => open(executor).or_else(|error: EbpfError| {
@@ -81,6 +87,10 @@ impl MeshForwarding {
                 Ok(Self::default())
             }),
         }
+    }
+
+    pub(super) fn has_programs(&self) -> bool {
+        self.programs.is_some()
     }
 
     fn lead(&mut self, wished: &PublishedSets) -> Result<(), EbpfError> {
@@ -110,7 +120,7 @@ impl MeshForwarding {
     }
 }
 
-impl Actor {
+impl DataPath<'_> {
     /// Decides by the filters that there are whether programs lead new connections.
     pub(super) fn weigh_filters(&mut self, found: &[FoundChain]) -> Result<(), NetworkError> {
         self.weigh(Filters::of(found))
@@ -119,7 +129,7 @@ impl Actor {
     fn weigh(&mut self, filters: Filters) -> Result<(), NetworkError> {
         let filters = Filters { seal: seals_packets().map_err(kernel("count IPsec policies"))?, ..filters };
         let leads = self.mesh.programs.is_some()
-            && match self.config.mesh_forwarding {
+            && match self.mesh.mechanism {
                 Mechanism::Nftables => false,
                 Mechanism::Ebpf => true,
                 // What is dropped whatever it is, nothing decides on; and what nobody judges.
@@ -222,7 +232,7 @@ impl Actor {
         for link in &self.mesh.stands {
             leave_link(link, self.tag);
         }
-        self.mesh = MeshForwarding::default();
+        *self.mesh = MeshForwarding::default();
     }
 
     fn stand_on_links(&mut self) -> Result<Vec<String>, NetworkError> {
@@ -232,12 +242,12 @@ impl Actor {
             .into_iter()
             .filter(|link| !self.tag.owns_link(&link.name) && !self.mesh.faces.contains_key(&link.name));
         self.mesh.outer = outer.map(|link| (link.name, link.index)).collect();
-        // The way to the world leads over no bridge of containers, whichever thread has it.
+        // The way to the world leads over no bridge of containers, whichever scope has it.
         let (mac, subnet) = (MacAddress([0; 6]), self.bridge.subnet);
         let closed = Face { mac, mtu: 0, subnet, subnet6: None, masquerades: None };
         let others = self.mesh.outer.iter().filter(|(name, _)| tag_of_link(name).is_some());
         let faces = self.mesh.faces.values().copied().chain(others.map(|(_, index)| (*index, closed))).collect();
-        let tunnels = self.overlay_port().map(TunnelPlace::clear_ports).unwrap_or_default();
+        let tunnels = self.overlay_port.map(TunnelPlace::clear_ports).unwrap_or_default();
         if let Some(programs) = &mut self.mesh.programs {
             programs.set_faces(&faces, tunnels).map_err(failed("tell the programs the bridges"))?;
             // After an upgrade, the old programs serve published ports until the new maps can be filled.
@@ -252,7 +262,7 @@ impl Actor {
     }
 
     fn found_faces(&mut self) -> Result<BTreeMap<String, (u32, Face)>, NetworkError> {
-        let half = if self.config.scope == NetworkScope::Local { PortHalf::Upper } else { PortHalf::Lower };
+        let half = if self.scope == NetworkScope::Local { PortHalf::Upper } else { PortHalf::Lower };
         let masquerades = self.mesh.filters.drop.then_some(half);
         let ingress = self.networks.values().filter(|network| network.wish.kind == NetworkKind::Ingress);
         let ingress = ingress.filter_map(|network| {
@@ -265,7 +275,7 @@ impl Actor {
         let (subnet, subnet6) = (self.bridge.subnet, self.bridge.beside);
         let own = (self.bridge.name.clone(), Face { mac, mtu, subnet, subnet6, masquerades });
         // Those that the host has an address of IPv4 on.
-        let bridges = self.locals.networks.values().filter(|local| local.wish.medium == LocalMedium::Bridge);
+        let bridges = self.locals().filter(|local| local.wish.medium == LocalMedium::Bridge);
         let locals = bridges.filter(|local| local.wish.subnet.address.is_ipv4()).map(|local| {
             let (mac, subnet) = (MacAddress::of(local.wish.gateway), local.wish.subnet);
             let masquerades = masquerades.filter(|_| local.wish.masquerade && !local.wish.internal);
@@ -273,16 +283,11 @@ impl Actor {
             (local.bridge.clone(), Face { mac, mtu: local.mtu, subnet, subnet6, masquerades })
         });
         let mut faces = BTreeMap::new();
-        for (name, face) in ingress.chain([own]).chain(locals) {
+        for (name, face) in ingress.chain([own]).chain(locals).collect::<Vec<_>>() {
             let link = self.executor.routes.find_link(&name).map_err(kernel("find a bridge"))?;
             faces.extend(link.map(|link| (name, (link.index, face))));
         }
         Ok(faces)
-    }
-
-    /// Whether containers themselves must remember which host sent a client's packets: programs do it for them.
-    pub(super) fn namespaces_recall_hosts(&self) -> bool {
-        self.keeps_clients && self.mesh.programs.is_none()
     }
 
     /// Has frames handed from port to port past the bridges: where programs lead, because that costs less; where they
@@ -290,7 +295,7 @@ impl Actor {
     pub(super) fn update_relays(&mut self) -> Result<(), NetworkError> {
         let filtered = (self.mesh.filters.drop || self.mesh.filters.judge) && bridged_packets_are_filtered();
         let answers = self.keeps_clients && self.networks.values().any(|one| one.wish.kind == NetworkKind::Ingress);
-        let needed = self.config.mesh_forwarding != Mechanism::Nftables && (self.mesh.leads || filtered || answers);
+        let needed = self.mesh.leads || filtered || answers;
         if self.mesh.programs.is_none() || (!needed && self.mesh.relays == Relays::default()) {
             return Ok(());
         }
@@ -356,8 +361,8 @@ impl Actor {
 
     /// Who is on which overlay network's bridge, and the names of all ports.
     fn wished_relays(&mut self) -> Result<(Relays, Vec<String>), NetworkError> {
-        let address = self.config.data_path_addr;
-        let is_here = underlay_link(&mut self.executor, address)?.is_some();
+        let address = self.swarm.data_path_addr;
+        let is_here = underlay_link(self.executor, address)?.is_some();
         let underlay = match address {
             IpAddr::V4(address) if is_here && !self.mesh.filters.seal => Some(address),
             _ => None,
@@ -383,17 +388,15 @@ impl Actor {
             }
             names.push(name.clone());
         }
-        let own = self.endpoints.values().flat_map(|placed| &placed.place.interfaces);
-        let own = own.filter(|interface| matches!(interface.network, AttachmentNetwork::Overlay(_)));
+        let own = self.all_endpoints.values().flat_map(|placed| &placed.place.interfaces);
+        let own =
+            own.filter(|one| matches!(one.network, AttachmentNetwork::Overlay(id) if self.networks.contains_key(&id)));
         let own = own.map(|interface| {
             let recalls = matches!(interface.role, InterfaceRole::Ingress { recalls_hosts: true, .. });
             let flag = if recalls { RECALLS_HOSTS } else { 0 };
             (&interface.bridge, &interface.link, interface.address.address, flag)
         });
-        let guests = self.guests.iter().filter_map(|((network, address), port)| {
-            Some((&self.networks.get(network)?.bridge, port.link.as_ref()?, *address, 0))
-        });
-        for (bridge, name, address, flag) in own.chain(guests) {
+        for (bridge, name, address, flag) in own {
             let places = (index(bridge), index(name));
             let (Some(bridge), Some(link)) = places else { continue };
             if relays.tunnels.contains_key(&bridge) {
@@ -425,7 +428,7 @@ impl Actor {
         if !self.mesh.leads {
             return PublishedSets::new();
         }
-        let interfaces = self.endpoints.values().flat_map(|placed| &placed.place.interfaces);
+        let interfaces = self.endpoints().flat_map(|placed| &placed.place.interfaces);
         let of = |interface: &'_ Interface| interface.addresses().map(|own| own.address).collect::<Vec<_>>();
         let mut links: BTreeMap<IpAddr, &str> = interfaces
             .flat_map(|interface| of(interface).into_iter().map(|address| (address, interface.bridge.as_str())))

@@ -1,16 +1,18 @@
-//! The network thread: owns the doors to the kernel and what the kernel was told.
+//! The network actor: one thread that owns all networks and endpoints of this daemon, local and swarm.
 //!
-//! `start` makes the bridge and the table, `networks`, `local`, `endpoints`, `guests`, `rules`, `fronts`, `homing`, `mesh`, `names`,
-//! `workarounds` and `tunnel` carry out one kind of wish each. The thread runs in the namespace of whoever started it and never leaves.
-//! Invariant: between two commands the files on disk, the fields here and the kernel agree, or the command was answered with an
-//! error and left nothing behind.
+//! Every network and endpoint has a [`NetworkScope`]. The local scope is opened when the first standalone container or
+//! local network needs it. The swarm scope is opened when the node joins a swarm, and removed when it leaves. An endpoint of
+//! the local scope may have interfaces on overlay networks. `scope` has the kernel objects that exist once per scope.
+//!
+//! The thread stays in the network namespace of the thread that started it. Between two jobs, the state files, the fields
+//! of [`Actor`] and the kernel agree. A job that fails leaves nothing behind.
 
 mod adopted;
 mod bridge_address;
 mod endpoints;
 mod forwarding;
 mod fronts;
-mod guests;
+mod handle;
 mod homing;
 mod local;
 mod mesh;
@@ -18,6 +20,7 @@ mod moved;
 mod names;
 mod networks;
 mod rules;
+mod scope;
 mod sharing;
 mod standing;
 mod start;
@@ -25,158 +28,112 @@ mod tunnel;
 mod verify;
 mod workarounds;
 
-pub(super) use start::start;
+pub use handle::{NetworkActor, Networks, ShownVips};
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr};
 
-use shoal_proto::model::{Cidr, NetworkId};
+use shoal_proto::model::NetworkId;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::config::Tag;
 use super::executor::Executor;
-use super::handle::Command;
 use super::limits::TUNNEL_KNOCK;
 use super::plan::{PeerTable, PlacedNetwork};
 use super::ports::HeldPort;
-use super::state::{NetworkState, PlacedEndpoint, StateFiles};
-use super::{GuestPorts, LentNetwork, NetworkConfig, NetworkError, Workarounds};
+use super::state::PlacedEndpoint;
+use super::{NetworkConfig, NetworkError, NetworkScope, SwarmConfig, VirtualService, Workarounds};
+use scope::{DataPath, ScopeState};
 
-/// The bridge for local egress.
-#[derive(Debug, Clone)]
-struct LocalBridge {
-    name: String,
-    subnet: Cidr,
-    gateway: Cidr,
-    /// The host's own IPv6 address there, beside the gateway's.
-    beside: Option<Cidr>,
-    /// Bytes.
-    mtu: u32,
-    /// The last address given out.
-    last: Option<IpAddr>,
-}
+/// A request from a handle. It sends its own reply.
+type Job = Box<dyn FnOnce(&mut Actor) + Send>;
 
 /// All that the network thread owns.
 #[derive(Debug)]
-pub(super) struct Actor {
+struct Actor {
     config: NetworkConfig,
+    /// Placeholder values while the swarm scope is closed.
+    swarm: SwarmConfig,
+    /// The swarm scope's tag, which names the links of overlay networks.
     tag: Tag,
-    inbox: mpsc::Receiver<Command>,
+    inbox: mpsc::Receiver<Job>,
     executor: Executor,
-    files: StateFiles,
-    bridge: LocalBridge,
+    /// The scopes that are open.
+    scopes: BTreeMap<NetworkScope, ScopeState>,
+    /// Overlay networks. All have swarm scope.
     networks: BTreeMap<NetworkId, PlacedNetwork>,
     locals: local::Locals,
     endpoints: BTreeMap<String, PlacedEndpoint>,
-    /// Containers of another thread on the networks of this one.
-    guests: GuestPorts,
-    /// Networks of another thread that containers of this one may be on.
-    lent: BTreeMap<NetworkId, LentNetwork>,
-    /// The port of that thread's tunnels.
-    others_port: Option<u16>,
-    keeps_clients: bool,
+    /// The VXLAN port of the overlay networks that an earlier run left, until the swarm scope adopts them.
+    inherited_port: Option<u16>,
+    /// The swarm's virtual IPs, once they are known. Kept for a local scope that opens later.
+    vips: Option<Vec<VirtualService>>,
+    /// The node is leaving the swarm, so standalone containers no longer prevent the removal of an overlay network.
+    is_leaving: bool,
     /// In the name of the last endpoint's links.
     last_number: u32,
     held_ports: HashMap<String, Vec<HeldPort>>,
-    fronts: fronts::Fronts,
     /// What the kernel was told; of a network without entry it is unknown, because telling it failed half-way.
     peers: BTreeMap<NetworkId, PeerTable>,
     /// What other daemons of this very host have on networks: reached without a tunnel.
     beside: BTreeMap<NetworkId, BTreeSet<IpAddr>>,
-    rules: rules::KnownRules,
-    homing: homing::Homing,
-    mesh: mesh::MeshForwarding,
-    names: names::Names,
     tunnel: tunnel::TunnelState,
     workarounds: Workarounds,
 }
 
 impl Actor {
-    /// Serves commands until every handle is gone. What stands in the kernel stays.
-    pub(super) async fn run(mut self) {
+    /// Runs jobs until every handle is dropped. Kernel objects are left in place.
+    async fn run(mut self) {
         let mut verify = interval(self.config.verify_period);
         verify.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut knock = interval(TUNNEL_KNOCK);
         knock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            let open_scopes = self.scopes.len();
             tokio::select! {
-                command = self.inbox.recv() => match command {
-                    Some(command) => self.serve(command),
+                job = self.inbox.recv() => match job {
+                    Some(job) => job(&mut self),
                     None => return,
                 },
-                Ok(()) = self.names.needed() => self.serve_needs(),
+                Ok(()) = sctp_socket_opened(&mut self.scopes) => {
+                    if let Ok(mut path) = self.data_path(NetworkScope::Swarm) {
+                        path.serve_needs();
+                    }
+                }
                 _ = knock.tick() => self.try_filters(),
-                _ = verify.tick() => {
+                _ = verify.tick(), if open_scopes > 0 => {
                     self.verify_quietly();
                     self.tend_keys();
                 }
             }
+            if self.scopes.len() > open_scopes {
+                verify.reset_immediately();
+            }
         }
     }
 
-    /// Carries out the commands that wait now.
+    /// Runs the jobs that are queued now.
     fn serve_waiting(&mut self) {
         for _ in 0..self.inbox.len() {
-            if let Ok(command) = self.inbox.try_recv() {
-                self.serve(command);
+            if let Ok(job) = self.inbox.try_recv() {
+                job(self);
             }
-        }
-    }
-
-    /// Carries out one command. Who asked may have gone: then the reply is dropped.
-    fn serve(&mut self, command: Command) {
-        match command {
-            Command::Networks(reply) => drop(reply.send(Ok(self.networks.keys().copied().collect()))),
-            Command::EnsureNetwork(wish, reply) => drop(reply.send(self.ensure_network(wish))),
-            Command::RemoveNetwork(id, reply) => drop(reply.send(self.remove_network(id))),
-            Command::CreateEndpoint(request, reply) => drop(reply.send(self.create_endpoint(request))),
-            Command::RemoveEndpoint(id, reply) => drop(reply.send(self.remove_endpoint(&id))),
-            Command::FreeSubnet(ipv4, taken, reply) => drop(reply.send(self.free_subnet(ipv4, taken))),
-            Command::EnsureLocal(wish, reply) => drop(reply.send(self.ensure_local(wish))),
-            Command::RemoveLocal(id, reply) => drop(reply.send(self.remove_local(id))),
-            Command::Bridge(reply) => {
-                let LocalBridge { name, subnet, gateway, .. } = self.bridge.clone();
-                drop(reply.send(Ok((name, subnet, gateway))));
-            }
-            Command::Connect(id, attachment, reply) => drop(reply.send(self.connect(&id, attachment))),
-            Command::Disconnect(id, network, reply) => drop(reply.send(self.disconnect(&id, network))),
-            Command::Lend(id, reply) => drop(reply.send(self.lend(id))),
-            Command::SetGuests(guests, reply) => drop(reply.send(self.set_guests(guests))),
-            Command::Borrow(id, lent, reply) => {
-                self.executor.routes.forget_link(&lent.bridge);
-                self.lent.insert(id, lent);
-                drop(reply.send(Ok(())));
-            }
-            Command::Adopt(kept, reply) => drop(reply.send(self.adopt(&kept))),
-            Command::SetPeers(id, peers, reply) => drop(reply.send(self.set_peers(id, &peers))),
-            Command::SetServices(published, virtuals, reply) => {
-                let names = self.set_names(&virtuals);
-                drop(reply.send(self.set_services(&published).and(names)));
-            }
-            Command::OpenResolver(container, reply) => drop(reply.send(self.open_resolver(&container))),
-            Command::OpenProbe(network, reply) => drop(reply.send(self.open_probe(network))),
-            Command::WorkAround(wished, reply) => drop(reply.send(self.work_around(wished))),
-            Command::ShownVips(reply) => drop(reply.send(self.shown_vips())),
-            Command::MoveTo(address, reply) => drop(reply.send(self.move_to(address))),
-            Command::Verify(reply) => drop(reply.send(self.verify(verify::Occasion::Asked))),
-            Command::Teardown(reply) => drop(reply.send(self.teardown())),
-        }
-    }
-
-    fn state(&self) -> NetworkState {
-        NetworkState {
-            bridge_subnet: Some(self.bridge.gateway),
-            data_path_addr: Some(self.config.data_path_addr),
-            networks: self.networks.clone(),
-            locals: self.locals.networks.clone(),
         }
     }
 
     /// Bytes that a packet of containers may have on the underlay's link, tunnel included.
     fn underlay_mtu(&mut self) -> Result<u32, NetworkError> {
-        let link = start::underlay_link(&mut self.executor, self.config.data_path_addr)?;
+        let link = start::underlay_link(&mut self.executor, self.swarm.data_path_addr)?;
         Ok(start::underlay_mtu(link.as_ref()))
+    }
+}
+
+/// Completes when a task opens its first SCTP socket. Only the swarm scope has the eBPF program that reports this.
+async fn sctp_socket_opened(scopes: &mut BTreeMap<NetworkScope, ScopeState>) -> std::io::Result<()> {
+    match scopes.get_mut(&NetworkScope::Swarm) {
+        Some(swarm) => swarm.names.needed().await,
+        None => std::future::pending().await,
     }
 }
 

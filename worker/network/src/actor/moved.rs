@@ -9,10 +9,10 @@ use crate::{NetworkError, NetworkPlanInput};
 impl Actor {
     /// Other hosts reach this one here from now on.
     pub(super) fn move_to(&mut self, address: IpAddr) -> Result<(), NetworkError> {
-        if address == self.config.data_path_addr {
+        if address == self.swarm.data_path_addr {
             return Ok(());
         }
-        self.config.data_path_addr = address;
+        self.swarm.data_path_addr = address;
         self.renew_tunnels()
     }
 
@@ -31,6 +31,6 @@ impl Actor {
         carried.into_iter().try_for_each(|network| self.ensure_network(network))?;
         // What was told of other hosts, and the programs, went with the tunnels.
         self.verify_peers()?;
-        self.stand_on_ports().map(drop)
+        self.swarm_path()?.stand_on_ports().map(drop)
     }
 }

@@ -10,18 +10,18 @@ mod rules;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use shoal_proto::model::NetworkId;
 
-use super::Actor;
+use super::DataPath;
 use crate::config::Mechanism;
 use crate::ebpf::Bell;
 use crate::executor::Executor;
 use crate::firewall::ResolverPorts;
 use crate::netlink::namespace_cookie;
 use crate::plan::PlacedNetwork;
-use crate::{AttachmentNetwork, NetworkConfig, NetworkError, NetworkKind, ResolverSockets, VirtualService};
+use crate::{NetworkError, NetworkKind, NetworkScope, ResolverSockets, VirtualService};
 
 /// Virtual address -> who answers for it, sorted. None: connections are refused.
 pub(super) type Vips = BTreeMap<IpAddr, Vec<IpAddr>>;
@@ -85,15 +85,17 @@ pub(super) trait Translation: fmt::Debug + Send {
 impl Names {
     /// Chooses the way. `inherited` are the containers of a former run.
     pub(super) fn start(
-        config: &NetworkConfig,
+        scope: NetworkScope,
+        mechanism: Mechanism,
+        directory: &Path,
         inherited: BTreeSet<String>,
         executor: &mut Executor,
     ) -> Result<Self, NetworkError> {
-        let rules = || Box::new(rules::RulesWay::new(config.exec_root.clone()));
-        let way: Box<dyn Translation> = match config.vip_translation {
+        let rules = || Box::new(rules::RulesWay::new(directory.to_owned(), scope));
+        let way: Box<dyn Translation> = match mechanism {
             Mechanism::Nftables => rules(),
-            Mechanism::Ebpf => Box::new(programs::ProgramsWay::open(&config.exec_root, executor)?),
-            Mechanism::Auto => match programs::ProgramsWay::open(&config.exec_root, executor) {
+            Mechanism::Ebpf => Box::new(programs::ProgramsWay::open(directory, executor)?),
+            Mechanism::Auto => match programs::ProgramsWay::open(directory, executor) {
                 Ok(way) => Box::new(way),
                 Err(error) => {
                     let error = &error as &dyn std::error::Error;
@@ -115,7 +117,7 @@ impl Names {
     }
 }
 
-impl Actor {
+impl DataPath<'_> {
     /// Sets who answers for virtual addresses, in every namespace.
     pub(super) fn set_names(&mut self, services: &[VirtualService]) -> Result<(), NetworkError> {
         let mut vips: BTreeMap<NetworkId, Vips> = BTreeMap::new();
@@ -130,9 +132,9 @@ impl Actor {
         // After a restart those that waited are not known: all are looked for.
         let first = newly_served(&former, &self.names.wished.vips);
         self.names.served.extend(first);
-        self.names.way.set_vips(&self.names.wished, &mut self.executor)?;
+        self.names.way.set_vips(&self.names.wished, self.executor)?;
         if !self.names.served.is_empty() {
-            let namespaces = self.endpoints.values().map(|placed| placed.place.namespace.clone()).collect();
+            let namespaces = self.endpoints().map(|placed| placed.place.namespace.clone()).collect();
             self.executor.lead_waiting(std::mem::take(&mut self.names.served), namespaces);
         }
         Ok(())
@@ -140,7 +142,7 @@ impl Actor {
 
     /// Gives namespaces what they have come to need. The next comparison makes up for a failure.
     pub(super) fn serve_needs(&mut self) {
-        if let Err(error) = self.names.way.set_vips(&self.names.wished, &mut self.executor) {
+        if let Err(error) = self.names.way.set_vips(&self.names.wished, self.executor) {
             tracing::warn!(error = &error as &dyn std::error::Error, "virtual addresses are not led for SCTP yet");
         }
     }
@@ -148,13 +150,10 @@ impl Actor {
     /// Opens the sockets of a container's resolver and leads port 53 there. Called again, it opens others.
     pub(super) fn open_resolver(&mut self, container: &str) -> Result<ResolverSockets, NetworkError> {
         let unknown = || NetworkError::UnknownEndpoint(container.to_owned());
-        let place = &self.endpoints.get(container).ok_or_else(unknown)?.place;
+        let place = &self.all_endpoints.get(container).ok_or_else(unknown)?.place;
         let failed = |source| NetworkError::Kernel { step: format!("open the resolver of {container}"), source };
         let sockets = ResolverSockets::open(&place.namespace).map_err(failed)?;
-        let networks = place.interfaces.iter().filter_map(|interface| match interface.network {
-            AttachmentNetwork::Overlay(network) | AttachmentNetwork::Local(network) => Some(network),
-            AttachmentNetwork::Bridge => None,
-        });
+        let networks = place.interfaces.iter().filter_map(|interface| interface.network.id());
         let space = NamedSpace {
             namespace: place.namespace.clone(),
             cookie: sockets.cookie,
@@ -163,7 +162,7 @@ impl Actor {
             inherited: self.names.wished.inherited.remove(container),
         };
         self.names.wished.spaces.insert(container.to_owned(), space);
-        self.names.way.open_space(container, &self.names.wished, &mut self.executor)?;
+        self.names.way.open_space(container, &self.names.wished, self.executor)?;
         Ok(sockets)
     }
 
@@ -171,12 +170,12 @@ impl Actor {
     pub(super) fn forget_names(&mut self, container: &str) {
         self.names.wished.inherited.remove(container);
         let space = self.names.wished.spaces.remove(container);
-        self.names.way.close_space(container, space.as_ref(), &mut self.executor);
+        self.names.way.close_space(container, space.as_ref(), self.executor);
     }
 
     /// After a restart: forgets all namespaces that are no standing endpoint's.
     pub(super) fn sweep_names(&mut self) {
-        let namespaces = self.endpoints.values().map(|placed| &placed.place.namespace);
+        let namespaces = self.endpoints().map(|placed| &placed.place.namespace);
         let cookies: Result<BTreeSet<u64>, _> = namespaces.map(|namespace| namespace_cookie(namespace)).collect();
         match cookies {
             Ok(cookies) => self.names.way.keep_spaces(&cookies),
@@ -188,12 +187,12 @@ impl Actor {
     pub(super) fn serve_bridges(&mut self) {
         let overlays: Vec<&PlacedNetwork> =
             self.networks.values().filter(|network| network.wish.kind == NetworkKind::Overlay).collect();
-        self.names.way.serve_bridges(&overlays, &mut self.executor);
+        self.names.way.serve_bridges(&overlays, self.executor);
     }
 
     /// What the kernel shows of virtual addresses, for each container with a resolver.
     pub(super) fn shown_vips(&mut self) -> Result<BTreeMap<String, Vips>, NetworkError> {
-        self.names.way.shown(&self.names.wished, &mut self.executor)
+        self.names.way.shown(&self.names.wished, self.executor)
     }
 
     /// Reads back where virtual addresses lead, and tells anew what differs. Says what differed.
@@ -201,7 +200,7 @@ impl Actor {
         if !self.names.wished.vips_known {
             return Ok(Vec::new());
         }
-        self.names.way.verify(&self.names.wished, &mut self.executor)
+        self.names.way.verify(&self.names.wished, self.executor)
     }
 
     /// Removes the way to translate, when nothing of this daemon is to stay.

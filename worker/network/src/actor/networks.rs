@@ -17,12 +17,13 @@ use crate::plan::{PeerTable, PlacedNetwork, TunnelPlace, Underlay, network_plan,
 use crate::state::PlacedEndpoint;
 use crate::{
     AttachmentNetwork, FrameSocket, MacAddress, NetworkError, NetworkKind, NetworkPlanInput, NetworkScope, PathSocket,
-    Peer, ProbeSockets, SpareSocket, SumSocket, tag_of_link,
+    Peer, ProbeSockets, SpareSocket, SumSocket,
 };
 
 impl Actor {
     pub(super) fn ensure_network(&mut self, wish: NetworkPlanInput) -> Result<(), NetworkError> {
         check(&wish)?;
+        self.scope(NetworkScope::Swarm)?;
         let placed = self.place_network(wish)?;
         let present = link_names(&mut self.executor)?;
         let carried = !placed.wish.encrypted || placed.tunnel.is_none() || self.tunnel.is_up();
@@ -39,11 +40,11 @@ impl Actor {
         }
         let id = placed.wish.id;
         self.networks.insert(id, placed.clone());
-        self.files.save(&self.state())?;
+        self.save_networks()?;
         let made = self.underlay_of(&placed).and_then(|underlay| {
             let present = link_names(&mut self.executor)?;
             self.executor.perform(&network_plan(&placed, &underlay, &present))?;
-            self.update_rules()
+            self.update_all_rules()
         });
         if let Err(error) = made {
             // Containers that are on it keep what stands of it, and it is tried again.
@@ -53,14 +54,14 @@ impl Actor {
             }
             return Err(error);
         }
-        self.serve_bridges();
+        self.swarm_path()?.serve_bridges();
         self.renew_offloads();
         self.recall_peers(&placed)?;
         if placed.wish.kind == NetworkKind::Ingress && self.peers.get(&id).is_some_and(PeerTable::is_empty) {
             // A host that is alone is never told of peers.
-            self.set_other_hosts(BTreeSet::new())?;
+            self.swarm_path()?.set_other_hosts(BTreeSet::new())?;
         }
-        self.update_links()
+        self.swarm_path()?.update_links()
     }
 
     /// What carries a network; for an encrypted one, the tunnel is brought up, and its guard before any packet may come.
@@ -68,30 +69,14 @@ impl Actor {
         let port = placed.wish.data_path_port;
         if placed.wish.encrypted && placed.tunnel.is_some() {
             self.ensure_tunnel(port)?;
-            self.update_rules()?;
+            self.update_all_rules()?;
             return Ok(self.tunnel_underlay(port));
         }
         self.clear_underlay(port)
     }
 
-    /// The port of clear tunnels on this host, to which containers may not send.
-    pub(super) fn overlay_port(&self) -> Option<u16> {
-        self.networks.values().map(|network| network.wish.data_path_port).next().or(self.others_port)
-    }
-
-    /// Finds it where another thread has the tunnels. Says whether it has changed.
-    pub(super) fn look_for_tunnels(&mut self) -> Result<bool, NetworkError> {
-        if self.config.scope != NetworkScope::Local {
-            return Ok(false);
-        }
-        let links = self.executor.routes.links().map_err(kernel("list links"))?;
-        // That of encrypted networks is lower.
-        let port = links.iter().filter(|link| tag_of_link(&link.name).is_some()).filter_map(|link| link.port).max();
-        Ok(std::mem::replace(&mut self.others_port, port) != port)
-    }
-
     fn clear_underlay(&mut self, port: u16) -> Result<Underlay, NetworkError> {
-        let address = self.config.data_path_addr;
+        let address = self.swarm.data_path_addr;
         let local = underlay_link(&mut self.executor, address)?.map(|_| address);
         // A device must be told which family it speaks to other hosts.
         let local = local.or_else(|| address.is_ipv6().then_some(IpAddr::V6(Ipv6Addr::UNSPECIFIED)));
@@ -103,7 +88,7 @@ impl Actor {
         self.refuse_while_attached(id)?;
         self.forget_network(&known)?;
         self.release_tunnel()?;
-        self.update_rules()
+        self.update_all_rules()
     }
 
     /// The sockets for probes on the bridge of a network, and in the form of its tunnel.
@@ -142,7 +127,7 @@ impl Actor {
         let mut beside = BTreeSet::new();
         for peer in peers {
             for address in &peer.addresses {
-                if peer.host == self.config.data_path_addr {
+                if peer.host == self.swarm.data_path_addr {
                     beside.insert(*address);
                     continue;
                 }
@@ -165,13 +150,13 @@ impl Actor {
         self.peers.remove(&id);
         self.executor.perform(&peer_plan(&network, &old, &new))?;
         self.peers.insert(id, new);
-        self.update_hosts()?;
+        self.swarm_path()?.update_hosts()?;
         let was_beside = self.beside.insert(id, beside).unwrap_or_default();
         if network.wish.kind == NetworkKind::Ingress {
-            self.set_other_hosts(peers.iter().filter_map(|peer| peer.own).collect())?;
-            self.update_mesh()?;
+            self.swarm_path()?.set_other_hosts(peers.iter().filter_map(|peer| peer.own).collect())?;
+            self.swarm_path()?.update_mesh()?;
         }
-        self.forget_connections(old.into_keys().chain(was_beside));
+        self.swarm_path()?.forget_connections(old.into_keys().chain(was_beside));
         Ok(())
     }
 
@@ -180,7 +165,7 @@ impl Actor {
             // Its tasks here have the addresses that they can have.
             wish.further_subnets.retain(|subnet| subnet.address.is_ipv4());
         }
-        let underlay = self.config.data_path_addr;
+        let underlay = self.swarm.data_path_addr;
         let overhead = match (wish.encrypted, underlay.is_ipv4()) {
             (true, _) => VXLAN_OVERHEAD_V6 + tunnel_overhead(underlay),
             (false, true) => VXLAN_OVERHEAD_V4,
@@ -218,10 +203,10 @@ impl Actor {
         self.networks.remove(&known.wish.id);
         self.peers.remove(&known.wish.id);
         self.beside.remove(&known.wish.id);
-        self.serve_bridges();
+        self.swarm_path()?.serve_bridges();
         self.forget_tunnel_ends(known.wish.id);
         self.update_relays()?;
-        self.files.save(&self.state())
+        self.save_networks()
     }
 
     fn refuse_while_attached(&self, id: NetworkId) -> Result<(), NetworkError> {
@@ -236,8 +221,9 @@ impl Actor {
         let is_on = |endpoint: &&PlacedEndpoint| {
             endpoint.place.interfaces.iter().any(|one| one.network == AttachmentNetwork::Overlay(id))
         };
-        let user = self.endpoints.values().find(is_on).map(|user| user.request.container_id.as_str());
-        user.or_else(|| self.guest_on(id))
+        let mut users = self.endpoints.values().filter(is_on);
+        let user = users.find(|user| user.scope == NetworkScope::Swarm || !self.is_leaving);
+        user.map(|user| user.request.container_id.as_str())
     }
 
     /// Addresses that containers of this host have on a network.

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use shoal_proto::model::Cidr;
 
-use super::Actor;
+use super::DataPath;
 use super::start::kernel;
 use super::verify::{NOT_APART, Occasion, compare};
 use crate::config::{NetworkScope, stable_hash};
@@ -18,7 +18,8 @@ use crate::netlink::{
     FoundChain, LegacyFilter, chains, generation, host_ports, input_rules, legacy_filters, published,
 };
 use crate::plan::{Interface, NetworkPlan, PlacedNetwork, Step};
-use crate::{Backend, NetworkError, NetworkKind, PublishedService, Workarounds};
+use crate::state::PlacedEndpoint;
+use crate::{Backend, NetworkError, NetworkKind, PublishedService};
 
 /// What the kernel's table holds, as far as it is known.
 #[derive(Debug, Default)]
@@ -58,7 +59,7 @@ impl KnownRules {
     }
 }
 
-impl Actor {
+impl DataPath<'_> {
     /// Takes over the table of a former run as it is, or makes it.
     pub(super) fn start_rules(&mut self) -> Result<(), NetworkError> {
         self.look_at_legacy();
@@ -118,7 +119,7 @@ impl Actor {
         for (address, _) in self.rules.services.values().flatten() {
             gone.remove(address);
         }
-        for interface in self.endpoints.values().flat_map(|placed| &placed.place.interfaces) {
+        for interface in self.all_endpoints.values().flat_map(|placed| &placed.place.interfaces) {
             gone.remove(&interface.address.address);
         }
         gone.retain(|address| !self.peers.values().any(|peers| peers.contains_key(address)));
@@ -131,15 +132,22 @@ impl Actor {
         let of_ipv6: Vec<IpAddr> = gone.iter().filter_map(beside).collect();
         gone.extend(of_ipv6);
         if !gone.is_empty() {
-            let namespaces = self.endpoints.values().map(|placed| placed.place.namespace.clone()).collect();
-            let guests = self.guests.values().filter_map(|port| port.namespace.clone()).collect();
-            self.executor.forget_connections(gone, namespaces, guests);
+            let of_tasks = self.all_endpoints.values().filter(|placed| placed.scope == NetworkScope::Swarm);
+            let standalone = self.all_endpoints.values().filter(|placed| placed.scope == NetworkScope::Local);
+            // Only the containers that could reach these addresses have connections to them.
+            let is_affected = |placed: &&PlacedEndpoint| {
+                placed.scope == self.scope || (self.scope == NetworkScope::Swarm && placed.is_on_overlay())
+            };
+            let namespace = |placed: &PlacedEndpoint| placed.place.namespace.clone();
+            let of_tasks = of_tasks.filter(is_affected).map(namespace).collect();
+            let standalone = standalone.filter(is_affected).map(namespace).collect();
+            self.executor.forget_connections(gone, of_tasks, standalone);
         }
     }
 
     /// Reads the table back, and makes it anew when it is not what it was told to be. Says what differed.
     pub(super) fn verify_rules(&mut self, occasion: Occasion) -> Result<Vec<String>, NetworkError> {
-        if self.rules.services_known && (self.look_for_tunnels()? | self.hold_fronts()) {
+        if self.rules.services_known && self.hold_fronts() {
             self.update_rules()?;
         }
         self.look_at_legacy();
@@ -168,14 +176,13 @@ impl Actor {
         transaction.changes.truncate(2);
         self.executor.perform(&NetworkPlan::on_host([Step::Firewall(transaction)]))?;
         self.remove_homing()?;
-        self.work_around(Workarounds::default())?;
         let mut apart = apart_rules(&self.tag.table());
         apart.changes.truncate(2);
         if let Err(refusal) = self.executor.commit(&apart) {
             tracing::debug!(error = %refusal.error, "no table of bridges was removed");
         }
         // Nothing is wished any more, so nothing is verified.
-        self.rules = KnownRules::default();
+        *self.rules = KnownRules::default();
         Ok(())
     }
 
@@ -313,7 +320,7 @@ impl Actor {
             host_ports,
             services,
             tunnel: self.tunnel_guard(),
-            overlay_port: self.overlay_port(),
+            overlay_port: self.overlay_port,
             verdicts,
         }
     }
@@ -328,7 +335,7 @@ impl Actor {
     /// The subnets of containers whose bridges this host has an address on.
     fn source_ranges(&self) -> Vec<SourceRange> {
         let mut ranges = Vec::new();
-        if self.config.scope == NetworkScope::Swarm {
+        if self.scope == NetworkScope::Swarm {
             for subnet in std::iter::once(self.bridge.subnet).chain(self.bridge.beside) {
                 let (link, subnet) = (self.bridge.name.clone(), subnet.network());
                 ranges.push(SourceRange { link, subnet, hides_clients: false });
@@ -348,7 +355,7 @@ impl Actor {
     /// Ports of single containers: each by the addresses that it has where it is reached.
     fn led_host_ports(&self) -> BTreeMap<(Option<IpAddr>, Front), Target> {
         let mut led = BTreeMap::new();
-        for endpoint in self.endpoints.values() {
+        for endpoint in self.endpoints() {
             let addresses = || endpoint.place.primary().into_iter().flat_map(Interface::addresses);
             for port in &endpoint.endpoint.host_ports {
                 let host = port.host_ip.filter(|host| !host.is_unspecified());
@@ -400,7 +407,7 @@ impl Actor {
                 let mut targets: Vec<Target> = addresses.iter().map(|(_, address)| (*address, port.target)).collect();
                 if !targets.is_empty() {
                     // Hosts begin at different backends, or the first would get every host's first connection.
-                    let start = stable_hash(format!("{} {}", self.config.node_id, port.published).as_bytes());
+                    let start = stable_hash(format!("{} {}", self.swarm.node_id, port.published).as_bytes());
                     let count = targets.len() as u64;
                     targets.rotate_left((start % count) as usize);
                 }

@@ -8,10 +8,15 @@ use shoal_proto::model::NetworkId;
 use super::Actor;
 use super::start::kernel;
 use crate::plan::PlacedLocal;
-use crate::{AttachmentNetwork, LocalMedium, LocalNetwork, NetworkError, SharedLink};
+use crate::{AttachmentNetwork, LocalMedium, LocalNetwork, NetworkError, NetworkScope, SharedLink};
 
 impl Actor {
-    pub(super) fn place_shared(&mut self, wish: LocalNetwork, link: &SharedLink) -> Result<PlacedLocal, NetworkError> {
+    pub(super) fn place_shared(
+        &mut self,
+        scope: NetworkScope,
+        wish: LocalNetwork,
+        link: &SharedLink,
+    ) -> Result<PlacedLocal, NetworkError> {
         let absent = |remedy| NetworkError::Invalid { field: "parent", value: link.parent.clone(), remedy };
         if link.parent == "lo" {
             return Err(absent("loopback leads nowhere: give an interface that leads outside"));
@@ -28,7 +33,7 @@ impl Actor {
         let mtu = wish.mtu.unwrap_or(found.mtu).min(found.mtu);
         let known = self.locals.networks.get(&wish.id);
         let made_vlan = standing.is_none() || known.is_some_and(|known| known.made_vlan);
-        Ok(PlacedLocal { bridge: link.parent.clone(), mtu, made_vlan, wish })
+        Ok(PlacedLocal { bridge: link.parent.clone(), mtu, made_vlan, wish, scope })
     }
 
     /// Refuses a network whose containers could not be on it.

@@ -5,25 +5,30 @@ use std::collections::BTreeSet;
 
 use super::Actor;
 use super::start::kernel;
-use crate::NetworkError;
 use crate::executor::has_setting;
 use crate::netlink::Namespace;
 use crate::plan::{
     Interface, NetworkPlan, PeerTable, Place, PlacedNetwork, Step, Underlay, bridge_plan, network_plan, peer_plan,
 };
+use crate::{AttachmentNetwork, NetworkError};
 
 impl Actor {
     /// Reads it back, and sets anew what is missing. Says what was.
     pub(super) fn verify_standing(&mut self) -> Result<Vec<String>, NetworkError> {
         let standing = self.executor.routes.standing().map_err(kernel("read back what networks need"))?;
         let present = &standing.links;
-        let mut plan =
-            bridge_plan(&self.bridge.name, (self.bridge.gateway, self.bridge.beside), self.bridge.mtu, present);
+        let mut plan = NetworkPlan::default();
+        for bridge in self.scopes.values().map(|scope| &scope.bridge) {
+            plan.steps.extend(bridge_plan(&bridge.name, (bridge.gateway, bridge.beside), bridge.mtu, present).steps);
+        }
         plan.steps.extend(self.wished_tunnel(present)?.steps);
         for network in self.networks.values().cloned().collect::<Vec<_>>() {
             plan.steps.extend(self.wished(&network, present)?.steps);
         }
         let interfaces = self.endpoints.values().flat_map(|placed| &placed.place.interfaces);
+        // A standalone container keeps its interfaces when the node leaves the swarm, but their bridges are gone.
+        let interfaces = interfaces
+            .filter(|one| !matches!(one.network, AttachmentNetwork::Overlay(id) if !self.networks.contains_key(&id)));
         // A container may have taken its links along.
         let joined = interfaces.filter(|one| present.contains(&one.link)).flat_map(|one| one.standing().steps);
         plan.steps.extend(joined);

@@ -1,12 +1,12 @@
-//! The start of the network thread: bridge, table, what a former run left.
+//! Starts the network thread, and opens and closes its scopes. Opening a scope adopts what an earlier run left.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::net::IpAddr;
 use std::sync::mpsc::sync_channel;
-use std::sync::{Mutex, PoisonError};
 
-use tokio::sync::mpsc;
+use shoal_proto::model::Cidr;
+use tokio::sync::{mpsc, watch};
 
 use super::bridge_address::bridge_address;
 use super::fronts::Fronts;
@@ -15,23 +15,20 @@ use super::local::Locals;
 use super::mesh::MeshForwarding;
 use super::names::Names;
 use super::rules::KnownRules;
+use super::scope::{LocalBridge, ScopeState};
 use super::tunnel::TunnelState;
-use super::{Actor, LocalBridge};
-use crate::config::NetworkScope;
+use super::{Actor, Job};
+use crate::NetworkScope::{self, Local, Swarm};
 use crate::executor::{Executor, knows_ipv6};
-use crate::handle::Command;
 use crate::limits::UNDERLAY_MTU_USUAL;
 use crate::netlink::FoundLink;
 use crate::news::News;
-use crate::plan::bridge_plan;
-use crate::state::{NetworkState, StateFiles};
-use crate::{NetworkConfig, NetworkError, Workarounds, subnet};
+use crate::plan::{PlacedLocal, bridge_plan};
+use crate::state::{NetworkState, PlacedEndpoint, StateFiles};
+use crate::{Mechanism, NetworkConfig, NetworkError, SwarmConfig, Workarounds, subnet};
 
-/// Held from choosing a bridge's subnet until its route exists: a daemon starts its two network threads at the same time.
-static CHOOSING_SUBNET: Mutex<()> = Mutex::new(());
-
-/// Starts the thread, which inherits the caller's network namespace, and waits until the bridge and the table stand.
-pub(crate) fn start(config: NetworkConfig, inbox: mpsc::Receiver<Command>, news: News) -> Result<(), NetworkError> {
+/// Starts the thread, which inherits the caller's network namespace, and waits until its netlink sockets are open.
+pub(super) fn start(config: NetworkConfig, inbox: mpsc::Receiver<Job>) -> Result<(), NetworkError> {
     let (ready, started) = sync_channel(1);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -39,7 +36,7 @@ pub(crate) fn start(config: NetworkConfig, inbox: mpsc::Receiver<Command>, news:
         .map_err(|source| NetworkError::Kernel { step: "start the network thread".to_owned(), source })?;
     std::thread::Builder::new()
         .name("network".to_owned())
-        .spawn(move || match runtime.block_on(async { Actor::open(config, inbox, news) }) {
+        .spawn(move || match Actor::new(config, inbox) {
             Ok(actor) => {
                 if ready.send(Ok(())).is_ok() {
                     runtime.block_on(actor.run());
@@ -52,82 +49,133 @@ pub(crate) fn start(config: NetworkConfig, inbox: mpsc::Receiver<Command>, news:
 }
 
 impl Actor {
-    fn open(config: NetworkConfig, inbox: mpsc::Receiver<Command>, news: News) -> Result<Self, NetworkError> {
-        let tag = config.tag();
-        let files = StateFiles::open(&config.exec_root)?;
-        let state = files.load()?;
-        let mut executor =
+    fn new(config: NetworkConfig, inbox: mpsc::Receiver<Job>) -> Result<Self, NetworkError> {
+        let tag = config.tag(Swarm);
+        let executor =
             Executor::open(config.spare_namespaces, tag.retired_group()).map_err(kernel("open netlink sockets"))?;
-        let choosing = CHOOSING_SUBNET.lock().unwrap_or_else(PoisonError::into_inner);
-        let bridge = local_bridge(&config, &state, &mut executor)?;
-        let present = link_names(&mut executor)?;
-        // Written down first: a daemon that dies here finds its subnet again.
-        files.save(&NetworkState { bridge_subnet: Some(bridge.gateway), ..state.clone() })?;
-        executor.perform(&bridge_plan(&bridge.name, (bridge.gateway, bridge.beside), bridge.mtu, &present))?;
-        drop(choosing);
-        let networks =
-            state.networks.clone().into_iter().filter(|(_, network)| present.contains(&network.bridge)).collect();
-        let endpoints = files.load_endpoints()?;
-        let keeps_clients = match config.keep_client_addresses {
-            Some(wish) => wish,
-            None => executor.can_address_answers().map_err(kernel("try what the kernel can"))?,
-        };
-        if !keeps_clients {
-            tracing::warn!("tasks will not see the addresses of clients of published ports: that needs Linux 5.16");
-        }
-        let names = Names::start(&config, endpoints.keys().cloned().collect(), &mut executor)?;
-        let mesh = MeshForwarding::open(&config, &mut executor)?;
-        let links = endpoints.values().flat_map(|placed| &placed.place.interfaces).map(|one| one.link.as_str());
-        let mut actor = Self {
-            keeps_clients,
-            last_number: links.filter_map(|link| tag.endpoint_number(link)).max().unwrap_or_default(),
+        // An unreadable file is reported when the swarm scope is opened.
+        let inherited = StateFiles::new(config.directory(Swarm)).load().unwrap_or_default();
+        Ok(Self {
+            config,
+            swarm: SwarmConfig::default(),
             tag,
             inbox,
             executor,
-            bridge,
-            networks,
-            locals: Locals::from_state(state.locals),
-            endpoints,
-            others_port: None,
-            guests: BTreeMap::new(),
-            lent: BTreeMap::new(),
-            files,
+            scopes: BTreeMap::new(),
+            networks: BTreeMap::new(),
+            locals: Locals::default(),
+            endpoints: BTreeMap::new(),
+            inherited_port: inherited.networks.values().map(|network| network.wish.data_path_port).next(),
+            vips: None,
+            is_leaving: false,
+            last_number: 0,
             held_ports: HashMap::new(),
-            fronts: Fronts::new(news.taken.clone()),
             peers: BTreeMap::new(),
             beside: BTreeMap::new(),
-            rules: KnownRules::default(),
-            homing: Homing::default(),
-            mesh,
-            names,
-            tunnel: TunnelState::open(&config, news)?,
+            tunnel: TunnelState::default(),
             workarounds: Workarounds::default(),
-            config,
-        };
-        actor.resume(&present, state.data_path_addr)?;
-        Ok(actor)
+        })
     }
 
-    /// Takes over the kernel state of an earlier run, which used the data path address `previous`, and adds what is missing.
-    fn resume(&mut self, present: &BTreeSet<String>, previous: Option<IpAddr>) -> Result<(), NetworkError> {
-        for network in self.networks.clone().values() {
-            self.recall_peers(network)?;
+    /// Opens the local scope. A new default bridge avoids the subnets in `reserved`.
+    pub(super) fn open_local(&mut self, reserved: &[Cidr]) -> Result<(), NetworkError> {
+        self.close(Local);
+        let opened = self.open(Local, reserved, watch::Sender::default()).and_then(|_| {
+            let vips = self.vips.clone();
+            let mut path = self.data_path(Local)?;
+            // No service publishes ports in this scope, so the table's whole content is known already.
+            path.set_services(&[])?;
+            vips.map_or(Ok(()), |vips| path.set_names(&vips))?;
+            self.update_relays()
+        });
+        opened.inspect_err(|_| self.close(Local))
+    }
+
+    /// Opens the swarm scope. A new gateway bridge avoids the subnets in `reserved`.
+    pub(super) fn open_swarm(&mut self, swarm: SwarmConfig, reserved: &[Cidr], news: News) -> Result<(), NetworkError> {
+        self.close(Swarm);
+        self.swarm = swarm;
+        let opened = self.open(Swarm, reserved, news.taken.clone()).and_then(|previous| {
+            self.tunnel = TunnelState::open(&self.swarm, news)?;
+            self.resume_overlays(previous)
+        });
+        opened.inspect_err(|_| self.close(Swarm))
+    }
+
+    /// Drops a scope from memory. Its kernel objects and files are left as they are.
+    pub(super) fn close(&mut self, scope: NetworkScope) {
+        self.scopes.remove(&scope);
+        self.endpoints.retain(|_, placed| placed.scope != scope);
+        self.held_ports.retain(|container, _| self.endpoints.contains_key(container));
+        self.locals.networks.retain(|_, local| local.scope != scope);
+        self.executor.release_flow_maps(scope);
+        if scope == Swarm {
+            self.networks.clear();
+            self.peers.clear();
+            self.beside.clear();
+            self.tunnel = TunnelState::default();
+            self.workarounds = Workarounds::default();
+            (self.vips, self.is_leaving) = (None, false);
         }
-        self.update_adopted_links(present)?;
-        self.restore_ports();
-        self.remove_former_mesh()?;
-        self.restore_recall()?;
-        self.tell_offloads();
-        self.tell_detours()?;
-        self.look_for_tunnels()?;
-        self.start_rules()?;
-        if self.rules.lacks_bridge_table && !self.config.bridges.inter_container {
+    }
+
+    /// Creates or adopts a scope's bridge, tables and programs. Returns the data path address of the earlier run.
+    fn open(
+        &mut self,
+        scope: NetworkScope,
+        reserved: &[Cidr],
+        taken_ports: watch::Sender<BTreeSet<String>>,
+    ) -> Result<Option<IpAddr>, NetworkError> {
+        let (tag, directory) = (self.config.tag(scope), self.config.directory(scope));
+        let files = StateFiles::new(directory.clone());
+        files.create_directories()?;
+        let state = files.load()?;
+        let bridge = self.plan_bridge(scope, reserved, state.bridge_subnet)?;
+        let present = link_names(&mut self.executor)?;
+        // Written down first: a daemon that dies here finds its subnet again.
+        files.save(&NetworkState { bridge_subnet: Some(bridge.gateway), ..state.clone() })?;
+        self.executor.perform(&bridge_plan(&bridge.name, (bridge.gateway, bridge.beside), bridge.mtu, &present))?;
+        let endpoints = files.load_endpoints()?;
+        // The daemon's choice of mechanisms applies to services only.
+        let (keeps_clients, vip_translation, mesh_forwarding) = match scope {
+            Local => (true, Mechanism::Nftables, Mechanism::Auto),
+            Swarm => (self.keeps_clients()?, self.config.vip_translation, self.config.mesh_forwarding),
+        };
+        let inherited = endpoints.keys().cloned().collect();
+        let names = Names::start(scope, vip_translation, &directory, inherited, &mut self.executor)?;
+        let mesh = MeshForwarding::open(scope, mesh_forwarding, &self.config, &mut self.executor)?;
+        let (fronts, rules, homing) = (Fronts::new(taken_ports), KnownRules::default(), Homing::default());
+        self.scopes.insert(scope, ScopeState { tag, files, bridge, keeps_clients, fronts, rules, homing, mesh, names });
+
+        let links = endpoints.values().flat_map(|placed| &placed.place.interfaces).map(|one| one.link.as_str());
+        self.last_number = links.filter_map(|link| tag.endpoint_number(link)).fold(self.last_number, u32::max);
+        self.endpoints.extend(endpoints.into_iter().map(|(id, placed)| (id, PlacedEndpoint { scope, ..placed })));
+        self.locals.networks.extend(state.locals.into_iter().map(|(id, local)| (id, PlacedLocal { scope, ..local })));
+        if scope == Swarm {
+            self.networks = state.networks.into_iter().filter(|(_, one)| present.contains(&one.bridge)).collect();
+            self.inherited_port = None;
+            self.networks.clone().values().try_for_each(|network| self.recall_peers(network))?;
+            self.restore_recall()?;
+            self.tell_offloads();
+            self.swarm_path()?.tell_detours()?;
+        }
+        self.update_adopted_links(scope, &present)?;
+        self.restore_ports(scope);
+        let mut path = self.data_path(scope)?;
+        path.remove_former_mesh()?;
+        path.start_rules()?;
+        if path.rules.lacks_bridge_table && !self.config.bridges.inter_container {
             let remedy = "isolating containers needs a kernel with NF_TABLES_BRIDGE";
             return Err(NetworkError::Invalid { field: "--icc", value: "false".to_owned(), remedy });
         }
         self.start_forwarding()?;
-        self.serve_bridges();
-        if previous.is_some_and(|before| before != self.config.data_path_addr) {
+        Ok(state.data_path_addr)
+    }
+
+    /// Restarts the tunnels of adopted overlay networks. `previous` is the data path address of the earlier run.
+    fn resume_overlays(&mut self, previous: Option<IpAddr>) -> Result<(), NetworkError> {
+        self.swarm_path()?.serve_bridges();
+        if previous.is_some_and(|before| before != self.swarm.data_path_addr) {
             self.renew_tunnels()?;
         }
         let encrypted = self.networks.values().find(|network| network.wish.encrypted && network.tunnel.is_some());
@@ -139,31 +187,38 @@ impl Actor {
         }
         Ok(())
     }
-}
 
-fn local_bridge(
-    config: &NetworkConfig,
-    state: &NetworkState,
-    executor: &mut Executor,
-) -> Result<LocalBridge, NetworkError> {
-    let name = config.bridge_name.clone().unwrap_or_else(|| config.tag().local_bridge());
-    if name.is_empty() || name.len() > 15 || name.contains(['/', ' ']) {
-        return Err(NetworkError::Invalid {
-            field: "bridge name",
-            value: name,
-            remedy: "give 1 to 15 characters without slash or space",
-        });
+    /// Whether tasks can see the source addresses of clients of published ports.
+    fn keeps_clients(&mut self) -> Result<bool, NetworkError> {
+        let keeps_clients = match self.config.keep_client_addresses {
+            Some(wish) => wish,
+            None => self.executor.can_address_answers().map_err(kernel("try what the kernel can"))?,
+        };
+        if !keeps_clients {
+            tracing::warn!("tasks will not see the addresses of clients of published ports: that needs Linux 5.16");
+        }
+        Ok(keeps_clients)
     }
-    let gateway = bridge_address(config, executor, &name, state.bridge_subnet)?;
-    let underlay = underlay_link(executor, config.data_path_addr)?;
-    if underlay.is_none() {
-        let address = config.data_path_addr;
-        tracing::warn!(%address, "no interface has the data path address; overlay traffic leaves by the route to each host");
+
+    /// Chooses the addresses and MTU of a scope's bridge.
+    fn plan_bridge(
+        &mut self,
+        scope: NetworkScope,
+        reserved: &[Cidr],
+        stored: Option<Cidr>,
+    ) -> Result<LocalBridge, NetworkError> {
+        let name = self.config.tag(scope).local_bridge();
+        let gateway = bridge_address(&self.config, scope, &mut self.executor, reserved, stored)?;
+        let address = self.swarm.data_path_addr;
+        let underlay = if scope == Swarm { underlay_link(&mut self.executor, address)? } else { None };
+        if scope == Swarm && underlay.is_none() {
+            tracing::warn!(%address, "no interface has the data path address; overlay traffic leaves by the route to each host");
+        }
+        let mtu = underlay_mtu(underlay.as_ref());
+        let own = if scope == Swarm { subnet::BRIDGE_IPV6 } else { subnet::LOCAL_BRIDGE_IPV6 };
+        let beside = own.ending_as(gateway.address).filter(|_| knows_ipv6());
+        Ok(LocalBridge { name, subnet: gateway.network(), gateway, beside, mtu, last: None })
     }
-    let mtu = underlay_mtu(underlay.as_ref());
-    let own = if config.scope == NetworkScope::Swarm { subnet::BRIDGE_IPV6 } else { subnet::LOCAL_BRIDGE_IPV6 };
-    let beside = own.ending_as(gateway.address).filter(|_| knows_ipv6());
-    Ok(LocalBridge { name, subnet: gateway.network(), gateway, beside, mtu, last: None })
 }
 
 /// The link with the data path address; none where the address is another device's that stands before this host.

@@ -6,20 +6,21 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use shoal_proto::model::NetworkId;
 
-use super::Actor;
 use super::start::{kernel, underlay_link, underlay_mtu};
+use super::{Actor, DataPath};
 use crate::firewall::TunnelGuard;
 use crate::limits::{IPV6_MTU, TUNNEL_OVERHEAD_V4, TUNNEL_OVERHEAD_V6, VXLAN_OVERHEAD_V6};
 use crate::news::News;
 use crate::plan::{NetworkPlan, TunnelPlace, Underlay, tunnel_plan, tunnel_removal};
 use crate::traffic::bytes_received;
 use crate::tunnel::{KeyStep, Keyring, Tunnel, TunnelConfig, TunnelPeer};
-use crate::{NetworkConfig, NetworkError, Peer};
+use crate::{NetworkError, Peer, SwarmConfig};
 
 /// What the network thread has of the tunnel.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct TunnelState {
-    keyring: Keyring,
+    /// `None` outside a swarm.
+    keyring: Option<Keyring>,
     news: News,
     engine: Option<Tunnel>,
     /// Of its device, while it is up.
@@ -32,12 +33,12 @@ pub(super) struct TunnelState {
 
 impl TunnelState {
     /// Reads this node's keys, or makes the first, and has them told.
-    pub(super) fn open(config: &NetworkConfig, news: News) -> Result<Self, NetworkError> {
+    pub(super) fn open(config: &SwarmConfig, news: News) -> Result<Self, NetworkError> {
         let path = &config.tunnel_keys;
         let keyring = Keyring::open(path, now());
         let keyring = keyring.map_err(|source| NetworkError::File { path: path.clone(), source })?;
         news.keys.tell(keyring.public());
-        Ok(Self { keyring, news, engine: None, place: None, ends: BTreeMap::new(), knocked: None })
+        Ok(Self { keyring: Some(keyring), news, ..Self::default() })
     }
 
     /// Whether the tunnel is up.
@@ -52,7 +53,7 @@ impl Actor {
         if self.tunnel.is_up() {
             return Ok(());
         }
-        let address = self.config.data_path_addr;
+        let address = self.swarm.data_path_addr;
         let link = underlay_link(&mut self.executor, address)?;
         // Where the address is another device's that stands before this host, packets come to one of its own.
         let any = if address.is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };
@@ -60,7 +61,7 @@ impl Actor {
         let whole_max = underlay_mtu(link.as_ref()).saturating_sub(tunnel_overhead(address));
         let place = TunnelPlace {
             device: self.tag.tunnel(),
-            address: TunnelPlace::address_of(self.config.node_id),
+            address: TunnelPlace::address_of(self.swarm.node_id),
             // IPv6 within needs that much. What is longer than the underlay takes, the kernel sends in fragments.
             mtu: whole_max.max(IPV6_MTU + VXLAN_OVERHEAD_V6),
             metric: self.tag.route_metric(),
@@ -115,17 +116,10 @@ impl Actor {
     /// What carries an encrypted network.
     pub(super) fn tunnel_underlay(&self, data_path_port: u16) -> Underlay {
         Underlay {
-            local: Some(IpAddr::V6(TunnelPlace::address_of(self.config.node_id))),
+            local: Some(IpAddr::V6(TunnelPlace::address_of(self.swarm.node_id))),
             port: TunnelPlace::inner_port(data_path_port),
             device: Some(self.tag.tunnel()),
         }
-    }
-
-    /// Which packets may come by the tunnel only.
-    pub(super) fn tunnel_guard(&self) -> Option<TunnelGuard> {
-        let network = self.networks.values().find(|network| network.wish.encrypted && network.tunnel.is_some())?;
-        let port = TunnelPlace::inner_port(network.wish.data_path_port);
-        Some(TunnelGuard { device: self.tag.tunnel(), port })
     }
 
     /// Tells whether the last knock was kept out by a filter of this host's, and knocks again.
@@ -142,7 +136,7 @@ impl Actor {
 
     /// Sets who is on an encrypted network.
     pub(super) fn set_tunnel_ends(&mut self, network: NetworkId, data_path_port: u16, peers: &[Peer]) {
-        let own = TunnelPlace::address_of(self.config.node_id);
+        let own = TunnelPlace::address_of(self.swarm.node_id);
         let port = TunnelPlace::port(data_path_port);
         let ends = peers.iter().filter_map(|peer| {
             let end = peer.tunnel.as_ref().filter(|end| end.address != own && !end.keys.is_empty())?;
@@ -164,20 +158,20 @@ impl Actor {
 
     /// Replaces keys that are old, step by step.
     pub(super) fn tend_keys(&mut self) {
-        let TunnelState { keyring, news, engine, .. } = &self.tunnel;
+        let TunnelState { keyring: Some(keyring), news, engine, .. } = &mut self.tunnel else { return };
         let is_ready = match (keyring.next(), engine) {
             (Some(next), Some(engine)) => engine.is_ready_under(next),
             _ => true,
         };
         let now = now();
-        let step = keyring.step(now, self.config.tunnel_key_age, news.keys.is_told() && is_ready);
+        let step = keyring.step(now, self.swarm.tunnel_key_age, news.keys.is_told() && is_ready);
         if step == KeyStep::Keep {
             return;
         }
-        match self.tunnel.keyring.take_step(step, now) {
+        match keyring.take_step(step, now) {
             Ok(()) => {
                 tracing::info!(?step, "the tunnel's key is being replaced");
-                self.tunnel.news.keys.tell(self.tunnel.keyring.public());
+                news.keys.tell(keyring.public());
                 self.set_tunnel_peers();
             }
             Err(error) => tracing::warn!(%error, "the tunnel's key could not be replaced"),
@@ -186,15 +180,24 @@ impl Actor {
 
     /// Forgets the keys: the swarm was left.
     pub(super) fn remove_keys(&mut self) -> Result<(), NetworkError> {
-        let removed = self.tunnel.keyring.remove();
-        removed.map_err(|source| NetworkError::File { path: self.config.tunnel_keys.clone(), source })
+        let removed = self.tunnel.keyring.as_ref().map_or(Ok(()), Keyring::remove);
+        removed.map_err(|source| NetworkError::File { path: self.swarm.tunnel_keys.clone(), source })
     }
 
     fn set_tunnel_peers(&self) {
-        let TunnelState { keyring, engine: Some(engine), ends, .. } = &self.tunnel else { return };
+        let TunnelState { keyring: Some(keyring), engine: Some(engine), ends, .. } = &self.tunnel else { return };
         let all: BTreeMap<Ipv6Addr, &TunnelPeer> = ends.values().flatten().map(|peer| (peer.address, peer)).collect();
         let all: Vec<TunnelPeer> = all.into_values().cloned().collect();
         engine.set_peers(keyring.own(), &all);
+    }
+}
+
+impl DataPath<'_> {
+    /// Which packets may come by the tunnel only.
+    pub(super) fn tunnel_guard(&self) -> Option<TunnelGuard> {
+        let network = self.networks.values().find(|network| network.wish.encrypted && network.tunnel.is_some())?;
+        let port = TunnelPlace::inner_port(network.wish.data_path_port);
+        Some(TunnelGuard { device: self.tag.tunnel(), port })
     }
 }
 

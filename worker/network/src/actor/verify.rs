@@ -30,10 +30,10 @@ type Part = fn(&mut Actor, Occasion) -> Result<Vec<String>, NetworkError>;
 const PARTS: [Part; 6] = [
     |actor, _| actor.ensure_forwarding(),
     |actor, _| actor.verify_standing(),
-    Actor::verify_rules,
-    |actor, _| actor.verify_mesh(),
+    |actor, occasion| Ok(actor.each_path(|path| path.verify_rules(occasion))?.concat()),
+    |actor, _| Ok(actor.each_path(|path| path.verify_mesh())?.concat()),
     |actor, _| actor.verify_peers(),
-    |actor, _| actor.verify_names(),
+    |actor, _| Ok(actor.each_path(|path| path.verify_names())?.concat()),
 ];
 
 impl Actor {
@@ -53,7 +53,7 @@ impl Actor {
         for difference in &found {
             tracing::warn!(difference, "the kernel did not show what it was told; it was told anew");
         }
-        if occasion == Occasion::Asked && self.rules.lacks_bridge_table {
+        if occasion == Occasion::Asked && self.scopes.values().any(|scope| scope.rules.lacks_bridge_table) {
             found.insert(0, NOT_APART.to_owned());
         }
         if occasion == Occasion::Asked {

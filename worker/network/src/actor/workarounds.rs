@@ -5,23 +5,18 @@
 
 use std::net::IpAddr;
 
-use super::Actor;
 use super::start::kernel;
+use super::{Actor, DataPath};
 use crate::firewall::detour_rules;
 use crate::netlink::{FoundChain, offload_checksums};
-use crate::{NetworkError, Workarounds};
+use crate::{NetworkError, NetworkScope, Workarounds};
 
 impl Actor {
     pub(super) fn work_around(&mut self, wished: Workarounds) -> Result<(), NetworkError> {
         self.workarounds = wished;
-        self.update_hosts()?;
+        self.swarm_path()?.update_hosts()?;
         self.tell_offloads();
-        self.tell_detours()
-    }
-
-    /// Whether packets to this host need none.
-    pub(super) fn is_plain_way(&self, host: IpAddr) -> bool {
-        !self.workarounds.sums_itself && !self.workarounds.detours_to.contains(&host)
+        self.swarm_path()?.tell_detours()
     }
 
     /// Devices were made, which leave checksums to the card.
@@ -45,16 +40,26 @@ impl Actor {
     fn offloads(&self) -> bool {
         !self.workarounds.sums_itself && self.workarounds.detours_to.is_empty()
     }
+}
+
+impl DataPath<'_> {
+    /// Whether packets to this host need none.
+    pub(super) fn is_plain_way(&self, host: IpAddr) -> bool {
+        !self.workarounds.sums_itself && !self.workarounds.detours_to.contains(&host)
+    }
 
     /// Tables have changed: makes that of detours anew, if it is missed.
     pub(super) fn check_detours(&mut self, found: &[FoundChain]) -> Result<(), NetworkError> {
-        let table = detour_rules(&self.tag.table(), None, &self.workarounds).table;
+        if self.scope == NetworkScope::Local {
+            return Ok(());
+        }
+        let table = detour_rules(&self.tag.table(), None, self.workarounds).table;
         let stands = found.iter().filter(|chain| chain.table == table && chain.uses == 1).count() == 2;
         if stands == self.workarounds.detours_from.is_empty() { self.tell_detours() } else { Ok(()) }
     }
 
     pub(super) fn tell_detours(&mut self) -> Result<(), NetworkError> {
-        let rules = detour_rules(&self.tag.table(), self.overlay_port(), &self.workarounds);
+        let rules = detour_rules(&self.tag.table(), self.overlay_port, self.workarounds);
         self.executor.commit(&rules).map_err(|refusal| kernel("lead packets by the spare port")(refusal.error))
     }
 }

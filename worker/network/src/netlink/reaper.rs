@@ -6,12 +6,12 @@
 //! rules in them translate. So are sockets found that wait for a service. Leaves what is retired, gone or served to others.
 //! Invariant: a retired link is deleted even when the daemon ends before: the group is deleted at the next start.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use netlink_sys::protocols::NETLINK_NETFILTER;
@@ -20,6 +20,7 @@ use nix::time::ClockId;
 use super::connections::forget_connections;
 use super::sockets::{end_sockets, lead_waiting};
 use super::{Channel, RouteChannel};
+use crate::NetworkScope;
 use crate::ebpf::{FlowTable, MeshFlows};
 use crate::limits::{FLOW_SWEEP, SWEEP_PAUSE, SWEEP_SHARE};
 
@@ -29,6 +30,7 @@ pub(crate) struct Reaper {
     // One waiting is enough: it comes after whatever was retired before.
     calls: SyncSender<Option<SyncSender<()>>>,
     gone: GoneAddresses,
+    maps: Arc<Mutex<FlowMaps>>,
 }
 
 type GoneAddresses = Arc<Mutex<Gone>>;
@@ -43,34 +45,41 @@ struct Gone {
     namespaces: BTreeSet<PathBuf>,
     /// Those of guests, where rules translate whatever does so in the others.
     guests: BTreeSet<PathBuf>,
-    /// Flows that no rule translates.
-    flows: Option<FlowTable>,
-    /// Connections that no rule leads.
-    mesh: Option<MeshFlows>,
+}
+
+/// The eBPF maps that track connections which conntrack does not see.
+#[derive(Debug, Default)]
+struct FlowMaps {
+    /// UDP flows to virtual IPs.
+    vips: Option<FlowTable>,
+    /// Connections to published ports.
+    mesh: BTreeMap<NetworkScope, MeshFlows>,
+}
+
+fn lock(maps: &Mutex<FlowMaps>) -> MutexGuard<'_, FlowMaps> {
+    maps.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 struct ReaperThread {
     routes: RouteChannel,
     connections: Channel,
     gone: GoneAddresses,
-    flows: Option<FlowTable>,
-    mesh: Option<MeshFlows>,
+    maps: Arc<Mutex<FlowMaps>>,
 }
 
 impl Reaper {
     /// Starts the thread, in the calling thread's network namespace.
     pub(crate) fn start(group: u32) -> io::Result<Self> {
-        let gone = GoneAddresses::default();
+        let (gone, maps) = (GoneAddresses::default(), Arc::default());
         let thread = ReaperThread {
             routes: RouteChannel::open(group)?,
             connections: Channel::open(NETLINK_NETFILTER)?,
             gone: Arc::clone(&gone),
-            flows: None,
-            mesh: None,
+            maps: Arc::clone(&maps),
         };
         let (calls, inbox) = sync_channel(1);
         std::thread::Builder::new().name("network-reaper".to_owned()).spawn(move || thread.run(&inbox))?;
-        Ok(Self { calls, gone })
+        Ok(Self { calls, gone, maps })
     }
 
     /// Asks for deletion of retired links, without waiting.
@@ -105,13 +114,19 @@ impl Reaper {
 
     /// Has flows forgotten too that no rule translates.
     pub(crate) fn forget_flows_of(&self, flows: FlowTable) {
-        self.gone.lock().unwrap_or_else(PoisonError::into_inner).flows = Some(flows);
+        lock(&self.maps).vips = Some(flows);
     }
 
     /// Has connections forgotten too that no rule leads, to addresses that are gone and those that nobody uses.
-    pub(crate) fn tend_mesh(&self, flows: MeshFlows) -> io::Result<()> {
-        self.gone.lock().unwrap_or_else(PoisonError::into_inner).mesh = Some(flows);
+    pub(crate) fn tend_mesh(&self, scope: NetworkScope, flows: MeshFlows) -> io::Result<()> {
+        lock(&self.maps).mesh.insert(scope, flows);
         self.call()
+    }
+
+    pub(crate) fn release_flow_maps(&self, scope: NetworkScope) {
+        let mut maps = lock(&self.maps);
+        maps.mesh.remove(&scope);
+        maps.vips.take_if(|_| scope == NetworkScope::Swarm);
     }
 
     /// Waits until what is retired or gone now is deleted.
@@ -130,19 +145,13 @@ impl ReaperThread {
     }
 
     fn sweep(&mut self, next: &mut Instant) {
-        let mut gone = std::mem::take(&mut *self.gone.lock().unwrap_or_else(PoisonError::into_inner));
-        if let Some(flows) = gone.flows.take() {
-            self.flows = Some(flows);
-        }
-        if let Some(mesh) = gone.mesh.take() {
-            self.mesh = Some(mesh);
-        }
+        let gone = std::mem::take(&mut *self.gone.lock().unwrap_or_else(PoisonError::into_inner));
         if !gone.addresses.is_empty() || !gone.served.is_empty() {
             let before = processor_time();
             if !gone.addresses.is_empty() {
                 self.forget(&gone);
             }
-            if !gone.served.is_empty() && self.flows.is_some() {
+            if !gone.served.is_empty() && lock(&self.maps).vips.is_some() {
                 lead_all_waiting(&gone);
             }
             *next = Instant::now() + SWEEP_PAUSE.max(processor_time().saturating_sub(before) * SWEEP_SHARE);
@@ -151,7 +160,8 @@ impl ReaperThread {
 
     fn forget(&mut self, gone: &Gone) {
         let addresses = &gone.addresses;
-        if let Some(flows) = &mut self.flows
+        let mut maps = lock(&self.maps);
+        if let Some(flows) = &mut maps.vips
             && let Err(error) = flows.forget(addresses)
         {
             tracing::warn!(
@@ -159,20 +169,20 @@ impl ReaperThread {
                 "flows of datagrams to addresses that are gone stay"
             );
         }
-        if let Some(mesh) = &mut self.mesh
-            && let Err(error) = mesh.forget(addresses)
-        {
+        for error in maps.mesh.values_mut().filter_map(|mesh| mesh.forget(addresses).err()) {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
                 "connections that programs lead to addresses that are gone stay"
             );
         }
+        let uses_ebpf = maps.vips.is_some();
+        drop(maps);
         match forget_connections(&mut self.connections, addresses) {
             Ok(count) => tracing::debug!(count, ?addresses, "forgot connections to addresses that are gone"),
             Err(error) => tracing::warn!(%error, ?addresses, "could not forget connections to addresses that are gone"),
         }
         for namespace in &gone.namespaces {
-            if self.flows.is_some()
+            if uses_ebpf
                 && let Err(error) = end_sockets(namespace, addresses)
                 && error.kind() != io::ErrorKind::NotFound
             {
@@ -180,7 +190,7 @@ impl ReaperThread {
             }
         }
         // Programs translate before there is a connection: none bears another address than its socket.
-        for namespace in gone.namespaces.iter().filter(|_| self.flows.is_none()).chain(&gone.guests) {
+        for namespace in gone.namespaces.iter().filter(|_| !uses_ebpf).chain(&gone.guests) {
             let forgotten = Channel::open_inside(namespace, NETLINK_NETFILTER)
                 .and_then(|mut connections| forget_connections(&mut connections, addresses));
             if let Err(error) = forgotten
@@ -193,8 +203,7 @@ impl ReaperThread {
     }
 
     fn sweep_idle(&mut self) {
-        let Some(mesh) = &mut self.mesh else { return };
-        match mesh.sweep() {
+        match lock(&self.maps).mesh.values_mut().map(MeshFlows::sweep).sum::<Result<usize, _>>() {
             Ok(0) => {}
             Ok(count) => tracing::debug!(count, "forgot connections that nobody uses"),
             Err(error) => {
@@ -209,7 +218,7 @@ impl ReaperThread {
         loop {
             let called = if self.awaits_sweep() {
                 inbox.recv_timeout(next.saturating_duration_since(Instant::now()))
-            } else if self.mesh.is_some() {
+            } else if !lock(&self.maps).mesh.is_empty() {
                 inbox.recv_timeout(FLOW_SWEEP.saturating_sub(swept_idle.elapsed()))
             } else {
                 inbox.recv().map_err(|_| RecvTimeoutError::Disconnected)

@@ -59,11 +59,6 @@ impl RouteChannel {
         self.indexes.insert(name.to_owned(), index);
     }
 
-    /// Looks a link up anew when it is named next: another thread may have made it again.
-    pub(crate) fn forget_link(&mut self, name: &str) {
-        self.indexes.remove(name);
-    }
-
     /// Forgets what was queued and what is known of links, after a refusal.
     pub(crate) fn reset(&mut self) {
         self.queued.clear();

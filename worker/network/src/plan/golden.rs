@@ -19,7 +19,7 @@ use crate::firewall::{
 };
 use crate::{
     AttachmentNetwork, InterfaceWish, IpvlanMode, IpvlanReach, LinkSharing, LocalMedium, LocalNetwork, LocalSubnet,
-    MacvlanMode, NetworkKind, NetworkPlanInput, SharedLink,
+    MacvlanMode, NetworkKind, NetworkPlanInput, NetworkScope, SharedLink,
 };
 
 fn holds(name: &str, text: &str) {
@@ -190,7 +190,8 @@ fn local_networks() {
         mtu: Some(1400),
         bridge_name: None,
     };
-    let placed = PlacedLocal { wish, bridge: "sl00002a-1".to_owned(), mtu: 1400, made_vlan: false };
+    let placed =
+        PlacedLocal { wish, bridge: "sl00002a-1".to_owned(), mtu: 1400, made_vlan: false, scope: NetworkScope::Local };
     let made =
         |placed: &PlacedLocal| local_plan(placed, &BTreeSet::new()).to_string() + &local_removal(placed).to_string();
     holds("local", &made(&placed));
@@ -202,7 +203,7 @@ fn local_networks() {
     holds("local-apart", &made(&PlacedLocal { wish: apart, ..placed.clone() }));
     let link = SharedLink { parent: "eth0.50".to_owned(), sharing: LinkSharing::Macvlan(MacvlanMode::Bridge) };
     let shared = LocalNetwork { medium: LocalMedium::Shared(link), ..placed.wish };
-    let vlan = PlacedLocal { wish: shared, bridge: "eth0.50".to_owned(), mtu: 1500, made_vlan: true };
+    let vlan = PlacedLocal { wish: shared, bridge: "eth0.50".to_owned(), mtu: 1500, made_vlan: true, ..placed.clone() };
     holds("local-vlan", &made(&vlan));
     assert!(made(&PlacedLocal { made_vlan: false, ..vlan }).is_empty(), "an interface of the host stays as it is");
     let whole = local_place();

@@ -7,7 +7,7 @@ use shoal_proto::model::Cidr;
 
 use super::network::apart_plan;
 use super::{NetworkPlan, Step, bridge_plan};
-use crate::{LocalMedium, LocalNetwork, LocalSubnet};
+use crate::{LocalMedium, LocalNetwork, LocalSubnet, NetworkScope};
 
 /// A local network, all names and numbers chosen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +21,9 @@ pub(crate) struct PlacedLocal {
     /// The shared interface is a VLAN that was made for it.
     #[serde(default)]
     pub(crate) made_vlan: bool,
+    /// Follows from the directory that the state file is in.
+    #[serde(skip)]
+    pub(crate) scope: NetworkScope,
 }
 
 /// Makes what carries it, or what of that is missing.

@@ -13,5 +13,5 @@ mod serve;
 mod upstream;
 mod zones;
 
-pub use serve::{Resolver, Scope};
-pub use zones::{NamedNetwork, Zones};
+pub(crate) use serve::{Resolver, Scope};
+pub(crate) use zones::{NamedNetwork, Zones};

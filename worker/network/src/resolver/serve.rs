@@ -25,20 +25,20 @@ use crate::{NamespaceDoor, ResolverSockets};
 
 /// The handle to the resolver; cheap to clone. When the last one goes, it ends.
 #[derive(Debug, Clone)]
-pub struct Resolver {
+pub(crate) struct Resolver {
     commands: mpsc::Sender<Command>,
     shared: Arc<Shared>,
 }
 
 /// What one container may ask.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Scope {
+pub(crate) struct Scope {
     /// Its networks, the one whose names come first first.
-    pub networks: Vec<NetworkId>,
+    pub(crate) networks: Vec<NetworkId>,
     /// Its own servers outside; none: the host's.
-    pub nameservers: Vec<IpAddr>,
+    pub(crate) nameservers: Vec<IpAddr>,
     /// Whether it has a way out, and so a use for names from there.
-    pub outside: bool,
+    pub(crate) outside: bool,
 }
 
 #[derive(Debug)]
@@ -58,7 +58,7 @@ struct Shared {
 
 impl Resolver {
     /// Starts the actor.
-    pub fn spawn() -> Self {
+    pub(crate) fn spawn() -> Self {
         let (commands, inbox) = mpsc::channel(COMMANDS);
         let upstream = Upstream::new(PathBuf::from("/etc/resolv.conf"));
         let shared = Arc::new(Shared { zones: ArcSwapOption::empty(), upstream, turn: AtomicUsize::new(0) });
@@ -68,17 +68,17 @@ impl Resolver {
     }
 
     /// Answers by these names from now on.
-    pub fn set_zones(&self, zones: impl Into<Arc<Zones>>) {
+    pub(crate) fn set_zones(&self, zones: impl Into<Arc<Zones>>) {
         self.shared.zones.store(Some(zones.into()));
     }
 
     /// Serves a container, in place of what served it before.
-    pub async fn attach(&self, container: &str, sockets: ResolverSockets, scope: Scope) {
+    pub(crate) async fn attach(&self, container: &str, sockets: ResolverSockets, scope: Scope) {
         self.tell(Command::Attach(container.to_owned(), sockets, scope)).await;
     }
 
     /// Serves a container no longer.
-    pub async fn detach(&self, container: &str) {
+    pub(crate) async fn detach(&self, container: &str) {
         self.tell(Command::Detach(container.to_owned())).await;
     }
 

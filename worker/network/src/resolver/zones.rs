@@ -10,22 +10,22 @@ use super::limits::{TTL_TASK, TTL_VIP};
 
 /// All names of this host's networks.
 #[derive(Debug, Clone, Default)]
-pub struct Zones {
+pub(crate) struct Zones {
     networks: BTreeMap<NetworkId, Arc<Zone>>,
-    /// Networks of which nothing is known yet.
-    awaited: BTreeSet<NetworkId>,
+    /// The swarm's names are not known yet, so a network without a zone may still get one.
+    awaits_swarm: bool,
 }
 
 /// What a network is called, and its subnets.
 #[derive(Debug, Clone, Default)]
-pub struct NamedNetwork {
-    pub name: String,
-    pub subnets: Vec<Cidr>,
+pub(crate) struct NamedNetwork {
+    pub(crate) name: String,
+    pub(crate) subnets: Vec<Cidr>,
 }
 
 impl NamedNetwork {
     /// The IPv6 address beside one that was given there.
-    pub fn beside(&self, given: IpAddr) -> Option<IpAddr> {
+    pub(crate) fn beside(&self, given: IpAddr) -> Option<IpAddr> {
         Cidr::beside(given, self.subnets.iter().copied()).map(|cidr| cidr.address)
     }
 }
@@ -51,7 +51,7 @@ pub(crate) struct Addresses {
 
 impl Zones {
     /// From what services and guests are on networks, and what is known of these.
-    pub fn new(services: &ServiceSet, networks: &BTreeMap<NetworkId, NamedNetwork>) -> Self {
+    pub(crate) fn new(services: &ServiceSet, networks: &BTreeMap<NetworkId, NamedNetwork>) -> Self {
         let guests = services.guests.iter().map(|((network, address), names)| (*network, names.as_slice(), *address));
         let mut zones = Self::of_members(networks, guests);
         let unknown = NamedNetwork::default();
@@ -62,11 +62,14 @@ impl Zones {
     }
 
     /// From what is known of networks, and who is on which by which names: the first of them is its own.
-    pub fn of_members<'a>(
+    pub(crate) fn of_members<'a>(
         networks: &BTreeMap<NetworkId, NamedNetwork>,
         members: impl Iterator<Item = (NetworkId, &'a [String], IpAddr)>,
     ) -> Self {
         let mut zones = Self::default();
+        for network in networks.keys() {
+            zones.zone(*network, networks);
+        }
         for (network, names, address) in members {
             let zone = zones.zone(network, networks);
             let beside = networks.get(&network).and_then(|known| known.beside(address));
@@ -81,18 +84,15 @@ impl Zones {
         zones
     }
 
-    /// With the names of further networks; `None`: they are not known yet, and `of` names those networks.
-    pub fn with(mut self, others: Option<&Zones>, of: impl Iterator<Item = NetworkId>) -> Self {
-        match others {
-            Some(others) => self.networks.extend(others.networks.iter().map(|(id, zone)| (*id, Arc::clone(zone)))),
-            None => self.awaited = of.collect(),
-        }
-        self
+    /// Adds the swarm's zones to those of the local networks. `None` means that they are not known yet.
+    pub(crate) fn with_swarm(mut self, swarm: Option<&Zones>) -> Self {
+        self.networks.extend(swarm.iter().flat_map(|swarm| swarm.networks.clone()));
+        Self { awaits_swarm: swarm.is_none(), ..self }
     }
 
     /// Whether a name that is not found may still be one of these networks.
     pub(crate) fn are_awaited(&self, on: &[NetworkId]) -> bool {
-        on.iter().any(|id| self.awaited.contains(id))
+        self.awaits_swarm && on.iter().any(|id| !self.networks.contains_key(id))
     }
 
     fn zone(&mut self, network: NetworkId, networks: &BTreeMap<NetworkId, NamedNetwork>) -> &mut Zone {

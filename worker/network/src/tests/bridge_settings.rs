@@ -12,8 +12,8 @@ use crate::{
 
 fn try_start(host: &Host, bridges: BridgeSettings) -> Result<Networks, NetworkError> {
     let reserved_subnets = vec!["10.61.0.0/24".parse().unwrap()];
-    let config = NetworkConfig { bridges, reserved_subnets, ..NetworkConfig::local(host.exec_root.clone()) };
-    within(&host.namespace, move || Networks::start(config))
+    let config = NetworkConfig { bridges, ..host.config() };
+    host.start_actor(config, async |actor| actor.open_local(reserved_subnets).await)
 }
 
 fn on_bridge() -> Vec<Attachment> {

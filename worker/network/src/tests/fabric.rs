@@ -14,8 +14,8 @@ use shoal_proto::model::{Cidr, Id, Listening, NetworkId, NodeId, PortProtocol, S
 
 use crate::ebpf::remove_programs;
 use crate::{
-    Attachment, AttachmentNetwork, Backend, Endpoint, EndpointRequest, NetworkConfig, NetworkKind, NetworkPlanInput,
-    Networks, Peer, PublishedPort, PublishedService,
+    Attachment, AttachmentNetwork, Backend, Endpoint, EndpointRequest, NetworkActor, NetworkConfig, NetworkKind,
+    NetworkPlanInput, Networks, Peer, PublishedPort, PublishedService, SwarmConfig,
 };
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
@@ -66,12 +66,12 @@ impl Fabric {
 impl Drop for Fabric {
     fn drop(&mut self) {
         for host in &self.hosts {
-            if let Ok(files) = fs::read_dir(host.exec_root.join("netns")) {
-                for file in files.flatten() {
+            for directory in [host.exec_root.clone(), host.exec_root.join("local")] {
+                for file in fs::read_dir(directory.join("netns")).into_iter().flatten().flatten() {
                     while umount2(&file.path(), MntFlags::MNT_DETACH).is_ok() {}
                 }
+                drop(remove_programs(&directory));
             }
-            drop(remove_programs(&host.exec_root));
             drop(fs::remove_dir_all(&host.exec_root));
             drop(Command::new("ip").args(["netns", "del", &format!("{}-{}", self.label, host.number)]).output());
         }
@@ -122,13 +122,41 @@ impl Host {
     }
 
     pub(super) fn config(&self) -> NetworkConfig {
-        let node = NodeId::from_random(u128::from(self.number));
-        NetworkConfig::new(node, self.address().into(), self.exec_root.clone())
+        NetworkConfig::new(self.exec_root.clone())
+    }
+
+    pub(super) fn swarm_config(&self, config: &NetworkConfig) -> SwarmConfig {
+        SwarmConfig {
+            node_id: NodeId::from_random(u128::from(self.number)),
+            data_path_addr: self.address().into(),
+            tunnel_keys: config.exec_root.join("tunnel.keys"),
+            ..SwarmConfig::default()
+        }
+    }
+
+    /// Starts a network actor on this host and calls `open` on it.
+    pub(super) fn start_actor<T: Send>(
+        &self,
+        config: NetworkConfig,
+        open: impl AsyncFnOnce(NetworkActor) -> T + Send,
+    ) -> T {
+        within(&self.namespace, move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+            runtime.block_on(open(NetworkActor::start(config).unwrap()))
+        })
+    }
+
+    pub(super) fn start_swarm(&self, config: NetworkConfig) -> Networks {
+        let swarm = self.swarm_config(&config);
+        self.start_actor(config, async |actor| actor.open_swarm(swarm, Vec::new()).await.unwrap())
+    }
+
+    pub(super) fn start_local(&self, config: NetworkConfig) -> Networks {
+        self.start_actor(config, async |actor| actor.open_local(Vec::new()).await.unwrap())
     }
 
     pub(super) fn start(&self) -> Networks {
-        let config = self.config();
-        within(&self.namespace, move || Networks::start(config).unwrap())
+        self.start_swarm(self.config())
     }
 
     pub(super) async fn start_with_ingress(&self) -> Networks {

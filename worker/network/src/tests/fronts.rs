@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::time::{Duration, Instant};
 
 use super::fabric::{Fabric, connect, serve, service, task_request, within};
-use crate::{NetworkConfig, Networks};
+use crate::NetworkConfig;
 
 #[tokio::test]
 async fn a_published_port_stays_with_who_had_it() {
@@ -12,7 +12,7 @@ async fn a_published_port_stays_with_who_had_it() {
     let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
     let port_rest = Duration::from_millis(300);
     let config = NetworkConfig { verify_period: Duration::from_secs(3600), port_rest, ..host.config() };
-    let networks = within(&host.namespace, move || Networks::start(config).unwrap());
+    let networks = host.start_swarm(config);
     networks.ensure_network(host.ingress_wish()).await.unwrap();
     serve(&networks.create_endpoint(task_request(101)).await.unwrap(), "task101");
     let listen = |address: Ipv4Addr, port: u16| within(&host.namespace, move || TcpListener::bind((address, port)));

@@ -38,7 +38,7 @@ fn add_veth(host: &Host, name: &str, other: &Host, other_name: &str) {
 
 fn start(host: &Host, bridges: BridgeSettings) -> Networks {
     let config = NetworkConfig { bridges, verify_period: Duration::from_secs(3600), ..host.config() };
-    within(&host.namespace, move || Networks::start(config).unwrap())
+    host.start_swarm(config)
 }
 
 /// Nothing listens on the port, so a refusal shows that packets pass in both directions.
@@ -108,8 +108,8 @@ async fn the_filter_passes_other_daemons_and_bridged_traffic() {
     let _first = start(router, BridgeSettings::default());
 
     // A second daemon, with a bridge name of the user's choice.
-    let config = NetworkConfig::local(router.exec_root.join("second"));
-    let second = within(&router.namespace, move || Networks::start(config).unwrap());
+    let config = NetworkConfig::new(router.exec_root.join("second"));
+    let second = router.start_local(config);
     second.ensure_local(LocalNetwork { bridge_name: Some("mine".to_owned()), ..local(1) }).await.unwrap();
     let endpoint = second.create_endpoint(request("a", vec![on(1)], Vec::new())).await.unwrap();
     let outcome = within(&endpoint.netns_path, || {

@@ -8,15 +8,14 @@ use shoal_proto::model::{Cidr, Id, NetworkId, PortProtocol};
 
 use super::fabric::{Fabric, Host, connect, serve, within};
 use crate::{
-    Attachment, AttachmentNetwork, Endpoint, EndpointRequest, HostPort, LocalMedium, LocalNetwork, NetworkConfig,
-    NetworkError, Networks,
+    Attachment, AttachmentNetwork, Endpoint, EndpointRequest, HostPort, LocalMedium, LocalNetwork, NetworkError,
+    Networks,
 };
 
 const SOON: std::time::Duration = std::time::Duration::from_secs(2);
 
 fn start(host: &Host) -> Networks {
-    let config = NetworkConfig::local(host.exec_root.clone());
-    within(&host.namespace, move || Networks::start(config).unwrap())
+    host.start_local(host.config())
 }
 
 pub(super) fn local(number: u8) -> LocalNetwork {

@@ -34,7 +34,7 @@ impl Mesh {
         let mut daemons = Vec::new();
         for host in &fabric.hosts[..3] {
             let config = adjust(host.config());
-            let networks = within(&host.namespace, move || Networks::start(config).unwrap());
+            let networks = host.start_swarm(config);
             networks.ensure_network(host.ingress_wish()).await.unwrap();
             for number in tasks_of(host) {
                 let endpoint = networks.create_endpoint(task_request(number)).await.unwrap();
@@ -215,7 +215,7 @@ async fn restart_with(before: Mechanism, after: Mechanism) {
 async fn start_again(mesh: &mut Mesh, index: usize, mesh_forwarding: Mechanism) {
     let host = &mesh.fabric.hosts[index];
     let config = NetworkConfig { mesh_forwarding, ..host.config() };
-    let networks = within(&host.namespace, move || Networks::start(config).unwrap());
+    let networks = host.start_swarm(config);
     networks.adopt(tasks_of(host).map(|number| format!("task{number}")).to_vec()).await.unwrap();
     networks.set_peers(ingress(), peers_of(&mesh.fabric, host)).await.unwrap();
     mesh.daemons.insert(index, networks);

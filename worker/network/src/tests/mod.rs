@@ -14,6 +14,7 @@ mod names;
 mod names_measure;
 mod names_restart;
 mod paths;
+mod scopes;
 mod sctp;
 mod single;
 mod tunnel_loop;

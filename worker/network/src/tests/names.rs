@@ -68,7 +68,7 @@ pub(super) fn request(container: &str, network: NetworkId, address: IpAddr) -> E
 
 pub(super) fn start(host: &Host, vip_translation: Mechanism) -> Networks {
     let config = NetworkConfig { vip_translation, ..host.config() };
-    within(&host.namespace, move || Networks::start(config).unwrap())
+    host.start_swarm(config)
 }
 
 impl Stage {

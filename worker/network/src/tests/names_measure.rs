@@ -41,7 +41,7 @@ fn vip(number: u16) -> IpAddr {
 
 async fn start(host: &Host, vip_translation: Mechanism) -> Networks {
     let config = NetworkConfig { vip_translation, ..host.config() };
-    let networks = within(&host.namespace, move || Networks::start(config).unwrap());
+    let networks = host.start_swarm(config);
     let wish = NetworkPlanInput {
         id: overlay(),
         vni: 4191,

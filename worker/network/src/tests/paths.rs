@@ -16,7 +16,7 @@ use crate::{Mechanism, NetworkConfig, NetworkPlanInput, Networks};
 /// they go where its short ones went. The first two hosts lead packets as is said.
 async fn long_follow_short(leading: [Mechanism; 2]) {
     let mesh = Mesh::with(|config| {
-        let of_first = config.node_id == NodeId::from_random(1);
+        let of_first = config.exec_root.to_string_lossy().ends_with("-1");
         NetworkConfig { mesh_forwarding: leading[usize::from(!of_first)], ..config }
     });
     let mesh = mesh.await;

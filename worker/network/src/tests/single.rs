@@ -12,7 +12,7 @@ use super::fabric::{Fabric, Host, ask, connect, ingress, ip, serve, service, tas
 use crate::ebpf::remove_programs;
 use crate::netlink::{Channel, chains};
 use crate::{
-    Attachment, AttachmentNetwork, EndpointRequest, HostPort, NetworkError, NetworkPlanInput, Networks, await_listeners,
+    Attachment, AttachmentNetwork, EndpointRequest, HostPort, NetworkError, NetworkPlanInput, await_listeners,
 };
 
 fn bridged(container: &str, host_ports: Vec<HostPort>) -> EndpointRequest {
@@ -278,7 +278,7 @@ async fn a_ruleset_that_others_flushed_is_repaired_unasked() {
     let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
     let mut config = host.config();
     config.verify_period = Duration::from_millis(20);
-    let networks = within(&host.namespace, move || Networks::start(config).unwrap());
+    let networks = host.start_swarm(config);
     networks.ensure_network(host.ingress_wish()).await.unwrap();
     let endpoint = networks.create_endpoint(task_request(101)).await.unwrap();
     serve(&endpoint, "task101");
@@ -300,7 +300,7 @@ async fn two_daemons_in_one_namespace_serve_each_others_tasks() {
     for number in [11, 12] {
         let mut config = host.config();
         config.exec_root = host.exec_root.join(format!("d{number}"));
-        let networks = within(&host.namespace, move || Networks::start(config).unwrap());
+        let networks = host.start_swarm(config);
         let node_address = Some(IpAddr::from([10, 0, 0, number]));
         networks.ensure_network(NetworkPlanInput { node_address, ..host.ingress_wish() }).await.unwrap();
         let endpoint = networks.create_endpoint(task_request(number + 100)).await.unwrap();

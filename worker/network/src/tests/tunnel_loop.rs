@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use super::fabric::{Fabric, Host, ask, ingress, serve, task_address, task_request, within};
 use super::mesh::{Mesh, at};
 use super::names::{overlay, wish};
-use crate::{Mechanism, NetworkConfig, NetworkPlanInput, Networks, Peer};
+use crate::{Mechanism, NetworkConfig, NetworkPlanInput, Peer, SwarmConfig};
 
 /// Holds a host's namespace open, and deletes its VXLAN devices and its uplink when dropped.
 struct Links(File);
@@ -81,8 +81,9 @@ async fn a_frame_for_a_peer_at_a_local_address_passes_the_tunnel_once() {
         let host = &fabric.hosts[0];
         let links = Links::of(host);
         let data_path_addr = Ipv4Addr::new(127, 0, 0, 2).into();
-        let config = NetworkConfig { mesh_forwarding, data_path_addr, ..host.config() };
-        let networks = within(&host.namespace, move || Networks::start(config).unwrap());
+        let config = NetworkConfig { mesh_forwarding, ..host.config() };
+        let swarm = SwarmConfig { data_path_addr, ..host.swarm_config(&config) };
+        let networks = host.start_actor(config, async |actor| actor.open_swarm(swarm, Vec::new()).await.unwrap());
         networks.ensure_network(host.ingress_wish()).await.unwrap();
         assert_no_hairpin(host, 1);
         // What a second daemon in the same namespace looks like to the first.

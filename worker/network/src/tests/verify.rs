@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::fabric::{Fabric, connect, ingress, serve, service, task_address, task_request, within};
 use super::names::{Stage, VIP};
 use crate::ebpf::{SetChange, VipPrograms};
-use crate::{Mechanism, NetworkConfig, Networks};
+use crate::{Mechanism, NetworkConfig};
 
 fn nft(namespace: &Path, arguments: &[&str]) -> String {
     let output = within(namespace, || Command::new("nft").args(arguments).output().unwrap());
@@ -21,7 +21,7 @@ async fn published_ports_and_hosts_of_addresses() {
     let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
     // Nothing is found but when it is asked for.
     let config = NetworkConfig { verify_period: Duration::from_secs(3600), ..host.config() };
-    let networks = within(&host.namespace, move || Networks::start(config).unwrap());
+    let networks = host.start_swarm(config);
     networks.ensure_network(host.ingress_wish()).await.unwrap();
     serve(&networks.create_endpoint(task_request(101)).await.unwrap(), "task101");
     networks.set_peers(ingress(), vec![client.peer(&[task_address(103)])]).await.unwrap();
@@ -53,7 +53,7 @@ async fn links_addresses_neighbours_routes_and_settings() {
     let fabric = Fabric::new(2);
     let (host, other) = (&fabric.hosts[0], &fabric.hosts[1]);
     let config = NetworkConfig { verify_period: Duration::from_secs(3600), ..host.config() };
-    let networks = within(&host.namespace, move || Networks::start(config).unwrap());
+    let networks = host.start_swarm(config);
     networks.ensure_network(host.ingress_wish()).await.unwrap();
     networks.set_peers(ingress(), vec![other.peer(&[task_address(103)])]).await.unwrap();
     let endpoint = networks.create_endpoint(task_request(101)).await.unwrap();

@@ -22,7 +22,7 @@ use crate::ebpf::{
 use crate::executor::Executor;
 use crate::firewall::NameRules;
 use crate::plan::PlacedNetwork;
-use crate::{MacAddress, NetworkError};
+use crate::{MacAddress, NetworkError, NetworkScope};
 
 /// The programs, and what their maps hold.
 #[derive(Debug)]
@@ -52,7 +52,7 @@ impl ProgramsWay {
             told: Some(told),
             former_left: true,
             tables_left: BTreeSet::new(),
-            rules: RulesWay::new(exec_root.to_owned()),
+            rules: RulesWay::new(exec_root.to_owned(), NetworkScope::Swarm),
             answering: BTreeMap::new(),
         })
     }

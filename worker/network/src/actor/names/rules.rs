@@ -8,11 +8,11 @@ use std::path::PathBuf;
 
 use super::super::verify::compare;
 use super::{NamedSpace, Translation, Vips, WishedNames};
-use crate::NetworkError;
 use crate::ebpf::{Bell, remove_programs};
 use crate::executor::Executor;
 use crate::firewall::NameRules;
 use crate::plan::PlacedNetwork;
+use crate::{NetworkError, NetworkScope};
 
 /// What namespaces were told.
 #[derive(Debug)]
@@ -27,8 +27,10 @@ pub(super) struct RulesWay {
 }
 
 impl RulesWay {
-    pub(super) fn new(exec_root: PathBuf) -> Self {
-        Self { exec_root, told: HashMap::new(), generations: HashMap::new(), programs_left: true }
+    pub(super) fn new(exec_root: PathBuf, scope: NetworkScope) -> Self {
+        // The local scope never had eBPF programs for virtual IPs.
+        let programs_left = scope == NetworkScope::Swarm;
+        Self { exec_root, told: HashMap::new(), generations: HashMap::new(), programs_left }
     }
 
     /// Makes the table of one namespace as wished.

@@ -1,0 +1,159 @@
+//! Attachments of standalone containers to overlay networks: which ones this node requests, and what the managers allocated.
+//!
+//! The agent sends the whole set of requests to the leader whenever the leader has a different one. A request exists from
+//! before the container gets its address until after it has released it. The ID of a withdrawn request is never used again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use shoal_proto::model::{AssignmentSet, Cidr, Guest, GuestId, GuestPlace, GuestWish, Id, NetworkId};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::error::HostNetworkError;
+use crate::limits::ALLOCATION_TIMEOUT;
+use crate::{NetworkError, NetworkPlanInput};
+
+/// All attachments that this node's standalone containers request.
+pub type RequestedAttachments = Arc<BTreeMap<GuestId, GuestWish>>;
+
+#[derive(Debug)]
+pub(super) struct Attachments {
+    /// The latest assignments from the managers.
+    assignments: watch::Sender<Arc<AssignmentSet>>,
+    /// What the agent sends to the leader. `None` until the containers of an earlier run have been restored.
+    published: watch::Sender<Option<RequestedAttachments>>,
+    in_swarm: watch::Sender<bool>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    requests: BTreeMap<GuestId, GuestWish>,
+    is_restored: bool,
+}
+
+impl Attachments {
+    pub(super) fn new(assignments: watch::Sender<Arc<AssignmentSet>>) -> Self {
+        let (published, in_swarm) = Default::default();
+        Self { assignments, published, in_swarm, state: Mutex::default() }
+    }
+
+    /// The name of an overlay network that is assigned to this node or attachable.
+    pub(super) fn name_of(&self, network: NetworkId) -> Option<String> {
+        let assignments = self.assignments.borrow();
+        let assigned = assignments.networks.get(&network).map(|network| network.name.clone());
+        assigned.or_else(|| assignments.attachable.get(&network).cloned())
+    }
+
+    pub(super) fn is_internal(&self, network: NetworkId) -> bool {
+        self.assignments.borrow().networks.get(&network).is_some_and(|network| network.internal)
+    }
+
+    /// Starts requesting attachments. `stored` are those in the last assignments before a restart. Containers for which
+    /// `may_run` is true keep theirs under the same ID, and therefore keep their addresses.
+    pub(super) fn join(
+        &self,
+        stored: &BTreeMap<GuestId, Guest>,
+        may_run: impl Fn(&str) -> bool,
+    ) -> watch::Receiver<Option<RequestedAttachments>> {
+        let kept: Vec<_> = stored.iter().filter(|(_, stored)| may_run(&stored.wish.container)).collect();
+        self.update(|state| {
+            for (id, Guest { wish: request, .. }) in kept {
+                let before = state.requests.len();
+                state.requests.retain(|_, other| !is_same(other, request));
+                // After the restore, a container without a request is known not to need one.
+                if !state.is_restored || state.requests.len() < before {
+                    state.requests.insert(*id, request.clone());
+                }
+            }
+        });
+        self.in_swarm.send_replace(true);
+        self.published.subscribe()
+    }
+
+    pub(super) fn leave(&self) {
+        self.in_swarm.send_replace(false);
+        self.update(|state| state.requests.clear());
+    }
+
+    /// Drops the requests of all containers except `active`, and starts publishing.
+    pub(super) fn finish_restore(&self, active: &BTreeSet<String>) {
+        self.update(|state| {
+            state.requests.retain(|_, request| active.contains(&request.container));
+            state.is_restored = true;
+        });
+    }
+
+    /// Adds a request. If the container already has one for the network, only its names are updated.
+    pub(super) fn request(&self, request: GuestWish) -> GuestId {
+        self.update(|state| match state.requests.iter_mut().find(|(_, other)| is_same(other, &request)) {
+            Some((id, existing)) => {
+                existing.names = request.names;
+                *id
+            }
+            None => {
+                let id = GuestId::from_random(rand::random());
+                state.requests.insert(id, request);
+                id
+            }
+        })
+    }
+
+    /// Withdraws a container's request for one network, or all its requests.
+    pub(super) fn withdraw(&self, container: &str, network: Option<NetworkId>) {
+        let matches = |one: &GuestWish| one.container == container && network.is_none_or(|id| id == one.network);
+        self.update(|state| state.requests.retain(|_, request| !matches(request)));
+    }
+
+    pub(super) fn rename(&self, container: &str, name: &str) {
+        self.update(|state| {
+            let requests = state.requests.values_mut().filter(|request| request.container == container);
+            requests.filter_map(|request| request.names.first_mut()).for_each(|first| name.clone_into(first));
+        });
+    }
+
+    /// Returns the container's address and the network's definition, and waits for the managers if it has no address yet.
+    /// The request is withdrawn if they reject it or do not reply in time.
+    pub(super) async fn allocate(&self, request: GuestWish) -> Result<(Cidr, NetworkPlanInput), HostNetworkError> {
+        let (container, network) = (request.container.clone(), request.network);
+        let reason = match timeout(ALLOCATION_TIMEOUT, self.await_decision(request)).await {
+            Ok(decision) => match decision? {
+                (GuestPlace::Given(address), Some(definition)) => return Ok((address, definition)),
+                (GuestPlace::Refused(reason), _) => reason,
+                (GuestPlace::Given(_) | GuestPlace::Awaited, _) => "the network has been removed".to_owned(),
+            },
+            Err(_) => {
+                "no manager allocated an address in time: check that the swarm has a leader, and try again".into()
+            }
+        };
+        self.withdraw(&container, Some(network));
+        let network = self.name_of(network).unwrap_or_else(|| network.to_string());
+        Err(HostNetworkError::AttachFailed { network, reason })
+    }
+
+    async fn await_decision(&self, request: GuestWish) -> Result<(GuestPlace, Option<NetworkPlanInput>), NetworkError> {
+        let stopped = |_| NetworkError::Stopped;
+        self.in_swarm.subscribe().wait_for(|in_swarm| *in_swarm).await.map_err(stopped)?;
+        let network = request.network;
+        let id = self.request(request);
+        let decision = |set: &AssignmentSet| set.guests.get(&id).map(|guest| guest.place.clone()).unwrap_or_default();
+        let mut assignments = self.assignments.subscribe();
+        let set = assignments.wait_for(|set| decision(set) != GuestPlace::Awaited).await.map_err(stopped)?;
+        Ok((decision(&set), set.networks.get(&network).map(|one| NetworkPlanInput::assigned(network, one))))
+    }
+
+    /// Changes the state, and publishes the requests if they changed.
+    fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = change(&mut state);
+        if state.is_restored && self.published.borrow().as_deref() != Some(&state.requests) {
+            self.published.send_replace(Some(Arc::new(state.requests.clone())));
+        }
+        result
+    }
+}
+
+fn is_same(one: &GuestWish, other: &GuestWish) -> bool {
+    (&one.container, one.network) == (&other.container, other.network)
+}

@@ -1,0 +1,208 @@
+//! Parses the options of the bridge, macvlan and ipvlan drivers.
+
+use std::net::Ipv4Addr;
+
+use crate::{IpvlanMode, IpvlanReach, LinkSharing, LocalMedium, MacvlanMode, SharedLink};
+use shoal_proto::model::{Labels, LocalDriver};
+
+use super::{HostNetworkError, LocalNetworkSpec};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct DriverOptions {
+    pub(super) bridge_name: Option<String>,
+    /// Containers on the network can reach each other.
+    pub(super) inter_container: bool,
+    pub(super) masquerade: bool,
+    /// The host address for published ports that specify none.
+    pub(super) host_binding: Option<Ipv4Addr>,
+    pub(super) mtu: Option<u32>,
+    pub(super) medium: LocalMedium,
+}
+
+impl Default for DriverOptions {
+    fn default() -> Self {
+        let (bridge_name, host_binding, mtu, medium) = (None, None, None, LocalMedium::Bridge);
+        Self { bridge_name, inter_container: true, masquerade: true, host_binding, mtu, medium }
+    }
+}
+
+impl DriverOptions {
+    /// Parses a network's options. Unknown options are rejected.
+    pub(super) fn parse(spec: &LocalNetworkSpec) -> Result<Self, HostNetworkError> {
+        match spec.driver {
+            LocalDriver::Bridge => Self::parse_bridge(&spec.options, spec.internal),
+            LocalDriver::Macvlan | LocalDriver::Ipvlan => Self::parse_macvlan_or_ipvlan(spec),
+        }
+    }
+
+    /// Whether the host has no address on the network, so that it has no gateway.
+    pub(super) fn excludes_host(&self) -> bool {
+        self.medium == LocalMedium::Apart
+    }
+
+    fn parse_bridge(options: &Labels, internal: bool) -> Result<Self, HostNetworkError> {
+        let mut parsed = Self::default();
+        for (key, value) in options {
+            let invalid = |remedy: &str| invalid(key, value, remedy);
+            let flag = || match value.as_str() {
+                "true" | "1" | "True" | "TRUE" | "t" | "T" => Ok(true),
+                "false" | "0" | "False" | "FALSE" | "f" | "F" => Ok(false),
+                _ => Err(invalid("use true or false")),
+            };
+            match key.as_str() {
+                "com.docker.network.bridge.name" => parsed.bridge_name = Some(value.clone()),
+                "com.docker.network.bridge.enable_icc" => parsed.inter_container = flag()?,
+                "com.docker.network.bridge.enable_ip_masquerade" => parsed.masquerade = flag()?,
+                "com.docker.network.bridge.host_binding_ipv4" => {
+                    let address: Ipv4Addr = value.parse().map_err(|_| invalid("use an IPv4 address"))?;
+                    parsed.host_binding = (!address.is_unspecified()).then_some(address);
+                }
+                "com.docker.network.bridge.gateway_mode_ipv4" | "com.docker.network.bridge.gateway_mode_ipv6" => {
+                    match value.as_str() {
+                        "nat" => {}
+                        "isolated" if internal => parsed.medium = LocalMedium::Apart,
+                        _ => return Err(invalid("use nat, or isolated for a network with --internal")),
+                    }
+                }
+                // Docker sets this to true on its default bridge only, so false changes nothing.
+                "com.docker.network.bridge.default_bridge" if !flag()? => {}
+                _ if parsed.parse_mtu(key, value)? => {}
+                _ => return Err(invalid("the bridge driver does not support this option; remove it")),
+            }
+        }
+        Ok(parsed)
+    }
+
+    fn parse_macvlan_or_ipvlan(spec: &LocalNetworkSpec) -> Result<Self, HostNetworkError> {
+        let mut parsed = Self::default();
+        let (mut parent, mut mac_mode) = ("", MacvlanMode::default());
+        let (mut ip_mode, mut reach) = (IpvlanMode::default(), IpvlanReach::default());
+        let is_macvlan = spec.driver == LocalDriver::Macvlan;
+        for (key, value) in &spec.options {
+            let invalid = |remedy: &str| invalid(key, value, remedy);
+            match key.as_str() {
+                "parent" => parent = value,
+                "macvlan_mode" if is_macvlan => {
+                    mac_mode = match value.as_str() {
+                        "" | "bridge" => MacvlanMode::Bridge,
+                        "private" => MacvlanMode::Private,
+                        "vepa" => MacvlanMode::Vepa,
+                        "passthru" => MacvlanMode::Passthru,
+                        _ => return Err(invalid("use bridge, private, vepa or passthru")),
+                    }
+                }
+                "ipvlan_mode" if !is_macvlan => {
+                    ip_mode = match value.as_str() {
+                        "" | "l2" => IpvlanMode::L2,
+                        "l3" => IpvlanMode::L3,
+                        "l3s" => IpvlanMode::L3s,
+                        _ => return Err(invalid("use l2, l3 or l3s")),
+                    }
+                }
+                "ipvlan_flag" if !is_macvlan => {
+                    reach = match value.as_str() {
+                        "" | "bridge" => IpvlanReach::Bridge,
+                        "private" => IpvlanReach::Private,
+                        "vepa" => IpvlanReach::Vepa,
+                        _ => return Err(invalid("use bridge, private or vepa")),
+                    }
+                }
+                _ if parsed.parse_mtu(key, value)? => {}
+                _ => {
+                    let driver = spec.driver.name();
+                    return Err(invalid(&format!("the {driver} driver does not support this option; remove it")));
+                }
+            }
+        }
+        let sharing = if is_macvlan { LinkSharing::Macvlan(mac_mode) } else { LinkSharing::Ipvlan(ip_mode, reach) };
+        // As in Docker, a network without external access needs no parent interface.
+        if spec.internal || parent.is_empty() {
+            parsed.medium = LocalMedium::Apart;
+            parsed.inter_container = mac_mode != MacvlanMode::Private && reach != IpvlanReach::Private;
+        } else {
+            parsed.medium = LocalMedium::Shared(SharedLink { parent: parent.to_owned(), sharing });
+        }
+        Ok(parsed)
+    }
+
+    /// Parses the option if it is the MTU, and returns whether it was.
+    fn parse_mtu(&mut self, key: &str, value: &str) -> Result<bool, HostNetworkError> {
+        if !matches!(key, "com.docker.network.driver.mtu" | "com.docker.network.mtu") {
+            return Ok(false);
+        }
+        let mtu: u32 = value.parse().map_err(|_| invalid(key, value, "use a number of bytes"))?;
+        self.mtu = (mtu != 0).then_some(mtu);
+        Ok(true)
+    }
+}
+
+fn invalid(key: &str, value: &str, remedy: &str) -> HostNetworkError {
+    HostNetworkError::invalid(format!("option {key}"), value, remedy)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(driver: LocalDriver, internal: bool, options: &[(&str, &str)]) -> Result<DriverOptions, String> {
+        let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        let spec = LocalNetworkSpec { driver, internal, options, ..LocalNetworkSpec::default() };
+        DriverOptions::parse(&spec).map_err(|error| error.to_string())
+    }
+
+    fn parse_bridge(options: &[(&str, &str)]) -> Result<DriverOptions, String> {
+        parse(LocalDriver::Bridge, false, options)
+    }
+
+    #[test]
+    fn bridge_options_are_parsed_or_rejected() {
+        assert_eq!(parse_bridge(&[]), Ok(DriverOptions::default()));
+        let all = parse_bridge(&[
+            ("com.docker.network.bridge.name", "br-own"),
+            ("com.docker.network.bridge.enable_icc", "false"),
+            ("com.docker.network.bridge.enable_ip_masquerade", "0"),
+            ("com.docker.network.bridge.host_binding_ipv4", "127.0.0.1"),
+            ("com.docker.network.bridge.gateway_mode_ipv6", "nat"),
+            ("com.docker.network.driver.mtu", "1400"),
+        ]);
+        let expected = DriverOptions {
+            bridge_name: Some("br-own".to_owned()),
+            inter_container: false,
+            masquerade: false,
+            host_binding: Some(Ipv4Addr::LOCALHOST),
+            mtu: Some(1400),
+            medium: LocalMedium::Bridge,
+        };
+        assert_eq!(all, Ok(expected));
+        assert!(parse_bridge(&[("com.docker.network.bridge.enable_icc", "maybe")]).unwrap_err().contains("maybe"));
+        assert!(parse_bridge(&[("com.docker.network.bridge.host_binding_ipv4", "::1")]).unwrap_err().contains("IPv4"));
+        assert!(parse_bridge(&[("encrypted", "")]).unwrap_err().contains("does not support this option"));
+        let isolated = [("com.docker.network.bridge.gateway_mode_ipv4", "isolated")];
+        assert!(parse_bridge(&isolated).unwrap_err().contains("--internal"));
+        assert!(parse(LocalDriver::Bridge, true, &isolated).unwrap().excludes_host());
+    }
+
+    #[test]
+    fn macvlan_and_ipvlan_modes_are_parsed_or_rejected() {
+        let (macvlan, ipvlan) = (LocalDriver::Macvlan, LocalDriver::Ipvlan);
+        let medium = |driver, internal, options: &[(&str, &str)]| match parse(driver, internal, options).unwrap().medium
+        {
+            LocalMedium::Shared(link) => format!("{} {}", link.parent, link.sharing),
+            other => format!("{other:?}"),
+        };
+        assert_eq!(medium(macvlan, false, &[("parent", "eth0")]), "eth0 macvlan Bridge");
+        let passthru = [("parent", "eth0.50"), ("macvlan_mode", "passthru")];
+        assert_eq!(medium(macvlan, false, &passthru), "eth0.50 macvlan Passthru");
+        let routed = [("parent", "eth0"), ("ipvlan_mode", "l3"), ("ipvlan_flag", "private")];
+        assert_eq!(medium(ipvlan, false, &routed), "eth0 ipvlan L3 Private");
+        assert_eq!(medium(macvlan, true, &[("parent", "eth0")]), "Apart");
+        assert_eq!(medium(ipvlan, false, &[]), "Apart");
+        assert!(!parse(macvlan, false, &[("macvlan_mode", "private")]).unwrap().inter_container);
+        for (driver, key, value) in
+            [(macvlan, "ipvlan_mode", "l2"), (ipvlan, "ipvlan_mode", "l4"), (macvlan, "odd", "")]
+        {
+            let error = parse(driver, false, &[(key, value)]).unwrap_err();
+            assert!(error.contains(key), "{error}");
+        }
+    }
+}

@@ -1,0 +1,404 @@
+//! Connects standalone containers to local and overlay networks, and registers their DNS names.
+//!
+//! A container that is only on overlay networks also gets a hidden interface on the default bridge, which carries its
+//! external traffic and published ports. Calls for different containers may run concurrently. The caller must serialize
+//! the calls for one container.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use shoal_proto::model::{Cidr, EndpointOptions};
+
+use super::container::{ContainerEndpoint, ContainerInterface, ContainerRef, EndpointConfig};
+use super::driver_options::DriverOptions;
+use super::error::HostNetworkError;
+use super::ports::{PortRequest, first_choice, next_choice};
+use super::{HostNetworks, LocalMember};
+use crate::resolver::Scope;
+use crate::{
+    Attachment, AttachmentNetwork, Endpoint, EndpointRequest, HostPort, InterfaceWish, LocalMedium, NetworkError,
+    NetworkPlanInput, NetworkScope,
+};
+
+impl HostNetworks {
+    /// Validates a container's settings for a network.
+    ///
+    /// # Errors
+    /// Fails if the network does not exist or does not support the settings.
+    pub fn check(&self, config: &EndpointConfig) -> Result<(), HostNetworkError> {
+        config.interface_options()?;
+        let addresses: Vec<IpAddr> = config.static_addresses().collect();
+        let id = match config.network {
+            AttachmentNetwork::Local(id) => id,
+            // The managers validate the address.
+            AttachmentNetwork::Overlay(_) if addresses.len() < 2 && config.mac.is_none() => return Ok(()),
+            AttachmentNetwork::Overlay(_) => {
+                let remedy =
+                    "on overlay networks the IPv6 and MAC addresses are derived from the IPv4 address: specify one";
+                let value = config.mac.map_or_else(|| format!("{addresses:?}"), |mac| mac.to_string());
+                return Err(HostNetworkError::invalid("address", value, remedy));
+            }
+            AttachmentNetwork::Bridge if !addresses.is_empty() => return Err(HostNetworkError::AddressNeedsSubnet),
+            AttachmentNetwork::Bridge if !config.aliases.is_empty() => return Err(HostNetworkError::AliasNeedsNetwork),
+            AttachmentNetwork::Bridge => return Ok(()),
+        };
+        let state = self.state();
+        let record = state.networks.get(&id).ok_or_else(|| HostNetworkError::NotFound(id.to_string()))?;
+        if record.spec.config_only {
+            let reason = format!("{} is a configuration network: containers cannot connect to it", record.spec.name);
+            return Err(HostNetworkError::Configuration(reason));
+        }
+        let specified = record.spec.specified_subnets();
+        for address in addresses {
+            let subnets = specified.iter().map(|config| config.subnet);
+            let mut subnets = subnets.filter(|subnet| subnet.address.is_ipv4() == address.is_ipv4()).peekable();
+            let first = *subnets.peek().ok_or(HostNetworkError::AddressNeedsSubnet)?;
+            if !subnets.any(|subnet| subnet.contains(address)) {
+                let field = if address.is_ipv4() { "IPv4Address" } else { "IPv6Address" };
+                return Err(HostNetworkError::invalid(
+                    field,
+                    address.to_string(),
+                    format!("use an address in {first}"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the managers have allocated the container's addresses on overlay networks. It keeps those that it has.
+    ///
+    /// # Errors
+    /// Fails if the managers reject a request or do not reply in time.
+    pub async fn allocate_addresses(
+        &self,
+        container: ContainerRef<'_>,
+        configs: &[EndpointConfig],
+    ) -> Result<(), HostNetworkError> {
+        for request in configs.iter().filter_map(|config| config.attachment_request(container, None)) {
+            self.inner.attachments.allocate(request).await?;
+        }
+        Ok(())
+    }
+
+    /// Requests the overlay addresses of a container that will be restarted, without waiting for them.
+    pub fn reserve_addresses(&self, container: ContainerRef<'_>, configs: &[EndpointConfig]) {
+        for request in configs.iter().filter_map(|config| config.attachment_request(container, None)) {
+            self.inner.attachments.request(request);
+        }
+    }
+
+    /// Releases a container's address on one overlay network, or on all.
+    pub fn release_addresses(&self, container: &str, network: Option<AttachmentNetwork>) {
+        match network {
+            None => self.inner.attachments.withdraw(container, None),
+            Some(AttachmentNetwork::Overlay(id)) => self.inner.attachments.withdraw(container, Some(id)),
+            Some(AttachmentNetwork::Bridge | AttachmentNetwork::Local(_)) => {}
+        }
+    }
+
+    /// Creates a container's network namespace with its interfaces, published ports and DNS.
+    ///
+    /// # Errors
+    /// Fails if an address or every port of a range is in use, or the kernel rejects a step. No endpoint is left behind.
+    pub async fn open_endpoint(
+        &self,
+        container: ContainerRef<'_>,
+        configs: &[EndpointConfig],
+        ports: &[PortRequest],
+        nameservers: Vec<IpAddr>,
+    ) -> Result<ContainerEndpoint, HostNetworkError> {
+        // As in Docker, a container that is only on internal networks publishes no ports.
+        let requests: Vec<PortRequest> = match configs.iter().find_map(|config| self.external_access(config.network)) {
+            Some(ExternalAccess { host_ip }) => {
+                ports.iter().map(|port| PortRequest { host_ip: port.host_ip.or(host_ip), ..*port }).collect()
+            }
+            None => Vec::new(),
+        };
+        let mut ports: Vec<HostPort> = requests.iter().map(first_choice).collect();
+        loop {
+            match self.try_open_endpoint(container, configs, ports.clone(), nameservers.clone()).await {
+                Err(HostNetworkError::Kernel(NetworkError::PortTaken { port, protocol, .. }))
+                    if next_choice(&mut ports, &requests, (protocol, port)) => {}
+                Err(error) => return self.close_endpoint(container.id).await.and(Err(error)),
+                Ok(endpoint) => return Ok(endpoint),
+            }
+        }
+    }
+
+    /// Removes a container's endpoint, if it has one. Its ports, DNS names and local addresses are free when this returns.
+    /// Addresses on overlay networks stay allocated until [`HostNetworks::release_addresses`].
+    ///
+    /// # Errors
+    /// Fails if the kernel rejects a step.
+    pub async fn close_endpoint(&self, container: &str) -> Result<(), HostNetworkError> {
+        if let Some(local) = self.inner.local.get() {
+            self.running().await?.resolver.detach(container).await;
+            local.networks.remove_endpoint(container).await?;
+        }
+        let networks: Vec<AttachmentNetwork> = {
+            let mut state = self.state();
+            state.gateway_users.remove(container);
+            state.members.iter_mut().filter_map(|(id, members)| members.remove(container).map(|_| *id)).collect()
+        };
+        networks.into_iter().for_each(|network| self.publish("disconnect", network, Some(container)));
+        self.update_dns();
+        Ok(())
+    }
+
+    /// Changes a container's DNS name.
+    pub fn rename(&self, container: &str, name: &str) {
+        for members in self.state().members.values_mut() {
+            if let Some(first) = members.get_mut(container).and_then(|member| member.names.first_mut()) {
+                name.clone_into(first);
+            }
+        }
+        self.inner.attachments.rename(container, name);
+        self.update_dns();
+    }
+
+    /// Connects a running container to another network, and returns all its interfaces.
+    ///
+    /// # Errors
+    /// Fails if no address is available or the kernel rejects a step.
+    pub async fn connect(
+        &self,
+        container: ContainerRef<'_>,
+        current: &[EndpointConfig],
+        new: &EndpointConfig,
+    ) -> Result<Vec<ContainerInterface>, HostNetworkError> {
+        let all: Vec<EndpointConfig> = current.iter().chain([new]).cloned().collect();
+        // This comes first, because the new network may be the default bridge itself.
+        self.remove_unused_gateway(container.id, &all).await?;
+        let (attachment, overlay) = self.attachment(container, new).await?;
+        let connected = self.local().await?.networks.connect_on(overlay, container.id, attachment).await?;
+        let endpoint = self.add_missing_gateway(container.id, &all).await?.unwrap_or(connected);
+        self.publish("connect", new.network, Some(container.id));
+        self.register(container, &all, &endpoint).await?;
+        Ok(self.interfaces(&endpoint, &all))
+    }
+
+    /// Disconnects a running container from a network, and returns its remaining interfaces.
+    ///
+    /// # Errors
+    /// Fails if it is not connected or the kernel rejects a step.
+    pub async fn disconnect(
+        &self,
+        container: ContainerRef<'_>,
+        current: &[EndpointConfig],
+        network: AttachmentNetwork,
+    ) -> Result<Vec<ContainerInterface>, HostNetworkError> {
+        let rest: Vec<EndpointConfig> = current.iter().filter(|config| config.network != network).cloned().collect();
+        let disconnected = self.local().await?.networks.disconnect(container.id, network).await?;
+        let removed = self.remove_unused_gateway(container.id, &rest).await?;
+        let added = self.add_missing_gateway(container.id, &rest).await?;
+        let endpoint = added.or(removed).unwrap_or(disconnected);
+        self.publish("disconnect", network, Some(container.id));
+        if let Some(members) = self.state().members.get_mut(&network) {
+            members.remove(container.id);
+        }
+        self.register(container, &rest, &endpoint).await?;
+        Ok(self.interfaces(&endpoint, &rest))
+    }
+
+    /// After a restart, creates the stored networks, keeps the endpoints of these containers (ID, name, networks), and
+    /// removes those of all other standalone containers. A host that never had a local scope does not get one.
+    ///
+    /// # Errors
+    /// Fails if the state files cannot be read or the kernel rejects a step.
+    pub async fn restore(&self, containers: &[(String, String, Vec<EndpointConfig>)]) -> Result<(), HostNetworkError> {
+        let is_unused = self.state().networks.is_empty() && containers.is_empty();
+        if is_unused && !self.inner.config.directory(NetworkScope::Local).exists() {
+            return Ok(());
+        }
+        let ids = containers.iter().map(|(id, ..)| id.clone()).collect();
+        for (kept, endpoint) in self.local().await?.networks.adopt(ids).await? {
+            let Some((id, name, configs)) = containers.iter().find(|(id, ..)| *id == kept) else { continue };
+            let container = ContainerRef { id, name };
+            for config in configs {
+                let held = address_on(&endpoint.addresses, config.network).map(|held| held.address);
+                if let Some(request) = config.attachment_request(container, held) {
+                    self.inner.attachments.request(request);
+                }
+            }
+            self.register(container, configs, &endpoint).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends the restore. Only the containers in `active`, which are running or will be restarted, keep overlay addresses.
+    pub fn finish_restore(&self, active: &BTreeSet<String>) {
+        self.inner.attachments.finish_restore(active);
+    }
+
+    async fn try_open_endpoint(
+        &self,
+        container: ContainerRef<'_>,
+        configs: &[EndpointConfig],
+        host_ports: Vec<HostPort>,
+        nameservers: Vec<IpAddr>,
+    ) -> Result<ContainerEndpoint, HostNetworkError> {
+        self.check_service_ports(&host_ports)?;
+        let local = self.local().await?;
+        let (mut attachments, mut overlays) = (Vec::new(), Vec::new());
+        for config in configs {
+            let (attachment, overlay) = self.attachment(container, config).await?;
+            attachments.push(attachment);
+            overlays.extend(overlay);
+        }
+        attachments.extend(self.needs_gateway(configs).then(Attachment::way_out));
+        let container_id = container.id.to_owned();
+        let request = EndpointRequest { container_id, attachments, host_ports, nameservers, passing: Vec::new() };
+        let endpoint = local.networks.create_endpoint_on(overlays, request).await?;
+        configs.iter().for_each(|config| self.publish("connect", config.network, Some(container.id)));
+        self.register(container, configs, &endpoint).await?;
+        let interfaces = self.interfaces(&endpoint, configs);
+        Ok(ContainerEndpoint {
+            namespace: endpoint.netns_path,
+            interfaces,
+            host: endpoint.host,
+            ports: endpoint.host_ports,
+        })
+    }
+
+    /// Rejects ports of the routing mesh, whose traffic would never reach the container.
+    fn check_service_ports(&self, ports: &[HostPort]) -> Result<(), NetworkError> {
+        let state = self.state();
+        let taken =
+            ports.iter().find_map(|port| Some((port, state.service_ports.get(&(port.protocol, port.published))?)));
+        let Some((port, service)) = taken else { return Ok(()) };
+        let holder = format!("service {service}, which publishes it on every host");
+        Err(NetworkError::PortTaken { port: port.published, protocol: port.protocol, holder })
+    }
+
+    /// Describes an interface for the actor. For an overlay network, also returns the network's definition.
+    async fn attachment(
+        &self,
+        container: ContainerRef<'_>,
+        config: &EndpointConfig,
+    ) -> Result<(Attachment, Option<NetworkPlanInput>), HostNetworkError> {
+        let EndpointOptions { name, settings } = config.interface_options()?;
+        let (further, mac) = (config.link_local.clone(), config.mac);
+        let wish = InterfaceWish { further, mac, name, settings, ..InterfaceWish::default() };
+        let mut attachment = Attachment { network: config.network, address: None, wish };
+        if let Some(request) = config.attachment_request(container, None) {
+            let (address, overlay) = self.inner.attachments.allocate(request).await?;
+            return Ok((Attachment { address: Some(address), ..attachment }, Some(overlay)));
+        }
+        if let AttachmentNetwork::Local(_) = config.network {
+            // The actor adds the network's prefix length.
+            attachment.address = config.address.map(IpAddr::V4).map(Cidr::host);
+            attachment.wish.beside = config.address6.map(IpAddr::V6);
+        }
+        Ok((attachment, None))
+    }
+
+    /// Returns `None` if the host routes no traffic for the network, so that ports cannot be published through it.
+    fn external_access(&self, network: AttachmentNetwork) -> Option<ExternalAccess> {
+        let id = match network {
+            AttachmentNetwork::Overlay(id) if self.inner.attachments.is_internal(id) => return None,
+            AttachmentNetwork::Overlay(_) | AttachmentNetwork::Bridge => return Some(ExternalAccess { host_ip: None }),
+            AttachmentNetwork::Local(id) => id,
+        };
+        let state = self.state();
+        let spec = &state.networks.get(&id)?.spec;
+        let options = DriverOptions::parse(spec).ok()?;
+        let host_ip = options.host_binding.map(IpAddr::V4);
+        (!spec.internal && options.medium == LocalMedium::Bridge).then_some(ExternalAccess { host_ip })
+    }
+
+    /// Whether all of a container's networks with external access are overlay networks, which have no gateway.
+    fn needs_gateway(&self, configs: &[EndpointConfig]) -> bool {
+        let mut external = configs.iter().filter(|config| self.external_access(config.network).is_some()).peekable();
+        external.peek().is_some() && external.all(|config| matches!(config.network, AttachmentNetwork::Overlay(_)))
+    }
+
+    /// Returns the new endpoint if it changed.
+    async fn add_missing_gateway(
+        &self,
+        container: &str,
+        configs: &[EndpointConfig],
+    ) -> Result<Option<Endpoint>, HostNetworkError> {
+        let has_gateway = self.state().gateway_users.contains(container);
+        if has_gateway || !self.needs_gateway(configs) {
+            return Ok(None);
+        }
+        Ok(Some(self.local().await?.networks.connect(container, Attachment::way_out()).await?))
+    }
+
+    /// Returns the new endpoint if it changed.
+    async fn remove_unused_gateway(
+        &self,
+        container: &str,
+        configs: &[EndpointConfig],
+    ) -> Result<Option<Endpoint>, HostNetworkError> {
+        let has_gateway = self.state().gateway_users.contains(container);
+        if !has_gateway || self.needs_gateway(configs) {
+            return Ok(None);
+        }
+        let endpoint = self.local().await?.networks.disconnect(container, AttachmentNetwork::Bridge).await?;
+        self.state().gateway_users.remove(container);
+        Ok(Some(endpoint))
+    }
+
+    /// Records a container as a member of its networks, and starts answering its DNS queries.
+    async fn register(
+        &self,
+        container: ContainerRef<'_>,
+        configs: &[EndpointConfig],
+        endpoint: &Endpoint,
+    ) -> Result<(), HostNetworkError> {
+        let mut scope = Scope { networks: Vec::new(), nameservers: endpoint.nameservers.clone(), outside: false };
+        for &(network, address) in &endpoint.addresses {
+            let mut state = self.state();
+            scope.networks.extend(network.id());
+            scope.outside |= match network {
+                AttachmentNetwork::Local(id) => state.networks.get(&id).is_some_and(|record| !record.spec.internal),
+                AttachmentNetwork::Overlay(_) => false,
+                AttachmentNetwork::Bridge => true,
+            };
+            let Some(config) = configs.iter().find(|config| config.network == network) else {
+                state.gateway_users.insert(container.id.to_owned());
+                continue;
+            };
+            let ipv6 = address_on(&endpoint.beside, network);
+            let member = LocalMember { names: config.dns_names(container), address, ipv6, mac: config.mac };
+            state.members.entry(network).or_default().insert(container.id.to_owned(), member);
+        }
+        self.update_dns();
+        let sockets = self.local().await?.networks.open_resolver(container.id).await?;
+        self.running().await?.resolver.attach(container.id, sockets, scope).await;
+        Ok(())
+    }
+
+    /// The interfaces that `docker inspect` shows, which excludes the hidden one on the default bridge.
+    fn interfaces(&self, endpoint: &Endpoint, configs: &[EndpointConfig]) -> Vec<ContainerInterface> {
+        let interface = |&(network, address): &(AttachmentNetwork, Cidr)| {
+            let config = configs.iter().find(|config| config.network == network)?;
+            let beside = address_on(&endpoint.beside, network);
+            let (gateway, gateway_beside) = match network {
+                AttachmentNetwork::Bridge => (self.bridge().map(|(.., gateway)| gateway.address), None),
+                AttachmentNetwork::Overlay(_) => (None, None),
+                AttachmentNetwork::Local(id) => {
+                    let state = self.state();
+                    let gateway = |own: Cidr| state.networks.get(&id)?.gateway_for(own.address.is_ipv4());
+                    (gateway(address), beside.and_then(gateway))
+                }
+            };
+            let id = network.id().map_or_else(|| "bridge".to_owned(), |id| id.to_string());
+            let name = self.name_of(network).unwrap_or_else(|| id.clone());
+            let (aliases, mac) = (config.aliases.clone(), config.mac);
+            Some(ContainerInterface { network: id, name, address, beside, gateway, gateway_beside, aliases, mac })
+        };
+        endpoint.addresses.iter().filter_map(interface).collect()
+    }
+}
+
+/// How ports are published through a network.
+struct ExternalAccess {
+    /// The host address for ports that specify none.
+    host_ip: Option<IpAddr>,
+}
+
+fn address_on(addresses: &[(AttachmentNetwork, Cidr)], network: AttachmentNetwork) -> Option<Cidr> {
+    addresses.iter().find(|(one, _)| *one == network).map(|(_, address)| *address)
+}

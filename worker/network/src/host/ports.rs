@@ -1,0 +1,51 @@
+//! Chooses a host port for each published port of a standalone container: the first free one in the requested range.
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+use shoal_proto::model::PortProtocol;
+
+use crate::HostPort;
+
+/// A request to publish a container's port on the host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PortRequest {
+    pub protocol: PortProtocol,
+    /// The host address to bind. `None` binds all addresses.
+    pub host_ip: Option<IpAddr>,
+    /// The first acceptable host port. Zero lets the kernel choose.
+    pub first: u16,
+    /// The last acceptable host port.
+    pub last: u16,
+    /// The container's port.
+    pub target: u16,
+}
+
+pub(super) fn first_choice(request: &PortRequest) -> HostPort {
+    HostPort { protocol: request.protocol, host_ip: request.host_ip, published: request.first, target: request.target }
+}
+
+/// Replaces the port `taken` with the next one in its range. Returns false if the range is exhausted.
+pub(super) fn next_choice(ports: &mut [HostPort], requests: &[PortRequest], taken: (PortProtocol, u16)) -> bool {
+    let mut both = ports.iter_mut().zip(requests).rev();
+    let found = both.find(|(port, request)| (port.protocol, port.published) == taken && request.last > port.published);
+    found.map(|(port, _)| port.published += 1).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_port_of_a_range_is_tried() {
+        let range = |first, last| PortRequest { protocol: PortProtocol::Tcp, host_ip: None, first, last, target: 80 };
+        let requests = [range(8000, 8002), range(9000, 9000)];
+        let mut ports: Vec<HostPort> = requests.iter().map(first_choice).collect();
+        assert!(next_choice(&mut ports, &requests, (PortProtocol::Tcp, 8000)));
+        assert!(next_choice(&mut ports, &requests, (PortProtocol::Tcp, 8001)));
+        assert_eq!(ports[0].published, 8002);
+        assert!(!next_choice(&mut ports, &requests, (PortProtocol::Tcp, 8002)));
+        assert!(!next_choice(&mut ports, &requests, (PortProtocol::Tcp, 9000)), "a single port has no alternative");
+        assert!(!next_choice(&mut ports, &requests, (PortProtocol::Udp, 8000)));
+    }
+}

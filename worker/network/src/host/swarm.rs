@@ -1,0 +1,194 @@
+//! The agent's interface to the swarm scope: overlay networks, services, and the endpoints of tasks with their DNS.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use shoal_proto::model::{
+    Guest, GuestId, NetworkAssignment, NetworkId, NetworkService, NetworkTask, NodeId, PublishMode, ServiceEndpoints,
+    ServiceId, ServiceSet,
+};
+use tokio::sync::watch;
+
+use super::HostNetworks;
+use super::attachments::RequestedAttachments;
+use crate::resolver::{NamedNetwork, Resolver, Scope, Zones};
+use crate::{
+    AttachmentNetwork, Backend, Endpoint, EndpointRequest, NetworkError, NetworkPlanInput, Networks, PublishedPort,
+    PublishedService, SwarmConfig, VirtualService,
+};
+
+/// The swarm scope of this host's networks, from joining a swarm until [`SwarmNetworks::teardown`].
+///
+/// The methods keep the kernel and the DNS resolver in step. They fail as those of [`Networks`] with the same name do.
+#[derive(Debug, Clone)]
+pub struct SwarmNetworks {
+    host: HostNetworks,
+    networks: Networks,
+    resolver: Resolver,
+    node: NodeId,
+    names: Arc<Mutex<BTreeMap<NetworkId, NamedNetwork>>>,
+}
+
+impl HostNetworks {
+    /// Opens the swarm scope, adopting what an earlier run left in it.
+    ///
+    /// # Errors
+    /// Fails if the gateway bridge, its firewall rules or the state files cannot be set up.
+    pub async fn join_swarm(&self, config: SwarmConfig) -> Result<SwarmNetworks, NetworkError> {
+        let running = self.running().await?;
+        let (node, resolver) = (config.node_id, running.resolver.clone());
+        let networks = running.actor.open_swarm(config, self.subnets()).await?;
+        self.state().swarm_zones = None;
+        self.update_dns();
+        Ok(SwarmNetworks { host: self.clone(), networks, resolver, node, names: Arc::default() })
+    }
+
+    /// Lets standalone containers attach to overlay networks, and returns the requests that the agent must send to the
+    /// leader. `stored` are the attachments from before a restart, which are kept for containers that `may_run`.
+    pub fn request_attachments(
+        &self,
+        stored: &BTreeMap<GuestId, Guest>,
+        may_run: impl Fn(&str) -> bool,
+    ) -> watch::Receiver<Option<RequestedAttachments>> {
+        self.inner.attachments.join(stored, may_run)
+    }
+
+    /// Withdraws all attachments, so that standalone containers do not keep the node from leaving the swarm.
+    ///
+    /// # Errors
+    /// Fails if the network thread has ended.
+    pub async fn begin_leave(&self) -> Result<(), NetworkError> {
+        self.inner.attachments.leave();
+        self.running().await?.actor.begin_leave().await
+    }
+}
+
+impl SwarmNetworks {
+    /// The actor's handle, for operations that do not concern DNS.
+    #[must_use]
+    pub fn actor(&self) -> &Networks {
+        &self.networks
+    }
+
+    #[must_use]
+    pub fn host(&self) -> &HostNetworks {
+        &self.host
+    }
+
+    /// The name of an overlay network that has been ensured.
+    #[must_use]
+    pub fn name_of(&self, network: NetworkId) -> Option<String> {
+        self.names().get(&network).map(|known| known.name.clone())
+    }
+
+    /// Creates or updates an overlay network.
+    pub async fn ensure_network(&self, network: NetworkId, assignment: &NetworkAssignment) -> Result<(), NetworkError> {
+        let named = NamedNetwork { name: assignment.name.clone(), subnets: assignment.subnets().collect() };
+        self.names().insert(network, named);
+        self.networks.ensure_network(NetworkPlanInput::assigned(network, assignment)).await
+    }
+
+    /// Removes an overlay network.
+    pub async fn remove_network(&self, network: NetworkId) -> Result<(), NetworkError> {
+        self.networks.remove_network(network).await?;
+        self.names().remove(&network);
+        Ok(())
+    }
+
+    /// Sets the DNS names, virtual IPs and published ports of all services, for tasks and standalone containers.
+    pub async fn set_services(&self, services: &ServiceSet) -> Result<(), NetworkError> {
+        let names = self.names().clone();
+        let published = services.published.iter().map(|(id, service)| published(self.node, *id, service)).collect();
+        let vips =
+            services.names.iter().flat_map(|((id, _), service)| virtual_ips(*id, names.get(id), service)).collect();
+        let ports = services.published.values().flat_map(|service| {
+            service.ports.iter().map(|port| ((port.protocol, port.published_port), service.name.clone()))
+        });
+        self.host.state().service_ports = ports.collect();
+        self.set_zones(Zones::new(services, &names));
+        self.networks.set_services(published, vips).await
+    }
+
+    /// Creates a task's endpoint and starts answering its DNS queries.
+    pub async fn create_endpoint(&self, request: EndpointRequest) -> Result<Endpoint, NetworkError> {
+        let container = request.container_id.clone();
+        let endpoint = self.networks.create_endpoint(request).await?;
+        self.serve_dns(&container, &endpoint).await.map(|()| endpoint)
+    }
+
+    /// Removes a task's endpoint.
+    pub async fn remove_endpoint(&self, container: &str) -> Result<(), NetworkError> {
+        self.resolver.detach(container).await;
+        self.networks.remove_endpoint(container).await
+    }
+
+    /// After a restart, keeps and returns the endpoints of these containers, and removes those of all other tasks.
+    pub async fn adopt(&self, containers: Vec<String>) -> Result<Vec<(String, Endpoint)>, NetworkError> {
+        let kept = self.networks.adopt(containers).await?;
+        for (container, endpoint) in &kept {
+            self.serve_dns(container, endpoint).await?;
+        }
+        Ok(kept)
+    }
+
+    /// Removes the swarm scope. Local networks and standalone containers are not affected.
+    pub async fn teardown(&self) -> Result<(), NetworkError> {
+        self.host.state().service_ports.clear();
+        self.set_zones(Zones::default());
+        for container in self.networks.teardown().await? {
+            self.resolver.detach(&container).await;
+        }
+        Ok(())
+    }
+
+    fn set_zones(&self, zones: Zones) {
+        self.host.state().swarm_zones = Some(zones);
+        self.host.update_dns();
+    }
+
+    async fn serve_dns(&self, container: &str, endpoint: &Endpoint) -> Result<(), NetworkError> {
+        let sockets = self.networks.open_resolver(container).await?;
+        let networks = || endpoint.addresses.iter().map(|(network, _)| *network);
+        let scope = Scope {
+            networks: networks().filter_map(AttachmentNetwork::id).collect(),
+            nameservers: endpoint.nameservers.clone(),
+            outside: !endpoint.closed && networks().any(|network| !matches!(network, AttachmentNetwork::Overlay(_))),
+        };
+        self.resolver.attach(container, sockets, scope).await;
+        Ok(())
+    }
+
+    fn names(&self) -> MutexGuard<'_, BTreeMap<NetworkId, NamedNetwork>> {
+        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A service's ports in the routing mesh, and their backends.
+fn published(node: NodeId, service_id: ServiceId, service: &ServiceEndpoints) -> PublishedService {
+    let ports = service.ports.iter().filter(|port| port.mode == PublishMode::Ingress).map(|port| PublishedPort {
+        protocol: port.protocol,
+        published: port.published_port,
+        target: port.target_port,
+    });
+    let backends = service.backends.iter().map(|(task, backend)| Backend {
+        task_id: *task,
+        address: backend.address,
+        local: backend.node == node,
+        listening: backend.listening,
+    });
+    PublishedService { service_id, ports: ports.collect(), backends: backends.collect() }
+}
+
+/// A service's virtual IPs on one network, one per IP version, with their backends.
+fn virtual_ips(network: NetworkId, named: Option<&NamedNetwork>, service: &NetworkService) -> Vec<VirtualService> {
+    let dual_stack = |address: IpAddr| std::iter::once(address).chain(named.and_then(|named| named.beside(address)));
+    let listens = |address: &IpAddr, task: &NetworkTask| task.listening.hears(address.is_ipv4());
+    let all = || service.tasks.values().flat_map(|task| dual_stack(task.address).map(move |own| (own, task)));
+    // If no task listens on an IP version, all remain backends, so that clients are refused at once.
+    let has_listener = [true, false].map(|ipv4| all().any(|(own, task)| own.is_ipv4() == ipv4 && listens(&own, task)));
+    let backends = all().filter(|(own, task)| listens(own, task) || !has_listener[usize::from(own.is_ipv6())]);
+    let tasks: Vec<IpAddr> = backends.map(|(own, _)| own).collect();
+    let vips = service.vip.into_iter().flat_map(dual_stack);
+    vips.map(|address| VirtualService { network, address, tasks: tasks.clone() }).collect()
+}
