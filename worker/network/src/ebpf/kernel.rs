@@ -15,9 +15,10 @@ use aya::programs::links::{CgroupAttachMode, FdLink};
 use aya::programs::tc::{NlOptions, TcAttachOptions, qdisc_add_clsact, qdisc_detach_program};
 use aya::programs::{CgroupSock, CgroupSockAddr, ProgramError, SchedClassifier, TcAttachType};
 
+use super::layout::{self, Address, Choice, Slot, SlotKey, SocketFlow};
 use super::pins::{EbpfError, Maps, Pins, file, gone, pin_classifier, program};
-use super::sets::{SetChange, SlotKey, address_bytes, address_of, slot_task};
-use super::tables::{SPACE_BYTES, ServiceEntry, Space, TableChange, TablePlan, VipTables, bridge_value, chosen_task};
+use super::sets::SetChange;
+use super::tables::{ServiceEntry, Space, TableChange, TablePlan, VipTables, bridge_value};
 use super::{Bell, NetworkNumber};
 use crate::MacAddress;
 
@@ -25,18 +26,18 @@ use crate::MacAddress;
 #[derive(Debug)]
 pub(crate) struct VipPrograms {
     pins: Pins,
-    services: HashMap<MapData, [u8; 16], [u8; 32]>,
-    slots: HashMap<MapData, [u8; 8], [u8; 24]>,
-    spaces: HashMap<MapData, u64, [u8; SPACE_BYTES]>,
+    services: HashMap<MapData, Address, layout::Service>,
+    slots: HashMap<MapData, SlotKey, Slot>,
+    spaces: HashMap<MapData, u64, layout::Space>,
     sctp_spaces: HashMap<MapData, u64, u8>,
-    bridges: HashMap<MapData, u32, [u8; 16]>,
+    bridges: HashMap<MapData, u32, layout::Bridge>,
     answer: SchedClassifier,
 }
 
 /// Which task each flow of datagrams without connection goes to.
 #[derive(Debug)]
 pub(crate) struct FlowTable {
-    choices: HashMap<MapData, [u8; 32], [u8; 32]>,
+    choices: HashMap<MapData, SocketFlow, Choice>,
 }
 
 /// As `program/build.sh` made it.
@@ -47,7 +48,12 @@ const HOOKS: [&str; 8] =
     ["connect4", "sendmsg4", "recvmsg4", "getpeername4", "connect6", "sendmsg6", "recvmsg6", "getpeername6"];
 const MAPS: Maps = Maps {
     names: &["services", "slots", "spaces", "bridges", "choices", "senders", "peers", "sctp_spaces", "sctp_bell"],
-    lasting: &[("choices", 32, 32), ("senders", 32, 16), ("peers", 4, 36), ("sctp_spaces", 8, 1)],
+    lasting: &[
+        ("choices", size_of::<SocketFlow>(), size_of::<Choice>()),
+        ("senders", size_of::<SocketFlow>(), size_of::<Address>()),
+        ("peers", 4, 36),
+        ("sctp_spaces", 8, 1),
+    ],
 };
 /// The program that sees sockets opened.
 const OPENED: &str = "opened";
@@ -79,12 +85,14 @@ impl VipPrograms {
 
     fn change(&mut self, change: &TableChange) -> Result<(), MapError> {
         match change {
-            TableChange::Vip(SetChange::Slot { key, task }) => self.slots.insert(key.bytes(), key.value(*task), 0),
-            TableChange::Vip(SetChange::SlotRemoved(key)) => gone(self.slots.remove(&key.bytes())),
-            TableChange::Vip(SetChange::Led { key, entry }) => {
-                self.services.insert(address_bytes(*key), entry.value(*key), 0)
+            TableChange::Vip(SetChange::Slot { key, task }) => {
+                self.slots.insert(key, Slot { key: *key, task: (*task).into() }, 0)
             }
-            TableChange::Vip(SetChange::Forgotten { key }) => gone(self.services.remove(&address_bytes(*key))),
+            TableChange::Vip(SetChange::SlotRemoved(key)) => gone(self.slots.remove(key)),
+            TableChange::Vip(SetChange::Led { key, entry }) => {
+                self.services.insert(Address::from(*key), entry.value(*key), 0)
+            }
+            TableChange::Vip(SetChange::Forgotten { key }) => gone(self.services.remove(&Address::from(*key))),
             TableChange::Space { cookie, space } => self.spaces.insert(cookie, space.value(), 0),
             TableChange::SpaceRemoved { cookie } => {
                 gone(self.spaces.remove(cookie)).and(gone(self.sctp_spaces.remove(cookie)))
@@ -98,12 +106,12 @@ impl VipPrograms {
         let mut services = BTreeMap::new();
         for entry in &self.services {
             let (address, value) = entry.map_err(read)?;
-            services.insert(address_of(address), ServiceEntry::of_value(value));
+            services.insert(address.ip(), ServiceEntry::of_value(value));
         }
         let mut slots = BTreeMap::new();
         for entry in &self.slots {
             let (key, value) = entry.map_err(read)?;
-            slots.insert(SlotKey::of(key), slot_task(value));
+            slots.insert(key, value.task.ip());
         }
         Ok(VipTables::found(services, slots))
     }
@@ -171,7 +179,7 @@ impl FlowTable {
         let mut stale = Vec::new();
         for entry in &self.choices {
             let (flow, choice) = entry.map_err(read)?;
-            if tasks.contains(&chosen_task(choice)) {
+            if tasks.contains(&choice.task.ip()) {
                 stale.push(flow);
             }
         }

@@ -16,13 +16,13 @@ use aya::programs::tc::{NlOptions, SchedClassifierLink, TcAttachOptions, TcHandl
 use aya::programs::{ProgramError, SchedClassifier, TcAttachType};
 use nix::time::{ClockId, clock_gettime};
 
+use super::layout::{self, Flow, Slot, SlotKey, Tuple};
 use super::mesh_tables::{
-    FACE_BYTES, FLOW_BYTES, FRONT_BYTES, Face, Hosts, Judgements, MeshFlow, MeshPort, MeshTables, OF_HOSTS,
-    PUBLISHED_BYTES, PortKind, PortSays, Relays, TUNNEL_BYTES, TUPLE_BYTES, VERDICTS_BYTES, judged_bytes, port_value,
-    station_bytes, verdicts_value,
+    Face, Hosts, Judgements, MeshFlow, MeshPort, MeshTables, OF_HOSTS, PortKind, PortSays, Relays, judged_key,
+    port_value, station_key, verdicts_value,
 };
 use super::pins::{EbpfError, Maps, Pins, gone, pin_classifier, program};
-use super::sets::{SetChange, SetEntry, SlotKey, slot_task};
+use super::sets::{SetChange, SetEntry};
 use crate::config::Tag;
 use crate::limits::{FLOW_IDLE_OPENING, FLOW_IDLE_OPENING_CROWDED, FLOWS_CROWDED};
 
@@ -30,14 +30,14 @@ use crate::limits::{FLOW_IDLE_OPENING, FLOW_IDLE_OPENING_CROWDED, FLOWS_CROWDED}
 #[derive(Debug)]
 pub(crate) struct MeshPrograms {
     pins: Pins,
-    published: HashMap<MapData, [u8; FRONT_BYTES], [u8; PUBLISHED_BYTES]>,
-    slots: HashMap<MapData, [u8; 8], [u8; 24]>,
-    judgements: HashMap<MapData, [u8; 8], [u8; VERDICTS_BYTES]>,
-    faces: HashMap<MapData, u32, [u8; FACE_BYTES]>,
-    ports: HashMap<MapData, u32, [u8; 8]>,
-    stations: HashMap<MapData, [u8; 12], u32>,
-    tunnels: HashMap<MapData, [u8; 8], [u8; TUNNEL_BYTES]>,
-    hosts: HashMap<MapData, [u8; 12], [u8; 4]>,
+    published: HashMap<MapData, layout::Front, layout::Published>,
+    slots: HashMap<MapData, SlotKey, Slot>,
+    judgements: HashMap<MapData, layout::Judged, layout::Verdicts>,
+    faces: HashMap<MapData, u32, layout::Face>,
+    ports: HashMap<MapData, u32, layout::PortOf>,
+    stations: HashMap<MapData, layout::Station, u32>,
+    tunnels: HashMap<MapData, layout::TunnelKey, layout::Tunnel>,
+    hosts: HashMap<MapData, layout::Station, [u8; 4]>,
     arrive: SchedClassifier,
     leave: SchedClassifier,
     relay: SchedClassifier,
@@ -47,7 +47,7 @@ pub(crate) struct MeshPrograms {
 /// Which task each connection goes to.
 #[derive(Debug)]
 pub(crate) struct MeshFlows {
-    flows: HashMap<MapData, [u8; TUPLE_BYTES], [u8; FLOW_BYTES]>,
+    flows: HashMap<MapData, Tuple, Flow>,
 }
 
 /// Where a program stands.
@@ -80,7 +80,11 @@ const MAPS: Maps = Maps {
         "rests",
         "pieces",
     ],
-    lasting: &[("flows", TUPLE_BYTES, FLOW_BYTES), ("closing", TUPLE_BYTES, FLOW_BYTES), ("rests", 4, 64)],
+    lasting: &[
+        ("flows", size_of::<Tuple>(), size_of::<Flow>()),
+        ("closing", size_of::<Tuple>(), size_of::<Flow>()),
+        ("rests", 4, 64),
+    ],
 };
 const ARRIVE: &str = "arrive";
 const LEAVE: &str = "leave";
@@ -127,8 +131,8 @@ impl MeshPrograms {
         for change in changes {
             tracing::trace!(%change, "changing the tables of published ports");
             let done = match change {
-                SetChange::Slot { key, task } => self.slots.insert(key.bytes(), key.value(*task), 0),
-                SetChange::SlotRemoved(key) => gone(self.slots.remove(&key.bytes())),
+                SetChange::Slot { key, task } => self.slots.insert(key, Slot { key: *key, task: (*task).into() }, 0),
+                SetChange::SlotRemoved(key) => gone(self.slots.remove(key)),
                 SetChange::Led { key, entry } => self.published.insert(key.key(), entry.value(*key), 0),
                 SetChange::Forgotten { key } => gone(self.published.remove(&key.key())),
             };
@@ -150,7 +154,7 @@ impl MeshPrograms {
         let mut slots = BTreeMap::new();
         for entry in &self.slots {
             let (key, value) = entry.map_err(read())?;
-            slots.insert(SlotKey::of(key), slot_task(value));
+            slots.insert(key, value.task.ip());
         }
         Ok(MeshTables::found(entries, slots))
     }
@@ -163,23 +167,21 @@ impl MeshPrograms {
 
     /// Sets who is refused by the host's own filters.
     pub(crate) fn set_judgements(&mut self, wished: &Judgements) -> Result<(), EbpfError> {
-        let values = wished.iter().map(|(place, verdicts)| (judged_bytes(*place), verdicts_value(verdicts))).collect();
+        let values = wished.iter().map(|(place, verdicts)| (judged_key(*place), verdicts_value(verdicts))).collect();
         replace(&mut self.judgements, &values).map_err(changed("tell whom the host's filters refuse"))
     }
 
     /// Sets which frames are handed from port to port.
     pub(crate) fn set_relays(&mut self, wished: &Relays) -> Result<(), EbpfError> {
         let mut stations: BTreeMap<_, _> =
-            wished.stations.iter().map(|(station, link)| (station_bytes(*station), *link)).collect();
+            wished.stations.iter().map(|(station, link)| (station_key(*station), *link)).collect();
         // Until the hosts are known again, tasks are kept apart by what a former run knew.
         let has_hosts = wished.stations.keys().any(|(bridge, _)| bridge & OF_HOSTS != 0);
         for (bridge, _) in
             wished.tunnels.iter().filter(|(_, tunnel)| !has_hosts && matches!(tunnel.kind, PortKind::MeshTunnel(_)))
         {
             let known: Vec<_> = self.stations.iter().collect::<Result<_, _>>().map_err(changed("read the stations"))?;
-            stations.extend(
-                known.into_iter().filter(|(station, _)| station.starts_with(&(bridge | OF_HOSTS).to_ne_bytes())),
-            );
+            stations.extend(known.into_iter().filter(|(station, _)| station.network == bridge | OF_HOSTS));
         }
         replace(&mut self.stations, &stations).map_err(changed("tell the stations"))?;
         let tunnels = wished.tunnels.iter().flat_map(|(bridge, tunnel)| tunnel.entries(*bridge)).collect();
@@ -192,14 +194,14 @@ impl MeshPrograms {
     pub(crate) fn set_hosts(&mut self, told: Option<&Hosts>, wished: &Hosts) -> Result<(), EbpfError> {
         let changing = || changed("tell who is on which host");
         let Some(told) = told else {
-            let all = wished.iter().map(|(station, host)| (station_bytes(*station), host.octets())).collect();
+            let all = wished.iter().map(|(station, host)| (station_key(*station), host.octets())).collect();
             return replace(&mut self.hosts, &all).map_err(changing());
         };
         for (station, host) in wished.iter().filter(|(station, host)| told.get(station) != Some(host)) {
-            self.hosts.insert(station_bytes(*station), host.octets(), 0).map_err(changing())?;
+            self.hosts.insert(station_key(*station), host.octets(), 0).map_err(changing())?;
         }
         for station in told.keys().filter(|station| !wished.contains_key(station)) {
-            gone(self.hosts.remove(&station_bytes(*station))).map_err(changing())?;
+            gone(self.hosts.remove(&station_key(*station))).map_err(changing())?;
         }
         Ok(())
     }
@@ -283,7 +285,7 @@ impl MeshFlows {
         Ok(count)
     }
 
-    fn remove(&mut self, tuple: &[u8; TUPLE_BYTES]) -> Result<(), EbpfError> {
+    fn remove(&mut self, tuple: &Tuple) -> Result<(), EbpfError> {
         gone(self.flows.remove(tuple)).map_err(changed("forget a connection"))
     }
 }

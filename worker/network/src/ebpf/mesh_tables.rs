@@ -1,6 +1,6 @@
-//! What the maps of the programs for published ports should hold, and how each entry is laid out.
+//! What the maps of the programs for published ports should hold, and its conversion to the types of `layout`.
 //!
-//! The layouts are those of `program/mesh.bpf.c`. Leaves the order in which sets of tasks are changed to `sets`.
+//! Leaves the order in which sets of tasks are changed to `sets`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use shoal_proto::model::{Cidr, PortProtocol};
 
-use super::sets::{SetEntry, SetTables, WishedSets, address_bytes, address_of, joined, part};
+use super::layout::{self, Address, Flow, Tuple, VERDICTS_MAX};
+use super::sets::{SetEntry, SetTables, WishedSets};
 use crate::MacAddress;
 use crate::error::protocol_name;
 use crate::firewall::{Front, IpFamily};
@@ -43,16 +44,9 @@ pub(crate) type MeshTables = SetTables<MeshPort, PortSays>;
 /// A connection in one direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct MeshFlow {
-    pub(super) tuple: [u8; TUPLE_BYTES],
-    pub(super) value: [u8; FLOW_BYTES],
+    pub(super) tuple: Tuple,
+    pub(super) value: Flow,
 }
-
-pub(super) const TUPLE_BYTES: usize = 40;
-pub(super) const FLOW_BYTES: usize = 48;
-pub(super) const PUBLISHED_BYTES: usize = 40;
-pub(super) const FRONT_BYTES: usize = 20;
-pub(super) const FACE_BYTES: usize = 40;
-pub(super) const TUNNEL_BYTES: usize = 20;
 
 const TCP: u8 = 6;
 const UDP: u8 = 17;
@@ -70,22 +64,18 @@ impl MeshPort {
         protocol_byte(protocol).map(|_| Self { family, protocol, port, address: None })
     }
 
-    pub(super) fn bytes(self) -> [u8; 4] {
-        let [high, low] = self.port.to_be_bytes();
-        [high, low, protocol_byte(self.protocol).unwrap_or_default(), u8::from(self.family == IpFamily::V6)]
+    pub(super) fn key(self) -> layout::Front {
+        let (protocol, is_ipv6) = (protocol_byte(self.protocol).unwrap_or_default(), self.family == IpFamily::V6);
+        let port = layout::Port { port: self.port.into(), protocol, is_ipv6: is_ipv6.into() };
+        layout::Front { port, address: self.address.map(Address::from).unwrap_or_default() }
     }
 
-    /// With its address.
-    pub(super) fn key(self) -> [u8; FRONT_BYTES] {
-        joined(&[&self.bytes(), &self.address.map(address_bytes).unwrap_or_default()])
-    }
-
-    pub(super) fn of([high, low, protocol, is_ipv6, address @ ..]: [u8; FRONT_BYTES]) -> Option<Self> {
-        let address = Some(address_of(address)).filter(|address| !address.is_unspecified());
+    pub(super) fn of(layout::Front { port, address }: layout::Front) -> Option<Self> {
+        let address = Some(address.ip()).filter(|address| !address.is_unspecified());
         let protocols = [PortProtocol::Tcp, PortProtocol::Udp];
-        let protocol = protocols.into_iter().find(|one| protocol_byte(*one) == Some(protocol))?;
-        let family = if is_ipv6 == 0 { IpFamily::V4 } else { IpFamily::V6 };
-        Some(Self { family, protocol, port: u16::from_be_bytes([high, low]), address })
+        let protocol = protocols.into_iter().find(|one| protocol_byte(*one) == Some(port.protocol))?;
+        let family = if port.is_ipv6 == 0 { IpFamily::V4 } else { IpFamily::V6 };
+        Some(Self { family, protocol, port: port.port.get(), address })
     }
 }
 
@@ -98,16 +88,14 @@ fn protocol_byte(protocol: PortProtocol) -> Option<u8> {
 }
 
 impl SetEntry<PortSays> {
-    pub(super) fn value(self, port: MeshPort) -> [u8; PUBLISHED_BYTES] {
+    pub(super) fn value(self, port: MeshPort) -> layout::Published {
         let PortSays { target, link } = self.says;
-        let (number, key) = (self.number().to_ne_bytes(), port.key());
-        joined(&[&number, &key[..4], &target.to_be_bytes(), &[0; 2], &link.to_ne_bytes(), &[0; 4], &key[4..]])
+        let layout::Front { port, address } = port.key();
+        layout::Published { set: self.number(), port, target: target.into(), unused: 0, link, turn: 0, address }
     }
 
-    pub(super) fn of_value(value: [u8; PUBLISHED_BYTES]) -> Self {
-        let says =
-            PortSays { target: u16::from_be_bytes(part(&value, 12)), link: u32::from_ne_bytes(part(&value, 16)) };
-        Self::of(u64::from_ne_bytes(part(&value, 0)), says)
+    pub(super) fn of_value(value: layout::Published) -> Self {
+        Self::of(value.set, PortSays { target: value.target.get(), link: value.link })
     }
 }
 
@@ -134,21 +122,23 @@ pub(crate) enum PortHalf {
 }
 
 impl Face {
-    pub(super) fn value(&self, closed_ports: [u16; 2]) -> [u8; FACE_BYTES] {
+    pub(super) fn value(&self, closed_ports: [u16; 2]) -> layout::Face {
         let mtu = u16::try_from(self.mtu).unwrap_or(u16::MAX);
         let [subnet, mask] = network_and_mask(self.subnet);
-        let half: u32 = match self.masquerades {
+        let masquerades = match self.masquerades {
             None => 0,
             Some(PortHalf::Lower) => 1,
             Some(PortHalf::Upper) => 2,
         };
-        let (prefix, bits) = match self.subnet6.map(|subnet| (subnet.network().address, subnet.prefix)) {
-            Some((IpAddr::V6(address), prefix)) => (part(&address.octets(), 0), u32::from(prefix.min(64))),
+        let (subnet6, bits) = match self.subnet6.map(|subnet| (subnet.network().address, subnet.prefix)) {
+            Some((IpAddr::V6(address), prefix)) => {
+                (((address.to_bits() >> 64) as u64).to_be_bytes(), u32::from(prefix.min(64)))
+            }
             _ => ([0; 8], 0),
         };
         let mask6 = u64::MAX.checked_shl(64 - bits).unwrap_or_default().to_be_bytes();
-        let closed = closed_ports.map(u16::to_be_bytes).concat();
-        joined(&[&self.mac.0, &mtu.to_ne_bytes(), &subnet, &mask, &half.to_ne_bytes(), &closed, &prefix, &mask6])
+        let closed_ports = closed_ports.map(Into::into);
+        layout::Face { mac: self.mac.0, mtu, subnet, mask, masquerades, closed_ports, subnet6, mask6 }
     }
 }
 
@@ -223,26 +213,20 @@ pub(crate) struct Tunnel {
     pub(crate) kind: PortKind,
 }
 
-/// Verdicts of one link on one port that the programs take; a port with more is left to rules.
-pub(crate) const VERDICTS_MAX: usize = 16;
-
-pub(super) const VERDICTS_BYTES: usize = 4 + 12 * VERDICTS_MAX;
-
 /// Link and port -> who is refused there, in order.
 pub(crate) type Judgements = BTreeMap<(u32, MeshPort), Vec<(Cidr, bool)>>;
 
-pub(super) fn judged_bytes((link, port): (u32, MeshPort)) -> [u8; 8] {
-    joined(&[&link.to_ne_bytes(), &port.bytes()])
+pub(super) fn judged_key((link, port): (u32, MeshPort)) -> layout::Judged {
+    layout::Judged { link, port: port.key().port }
 }
 
-pub(super) fn verdicts_value(verdicts: &[(Cidr, bool)]) -> [u8; VERDICTS_BYTES] {
-    let verdicts = &verdicts[..verdicts.len().min(VERDICTS_MAX)];
-    let laid_out = |(subnet, refused): &(Cidr, bool)| -> [u8; 12] {
-        let [address, mask] = network_and_mask(*subnet);
-        joined(&[&address, &mask, &u32::from(*refused).to_ne_bytes()])
-    };
-    let entries: Vec<u8> = verdicts.iter().flat_map(laid_out).collect();
-    joined(&[&(verdicts.len() as u32).to_ne_bytes(), &entries])
+pub(super) fn verdicts_value(verdicts: &[(Cidr, bool)]) -> layout::Verdicts {
+    let mut value = layout::Verdicts { count: verdicts.len().min(VERDICTS_MAX) as u32, ..Default::default() };
+    for (entry, (source, refused)) in value.verdicts.iter_mut().zip(verdicts) {
+        let [subnet, mask] = network_and_mask(*source);
+        *entry = layout::Verdict { subnet, mask, refused: u32::from(*refused) };
+    }
+    value
 }
 
 /// In network order; of IPv6 only everybody is known.
@@ -256,72 +240,69 @@ fn network_and_mask(subnet: Cidr) -> [[u8; 4]; 2] {
     }
 }
 
-/// The value of a port.
-pub(super) fn port_value((network, kind): (u32, PortKind)) -> [u8; 8] {
-    let is_tunnel = u32::from(kind.number());
-    joined(&[&network.to_ne_bytes(), &is_tunnel.to_ne_bytes()])
+pub(super) fn port_value((network, kind): (u32, PortKind)) -> layout::PortOf {
+    layout::PortOf { network, is_tunnel: kind.number().into() }
 }
 
-/// The key of a station.
-pub(super) fn station_bytes((network, mac): Station) -> [u8; 12] {
-    joined(&[&network.to_ne_bytes(), &mac.0])
+pub(super) fn station_key((network, mac): Station) -> layout::Station {
+    layout::Station { network, mac: mac.0, unused: 0 }
 }
 
 impl Tunnel {
     /// What it is found by, and its value: by its bridge, and by its number.
-    pub(super) fn entries(&self, bridge: u32) -> [([u8; 8], [u8; TUNNEL_BYTES]); 2] {
+    pub(super) fn entries(&self, network: u32) -> [(layout::TunnelKey, layout::Tunnel); 2] {
         // As packets carry it: RFC 7348, section 5.
         let number = (self.vni << 8).to_be_bytes();
         let host = self.host.unwrap_or(Ipv4Addr::UNSPECIFIED).octets();
-        let (network, link) = (bridge.to_ne_bytes(), self.link.to_ne_bytes());
-        let relays = self.kind.relays().to_ne_bytes();
-        let value = joined(&[&network, &link, &number, &host, &self.port.to_be_bytes(), &relays]);
-        [(joined(&[&network]), value), (joined(&[&[0; 4], &number]), value)]
+        let (port, relays) = (self.port.into(), self.kind.relays());
+        let value = layout::Tunnel { network, link: self.link, number, host, port, relays };
+        [(layout::TunnelKey { network, number: [0; 4] }, value), (layout::TunnelKey { network: 0, number }, value)]
     }
 }
 
 impl MeshFlow {
     /// The other direction.
-    pub(super) fn turned(&self) -> [u8; TUPLE_BYTES] {
-        let (from, to) = (&self.tuple[0..16], &self.tuple[16..32]);
-        let (from_port, to_port) = (&self.tuple[32..34], &self.tuple[34..36]);
-        let (address, port) = (&self.value[24..40], &self.value[44..46]);
-        let protocol = self.tuple[36];
-        match (self.value[47], self.is_back()) {
+    pub(super) fn turned(&self) -> Tuple {
+        let Tuple { from, to, from_port, to_port, protocol, .. } = self.tuple;
+        let Flow { address, port, relayed, .. } = self.value;
+        let back = u8::from(!self.is_back());
+        let reverse =
+            Tuple { from: to, to: from, from_port: to_port, to_port: from_port, protocol, back, asked: [0; 2] };
+        match (relayed, self.is_back()) {
             (BY_ANOTHER, true) => {
-                let asked = if address[0] == 0 { &THIS_HOST } else { &address[4..6] };
-                return joined(&[to, from, port, from_port, &[protocol, 0], asked]);
+                // Here the address is the MAC of the node that forwarded the connection, or zero.
+                let asked = match address.0 {
+                    [0, ..] => THIS_HOST,
+                    [_, _, _, _, high, low, ..] => [high, low],
+                };
+                Tuple { from_port: port, asked, ..reverse }
             }
-            (BY_ANOTHER, false) => return joined(&[to, from, to_port, port, &[protocol, 1]]),
-            (APART, false) => return joined(&[address, from, port, from_port, &[protocol, 1], &THIS_HOST]),
-            _ => {}
-        }
-        if self.is_back() {
-            joined(&[to, address, to_port, port, &[protocol, 0]])
-        } else {
-            joined(&[address, from, port, from_port, &[protocol, 1]])
+            (BY_ANOTHER, false) => Tuple { to_port: port, ..reverse },
+            (APART, false) => Tuple { from: address, from_port: port, asked: THIS_HOST, ..reverse },
+            (_, true) => Tuple { to: address, to_port: port, ..reverse },
+            (_, false) => Tuple { from: address, from_port: port, ..reverse },
         }
     }
 
     pub(super) fn is_back(&self) -> bool {
-        self.tuple[37] != 0
+        self.tuple.back != 0
     }
 
     pub(super) fn task(&self) -> IpAddr {
-        address_of(match (self.is_back(), self.value[47]) {
-            (true, _) => part(&self.tuple, 0),
-            (false, BY_ANOTHER) => part(&self.tuple, 16),
-            (false, _) => part(&self.value, 24),
-        })
+        match (self.is_back(), self.value.relayed) {
+            (true, _) => self.tuple.from.ip(),
+            (false, BY_ANOTHER) => self.tuple.to.ip(),
+            (false, _) => self.value.address.ip(),
+        }
     }
 
     /// Whether it and its other direction, as far as that is known, were silent for so long that nobody waits for them, at
     /// `now` of the monotonic clock; `opening` is how long clients may take for their second packet.
     pub(super) fn is_idle(&self, answer: Option<&Self>, now: Duration, opening: Duration) -> bool {
         let both = || std::iter::once(self).chain(answer);
-        let state = both().fold(0, |state, flow| state | flow.value[46]);
-        let used = both().map(|flow| u64::from_ne_bytes(part(&flow.value, 8))).max().unwrap_or_default();
-        let limit = match self.tuple[36] {
+        let state = both().fold(0, |state, flow| state | flow.value.state);
+        let used = both().map(|flow| flow.value.used).max().unwrap_or_default();
+        let limit = match self.tuple.protocol {
             TCP if state & FINISHED != 0 => FLOW_IDLE_ENDING,
             TCP if state & OPENED != 0 => FLOW_IDLE_TCP,
             TCP => opening,
@@ -339,13 +320,13 @@ pub(super) fn flow_of(
     task: (IpAddr, u16),
     (protocol, state, used): (u8, u8, Duration),
 ) -> [MeshFlow; 2] {
-    let tuple = |from: (IpAddr, u16), to: (IpAddr, u16), back: u8| {
-        let ends = [address_bytes(from.0), address_bytes(to.0)];
-        joined(&[&ends[0], &ends[1], &from.1.to_be_bytes(), &to.1.to_be_bytes(), &[protocol, back]])
+    let tuple = |(from, from_port): (IpAddr, u16), (to, to_port): (IpAddr, u16), back: u8| {
+        let (from_port, to_port) = (from_port.into(), to_port.into());
+        Tuple { from: from.into(), to: to.into(), from_port, to_port, protocol, back, asked: [0; 2] }
     };
     let value = |(address, port): (IpAddr, u16)| {
-        let used = (used.as_nanos() as u64).to_ne_bytes();
-        joined(&[&[1; 8], &used, &[0; 8], &address_bytes(address), &[0; 4], &port.to_be_bytes(), &[state]])
+        let used = used.as_nanos() as u64;
+        Flow { seal: 1, used, address: address.into(), port: port.into(), state, ..Flow::default() }
     };
     [
         MeshFlow { tuple: tuple(client, host, 0), value: value(task) },

@@ -14,6 +14,7 @@
 
 mod bell;
 mod kernel;
+mod layout;
 mod mesh;
 mod mesh_tables;
 mod pins;
@@ -25,10 +26,11 @@ mod tests;
 
 pub(super) use bell::Bell;
 pub(super) use kernel::{FlowTable, VipPrograms};
+pub(super) use layout::VERDICTS_MAX;
 pub(super) use mesh::{MeshFlows, MeshPlace, MeshPrograms, leave_link};
 pub(super) use mesh_tables::{
     Face, Hosts, Judgements, MeshPort, MeshTables, OF_HOSTS, OwnClients, PortHalf, PortKind, PortSays, PublishedSets,
-    RECALLS_HOSTS, Relays, Tunnel, VERDICTS_MAX,
+    RECALLS_HOSTS, Relays, Tunnel,
 };
 pub(super) use pins::{EbpfError, remove_programs};
 #[cfg(test)]

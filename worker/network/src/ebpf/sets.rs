@@ -6,7 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
+
+use super::layout::SlotKey;
 
 /// Key -> what it says beside its tasks, and its tasks. None: connections are refused.
 pub(crate) type WishedSets<K, A> = BTreeMap<K, (A, Vec<IpAddr>)>;
@@ -26,13 +28,6 @@ struct PlacedSet<A> {
     says: A,
     set: u32,
     tasks: Vec<IpAddr>,
-}
-
-/// Where a task is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SlotKey {
-    pub(crate) set: u32,
-    pub(crate) index: u32,
 }
 
 /// One change of a map.
@@ -126,26 +121,6 @@ impl<A: Copy> PlacedSet<A> {
     }
 }
 
-impl SlotKey {
-    pub(super) fn bytes(self) -> [u8; 8] {
-        joined(&[&self.set.to_ne_bytes(), &self.index.to_ne_bytes()])
-    }
-
-    pub(super) fn of(bytes: [u8; 8]) -> Self {
-        Self { set: u32::from_ne_bytes(part(&bytes, 0)), index: u32::from_ne_bytes(part(&bytes, 4)) }
-    }
-
-    /// With its key before it, by which a reader knows that it is still what it looked for.
-    pub(super) fn value(self, task: IpAddr) -> [u8; 24] {
-        joined(&[&self.bytes(), &address_bytes(task)])
-    }
-}
-
-/// The task of a slot's value.
-pub(super) fn slot_task(value: [u8; 24]) -> IpAddr {
-    address_of(part(&value, 8))
-}
-
 impl<A> SetEntry<A> {
     /// The number of the set, and below it how many tasks: one store, so that a reader sees both or neither.
     pub(super) fn number(&self) -> u64 {
@@ -155,33 +130,6 @@ impl<A> SetEntry<A> {
     pub(super) fn of(number: u64, says: A) -> Self {
         Self { says, set: (number >> 32) as u32, count: number as u32 }
     }
-}
-
-/// An address as the maps have it: sixteen bytes in network order, IPv4 mapped.
-pub(super) fn address_bytes(address: IpAddr) -> [u8; 16] {
-    match address {
-        IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
-        IpAddr::V6(address) => address.octets(),
-    }
-}
-
-/// The address of these bytes.
-pub(super) fn address_of(bytes: [u8; 16]) -> IpAddr {
-    Ipv6Addr::from(bytes).to_canonical()
-}
-
-/// Parts one after the other, zeros after them.
-pub(super) fn joined<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
-    let mut whole = [0; N];
-    for (place, byte) in whole.iter_mut().zip(parts.iter().copied().flatten()) {
-        *place = *byte;
-    }
-    whole
-}
-
-/// The bytes from `at` on; zeros where there are none.
-pub(super) fn part<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
-    joined(&[bytes.get(at..).unwrap_or_default()])
 }
 
 impl<K: fmt::Display, A: fmt::Display> fmt::Display for SetChange<K, A> {

@@ -1,13 +1,14 @@
-//! What the maps of the programs for virtual addresses should hold, and how each entry is laid out.
+//! What the maps of the programs for virtual addresses should hold, and its conversion to the types of `layout`.
 //!
-//! The layouts are those of `program/vip.bpf.c`. Leaves the order in which sets of tasks are changed to `sets`.
+//! Leaves the order in which sets of tasks are changed to `sets`.
 
 use std::fmt;
 use std::net::IpAddr;
 
 use shoal_proto::model::NetworkId;
 
-use super::sets::{SetChange, SetEntry, SetTables, WishedSets, address_bytes, address_of, joined, part};
+use super::layout;
+use super::sets::{SetChange, SetEntry, SetTables, WishedSets};
 use crate::config::stable_hash;
 use crate::firewall::ResolverPorts;
 use crate::limits::ATTACHMENTS_MAX;
@@ -66,45 +67,34 @@ pub(crate) enum TableChange {
     SpaceRemoved { cookie: u64 },
 }
 
-/// The task that a flow of datagrams goes to.
-pub(super) fn chosen_task(choice: [u8; 32]) -> IpAddr {
-    address_of(part(&choice, 0))
-}
-
 impl ServiceEntry {
-    pub(super) fn value(self, address: IpAddr) -> [u8; 32] {
-        joined(&[&self.number().to_ne_bytes(), &self.says.0.to_ne_bytes(), &address_bytes(address)])
+    pub(super) fn value(self, address: IpAddr) -> layout::Service {
+        layout::Service { set: self.number(), network: self.says.0, address: address.into() }
     }
 
-    pub(super) fn of_value(value: [u8; 32]) -> Self {
-        Self::of(u64::from_ne_bytes(part(&value, 0)), NetworkNumber(u64::from_ne_bytes(part(&value, 8))))
+    pub(super) fn of_value(value: layout::Service) -> Self {
+        Self::of(value.set, NetworkNumber(value.network))
     }
 }
-
-/// Bytes of a space's value.
-pub(super) const SPACE_BYTES: usize = 8 + 8 * ATTACHMENTS_MAX;
 
 impl Space {
-    pub(super) fn value(&self) -> [u8; SPACE_BYTES] {
+    pub(super) fn value(&self) -> layout::Space {
         let (udp, tcp) = self.resolver.map_or((0, 0), |ports| (ports.udp, ports.tcp));
-        let networks = &self.networks[..self.networks.len().min(ATTACHMENTS_MAX)];
-        let count = (networks.len() as u32).to_ne_bytes();
-        let networks: Vec<u8> = networks.iter().flat_map(|network| network.0.to_ne_bytes()).collect();
-        joined(&[&udp.to_be_bytes(), &tcp.to_be_bytes(), &count, &networks])
+        let count = self.networks.len().min(ATTACHMENTS_MAX) as u32;
+        let networks = std::array::from_fn(|index| self.networks.get(index).map_or(0, |network| network.0));
+        layout::Space { udp: udp.into(), tcp: tcp.into(), count, networks }
     }
 
-    pub(super) fn of(value: [u8; SPACE_BYTES]) -> Self {
-        let [udp, tcp] = [0, 2].map(|at| u16::from_be_bytes(part(&value, at)));
-        let count = (u32::from_ne_bytes(part(&value, 4)) as usize).min(ATTACHMENTS_MAX);
-        let network = |index: usize| NetworkNumber(u64::from_ne_bytes(part(&value, 8 + 8 * index)));
+    pub(super) fn of(value: layout::Space) -> Self {
+        let (udp, tcp) = (value.udp.get(), value.tcp.get());
         let resolver = (udp != 0 || tcp != 0).then_some(ResolverPorts { udp, tcp });
-        Self { resolver, networks: (0..count).map(network).collect() }
+        Self { resolver, networks: value.networks.into_iter().take(value.count as usize).map(NetworkNumber).collect() }
     }
 }
 
 /// The value of a bridge that answers for a network's addresses.
-pub(super) fn bridge_value(mac: [u8; 6], network: NetworkNumber) -> [u8; 16] {
-    joined(&[&mac, &[0; 2], &network.0.to_ne_bytes()])
+pub(super) fn bridge_value(mac: [u8; 6], network: NetworkNumber) -> layout::Bridge {
+    layout::Bridge { mac, unused: 0, network: network.0 }
 }
 
 impl fmt::Display for TablePlan {

@@ -9,53 +9,56 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use shoal_proto::model::{Id, NetworkId, PortProtocol};
+use zerocopy::{FromZeros, IntoBytes, transmute};
 
 use super::kernel::OBJECT;
+use super::layout::{self, Address, Slot, SlotKey};
 use super::mesh::OBJECT as MESH;
 use super::mesh_tables::{OwnClients, PortKind, flow_of};
-use super::sets::{SetChange, SetEntry, SlotKey, address_bytes, address_of, slot_task};
-use super::tables::{SPACE_BYTES, ServiceEntry};
+use super::sets::{SetChange, SetEntry};
+use super::tables::ServiceEntry;
 use super::{Answerers, MeshPort, NetworkNumber, PortSays, Space, TableChange, TablePlan, Tunnel, VipTables};
 use crate::firewall::{IpFamily, ResolverPorts};
 
-/// The maps as the kernel keeps them, in bytes.
+/// The maps as the kernel keeps them.
 #[derive(Debug, Default)]
 struct Maps {
-    services: BTreeMap<[u8; 16], [u8; 32]>,
-    slots: BTreeMap<[u8; 8], [u8; 24]>,
+    services: BTreeMap<Address, layout::Service>,
+    slots: BTreeMap<SlotKey, Slot>,
 }
 
 impl Maps {
     fn change(&mut self, change: &SetChange<IpAddr, NetworkNumber>) {
         match change {
             SetChange::Slot { key, task } => {
-                assert!(self.slots.insert(key.bytes(), key.value(*task)).is_none(), "{change}: a reader may be there");
+                let slot = Slot { key: *key, task: (*task).into() };
+                assert!(self.slots.insert(*key, slot).is_none(), "{change}: a reader may be there");
             }
-            SetChange::SlotRemoved(key) => assert!(self.slots.remove(&key.bytes()).is_some(), "{change}"),
+            SetChange::SlotRemoved(key) => assert!(self.slots.remove(key).is_some(), "{change}"),
             SetChange::Led { key, entry } => {
-                self.services.insert(address_bytes(*key), entry.value(*key));
+                self.services.insert(Address::from(*key), entry.value(*key));
             }
             SetChange::Forgotten { key } => {
-                assert!(self.services.remove(&address_bytes(*key)).is_some(), "{change}");
+                assert!(self.services.remove(&Address::from(*key)).is_some(), "{change}");
             }
         }
     }
 
     /// What a reader finds under an address.
     fn read(&self, address: IpAddr) -> Option<(NetworkNumber, Vec<IpAddr>)> {
-        let entry = ServiceEntry::of_value(*self.services.get(&address_bytes(address))?);
+        let entry = ServiceEntry::of_value(*self.services.get(&Address::from(address))?);
         let task = |index| {
             let key = SlotKey { set: entry.set, index };
-            let value = self.slots.get(&key.bytes()).unwrap_or_else(|| panic!("{address}: {key:?} is not there"));
-            assert_eq!(value[..8], key.bytes());
-            slot_task(*value)
+            let value = self.slots.get(&key).unwrap_or_else(|| panic!("{address}: {key:?} is not there"));
+            assert_eq!(value.key, key);
+            value.task.ip()
         };
         Some((entry.says, (0..entry.count).map(task).collect()))
     }
 
     fn found(&self) -> VipTables {
-        let services = self.services.iter().map(|(key, value)| (address_of(*key), ServiceEntry::of_value(*value)));
-        let slots = self.slots.iter().map(|(key, value)| (SlotKey::of(*key), slot_task(*value)));
+        let services = self.services.iter().map(|(key, value)| (key.ip(), ServiceEntry::of_value(*value)));
+        let slots = self.slots.iter().map(|(key, value)| (*key, value.task.ip()));
         VipTables::found(services.collect(), slots.collect())
     }
 }
@@ -106,10 +109,10 @@ fn a_space_is_laid_out_as_the_programs_read_it() {
         (1..=16).map(|number| NetworkNumber::of(NetworkId::from_random(number))).collect();
     let space = Space { resolver: Some(ResolverPorts { udp: 0x1234, tcp: 0x5678 }), networks };
     let value = space.value();
-    assert_eq!(value[..8], [0x12, 0x34, 0x56, 0x78, 16, 0, 0, 0]);
-    assert_eq!((value.len(), SPACE_BYTES), (504, 504));
+    assert_eq!(value.as_bytes()[..8], [0x12, 0x34, 0x56, 0x78, 16, 0, 0, 0]);
+    assert_eq!(value.as_bytes().len(), 504);
     assert_eq!(Space::of(value), space);
-    assert_eq!(Space::of([0; SPACE_BYTES]), Space::default());
+    assert_eq!(Space::of(layout::Space::new_zeroed()), Space::default());
 }
 
 #[test]
@@ -151,13 +154,14 @@ fn the_committed_objects_match_their_sources() {
 #[test]
 fn a_published_port_comes_back_as_it_was_put() {
     let port = MeshPort::new((IpFamily::V6, (PortProtocol::Udp, 0x1f90))).unwrap();
-    assert_eq!((port.bytes(), MeshPort::of(port.key())), ([0x1f, 0x90, 17, 1], Some(port)));
+    assert_eq!(port.key().port.as_bytes(), [0x1f, 0x90, 17, 1]);
+    assert_eq!(MeshPort::of(port.key()), Some(port));
     let at_one = MeshPort { address: "fd00::7".parse().ok(), ..port };
     assert_eq!(MeshPort::of(at_one.key()), Some(at_one));
     assert_eq!(MeshPort::new((IpFamily::V4, (PortProtocol::Sctp, 1))), None);
     let entry = SetEntry { says: PortSays { target: 80, link: 7 }, set: 3, count: 2 };
     let value = entry.value(port);
-    assert_eq!(value[8..16], [0x1f, 0x90, 17, 1, 0, 80, 0, 0]);
+    assert_eq!(value.as_bytes()[8..16], [0x1f, 0x90, 17, 1, 0, 80, 0, 0]);
     assert_eq!(SetEntry::<PortSays>::of_value(value), entry);
 }
 
@@ -199,19 +203,20 @@ fn both_directions_of_a_connection_by_another_host_find_each_other() {
     let ends = [("192.0.2.7", 4000), ("198.51.100.1", 8080), ("10.0.0.5", 80)];
     let [client, host, task] = ends.map(|(address, port)| (address.parse::<IpAddr>().unwrap(), port));
     let [mut there, mut back] = flow_of(client, task, task, (6, 1, Duration::ZERO));
+    // The raw offsets are those of `mesh_maps.h`, so this also checks the order of the fields.
     // The task sees port 4001, and answers the host with this MAC.
-    there.tuple[38..40].copy_from_slice(&[1, 9]);
-    there.value[44..46].copy_from_slice(&4001u16.to_be_bytes());
-    back.tuple[34..36].copy_from_slice(&4001u16.to_be_bytes());
-    back.value[44..46].copy_from_slice(&4000u16.to_be_bytes());
-    back.value[24..40].copy_from_slice(&[2, 0x42, 10, 255, 1, 9, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
-    (there.value[47], back.value[47]) = (1, 1);
+    there.tuple.as_mut_bytes()[38..40].copy_from_slice(&[1, 9]);
+    there.value.as_mut_bytes()[44..46].copy_from_slice(&4001u16.to_be_bytes());
+    back.tuple.as_mut_bytes()[34..36].copy_from_slice(&4001u16.to_be_bytes());
+    back.value.as_mut_bytes()[44..46].copy_from_slice(&4000u16.to_be_bytes());
+    back.value.as_mut_bytes()[24..40].copy_from_slice(&[2, 0x42, 10, 255, 1, 9, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+    (there.value.as_mut_bytes()[47], back.value.as_mut_bytes()[47]) = (1, 1);
     assert_eq!((there.turned(), back.turned()), (back.tuple, there.tuple));
     assert_eq!((there.task(), back.task()), (task.0, task.0));
     // A client of this host that is kept apart from it.
     let [mut there, mut back] = flow_of(client, host, task, (6, 1, Duration::ZERO));
-    there.value[47] = 2;
-    back.tuple[38..40].copy_from_slice(&[0xff; 2]);
+    there.value.as_mut_bytes()[47] = 2;
+    back.tuple.as_mut_bytes()[38..40].copy_from_slice(&[0xff; 2]);
     assert_eq!((there.turned(), back.turned()), (back.tuple, there.tuple));
 }
 
@@ -221,5 +226,6 @@ fn a_tunnel_is_found_by_its_bridge_and_by_its_number() {
     let tunnel = Tunnel { link: 9, vni: 0x123456, host: Some([192, 0, 2, 1].into()), port: 4789, kind };
     let value = [7, 0, 0, 0, 9, 0, 0, 0, 0x12, 0x34, 0x56, 0, 192, 0, 2, 1, 0x12, 0xb5, 2, 0];
     let by_number = [0, 0, 0, 0, 0x12, 0x34, 0x56, 0];
-    assert_eq!(tunnel.entries(7), [([7, 0, 0, 0, 0, 0, 0, 0], value), (by_number, value)]);
+    let entries: [([u8; 8], [u8; 20]); 2] = tunnel.entries(7).map(|(key, value)| (transmute!(key), transmute!(value)));
+    assert_eq!(entries, [([7, 0, 0, 0, 0, 0, 0, 0], value), (by_number, value)]);
 }

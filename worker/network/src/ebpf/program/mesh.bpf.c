@@ -440,3 +440,19 @@ SECTION("classifier") int relay(struct __sk_buff *packet)
 }
 
 char _license[] SECTION("license") = "Dual MIT/GPL";
+
+/* layout.rs mirrors these structs. The checks come last so that they shift no line numbers in the object. */
+_Static_assert(sizeof(struct address) == 16, "update layout.rs");
+_Static_assert(sizeof(struct slot_key) == 8, "update layout.rs");
+_Static_assert(sizeof(struct slot) == 24, "update layout.rs");
+_Static_assert(sizeof(struct tuple) == 40, "update layout.rs");
+_Static_assert(sizeof(struct flow) == 48, "update layout.rs");
+_Static_assert(sizeof(struct front) == 20, "update layout.rs");
+_Static_assert(sizeof(struct published) == 40, "update layout.rs");
+_Static_assert(sizeof(struct face) == 40, "update layout.rs");
+_Static_assert(sizeof(struct judged) == 8, "update layout.rs");
+_Static_assert(sizeof(struct verdicts) == 196, "update layout.rs");
+_Static_assert(sizeof(struct port_of) == 8, "update layout.rs");
+_Static_assert(sizeof(struct tunnel_key) == 8, "update layout.rs");
+_Static_assert(sizeof(struct tunnel) == 20, "update layout.rs");
+_Static_assert(sizeof(struct station) == 12, "update layout.rs");

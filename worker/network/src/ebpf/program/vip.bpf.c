@@ -686,3 +686,13 @@ SECTION("classifier") int answer(struct __sk_buff *packet)
 }
 
 char _license[] SECTION("license") = "Apache-2.0";
+
+/* layout.rs mirrors these structs. The checks come last so that they shift no line numbers in the object. */
+_Static_assert(sizeof(struct address) == 16, "update layout.rs");
+_Static_assert(sizeof(struct slot_key) == 8, "update layout.rs");
+_Static_assert(sizeof(struct slot) == 24, "update layout.rs");
+_Static_assert(sizeof(struct space) == 504, "update layout.rs");
+_Static_assert(sizeof(struct service) == 32, "update layout.rs");
+_Static_assert(sizeof(struct flow) == 32, "update layout.rs");
+_Static_assert(sizeof(struct choice) == 32, "update layout.rs");
+_Static_assert(sizeof(struct bridge) == 16, "update layout.rs");

@@ -1,0 +1,265 @@
+//! The keys and values of the eBPF maps. Each struct mirrors the C struct of the same name in `program/`.
+//!
+//! Sizes are checked three times: by the assertions at the end of this file, by `_Static_assert` at the end of the C
+//! sources, and by aya when it opens a map. Deriving `IntoBytes` proves that a struct has no implicit padding. `U16` fields
+//! and byte arrays are in network byte order, and other integers in host byte order.
+
+use std::net::{IpAddr, Ipv6Addr};
+
+use zerocopy::network_endian::U16;
+use zerocopy::{FromBytes, Immutable, IntoBytes};
+
+use crate::limits::ATTACHMENTS_MAX;
+
+/// The most deny rules that the programs evaluate for one interface and port. A port with more is left to nftables.
+pub(crate) const VERDICTS_MAX: usize = 16;
+
+/// An IPv6 or IPv4-mapped address.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Address(pub(super) [u8; 16]);
+
+impl From<IpAddr> for Address {
+    fn from(address: IpAddr) -> Self {
+        Self(match address {
+            IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
+            IpAddr::V6(address) => address.octets(),
+        })
+    }
+}
+
+impl Address {
+    pub(super) fn ip(self) -> IpAddr {
+        Ipv6Addr::from(self.0).to_canonical()
+    }
+}
+
+/// The position of a backend in a numbered set of backends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(crate) struct SlotKey {
+    pub(crate) set: u32,
+    pub(crate) index: u32,
+}
+
+#[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Slot {
+    /// Repeated here because the kernel can reuse a map element while a program is reading it.
+    pub(super) key: SlotKey,
+    pub(super) task: Address,
+}
+
+// `vip.bpf.c`
+
+/// A network namespace's resolver ports, and the networks whose virtual IPs it can reach.
+#[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Space {
+    pub(super) udp: U16,
+    pub(super) tcp: U16,
+    pub(super) count: u32,
+    pub(super) networks: [u64; ATTACHMENTS_MAX],
+}
+
+/// A virtual IP.
+#[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Service {
+    /// The number of the backend set in the upper half, and its size in the lower half.
+    pub(super) set: u64,
+    pub(super) network: u64,
+    pub(super) address: Address,
+}
+
+/// An unconnected UDP socket and its destination. This is `struct flow` in `vip.bpf.c`.
+#[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct SocketFlow {
+    socket: u64,
+    address: Address,
+    port: u32,
+    unused: u32,
+}
+
+/// The backend that was chosen for a [`SocketFlow`].
+#[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Choice {
+    pub(super) task: Address,
+    used: u64,
+    set: u64,
+}
+
+/// An overlay bridge that answers ARP and ping for its network's virtual IPs.
+#[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Bridge {
+    pub(super) mac: [u8; 6],
+    pub(super) unused: u16,
+    pub(super) network: u64,
+}
+
+// `mesh_maps.h`
+
+/// Identifies one direction of a connection to a published port.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Tuple {
+    pub(super) from: Address,
+    pub(super) to: Address,
+    pub(super) from_port: U16,
+    pub(super) to_port: U16,
+    pub(super) protocol: u8,
+    /// 1 for the direction from the task to the client.
+    pub(super) back: u8,
+    /// If another node forwarded the connection, the last two bytes of that node's MAC address.
+    pub(super) asked: [u8; 2],
+}
+
+/// The state and address translation of one direction of a connection.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Flow {
+    /// A hash of the tuple, which detects a reused map element.
+    pub(super) seal: u64,
+    /// The time of the last packet, in nanoseconds of the monotonic clock.
+    pub(super) used: u64,
+    pub(super) set: u64,
+    /// The translated destination, or source in the reply direction. For a forwarded connection, the other node's MAC.
+    pub(super) address: Address,
+    pub(super) link: u32,
+    pub(super) port: U16,
+    pub(super) state: u8,
+    pub(super) relayed: u8,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Port {
+    pub(super) port: U16,
+    pub(super) protocol: u8,
+    pub(super) is_ipv6: u8,
+}
+
+/// A published port on one host address. The zero address stands for all that have no entry of their own.
+#[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Front {
+    pub(super) port: Port,
+    pub(super) address: Address,
+}
+
+/// The backends of a [`Front`], whose fields it repeats.
+#[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Published {
+    /// As [`Service::set`].
+    pub(super) set: u64,
+    pub(super) port: Port,
+    pub(super) target: U16,
+    pub(super) unused: u16,
+    /// The interface index of the backends' bridge.
+    pub(super) link: u32,
+    /// The round-robin counter, which the programs increment.
+    pub(super) turn: u32,
+    pub(super) address: Address,
+}
+
+/// A bridge with containers that have published ports.
+#[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Face {
+    pub(super) mac: [u8; 6],
+    pub(super) mtu: u16,
+    pub(super) subnet: [u8; 4],
+    pub(super) mask: [u8; 4],
+    /// 0: no masquerading. 1 or 2: masquerade with the lower or upper half of the source ports.
+    pub(super) masquerades: u32,
+    /// The VXLAN ports, to which containers may not send.
+    pub(super) closed_ports: [U16; 2],
+    pub(super) subnet6: [u8; 8],
+    pub(super) mask6: [u8; 8],
+}
+
+/// A published port on one host interface: the key of [`Verdicts`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Judged {
+    pub(super) link: u32,
+    pub(super) port: Port,
+}
+
+/// The host firewall's rules for a port. The first one that matches the client applies.
+#[derive(Debug, Clone, Copy, Default, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Verdicts {
+    pub(super) count: u32,
+    pub(super) verdicts: [Verdict; VERDICTS_MAX],
+}
+
+#[derive(Debug, Clone, Copy, Default, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Verdict {
+    pub(super) subnet: [u8; 4],
+    pub(super) mask: [u8; 4],
+    pub(super) refused: u32,
+}
+
+/// A port of an overlay bridge. Here and below, `network` is the interface index of the bridge.
+#[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct PortOf {
+    pub(super) network: u32,
+    pub(super) is_tunnel: u32,
+}
+
+/// Finds a VXLAN device by its bridge or by its VNI. The other field is zero.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct TunnelKey {
+    pub(super) network: u32,
+    /// The VNI field of the VXLAN header.
+    pub(super) number: [u8; 4],
+}
+
+/// An overlay network's VXLAN device.
+#[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Tunnel {
+    pub(super) network: u32,
+    pub(super) link: u32,
+    pub(super) number: [u8; 4],
+    /// This host's data path address, or zero if only the device can encapsulate.
+    pub(super) host: [u8; 4],
+    pub(super) port: U16,
+    pub(super) relays: u16,
+}
+
+/// A MAC address on an overlay network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct Station {
+    pub(super) network: u32,
+    pub(super) mac: [u8; 6],
+    pub(super) unused: u16,
+}
+
+/// Asserts the size of each type, and allows it as a map key or value.
+macro_rules! map_types {
+    ($($name:ident: $size:literal),* $(,)?) => {$(
+        const _: () = assert!(plain_size::<$name>() == $size);
+        // SAFETY: The assertion requires `FromBytes` and `IntoBytes`, so all bit patterns are valid and there is no padding.
+        #[expect(unsafe_code, reason = "aya has no safe way to declare a map type")]
+        unsafe impl aya::Pod for $name {}
+    )*};
+}
+
+const fn plain_size<T: FromBytes + IntoBytes>() -> usize {
+    size_of::<T>()
+}
+
+map_types!(Address: 16, SlotKey: 8, Slot: 24);
+map_types!(Space: 504, Service: 32, SocketFlow: 32, Choice: 32, Bridge: 16);
+map_types!(Tuple: 40, Flow: 48, Front: 20, Published: 40, Face: 40, Judged: 8, Verdicts: 196);
+map_types!(PortOf: 8, TunnelKey: 8, Tunnel: 20, Station: 12);
