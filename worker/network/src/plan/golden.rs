@@ -203,7 +203,7 @@ fn local_networks() {
     holds("local-apart", &made(&PlacedLocal { wish: apart, ..placed.clone() }));
     let link = SharedLink { parent: "eth0.50".to_owned(), sharing: LinkSharing::Macvlan(MacvlanMode::Bridge) };
     let shared = LocalNetwork { medium: LocalMedium::Shared(link), ..placed.wish };
-    let vlan = PlacedLocal { wish: shared, bridge: "eth0.50".to_owned(), mtu: 1500, made_vlan: true, ..placed.clone() };
+    let vlan = PlacedLocal { wish: shared, bridge: "eth0.50".to_owned(), mtu: 1500, made_vlan: true, ..placed };
     holds("local-vlan", &made(&vlan));
     assert!(made(&PlacedLocal { made_vlan: false, ..vlan }).is_empty(), "an interface of the host stays as it is");
     let whole = local_place();
