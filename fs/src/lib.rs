@@ -2,8 +2,12 @@
 //!
 //! This crate depends on no other Shoal crate. The cores and `shoal-proto` do no I/O and must not use it.
 
+mod atomic;
+mod directory;
 pub mod disk;
 mod error;
 pub mod state_file;
 
+pub use atomic::{AtomicFile, Durability, write_atomic};
+pub use directory::{finish_removal, remove_directory, sync_directory};
 pub use error::chain;

@@ -4,19 +4,12 @@
 //! whenever the daemon is killed. Files have mode 0600, because many contain credentials or environment variables.
 
 use std::fmt::Display;
-use std::fs::{self, File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Whether a write must survive a power failure.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Durability {
-    /// The file and its directory are synced before the call returns.
-    Synced,
-    /// Nothing is synced. After a power failure the file may be outdated or empty.
-    Unsynced,
-}
+use crate::AtomicFile;
+pub use crate::Durability;
 
 /// Atomically replaces `path`, using the same name with the extension `new` as the temporary file.
 ///
@@ -31,12 +24,10 @@ pub fn replace_via(temporary: &Path, path: &Path, bytes: &[u8], durability: Dura
     let directory = File::open(path.parent().ok_or(io::ErrorKind::InvalidInput)?)?;
     // A blocking write can outlive the task that started it, and would share the temporary file with the next write.
     directory.lock()?;
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(temporary)?;
+    let mut file = AtomicFile::create(temporary, path, 0o600)?;
     file.write_all(bytes)?;
-    if durability == Durability::Synced {
-        file.sync_data()?;
-    }
-    fs::rename(temporary, path)?;
+    // The directory is synced after the lock is released, so that other writers do not wait for it.
+    file.commit(if durability == Durability::Synced { Durability::ContentSynced } else { durability })?;
     // Closing is not enough: a process forked by another thread shares the lock until it calls exec.
     directory.unlock()?;
     if durability == Durability::Synced { directory.sync_all() } else { Ok(()) }
@@ -50,6 +41,7 @@ pub fn unreadable(reason: impl Display, alternative: &str) -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::io::Read;
     use std::os::unix::fs::MetadataExt;
 

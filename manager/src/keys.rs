@@ -5,18 +5,19 @@
 //! unlock key, and the file is replaced by one rename: whenever a manager is cut off, it starts with the old unlock key or
 //! with the new one. While a data key takes over from another, the file holds both.
 
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::{fmt, iter};
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use shoal_fs::{Durability, write_atomic};
 use shoal_proto::model::Sensitive;
 
-use crate::files::has_newer_magic;
+use crate::magic::has_newer_magic;
 use crate::seal::{FileKey, SALT_BYTES, TAG_BYTES, new_salt};
 
 /// 32 random bytes under which a manager's log, snapshots and private key are encrypted.
@@ -230,11 +231,7 @@ impl KeyFile {
         let attempt = || {
             let directory = self.path.parent().unwrap_or(Path::new("."));
             DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-            let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
-            file.write_all(&bytes)?;
-            file.sync_all()?;
-            fs::rename(&fresh, &self.path)?;
-            fs::File::open(directory)?.sync_all()
+            write_atomic(&fresh, &self.path, &bytes, 0o600, Durability::Synced)
         };
         attempt().map_err(|source| self.failed("write", source))
     }

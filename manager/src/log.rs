@@ -9,7 +9,6 @@ mod record;
 mod segment;
 mod snapshot;
 
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -137,5 +136,5 @@ impl LogError {
 }
 
 fn sync_directory(directory: &Path) -> Result<(), LogError> {
-    File::open(directory).and_then(|directory| directory.sync_all()).map_err(LogError::io("sync", directory))
+    shoal_fs::sync_directory(directory).map_err(LogError::io("sync", directory))
 }

@@ -2,11 +2,12 @@
 //!
 //! It is written before the member takes part, so that a number is never used by two logs.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use shoal_fs::{Durability, write_atomic};
 use shoal_proto::model::{ClusterId, NodeId};
 
 const NAME: &str = "member.json";
@@ -69,10 +70,7 @@ impl MemberFile {
         };
         let text = serde_json::to_vec(self).map_err(io::Error::other).map_err(failed("write"))?;
         fs::create_dir_all(directory).map_err(failed("make the directory of"))?;
-        let mut file = File::create(&building).map_err(failed("create"))?;
-        file.write_all(&text).and_then(|()| file.sync_all()).map_err(failed("write"))?;
-        fs::rename(&building, &path).map_err(failed("rename"))?;
-        File::open(directory).and_then(|directory| directory.sync_all()).map_err(failed("sync the directory of"))
+        write_atomic(&building, &path, &text, 0o666, Durability::Synced).map_err(failed("write"))
     }
 }
 

@@ -4,8 +4,7 @@
 //! host could read.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -16,6 +15,7 @@ use futures_util::TryStreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use shoal_api::types::{BackupRequest, BackupSummary};
+use shoal_fs::{AtomicFile, Durability};
 use tokio_util::io::ReaderStream;
 
 use crate::error::Error;
@@ -139,7 +139,7 @@ fn passphrase(unencrypted: bool, file: Option<&Path>) -> Result<String, Error> {
 enum Output {
     /// It gets its name once it is whole.
     File {
-        file: File,
+        file: AtomicFile,
         path: PathBuf,
     },
     /// A pipe or a device, which stays what it is.
@@ -161,18 +161,18 @@ impl Output {
             // A link stays, and leads to the new file.
             let dangling = |_| fs::read_link(&path).map(|target| path.with_file_name("").join(target));
             let path = fs::canonicalize(&path).or_else(dangling).unwrap_or_else(|_| path.clone());
-            private(&beside(&path)).map(|file| Self::File { file, path })
+            AtomicFile::create(&beside(&path), &path, 0o600).map(|file| Self::File { file, path })
         };
         opened.map_err(|source| Error::WriteFile { path, source })
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        match self {
-            Self::File { file, path } | Self::Stream { file, path } => {
-                file.write_all(bytes).map_err(|source| Error::WriteFile { path: path.clone(), source })
-            }
-            Self::Stdout => print_bytes(bytes),
-        }
+        let (written, path) = match self {
+            Self::File { file, path } => (file.write_all(bytes), path),
+            Self::Stream { file, path } => (file.write_all(bytes), path),
+            Self::Stdout => return print_bytes(bytes),
+        };
+        written.map_err(|source| Error::WriteFile { path: path.clone(), source })
     }
 
     /// Says where the backup is and how large, but not into the backup itself.
@@ -181,20 +181,11 @@ impl Output {
             note(size);
             return Ok(());
         };
-        match file.sync_all().and_then(|()| fs::rename(beside(&path), &path)) {
+        match file.commit(Durability::ContentSynced) {
             Ok(()) => print_line(&format!("{}: {size}", path.display())),
             Err(source) => Err(Error::WriteFile { path, source }),
         }
     }
-}
-
-/// A file that only its owner reads, new or emptied.
-fn private(path: &Path) -> io::Result<File> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }
 
 fn beside(path: &Path) -> PathBuf {

@@ -9,11 +9,13 @@ use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use shoal_fs::{Durability, write_atomic};
+
 use super::record::Record;
 use super::{LogError, sync_directory};
-use crate::files::has_newer_magic;
 use crate::keys::{DataKey, DataKeys};
 use crate::limits::SEGMENT_GROWTH_BYTES;
+use crate::magic::has_newer_magic;
 use crate::seal::{FileKey, SALT_BYTES, TAG_BYTES, new_salt};
 
 const HEADER_MAGIC: &[u8; 8] = b"SHOALLG1";
@@ -159,9 +161,8 @@ impl SegmentContents {
         for (number, record) in self.records.iter().enumerate() {
             bytes.append(&mut seal_frame(&key, number as u64, record, path)?);
         }
-        let mut file = File::create(&building).map_err(LogError::io("create", &building))?;
-        file.write_all(&bytes).and_then(|()| file.sync_all()).map_err(LogError::io("write", &building))?;
-        std::fs::rename(&building, path).map_err(LogError::io("rename", &building))
+        write_atomic(&building, path, &bytes, 0o666, Durability::ContentSynced)
+            .map_err(LogError::io("write", &building))
     }
 
     /// Truncates the segment after its last valid frame. A torn frame is first copied to `<segment>.dropped`.

@@ -13,9 +13,9 @@ use bytes::Bytes;
 use shoal_manager_core::SnapshotRecord;
 
 use super::LogError;
-use crate::files::has_newer_magic;
 use crate::keys::{DataKey, DataKeys};
 use crate::limits::SNAPSHOT_PART_BYTES;
+use crate::magic::has_newer_magic;
 use crate::seal::{FileKey, SALT_BYTES, new_salt};
 
 const MAGIC: &[u8; 8] = b"SHOALSN1";

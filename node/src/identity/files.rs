@@ -170,7 +170,7 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), FilesError> {
 }
 
 fn sync_directory(path: &Path) -> Result<(), FilesError> {
-    fs::File::open(path).and_then(|directory| directory.sync_all()).map_err(|source| failed("sync", path, source))
+    shoal_fs::sync_directory(path).map_err(|source| failed("sync", path, source))
 }
 
 fn failed(action: &'static str, path: &Path, source: io::Error) -> FilesError {

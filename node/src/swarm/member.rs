@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use shoal_fs::remove_directory;
 use shoal_manager::backup::Backup;
-use shoal_manager::files::remove_directory;
 use shoal_manager::keys::UnlockKey;
 use shoal_manager::tls::NodeTls;
 use shoal_manager::{Manager, ManagerConfig, ManagerEnd, ManagerError};

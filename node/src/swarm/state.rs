@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use shoal_manager::files::{finish_removal, remove_directory};
+use shoal_fs::{Durability, finish_removal, remove_directory, write_atomic};
 
 use super::address::{self, AddressError, AddressFlags, InterfaceAddress};
 
@@ -133,11 +133,7 @@ impl StateFile {
         let fresh = path.with_extension("new");
         let attempt = || {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
-            let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
-            file.write_all(&serde_json::to_vec_pretty(state)?)?;
-            file.sync_all()?;
-            fs::rename(&fresh, &path)?;
-            fs::File::open(&self.directory)?.sync_all()
+            write_atomic(&fresh, &path, &serde_json::to_vec_pretty(state)?, 0o600, Durability::Synced)
         };
         attempt().map_err(|source| StateError::Io { action: "write", path: path.clone(), source })
     }

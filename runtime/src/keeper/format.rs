@@ -4,6 +4,8 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
+use shoal_fs::{Durability, write_atomic};
+
 /// Covers the records, the handover file, and the messages to a created container that waits for its start.
 const VERSION: u32 = 2;
 const FILE: &str = "format-version";
@@ -26,7 +28,6 @@ pub(super) fn check(directory: &Path) -> io::Result<()> {
 
 /// Atomically marks the directory as having this program's version.
 pub(super) fn mark(directory: &Path) -> io::Result<()> {
-    let temporary = directory.join(FILE).with_extension("tmp");
-    fs::write(&temporary, format!("{VERSION}\n"))?;
-    fs::rename(temporary, directory.join(FILE))
+    let path = directory.join(FILE);
+    write_atomic(&path.with_extension("tmp"), &path, format!("{VERSION}\n").as_bytes(), 0o666, Durability::Unsynced)
 }

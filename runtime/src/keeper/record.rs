@@ -5,12 +5,12 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
+use shoal_fs::{AtomicFile, Durability};
 
 use crate::signal::Signal;
 use crate::spec::{ContainerId, ContainerSpec, LogSpec};
@@ -98,10 +98,9 @@ impl Records {
 
     /// Creates a container's file atomically: without a complete first line it would be unreadable.
     pub(super) fn begin(&self, record: &Record, spec: &ContainerSpec) -> io::Result<()> {
-        let temporary = self.path(&record.id, TEMPORARY);
-        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        add(file, &Line::Begun { record: Box::new(record.clone()), spec })?;
-        fs::rename(temporary, self.path(&record.id, STATE))
+        let mut file = AtomicFile::create(&self.path(&record.id, TEMPORARY), &self.path(&record.id, STATE), 0o600)?;
+        add(&mut file, &Line::Begun { record: Box::new(record.clone()), spec })?;
+        file.commit(Durability::Unsynced)
     }
 
     /// Notes that the container is made, and when its command was allowed to be executed, if it was.
@@ -180,7 +179,7 @@ impl Records {
     }
 }
 
-fn add<S: Serialize>(mut file: File, line: &Line<S>) -> io::Result<()> {
+fn add<S: Serialize>(mut file: impl Write, line: &Line<S>) -> io::Result<()> {
     let mut bytes = serde_json::to_vec(line)?;
     bytes.push(b'\n');
     file.write_all(&bytes)

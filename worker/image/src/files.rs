@@ -144,7 +144,7 @@ pub(super) fn create_private(path: &Path) -> io::Result<File> {
 
 pub(super) fn sync_folder_of(path: &Path) -> Result<(), ImageError> {
     let folder = path.parent().unwrap_or(Path::new("/"));
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(|e| ImageError::storage("sync", folder, e))
+    shoal_fs::sync_directory(folder).map_err(|e| ImageError::storage("sync", folder, e))
 }
 
 /// Brings all that was written on this disk to it.

@@ -1,9 +1,21 @@
-//! File handling that the Raft log, the key file and the node's swarm directory share: crash-safe removal of a
-//! directory, and recognizing a file of a newer format.
+//! Syncing and crash-safe removal of directories.
 
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+
+/// Makes the creation, removal and renaming of a directory's entries durable.
+///
+/// # Errors
+/// Fails if the directory cannot be opened or synced.
+pub fn sync_directory(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
+    let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    sync_directory(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })
+}
 
 /// Removes a directory tree so that a crash leaves either all of it or nothing under its name. Succeeds if the
 /// directory does not exist.
@@ -16,7 +28,7 @@ pub fn remove_directory(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         renamed => renamed?,
     }
-    File::open(path.parent().ok_or(io::ErrorKind::InvalidInput)?)?.sync_all()?;
+    sync_parent(path)?;
     finish_removal(path)
 }
 
@@ -33,12 +45,6 @@ pub fn finish_removal(path: &Path) -> io::Result<()> {
 
 fn removed_name(path: &Path) -> PathBuf {
     path.with_added_extension("removed")
-}
-
-/// Whether `bytes` start with a later version of `magic`, whose last byte is a version digit.
-pub(crate) fn has_newer_magic(bytes: &[u8], magic: &[u8]) -> bool {
-    let Some((supported, name)) = magic.split_last() else { return false };
-    bytes.strip_prefix(name).and_then(<[u8]>::first).is_some_and(|found| found.is_ascii_digit() && found > supported)
 }
 
 #[cfg(test)]
