@@ -4,18 +4,16 @@
 //! templates within templates, comments, trim marks and functions. The managers read a text when it is admitted, and refuse
 //! what nobody would know later; workers expand it for each task. Neither takes longer than an [`Allowance`].
 
+mod check;
 mod expand;
-mod expression;
 mod functions;
-mod lex;
-mod parse;
 mod value;
 
-use std::collections::BTreeMap;
+use shoal_template::{Dialect, Error};
 
 pub use expand::{PayloadSource, TaskContext};
 
-use parse::Node;
+use functions::Function;
 
 /// Where a template stands, which decides what it may name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,11 +26,7 @@ pub enum Scope {
 
 /// A text with actions to be replaced.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Template {
-    nodes: Vec<Node>,
-    /// Those that the text defines, by name.
-    defined: BTreeMap<String, Vec<Node>>,
-}
+pub struct Template(shoal_template::Template);
 
 /// What expansions may still do, in steps and in bytes that they make or compare. A loop can ask for any number of them.
 #[derive(Debug)]
@@ -186,7 +180,33 @@ impl Template {
     /// # Errors
     /// [`TemplateError`], with the first action that can't be.
     pub fn parse(text: &str, scope: Scope) -> Result<Self, TemplateError> {
-        parse::template(text, scope)
+        let functions = |name: &str| Function::named(name, scope).map(|function| function.name);
+        let template = shoal_template::Template::parse(text, Dialect::Task, functions);
+        let template = template.map_err(|error| TemplateError::in_scope(error, scope))?;
+        check::check(&template)?;
+        Ok(Self(template))
+    }
+}
+
+impl TemplateError {
+    fn in_scope(error: Error, scope: Scope) -> Self {
+        match error {
+            Error::Unclosed { action, .. } => Self::Unclosed(action),
+            Error::Syntax { action } | Error::ExpressionTooDeep { action, .. } => Self::Syntax(action),
+            Error::MissingEnd(keyword) => Self::NoEnd(keyword),
+            Error::Misplaced { keyword, reason } => Self::Misplaced(keyword.to_owned(), reason),
+            Error::UnknownFunction(name) => Self::UnknownFunction { name, known: Function::names(scope) },
+            Error::UnknownVariable(name) => Self::UnknownVariable(name),
+            Error::UnknownTemplate(name) => Self::UnknownTemplate(name),
+            Error::DefinedTwice(name) => Self::DefinedTwice(name),
+            Error::TooDeep(limit) => Self::TooDeep(limit),
+        }
+    }
+}
+
+impl From<Error> for TemplateError {
+    fn from(error: Error) -> Self {
+        Self::in_scope(error, Scope::Payload)
     }
 }
 

@@ -1,26 +1,23 @@
 //! Go's template language over JSON values: what `--format '{{...}}'` is written in.
 //!
-//! Owns parsing and evaluation: fields, variables, pipelines, `if`, `range`, `with`, and the functions that Go and
-//! docker give to templates (`json`, `join`, `printf`, ...). Templates that define other templates are refused.
+//! The syntax and control flow are in `shoal-template`. This module supplies the JSON values, the functions that Go
+//! and Docker give to templates (`json`, `join`, `printf`, ...), and the error messages.
 //! Invariant: objects are printed and walked in the order of their keys, as Go does, whatever their order in the JSON.
 
 mod evaluate;
 mod functions;
-mod lex;
-mod parse;
 mod show;
 mod typed;
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use shoal_template::{Dialect, Error};
 
 use evaluate::Missing;
 
 /// A parsed template.
 #[derive(Debug)]
-pub(crate) struct Template {
-    nodes: Vec<parse::Node>,
-}
+pub(crate) struct Template(shoal_template::Template);
 
 /// Why a template cannot be parsed, or does not fit the value.
 #[derive(Debug, thiserror::Error)]
@@ -29,18 +26,18 @@ pub(crate) enum TemplateError {
     Unclosed,
     #[error("a string is not closed")]
     OpenString,
-    #[error("unexpected character {0:?} in an action")]
-    Character(char),
-    #[error("not a number: {0}")]
-    Number(String),
-    #[error("unexpected {found} where {wanted} was expected")]
-    Unexpected { found: String, wanted: &'static str },
+    #[error("invalid action {{{{{0}}}}}")]
+    Syntax(String),
+    #[error("unexpected {0} where text or an action was expected")]
+    Unexpected(&'static str),
     #[error("{0:?} is not closed with an end")]
     MissingEnd(&'static str),
     #[error("there is no function {0:?}")]
     Function(String),
-    #[error("{{{{{0}}}}} is not supported here")]
-    Unsupported(String),
+    #[error("template {0:?} is not defined")]
+    UnknownTemplate(String),
+    #[error("template {0:?} is defined twice")]
+    DefinedTwice(String),
     #[error("there is no variable {0}")]
     Variable(String),
     #[error("there is no field .{name}; the fields are {known}")]
@@ -51,24 +48,41 @@ pub(crate) enum TemplateError {
     Depth(usize),
 }
 
+impl From<Error> for TemplateError {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Unclosed { in_string: true, .. } => Self::OpenString,
+            Error::Unclosed { .. } => Self::Unclosed,
+            Error::Syntax { action } => Self::Syntax(action),
+            Error::ExpressionTooDeep { limit, .. } | Error::TooDeep(limit) => Self::Depth(limit),
+            Error::MissingEnd(keyword) => Self::MissingEnd(keyword),
+            Error::Misplaced { keyword, .. } => Self::Unexpected(keyword),
+            Error::UnknownFunction(name) => Self::Function(name),
+            Error::UnknownVariable(name) => Self::Variable(format!("${name}")),
+            Error::UnknownTemplate(name) => Self::UnknownTemplate(name),
+            Error::DefinedTwice(name) => Self::DefinedTwice(name),
+        }
+    }
+}
+
 impl Template {
     pub(crate) fn parse(text: &str) -> Result<Self, TemplateError> {
-        Ok(Self { nodes: parse::parse(text)? })
+        Ok(Self(shoal_template::Template::parse(text, Dialect::Format, functions::named)?))
     }
 
     /// The text for one value; a field that the value has not is `<no value>`.
     pub(crate) fn render(&self, value: &Value) -> Result<String, TemplateError> {
-        evaluate::render(&self.nodes, value, Missing::Passes)
+        evaluate::render(&self.0, value, Missing::Passes)
     }
 
     /// As `render`, for an object of a known type: a field that the type has not is an error.
     pub(crate) fn render_as<T: DeserializeOwned>(&self, object: &Value) -> Result<String, TemplateError> {
-        evaluate::render(&self.nodes, object, Missing::PassesWhere(typed::empty_field::<T>))
+        evaluate::render(&self.0, object, Missing::PassesWhere(typed::empty_field::<T>))
     }
 
     /// As `render`, but a field that the value has not is an error that names those it has.
     pub(crate) fn render_strict(&self, value: &Value) -> Result<String, TemplateError> {
-        evaluate::render(&self.nodes, value, Missing::Fails)
+        evaluate::render(&self.0, value, Missing::Fails)
     }
 }
 
@@ -125,13 +139,26 @@ mod tests {
     }
 
     #[test]
+    fn nested_templates_and_loop_control() {
+        assert_eq!(shown(r#"{{define "a"}}<{{.}}>{{end}}{{range .Args}}{{template "a" .}}{{break}}{{end}}"#), "<-c>");
+    }
+
+    #[test]
+    fn syntax_that_only_the_cli_accepts() {
+        assert_eq!(shown("{{gt .Ratio 0.25}} {{eq .Nothing nil}} {{print println}}"), "true true \n");
+        assert_eq!(shown(r#"{{"\x41\d"}}{{/* note */-}} {{if .On}}!{{end .On}}"#), "x41d!");
+        assert_eq!(shown("{{$x := 1}}{{with $x := .Missing}}{{$undefined}}{{else}}{{$x}}{{end}}"), "1");
+    }
+
+    #[test]
     fn mistakes_are_named() {
         assert_eq!(shown("{{.Name"), "error: an action is opened with {{ and not closed with }}");
         assert_eq!(shown("{{nope .Name}}"), "error: there is no function \"nope\"");
         assert_eq!(shown("{{if .On}}"), "error: \"if\" is not closed with an end");
         assert_eq!(shown("{{end}}"), "error: unexpected end where text or an action was expected");
         assert_eq!(shown("{{$x}}"), "error: there is no variable $x");
-        assert_eq!(shown("{{define \"a\"}}{{end}}"), "error: {{define}} is not supported here");
+        assert_eq!(shown("{{template \"a\"}}"), "error: template \"a\" is not defined");
+        assert_eq!(shown("{{.Name ?}}"), "error: invalid action {{.Name ?}}");
         assert_eq!(shown("{{index .Args 9}}"), "error: index: 9 is outside a list of 2");
         assert_eq!(shown("{{join .Name}}"), "error: join: wants a list and a separator");
         assert_eq!(shown("{{.}} {{\"open}}"), "error: a string is not closed");

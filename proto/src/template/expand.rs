@@ -1,9 +1,10 @@
 //! From parts to text, for one task.
 
-use super::expression::{Expression, written};
-use super::functions::{Kind, shown};
-use super::lex::beginning;
-use super::parse::{Choice, Node, Range, Target};
+use shoal_template::tree::Literal;
+use shoal_template::{Host, beginning};
+
+use super::check::unknown_field;
+use super::functions::{Function, shown};
 use super::value::{Place, Value};
 use super::{Allowance, Template, TemplateError};
 use crate::model::{Labels, NodeDescription, Task};
@@ -88,177 +89,72 @@ impl Template {
         payloads: &dyn PayloadSource,
         allowance: &mut Allowance,
     ) -> Result<String, TemplateError> {
-        let dot = Value::at(Place::All, task);
-        let variables = vec![("", dot.clone())];
-        let mut walk = Walk { template: self, payloads, allowance, variables, text: String::new(), depth: 0 };
-        walk.nodes(&self.nodes, &dot)?;
-        Ok(walk.text)
+        let mut expansion = Expansion { payloads, allowance, text: String::new() };
+        self.0.execute(&mut expansion, &Value::at(Place::All, task))?;
+        Ok(expansion.text)
     }
 }
 
-/// An expansion under way.
-struct Walk<'a, 'w> {
-    template: &'a Template,
-    payloads: &'w dyn PayloadSource,
-    allowance: &'w mut Allowance,
-    /// Innermost last.
-    variables: Vec<(&'a str, Value<'a>)>,
+/// Connects the template engine to a task's values, the daemon's functions and the work limit.
+struct Expansion<'a> {
+    payloads: &'a dyn PayloadSource,
+    allowance: &'a mut Allowance,
     text: String,
-    depth: usize,
 }
 
-/// How a range goes on.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Flow {
-    On,
-    Break,
-    Continue,
-}
+impl<'a> Host for Expansion<'a> {
+    type Value = Value<'a>;
+    type Error = TemplateError;
+    type Items = Box<dyn Iterator<Item = (Value<'a>, Value<'a>)> + 'a>;
 
-impl<'a> Walk<'a, '_> {
-    fn nodes(&mut self, nodes: &'a [Node], dot: &Value<'a>) -> Result<Flow, TemplateError> {
-        self.depth += 1;
-        if self.depth > DEPTH_MAX {
-            return Err(TemplateError::TooDeep(DEPTH_MAX));
+    fn literal(literal: &Literal) -> Value<'a> {
+        match literal {
+            Literal::Text(text) => Value::text(text.as_str()),
+            Literal::Integer(number) => Value::Number(*number),
+            Literal::Bool(truth) => Value::Truth(*truth),
+            // The parser rejects floats in task templates.
+            Literal::Float(_) | Literal::Nil => Value::Nothing,
         }
-        let known = self.variables.len();
-        let mut flow = Flow::On;
-        for node in nodes {
-            self.allowance.spend(1)?;
-            flow = self.node(node, dot)?;
-            if flow != Flow::On {
-                break;
-            }
-        }
-        self.variables.truncate(known);
-        self.depth -= 1;
-        Ok(flow)
     }
 
-    fn node(&mut self, node: &'a Node, dot: &Value<'a>) -> Result<Flow, TemplateError> {
-        match node {
-            Node::Text(text) => {
-                self.allowance.spend(text.len())?;
-                self.text.push_str(text);
-            }
-            Node::Output(expression) => {
-                let value = self.evaluate(expression, dot)?;
-                self.text.push_str(&shown(&value, self.allowance)?);
-            }
-            Node::Set { name, declares, value } => {
-                let value = self.evaluate(value, dot)?;
-                self.set(name, *declares, value);
-            }
-            Node::Choice(choice) => return self.choose(choice, dot),
-            Node::Range(range) => self.range(range, dot)?,
-            Node::Call { template, dot: given } => {
-                let given = given.as_ref().map(|given| self.evaluate(given, dot)).transpose()?;
-                self.call(template, given.unwrap_or(Value::Nothing))?;
-            }
-            Node::Break => return Ok(Flow::Break),
-            Node::Continue => return Ok(Flow::Continue),
-        }
-        Ok(Flow::On)
+    fn is_true(value: &Value<'a>) -> bool {
+        value.is_true()
     }
 
-    fn choose(&mut self, choice: &'a Choice, dot: &Value<'a>) -> Result<Flow, TemplateError> {
-        let known = self.variables.len();
-        let value = self.evaluate(&choice.condition, dot)?;
-        self.take_up(choice.target.as_ref(), std::slice::from_ref(&value));
-        let flow = match value.is_true() {
-            true if choice.moves_dot => self.nodes(&choice.body, &value)?,
-            true => self.nodes(&choice.body, dot)?,
-            false => self.nodes(&choice.otherwise, dot)?,
-        };
-        self.variables.truncate(known);
-        Ok(flow)
-    }
-
-    fn range(&mut self, range: &'a Range, dot: &Value<'a>) -> Result<(), TemplateError> {
-        let over = self.evaluate(&range.over, dot)?;
-        let mut items: Box<dyn Iterator<Item = (Value<'a>, Value<'a>)>> = match &over {
+    fn items(value: Value<'a>) -> Result<Self::Items, TemplateError> {
+        Ok(match value {
             Value::Labels(labels) => {
-                let labels: &'a Labels = labels;
                 Box::new(labels.iter().map(|(key, value)| (Value::text(key.as_str()), Value::text(value.as_str()))))
             }
-            Value::Number(count) => Box::new((0..*count).map(|number| (Value::Number(number), Value::Number(number)))),
+            Value::Number(count) => Box::new((0..count).map(|number| (Value::Number(number), Value::Number(number)))),
             Value::Nothing => Box::new(std::iter::empty()),
             other => return Err(TemplateError::NoRange(beginning(&other.to_string()))),
-        };
-        let Some(mut item) = items.next() else { return self.nodes(&range.otherwise, dot).map(|_| ()) };
-        loop {
-            self.allowance.spend(item.0.size() + item.1.size())?;
-            let known = self.variables.len();
-            let (key, value) = item;
-            match &range.target {
-                // One alone is what it comes to; two begin with where that stands.
-                Some(target) if target.names.len() == 1 => self.take_up(Some(target), std::slice::from_ref(&value)),
-                target => self.take_up(target.as_ref(), &[key, value.clone()]),
-            }
-            let flow = self.nodes(&range.body, &value)?;
-            self.variables.truncate(known);
-            match items.next().filter(|_| flow != Flow::Break) {
-                Some(next) => item = next,
-                None => return Ok(()),
-            }
-        }
+        })
     }
 
-    /// Another template sees nothing but what it is given.
-    fn call(&mut self, name: &str, dot: Value<'a>) -> Result<(), TemplateError> {
-        let nodes = self.template.defined.get(name).ok_or_else(|| TemplateError::UnknownTemplate(beginning(name)))?;
-        let variables = std::mem::replace(&mut self.variables, vec![("", dot.clone())]);
-        self.nodes(nodes, &dot)?;
-        self.variables = variables;
+    fn fields(&self, base: Value<'a>, path: &[String], _is_root: bool) -> Result<Value<'a>, TemplateError> {
+        path.iter().try_fold(base, |value, name| field(&value, name, path))
+    }
+
+    fn call(&mut self, function: &'static str, arguments: &[Value<'a>]) -> Result<Value<'a>, TemplateError> {
+        Function::parsed(function)?.apply(arguments, self.payloads, self.allowance)
+    }
+
+    fn write_text(&mut self, text: &str) {
+        self.text.push_str(text);
+    }
+
+    fn write_value(&mut self, value: &Value<'a>) -> Result<(), TemplateError> {
+        self.text.push_str(&shown(value, self.allowance)?);
         Ok(())
     }
 
-    fn take_up(&mut self, target: Option<&'a Target>, values: &[Value<'a>]) {
-        for (name, value) in target.iter().flat_map(|target| &target.names).zip(values) {
-            self.set(name, target.is_some_and(|target| target.declares), value.clone());
-        }
+    fn spend(&mut self, work: usize) -> Result<(), TemplateError> {
+        self.allowance.spend(work)
     }
 
-    fn set(&mut self, name: &'a str, declares: bool, value: Value<'a>) {
-        let known = self.variables.iter_mut().rev().find(|(known, _)| *known == name);
-        match known.filter(|_| !declares) {
-            Some((_, held)) => *held = value,
-            None => self.variables.push((name, value)),
-        }
-    }
-
-    fn evaluate(&mut self, expression: &'a Expression, dot: &Value<'a>) -> Result<Value<'a>, TemplateError> {
-        self.allowance.spend(1)?;
-        let (function, arguments) = match expression {
-            Expression::Text(text) => {
-                self.allowance.spend(text.len())?;
-                return Ok(Value::text(text.as_str()));
-            }
-            Expression::Number(number) => return Ok(Value::Number(*number)),
-            Expression::Truth(truth) => return Ok(Value::Truth(*truth)),
-            Expression::Dot => return Ok(dot.clone()),
-            Expression::Variable(name) => {
-                let at = self.variables.iter().rposition(|(known, _)| known == name);
-                let at = at.ok_or_else(|| TemplateError::UnknownVariable(name.clone()))?;
-                self.allowance.spend(self.variables.len() - at)?;
-                return Ok(self.variables[at].1.clone());
-            }
-            Expression::Fields(base, path) => {
-                let base = self.evaluate(base, dot)?;
-                return path.iter().try_fold(base, |value, name| field(&value, name, path));
-            }
-            Expression::Call(function, arguments) => (function, arguments),
-        };
-        let mut values = Vec::new();
-        for argument in arguments {
-            values.push(self.evaluate(argument, dot)?);
-            // What comes after the first that decides is not looked at.
-            let holds = values.last().is_some_and(Value::is_true);
-            if matches!((function.kind, holds), (Kind::And, false) | (Kind::Or, true)) {
-                break;
-            }
-        }
-        function.apply(&values, self.payloads, self.allowance)
+    fn size(value: &Value<'a>) -> usize {
+        value.size()
     }
 }
 
@@ -270,14 +166,11 @@ fn field<'a>(value: &Value<'a>, name: &str, path: &[String]) -> Result<Value<'a>
         },
         Value::Part(place, task) => match place.member(name) {
             Some(member) => Ok(Value::at(member, task)),
-            None => Err(TemplateError::UnknownField(written(path))),
+            None => Err(unknown_field(path)),
         },
-        _ => Err(TemplateError::UnknownField(written(path))),
+        _ => Err(unknown_field(path)),
     }
 }
-
-/// Templates and blocks within each other: few enough for the stack, and more than any text needs.
-const DEPTH_MAX: usize = 150;
 
 /// For texts outside payloads, which can't ask.
 struct Nothing;

@@ -4,22 +4,20 @@ use std::fmt::Write;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
-use super::expression::Expression;
-use super::lex::beginning;
 use super::value::Value;
 use super::{Allowance, PayloadSource, Scope, TemplateError};
 
 /// A function by its name, and how it is called.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Function {
-    name: &'static str,
-    pub(super) kind: Kind,
+    pub(super) name: &'static str,
+    kind: Kind,
     arguments: RangeInclusive<usize>,
     takes: &'static str,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+enum Kind {
     And,
     Compare,
     Config,
@@ -74,17 +72,25 @@ static FUNCTIONS: [Function; 22] = [
 const OF_PAYLOADS: usize = 3;
 
 impl Function {
-    pub(super) fn named(name: &str, scope: Scope) -> Result<&'static Self, TemplateError> {
-        let here = &FUNCTIONS[if scope == Scope::Payload { 0 } else { OF_PAYLOADS }..];
-        here.iter().find(|function| function.name == name).ok_or_else(|| {
-            let names: Vec<&str> = here.iter().map(|function| function.name).collect();
-            TemplateError::UnknownFunction { name: beginning(name), known: names.join(", ") }
-        })
+    fn available(scope: Scope) -> impl Iterator<Item = &'static Self> {
+        FUNCTIONS[if scope == Scope::Payload { 0 } else { OF_PAYLOADS }..].iter()
     }
 
-    pub(super) fn call(&'static self, arguments: Vec<Expression>) -> Result<Expression, TemplateError> {
-        let fits = self.arguments.contains(&arguments.len());
-        if fits { Ok(Expression::Call(self, arguments)) } else { Err(self.refusal()) }
+    pub(super) fn named(name: &str, scope: Scope) -> Option<&'static Self> {
+        Self::available(scope).find(|function| function.name == name)
+    }
+
+    /// Looks up a function that the parser has accepted.
+    pub(super) fn parsed(name: &str) -> Result<&'static Self, TemplateError> {
+        Self::named(name, Scope::Payload).ok_or_else(|| shoal_template::Error::UnknownFunction(name.to_owned()).into())
+    }
+
+    pub(super) fn names(scope: Scope) -> String {
+        Self::available(scope).map(|function| function.name).collect::<Vec<_>>().join(", ")
+    }
+
+    pub(super) fn check_argument_count(&self, count: usize) -> Result<(), TemplateError> {
+        if self.arguments.contains(&count) { Ok(()) } else { Err(self.refusal()) }
     }
 
     fn refusal(&self) -> TemplateError {

@@ -132,6 +132,10 @@ fn expansion_comes_to_an_end() {
     assert_eq!(expanded(&chained), Err(TemplateError::TooDeep(100)));
     let piped = format!("{{{{1{}}}}}", " | print".repeat(100_000));
     assert!(matches!(expanded(&piped), Err(TemplateError::Syntax(_))));
+    let deepest = (0..16).fold("1".to_owned(), |inner, _| format!("({inner}{})", " | print".repeat(15)));
+    let recursive =
+        format!("{{{{define \"a\"}}}}{{{{{deepest}}}}}{{{{template \"a\"}}}}{{{{end}}}}{{{{template \"a\"}}}}");
+    assert_eq!(expanded(&recursive), Err(TemplateError::TooDeep(150)), "the deepest nesting fits on the stack");
     let variables: String = (0..300).map(|number| format!("{{{{$v{number} := 1}}}}")).collect();
     assert_eq!(expanded(&variables), Err(TemplateError::TooManyVariables(256)));
 }

@@ -9,7 +9,8 @@ use std::path::Path;
 /// Folder, and the crates of ours that it may name.
 const TABLE: &[(&str, &[&str])] = &[
     ("fs", &[]),
-    ("proto", &[]),
+    ("proto/template", &[]),
+    ("proto", &["shoal-template"]),
     ("manager/core", &["shoal-proto"]),
     ("manager", &["shoal-proto", "shoal-manager-core"]),
     ("worker/core", &["shoal-proto"]),
@@ -32,7 +33,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "shoal-sim",
         ],
     ),
-    ("ctl", &["shoal-api"]),
+    ("ctl", &["shoal-api", "shoal-template"]),
     ("sim", &["shoal-manager-core", "shoal-worker-core", "shoal-proto"]),
     ("tests/cluster", &[]),
     ("tests/bench", &["shoal-cluster-tests"]),
@@ -41,7 +42,7 @@ const TABLE: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that may not use `shoal-fs`, because they do no I/O. Every other crate may.
-const WITHOUT_FILES: &[&str] = &["proto", "manager/core", "worker/core"];
+const WITHOUT_FILES: &[&str] = &["proto", "proto/template", "manager/core", "worker/core"];
 
 /// What a core may not name: anything that has effects.
 const BANNED_IN_CORES: &[&str] = &["tokio", "tonic", "hyper", "nix", "rustix", "libc", "rand", "time", "anyhow"];

@@ -1,11 +1,12 @@
-//! Walks the tree of a template over a value.
+//! Connects the template engine to JSON values.
 //!
 //! Programs depend on a template's exact output, so it is unchanged in a pipe or a file. On a terminal, control
 //! characters in the output of actions are escaped, except newline and tab. The template's own text is never changed.
 
 use serde_json::{Map, Value};
+use shoal_template::tree::Literal;
+use shoal_template::{Host, Template};
 
-use super::parse::{Base, Command, Node, Operand, Pipeline, Range};
 use super::typed::{EmptyField, printed};
 use super::{TemplateError, functions, show};
 use crate::output::console::is_terminal;
@@ -21,72 +22,40 @@ pub(super) enum Missing {
     PassesWhere(EmptyField),
 }
 
-pub(super) fn render(nodes: &[Node], value: &Value, missing: Missing) -> Result<String, TemplateError> {
-    let variables = vec![(String::new(), value.clone())];
-    let mut walk = Walk { text: String::new(), variables, whole: value, missing, on_terminal: is_terminal() };
-    walk.nodes(nodes, value)?;
-    Ok(walk.text)
+pub(super) fn render(template: &Template, value: &Value, missing: Missing) -> Result<String, TemplateError> {
+    let mut renderer = Renderer { text: String::new(), whole: value, missing, on_terminal: is_terminal() };
+    template.execute(&mut renderer, value)?;
+    Ok(renderer.text)
 }
 
-struct Walk<'a> {
+struct Renderer<'a> {
     text: String,
-    /// Innermost last; the first, without a name, is the whole value: `$`.
-    variables: Vec<(String, Value)>,
     whole: &'a Value,
     missing: Missing,
     on_terminal: bool,
 }
 
-impl Walk<'_> {
-    fn nodes(&mut self, nodes: &[Node], dot: &Value) -> Result<(), TemplateError> {
-        let scope = self.variables.len();
-        for node in nodes {
-            self.node(node, dot)?;
+impl Host for Renderer<'_> {
+    type Value = Value;
+    type Error = TemplateError;
+    type Items = std::vec::IntoIter<(Value, Value)>;
+
+    fn literal(literal: &Literal) -> Value {
+        match literal {
+            Literal::Text(text) => text.as_str().into(),
+            Literal::Integer(number) => (*number).into(),
+            Literal::Float(number) => (*number).into(),
+            Literal::Bool(value) => (*value).into(),
+            Literal::Nil => Value::Null,
         }
-        self.variables.truncate(scope);
-        Ok(())
     }
 
-    fn node(&mut self, node: &Node, dot: &Value) -> Result<(), TemplateError> {
-        match node {
-            Node::Text(text) => self.text.push_str(text),
-            Node::Output(pipeline) => {
-                let value = match pipeline.0.as_slice() {
-                    [Command::Value(operand)] => self.printed(operand, dot)?,
-                    _ => self.pipeline(pipeline, dot)?,
-                };
-                let text = show::plain(&value);
-                self.text.push_str(&if self.on_terminal { escape::text(&text) } else { text });
-            }
-            Node::Set { variable, value, declares } => {
-                let value = self.pipeline(value, dot)?;
-                self.set(variable, value, *declares)?;
-            }
-            Node::If { branches, otherwise } => {
-                for (condition, body) in branches {
-                    if show::is_true(&self.pipeline(condition, dot)?) {
-                        return self.nodes(body, dot);
-                    }
-                }
-                self.nodes(otherwise, dot)?;
-            }
-            Node::With { value, variable, body, otherwise } => {
-                let value = self.pipeline(value, dot)?;
-                if !show::is_true(&value) {
-                    return self.nodes(otherwise, dot);
-                }
-                let scope = self.variables.len();
-                self.variables.extend(variable.clone().map(|name| (name, value.clone())));
-                self.nodes(body, &value)?;
-                self.variables.truncate(scope);
-            }
-            Node::Range(range) => self.range(range, dot)?,
-        }
-        Ok(())
+    fn is_true(value: &Value) -> bool {
+        show::is_true(value)
     }
 
-    fn range(&mut self, range: &Range, dot: &Value) -> Result<(), TemplateError> {
-        let items: Vec<(Value, Value)> = match self.pipeline(&range.over, dot)? {
+    fn items(value: Value) -> Result<Self::Items, TemplateError> {
+        let items: Vec<(Value, Value)> = match value {
             Value::Array(items) => items.into_iter().enumerate().map(|(at, item)| (at.into(), item)).collect(),
             Value::Object(map) => show::sorted(&map).map(|(key, item)| (key.clone().into(), item.clone())).collect(),
             Value::Null => Vec::new(),
@@ -95,82 +64,42 @@ impl Walk<'_> {
                 return Err(TemplateError::Argument { function: "range", reason });
             }
         };
-        if items.is_empty() {
-            return self.nodes(&range.otherwise, dot);
-        }
-        for (key, item) in items {
-            let scope = self.variables.len();
-            self.variables.extend(range.key.clone().map(|name| (name, key)));
-            self.variables.extend(range.value.clone().map(|name| (name, item.clone())));
-            self.nodes(&range.body, &item)?;
-            self.variables.truncate(scope);
-        }
+        Ok(items.into_iter())
+    }
+
+    fn fields(&self, base: Value, path: &[String], is_root: bool) -> Result<Value, TemplateError> {
+        let step =
+            |value, (depth, name): (usize, &String)| self.field(&value, name, is_root.then_some(&path[..=depth]));
+        path.iter().enumerate().try_fold(base, step)
+    }
+
+    fn call(&mut self, function: &'static str, arguments: &[Value]) -> Result<Value, TemplateError> {
+        functions::call(function, arguments)
+    }
+
+    fn write_text(&mut self, text: &str) {
+        self.text.push_str(text);
+    }
+
+    fn write_value(&mut self, value: &Value) -> Result<(), TemplateError> {
+        let text = show::plain(value);
+        self.text.push_str(&if self.on_terminal { escape::text(&text) } else { text });
         Ok(())
     }
 
-    fn set(&mut self, variable: &str, value: Value, declares: bool) -> Result<(), TemplateError> {
-        if declares {
-            self.variables.push((variable.to_owned(), value));
-            return Ok(());
-        }
-        let slot = self.variables.iter_mut().rev().find(|(name, _)| name == variable);
-        slot.ok_or_else(|| TemplateError::Variable(format!("${variable}")))?.1 = value;
-        Ok(())
+    /// Prints the times, durations and bytes of swarm objects as Go prints their types, not as they appear in JSON.
+    fn convert_field(&self, value: Value, path: &[String], call: Option<(&str, &[Value])>) -> Value {
+        let is_printed = call.is_none_or(|(function, before)| {
+            let wants_number = before.first().and_then(Value::as_str).is_some_and(|format| format.contains("%d"));
+            function.starts_with("print") && !wants_number
+        });
+        let is_swarm_object = self.whole.get("Version").is_some_and(Value::is_object);
+        let field = path.last().filter(|_| is_printed && is_swarm_object && !path.iter().any(|name| name == "Labels"));
+        field.and_then(|field| printed(field, &value)).map_or(value, Value::from)
     }
+}
 
-    fn pipeline(&mut self, pipeline: &Pipeline, dot: &Value) -> Result<Value, TemplateError> {
-        let mut flowing: Option<Value> = None;
-        for command in &pipeline.0 {
-            flowing = Some(match command {
-                Command::Value(_) if flowing.is_some() => {
-                    return Err(TemplateError::Unexpected { found: "a value".into(), wanted: "a function after |" });
-                }
-                Command::Value(operand) => self.operand(operand, dot)?,
-                Command::Call { function, arguments } => {
-                    let mut values: Vec<Value> = Vec::new();
-                    for argument in arguments {
-                        let wants_number = values.first().and_then(Value::as_str).is_some_and(|it| it.contains("%d"));
-                        let prints = function.starts_with("print") && !wants_number;
-                        values.push(if prints { self.printed(argument, dot) } else { self.operand(argument, dot) }?);
-                    }
-                    values.extend(flowing);
-                    functions::call(function, &values)?
-                }
-            });
-        }
-        Ok(flowing.unwrap_or_default())
-    }
-
-    /// An operand that becomes text.
-    fn printed(&mut self, operand: &Operand, dot: &Value) -> Result<Value, TemplateError> {
-        let value = self.operand(operand, dot)?;
-        let is_of_swarm = self.whole.get("Version").is_some_and(Value::is_object);
-        let field = operand.fields.last().filter(|_| is_of_swarm && !operand.fields.iter().any(|it| it == "Labels"));
-        Ok(field.and_then(|field| printed(field, &value)).map_or(value, Value::from))
-    }
-
-    fn operand(&mut self, operand: &Operand, dot: &Value) -> Result<Value, TemplateError> {
-        let mut value = match &operand.base {
-            Base::Dot => dot.clone(),
-            Base::Variable(name) => {
-                let found = self.variables.iter().rev().find(|(known, _)| known == name);
-                found.ok_or_else(|| TemplateError::Variable(format!("${name}")))?.1.clone()
-            }
-            Base::Literal(value) => value.clone(),
-            Base::Nested(pipeline) => self.pipeline(pipeline, dot)?,
-            Base::Call(function) => functions::call(function, &[])?,
-        };
-        let is_whole = match &operand.base {
-            Base::Dot => std::ptr::eq(dot, self.whole),
-            Base::Variable(name) => name.is_empty(),
-            _ => false,
-        };
-        for (depth, name) in operand.fields.iter().enumerate() {
-            value = self.field(&value, name, is_whole.then_some(&operand.fields[..=depth]))?;
-        }
-        Ok(value)
-    }
-
+impl Renderer<'_> {
     /// A field of an object by its name; `path` leads there from the whole value, where that is known.
     fn field(&self, value: &Value, name: &str, path: Option<&[String]>) -> Result<Value, TemplateError> {
         let Value::Object(map) = value else {

@@ -8,8 +8,8 @@ use super::TemplateError;
 use super::show::{is_true, json, plain};
 use crate::output::human::capitalised;
 
-pub(super) fn exists(name: &str) -> bool {
-    NAMES.contains(&name)
+pub(super) fn named(name: &str) -> Option<&'static str> {
+    NAMES.into_iter().find(|known| *known == name)
 }
 
 /// Calls a function by its name.
@@ -31,7 +31,7 @@ pub(super) fn call(name: &str, arguments: &[Value]) -> Result<Value, TemplateErr
 }
 
 fn one_argument(name: &str, arguments: &[Value]) -> Result<Value, TemplateError> {
-    let function = NAMES.iter().find(|known| **known == name).copied().unwrap_or("function");
+    let function = named(name).unwrap_or("function");
     let [value] = arguments else { return Err(refusal(function, "wants one argument")) };
     Ok(match (name, value) {
         ("not", value) => (!is_true(value)).into(),

@@ -1,0 +1,110 @@
+//! Checks a template without a task, so that a manager can reject it on admission.
+//!
+//! Finds undefined variables, wrong argument counts, and fields that no task has. It infers which part of the task the
+//! dot and each variable refer to. Where that depends on the execution, the field is checked during expansion instead.
+
+use shoal_template::tree::{Block, Expression, Literal, Node, Target};
+use shoal_template::{Template, beginning};
+
+use super::TemplateError;
+use super::functions::Function;
+use super::value::Place;
+
+pub(super) fn check(template: &Template) -> Result<(), TemplateError> {
+    let check = |nodes, dot| Checker { variables: vec![("", dot)] }.nodes(nodes, dot);
+    check(&template.nodes, Place::All)?;
+    template.defined.values().try_for_each(|nodes| check(nodes, Place::Unknown))
+}
+
+pub(super) fn unknown_field(path: &[String]) -> TemplateError {
+    TemplateError::UnknownField(beginning(&format!(".{}", path.join("."))))
+}
+
+struct Checker<'a> {
+    /// The variables in scope, innermost last.
+    variables: Vec<(&'a str, Place)>,
+}
+
+impl<'a> Checker<'a> {
+    fn nodes(&mut self, nodes: &'a [Node], dot: Place) -> Result<(), TemplateError> {
+        let scope = self.variables.len();
+        for node in nodes {
+            match node {
+                Node::Text(_) | Node::Break | Node::Continue | Node::Call { dot: None, .. } => {}
+                Node::Output(value) | Node::Call { dot: Some(value), .. } => {
+                    self.infer(value, dot)?;
+                }
+                Node::Set(target, value) => self.assign(target, self.infer(value, dot)?)?,
+                Node::If(block) => self.block(block, self.infer(&block.value, dot)?, dot, dot)?,
+                Node::With(block) => {
+                    let value = self.infer(&block.value, dot)?;
+                    self.block(block, value, value, dot)?;
+                }
+                Node::Range(block) => {
+                    let over_labels = self.infer(&block.value, dot)? == Place::ServiceLabels;
+                    let item = if over_labels { Place::Text } else { Place::Unknown };
+                    self.block(block, item, item, dot)?;
+                }
+            }
+        }
+        self.variables.truncate(scope);
+        Ok(())
+    }
+
+    fn block(&mut self, block: &'a Block, assigned: Place, body_dot: Place, dot: Place) -> Result<(), TemplateError> {
+        let scope = self.variables.len();
+        self.assign(&block.target, assigned)?;
+        self.nodes(&block.body, body_dot)?;
+        self.nodes(&block.otherwise, dot)?;
+        self.variables.truncate(scope);
+        Ok(())
+    }
+
+    fn assign(&mut self, target: &'a Target, value: Place) -> Result<(), TemplateError> {
+        for name in &target.names {
+            if target.declares {
+                if self.variables.len() > VARIABLES_MAX {
+                    return Err(TemplateError::TooManyVariables(VARIABLES_MAX));
+                }
+                self.variables.push((name, value));
+                continue;
+            }
+            let at = self.find_variable(name)?;
+            if self.variables[at].1 != value {
+                // The assignment may or may not be executed.
+                self.variables[at].1 = Place::Unknown;
+            }
+        }
+        Ok(())
+    }
+
+    fn find_variable(&self, name: &str) -> Result<usize, TemplateError> {
+        let at = self.variables.iter().rposition(|(declared, _)| *declared == name);
+        at.ok_or_else(|| TemplateError::UnknownVariable(name.to_owned()))
+    }
+
+    /// Checks an expression and returns the part of the task that it evaluates to.
+    fn infer(&self, expression: &Expression, dot: Place) -> Result<Place, TemplateError> {
+        Ok(match expression {
+            Expression::Literal(Literal::Text(_)) => Place::Text,
+            Expression::Literal(_) => Place::Unknown,
+            Expression::Dot => dot,
+            Expression::Variable(name) => self.variables[self.find_variable(name)?].1,
+            Expression::Fields(base, path) => {
+                let found = path.iter().try_fold(self.infer(base, dot)?, |place, name| place.member(name));
+                found.ok_or_else(|| unknown_field(path))?
+            }
+            Expression::Call(function, arguments) => {
+                for argument in arguments {
+                    self.infer(argument, dot)?;
+                }
+                Function::parsed(function)?.check_argument_count(arguments.len())?;
+                Place::Unknown
+            }
+            Expression::Group(inner) => self.infer(inner, dot)?,
+        })
+    }
+}
+
+/// Variables in scope at one point. They are searched linearly.
+const VARIABLES_MAX: usize = 256;

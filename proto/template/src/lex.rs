@@ -1,0 +1,196 @@
+//! Splits a template into text and actions, and each action into tokens.
+
+use crate::tree::Literal;
+use crate::{Dialect, Error};
+
+#[derive(Debug)]
+pub(crate) enum Part {
+    Text(String),
+    Action(Action),
+}
+
+/// The content between `{{` and `}}`.
+#[derive(Debug)]
+pub(crate) struct Action {
+    /// The start of the source text, for error messages.
+    pub(crate) text: String,
+    pub(crate) tokens: Vec<Token>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Token {
+    Literal(Literal),
+    /// A keyword or a function name.
+    Word(String),
+    /// `.Name` without the dot; empty for the dot itself. `joined` means that no space precedes it.
+    Field {
+        name: String,
+        joined: bool,
+    },
+    /// `$name` without the `$`; empty for `$` itself.
+    Variable(String),
+    Open,
+    Close,
+    Pipe,
+    Comma,
+    Declare,
+    Assign,
+}
+
+/// Splits a template, applies its trim markers and drops its comments.
+pub(crate) fn parts(mut text: &str, dialect: Dialect) -> Result<Vec<Part>, Error> {
+    let mut parts = Vec::new();
+    let mut trims = false;
+    while let Some(at) = text.find("{{") {
+        let (before, rest) = (&text[..at], &text[at + 2..]);
+        let end = end_of_action(rest)?;
+        let (action, trims_before, trims_after) = without_trim_markers(&rest[..end], dialect);
+        let before = if trims { before.trim_start() } else { before };
+        parts.push(Part::Text(if trims_before { before.trim_end() } else { before }.to_owned()));
+        if !is_comment(action) {
+            parts.push(Part::Action(Action { text: beginning(action), tokens: tokens(action, dialect)? }));
+        }
+        (trims, text) = (trims_after, &rest[end + 2..]);
+    }
+    parts.push(Part::Text(if trims { text.trim_start() } else { text }.to_owned()));
+    parts.retain(|part| !matches!(part, Part::Text(text) if text.is_empty()));
+    Ok(parts)
+}
+
+/// Finds the first `}}` that is not inside a string or a comment.
+fn end_of_action(action: &str) -> Result<usize, Error> {
+    let unclosed = |in_string| Error::Unclosed { action: beginning(action), in_string };
+    if is_comment(action.strip_prefix('-').unwrap_or(action).trim_start()) {
+        let end = action.find("*/").and_then(|closed| Some(closed + action[closed..].find("}}")?));
+        return end.ok_or_else(|| unclosed(false));
+    }
+    let mut quote = None;
+    let mut escaped = false;
+    for (at, char) in action.char_indices() {
+        match quote {
+            Some('"') if escaped => escaped = false,
+            Some('"') if char == '\\' => escaped = true,
+            Some(open) if open == char => quote = None,
+            Some(_) => {}
+            None if char == '"' || char == '`' => quote = Some(char),
+            None if action[at..].starts_with("}}") => return Ok(at),
+            None => {}
+        }
+    }
+    Err(unclosed(quote.is_some()))
+}
+
+/// Returns the action, and whether it trims the text before it and after it.
+fn without_trim_markers(action: &str, dialect: Dialect) -> (&str, bool, bool) {
+    let starts = action.strip_prefix('-').filter(|rest| rest.starts_with(char::is_whitespace));
+    let rest = starts.unwrap_or(action);
+    let may_precede_marker = |char: char| char.is_whitespace() || char == '/' && dialect == Dialect::Format;
+    let ends = rest.strip_suffix('-').filter(|rest| rest.ends_with(may_precede_marker));
+    (ends.unwrap_or(rest).trim(), starts.is_some(), ends.is_some())
+}
+
+fn is_comment(action: &str) -> bool {
+    action.starts_with("/*")
+}
+
+/// Shortens text from a template so that it fits in an error message.
+#[must_use]
+pub fn beginning(text: &str) -> String {
+    text.chars().take(QUOTED_CHARS_MAX).collect()
+}
+
+fn tokens(action: &str, dialect: Dialect) -> Result<Vec<Token>, Error> {
+    let syntax = || Error::Syntax { action: beginning(action) };
+    let mut tokens = Vec::new();
+    let (mut rest, mut joined) = (action, false);
+    while let Some(first) = rest.chars().next() {
+        let after = &rest[first.len_utf8()..];
+        if first.is_whitespace() {
+            (rest, joined) = (after, false);
+            continue;
+        }
+        let (token, left) = match first {
+            '(' => (Token::Open, after),
+            ')' => (Token::Close, after),
+            '|' => (Token::Pipe, after),
+            ',' => (Token::Comma, after),
+            '=' => (Token::Assign, after),
+            ':' => (Token::Declare, after.strip_prefix('=').ok_or_else(syntax)?),
+            '"' => quoted(after, dialect).ok_or_else(syntax)?,
+            '`' => {
+                let (text, left) = after.split_once('`').ok_or_else(syntax)?;
+                (Token::Literal(Literal::Text(text.to_owned())), left)
+            }
+            '.' => {
+                let (name, left) = word(after);
+                (Token::Field { name: name.to_owned(), joined }, left)
+            }
+            '$' => {
+                let (name, left) = word(after);
+                (Token::Variable(name.to_owned()), left)
+            }
+            '-' | '+' | '0'..='9' => number(rest, dialect).ok_or_else(syntax)?,
+            _ if is_word_char(first) => match word(rest) {
+                (name @ ("true" | "false"), left) => (Token::Literal(Literal::Bool(name == "true")), left),
+                ("nil", left) if dialect == Dialect::Format => (Token::Literal(Literal::Nil), left),
+                (name, left) => (Token::Word(name.to_owned()), left),
+            },
+            _ => return Err(syntax()),
+        };
+        tokens.push(token);
+        (rest, joined) = (left, true);
+    }
+    Ok(tokens)
+}
+
+fn is_word_char(char: char) -> bool {
+    char.is_alphanumeric() || char == '_'
+}
+
+/// Splits `text` after its leading identifier.
+fn word(text: &str) -> (&str, &str) {
+    text.split_at(text.find(|char| !is_word_char(char)).unwrap_or(text.len()))
+}
+
+/// Reads a number from `text`, which starts with a sign or a digit, and returns it with the remaining text.
+fn number(text: &str, dialect: Dialect) -> Option<(Token, &str)> {
+    let has_floats = dialect == Dialect::Format;
+    let left = text[1..].trim_start_matches(|char| is_word_char(char) || has_floats && char == '.');
+    let digits = text[..text.len() - left.len()].replace('_', "");
+    let float = || digits.parse().ok().filter(|float: &f64| has_floats && float.is_finite()).map(Literal::Float);
+    Some((Token::Literal(digits.parse().ok().map(Literal::Integer).or_else(float)?), left))
+}
+
+/// Reads a string that starts after its opening quote, and returns it with the remaining text.
+fn quoted(text: &str, dialect: Dialect) -> Option<(Token, &str)> {
+    let mut value = String::new();
+    let mut chars = text.char_indices();
+    while let Some((at, char)) = chars.next() {
+        match char {
+            '"' => return Some((Token::Literal(Literal::Text(value)), &text[at + 1..])),
+            '\\' => {
+                let kind = chars.next()?.1;
+                let mut code = |digits| {
+                    let code: Option<String> = (0..digits).map(|_| chars.next().map(|(_, digit)| digit)).collect();
+                    char::from_u32(u32::from_str_radix(&code?, 16).ok()?)
+                };
+                value.push(match kind {
+                    'n' => '\n',
+                    't' => '\t',
+                    'r' => '\r',
+                    same if dialect == Dialect::Format => same,
+                    'x' => code(2)?,
+                    'u' => code(4)?,
+                    'U' => code(8)?,
+                    same @ ('"' | '\\' | '\'') => same,
+                    _ => return None,
+                });
+            }
+            other => value.push(other),
+        }
+    }
+    None
+}
+
+/// Enough to recognize an action in an error message.
+const QUOTED_CHARS_MAX: usize = 60;

@@ -1,0 +1,162 @@
+//! Builds the syntax tree from text and actions by matching each block with its `else` and `end`.
+
+use std::collections::BTreeMap;
+
+use crate::expression::{Functions, Reader};
+use crate::lex::{Part, parts};
+use crate::tree::{Block, Node, Template};
+use crate::{Dialect, Error};
+
+impl Template {
+    /// Parses `text`. `functions` returns the host's copy of a function name, or `None` if it has no such function.
+    ///
+    /// # Errors
+    /// Fails on a syntax error or an unknown function. Variables, fields and argument counts are not checked.
+    pub fn parse(
+        text: &str,
+        dialect: Dialect,
+        functions: impl Fn(&str) -> Option<&'static str>,
+    ) -> Result<Self, Error> {
+        let parts = parts(text, dialect)?.into_iter();
+        let mut parser = Parser { parts, dialect, functions: &functions, defined: BTreeMap::new(), depth: 0, loops: 0 };
+        match parser.nodes()? {
+            (nodes, Stop::EndOfText) => Ok(Self { nodes, defined: parser.defined, dialect }),
+            (_, Stop::End) => Err(misplaced("end", "no block is open here")),
+            (_, Stop::Else(_)) => Err(misplaced("else", "no block is open here")),
+        }
+    }
+}
+
+/// What ended a list of nodes.
+enum Stop<'a> {
+    EndOfText,
+    End,
+    Else(Reader<'a>),
+}
+
+struct Parser<'a> {
+    parts: std::vec::IntoIter<Part>,
+    dialect: Dialect,
+    functions: Functions<'a>,
+    defined: BTreeMap<String, Vec<Node>>,
+    depth: usize,
+    /// The number of enclosing `range` bodies.
+    loops: usize,
+}
+
+impl<'a> Parser<'a> {
+    /// Parses nodes up to an `else`, an `end`, or the end of the text.
+    fn nodes(&mut self) -> Result<(Vec<Node>, Stop<'a>), Error> {
+        self.descend()?;
+        let mut nodes = Vec::new();
+        let stop = loop {
+            let mut action = match self.parts.next() {
+                None => break Stop::EndOfText,
+                Some(Part::Text(text)) => {
+                    nodes.push(Node::Text(text));
+                    continue;
+                }
+                Some(Part::Action(action)) => Reader::new(action, self.dialect, self.functions),
+            };
+            match action.keyword(KEYWORDS) {
+                Some("end") if self.dialect == Dialect::Format => break Stop::End,
+                Some("end") => break action.end().map(|()| Stop::End)?,
+                Some("else") => break Stop::Else(action),
+                Some("define") if self.depth > 1 => {
+                    return Err(misplaced("define", "it is not allowed inside a block"));
+                }
+                Some("define") => {
+                    let name = action.name()?;
+                    action.end()?;
+                    self.define(name, "define")?;
+                }
+                Some(keyword) => nodes.push(self.statement(keyword, action)?),
+                None => {
+                    let (target, value) = (action.target(1)?, action.expression()?);
+                    nodes.push(if target.names.is_empty() { Node::Output(value) } else { Node::Set(target, value) });
+                }
+            }
+        };
+        self.depth -= 1;
+        Ok((nodes, stop))
+    }
+
+    fn descend(&mut self) -> Result<(), Error> {
+        self.depth += 1;
+        if self.depth > BLOCKS_MAX { Err(Error::TooDeep(BLOCKS_MAX)) } else { Ok(()) }
+    }
+
+    fn statement(&mut self, keyword: &'static str, mut action: Reader<'a>) -> Result<Node, Error> {
+        match keyword {
+            "if" => self.block(keyword, action).map(Node::If),
+            "with" => self.block(keyword, action).map(Node::With),
+            "range" => self.block(keyword, action).map(Node::Range),
+            "template" | "block" => {
+                let template = action.name()?;
+                let dot = if action.is_at_end() { None } else { Some(action.expression()?) };
+                if keyword == "block" {
+                    self.define(template.clone(), keyword)?;
+                }
+                Ok(Node::Call { template, dot })
+            }
+            _ if self.loops == 0 => Err(misplaced(keyword, "it must stand in a range")),
+            _ => action.end().map(|()| if keyword == "break" { Node::Break } else { Node::Continue }),
+        }
+    }
+
+    fn block(&mut self, keyword: &'static str, mut action: Reader<'a>) -> Result<Block, Error> {
+        let is_loop = keyword == "range";
+        let target = action.target(if is_loop { 2 } else { 1 })?;
+        let value = action.expression()?;
+        self.loops += usize::from(is_loop);
+        let (body, stop) = self.nodes()?;
+        self.loops -= usize::from(is_loop);
+        Ok(Block { target, value, body, otherwise: self.otherwise(keyword, stop)? })
+    }
+
+    /// Parses the `else` branch, if there is one. An `else if` shares its `end` with the outer block.
+    fn otherwise(&mut self, keyword: &'static str, stop: Stop<'a>) -> Result<Vec<Node>, Error> {
+        let mut action = match stop {
+            Stop::EndOfText => return Err(Error::MissingEnd(keyword)),
+            Stop::End => return Ok(Vec::new()),
+            Stop::Else(action) => action,
+        };
+        if keyword != "range"
+            && let Some(next) = action.keyword(&["if", "with"])
+        {
+            self.descend()?;
+            let chained = self.statement(next, action)?;
+            self.depth -= 1;
+            return Ok(vec![chained]);
+        }
+        action.end()?;
+        self.nodes_to_end(keyword, "the block already has one")
+    }
+
+    fn define(&mut self, name: String, keyword: &'static str) -> Result<(), Error> {
+        let loops = std::mem::take(&mut self.loops);
+        let nodes = self.nodes_to_end(keyword, "no if, with or range is open here")?;
+        self.loops = loops;
+        match self.defined.insert(name.clone(), nodes) {
+            None => Ok(()),
+            Some(_) => Err(Error::DefinedTwice(name)),
+        }
+    }
+
+    fn nodes_to_end(&mut self, keyword: &'static str, why_no_else: &'static str) -> Result<Vec<Node>, Error> {
+        match self.nodes()? {
+            (nodes, Stop::End) => Ok(nodes),
+            (_, Stop::Else(_)) => Err(misplaced("else", why_no_else)),
+            (_, Stop::EndOfText) => Err(Error::MissingEnd(keyword)),
+        }
+    }
+}
+
+fn misplaced(keyword: &'static str, reason: &'static str) -> Error {
+    Error::Misplaced { keyword, reason }
+}
+
+const KEYWORDS: &[&str] = &["if", "else", "end", "range", "with", "define", "template", "block", "break", "continue"];
+
+/// Nested blocks, counting each `else if`. This bounds the parser's recursion.
+const BLOCKS_MAX: usize = 100;
