@@ -160,11 +160,9 @@ fn parse_mechanism(values: &Values, flag: &str) -> Result<Mechanism, SettingsErr
 }
 
 fn parse_key_age(text: &str) -> Result<Duration, SettingsError> {
-    let units = [('s', 1), ('m', 60), ('h', 3600)];
-    let unit = units.iter().find_map(|(unit, seconds)| Some((text.strip_suffix(*unit)?, *seconds)));
-    let (number, unit) = unit.unwrap_or((text, 1));
-    let seconds = number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit));
-    let age = seconds.map(Duration::from_secs).filter(|age| KEY_AGES.contains(age));
+    // A number without a unit means seconds.
+    let age = text.parse().map(Duration::from_secs).or_else(|_| shoal_syntax::duration::parse(text));
+    let age = age.ok().filter(|age| KEY_AGES.contains(age));
     age.ok_or_else(|| SettingsError::Value {
         name: "--tunnel-key-age".to_owned(),
         value: text.to_owned(),

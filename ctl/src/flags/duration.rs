@@ -5,6 +5,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use shoal_syntax::duration::{DurationError, parse_nanos};
+
 /// A signed length of time in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Nanoseconds(pub(crate) i64);
@@ -13,49 +15,11 @@ pub(crate) struct Nanoseconds(pub(crate) i64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PositiveNanoseconds(pub(crate) i64);
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum DurationError {
-    #[error("time: invalid duration {0:?}: write for example 500ms, 5s, 1m30s or 2h")]
-    NoNumber(String),
-    #[error("time: missing unit in duration {0:?}: write for example 500ms, 5s, 1m30s or 2h")]
-    NoUnit(String),
-    #[error("time: unknown unit {unit:?} in duration {text:?}: use ns, us, ms, s, m or h")]
-    Unit { unit: String, text: String },
-    #[error("time: invalid duration {0:?}: 292 years are the longest that the API can say")]
-    TooLong(String),
-    #[error("duration cannot be negative")]
-    Negative,
-}
-
 impl FromStr for Nanoseconds {
     type Err = DurationError;
 
     fn from_str(text: &str) -> Result<Self, DurationError> {
-        let (negative, mut rest) = match text.strip_prefix('-') {
-            Some(rest) => (true, rest),
-            None => (false, text.strip_prefix('+').unwrap_or(text)),
-        };
-        if rest == "0" {
-            return Ok(Self(0));
-        }
-        if rest.is_empty() {
-            return Err(DurationError::NoNumber(text.to_owned()));
-        }
-        let mut total = 0f64;
-        while !rest.is_empty() {
-            let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-            let number: f64 = rest[..end].parse().map_err(|_| DurationError::NoNumber(text.to_owned()))?;
-            rest = &rest[end..];
-            let end = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
-            total += number * unit_nanoseconds(&rest[..end], text)?;
-            rest = &rest[end..];
-        }
-        // i64::MAX as f64 rounds up, so the comparison excludes it.
-        if total >= i64::MAX as f64 {
-            return Err(DurationError::TooLong(text.to_owned()));
-        }
-        let total = total.round() as i64;
-        Ok(Self(if negative { -total } else { total }))
+        parse_nanos(text).map(Self)
     }
 }
 
@@ -98,19 +62,6 @@ impl fmt::Display for Nanoseconds {
         }
         write!(out, "{}s", decimal(total % 60_000_000_000, 1_000_000_000))
     }
-}
-
-fn unit_nanoseconds(unit: &str, text: &str) -> Result<f64, DurationError> {
-    Ok(match unit {
-        "ns" => 1.0,
-        "us" | "µs" | "μs" => 1e3,
-        "ms" => 1e6,
-        "s" => 1e9,
-        "m" => 60e9,
-        "h" => 3600e9,
-        "" => return Err(DurationError::NoUnit(text.to_owned())),
-        other => return Err(DurationError::Unit { unit: other.to_owned(), text: text.to_owned() }),
-    })
 }
 
 fn decimal(value: u64, unit: u64) -> String {

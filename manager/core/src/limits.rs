@@ -439,3 +439,6 @@ pub const ADDRESSES_A_PORT: usize = 2;
 
 /// Nodes that a message about format versions names. The rest are counted, so that the message stays readable.
 pub const OUTDATED_NODES_NAMED: usize = 10;
+
+/// The longest duration in a label. It is the longest that any release has accepted, and cannot overflow a deadline.
+pub(crate) const LABEL_DURATION_MAX: Duration = Duration::from_hours(24 * u32::MAX as u64);

@@ -10,8 +10,9 @@ use std::path::Path;
 const TABLE: &[(&str, &[&str])] = &[
     ("fs", &[]),
     ("proto/template", &[]),
+    ("proto/syntax", &[]),
     ("proto", &["shoal-template"]),
-    ("manager/core", &["shoal-proto"]),
+    ("manager/core", &["shoal-proto", "shoal-syntax"]),
     ("manager", &["shoal-proto", "shoal-manager-core"]),
     ("worker/core", &["shoal-proto"]),
     ("worker/image", &["shoal-runtime"]),
@@ -19,7 +20,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("worker/volume", &["shoal-proto"]),
     ("worker", &["shoal-proto", "shoal-worker-core", "shoal-runtime", "shoal-image", "shoal-network", "shoal-volume"]),
     ("runtime", &[]),
-    ("node/api", &[]),
+    ("node/api", &["shoal-syntax"]),
     (
         "node",
         &[
@@ -31,9 +32,10 @@ const TABLE: &[(&str, &[&str])] = &[
             "shoal-volume",
             "shoal-proto",
             "shoal-sim",
+            "shoal-syntax",
         ],
     ),
-    ("ctl", &["shoal-api", "shoal-template"]),
+    ("ctl", &["shoal-api", "shoal-template", "shoal-syntax"]),
     ("sim", &["shoal-manager-core", "shoal-worker-core", "shoal-proto"]),
     ("tests/cluster", &[]),
     ("tests/bench", &["shoal-cluster-tests"]),
@@ -42,7 +44,7 @@ const TABLE: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that may not use `shoal-fs`, because they do no I/O. Every other crate may.
-const WITHOUT_FILES: &[&str] = &["proto", "proto/template", "manager/core", "worker/core"];
+const WITHOUT_FILES: &[&str] = &["proto", "proto/template", "proto/syntax", "manager/core", "worker/core"];
 
 /// What a core may not name: anything that has effects.
 const BANNED_IN_CORES: &[&str] = &["tokio", "tonic", "hyper", "nix", "rustix", "libc", "rand", "time", "anyhow"];

@@ -43,6 +43,8 @@ mod tests {
         assert_eq!(watch_interval(&ServiceSpec::default()), Ok(None));
         assert_eq!(ask("5m", "host:5000/web"), Ok(Some(Duration::from_secs(300))));
         assert_eq!(ask("10s", "host:5000/web:1@sha256:ab"), Ok(Some(Duration::from_secs(10))));
+        assert_eq!(ask("1h30m", "web"), Ok(Some(Duration::from_secs(5400))));
+        assert_eq!(ask("2d", "web"), Ok(Some(Duration::from_hours(48))));
         assert!(ask("1s", "web").unwrap_err().contains("10s at least"));
         assert!(ask("often", "web").unwrap_err().contains("'often'"));
         assert!(ask("5m", "host:5000/web@sha256:ab").unwrap_err().contains("no tag"));

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use shoal_proto::model::{Labels, Timestamp};
+use shoal_syntax::duration::parse_with_days;
 
 use super::expression::Expression;
 use super::{Concurrency, Schedule};
-use crate::limits::{RUN_IN_TIME, RUNS_KEPT, RUNS_KEPT_MAX};
+use crate::limits::{LABEL_DURATION_MAX, RUN_IN_TIME, RUNS_KEPT, RUNS_KEPT_MAX};
 
 /// When the job runs: an expression as of cron(8).
 pub const SCHEDULE: &str = "shoal.schedule";
@@ -109,17 +110,9 @@ impl Schedule {
     }
 }
 
-/// A whole number of seconds, minutes, hours or days.
+/// Parses the positive duration in a label, such as `90s`, `1h30m` or `2d`.
 pub(crate) fn duration(text: &str) -> Option<Duration> {
-    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let seconds = match unit {
-        "s" => 1,
-        "m" => 60,
-        "h" => 3600,
-        "d" => 24 * 3600,
-        _ => return None,
-    };
-    number.parse::<u32>().ok().filter(|number| *number > 0).map(|number| Duration::from_secs(seconds) * number)
+    parse_with_days(text).ok().filter(|duration| !duration.is_zero() && *duration <= LABEL_DURATION_MAX)
 }
 
 const EXAMPLE: &str = "30 3 * * mon-fri";

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 
 use axum::extract::{FromRequestParts, Query};
 use axum::http::request::Parts;
+use shoal_syntax::duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -116,25 +117,7 @@ fn moment(text: &str, now: Timestamp) -> Option<Timestamp> {
     if let Ok(time) = OffsetDateTime::parse(text, &Rfc3339) {
         return Some(Timestamp(time));
     }
-    unix_time(text).or_else(|| Some(Timestamp(now.0.checked_sub(span(text)?)?)))
-}
-
-/// `1h30m`: whole numbers of hours, minutes and seconds.
-fn span(text: &str) -> Option<time::Duration> {
-    let (mut rest, mut seconds) = (text, 0_i64);
-    while !rest.is_empty() {
-        let end = rest.find(|letter: char| !letter.is_ascii_digit())?;
-        let number: i64 = rest[..end].parse().ok()?;
-        let unit = match rest.as_bytes()[end] {
-            b'h' => 3600,
-            b'm' => 60,
-            b's' => 1,
-            _ => return None,
-        };
-        seconds = seconds.checked_add(number.checked_mul(unit)?)?;
-        rest = &rest[end + 1..];
-    }
-    (!text.is_empty()).then(|| time::Duration::seconds(seconds))
+    unix_time(text).or_else(|| Some(Timestamp(now.0.checked_sub(duration::parse(text).ok()?.try_into().ok()?)?)))
 }
 
 /// `SECONDS[.FRACTION]`, where the fraction has at most nine digits and is padded on the right.

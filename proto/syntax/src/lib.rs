@@ -1,0 +1,7 @@
+//! Parsers for the small text formats that the CLI, the daemon and the cores all accept.
+//!
+//! This crate does no I/O and depends on no other Shoal crate. Callers apply their own range limits.
+
+#![forbid(unsafe_code)]
+
+pub mod duration;
