@@ -8,6 +8,7 @@ use futures_util::TryStreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use shoal_api::types::ProgressMessage;
+use shoal_syntax::reference::Parts;
 use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
@@ -90,10 +91,9 @@ fn split(image: &str) -> (String, String) {
             (name.to_owned(), tag.to_owned())
         }
     };
-    let has_registry = |first: &str| first.contains(['.', ':']) || first == "localhost";
-    let name = match name.split_once('/') {
-        Some((first, _)) if has_registry(first) => name,
-        Some(_) => format!("docker.io/{name}"),
+    let name = match Parts::split(&name).registry {
+        Some(_) => name,
+        None if name.contains('/') => format!("docker.io/{name}"),
         None => format!("docker.io/library/{name}"),
     };
     (name, tag)

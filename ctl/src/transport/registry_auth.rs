@@ -9,6 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use shoal_api::types::AuthConfig;
+use shoal_syntax::reference::Parts;
 
 use super::client::Client;
 use crate::error::Error;
@@ -22,10 +23,7 @@ pub(crate) fn for_image(client: &Client, image: &str) -> Result<String, Error> {
 
 /// The registry that an image reference names; docker's own when it names none.
 fn registry_of(image: &str) -> &str {
-    match image.split_once('/') {
-        Some((first, _)) if first.contains(['.', ':']) || first == "localhost" => first,
-        _ => DOCKER_HUB,
-    }
+    Parts::split(image).registry.unwrap_or(DOCKER_HUB)
 }
 
 fn encoded(entry: AuthConfig, registry: &str) -> String {
@@ -62,6 +60,7 @@ mod tests {
         assert_eq!(registry_of("alpine:latest"), DOCKER_HUB);
         assert_eq!(registry_of("library/alpine"), DOCKER_HUB);
         assert_eq!(registry_of("10.0.0.6:5000/web:1"), "10.0.0.6:5000");
+        assert_eq!(registry_of("Host/web"), "Host");
         assert_eq!(registry_of("localhost/web"), "localhost");
     }
 

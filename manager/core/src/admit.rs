@@ -5,7 +5,6 @@
 
 mod cluster;
 mod control_characters;
-mod image;
 mod image_watch;
 mod name;
 mod network;

@@ -15,7 +15,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("manager/core", &["shoal-proto", "shoal-syntax"]),
     ("manager", &["shoal-proto", "shoal-manager-core"]),
     ("worker/core", &["shoal-proto"]),
-    ("worker/image", &["shoal-runtime"]),
+    ("worker/image", &["shoal-runtime", "shoal-syntax"]),
     ("worker/network", &["shoal-proto"]),
     ("worker/volume", &["shoal-proto"]),
     ("worker", &["shoal-proto", "shoal-worker-core", "shoal-runtime", "shoal-image", "shoal-network", "shoal-volume"]),

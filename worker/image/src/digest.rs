@@ -7,6 +7,7 @@ use std::{fmt, str::FromStr, sync::Arc};
 
 use serde::{Deserialize, Serialize, de::Error as _};
 use sha2::{Digest as _, Sha256, Sha512};
+use shoal_syntax::reference::is_digest;
 
 /// The digest of some content, `algorithm:hex`, with an algorithm that can be verified here (sha256, sha512).
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -61,15 +62,7 @@ impl FromStr for Digest {
     type Err = DigestError;
 
     fn from_str(text: &str) -> Result<Self, DigestError> {
-        let wanted = match text.split_once(':') {
-            Some(("sha256", hex)) => Some((hex, 64)),
-            Some(("sha512", hex)) => Some((hex, 128)),
-            _ => None,
-        };
-        match wanted {
-            Some((hex, length)) if hex.len() == length && hex.bytes().all(is_lower_hex) => Ok(Self(text.into())),
-            _ => Err(DigestError(text.chars().take(160).collect())),
-        }
+        if is_digest(text) { Ok(Self(text.into())) } else { Err(DigestError(text.chars().take(160).collect())) }
     }
 }
 

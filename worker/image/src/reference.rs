@@ -5,6 +5,8 @@
 
 use std::{fmt, str::FromStr};
 
+use shoal_syntax::reference::{NAME_BYTES_MAX, Parts, is_tag};
+
 use super::digest::Digest;
 
 /// A normalised name of an image: `docker.io/library/alpine:latest`, `host:5000/team/web@sha256:...`.
@@ -37,27 +39,21 @@ impl Reference {
         if text.len() == 64 && text.bytes().all(super::digest::is_lower_hex) {
             return Err(ReferenceError::Identifier(text.into()));
         }
-        let (registry, remainder) = split_registry(text);
-        let remote = remainder.split(':').next().unwrap_or_default();
-        if remote.chars().any(char::is_uppercase) {
-            return Err(ReferenceError::UpperCase(remote.into()));
+        let parts = Parts::split(text);
+        let registry = parts.registry.filter(|registry| *registry != LEGACY_REGISTRY).unwrap_or(DEFAULT_REGISTRY);
+        let is_official = registry == DEFAULT_REGISTRY && !parts.path.contains('/');
+        let repository = format!("{}{}", if is_official { OFFICIAL_PREFIX } else { "" }, parts.path);
+        if repository.chars().any(char::is_uppercase) {
+            return Err(ReferenceError::UpperCase(repository));
         }
-        let (named, digest) = match remainder.split_once('@') {
-            Some((named, digest)) => (named, Some(digest.parse().map_err(|_| ReferenceError::Format)?)),
-            None => (remainder.as_str(), None),
-        };
-        let (repository, tag) = match named.split_once(':') {
-            Some((repository, tag)) => (repository, Some(tag)),
-            None => (named, None),
-        };
-        let sound = is_registry(&registry) && is_repository(repository) && tag.is_none_or(is_tag);
-        if !sound {
+        if !parts.is_valid() {
             return Err(ReferenceError::Format);
         }
         if repository.len() > NAME_BYTES_MAX {
             return Err(ReferenceError::TooLong);
         }
-        Ok(Self { registry, repository: repository.into(), tag: tag.map(str::to_owned), digest })
+        let digest = parts.digest.map(str::parse).transpose().map_err(|_| ReferenceError::Format)?;
+        Ok(Self { registry: registry.into(), repository, tag: parts.tag.map(str::to_owned), digest })
     }
 
     /// The registry's name, `docker.io` or `host:port`.
@@ -178,81 +174,10 @@ pub enum ReferenceError {
     Tag(String),
 }
 
-/// Docker's rule for telling a host from a path: a dot, a port, a capital letter, or `localhost`.
-fn split_registry(text: &str) -> (String, String) {
-    let (registry, remainder) = match text.split_once('/') {
-        Some((first, rest))
-            if first.contains(['.', ':']) || first == "localhost" || first.chars().any(char::is_uppercase) =>
-        {
-            (first, rest)
-        }
-        _ => (DEFAULT_REGISTRY, text),
-    };
-    let registry = if registry == LEGACY_REGISTRY { DEFAULT_REGISTRY } else { registry };
-    let before_suffix = remainder.split(['@']).next().unwrap_or_default();
-    if registry == DEFAULT_REGISTRY && !before_suffix.contains('/') {
-        return (registry.into(), format!("{OFFICIAL_PREFIX}{remainder}"));
-    }
-    (registry.into(), remainder.into())
-}
-
-fn is_registry(text: &str) -> bool {
-    let (host, port) = match text.strip_prefix('[') {
-        Some(rest) => match rest.split_once(']') {
-            Some((address, port)) => {
-                return !address.is_empty()
-                    && address.bytes().all(|b| b.is_ascii_hexdigit() || b == b':')
-                    && (port.is_empty() || port.strip_prefix(':').is_some_and(is_port));
-            }
-            None => return false,
-        },
-        None => match text.split_once(':') {
-            Some((host, port)) => (host, Some(port)),
-            None => (text, None),
-        },
-    };
-    port.is_none_or(is_port) && host.split('.').all(is_host_component)
-}
-
-fn is_port(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit())
-}
-
-fn is_host_component(text: &str) -> bool {
-    !text.is_empty()
-        && !text.starts_with('-')
-        && !text.ends_with('-')
-        && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
-}
-
-fn is_repository(text: &str) -> bool {
-    text.split('/').all(is_path_component)
-}
-
-/// Lower-case letters and digits, in runs parted by one dot, one or two underscores, or any number of dashes.
-fn is_path_component(text: &str) -> bool {
-    let is_word = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-    let bytes = text.as_bytes();
-    let ends_well = bytes.first().copied().is_some_and(is_word) && bytes.last().copied().is_some_and(is_word);
-    let separators = text.split(|c: char| c.is_ascii() && is_word(c as u8)).filter(|run| !run.is_empty());
-    ends_well && separators.into_iter().all(|run| matches!(run, "." | "_" | "__") || run.bytes().all(|b| b == b'-'))
-}
-
-fn is_tag(text: &str) -> bool {
-    let is_word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
-    let bytes = text.as_bytes();
-    bytes.len() <= TAG_BYTES_MAX
-        && bytes.first().copied().is_some_and(is_word)
-        && bytes.iter().all(|&b| is_word(b) || matches!(b, b'.' | b'-'))
-}
-
 const DEFAULT_REGISTRY: &str = "docker.io";
 const LEGACY_REGISTRY: &str = "index.docker.io";
 const OFFICIAL_PREFIX: &str = "library/";
 const DEFAULT_TAG: &str = "latest";
-/// The grammar's own limits.
-const NAME_BYTES_MAX: usize = 255;
-const TAG_BYTES_MAX: usize = 128;
 
 #[cfg(test)]
 mod tests {

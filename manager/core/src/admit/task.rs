@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use shoal_proto::model::{ContainerSpec, HealthCheck, LogWish, MountKind, Resources, TaskSpec};
+use shoal_syntax::reference::is_reference;
 
 use super::Problems;
-use super::image::is_reference;
 use crate::deciders::constraint::Constraint;
 use crate::limits::{HEALTH_DURATION_MIN, HOSTNAME_LENGTH, MEMORY_MIN, NANO_CPUS_MIN};
 

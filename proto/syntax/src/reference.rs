@@ -1,0 +1,129 @@
+//! Docker's grammar of image references: `[host[:port]/]path[:tag][@digest]`.
+//!
+//! This module splits and validates. Filling in the default registry and tag is left to the image store.
+
+/// The longest repository name that registries accept.
+pub const NAME_BYTES_MAX: usize = 255;
+const TAG_BYTES_MAX: usize = 128;
+
+/// The parts of an image reference, as written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Parts<'a> {
+    /// The host and optional port.
+    pub registry: Option<&'a str>,
+    pub path: &'a str,
+    pub tag: Option<&'a str>,
+    pub digest: Option<&'a str>,
+}
+
+impl<'a> Parts<'a> {
+    /// Splits any text, without validating the parts.
+    ///
+    /// As in Docker, the first component is a registry if it has a dot, a port or a capital letter, or is `localhost`.
+    #[must_use]
+    pub fn split(text: &'a str) -> Self {
+        let is_host =
+            |first: &str| first.contains(['.', ':']) || first == "localhost" || first.chars().any(char::is_uppercase);
+        let (registry, rest) = match text.split_once('/') {
+            Some((first, rest)) if is_host(first) => (Some(first), rest),
+            _ => (None, text),
+        };
+        let (rest, digest) = rest.split_once('@').map_or((rest, None), |(rest, digest)| (rest, Some(digest)));
+        let (path, tag) = rest.split_once(':').map_or((rest, None), |(path, tag)| (path, Some(tag)));
+        Self { registry, path, tag, digest }
+    }
+
+    /// Whether every part matches the grammar. The length of the name is not checked.
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
+        self.registry.is_none_or(is_registry)
+            && is_repository(self.path)
+            && self.tag.is_none_or(is_tag)
+            && self.digest.is_none_or(is_digest)
+    }
+}
+
+/// Whether `text` is a valid reference whose name, including the registry, is not too long.
+#[must_use]
+pub fn is_reference(text: &str) -> bool {
+    let parts = Parts::split(text);
+    parts.is_valid() && parts.registry.map_or(0, |registry| registry.len() + 1) + parts.path.len() <= NAME_BYTES_MAX
+}
+
+/// Whether `text` is a SHA-256 or SHA-512 digest in the form `algorithm:hex`.
+#[must_use]
+pub fn is_digest(text: &str) -> bool {
+    let Some((algorithm, hex)) = text.split_once(':') else { return false };
+    matches!((algorithm, hex.len()), ("sha256", 64) | ("sha512", 128))
+        && hex.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+fn is_registry(text: &str) -> bool {
+    let (host, port) = match text.strip_prefix('[') {
+        Some(rest) => match rest.split_once(']') {
+            Some((address, port)) => {
+                return !address.is_empty()
+                    && address.bytes().all(|b| b.is_ascii_hexdigit() || b == b':')
+                    && (port.is_empty() || port.strip_prefix(':').is_some_and(is_port));
+            }
+            None => return false,
+        },
+        None => match text.split_once(':') {
+            Some((host, port)) => (host, Some(port)),
+            None => (text, None),
+        },
+    };
+    port.is_none_or(is_port) && host.split('.').all(is_host_component)
+}
+
+fn is_port(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit())
+}
+
+fn is_host_component(text: &str) -> bool {
+    !text.is_empty()
+        && !text.starts_with('-')
+        && !text.ends_with('-')
+        && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
+}
+
+fn is_repository(text: &str) -> bool {
+    text.split('/').all(is_path_component)
+}
+
+/// Lower-case letters and digits, in runs parted by one dot, one or two underscores, or any number of dashes.
+fn is_path_component(text: &str) -> bool {
+    let is_word = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+    let bytes = text.as_bytes();
+    let ends_well = bytes.first().copied().is_some_and(is_word) && bytes.last().copied().is_some_and(is_word);
+    let separators = text.split(|c: char| c.is_ascii() && is_word(c as u8)).filter(|run| !run.is_empty());
+    ends_well && separators.into_iter().all(|run| matches!(run, "." | "_" | "__") || run.bytes().all(|b| b == b'-'))
+}
+
+/// Whether `text` is a valid tag.
+#[must_use]
+pub fn is_tag(text: &str) -> bool {
+    let is_word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
+    let bytes = text.as_bytes();
+    bytes.len() <= TAG_BYTES_MAX
+        && bytes.first().copied().is_some_and(is_word)
+        && bytes.iter().all(|&b| is_word(b) || matches!(b, b'.' | b'-'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn knows_references() {
+        let digest = format!("a/b@sha256:{}", "0a".repeat(32));
+        let good = ["nginx", "a/b:1", "r.example:5000/a_b/c-d:V1.2_x", "localhost/x", "127.0.0.1:5000/web:1", &digest];
+        for text in good.into_iter().chain(["[::1]:5000/a", "Host/a", "a__b", "a--b.c"]) {
+            assert!(is_reference(text), "{text}");
+        }
+        let bad = ["", "Nginx", "a:", "a/b:-x", "a//b", "/a", "a/", "a b", "a@sha256:12", "a._b", "h.x:p/a", "a@b"];
+        for text in bad {
+            assert!(!is_reference(text), "{text}");
+        }
+    }
+}
