@@ -58,7 +58,9 @@ pub use foresight::{
 };
 pub use generic::{GenericAmount, GenericResources};
 pub use guest::{Guest, GuestPlace, GuestWish};
-pub use id::{ClusterId, GuestId, Id, IdError, NetworkId, NodeId, PayloadId, ServiceId, TaskId, VolumeId};
+pub use id::{
+    ClusterId, ContainerKey, GuestId, Id, IdError, NetworkId, NodeId, PayloadId, ServiceId, TaskId, VolumeId,
+};
 pub use lease::{AT_MOST_ONE, LEASE, LEASE_OVER};
 pub use log::{LogOptions, LogRequest, LogRequestId, LogResume, LogTarget};
 pub use log_options::{LOG_DRIVERS, LOG_FILES_MAX, LogAddress, LogFormat, LogWish, SyslogHeader};

@@ -3,13 +3,11 @@
 use std::io;
 use std::path::PathBuf;
 
+use shoal_engine::ContainerError;
 use shoal_image::ImageError;
 use shoal_network::{HostNetworkError, NetworkError};
 use shoal_proto::codec::CodecError;
 use shoal_runtime::client::KeeperError;
-
-use crate::container::ContainerError;
-use crate::persons::PersonsError;
 
 /// Why the worker as a whole could not do what the node asked.
 #[derive(Debug, thiserror::Error)]
@@ -36,9 +34,6 @@ pub enum WorkerError {
     /// The containers that are there.
     #[error("failed to take over the containers of this host")]
     Containers(#[source] ContainerError),
-    /// What persons run outside of services.
-    #[error("failed to take over the networks and containers of this host's own")]
-    Persons(#[source] PersonsError),
     /// The stored local networks, or the default bridge.
     #[error("failed to restore this host's local networks")]
     LocalNetworks(#[source] HostNetworkError),

@@ -1,21 +1,18 @@
-//! A worker: everything that a host does to run its tasks.
+//! The swarm agent: runs the tasks that the managers assign to this host.
 //!
-//! [`Worker::start`] brings up what a host has in a swarm or not: images, volumes, the containers that its keeper holds.
-//! [`WorkerHandle::join_swarm`] puts it to the service of managers: `session` hears assignments, the core
-//! (shoal-worker-core) decides, `executor` performs, `image`, `network`, `volumes` and `container` are what it works with,
-//! `state` remembers for the next start. Leaves to the node: certificates, the manager, the API.
+//! [`Worker::start`] opens what every host has, in a swarm or not: the image store, volumes, networks and the container
+//! engine. After [`WorkerHandle::join_swarm`], `session` receives assignments, the core (`shoal-worker-core`) decides
+//! what to do, `executor` does it, and `state` persists the assignments. Certificates, the manager and the API belong to
+//! the node.
 //!
-//! Invariants: every decision about tasks is the core's; a restart of the process disturbs no container; without a manager
-//! in reach the last assignments stay in force.
+//! Invariants: the core makes every decision about tasks. Restarting the daemon disturbs no container. While no manager
+//! is reachable, the last assignments stay in force.
 
 pub mod config;
-pub mod container;
 pub mod csi;
 mod error;
-pub mod events;
 mod executor;
 mod limits;
-pub mod persons;
 mod session;
 mod state;
 mod swarm;
@@ -25,5 +22,6 @@ mod worker;
 
 pub use config::WorkerConfig;
 pub use error::WorkerError;
+pub use executor::process_problems;
 pub use swarm::{Authority, Connect, SwarmSession, WorkerEvent};
 pub use worker::{Worker, WorkerHandle, has_containers};

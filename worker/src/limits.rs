@@ -10,9 +10,6 @@ pub(crate) const INPUTS_A_TURN: usize = 256;
 pub(crate) const REQUESTS_WAITING: usize = 8;
 /// Events for the node waiting: they are rare, and the node takes them at once.
 pub(crate) const EVENTS_WAITING: usize = 64;
-/// Containers made or started side by side: each holds a blocking thread and a slot of the keeper, and beyond a few a
-/// core they only wait for each other.
-pub(crate) const STARTS_AT_ONCE: usize = 16;
 /// Containers removed side by side: removal waits for the disk, not for the processor.
 pub(crate) const REMOVALS_AT_ONCE: usize = 32;
 /// Images pulled side by side; each fetches its layers in parallel by itself.
@@ -55,14 +52,6 @@ pub(crate) const LEAVE_GRACE: Duration = Duration::from_secs(2);
 pub(crate) const SILENCE_LONG: Duration = Duration::from_secs(4);
 /// Managers that are remembered: more than any swarm has.
 pub(crate) const MANAGERS_MAX: usize = 64;
-/// Local events held for those who ask late, and for each reader that is slow: a few minutes of a busy host.
-pub(crate) const EVENT_HISTORY: usize = 1024;
-/// Execs whose outcome is remembered after their end; a client asks right after. The oldest goes first.
-pub(crate) const EXECS_REMEMBERED: usize = 1024;
-/// Bytes of a log read at once.
-pub(crate) const LOG_CHUNK_BYTES: usize = 64 << 10;
-/// Longest line of a log file that is read: 16 KiB of output, each byte escaped to six, and its attributes.
-pub(crate) const LOG_LINE_BYTES_MAX: usize = 256 << 10;
 /// Requests for logs that wait for the publisher, which takes them at once; what finds no room is asked for again.
 pub(crate) const LOG_REQUESTS_WAITING: usize = 64;
 /// Readings of logs at a time: each holds a connection, and some open files for each container.
@@ -71,12 +60,6 @@ pub(crate) const PUBLICATIONS_MAX: usize = 64;
 pub(crate) const LOG_BATCHES_WAITING: usize = 2;
 /// A batch of lines is sent once it has this many bytes: it spares messages, and is far below what managers take.
 pub(crate) const LOG_BATCH_BYTES: usize = 64 << 10;
-/// Results of health checks kept for each container: Docker's number.
-pub(crate) const HEALTH_RESULTS_KEPT: usize = 5;
-/// Output kept of each stream of a health check: Docker's number.
-pub(crate) const HEALTH_OUTPUT_BYTES_MAX: u64 = 4096;
-/// Characters of a check's output in a task's status: a line of a terminal or two.
-pub(crate) const HEALTH_COMPLAINT_LENGTH: usize = 200;
 
 /// How long a CSI plugin may take: a cloud attaches a disk, or a file system is made, in a minute or two.
 pub(crate) const CSI_ANSWER: Duration = Duration::from_secs(120);
@@ -92,15 +75,3 @@ pub(crate) const CSI_LOOK: Duration = Duration::from_millis(100);
 
 /// How long a task waits for a cluster volume before its status says so. It can't be stopped meanwhile.
 pub(crate) const VOLUME_AWAITED: Duration = Duration::from_secs(20);
-
-/// How often a log is looked at where the kernel has no more watchers to give: 128 a user, unless that is raised.
-pub(crate) const LOG_POLL: Duration = Duration::from_millis(250);
-
-/// How long a collector of logs may take for a connection or a line.
-pub(crate) const LOG_SINK_ANSWER: Duration = Duration::from_secs(30);
-
-/// From a line that it did not take to the next attempt.
-pub(crate) const LOG_SINK_RETRY: Duration = Duration::from_secs(1);
-
-/// How often it is noted which lines were sent: after a kill, those of so long are sent again.
-pub(crate) const LOG_CURSOR_SAVED: Duration = Duration::from_secs(1);

@@ -1,10 +1,12 @@
-//! The worker as a whole: brings up its parts, and takes part in a swarm when the node says so.
+//! Assembles the worker from its parts, and joins or leaves a swarm at the node's request.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use shoal_engine::events::{LocalEvent, LocalEventFeed, LocalEventKind, LocalEvents, now};
+use shoal_engine::{ContainerDefaults, Engine, EngineParts, Supervisor};
 use shoal_image::{ImageStore, StoreConfig};
 use shoal_network::{HostNetworks, NetworkConfig, NetworkEvent, SwarmConfig};
 use shoal_proto::model::AssignmentSet;
@@ -14,16 +16,13 @@ use shoal_worker_core::CoreConfig;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::container::{ContainerDefaults, LocalContainers, LocalContainersParts};
 use crate::csi::{ClusterVolumes, Mounter, VOLUMES_FOLDER};
-use crate::events::{LocalEvent, LocalEventFeed, LocalEventKind, LocalEvents, now};
-use crate::executor::{Driver, DriverHandle, DriverParts, Hands, StoreImages, SwarmEndpoints};
+use crate::executor::{ActionRunner, Driver, DriverHandle, DriverParts, StoreImages, SwarmEndpoints, key_of};
 use crate::limits::{EVENTS_WAITING, REQUESTS_WAITING};
-use crate::persons::{Persons, PersonsKeeper};
 use crate::state::StateFiles;
 use crate::{SwarmSession, WorkerConfig, WorkerError, WorkerEvent};
 
-/// The worker. Nothing runs until [`Worker::run`], but its parts are up: images and containers can be asked for.
+/// The worker. Its images and containers can be queried at once; everything else waits for [`Worker::run`].
 #[derive(Debug)]
 pub struct Worker {
     config: WorkerConfig,
@@ -32,10 +31,10 @@ pub struct Worker {
     events: mpsc::Sender<WorkerEvent>,
     swarm: Option<Serving>,
     driver: JoinSet<()>,
-    persons: PersonsKeeper,
+    supervisor: Supervisor,
 }
 
-/// The worker, from outside. Clones are handles to the same worker.
+/// A handle to the worker. Clones refer to the same worker.
 #[derive(Debug, Clone)]
 pub struct WorkerHandle {
     requests: mpsc::Sender<Request>,
@@ -45,13 +44,12 @@ pub struct WorkerHandle {
 #[derive(Debug, Clone)]
 struct Parts {
     images: ImageStore,
-    containers: LocalContainers,
+    containers: Engine,
     volumes: Volumes,
     cluster_volumes: ClusterVolumes,
     networks: HostNetworks,
-    persons: Persons,
     events: LocalEvents,
-    /// What the managers said last; empty outside a swarm.
+    /// The latest assignments; empty outside a swarm.
     assignments: watch::Sender<Arc<AssignmentSet>>,
 }
 
@@ -62,26 +60,23 @@ enum Request {
 }
 
 impl Worker {
-    /// Opens the image store, starts or finds the keeper, and learns which containers there are. The receiver gets what
-    /// the node must know of the swarm.
-    ///
-    /// # Errors
-    /// When a folder can't be used, a setting is malformed, or the keeper can't be started.
+    /// Opens the image store, starts or finds the keeper, and adopts the existing containers. The receiver gets the
+    /// swarm events that the node must handle.
     pub async fn start(config: WorkerConfig) -> Result<(Self, WorkerHandle, mpsc::Receiver<WorkerEvent>), WorkerError> {
         let settings = config.clone();
         let opened = tokio::task::spawn_blocking(move || Parts::open(&settings)).await;
-        let (parts, persons) = opened.map_err(|_| WorkerError::Stopped)??;
+        let (parts, supervisor) = opened.map_err(|_| WorkerError::Stopped)??;
         parts.networks.apply_bridge_settings().await.map_err(WorkerError::LocalNetworks)?;
         let (requests_in, requests) = mpsc::channel(REQUESTS_WAITING);
         let (events, events_out) = mpsc::channel(EVENTS_WAITING);
         let handle = WorkerHandle { requests: requests_in, parts: parts.clone() };
-        let worker = Self { config, parts, requests, events, swarm: None, driver: JoinSet::new(), persons };
+        let worker = Self { config, parts, requests, events, swarm: None, driver: JoinSet::new(), supervisor };
         Ok((worker, handle, events_out))
     }
 
-    /// Serves until all handles are gone. Containers live on.
+    /// Runs until all handles are dropped. Containers keep running.
     pub async fn run(self) {
-        let Self { config, parts, mut requests, events, swarm, driver, persons } = self;
+        let Self { config, parts, mut requests, events, swarm, driver, supervisor } = self;
         let (volumes, plugins) = (parts.cluster_volumes.clone(), config.csi_plugins.clone());
         let mounter = Mounter::new(volumes, plugins, parts.containers.clone(), config.exec_root.join(VOLUMES_FOLDER));
         let mut membership = Membership { config, parts, events, swarm, driver };
@@ -90,16 +85,15 @@ impl Worker {
                 membership.serve(request).await;
             }
         };
-        // What follows the ends of persons' containers goes on beside, as long as the worker is served.
         tokio::select! {
             () = serving => {}
             () = mounter.run() => {}
-            () = async { persons.run().await; std::future::pending().await } => {}
+            () = supervisor.run() => {}
         }
     }
 }
 
-/// The worker's part in a swarm.
+/// The worker's membership in a swarm.
 #[derive(Debug)]
 struct Membership {
     config: WorkerConfig,
@@ -109,7 +103,7 @@ struct Membership {
     driver: JoinSet<()>,
 }
 
-/// What serves a swarm.
+/// The parts that exist only while the node is in a swarm.
 #[derive(Debug)]
 struct Serving {
     driver: DriverHandle,
@@ -120,11 +114,11 @@ impl Membership {
     async fn serve(&mut self, request: Request) {
         match request {
             Request::Join(session, reply) => {
-                // Whoever asked may have gone; what was done stays done.
-                let _asker = reply.send(self.join(session).await);
+                // The caller may have stopped waiting.
+                let _gone = reply.send(self.join(session).await);
             }
             Request::Leave(reply) => {
-                let _asker = reply.send(self.leave().await);
+                let _gone = reply.send(self.leave().await);
             }
         }
     }
@@ -149,10 +143,10 @@ impl Membership {
         };
         let tunnel_keys = networks.actor().tunnel_keys();
         let saved = state.load()?;
-        let told = saved.assignments.as_ref().map(|set| set.guests.clone()).unwrap_or_default();
-        let guests = self.parts.networks.request_attachments(&told, |id| self.parts.persons.should_run(id));
+        let attachments = saved.assignments.as_ref().map(|set| set.guests.clone()).unwrap_or_default();
+        let guests = self.parts.networks.request_attachments(&attachments, |id| self.parts.containers.should_run(id));
         let endpoints = SwarmEndpoints::new(networks);
-        let hands = Hands::new(
+        let runner = ActionRunner::new(
             Arc::new(images),
             Arc::new(endpoints.clone()),
             Arc::new(self.parts.containers.clone()),
@@ -160,7 +154,7 @@ impl Membership {
         );
         let parts = DriverParts {
             config: CoreConfig::new(session.node, self.config.description.clone()),
-            hands,
+            runner,
             state,
             description: self.config.description.clone(),
             tunnel_keys,
@@ -184,14 +178,14 @@ impl Membership {
         driver.leave().await?;
         self.parts.cluster_volumes.leave();
         self.swarm = None;
-        // The driver ends with what it answered.
+        // The driver stops after its reply.
         while self.driver.join_next().await.is_some() {}
         Ok(())
     }
 }
 
 impl Parts {
-    fn open(config: &WorkerConfig) -> Result<(Self, PersonsKeeper), WorkerError> {
+    fn open(config: &WorkerConfig) -> Result<(Self, Supervisor), WorkerError> {
         for root in [&config.data_root, &config.exec_root] {
             make_root(root)?;
         }
@@ -210,13 +204,16 @@ impl Parts {
             options.cgroup_parent.clone_from(parent);
         }
         let keeper = Keeper::launch(options).map_err(WorkerError::Keeper)?;
-        let events = LocalEvents::new();
-        let containers = LocalContainers::open(LocalContainersParts {
+        let events = LocalEvents::default();
+        let assignments = watch::Sender::default();
+        let networks = open_networks(config, assignments.clone(), events.clone())?;
+        let opened = Engine::open(EngineParts {
             data_root: config.data_root.clone(),
             exec_root: config.exec_root.clone(),
             keeper,
             images: images.clone(),
             volumes: volumes.clone(),
+            networks: networks.clone(),
             events: events.clone(),
             defaults: ContainerDefaults {
                 ulimits: config.default_ulimits.clone(),
@@ -227,25 +224,10 @@ impl Parts {
                 hostname: config.description.hostname.clone(),
             },
         });
-        let containers = containers.map_err(WorkerError::Containers)?;
-        containers.match_unreadable_to_tasks(&saved);
-        let assignments = watch::Sender::default();
-        let networks = open_networks(config, assignments.clone(), events.clone())?;
-        let (persons, keeper) =
-            Persons::open(containers.clone(), images.clone(), networks.clone()).map_err(WorkerError::Persons)?;
-        Ok((
-            Self {
-                images,
-                containers,
-                volumes,
-                cluster_volumes: ClusterVolumes::default(),
-                networks,
-                persons,
-                events,
-                assignments,
-            },
-            keeper,
-        ))
+        let (containers, supervisor) = opened.map_err(WorkerError::Containers)?;
+        containers.claim_unreadable(saved.assignments.iter().flat_map(|set| set.tasks.keys()).copied().map(key_of));
+        let cluster_volumes = ClusterVolumes::default();
+        Ok((Self { images, containers, volumes, cluster_volumes, networks, events, assignments }, supervisor))
     }
 }
 
@@ -282,26 +264,21 @@ pub fn has_containers(exec_root: &Path) -> bool {
     files.any(|file| file.path().extension().is_some_and(|extension| extension == "state"))
 }
 
-/// Others may pass through, to the sockets and volumes below, and see nothing.
+/// Mode 0711 lets other users reach the sockets and volumes below, but not list the directory.
 fn make_root(path: &Path) -> Result<(), WorkerError> {
     let made = DirBuilder::new().recursive(true).mode(0o711).create(path);
     made.map_err(|source| WorkerError::File { action: "create", path: path.to_owned(), source })
 }
 
 impl WorkerHandle {
-    /// Takes part in a swarm from now on, first with the assignments of the last time. Called again, it takes over the
-    /// new managers and certificate.
-    ///
-    /// # Errors
-    /// When the data path can't be set up or the saved assignments can't be read.
+    /// Starts to run a swarm's tasks, beginning with the saved assignments. A later call updates the managers and the
+    /// certificate.
     pub async fn join_swarm(&self, session: SwarmSession) -> Result<(), WorkerError> {
         self.ask(|reply| Request::Join(session, reply)).await
     }
 
-    /// Ends all tasks, removes their containers and the networks, and forgets the assignments. No error outside a swarm.
-    ///
-    /// # Errors
-    /// When tasks do not end in time; then it may be called again.
+    /// Stops all tasks, removes their containers and networks, and deletes the assignments. Succeeds outside a swarm.
+    /// Fails if tasks do not stop in time, and can then be called again.
     pub async fn leave_swarm(&self) -> Result<(), WorkerError> {
         self.ask(Request::Leave).await
     }
@@ -312,16 +289,10 @@ impl WorkerHandle {
         &self.parts.images
     }
 
-    /// The containers of this host.
+    /// The container engine.
     #[must_use]
-    pub fn containers(&self) -> &LocalContainers {
+    pub fn containers(&self) -> &Engine {
         &self.parts.containers
-    }
-
-    /// What persons run on this host outside of services, and the networks of this host.
-    #[must_use]
-    pub fn persons(&self) -> &Persons {
-        &self.parts.persons
     }
 
     /// The networks of this host.
@@ -336,13 +307,13 @@ impl WorkerHandle {
         &self.parts.volumes
     }
 
-    /// What the managers last said that this host should have; empty outside a swarm.
+    /// The latest assignments; empty outside a swarm.
     #[must_use]
     pub fn assignments(&self) -> Arc<AssignmentSet> {
         Arc::clone(&self.parts.assignments.borrow())
     }
 
-    /// What happened on this host lately, and what happens from now on.
+    /// Returns recent and future events on this host.
     #[must_use]
     pub fn events(&self) -> LocalEventFeed {
         self.parts.events.subscribe()

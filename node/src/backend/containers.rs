@@ -10,12 +10,13 @@ use shoal_api::{
     ApiError, ContainerBackend, ContainerListQuery, ErrorKind, ExecOutput, ExecStarted, ExecStreams, LogFeed,
     LogRecord, LogsQuery, OutputStream, TerminalSize,
 };
+use shoal_engine::{self as container, ContainerError, ContainerView, ExecRequest, LogQuery};
 use shoal_proto::model::Timestamp;
-use shoal_worker::container::{self, ContainerError, ContainerView, ExecRequest, LogQuery};
 
 use super::Daemon;
 use super::images::image_error;
 use super::logs::nanoseconds;
+use super::networks::network_error;
 use crate::docker::{self, container_inspect, container_summary};
 
 #[async_trait]
@@ -30,7 +31,7 @@ impl ContainerBackend for Daemon {
         let (before, since) = (self.made(&query.filters, "before")?, self.made(&query.filters, "since")?);
         views.retain(|view| {
             let made = view.record.created_at;
-            (shown_anyway || view.life.is_running())
+            (shown_anyway || view.state.is_running())
                 && before.is_none_or(|before| made < before)
                 && since.is_none_or(|since| made > since)
                 && matches(view, &query.filters)
@@ -53,7 +54,7 @@ impl ContainerBackend for Daemon {
         let view = containers.inspect(id).map_err(container_error)?;
         let execs = containers.execs_of(&view.record.id);
         let mut shown = container_inspect(&view, execs, self.health(&view));
-        if let Some(spec) = self.persons().spec(&view.record.id) {
+        if let Some(spec) = containers.spec(&view.record.id) {
             docker::fill_person(&mut shown, &spec);
         }
         if size {
@@ -99,7 +100,7 @@ impl ContainerBackend for Daemon {
     async fn start_exec(&self, id: &str, request: ExecStartRequest) -> Result<ExecStarted, ApiError> {
         let containers = self.worker.containers();
         let container = containers.inspect_exec(id).map_err(container_error)?.container;
-        if !containers.inspect(&container).map_err(container_error)?.life.is_running() {
+        if !containers.inspect(&container).map_err(container_error)?.state.is_running() {
             return Err(container_error(ContainerError::NotRunning(container)));
         }
         if let Some((rows, columns)) = request.console_size.and_then(size) {
@@ -167,10 +168,10 @@ fn matches(view: &ContainerView, filters: &Filters) -> bool {
     filters.matches_prefix("id", &record.id)
         && filters.matches_name("name", &record.name)
         && filters.matches_labels("label", &labels)
-        && filters.matches_exact("status", docker::container_status(&view.life))
+        && filters.matches_exact("status", docker::container_status(&view.state))
         && filters.matches("ancestor", image)
         && filters
-            .matches("is-task", |wanted| matches!(wanted, "true" | "1") == (record.owner == container::Owner::Task))
+            .matches("is-task", |wanted| matches!(wanted, "true" | "1") == (record.owner == container::Owner::Client))
         && filters.matches("network", |wanted| docker::is_on_network(view, wanted))
         && filters.matches("exited", |wanted| ended_with(view).is_some_and(|code| wanted.parse() == Ok(code)))
         && filters.matches("volume", |wanted| {
@@ -186,8 +187,8 @@ fn matches(view: &ContainerView, filters: &Filters) -> bool {
 }
 
 fn ended_with(view: &ContainerView) -> Option<i32> {
-    match &view.life {
-        container::ContainerLife::Exited(end) => Some(end.code),
+    match &view.state {
+        container::RunState::Exited(end) => Some(end.code),
         _ => None,
     }
 }
@@ -221,30 +222,28 @@ fn size([rows, columns]: [u32; 2]) -> Option<(u16, u16)> {
     (pair != (0, 0)).then_some(pair)
 }
 
-/// A failure with the status that Docker gives it.
+/// Converts an engine error to the status that Docker returns for it.
 pub(super) fn container_error(error: ContainerError) -> ApiError {
-    if let ContainerError::Image(error) = &error {
-        return image_error(error);
-    }
-    ApiError::new(container_kind(&error), ApiError::from_source(&error).message)
-}
-
-/// Who is at fault.
-pub(super) fn container_kind(error: &ContainerError) -> ErrorKind {
-    match error {
-        ContainerError::NotFound(_) | ContainerError::ExecNotFound(_) => ErrorKind::NotFound,
+    let kind = match error {
+        ContainerError::Image(error) => return image_error(&error),
+        ContainerError::Network(error) => return network_error(&error),
+        ContainerError::Unchanged(_) => return ApiError::not_modified(),
+        ContainerError::NotFound(_) | ContainerError::ExecNotFound(_) | ContainerError::NoSuchImage(_) => {
+            ErrorKind::NotFound
+        }
         ContainerError::NotRunning(_)
         | ContainerError::ExecStarted(_)
         | ContainerError::NameTaken { .. }
-        | ContainerError::Running(_)
-        | ContainerError::OfService(_) => ErrorKind::Conflict,
-        ContainerError::Unchanged(_) => ErrorKind::NotModified,
+        | ContainerError::Running(_) => ErrorKind::Conflict,
         ContainerError::Ambiguous(_) | ContainerError::Invalid { .. } | ContainerError::NoCommand(_) => {
             ErrorKind::InvalidParameter
         }
+        ContainerError::Connected { .. }
+        | ContainerError::NotConnected { .. }
+        | ContainerError::FixedNetworkMode(_) => ErrorKind::Forbidden,
         ContainerError::NoLog => ErrorKind::NotImplemented,
-        ContainerError::Image(error) => image_error(error).kind,
         ContainerError::Stopped => ErrorKind::Unavailable,
         _ => ErrorKind::System,
-    }
+    };
+    ApiError::new(kind, shoal_fs::chain(&error))
 }

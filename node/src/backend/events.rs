@@ -6,7 +6,7 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use shoal_api::types::{EventActor, EventMessage, Timestamp};
 use shoal_api::{ApiError, EventFeed};
-use shoal_worker::events::{LocalEvent, LocalEventKind};
+use shoal_engine::events::{LocalEvent, LocalEventKind};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 

@@ -8,16 +8,14 @@ use shoal_api::{
     ApiError, AttachQuery, AttachedContainer, ContainerRemoveQuery, ErrorKind, LifecycleBackend, StopQuery,
     TerminalSize, WaitCondition,
 };
+use shoal_engine::{ContainerError, Engine, Owner, WaitFor};
 use shoal_image::Platform;
 use shoal_network::{AttachmentNetwork, EndpointConfig, HostNetworkError};
 use shoal_proto::model::NetworkId;
-use shoal_worker::container::ContainerError;
-use shoal_worker::persons::{Persons, PersonsError, WaitFor};
 
 use super::Daemon;
-use super::containers::{container_kind, exec_streams};
+use super::containers::{container_error, exec_streams};
 use super::control::bad_word;
-use super::images::image_error;
 use super::networks::network_error;
 use crate::docker;
 use crate::host::HostFacts;
@@ -44,27 +42,27 @@ impl LifecycleBackend for Daemon {
         let exposed = image.map(|image| image.config.exposed_ports).unwrap_or_default();
         let mut spec = docker::person_spec(name, request, &exposed).map_err(bad_word)?;
         spec.networks = networks;
-        self.persons().create(spec).await.map_err(persons_error)
+        self.worker.containers().create(spec).await.map_err(container_error)
     }
 
     async fn start_container(&self, id: &str) -> Result<(), ApiError> {
-        self.persons().start(id).await.map_err(persons_error)
+        self.engine_for(id)?.start(id).await.map_err(container_error)
     }
 
     async fn stop_container(&self, id: &str, stop: StopQuery) -> Result<(), ApiError> {
-        self.persons().stop(id, stop.signal, stop.grace).await.map_err(persons_error)
+        self.engine_for(id)?.stop(id, stop.signal, stop.grace).await.map_err(container_error)
     }
 
     async fn restart_container(&self, id: &str, stop: StopQuery) -> Result<(), ApiError> {
-        self.persons().restart(id, stop.signal, stop.grace).await.map_err(persons_error)
+        self.engine_for(id)?.restart(id, stop.signal, stop.grace).await.map_err(container_error)
     }
 
     async fn kill_container(&self, id: &str, signal: &str) -> Result<(), ApiError> {
-        self.persons().kill(id, signal).await.map_err(|error| match error {
-            PersonsError::Container(ContainerError::NotRunning(id)) => {
+        self.engine_for(id)?.kill(id, signal).await.map_err(|error| match error {
+            ContainerError::NotRunning(id) => {
                 ApiError::conflict(format!("Cannot kill container: {id}: Container {id} is not running"))
             }
-            error => persons_error(error),
+            error => container_error(error),
         })
     }
 
@@ -72,11 +70,14 @@ impl LifecycleBackend for Daemon {
         if name.is_empty() {
             return Err(ApiError::invalid_parameter("Neither old nor new names may be empty"));
         }
-        self.persons().rename(id, name).await.map_err(persons_error)
+        self.engine_for(id)?.rename(id, name).await.map_err(container_error)
     }
 
     async fn remove_container(&self, id: &str, query: ContainerRemoveQuery) -> Result<(), ApiError> {
-        self.persons().remove(id, query.force, query.volumes).await.map_err(persons_error)
+        if query.force && self.worker.containers().remove_unreadable(id).await.map_err(container_error)? {
+            return Ok(());
+        }
+        self.engine_for(id)?.remove(id, query.force, query.volumes).await.map_err(container_error)
     }
 
     async fn wait_container(&self, id: &str, condition: WaitCondition) -> Result<BoxFuture<'static, i64>, ApiError> {
@@ -85,39 +86,48 @@ impl LifecycleBackend for Daemon {
             WaitCondition::NextExit => WaitFor::NextExit,
             WaitCondition::Removed => WaitFor::Removed,
         };
-        let wait = self.persons().wait(id, what).map_err(persons_error)?;
+        let wait = self.worker.containers().wait(id, what).map_err(container_error)?;
         Ok(wait.map(i64::from).boxed())
     }
 
     async fn attach_container(&self, id: &str, query: AttachQuery) -> Result<AttachedContainer, ApiError> {
-        let (tty, streams) = self.persons().attach(id, query.stdin).await.map_err(persons_error)?;
-        let running = self.worker.containers().inspect(id).is_ok_and(|view| view.life.is_running());
+        let (tty, streams) = self.engine_for(id)?.attach(id, query.stdin).await.map_err(container_error)?;
+        let running = self.worker.containers().inspect(id).is_ok_and(|view| view.state.is_running());
         Ok(AttachedContainer { tty, running, streams: exec_streams(streams) })
     }
 
     async fn resize_container(&self, id: &str, size: TerminalSize) -> Result<(), ApiError> {
-        self.persons().resize(id, size.rows, size.columns).await.map_err(persons_error)
+        self.engine_for(id)?.resize(id, size.rows, size.columns).await.map_err(container_error)
     }
 
     async fn connect_network(&self, network: &str, request: NetworkConnectRequest) -> Result<(), ApiError> {
         let network = self.attachment_network(network).await?;
         let settings = request.endpoint_config.unwrap_or_default();
         let wish = docker::network_wish(network, &settings).map_err(bad_word)?;
-        self.persons().connect(&request.container, wish).await.map_err(persons_error)
+        self.engine_for(&request.container)?.connect(&request.container, wish).await.map_err(container_error)
     }
 
     async fn disconnect_network(&self, network: &str, request: NetworkDisconnectRequest) -> Result<(), ApiError> {
         let network = self.attachment_network(network).await?;
-        match self.persons().disconnect(&request.container, network).await {
-            Err(PersonsError::Container(ContainerError::NotFound(_))) if request.force => Ok(()),
-            outcome => outcome.map_err(persons_error),
+        match self.engine_for(&request.container)?.disconnect(&request.container, network).await {
+            Err(ContainerError::NotFound(_)) if request.force => Ok(()),
+            outcome => outcome.map_err(container_error),
         }
     }
 }
 
 impl Daemon {
-    pub(super) fn persons(&self) -> &Persons {
-        self.worker.persons()
+    /// The engine, for a request that changes a container. Fails for a task's container, which only its service changes.
+    fn engine_for(&self, reference: &str) -> Result<&Engine, ApiError> {
+        let engine = self.worker.containers();
+        match engine.inspect(reference) {
+            Ok(view) if view.record.owner == Owner::Client => Err(ApiError::conflict(format!(
+                "container {} belongs to a service: use service update, service scale or service rm",
+                view.record.name
+            ))),
+            Ok(_) | Err(ContainerError::NotFound(_)) => Ok(engine),
+            Err(error) => Err(container_error(error)),
+        }
     }
 
     /// The networks that a container should be made with: that of its mode, then the others.
@@ -216,21 +226,4 @@ fn check_platform(image: &str, actual: &Platform, requested: &str) -> Result<(),
             "image {image} was found but does not match the specified platform: wanted {requested}, actual {actual}"
         ))),
     }
-}
-
-/// A failure with the status that Docker gives it.
-pub(super) fn persons_error(error: PersonsError) -> ApiError {
-    let kind = match &error {
-        PersonsError::Container(ContainerError::Unchanged(_)) => return ApiError::not_modified(),
-        PersonsError::Container(error) => container_kind(error),
-        PersonsError::Image(error) => return image_error(error),
-        PersonsError::NoSuchImage(_) => ErrorKind::NotFound,
-        PersonsError::Invalid { .. } => ErrorKind::InvalidParameter,
-        PersonsError::Connected { .. } | PersonsError::NotConnected { .. } | PersonsError::Private(_) => {
-            ErrorKind::Forbidden
-        }
-        PersonsError::Network(error) => return network_error(error),
-        PersonsError::File { .. } => ErrorKind::System,
-    };
-    ApiError::new(kind, ApiError::from_source(&error).message)
 }

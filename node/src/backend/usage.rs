@@ -7,17 +7,15 @@ use shoal_api::types::{
     ContainerStats, ContainersPruneResponse, ImagesPruneResponse, ProcessList, StringMap, VolumesPruneResponse,
 };
 use shoal_api::{ApiError, PruneQuery, UsageBackend};
+use shoal_engine::{ContainerError, Owner};
 use shoal_proto::model::Timestamp;
 use shoal_volume::VolumeError;
-use shoal_worker::container::{ContainerError, Owner};
-use shoal_worker::persons::PersonsError;
 use tokio::task::spawn_blocking;
 
 use super::Daemon;
 use super::containers::container_error;
 use super::control::bad_word;
 use super::images::{bytes, image_error, shown_removed};
-use super::lifecycle::persons_error;
 use super::volumes::volume_error;
 use crate::docker;
 use crate::host::HostFacts;
@@ -45,20 +43,20 @@ impl UsageBackend for Daemon {
         let (mut deleted, mut space_reclaimed) = (Vec::new(), 0);
         let views = self.worker.containers().list().into_iter();
         // Those of tasks go by the rules of their service.
-        for view in views.filter(|view| view.record.owner != Owner::Task && !view.life.is_running()) {
+        for view in views.filter(|view| view.record.owner != Owner::Client && !view.state.is_running()) {
             let record = &view.record;
             if !is_wanted_gone(record.created_at, record.config.labels.clone().into_iter().collect(), &query) {
                 continue;
             }
             let written = self.written_by(&record.id).await;
-            match self.persons().remove(&record.id, false, false).await {
+            match self.worker.containers().remove(&record.id, false, false).await {
                 Ok(()) => {
                     deleted.push(record.id.clone());
                     space_reclaimed += written;
                 }
                 // Somebody started or removed it since it was looked at.
-                Err(PersonsError::Container(ContainerError::Running(_) | ContainerError::NotFound(_))) => {}
-                Err(error) => return Err(persons_error(error)),
+                Err(ContainerError::Running(_) | ContainerError::NotFound(_)) => {}
+                Err(error) => return Err(container_error(error)),
             }
         }
         Ok(ContainersPruneResponse { containers_deleted: Some(deleted), space_reclaimed })

@@ -5,7 +5,7 @@ use shoal_proto::model::{
     BindOptions, ContainerSpec, DnsConfig, HealthCheck, Mount, MountConsistency, MountKind, MountPropagation,
     Privileges, TmpfsOptions, Ulimit, VolumeOptions,
 };
-use shoal_worker::container::process_problems;
+use shoal_worker::process_problems;
 
 use super::secret::{references, shown_references};
 use super::word::{Refusals, WordError, duration, nanoseconds, said};

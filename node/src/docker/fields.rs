@@ -5,15 +5,15 @@
 use serde_json::{Value, json};
 use shoal_api::fields::{CONTAINER_CREATE, Handling, SERVICE_SPEC, Schema, refusals};
 use shoal_api::types::{self, ContainerCreateRequest, ContainerInspect, HostConfig};
+use shoal_engine::ContainerSpec;
 use shoal_network::AttachmentNetwork;
 use shoal_proto::model::ServiceSpec;
-use shoal_worker::persons::PersonSpec;
 
 use super::task_spec::shown_task_spec;
 use super::{check_cgroup_support, fill_person, network_wish, normalize_networking, person_spec, service_spec};
 
 /// Converts a request as the API server and the backend do, with every endpoint on the default bridge.
-fn container(document: &Value) -> Result<PersonSpec, String> {
+fn container(document: &Value) -> Result<ContainerSpec, String> {
     let refused = refusals(CONTAINER_CREATE, document);
     if !refused.is_empty() {
         return Err(refused.join("; "));
@@ -24,7 +24,7 @@ fn container(document: &Value) -> Result<PersonSpec, String> {
     let endpoints = request.networking_config.endpoints_config.values();
     let networks: Result<_, _> = endpoints.map(|settings| network_wish(AttachmentNetwork::Bridge, settings)).collect();
     let spec = person_spec("web".to_owned(), request, &[]).map_err(|error| error.to_string())?;
-    Ok(PersonSpec { networks: networks.map_err(|error| error.to_string())?, ..spec })
+    Ok(ContainerSpec { networks: networks.map_err(|error| error.to_string())?, ..spec })
 }
 
 fn service(document: &Value) -> Result<ServiceSpec, String> {
@@ -142,7 +142,7 @@ fn values_that_clients_send_by_default_are_accepted() {
         },
         "NetworkingConfig": { "EndpointsConfig": { "default": { "Links": null, "GwPriority": 0, "IPAMConfig": null } } },
     });
-    assert_eq!(container(&request).map(|spec| PersonSpec { networks: Vec::new(), ..spec }), container(&json!({})));
+    assert_eq!(container(&request).map(|spec| ContainerSpec { networks: Vec::new(), ..spec }), container(&json!({})));
     let privileges = json!({ "CredentialSpec": {}, "SELinuxContext": { "Disable": null, "User": null } });
     assert_eq!(
         service(&json!({ "TaskTemplate": { "ContainerSpec": { "Privileges": privileges } } })),
@@ -226,12 +226,12 @@ fn a_generated_mac_address_from_inspect_is_not_reused() {
 #[test]
 fn inspect_shows_the_mounts_of_a_container_from_format_version_1() {
     let spec = container(&json!({ "HostConfig": { "Binds": ["/a:/b:ro"], "Tmpfs": { "/c": "size=1m" } } })).unwrap();
-    let mut stored = serde_json::to_value(&spec).unwrap();
-    remove(&mut stored, "options");
+    // Version 1 stored only `mounts`.
+    let stored = ContainerSpec { binds: Vec::new(), tmpfs: Default::default(), ..spec.clone() };
     let mut inspect = ContainerInspect::default();
-    fill_person(&mut inspect, &serde_json::from_value(stored).unwrap());
+    fill_person(&mut inspect, &stored);
     let recreated = container(&json!({ "HostConfig": inspect.host_config })).unwrap();
-    assert_eq!(recreated.task.container.mounts, spec.task.container.mounts);
+    assert_eq!(recreated.mounts, spec.mounts);
 }
 
 /// A Markdown table of the rows that are not simply applied. Neighbours with the same handling share a line.

@@ -7,11 +7,12 @@ use shoal_api::types::{
     EndpointSettings, HealthLogEntry, HostConfig, LogConfig, MountPoint, PortBinding, PortSummary, SummaryHostConfig,
     SummaryNetworkSettings,
 };
-use shoal_proto::model::{PortProtocol, Timestamp};
-use shoal_worker::container::{
-    ContainerInterface, ContainerLife, ContainerRecord, ContainerView, Health, HealthResult, HealthStatus,
-    MASKED_PATHS, Owner, READONLY_PATHS, SHM_SIZE,
+use shoal_engine::{
+    ContainerRecord, ContainerView, Health, HealthResult, HealthStatus, MASKED_PATHS, Owner, READONLY_PATHS, RunState,
+    SHM_SIZE,
 };
+use shoal_network::ContainerInterface;
+use shoal_proto::model::{PortProtocol, Timestamp};
 
 use super::container::{shown_health_check, shown_ulimit};
 use super::person::protocol_name;
@@ -19,12 +20,12 @@ use super::word::timestamp;
 
 /// created, running, exited or dead: how far a container is, in Docker's word.
 #[must_use]
-pub fn container_status(life: &ContainerLife) -> &'static str {
+pub fn container_status(life: &RunState) -> &'static str {
     match life {
-        ContainerLife::Created { .. } => "created",
-        ContainerLife::Running { .. } => "running",
-        ContainerLife::Exited(_) => "exited",
-        ContainerLife::Lost | ContainerLife::Removed => "dead",
+        RunState::Created { .. } => "created",
+        RunState::Running { .. } => "running",
+        RunState::Exited(_) => "exited",
+        RunState::Lost | RunState::Removed { .. } => "dead",
     }
 }
 
@@ -49,8 +50,8 @@ pub fn container_summary(view: &ContainerView, health: &Health, now: Timestamp) 
             })
             .collect(),
         labels: record.config.labels.clone().into_iter().collect(),
-        state: container_status(&view.life).to_owned(),
-        status: format!("{}{}", status_text(&view.life, now), health_text(&view.life, health)),
+        state: container_status(&view.state).to_owned(),
+        status: format!("{}{}", status_text(&view.state, now), health_text(&view.state, health)),
         host_config: SummaryHostConfig { network_mode: record.network.mode.clone() },
         network_settings: SummaryNetworkSettings { networks: networks(view) },
         mounts: mounts(record),
@@ -68,7 +69,7 @@ pub fn container_inspect(view: &ContainerView, execs: Vec<String>, health: Healt
         created: timestamp(record.created_at),
         path: command.next().unwrap_or_default(),
         args: command.collect(),
-        state: ContainerState { health: shown_health(health), ..state(&view.life) },
+        state: ContainerState { health: shown_health(health), ..state(&view.state) },
         image: record.image_id.clone(),
         log_path: record.log.path.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
         name: format!("/{}", record.name),
@@ -102,7 +103,7 @@ pub fn health_status(health: &Health) -> &'static str {
 }
 
 /// What stands behind the state of a container that has checks and runs.
-fn health_text(life: &ContainerLife, health: &Health) -> &'static str {
+fn health_text(life: &RunState, health: &Health) -> &'static str {
     match health.status {
         HealthStatus::Starting if life.is_running() => " (health: starting)",
         HealthStatus::Healthy if life.is_running() => " (healthy)",
@@ -126,14 +127,14 @@ fn shown_health(health: Health) -> Option<ContainerHealth> {
     Some(ContainerHealth { status, failing_streak: i64::from(health.failing_streak), log })
 }
 
-fn state(life: &ContainerLife) -> ContainerState {
+fn state(life: &RunState) -> ContainerState {
     let state = ContainerState { status: container_status(life).to_owned(), ..ContainerState::default() };
     match life {
-        ContainerLife::Created { pid } => ContainerState { pid: i64::from(*pid), ..state },
-        ContainerLife::Running { pid, started_at } => {
+        RunState::Created { pid } => ContainerState { pid: i64::from(*pid), ..state },
+        RunState::Running { pid, started_at } => {
             ContainerState { running: true, pid: i64::from(*pid), started_at: timestamp(*started_at), ..state }
         }
-        ContainerLife::Exited(end) => ContainerState {
+        RunState::Exited(end) => ContainerState {
             oom_killed: end.oom_killed,
             exit_code: i64::from(end.code),
             error: end.error.clone(),
@@ -141,7 +142,7 @@ fn state(life: &ContainerLife) -> ContainerState {
             finished_at: timestamp(end.finished_at),
             ..state
         },
-        ContainerLife::Lost | ContainerLife::Removed => ContainerState { dead: true, ..state },
+        RunState::Lost | RunState::Removed { .. } => ContainerState { dead: true, ..state },
     }
 }
 
@@ -221,7 +222,7 @@ fn extra_hosts(line: &str) -> impl Iterator<Item = String> {
 }
 
 fn mounts(record: &ContainerRecord) -> Vec<MountPoint> {
-    let shown = |mount: &shoal_worker::container::MountPoint| MountPoint {
+    let shown = |mount: &shoal_engine::MountPoint| MountPoint {
         kind: mount.kind.clone(),
         name: mount.name.clone().unwrap_or_default(),
         source: mount.source.display().to_string(),
@@ -251,7 +252,7 @@ fn host_ports(view: &ContainerView) -> Vec<HostPort> {
         published: port.published_port,
         target: port.target_port,
     });
-    let persons = network.bindings.iter().filter(|_| view.life.is_running()).map(|port| HostPort {
+    let persons = network.bindings.iter().filter(|_| view.state.is_running()).map(|port| HostPort {
         address: port.host_ip.map_or_else(|| "0.0.0.0".to_owned(), |address| address.to_string()),
         protocol: port.protocol,
         published: port.published,
@@ -262,7 +263,7 @@ fn host_ports(view: &ContainerView) -> Vec<HostPort> {
 
 fn shown_ports(view: &ContainerView) -> BTreeMap<String, Option<Vec<PortBinding>>> {
     let mut shown: BTreeMap<String, Option<Vec<PortBinding>>> = BTreeMap::new();
-    if view.record.owner != Owner::Task && view.life.is_running() {
+    if view.record.owner != Owner::Client && view.state.is_running() {
         shown.extend(view.record.config.exposed_ports.iter().map(|port| (port.clone(), None)));
     }
     for port in host_ports(view) {
@@ -282,7 +283,7 @@ fn networks(view: &ContainerView) -> BTreeMap<String, EndpointSettings> {
         let mode = if record.network.mode == "default" { "bridge" } else { &record.network.mode };
         return [(mode.to_owned(), EndpointSettings::default())].into();
     }
-    let of_person = record.owner != Owner::Task;
+    let of_person = record.owner != Owner::Client;
     let is_bridge = |interface: &&ContainerInterface| interface.network == "bridge";
     let shown = all.iter().filter(|interface| of_person || all.len() == 1 || !is_bridge(interface));
     let settings = |interface: &ContainerInterface| {
@@ -291,7 +292,7 @@ fn networks(view: &ContainerView) -> BTreeMap<String, EndpointSettings> {
             aliases: (!interface.aliases.is_empty()).then(|| interface.aliases.clone()),
             ..EndpointSettings::default()
         };
-        if of_person && !view.life.is_running() {
+        if of_person && !view.state.is_running() {
             return names;
         }
         let [ipv4, ipv6] = [true, false].map(|ipv4| interface.address_in(ipv4));
@@ -317,12 +318,12 @@ pub fn is_on_network(view: &ContainerView, network: &str) -> bool {
 }
 
 /// `Up 5 minutes`, `Exited (0) 2 hours ago`, in Docker's words.
-fn status_text(life: &ContainerLife, now: Timestamp) -> String {
+fn status_text(life: &RunState, now: Timestamp) -> String {
     match life {
-        ContainerLife::Created { .. } => "Created".to_owned(),
-        ContainerLife::Running { started_at, .. } => format!("Up {}", span(now, *started_at)),
-        ContainerLife::Exited(end) => format!("Exited ({}) {} ago", end.code, span(now, end.finished_at)),
-        ContainerLife::Lost | ContainerLife::Removed => "Dead".to_owned(),
+        RunState::Created { .. } => "Created".to_owned(),
+        RunState::Running { started_at, .. } => format!("Up {}", span(now, *started_at)),
+        RunState::Exited(end) => format!("Exited ({}) {} ago", end.code, span(now, end.finished_at)),
+        RunState::Lost | RunState::Removed { .. } => "Dead".to_owned(),
     }
 }
 

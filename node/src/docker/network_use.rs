@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use shoal_api::types;
+use shoal_engine::ContainerView;
+use shoal_network::ContainerInterface;
 use shoal_proto::model::{
     AssignmentSet, Cidr, EndpointState, Network, NetworkAssignment, NetworkId, Node, NodeId, NodeState, NodeView,
     PublishMode, ServiceView, Task, TaskState,
 };
-use shoal_worker::container::{ContainerInterface, ContainerView};
 
 /// A network as a host knows it that stands on it and asks no manager.
 #[must_use]
@@ -42,7 +43,7 @@ pub fn standing_network(id: NetworkId, network: &NetworkAssignment) -> types::Ne
 #[must_use]
 pub fn network_containers(id: NetworkId, containers: &[ContainerView]) -> BTreeMap<String, types::EndpointResource> {
     let network = id.to_string();
-    let running = containers.iter().filter(|view| view.life.is_running());
+    let running = containers.iter().filter(|view| view.state.is_running());
     let on_it = running.filter_map(|view| {
         let interface = view.record.network.interfaces.iter().find(|interface| interface.network == network)?;
         Some((view, interface))
@@ -149,12 +150,13 @@ fn network_task(task: &Task, network: NetworkId, hosts: &BTreeMap<NodeId, &Node>
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::docker::testing::{node, service, task};
     use shoal_proto::model::{
         Guest, GuestId, GuestPlace, GuestWish, Id, Meta, NetworkAttachment, NetworkAttachmentSpec, NetworkSpec,
         PeerEndpoints, Reachability, ServiceStatus, VirtualIp,
     };
+
+    use super::*;
+    use crate::docker::testing::{node, service, task};
 
     fn network() -> Network {
         let spec = NetworkSpec { name: "net".to_owned(), ..NetworkSpec::default() };

@@ -6,12 +6,12 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use shoal_api::types::{self, ContainerCreateRequest, ContainerInspect, EndpointSettings, HostConfig};
+use shoal_engine::{ContainerSpec, RestartPolicy};
 use shoal_network::{AttachmentNetwork, EndpointConfig, MacAddress, PortRequest};
 use shoal_proto::model::{
-    BindOptions, ContainerSpec, DnsConfig, LogDriver, Mount, MountKind, MountPropagation, PortProtocol, ResourceLimits,
-    ResourceReservations, Resources, TaskSpec, TmpfsOptions, Ulimit, VolumeOptions,
+    BindOptions, DnsConfig, LogDriver, Mount, MountKind, MountPropagation, PortProtocol, ResourceLimits,
+    ResourceReservations, Resources, TmpfsOptions, Ulimit, VolumeOptions,
 };
-use shoal_worker::persons::{PersonSpec, RestartWish};
 
 use super::container::{health_check, mount};
 use super::standalone::{check_names, refuse_control_characters, security_options, standalone_options};
@@ -22,24 +22,26 @@ use super::word::{WordError, said};
 ///
 /// # Errors
 /// [`WordError`], naming the field.
-pub fn person_spec(name: String, request: ContainerCreateRequest, exposed: &[String]) -> Result<PersonSpec, WordError> {
+pub fn person_spec(
+    name: String,
+    request: ContainerCreateRequest,
+    exposed: &[String],
+) -> Result<ContainerSpec, WordError> {
     let ContainerCreateRequest { config, host_config, .. } = request;
     check_names(&config, &host_config)?;
     let options = standalone_options(&config, &host_config)?;
     let ports = ports(&config, &host_config, exposed)?;
-    let mode = match host_config.network_mode.as_str() {
+    let network_mode = match host_config.network_mode.as_str() {
         "" => "default".to_owned(),
         mode => mode.to_owned(),
     };
-    let restart = restart(&host_config.restart_policy)?;
+    let restart_policy = restart(&host_config.restart_policy)?;
     let resources = resources(&host_config)?;
     let log = &host_config.log_config;
     let log_driver = (*log != types::LogConfig::default())
         .then(|| LogDriver { name: log.kind.clone(), options: log.config.clone().into_iter().collect() });
-    let (auto_remove, stdin_once) = (host_config.auto_remove, config.stdin_once);
-    let container = container(config, host_config)?;
-    let task = TaskSpec { container, resources, log_driver, ..TaskSpec::default() };
-    Ok(PersonSpec { name, task, mode, networks: Vec::new(), ports, stdin_once, auto_remove, restart, options })
+    let spec = ContainerSpec { name, network_mode, ports, restart_policy, resources, log_driver, ..options };
+    container(spec, config, host_config)
 }
 
 /// A wish for a network, as a client says it.
@@ -83,16 +85,16 @@ fn parsed<T: FromStr>(field: &str, text: String, remedy: &str) -> Result<Option<
 }
 
 /// Adds what only its person's wish says to a container as `inspect` shows it.
-pub fn fill_person(shown: &mut ContainerInspect, spec: &PersonSpec) {
+pub fn fill_person(shown: &mut ContainerInspect, spec: &ContainerSpec) {
     add_standalone_settings(shown, spec);
     let host = &mut shown.host_config;
     // The requested bindings replace the active ones, which `NetworkSettings.Ports` shows.
     host.port_bindings.clear();
     host.auto_remove = spec.auto_remove;
-    host.restart_policy = shown_restart(spec.restart);
-    host.dns.clone_from(&spec.task.container.dns.nameservers);
-    host.dns_search.clone_from(&spec.task.container.dns.search);
-    host.dns_options.clone_from(&spec.task.container.dns.options);
+    host.restart_policy = shown_restart(spec.restart_policy);
+    host.dns.clone_from(&spec.dns.nameservers);
+    host.dns_search.clone_from(&spec.dns.search);
+    host.dns_options.clone_from(&spec.dns.options);
     shown.config.stdin_once = spec.stdin_once;
     for port in &spec.ports {
         let host_port = match (port.first, port.last) {
@@ -114,7 +116,12 @@ pub(super) fn protocol_name(protocol: PortProtocol) -> &'static str {
     }
 }
 
-fn container(config: types::ContainerConfig, host: HostConfig) -> Result<ContainerSpec, WordError> {
+/// Adds the fields that describe the process and its environment to `spec`.
+fn container(
+    spec: ContainerSpec,
+    config: types::ContainerConfig,
+    host: HostConfig,
+) -> Result<ContainerSpec, WordError> {
     let entrypoint = config.entrypoint.unwrap_or_default();
     if matches!(&entrypoint[..], [program, _, ..] if program.is_empty()) {
         return Err(WordError::new("Entrypoint", "", "the first element must name a program"));
@@ -127,11 +134,11 @@ fn container(config: types::ContainerConfig, host: HostConfig) -> Result<Contain
     Ok(ContainerSpec {
         image: config.image,
         labels: config.labels.into_iter().collect(),
-        command: entrypoint,
-        args: config.cmd.unwrap_or_default(),
+        entrypoint,
+        cmd: config.cmd.unwrap_or_default(),
         hostname: said(config.hostname),
         env: config.env,
-        dir: said(config.working_dir),
+        working_dir: said(config.working_dir),
         user: said(config.user),
         groups: host.group_add.unwrap_or_default(),
         privileges,
@@ -141,9 +148,14 @@ fn container(config: types::ContainerConfig, host: HostConfig) -> Result<Contain
         open_stdin: config.open_stdin,
         read_only: host.readonly_rootfs,
         mounts: mounts(host.binds.unwrap_or_default(), host.mounts, config.volumes.unwrap_or_default(), &host.tmpfs)?,
-        stop_grace_period: seconds.transpose()?,
+        stop_timeout: seconds.transpose()?,
         health_check: config.healthcheck.map(|check| health_check("Healthcheck", check)).transpose()?,
-        hosts: host.extra_hosts.unwrap_or_default().iter().map(|entry| host_entry(entry)).collect::<Result<_, _>>()?,
+        extra_hosts: host
+            .extra_hosts
+            .unwrap_or_default()
+            .iter()
+            .map(|entry| host_entry(entry))
+            .collect::<Result<_, _>>()?,
         dns: DnsConfig { nameservers: host.dns, search: host.dns_search, options: host.dns_options },
         sysctls: host.sysctls.into_iter().collect(),
         capability_add: host.cap_add.unwrap_or_default(),
@@ -156,8 +168,9 @@ fn container(config: types::ContainerConfig, host: HostConfig) -> Result<Contain
             .collect(),
         oom_score_adj: i32::try_from(host.oom_score_adj)
             .map_err(|_| WordError::new("HostConfig.OomScoreAdj", host.oom_score_adj, "-1000 to 1000 is expected"))?,
-        pull_credentials: None,
-        payloads: Vec::new(),
+        stdin_once: config.stdin_once,
+        auto_remove: host.auto_remove,
+        ..spec
     })
 }
 
@@ -198,21 +211,21 @@ fn resources(host: &HostConfig) -> Result<Resources, WordError> {
     })
 }
 
-fn restart(policy: &types::RestartPolicyConfig) -> Result<RestartWish, WordError> {
+fn restart(policy: &types::RestartPolicyConfig) -> Result<RestartPolicy, WordError> {
     const FIELD: &str = "HostConfig.RestartPolicy";
     let count = u32::try_from(policy.maximum_retry_count).map_err(|_| {
         let field = format!("{FIELD}.MaximumRetryCount");
         WordError::new(&field, policy.maximum_retry_count, "a number of zero or more is expected")
     })?;
     match policy.name.as_str() {
-        "on-failure" => Ok(RestartWish::OnFailure(count)),
+        "on-failure" => Ok(RestartPolicy::OnFailure(count)),
         "" | "no" | "always" | "unless-stopped" if count > 0 => {
             let remedy = "maximum retry count cannot be used with this restart policy";
             Err(WordError::new(&format!("{FIELD}.MaximumRetryCount"), count, remedy))
         }
-        "" | "no" => Ok(RestartWish::No),
-        "always" => Ok(RestartWish::Always),
-        "unless-stopped" => Ok(RestartWish::UnlessStopped),
+        "" | "no" => Ok(RestartPolicy::No),
+        "always" => Ok(RestartPolicy::Always),
+        "unless-stopped" => Ok(RestartPolicy::UnlessStopped),
         other => {
             let remedy = "no, always, unless-stopped or on-failure is expected";
             Err(WordError::new(&format!("{FIELD}.Name"), other, remedy))
@@ -220,12 +233,12 @@ fn restart(policy: &types::RestartPolicyConfig) -> Result<RestartWish, WordError
     }
 }
 
-fn shown_restart(wish: RestartWish) -> types::RestartPolicyConfig {
+fn shown_restart(wish: RestartPolicy) -> types::RestartPolicyConfig {
     let (name, maximum_retry_count) = match wish {
-        RestartWish::No => ("no", 0),
-        RestartWish::Always => ("always", 0),
-        RestartWish::UnlessStopped => ("unless-stopped", 0),
-        RestartWish::OnFailure(count) => ("on-failure", i64::from(count)),
+        RestartPolicy::No => ("no", 0),
+        RestartPolicy::Always => ("always", 0),
+        RestartPolicy::UnlessStopped => ("unless-stopped", 0),
+        RestartPolicy::OnFailure(count) => ("on-failure", i64::from(count)),
     };
     types::RestartPolicyConfig { name: name.to_owned(), maximum_retry_count }
 }
@@ -398,7 +411,7 @@ mod tests {
         request
     }
 
-    fn spec(change: impl FnOnce(&mut ContainerCreateRequest)) -> Result<PersonSpec, String> {
+    fn spec(change: impl FnOnce(&mut ContainerCreateRequest)) -> Result<ContainerSpec, String> {
         person_spec("web".to_owned(), request(change), &["9/udp".to_owned()]).map_err(|error| error.to_string())
     }
 
@@ -448,7 +461,7 @@ mod tests {
             let binds = ["/srv:/data:ro,rslave", "named:/var:nocopy"];
             request.host_config.binds = Some(binds.map(str::to_owned).into());
         });
-        let mounts = kinds.unwrap().task.container.mounts;
+        let mounts = kinds.unwrap().mounts;
         assert!(matches!(&mounts[0].kind, MountKind::Bind { options, .. } if options.create_source));
         assert!(mounts[0].read_only && matches!(&mounts[1].kind, MountKind::Volume { options, .. } if options.no_copy));
     }

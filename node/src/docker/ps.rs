@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use nix::unistd::{Uid, User};
 use shoal_api::types::ProcessList;
+use shoal_engine::Process;
 use shoal_proto::model::Timestamp;
-use shoal_worker::container::Process;
 use time::OffsetDateTime;
 
 use super::WordError;

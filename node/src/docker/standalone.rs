@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use shoal_api::types::{ContainerConfig, ContainerCreateRequest, EndpointSettings, HostConfig};
+use shoal_engine::{ContainerSpec, CpuOptions, HostNamespaces, SHM_SIZE};
 use shoal_proto::model::Privileges;
-use shoal_worker::container::{CpuOptions, HostNamespaces, SHM_SIZE, StandaloneOptions};
 
 use super::word::{WordError, said};
 
@@ -118,8 +118,8 @@ pub(super) fn security_options(host: &HostConfig) -> Result<(Privileges, bool), 
     Ok((privileges, no_new_privileges == Some(false)))
 }
 
-/// Converts the fields that a task spec cannot carry.
-pub(super) fn standalone_options(config: &ContainerConfig, host: &HostConfig) -> Result<StandaloneOptions, WordError> {
+/// Converts the fields that services do not have.
+pub(super) fn standalone_options(config: &ContainerConfig, host: &HostConfig) -> Result<ContainerSpec, WordError> {
     let host_namespaces = HostNamespaces {
         pid: host.pid_mode == "host",
         ipc: host.ipc_mode == "host",
@@ -138,7 +138,7 @@ pub(super) fn standalone_options(config: &ContainerConfig, host: &HostConfig) ->
     check_paths("MaskedPaths", host.masked_paths.iter().flatten())?;
     check_paths("ReadonlyPaths", host.readonly_paths.iter().flatten())?;
     let with_protocol = |port: &String| if port.contains('/') { port.clone() } else { format!("{port}/tcp") };
-    Ok(StandaloneOptions {
+    Ok(ContainerSpec {
         domainname: said(config.domainname.clone()),
         exposed_ports: config.exposed_ports.keys().map(with_protocol).collect(),
         shell: config.shell.clone(),
@@ -156,6 +156,7 @@ pub(super) fn standalone_options(config: &ContainerConfig, host: &HostConfig) ->
         volumes: config.volumes.iter().flatten().map(|(target, _)| target.clone()).collect(),
         publish_all_ports: host.publish_all_ports,
         network_disabled: config.network_disabled,
+        ..ContainerSpec::default()
     })
 }
 

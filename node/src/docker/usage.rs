@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use shoal_api::types::{
     BlkioEntry, BlkioStats, ContainerStats, CpuStats, CpuUsage, InterfaceStats, MemoryStats, PidsStats, ThrottlingData,
 };
-use shoal_worker::container::{ContainerRecord, InterfaceCounters, StatsSample};
+use shoal_engine::{ContainerRecord, InterfaceCounters, StatsSample};
 
 use super::word::timestamp;
 

@@ -1,18 +1,20 @@
-//! The ID of a task's container. It is derived from the task ID, so every node can compute it.
+//! Container IDs. They are derived from a key, which for a task is its ID, so every node can compute them.
+
+use std::fmt::Display;
 
 use sha2::{Digest, Sha256};
 
 use super::TaskId;
 
-/// The id of a task's container.
-pub fn container_id(task: TaskId) -> String {
-    Sha256::digest(format!("shoal container {task}")).iter().map(|byte| format!("{byte:02x}")).collect()
+/// Length of a short container ID.
+pub const SHORT_ID: usize = 12;
+
+/// The ID of the container with this `ContainerKey` or `TaskId`: 64 hexadecimal digits.
+pub fn container_id(key: impl Display) -> String {
+    Sha256::digest(format!("shoal container {key}")).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Its first digits, by which people and other containers name it.
+/// The short ID of a task's container, which is also one of its DNS names.
 pub fn short_container_id(task: TaskId) -> String {
     container_id(task)[..SHORT_ID].to_owned()
 }
-
-/// Length of a short container ID.
-pub const SHORT_ID: usize = 12;

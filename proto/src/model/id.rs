@@ -160,6 +160,8 @@ identifiers! {
     VolumeId,
     /// Names a container of a person on a network of the swarm; drawn by its worker, never used twice.
     GuestId,
+    /// The value from which a container's ID is derived. The container engine gives it no other meaning.
+    ContainerKey,
 }
 
 #[cfg(test)]

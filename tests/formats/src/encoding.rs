@@ -43,12 +43,22 @@ impl Encoding {
     /// Runs [`Self::round_trip`] on the samples called `name` in every version. At least one version must have them.
     #[track_caller]
     pub fn check_samples<T: Serialize + DeserializeOwned>(self, name: &str) {
+        self.check_samples_from(name, |sample: T| sample);
+    }
+
+    /// Like [`Self::check_samples`], for a type with a hand-written encoding. New samples are built from generated `U`s.
+    #[track_caller]
+    pub fn check_samples_from<T: Serialize + DeserializeOwned, U: DeserializeOwned>(
+        self,
+        name: &str,
+        build: fn(U) -> T,
+    ) {
         let file = match self {
             Self::Json => format!("{name}.jsonl.gz"),
             Self::MessagePack => format!("{name}.hex.gz"),
         };
         if let Some(directory) = std::env::var_os(RECORD_VARIABLE) {
-            self.record_samples::<T>(Path::new(&directory), &file);
+            self.record_samples(Path::new(&directory), &file, generate().into_iter().map(build));
         }
         let versions = fs::read_dir(fixture("")).expect("the fixtures can be listed").flatten();
         let paths = versions.map(|version| version.path().join("samples").join(&file)).filter(|path| path.exists());
@@ -77,9 +87,9 @@ impl Encoding {
         }
     }
 
-    fn record_samples<T: Serialize + DeserializeOwned>(self, directory: &Path, file: &str) {
+    fn record_samples(self, directory: &Path, file: &str, samples: impl Iterator<Item = impl Serialize>) {
         let mut lines = Vec::new();
-        for bytes in generate::<T>().iter().map(|sample| self.encode(sample)) {
+        for bytes in samples.map(|sample| self.encode(&sample)) {
             lines.extend(match self {
                 Self::Json => bytes,
                 Self::MessagePack => to_hex(&bytes).into_bytes(),

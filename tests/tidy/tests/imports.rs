@@ -15,10 +15,22 @@ const TABLE: &[(&str, &[&str])] = &[
     ("manager/core", &["shoal-proto", "shoal-syntax"]),
     ("manager", &["shoal-proto", "shoal-manager-core"]),
     ("worker/core", &["shoal-proto"]),
+    ("worker/engine", &["shoal-proto", "shoal-runtime", "shoal-image", "shoal-network", "shoal-volume"]),
     ("worker/image", &["shoal-runtime", "shoal-syntax"]),
     ("worker/network", &["shoal-proto"]),
     ("worker/volume", &["shoal-proto"]),
-    ("worker", &["shoal-proto", "shoal-worker-core", "shoal-runtime", "shoal-image", "shoal-network", "shoal-volume"]),
+    (
+        "worker",
+        &[
+            "shoal-proto",
+            "shoal-worker-core",
+            "shoal-runtime",
+            "shoal-engine",
+            "shoal-image",
+            "shoal-network",
+            "shoal-volume",
+        ],
+    ),
     ("runtime", &[]),
     ("node/api", &["shoal-syntax"]),
     (
@@ -27,6 +39,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "shoal-api",
             "shoal-manager",
             "shoal-worker",
+            "shoal-engine",
             "shoal-image",
             "shoal-network",
             "shoal-volume",
@@ -103,5 +116,21 @@ fn cores_have_no_effects() {
 fn nothing_below_the_door_uses_anyhow() {
     for (folder, _) in TABLE {
         assert!(!dependencies(&manifest(folder)).contains("anyhow"), "{folder} uses anyhow");
+    }
+}
+
+/// The engine imports `shoal-proto` for value types, so the import table alone cannot keep orchestration out of it.
+#[test]
+fn the_engine_names_no_task_or_service_types() {
+    let sources = shoal_tidy::workspace_sources();
+    let engine: Vec<_> = sources.iter().filter(|source| source.path.starts_with("worker/engine")).collect();
+    assert!(!engine.is_empty());
+    for source in engine {
+        // String literals are skipped, because the disk format has such names.
+        let code = source.text.lines().flat_map(|line| line.split('"').step_by(2));
+        for word in code.flat_map(|code| code.split(|letter: char| !letter.is_alphanumeric())) {
+            let is_banned = ["Task", "Service", "Swarm", "Assignment"].iter().any(|name| word.contains(name));
+            assert!(!is_banned, "{} names {word}", source.path.display());
+        }
     }
 }

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use futures_util::future::join_all;
+use shoal_engine::Engine;
 use shoal_proto::model::{
     AssignmentDiff, BindOptions, CsiNode, MountKind, PublicationState, ReleasedVolumes, Revision, Task, Version,
     VolumeAssignment, VolumeId,
@@ -22,7 +23,6 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::plugins::{CsiError, CsiPlugins, Places};
-use crate::container::LocalContainers;
 use crate::executor::chain;
 use crate::limits::{CSI_LOOK, CSI_RETRY, VOLUME_AWAITED};
 
@@ -40,7 +40,7 @@ pub(crate) struct ClusterVolumes {
 /// A volume that stays mounted as long as this is held.
 #[derive(Debug)]
 pub(crate) struct Mounted {
-    path: PathBuf,
+    pub(crate) path: PathBuf,
     since: Version,
 }
 
@@ -104,7 +104,7 @@ impl ClusterVolumes {
 pub(crate) struct Mounter {
     volumes: ClusterVolumes,
     plugins: CsiPlugins,
-    containers: LocalContainers,
+    containers: Engine,
     root: PathBuf,
     /// Volumes that have a folder.
     present: BTreeMap<VolumeId, Presence>,
@@ -121,12 +121,7 @@ struct Presence {
 
 impl Mounter {
     /// With the volumes that an earlier daemon left below `root`; nothing is done until [`Mounter::run`].
-    pub(crate) fn new(
-        volumes: ClusterVolumes,
-        plugins: CsiPlugins,
-        containers: LocalContainers,
-        root: PathBuf,
-    ) -> Self {
+    pub(crate) fn new(volumes: ClusterVolumes, plugins: CsiPlugins, containers: Engine, root: PathBuf) -> Self {
         let left = fs::read_dir(&root).into_iter().flatten().flatten();
         let present =
             left.filter_map(|it| Some((it.file_name().to_str()?.parse().ok()?, Presence::default()))).collect();
@@ -177,7 +172,7 @@ impl Mounter {
         // In this order: who makes a container lets go when that is listed.
         let is_used = || {
             presence.held.strong_count() > 0
-                || self.containers.mount_below(&folder)
+                || self.containers.uses_directory(&folder)
                 // A container with an unreadable record may use any volume.
                 || !self.containers.live_unreadable().is_empty()
         };

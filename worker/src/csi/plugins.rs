@@ -69,7 +69,7 @@ impl CsiPlugins {
         let (volume_id, secrets) = (volume.info.handle.clone(), secrets(volume));
         Ok(match order {
             VolumeOrder::Create => {
-                let made = plugin.create_volume(creation(volume)).await?.into_inner().volume;
+                let made = plugin.create_volume(request(volume)).await?.into_inner().volume;
                 let made = made.ok_or_else(|| Status::internal("its answer names no volume"))?;
                 VolumeOutcome::Created(VolumeInfo {
                     handle: made.volume_id,
@@ -174,7 +174,7 @@ impl CsiPlugins {
     }
 }
 
-fn creation(volume: &VolumeBrief) -> csi::CreateVolumeRequest {
+fn request(volume: &VolumeBrief) -> csi::CreateVolumeRequest {
     let spec = &volume.spec;
     let places = |all: &[Topology]| all.iter().map(|place| csi::Topology { segments: place.clone() }).collect();
     let reach = csi::TopologyRequirement { requisite: places(&spec.requisite), preferred: places(&spec.preferred) };

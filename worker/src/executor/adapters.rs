@@ -1,4 +1,4 @@
-//! The image store and the networks, as the executor works with them.
+//! Implements the executor's traits for the image store and the networks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use shoal_engine::events::{LocalEvent, LocalEventKind, LocalEvents, now};
 use shoal_image::{ImageStore, Progress, PullOptions, PullTally, Reference, RegistryAuth};
 use shoal_network::probe::Prober;
 use shoal_network::{
@@ -21,16 +22,15 @@ use shoal_worker_core::{EndpointInfo, EndpointPlan, Failure, Input, ProbedHost};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, interval_at};
 
-use super::contract::{Endpoints, Images, StandingEndpoint};
 use super::failure::{fatal, temporary};
-use crate::events::{LocalEvent, LocalEventKind, LocalEvents, now};
+use super::traits::{Endpoints, Images, TaskEndpoint};
 use crate::limits::{PULL_MESSAGES, PULL_TOLD_EVERY};
 
-/// The image store, with the pull policy of swarm services.
+/// The image store, with the pull policy of services.
 #[derive(Debug, Clone)]
 pub(crate) struct StoreImages {
     pub(crate) store: ImageStore,
-    /// Ask a local image before the registry.
+    /// Use a local image without contacting the registry.
     pub(crate) prefer_offline: bool,
     pub(crate) events: LocalEvents,
 }
@@ -41,20 +41,20 @@ impl Images for StoreImages {
         &self,
         image: &str,
         credentials: Option<&PullCredentials>,
-        tell: &(dyn Fn(String) + Send + Sync),
+        report: &(dyn Fn(String) + Send + Sync),
     ) -> Result<String, Failure> {
         let reference = Reference::parse(image).map_err(|error| fatal(&error))?;
         let local = || self.store.resolve_local(&reference).map(|record| record.id.to_string());
-        // What a digest names never changes: no registry is needed for what is here.
+        // A digest is immutable, so a local copy is always current.
         if (self.prefer_offline || reference.digest().is_some())
             && let Some(id) = local()
         {
             return Ok(id);
         }
         let auth = credentials.and_then(|credentials| RegistryAuth::decode(&credentials.registry_auth.0));
-        let (progress, told) = mpsc::channel(PULL_MESSAGES);
+        let (progress, updates) = mpsc::channel(PULL_MESSAGES);
         let pull = self.store.pull(&reference, PullOptions { auth, platform: None }, Some(progress));
-        let (pulled, ()) = tokio::join!(pull, tell_progress(told, tell));
+        let (pulled, ()) = tokio::join!(pull, report_progress(updates, report));
         match pulled {
             Ok(pulled) => {
                 if !pulled.up_to_date {
@@ -65,7 +65,7 @@ impl Images for StoreImages {
             Err(error) => match local() {
                 Some(id) => {
                     let reason = super::chain(&error);
-                    tracing::warn!(image, %reason, "the registry did not serve the image; the local one is used");
+                    tracing::warn!(image, %reason, "failed to pull the image; using the local copy");
                     Ok(id)
                 }
                 None if error.is_unreachable() => Err(temporary(&error)),
@@ -75,17 +75,17 @@ impl Images for StoreImages {
     }
 }
 
-/// Tells now and then how far a pull is, until it ends.
-async fn tell_progress(mut told: mpsc::Receiver<Progress>, tell: &(dyn Fn(String) + Send + Sync)) {
+/// Reports a pull's progress periodically until it ends.
+async fn report_progress(mut updates: mpsc::Receiver<Progress>, report: &(dyn Fn(String) + Send + Sync)) {
     let mut tally = PullTally::default();
     let mut due = interval_at(Instant::now() + PULL_TOLD_EVERY, PULL_TOLD_EVERY);
     loop {
         tokio::select! {
-            progress = told.recv() => match progress {
+            progress = updates.recv() => match progress {
                 Some(progress) => tally.count(progress),
                 None => return,
             },
-            _ = due.tick() => tell(tally.tell(PULL_TOLD_EVERY).to_string()),
+            _ = due.tick() => report(tally.tell(PULL_TOLD_EVERY).to_string()),
         }
     }
 }
@@ -162,7 +162,7 @@ impl Endpoints for SwarmEndpoints {
         self.networks.set_services(services).await.map_err(failure)
     }
 
-    async fn create(&self, container: &str, plan: &EndpointPlan) -> Result<StandingEndpoint, Failure> {
+    async fn create(&self, container: &str, plan: &EndpointPlan) -> Result<TaskEndpoint, Failure> {
         let mut attachments = Vec::new();
         for attachment in &plan.attachments {
             let (network, address) = (AttachmentNetwork::Overlay(attachment.network), Some(attachment.address));
@@ -209,7 +209,7 @@ impl Endpoints for SwarmEndpoints {
         await_listeners(namespace, ports, limit).await.map_err(|error| temporary(&error))
     }
 
-    async fn adopt(&self, containers: Vec<String>) -> Result<Vec<(String, StandingEndpoint)>, Failure> {
+    async fn adopt(&self, containers: Vec<String>) -> Result<Vec<(String, TaskEndpoint)>, Failure> {
         let kept = self.networks.adopt(containers).await.map_err(failure)?;
         let name_of = |id| self.networks.name_of(id);
         Ok(kept.into_iter().map(|(container, endpoint)| (container, task_endpoint(endpoint, name_of))).collect())
@@ -250,7 +250,7 @@ fn host_ports(plan: &EndpointPlan, default_ip: Option<IpAddr>) -> Result<Vec<Hos
 }
 
 /// Converts an endpoint for the executor. A network whose name is not known yet is shown by its ID.
-fn task_endpoint(endpoint: Endpoint, name_of: impl Fn(NetworkId) -> Option<String>) -> StandingEndpoint {
+fn task_endpoint(endpoint: Endpoint, name_of: impl Fn(NetworkId) -> Option<String>) -> TaskEndpoint {
     let ports = endpoint.host_ports.iter().map(|port| PortConfig {
         name: String::new(),
         protocol: port.protocol,
@@ -266,7 +266,7 @@ fn task_endpoint(endpoint: Endpoint, name_of: impl Fn(NetworkId) -> Option<Strin
         let (gateway, gateway_beside, aliases, mac) = (None, None, Vec::new(), None);
         ContainerInterface { network: id, name, address: *address, beside, gateway, gateway_beside, aliases, mac }
     });
-    StandingEndpoint {
+    TaskEndpoint {
         info: EndpointInfo { ports: ports.collect() },
         namespace: endpoint.netns_path,
         interfaces: interfaces.collect(),

@@ -1,4 +1,4 @@
-//! The actor that owns the core: takes inputs in turns, has the actions performed, and what the core persists written.
+//! The actor that owns the core: feeds it inputs in batches, runs its actions and persists its state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use shoal_worker_core::{Action, CoreConfig, Input, Ledger, PullId, Saved, Worker
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
+use super::action_runner::{ActionRunner, PullRequest};
 use super::clock::Clock;
-use super::hands::{Hands, WantedImage};
 use crate::limits::{
     INPUTS_A_TURN, INPUTS_WAITING, LEAVE_GRACE, LEAVE_TIMEOUT, LOG_REQUESTS_WAITING, REQUESTS_WAITING,
 };
@@ -25,7 +25,7 @@ use crate::{SwarmSession, WorkerError, WorkerEvent};
 pub(crate) struct Driver {
     core: WorkerCore,
     clock: Clock,
-    hands: Hands,
+    runner: ActionRunner,
     state: StateFiles,
     description: NodeDescription,
     tunnel_keys: TunnelKeys,
@@ -42,33 +42,32 @@ pub(crate) struct Driver {
     session: JoinSet<()>,
     ledger: Ledger,
     saving: JoinSet<Result<(), WorkerError>>,
-    /// The disk refused: it is left alone for a while.
-    save_refused: bool,
+    /// The last save failed, so the next one waits for `SAVE_RETRY`.
+    save_failed: bool,
     timer: Option<Timestamp>,
     leaving: Option<Leaving>,
 }
 
-/// What a driver stands on.
+/// The driver's dependencies.
 #[derive(Debug)]
 pub(crate) struct DriverParts {
     pub(crate) config: CoreConfig,
-    pub(crate) hands: Hands,
+    pub(crate) runner: ActionRunner,
     pub(crate) state: StateFiles,
-    /// What this node says of itself.
+    /// The description that this node registers with.
     pub(crate) description: NodeDescription,
-    /// Its public keys of the tunnel.
+    /// This node's public WireGuard keys.
     pub(crate) tunnel_keys: TunnelKeys,
-    /// What containers wrote.
     pub(crate) logs: Arc<dyn LogSource>,
-    /// Containers of persons that should be on networks of the swarm; `None` until it is known which there are.
+    /// The overlay attachments that standalone containers request; `None` until they have been restored.
     pub(crate) guests: watch::Receiver<Option<RequestedAttachments>>,
-    /// Where the present assignments are shown.
+    /// Publishes the current assignments.
     pub(crate) assignments: watch::Sender<Arc<AssignmentSet>>,
-    /// To the node.
+    /// Events for the node.
     pub(crate) events: mpsc::Sender<WorkerEvent>,
 }
 
-/// The driver, from outside.
+/// A handle to the driver.
 #[derive(Debug, Clone)]
 pub(crate) struct DriverHandle {
     commands: mpsc::Sender<Command>,
@@ -87,7 +86,7 @@ struct Leaving {
 }
 
 impl Driver {
-    /// The actor and its handle, with what the disk held; nothing is done until [`Driver::run`].
+    /// Creates the actor from the persisted state. Nothing happens until [`Driver::run`].
     pub(crate) fn new(parts: DriverParts, saved: Saved) -> (Self, DriverHandle) {
         let (commands_in, commands) = mpsc::channel(REQUESTS_WAITING);
         let (inputs, inbox) = mpsc::channel(INPUTS_WAITING);
@@ -95,7 +94,7 @@ impl Driver {
         let driver = Self {
             core: WorkerCore::new(parts.config, saved),
             clock: Clock::start(),
-            hands: parts.hands,
+            runner: parts.runner,
             state: parts.state,
             description: parts.description,
             tunnel_keys: parts.tunnel_keys,
@@ -112,26 +111,27 @@ impl Driver {
             session: JoinSet::new(),
             ledger: Ledger::default(),
             saving: JoinSet::new(),
-            save_refused: false,
+            save_failed: false,
             timer: None,
             leaving: None,
         };
         (driver, DriverHandle { commands: commands_in })
     }
 
-    /// Adopts what is there, then serves until the swarm is left or the handle is gone. Containers live on.
+    /// Adopts the existing containers, then runs until the node leaves the swarm or the handle is dropped. Dropping the
+    /// handle leaves the containers running.
     pub(crate) async fn run(mut self) {
-        self.hands.containers.watch(self.inputs.clone());
-        self.hands.endpoints.watch(self.inputs.clone());
+        self.runner.containers.watch(self.inputs.clone());
+        self.runner.endpoints.watch(self.inputs.clone());
         self.adopt().await;
         loop {
             let inputs = tokio::select! {
                 command = self.commands.recv() => match command {
                     None => return,
-                    Some(command) => self.obey(command).await,
+                    Some(command) => self.handle_command(command).await,
                 },
                 Some(input) = self.inbox.recv() => vec![input],
-                Ok(()) = self.guests.changed(), if self.leaving.is_none() => vec![self.guests_wished()],
+                Ok(()) = self.guests.changed(), if self.leaving.is_none() => vec![self.requested_attachments()],
                 Some(done) = self.performing.join_next() => self.after_inbox(results(done)),
                 () = until(self.timer, self.clock.now()) => {
                     self.timer = None;
@@ -141,44 +141,44 @@ impl Driver {
                     self.saved(saved);
                     Vec::new()
                 }
-                () = tokio::time::sleep(SAVE_RETRY), if self.save_refused => {
-                    self.save_refused = false;
+                () = tokio::time::sleep(SAVE_RETRY), if self.save_failed => {
+                    self.save_failed = false;
                     Vec::new()
                 }
                 () = leave_deadline(self.leaving.as_ref()) => Vec::new(),
             };
-            self.turn(inputs).await;
-            if self.leave_is_over().await {
+            self.handle_inputs(inputs).await;
+            if self.finish_leaving().await {
                 return;
             }
         }
     }
 
-    /// What is there already is told to the core. A host that can't say yet is asked again: acting without knowing would
-    /// start containers twice.
+    /// Reports the existing networks and containers to the core. Retries until they can be listed, because acting
+    /// without them would start containers twice.
     async fn adopt(&mut self) {
-        // Networks that persons' containers are on stay: which those are is known soon. Nobody says it any more: none.
+        // The core must know the attachments of standalone containers, or it would remove their networks.
         let _known = self.guests.wait_for(Option::is_some).await.is_ok();
         loop {
-            match self.hands.find().await {
+            match self.runner.find().await {
                 Ok((networks, containers)) => {
-                    let guests = self.guests_wished();
-                    self.turn(vec![guests, Input::NetworksFound(networks), Input::Adopted(containers)]).await;
+                    let guests = self.requested_attachments();
+                    self.handle_inputs(vec![guests, Input::NetworksFound(networks), Input::Adopted(containers)]).await;
                     return;
                 }
                 Err(failure) => {
-                    tracing::error!(reason = %failure.message, "the containers of this host can't be listed; trying again");
+                    tracing::error!(reason = %failure.message, "failed to list the containers; retrying");
                     tokio::time::sleep(SAVE_RETRY).await;
                 }
             }
         }
     }
 
-    fn guests_wished(&mut self) -> Input {
+    fn requested_attachments(&mut self) -> Input {
         Input::Guests(self.guests.borrow_and_update().as_deref().cloned().unwrap_or_default())
     }
 
-    async fn obey(&mut self, command: Command) -> Vec<Input> {
+    async fn handle_command(&mut self, command: Command) -> Vec<Input> {
         match command {
             Command::Serve(session) => {
                 self.session.abort_all();
@@ -189,7 +189,7 @@ impl Driver {
                 let parts = SessionParts {
                     description: NodeDescription { certificate: session.certificate, ..self.description.clone() },
                     tunnel_keys: self.tunnel_keys.clone(),
-                    volumes: self.hands.volumes.clone(),
+                    volumes: self.runner.volumes.clone(),
                     data_path_address: session.data_path_address,
                     connect: session.connect,
                     outgoing: Arc::clone(&self.outgoing),
@@ -214,8 +214,8 @@ impl Driver {
         }
     }
 
-    /// Takes these inputs and all that wait, notes once, then performs.
-    async fn turn(&mut self, inputs: Vec<Input>) {
+    /// Handles these inputs and the queued ones, records the state once, then dispatches the actions.
+    async fn handle_inputs(&mut self, inputs: Vec<Input>) {
         let now = self.clock.now();
         let mut actions: Vec<Action> = Vec::new();
         for input in inputs {
@@ -240,31 +240,34 @@ impl Driver {
             let state = self.state.clone();
             match tokio::task::spawn_blocking(move || state.note(&noted)).await {
                 Ok(Ok(())) => {}
-                // Only a daemon that is killed before the disk has it will miss it.
+                // This matters only if the daemon is killed before the synced save completes.
                 Ok(Err(error)) => {
-                    tracing::warn!(error = &error as &dyn std::error::Error, "the assignments are not noted");
+                    tracing::warn!(
+                        error = &error as &dyn std::error::Error,
+                        "failed to write the assignments to the exec root"
+                    );
                 }
-                Err(error) => tracing::warn!(%error, "noting the assignments was cut off"),
+                Err(error) => tracing::warn!(%error, "writing the assignments to the exec root was interrupted"),
             }
         }
         for action in ready {
-            self.begin(action);
+            self.dispatch(action);
         }
         self.save();
     }
 
-    /// What was observed before an operation answered comes before its answer: an exit before the end of its stop.
-    fn after_inbox(&mut self, answers: Vec<Input>) -> Vec<Input> {
+    /// Puts the queued inputs before an operation's results, so that an exit precedes the result of its stop.
+    fn after_inbox(&mut self, results: Vec<Input>) -> Vec<Input> {
         let mut inputs = Vec::new();
         while let Ok(input) = self.inbox.try_recv() {
             inputs.push(input);
         }
-        inputs.extend(answers);
+        inputs.extend(results);
         inputs
     }
 
     fn save(&mut self) {
-        if !self.save_refused
+        if !self.save_failed
             && let Some(record) = self.ledger.begin()
         {
             let state = self.state.clone();
@@ -276,24 +279,21 @@ impl Driver {
         let reports = match outcome {
             Ok(Ok(())) => self.ledger.saved(),
             Ok(Err(error)) => {
-                tracing::error!(
-                    error = &error as &dyn std::error::Error,
-                    "the assignments are not saved; trying again"
-                );
-                self.save_refused = true;
+                tracing::error!(error = &error as &dyn std::error::Error, "failed to save the assignments; retrying");
+                self.save_failed = true;
                 self.ledger.failed()
             }
             Err(error) => {
-                tracing::error!(%error, "saving the assignments was cut off; trying again");
+                tracing::error!(%error, "saving the assignments was interrupted; retrying");
                 self.ledger.failed()
             }
         };
         for report in reports {
-            self.begin(report);
+            self.dispatch(report);
         }
     }
 
-    fn begin(&mut self, mut action: Action) {
+    fn dispatch(&mut self, mut action: Action) {
         if let (Action::StopContainer { grace, .. }, Some(_)) = (&mut action, &self.leaving) {
             *grace = LEAVE_GRACE.min(*grace);
         }
@@ -302,14 +302,14 @@ impl Driver {
             Action::Report { sequence, reports } => self.outgoing.report(sequence, reports),
             Action::Applied { revision } => self.outgoing.applied(revision),
             Action::TellPathFaults(faults) => self.outgoing.path_faults(faults),
-            Action::TellGuests(wishes) => self.outgoing.guests(wishes),
+            Action::TellGuests(requests) => self.outgoing.guests(requests),
             Action::TellVerified(verification) => self.outgoing.verified(verification),
             Action::RenewLease { number } => self.outgoing.renew(number),
             Action::HoldLease { until } => {
-                self.performing.spawn(self.hands.clone().hold_lease(self.clock.boot_time(until)));
+                self.performing.spawn(self.runner.clone().hold_lease(self.clock.boot_time(until)));
             }
             Action::Resync => self.outgoing.resync(),
-            Action::Probe { network, hosts } => self.hands.endpoints.probe(network, hosts),
+            Action::Probe { network, hosts } => self.runner.endpoints.probe(network, hosts),
             Action::ArmTimer { at } => self.timer = Some(at),
             Action::CancelPull { pull } => {
                 if let Some(running) = self.pulls.remove(&pull) {
@@ -318,27 +318,27 @@ impl Driver {
             }
             Action::Pull { pull, image, credentials } => {
                 tracing::debug!(image, "pull");
-                let wanted = WantedImage { pull, image, credentials };
-                let running = self.performing.spawn(self.hands.clone().pull(wanted, self.inputs.clone()));
+                let wanted = PullRequest { pull, image, credentials };
+                let running = self.performing.spawn(self.runner.clone().pull(wanted, self.inputs.clone()));
                 self.pulls.retain(|_, running| !running.is_finished());
                 self.pulls.insert(pull, running);
             }
             action => {
                 tracing::debug!(%action, "begin");
-                self.performing.spawn(self.hands.clone().perform(action));
+                self.performing.spawn(self.runner.clone().perform(action));
             }
         }
     }
 
-    /// Ends the driver's work once nothing is left of the swarm, or too much time went by.
-    async fn leave_is_over(&mut self) -> bool {
+    /// Completes a leave request once all tasks are gone or it has timed out. Returns true if the node has left.
+    async fn finish_leaving(&mut self) -> bool {
         let Some(leaving) = &self.leaving else { return false };
-        // What is being written would come back after it was forgotten.
+        // A save in progress would recreate the files after they are deleted.
         let outcome = if self.core.is_empty() && self.saving.is_empty() {
-            match self.hands.endpoints.teardown().await {
+            match self.runner.endpoints.teardown().await {
                 Ok(()) => self.state.forget(),
                 Err(failure) => {
-                    tracing::error!(reason = %failure.message, "the networks were not removed");
+                    tracing::error!(reason = %failure.message, "failed to remove the swarm networks");
                     self.state.forget()
                 }
             }
@@ -349,20 +349,20 @@ impl Driver {
         };
         let left = outcome.is_ok();
         if let Some(leaving) = self.leaving.take() {
-            // Whoever asked may have gone; the swarm is left all the same.
-            let _asker = leaving.reply.send(outcome);
+            // The caller may have stopped waiting.
+            let _gone = leaving.reply.send(outcome);
         }
         left
     }
 }
 
 impl DriverHandle {
-    /// Puts the worker to the service of these managers; an earlier session ends.
+    /// Starts a session with these managers, replacing any earlier session.
     pub(crate) async fn serve(&self, session: SwarmSession) -> Result<(), WorkerError> {
         self.commands.send(Command::Serve(session)).await.map_err(|_| WorkerError::Stopped)
     }
 
-    /// Ends all tasks and networks, and forgets the assignments.
+    /// Stops all tasks, removes the swarm networks and deletes the assignments.
     pub(crate) async fn leave(&self) -> Result<(), WorkerError> {
         let (reply, answer) = oneshot::channel();
         self.commands.send(Command::Leave(reply)).await.map_err(|_| WorkerError::Stopped)?;
@@ -370,7 +370,7 @@ impl DriverHandle {
     }
 }
 
-/// What an operation answered; nothing for one that was cancelled.
+/// The inputs that an operation produced; none if it was cancelled.
 fn results(done: Result<Vec<Input>, tokio::task::JoinError>) -> Vec<Input> {
     match done {
         Ok(inputs) => inputs,
@@ -393,5 +393,5 @@ async fn leave_deadline(leaving: Option<&Leaving>) {
     }
 }
 
-/// From a failed write or listing to the next attempt: a disk that has room again is used soon.
+/// The delay after a failed save or listing. It is short, so that the agent recovers soon after disk space is freed.
 const SAVE_RETRY: Duration = Duration::from_secs(1);

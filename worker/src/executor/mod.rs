@@ -1,24 +1,29 @@
-//! Performs what the core decides, and feeds back what came of it.
+//! Performs the actions that the core decides on, and returns their results to it.
 //!
-//! [`Driver`] owns the core: it takes inputs in turns, notes what must outlive the process, then has [`Hands`] perform the
-//! other actions side by side, while the disk is written. What the hands work with are the traits of `contract`, which the image store, the networks
-//! and the containers implement in `adapters`.
+//! [`Driver`] owns the core. It handles inputs in batches, records what must survive a restart of the daemon, and lets
+//! [`ActionRunner`] perform the other actions concurrently while the state is synced to disk. The runner works through
+//! the traits in `traits`. `adapters` implements them for images and networks, and `containers` for the engine.
 //!
-//! Invariants: nothing is performed before what precedes it is noted, and no end of a task told before it is on disk; every
-//! operation that the core waits for is answered.
+//! Invariants: no action runs before the state that precedes it is recorded. A task's final status is not reported
+//! before it is on disk. Every operation that the core waits for gets a result.
 
+mod action_runner;
 mod adapters;
 mod clock;
-mod contract;
+mod containers;
 mod driver;
 mod failure;
-mod hands;
+mod task_spec;
+mod traits;
 
+pub(crate) use action_runner::ActionRunner;
 pub(crate) use adapters::{StoreImages, SwarmEndpoints};
-pub(crate) use contract::{Containers, Creation, Found, Personal, StandingEndpoint, Started};
 pub(crate) use driver::{Driver, DriverHandle, DriverParts};
 pub(crate) use failure::chain;
-pub(crate) use hands::Hands;
+#[cfg(test)]
+pub(crate) use task_spec::common_fields;
+pub(crate) use task_spec::key_of;
+pub use task_spec::process_problems;
 
 #[cfg(test)]
 mod tests;

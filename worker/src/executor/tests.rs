@@ -1,4 +1,4 @@
-//! The driver and its session against a manager of the test's own, with fakes of images, networks and containers.
+//! Tests the driver and its session against a fake manager, with fake images, networks and containers.
 
 mod fakes;
 
@@ -13,13 +13,13 @@ use shoal_proto::model::{
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use self::fakes::{FakeContainers, FakeEndpoints, FakeImages, Life, node, task};
-use super::{Driver, DriverHandle, DriverParts, Hands};
+use self::fakes::{FakeContainers, FakeEndpoints, FakeImages, FakeState, node, task};
+use super::{ActionRunner, Driver, DriverHandle, DriverParts};
 use crate::state::StateFiles;
 use crate::testing::{FakeManager, Leading, Plain, task_id};
 use crate::{SwarmSession, WorkerEvent};
 
-/// A host: what outlives the process.
+/// The state that survives a restart of the daemon.
 struct Host {
     root: tempfile::TempDir,
     images: Arc<FakeImages>,
@@ -27,7 +27,7 @@ struct Host {
     containers: Arc<FakeContainers>,
 }
 
-/// The process.
+/// A running daemon.
 struct Process {
     handle: DriverHandle,
     events: mpsc::Receiver<WorkerEvent>,
@@ -51,12 +51,12 @@ impl Host {
     async fn start(&self, managers: &[&FakeManager]) -> Process {
         let state = self.state();
         let saved = state.load().unwrap();
-        let hands =
-            Hands::new(self.images.clone(), self.endpoints.clone(), self.containers.clone(), Default::default());
+        let runner =
+            ActionRunner::new(self.images.clone(), self.endpoints.clone(), self.containers.clone(), Default::default());
         let (events_in, events) = mpsc::channel(16);
         let parts = DriverParts {
             config: shoal_worker_core::CoreConfig::new(node(), Default::default()),
-            hands,
+            runner,
             state,
             description: Default::default(),
             tunnel_keys: Default::default(),
@@ -80,7 +80,7 @@ impl Host {
 }
 
 impl Process {
-    /// As SIGKILL: nothing is said to anybody.
+    /// Stops without any cleanup, like SIGKILL.
     async fn kill(self) {
         self.running.abort();
         let _killed = self.running.await;
@@ -93,11 +93,11 @@ fn set(tasks: &[(u128, TaskState)]) -> AssignmentSet {
 }
 
 async fn in_time<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(20), work).await.expect("it did not happen within 20 s")
+    tokio::time::timeout(Duration::from_secs(20), work).await.expect("timed out after 20 s")
 }
 
 #[tokio::test]
-async fn a_task_runs_and_ends_as_the_leader_wishes() {
+async fn a_task_starts_and_stops_as_assigned() {
     let host = Host::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
@@ -112,12 +112,12 @@ async fn a_task_runs_and_ends_as_the_leader_wishes() {
     assert_eq!(status.exit.unwrap().code, 143);
     leading.tell(&set(&[(2, TaskState::Running)])).await;
     in_time(host.containers.until_gone(task_id(1))).await;
-    assert_eq!(host.containers.life(task_id(2)), Some(Life::Running));
+    assert_eq!(host.containers.state(task_id(2)), Some(FakeState::Running));
     worker.kill().await;
 }
 
 #[tokio::test]
-async fn a_task_that_can_not_run_is_rejected_with_the_reason() {
+async fn a_task_that_cannot_run_is_rejected_with_the_reason() {
     let host = Host::new();
     host.images.refuse("No such image: web:1");
     let mut manager = FakeManager::start().await;
@@ -130,7 +130,7 @@ async fn a_task_that_can_not_run_is_rejected_with_the_reason() {
 }
 
 #[tokio::test]
-async fn what_ends_by_itself_is_told_and_never_restarted() {
+async fn an_exit_is_reported_and_the_task_is_never_restarted() {
     let host = Host::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
@@ -153,27 +153,27 @@ async fn what_ends_by_itself_is_told_and_never_restarted() {
 async fn containers_are_adopted_after_a_kill() {
     let host = Host::new();
     let mut manager = FakeManager::start().await;
-    let wish = set(&[(1, TaskState::Running), (2, TaskState::Running)]);
+    let assignments = set(&[(1, TaskState::Running), (2, TaskState::Running)]);
     let worker = host.start(&[&manager]).await;
     let mut leading = in_time(manager.session()).await;
-    leading.tell(&wish).await;
+    leading.tell(&assignments).await;
     in_time(leading.until(1, TaskState::Running)).await;
     in_time(leading.until(2, TaskState::Running)).await;
     worker.kill().await;
-    // One of them ends while nobody watches.
+    // One container exits while the daemon is down.
     host.containers.end(task_id(2), 0).await;
     let worker = host.start(&[&manager]).await;
     let mut leading = in_time(manager.session()).await;
     in_time(leading.until(1, TaskState::Running)).await;
     in_time(leading.until(2, TaskState::Complete)).await;
-    leading.tell(&wish).await;
+    leading.tell(&assignments).await;
     in_time(leading.until_applied(1)).await;
     assert_eq!((host.containers.starts(task_id(1)), host.containers.starts(task_id(2))), (1, 1));
     worker.kill().await;
 }
 
 #[tokio::test]
-async fn the_last_assignments_stay_in_force_with_no_manager_in_reach() {
+async fn the_last_assignments_apply_while_no_manager_is_reachable() {
     let host = Host::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
@@ -185,7 +185,7 @@ async fn the_last_assignments_stay_in_force_with_no_manager_in_reach() {
     manager.stop().await;
     host.containers.lose_all();
     let worker = host.start(&[&manager]).await;
-    in_time(host.containers.until(task_id(1), Life::Running)).await;
+    in_time(host.containers.until(task_id(1), FakeState::Running)).await;
     worker.kill().await;
 }
 
@@ -205,7 +205,7 @@ async fn the_session_follows_the_leader() {
     assert_eq!(in_time(worker.events.recv()).await, Some(WorkerEvent::Authority(root)));
     leading.tell(&set(&[(1, TaskState::Running)])).await;
     in_time(leading.until(1, TaskState::Running)).await;
-    // It falls silent, with its connection open: the other one takes over, and hears everything anew.
+    // The leader stops responding without closing the connection. The other manager takes over and gets a full report.
     first.redirect(None);
     second.redirect(Some(first.address()));
     leading.fall_silent();
@@ -215,7 +215,7 @@ async fn the_session_follows_the_leader() {
 }
 
 #[tokio::test]
-async fn a_removed_node_believes_it_whoever_is_asked_first() {
+async fn a_node_learns_of_its_removal_through_a_follower() {
     let host = Host::new();
     let (follower, leader) = (FakeManager::start().await, FakeManager::start().await);
     follower.redirect(Some(leader.address()));
@@ -226,7 +226,7 @@ async fn a_removed_node_believes_it_whoever_is_asked_first() {
 }
 
 #[tokio::test]
-async fn a_difference_that_does_not_fit_begins_a_new_session() {
+async fn a_diff_with_the_wrong_base_starts_a_new_session() {
     let host = Host::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
@@ -241,7 +241,7 @@ async fn a_difference_that_does_not_fit_begins_a_new_session() {
 }
 
 #[tokio::test]
-async fn leaving_ends_everything() {
+async fn leaving_removes_all_tasks_networks_and_state() {
     let host = Host::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
@@ -251,7 +251,7 @@ async fn leaving_ends_everything() {
     in_time(leading.until(2, TaskState::Running)).await;
     in_time(worker.handle.leave()).await.unwrap();
     in_time(worker.running).await.unwrap();
-    assert_eq!(host.containers.life(task_id(1)), None);
+    assert_eq!(host.containers.state(task_id(1)), None);
     assert!(host.endpoints.is_torn_down());
     let saved = host.state().load().unwrap();
     assert_eq!(saved, shoal_worker_core::Saved::default());
@@ -272,14 +272,14 @@ async fn assignments_that_are_still_queued_do_not_block_leaving() {
     }
 }
 
-/// Who is probed changes with each step of a start; what was said first must not be heard last.
+/// The probe targets change with each step of a start, and the updates must not be reordered.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_word_on_who_is_probed_counts() {
+async fn the_latest_probe_targets_apply() {
     let host = Host::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
     let mut leading = in_time(manager.session()).await;
-    let mut wish = mesh();
+    let mut assignments = mesh();
     for n in 2..20 {
         let other = NodeId::from_random(n);
         let own: IpAddr = [10, 0, 0, n as u8].into();
@@ -290,15 +290,15 @@ async fn the_last_word_on_who_is_probed_counts() {
             tunnel_keys: Vec::new(),
             guests: BTreeMap::new(),
         };
-        wish.peers = BTreeMap::from([((NetworkId::from_random(1), other), Arc::new(peer))]).into();
-        leading.tell(&wish).await;
+        assignments.peers = BTreeMap::from([((NetworkId::from_random(1), other), Arc::new(peer))]).into();
+        leading.tell(&assignments).await;
         in_time(leading.until_applied(n as u64 - 1)).await;
         assert_eq!(host.endpoints.probed(), [other]);
     }
     worker.kill().await;
 }
 
-/// The routing mesh's network alone.
+/// Assignments with only the ingress network.
 fn mesh() -> AssignmentSet {
     let subnet: Cidr = "10.0.0.0/24".parse().unwrap();
     let network = NetworkAssignment {
@@ -317,13 +317,13 @@ fn mesh() -> AssignmentSet {
 }
 
 #[tokio::test]
-async fn a_hundred_tasks_are_one_pull_and_few_frames() {
+async fn a_hundred_tasks_share_one_pull() {
     let host = Host::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
     let mut leading = in_time(manager.session()).await;
-    let wish: Vec<(u128, TaskState)> = (1..=100).map(|n| (n, TaskState::Running)).collect();
-    leading.tell(&set(&wish)).await;
+    let assignments: Vec<(u128, TaskState)> = (1..=100).map(|n| (n, TaskState::Running)).collect();
+    leading.tell(&set(&assignments)).await;
     for n in 1..=100 {
         in_time(leading.until(n, TaskState::Running)).await;
     }

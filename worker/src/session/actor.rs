@@ -150,7 +150,7 @@ impl SessionParts {
         self.events.send(event).await.map_err(|_| SessionEnd::Stopped)
     }
 
-    /// Hands a request to the publisher. One that finds no room is made again by the manager, and holds up no session.
+    /// ActionRunner a request to the publisher. One that finds no room is made again by the manager, and holds up no session.
     pub(super) fn want_logs(&self, request: LogRequest) {
         if let Err(mpsc::error::TrySendError::Full(request)) = self.logs.try_send(request) {
             tracing::warn!(manager = %request.manager, "a request for logs was put off: too many wait");

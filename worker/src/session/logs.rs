@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::stream::BoxStream;
+use shoal_engine::{ContainerError, LogQuery, LogRecord};
 use shoal_proto::grpc::LogBatch;
 use shoal_proto::grpc::logs_client::LogsClient;
 use shoal_proto::model::{LogRequest, LogRequestId, LogTarget, TaskId};
@@ -21,7 +22,6 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use self::reading::Reading;
 use crate::Connect;
-use crate::container::{ContainerError, LogQuery, LogRecord};
 use crate::limits::{LOG_BATCHES_WAITING, PUBLICATIONS_MAX};
 
 /// Lines of one container.

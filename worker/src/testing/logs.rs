@@ -1,9 +1,9 @@
 //! Containers that wrote nothing.
 
 use futures_util::stream::{BoxStream, StreamExt, pending};
+use shoal_engine::{ContainerError, LogQuery};
 use shoal_proto::model::{LogTarget, TaskId};
 
-use crate::container::{ContainerError, LogQuery};
 use crate::session::{Lines, LogSource};
 
 /// A host without containers.

@@ -1,4 +1,4 @@
-//! A manager that the test plays: it hands each session out, and says what the test has it say.
+//! A manager that the test plays: it runner each session out, and says what the test has it say.
 
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -1,6 +1,6 @@
-//! The worker whole, with real images, networks and containers, in a network namespace of the test's own.
+//! Tests the whole worker with real images, networks and containers, each test in its own network namespace.
 //!
-//! Needs root, a C compiler, and the program `shoal-runtime` beside the tests (`cargo build -p shoal-runtime`).
+//! Needs root, a C compiler, and the `shoal-runtime` binary (`cargo build -p shoal-runtime`).
 
 mod security_defaults;
 mod stage;
@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use shoal_engine::{ExecOutput, ExecRequest, LogQuery, RunState};
 use shoal_proto::model::{
     AssignmentSet, LocalNetwork, Mount, MountKind, TaskAssignment, TaskState, TmpfsOptions, VolumeOptions,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use self::stage::{Stage, in_namespace, in_time, task};
-use crate::container::{ContainerLife, ExecOutput, ExecRequest, LogQuery};
 use crate::testing::{FakeManager, Leading, task_id};
 
 fn set(tasks: &[&TaskAssignment]) -> AssignmentSet {
@@ -27,16 +27,16 @@ fn scratch() -> Mount {
     Mount::new(MountKind::Tmpfs { options: TmpfsOptions::default() }, "/scratch")
 }
 
-async fn begin(stage: &Stage, wish: &AssignmentSet) -> (stage::Running, Leading) {
+async fn begin(stage: &Stage, assignments: &AssignmentSet) -> (stage::Running, Leading) {
     let mut manager = FakeManager::start().await;
     let worker = stage.start(&manager).await;
     let mut leading = in_time(manager.session()).await;
-    leading.tell(wish).await;
+    leading.tell(assignments).await;
     (worker, leading)
 }
 
 #[test]
-fn a_container_runs_is_adopted_and_ends() {
+fn a_container_runs_is_adopted_and_stops() {
     in_namespace(async {
         let stage = Stage::new().await;
         let mut serving = task(1, &["serve"], None);
@@ -72,7 +72,7 @@ fn a_container_runs_is_adopted_and_ends() {
         let status = in_time(leading.until(1, TaskState::Shutdown)).await;
         assert_eq!(status.exit.unwrap().code, 3, "{status:?}");
         let kept = worker.handle.containers().inspect(&id).unwrap();
-        assert!(matches!(kept.life, ContainerLife::Exited(_)), "{kept:?}");
+        assert!(matches!(kept.state, RunState::Exited(_)), "{kept:?}");
         assert!(all_lines(&worker, &id).await.contains(&"bye".to_owned()));
         leading.tell(&set(&[])).await;
         in_time(stage.until_no_containers(&worker)).await;
@@ -82,7 +82,7 @@ fn a_container_runs_is_adopted_and_ends() {
 }
 
 #[test]
-fn what_can_not_run_is_told_truly() {
+fn start_failures_and_oom_kills_are_reported() {
     in_namespace(async {
         let stage = Stage::new().await;
         let absent = task(1, &["serve"], Some(&["/no/such/program"]));
@@ -108,7 +108,7 @@ fn what_can_not_run_is_told_truly() {
 }
 
 #[test]
-fn what_a_volumes_options_name_is_mounted_while_containers_use_it() {
+fn a_volume_with_options_is_mounted_while_containers_use_it() {
     in_namespace(async {
         let stage = Stage::new().await;
         let options = |device: &str, o: &str| {
@@ -151,7 +151,7 @@ fn what_a_volumes_options_name_is_mounted_while_containers_use_it() {
 }
 
 #[test]
-fn a_container_of_its_own_network_is_checked_and_entered() {
+fn health_checks_execs_and_stats_work_on_the_bridge() {
     in_namespace(async {
         let stage = Stage::new().await;
         let mut serving = task(1, &["serve"], None);
@@ -169,14 +169,14 @@ fn a_container_of_its_own_network_is_checked_and_entered() {
         let containers = worker.handle.containers();
         let view = containers.inspect(&id).unwrap();
         assert_eq!((view.record.network.mode.as_str(), view.record.network.interfaces.len()), ("default", 1));
-        assert_eq!(containers.health(&id).unwrap().status, crate::container::HealthStatus::Healthy);
+        assert_eq!(containers.health(&id).unwrap().status, shoal_engine::HealthStatus::Healthy);
         for tty in [false, true] {
             let args = vec!["/probe".into(), "copy".into()];
             let request = ExecRequest { args, stdin: true, stdout: true, stderr: true, tty, ..Default::default() };
             let exec = containers.create_exec(&id, request).unwrap();
             let streams = containers.start_exec(&exec, false).await.unwrap().unwrap();
             let mut stdin = streams.stdin.unwrap();
-            // A terminal ends its input by a character; a pipe by being closed.
+            // A terminal signals the end of input with a control character, and a pipe by being closed.
             stdin.write_all(if tty { b"to and fro\n\x04" } else { b"to and fro\n" }).await.unwrap();
             if !tty {
                 drop(stdin);
@@ -233,7 +233,7 @@ fn text(line: &[u8]) -> String {
 }
 
 #[test]
-fn a_hundred_containers_start_and_go() {
+fn a_hundred_containers_start_and_are_removed() {
     in_namespace(async {
         let stage = Stage::new().await;
         let mut tasks: Vec<TaskAssignment> = (1..=100).map(|n| task(n, &["serve"], None)).collect();

@@ -1,4 +1,4 @@
-//! Images, networks and containers that are only remembered. Containers outlive the driver, as the keeper's do.
+//! In-memory images, networks and containers. Like real containers, these survive a restart of the driver.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,14 +17,14 @@ use shoal_worker_core::{
 };
 use tokio::sync::{mpsc, watch};
 
-use crate::executor::contract::{Containers, Creation, Endpoints, Found, Images, StandingEndpoint, Started};
+use crate::executor::traits::{Containers, CreateRequest, Endpoints, Found, Images, Started, TaskEndpoint};
 use crate::testing::task_id;
 
 pub(super) fn node() -> NodeId {
     NodeId::from_random(1)
 }
 
-/// A task of image web:1; those of odd number on the host's network, the others on the bridge.
+/// A task of the image `web:1`. Odd numbers use the host's network, and even numbers the bridge.
 pub(super) fn task(n: u128, desired: TaskState) -> TaskAssignment {
     let mut spec = TaskSpec::default();
     spec.container.image = "web:1".to_owned();
@@ -75,9 +75,9 @@ impl Images for FakeImages {
         &self,
         _image: &str,
         _credentials: Option<&PullCredentials>,
-        tell: &(dyn Fn(String) + Send + Sync),
+        report: &(dyn Fn(String) + Send + Sync),
     ) -> Result<String, Failure> {
-        tell("half of it".to_owned());
+        report("half of it".to_owned());
         *self.pulls.lock().unwrap() += 1;
         match &*self.refusal.lock().unwrap() {
             Some(message) => Err(Failure { message: message.clone(), kind: FailureKind::Fatal }),
@@ -97,7 +97,7 @@ impl FakeEndpoints {
         *self.torn_down.lock().unwrap()
     }
 
-    /// Who is probed, by the last word.
+    /// The latest probe targets.
     pub(super) fn probed(&self) -> Vec<NodeId> {
         self.probed.borrow().clone()
     }
@@ -126,9 +126,9 @@ impl Endpoints for FakeEndpoints {
     async fn set_services(&self, _: &ServiceSet) -> Result<(), Failure> {
         Ok(())
     }
-    async fn create(&self, container: &str, _: &EndpointPlan) -> Result<StandingEndpoint, Failure> {
+    async fn create(&self, container: &str, _: &EndpointPlan) -> Result<TaskEndpoint, Failure> {
         let namespace = PathBuf::from("/run/netns").join(container);
-        Ok(StandingEndpoint { info: EndpointInfo::default(), namespace, interfaces: Vec::new(), host: None })
+        Ok(TaskEndpoint { info: EndpointInfo::default(), namespace, interfaces: Vec::new(), host: None })
     }
     async fn remove(&self, _: &str) -> Result<(), Failure> {
         Ok(())
@@ -136,7 +136,7 @@ impl Endpoints for FakeEndpoints {
     async fn await_ports(&self, _: &Path, _: &BTreeSet<u16>, _: Duration) -> Result<PortsHeard, Failure> {
         Ok(PortsHeard::default())
     }
-    async fn adopt(&self, _: Vec<String>) -> Result<Vec<(String, StandingEndpoint)>, Failure> {
+    async fn adopt(&self, _: Vec<String>) -> Result<Vec<(String, TaskEndpoint)>, Failure> {
         Ok(Vec::new())
     }
     async fn verify(&self) -> Result<Vec<String>, Failure> {
@@ -152,7 +152,7 @@ impl Endpoints for FakeEndpoints {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Life {
+pub(super) enum FakeState {
     Created,
     Running,
     Exited(i32),
@@ -161,38 +161,38 @@ pub(super) enum Life {
 
 #[derive(Debug)]
 pub(in crate::executor) struct FakeContainers {
-    lives: watch::Sender<BTreeMap<TaskId, Life>>,
+    states: watch::Sender<BTreeMap<TaskId, FakeState>>,
     starts: Mutex<BTreeMap<TaskId, u32>>,
     inputs: Mutex<Option<mpsc::Sender<Input>>>,
 }
 
 impl Default for FakeContainers {
     fn default() -> Self {
-        Self { lives: watch::channel(BTreeMap::new()).0, starts: Mutex::default(), inputs: Mutex::default() }
+        Self { states: watch::channel(BTreeMap::new()).0, starts: Mutex::default(), inputs: Mutex::default() }
     }
 }
 
 impl FakeContainers {
-    pub(super) fn life(&self, task: TaskId) -> Option<Life> {
-        self.lives.borrow().get(&task).copied()
+    pub(super) fn state(&self, task: TaskId) -> Option<FakeState> {
+        self.states.borrow().get(&task).copied()
     }
 
     pub(super) fn starts(&self, task: TaskId) -> u32 {
         self.starts.lock().unwrap().get(&task).copied().unwrap_or_default()
     }
 
-    pub(super) async fn until(&self, task: TaskId, life: Life) {
-        self.lives.subscribe().wait_for(|lives| lives.get(&task) == Some(&life)).await.unwrap();
+    pub(super) async fn until(&self, task: TaskId, state: FakeState) {
+        self.states.subscribe().wait_for(|states| states.get(&task) == Some(&state)).await.unwrap();
     }
 
     pub(super) async fn until_gone(&self, task: TaskId) {
-        self.lives.subscribe().wait_for(|lives| !lives.contains_key(&task)).await.unwrap();
+        self.states.subscribe().wait_for(|states| !states.contains_key(&task)).await.unwrap();
     }
 
-    /// A container ends by itself.
+    /// Makes a container exit.
     pub(super) async fn end(&self, task: TaskId, code: i32) {
-        self.lives.send_modify(|lives| {
-            assert_eq!(lives.insert(task, Life::Exited(code)), Some(Life::Running));
+        self.states.send_modify(|states| {
+            assert_eq!(states.insert(task, FakeState::Exited(code)), Some(FakeState::Running));
         });
         let inputs = self.inputs.lock().unwrap().clone();
         if let Some(inputs) = inputs {
@@ -205,9 +205,9 @@ impl FakeContainers {
         self.inputs.lock().unwrap().as_ref().unwrap().try_send(input).unwrap();
     }
 
-    /// The host is restarted.
+    /// Simulates a reboot.
     pub(super) fn lose_all(&self) {
-        self.lives.send_modify(|lives| lives.values_mut().for_each(|life| *life = Life::Lost));
+        self.states.send_modify(|states| states.values_mut().for_each(|state| *state = FakeState::Lost));
     }
 
     fn task_of(&self, container: &str) -> TaskId {
@@ -226,32 +226,28 @@ impl Containers for FakeContainers {
     }
 
     async fn found(&self) -> Result<Vec<Found>, Failure> {
-        let found = |(task, life): (&TaskId, &Life)| Found {
+        let found = |(task, state): (&TaskId, &FakeState)| Found {
             container: task.to_string(),
             task: *task,
-            state: match life {
-                Life::Created => AdoptedState::Created,
-                Life::Running => AdoptedState::Running { pid: 5, started_at: Timestamp(1), healthy: true },
-                Life::Exited(code) => AdoptedState::Exited(exit(*code)),
-                Life::Lost => AdoptedState::Lost,
+            state: match state {
+                FakeState::Created => AdoptedState::Created,
+                FakeState::Running => AdoptedState::Running { pid: 5, started_at: Timestamp(1), healthy: true },
+                FakeState::Exited(code) => AdoptedState::Exited(exit(*code)),
+                FakeState::Lost => AdoptedState::Lost,
             },
         };
-        Ok(self.lives.borrow().iter().map(found).collect())
+        Ok(self.states.borrow().iter().map(found).collect())
     }
 
     async fn hold_lease(&self, _: Duration) -> Result<(), Failure> {
         Ok(())
     }
 
-    async fn mount_volumes(&self, _: &Task, _: &str) -> Result<(), Failure> {
-        Ok(())
-    }
-
-    async fn create(&self, creation: Creation) -> Result<(), Failure> {
-        assert_eq!(creation.image, "sha256:1");
-        self.lives.send_modify(|lives| {
-            assert!(!lives.contains_key(&creation.task.id), "a second container for a task");
-            lives.insert(creation.task.id, Life::Created);
+    async fn create(&self, request: CreateRequest) -> Result<(), Failure> {
+        assert_eq!(request.image, "sha256:1");
+        self.states.send_modify(|states| {
+            assert!(!states.contains_key(&request.task.id), "a second container for a task");
+            states.insert(request.task.id, FakeState::Created);
         });
         Ok(())
     }
@@ -259,8 +255,8 @@ impl Containers for FakeContainers {
     async fn start(&self, container: &str) -> Result<Started, Failure> {
         let task = self.task_of(container);
         *self.starts.lock().unwrap().entry(task).or_default() += 1;
-        self.lives.send_modify(|lives| {
-            assert_eq!(lives.insert(task, Life::Running), Some(Life::Created));
+        self.states.send_modify(|states| {
+            assert_eq!(states.insert(task, FakeState::Running), Some(FakeState::Created));
         });
         Ok(Started { pid: 5, awaits_health: false })
     }
@@ -272,8 +268,8 @@ impl Containers for FakeContainers {
 
     async fn remove(&self, container: &str, _: bool) -> Result<(), Failure> {
         let task = self.task_of(container);
-        self.lives.send_modify(|lives| {
-            assert_ne!(lives.remove(&task), Some(Life::Running), "a running container is removed");
+        self.states.send_modify(|states| {
+            assert_ne!(states.remove(&task), Some(FakeState::Running), "a running container is removed");
         });
         Ok(())
     }

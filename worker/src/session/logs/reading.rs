@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::stream::{BoxStream, SelectAll, StreamExt, once};
+use shoal_engine::{ContainerError, LogQuery, LogRecord, OutputStream};
 use shoal_proto::grpc::{LogBatch, LogGap, LogLine};
 use shoal_proto::model::{LogRequest, LogTarget, TaskId, Timestamp};
 use tokio::sync::mpsc;
 
 use super::LogSource;
-use crate::container::{ContainerError, LogQuery, LogRecord, OutputStream};
 use crate::limits::LOG_BATCH_BYTES;
 
 /// Reads for one request.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::stream::{StreamExt, pending, repeat, unfold};
+use shoal_engine::OutputStream;
 use shoal_proto::grpc::logs_server::{Logs, LogsServer};
 use shoal_proto::grpc::{LogsPublished, LogsWantedOfNode, LogsWantedTold};
 use shoal_proto::model::{Id, LogOptions, LogResume, ServiceId, Timestamp};
@@ -18,7 +19,6 @@ use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::*;
-use crate::container::OutputStream;
 use crate::limits::LOG_BATCH_BYTES;
 use crate::testing::{Plain, task_id};
 
@@ -74,7 +74,7 @@ impl LogSource for Host {
     }
 }
 
-/// A manager that hands on what is published to it.
+/// A manager that runner on what is published to it.
 struct Manager {
     address: String,
     calls: mpsc::Receiver<Call>,

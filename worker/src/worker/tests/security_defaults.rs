@@ -4,14 +4,14 @@
 
 use std::time::Duration;
 
+use shoal_engine::{ContainerSpec, ExecOutput, ExecRequest};
 use shoal_proto::model::{BindOptions, HealthCheck, Mount, MountKind, Privileges, TaskAssignment, TaskState};
 use tokio::io::AsyncReadExt;
 
 use super::stage::{Running, Stage, in_namespace, in_time, task};
 use super::{first_lines, set, spec};
 use crate::config::SeccompProfile;
-use crate::container::{ExecOutput, ExecRequest, StandaloneOptions};
-use crate::persons::{PersonSpec, RestartWish};
+use crate::executor::common_fields;
 use crate::testing::FakeManager;
 
 const DENY_MKDIR: &str =
@@ -43,21 +43,16 @@ fn daemon_defaults_apply_unless_the_container_overrides_them() {
             (builtin, true, "NoNewPrivs: 0 Seccomp: 2 allowed"),
             (unconfined, false, "NoNewPrivs: 1 Seccomp: 0 allowed"),
         ] {
-            let container = PersonSpec {
+            let container = ContainerSpec {
                 name: "standalone".into(),
-                task: (*reporting_task(privileges).task.spec).clone(),
-                mode: "host".into(),
-                networks: Vec::new(),
-                ports: Vec::new(),
-                stdin_once: false,
-                auto_remove: false,
-                restart: RestartWish::No,
-                options: StandaloneOptions { allow_new_privileges, ..StandaloneOptions::default() },
+                network_mode: "host".into(),
+                allow_new_privileges,
+                ..common_fields(reporting_task(privileges).task.spec.container.clone())
             };
-            let id = worker.handle.persons().create(container).await.unwrap();
-            worker.handle.persons().start(&id).await.unwrap();
+            let id = worker.handle.containers().create(container).await.unwrap();
+            worker.handle.containers().start(&id).await.unwrap();
             in_time(assert_all_processes_report(&worker, &id, expected)).await;
-            worker.handle.persons().remove(&id, true, true).await.unwrap();
+            worker.handle.containers().remove(&id, true, true).await.unwrap();
         }
         stage.end(worker).await;
     });

@@ -1,4 +1,4 @@
-//! A host of the test's own: a network namespace, a data-root, an image, a keeper; all gone afterwards.
+//! A temporary host for one test: a network namespace, a data root, an image and a keeper.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,7 +20,7 @@ use tokio::task::JoinHandle;
 use crate::testing::{FakeManager, Plain, task_id};
 use crate::{SwarmSession, Worker, WorkerConfig, WorkerHandle};
 
-/// Nobody listens there: the registry is not in reach, and the local image serves.
+/// The registry is unreachable, so the worker uses the local image.
 const IMAGE: &str = "127.0.0.1:1/probe:1";
 
 pub(super) struct Stage {
@@ -28,7 +28,7 @@ pub(super) struct Stage {
     cgroup: String,
 }
 
-/// The process.
+/// A running worker.
 pub(super) struct Running {
     pub(super) handle: WorkerHandle,
     serving: JoinHandle<()>,
@@ -42,7 +42,7 @@ impl Drop for Unmounted {
     }
 }
 
-/// Runs a test in a network namespace of its own, with loopback up.
+/// Runs a test in a new network namespace, with loopback up.
 pub(super) fn in_namespace(test: impl Future<Output = ()> + Send + 'static) {
     let alone = std::thread::spawn(move || {
         unshare(CloneFlags::CLONE_NEWNET).unwrap();
@@ -61,10 +61,10 @@ pub(super) fn in_namespace(test: impl Future<Output = ()> + Send + 'static) {
 }
 
 pub(super) async fn in_time<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(60), work).await.expect("it did not happen within 60 s")
+    tokio::time::timeout(Duration::from_secs(60), work).await.expect("timed out after 60 s")
 }
 
-/// A task on the host's network that runs `/probe` with these words, or another program.
+/// A task on the host's network that runs `/probe`, or another program, with these arguments.
 pub(super) fn task(n: u128, words: &[&str], program: Option<&[&str]>) -> TaskAssignment {
     let own = |list: &[&str]| list.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
     let mut spec = TaskSpec::default();
@@ -116,7 +116,7 @@ impl Stage {
         self.data_root().join("container").join(id)
     }
 
-    /// Has nothing mounted on a volume when the test is over, failed or not.
+    /// Unmounts a volume when the test ends, even if it fails.
     pub(super) fn unmounted(&self, volume: &str) -> Unmounted {
         Unmounted(self.data_root().join("volumes").join(volume).join("_data"))
     }
@@ -158,7 +158,7 @@ impl Stage {
         assert!(left.is_empty(), "{left:?}");
     }
 
-    /// Ends the keeper too, and removes what it made.
+    /// Stops the worker and the keeper, and removes the cgroups.
     pub(super) async fn end(self, worker: Running) {
         in_time(worker.handle.leave_swarm()).await.unwrap();
         worker.kill().await;
@@ -172,14 +172,14 @@ impl Stage {
 }
 
 impl Running {
-    /// As SIGKILL: nothing is said to anybody.
+    /// Stops without any cleanup, like SIGKILL.
     pub(super) async fn kill(self) {
         self.serving.abort();
         let _killed = self.serving.await;
     }
 }
 
-/// The program beside the tests.
+/// The runtime binary in the same target directory as the test.
 fn runtime_binary() -> PathBuf {
     let tests = std::env::current_exe().unwrap();
     let binary = tests.parent().unwrap().parent().unwrap().join("shoal-runtime");
@@ -187,7 +187,7 @@ fn runtime_binary() -> PathBuf {
     binary
 }
 
-/// An archive as `docker save` makes it, of one layer with `/probe`.
+/// A `docker save` archive with one layer that contains `/probe`.
 fn archive(folder: &Path) -> Vec<u8> {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/worker/probe.c");
     let program = folder.join("probe");

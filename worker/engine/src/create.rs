@@ -1,0 +1,231 @@
+//! Creates and deletes containers: directories, volumes, `/etc` files, the record and the process in the keeper.
+//!
+//! Creating the process is a step of its own, because it is repeated for every run. The process then waits in its
+//! namespaces until the container is started.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::sync::Arc;
+use std::{fs, io};
+
+use shoal_image::Reference;
+use shoal_proto::model::{ContainerKey, Id, Mount, MountKind, container_id};
+use shoal_runtime::client::KeeperError;
+use shoal_runtime::failure::Failure;
+
+use crate::engine::{Inner, runtime_id};
+use crate::etc_files::{check_values, hosts, hosts_of_host, resolv_conf, with_gateway};
+use crate::events::now;
+use crate::memory_files::{mount_files, unmount_files};
+use crate::mounts::{MountContext, anonymous_name, mounts};
+use crate::plan::{ContainerPlan, PlanInput, plan};
+use crate::stored::{SPEC_FILE, StoredSpec};
+use crate::{ContainerError, ContainerSpec, Engine, Owner, RunState, Sandbox};
+
+impl Engine {
+    /// Creates a container without starting it, and returns its ID. A failure leaves no container behind.
+    ///
+    /// If the spec has an owner, the process is created immediately, and repeating the call has no effect. Otherwise the
+    /// spec is stored, and the process and the network endpoint are created on the first attach or start.
+    pub async fn create(&self, spec: ContainerSpec) -> Result<String, ContainerError> {
+        spec.check()?;
+        spec.networks.iter().try_for_each(|attachment| self.inner.networks.check(attachment))?;
+        let key = spec.owner.unwrap_or_else(|| ContainerKey::from_random(rand::random()));
+        let id = container_id(key);
+        self.inner.unreadable.check_id(&id)?;
+        let stored = StoredSpec::new(key, self.resolve_image(&spec)?, spec);
+        if stored.spec.owner.is_none() {
+            return self.blocking(move |inner| inner.register(&id, stored).map(|()| id)).await;
+        }
+        let stored = Arc::new(stored);
+        // Before the permit is taken, so that an unreachable file server delays no other container.
+        self.mount_volumes(&id, &stored).await?;
+        let _permit = self.inner.start_permits.acquire().await;
+        self.blocking(move |inner| inner.create_owned(&id, &stored).map(|()| id)).await
+    }
+
+    fn resolve_image(&self, spec: &ContainerSpec) -> Result<String, ContainerError> {
+        if let Some(id) = &spec.image_id {
+            return Ok(id.clone());
+        }
+        let (images, name) = (&self.inner.images, &spec.image);
+        let reference =
+            Reference::parse(name).map_err(|error| ContainerError::invalid("image", name, error.to_string()))?;
+        let image = images.resolve_local(&reference).or_else(|| images.inspect(name).ok());
+        image.map(|image| image.id.to_string()).ok_or_else(|| ContainerError::NoSuchImage(reference.to_string()))
+    }
+
+    /// Creates the endpoint and the process from the stored spec, unless the process exists. Requires the lock.
+    pub(crate) async fn prepare(&self, id: &str) -> Result<(), ContainerError> {
+        let view = self.inspect(id)?;
+        if view.state.has_process() {
+            return Ok(());
+        }
+        let stored = self.inner.index.stored(id).ok_or_else(|| ContainerError::NotRunning(id.to_owned()))?;
+        // The supervisor may not have handled the previous exit yet.
+        self.release_endpoint(id).await?;
+        let created = async {
+            let sandbox = self.open_sandbox(id, &stored.spec).await?;
+            let _permit = self.inner.start_permits.acquire().await;
+            self.blocking(move |inner| {
+                let id = &view.record.id;
+                inner.create_process(id, &stored, sandbox.as_ref()).or_else(|error| {
+                    inner.delete_process(id)?;
+                    inner.roots.dir(id).save(&view)?;
+                    Err(error)
+                })
+            })
+            .await
+        };
+        let created = created.await;
+        if created.is_err() {
+            self.release_endpoint(id).await?;
+        }
+        created
+    }
+}
+
+impl Inner {
+    /// Validates the spec by planning the container, then stores the record and the spec.
+    fn register(&self, id: &str, stored: StoredSpec) -> Result<(), ContainerError> {
+        let (dir, name) = (self.roots.dir(id), stored.spec.name.clone());
+        self.unreadable.check_name(&name)?;
+        let _reservation = self.index.reserve_name(&name, id)?;
+        let placeholder = (stored.spec.network_mode != "host").then(Sandbox::default);
+        let saved = self.plan(id, &stored, placeholder.as_ref()).and_then(|ContainerPlan { mut record, .. }| {
+            (record.owner, record.network.namespace) = (Owner::User { prepared: false }, None);
+            dir.save_record(&record)?;
+            stored.save(&dir.file(SPEC_FILE))?;
+            Ok(record)
+        });
+        let record = saved.or_else(|error| self.delete_files(id).and(Err(error)))?;
+        self.index.insert(record, RunState::Created { pid: 0 }, Some(stored));
+        self.publish(id, "create", BTreeMap::new());
+        Ok(())
+    }
+
+    fn create_owned(&self, id: &str, stored: &StoredSpec) -> Result<(), ContainerError> {
+        if self.index.get(id).is_some_and(|view| matches!(view.state, RunState::Created { .. })) {
+            return Ok(());
+        }
+        let new_volumes = self.new_anonymous_volumes(stored);
+        let created = self.index.reserve_name(&stored.spec.name, id).and_then(|_reservation| {
+            self.create_process(id, stored, stored.spec.sandbox.as_ref())?;
+            self.publish(id, "create", BTreeMap::new());
+            Ok(())
+        });
+        if created.is_err()
+            && let Err(error) = self.roll_back(id, &new_volumes)
+        {
+            let error = &error as &dyn std::error::Error;
+            tracing::warn!(container = %id, error, "failed to clean up after a failed container creation");
+        }
+        created
+    }
+
+    /// The anonymous volumes that hold no data from an earlier run: those that do not exist yet, and those with driver
+    /// options, whose data is stored elsewhere.
+    fn new_anonymous_volumes(&self, stored: &StoredSpec) -> Vec<String> {
+        let of_image = self.images.inspect(&stored.image_id).map(|image| image.config.volumes).unwrap_or_default();
+        let is_anonymous =
+            |mount: &&Mount| matches!(&mount.kind, MountKind::Volume { source, .. } if source.is_empty());
+        let of_spec = stored.spec.mounts.iter().filter(is_anonymous).map(|mount| mount.target.clone());
+        let names = of_spec.chain(of_image).map(|target| anonymous_name(stored.key, &target));
+        names.filter(|name| self.volumes.inspect(name).map_or(true, |volume| !volume.options.is_empty())).collect()
+    }
+
+    fn roll_back(&self, id: &str, volumes: &[String]) -> Result<(), ContainerError> {
+        self.volumes.release(id);
+        self.delete_process(id)?;
+        self.delete_files(id)?;
+        volumes.iter().try_for_each(|name| Ok(self.volumes.remove(name)?))
+    }
+
+    fn create_process(&self, id: &str, stored: &StoredSpec, sandbox: Option<&Sandbox>) -> Result<(), ContainerError> {
+        // The keeper may still know the previous run, or an attempt that a crash interrupted.
+        self.delete_process(id)?;
+        self.health.remove(id);
+        let dir = self.roots.dir(id);
+        let mut planned = self.plan(id, stored, sandbox)?;
+        planned.spec.resources.block_devices = crate::volumes::block_devices(&stored.spec, &planned.record);
+        write_etc_files(&dir.exec, &stored.spec, sandbox, &planned.record.hostname)?;
+        mount_files(&dir.memory_files(), &stored.spec.files)?;
+        dir.save_record(&planned.record)?;
+        let pid = i32::try_from(self.keeper.create(&planned.spec)?.pid).unwrap_or_default();
+        self.index.insert(planned.record, RunState::Created { pid }, None);
+        Ok(())
+    }
+
+    /// Creates the volumes and the root file system's directories, and plans the container.
+    fn plan(&self, id: &str, stored: &StoredSpec, sandbox: Option<&Sandbox>) -> Result<ContainerPlan, ContainerError> {
+        let image = &self.images.inspect(&stored.image_id)?;
+        let layers = self.images.layers(&image.id)?;
+        let context = MountContext { key: stored.key, volumes: &self.volumes, layers: &layers };
+        let mounts = mounts(&stored.spec, &image.config.volumes, context)?;
+        let mut rootfs = self.images.prepare_rootfs(id, &image.id)?;
+        rootfs.lower.push(self.mountpoints.clone());
+        let created_at = self.index.get(id).map_or_else(now, |view| view.record.created_at);
+        let (dir, defaults) = (&self.roots.dir(id), &self.defaults);
+        plan(PlanInput { id, stored, image, rootfs, mounts, sandbox, dir, defaults, created_at })
+    }
+
+    /// Kills the container's process, if it has one, and removes it from the keeper.
+    pub(crate) fn delete_process(&self, id: &str) -> Result<(), ContainerError> {
+        match self.keeper.delete(&runtime_id(id)?) {
+            Ok(()) | Err(KeeperError::Refused(Failure::NotFound { .. })) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Deletes the container's root file system and directories.
+    pub(crate) fn delete_files(&self, id: &str) -> Result<(), ContainerError> {
+        let dir = self.roots.dir(id);
+        dir.mark_removed()?;
+        self.images.remove_rootfs(id)?;
+        unmount_files(&dir.memory_files())?;
+        [dir.exec, dir.data].into_iter().try_for_each(|path| match fs::remove_dir_all(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(ContainerError::file("remove", path, error)),
+            _ => Ok(()),
+        })
+    }
+}
+
+fn write_etc_files(
+    directory: &Path,
+    spec: &ContainerSpec,
+    sandbox: Option<&Sandbox>,
+    hostname: &str,
+) -> Result<(), ContainerError> {
+    fs::create_dir_all(directory).map_err(|error| ContainerError::file("create", directory, error))?;
+    let names = match &spec.domainname {
+        Some(domain) => format!("{hostname}.{domain} {hostname}"),
+        None => hostname.to_owned(),
+    };
+    check_values(&names, &spec.extra_hosts, &spec.dns)?;
+    let hosts = match sandbox {
+        Some(sandbox) => {
+            let addresses: Vec<_> = sandbox.interfaces.iter().map(|interface| interface.address.address).collect();
+            hosts(&names, &addresses, &with_gateway(&spec.extra_hosts, sandbox.host_gateway))
+        }
+        None => {
+            let extra = with_gateway(&spec.extra_hosts, Some(Ipv4Addr::LOCALHOST.into()));
+            hosts_of_host(&read_host_file("/etc/hosts")?, &extra)
+        }
+    };
+    let resolvers = resolv_conf(&read_host_file("/etc/resolv.conf")?, &spec.dns, sandbox.is_none());
+    for (file, text) in [("hosts", hosts), ("hostname", format!("{hostname}\n")), ("resolv.conf", resolvers)] {
+        let path = directory.join(file);
+        fs::write(&path, text).map_err(|error| ContainerError::file("write", path, error))?;
+    }
+    Ok(())
+}
+
+/// A missing file reads as empty.
+fn read_host_file(path: &str) -> Result<String, ContainerError> {
+    match fs::read(path) {
+        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+        Err(error) => Err(ContainerError::file("read", path, error)),
+    }
+}

@@ -1,0 +1,326 @@
+//! The [`Engine`] handle: its shared state, adoption of existing containers at startup, lookups and notifications.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use std::{fmt, io, thread};
+
+use shoal_image::ImageStore;
+use shoal_network::HostNetworks;
+use shoal_proto::model::ContainerKey;
+use shoal_runtime::client::Keeper;
+use shoal_runtime::spec::ContainerId;
+use shoal_runtime::state::ContainerState;
+use shoal_volume::Volumes;
+use tokio::sync::{Semaphore, mpsc, watch};
+
+use crate::events::{LocalEvent, LocalEventFeed, LocalEventKind, LocalEvents, now};
+use crate::exec::Execs;
+use crate::health::{HealthStore, was_healthy};
+use crate::index::Index;
+use crate::limits::{CONCURRENT_STARTS, EXIT_QUEUE};
+use crate::logs::Shippers;
+use crate::memory_files::unmount_files;
+use crate::plan::ETC_FILES;
+use crate::record::{RECORD_FILE, Roots};
+use crate::runtime_events::{follow_keeper, state_of};
+use crate::stored::{SPEC_FILE, StoredSpec};
+use crate::unreadable::UnreadableContainers;
+use crate::{
+    ContainerDefaults, ContainerError, ContainerRecord, ContainerSpec, ContainerView, ExitInfo, Owner, RunState,
+    Supervisor,
+};
+
+/// The containers of this host. Clones are handles to the same engine.
+///
+/// Methods that take a `reference` accept a container's ID, its name or a unique prefix of its ID.
+#[derive(Debug, Clone)]
+pub struct Engine {
+    pub(crate) inner: Arc<Inner>,
+}
+
+/// The engine's dependencies and settings.
+#[derive(Debug)]
+pub struct EngineParts {
+    pub data_root: PathBuf,
+    pub exec_root: PathBuf,
+    pub keeper: Keeper,
+    pub images: ImageStore,
+    pub volumes: Volumes,
+    pub networks: HostNetworks,
+    pub events: LocalEvents,
+    pub defaults: ContainerDefaults,
+}
+
+/// A change that is reported to a container's owner. Unlike events, notifications are never dropped.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Notification {
+    /// Delivered before a stop request for the container returns.
+    Exited(ExitInfo),
+    Healthy,
+    /// Carries the first line of the failed check's output.
+    Unhealthy(String),
+}
+
+#[derive(Clone)]
+struct Listener(Arc<dyn Fn(ContainerKey, Notification) + Send + Sync>);
+
+#[derive(Debug)]
+pub(crate) struct Inner {
+    pub(crate) roots: Roots,
+    /// The lowest layer of every container. It holds the mount points, so that they need not be created in each.
+    pub(crate) mountpoints: PathBuf,
+    pub(crate) keeper: Keeper,
+    pub(crate) images: ImageStore,
+    pub(crate) volumes: Volumes,
+    pub(crate) networks: HostNetworks,
+    pub(crate) defaults: ContainerDefaults,
+    pub(crate) index: Index,
+    pub(crate) unreadable: UnreadableContainers,
+    pub(crate) execs: Execs,
+    pub(crate) health: HealthStore,
+    pub(crate) shippers: Shippers,
+    pub(crate) start_permits: Semaphore,
+    /// Sends the IDs of exited containers to the [`Supervisor`].
+    pub(crate) exits: mpsc::Sender<String>,
+    /// Becomes true when the supervisor has restored the network endpoints of adopted containers.
+    pub(crate) restored: watch::Sender<bool>,
+    events: LocalEvents,
+    listener: Mutex<Option<Listener>>,
+}
+
+impl Engine {
+    /// Adopts the existing containers, removes leftovers and starts to follow the keeper's events. Blocks, and must be
+    /// called inside a Tokio runtime. Lifecycle requests wait until the returned supervisor runs.
+    pub fn open(parts: EngineParts) -> Result<(Self, Supervisor), ContainerError> {
+        let EngineParts { data_root, exec_root, keeper, images, volumes, networks, events, defaults } = parts;
+        let mountpoints = data_root.join("worker/mountpoints");
+        create_mountpoints(&mountpoints).map_err(|error| ContainerError::file("create", &mountpoints, error))?;
+        let roots = Roots { data: data_root, exec: exec_root };
+        for parent in roots.parents() {
+            let created = DirBuilder::new().recursive(true).mode(0o700).create(&parent);
+            created.map_err(|error| ContainerError::file("create", &parent, error))?;
+        }
+        let keeper_events = keeper.subscribe();
+        let (exits, exited) = mpsc::channel(EXIT_QUEUE);
+        let inner = Arc::new(Inner {
+            roots,
+            mountpoints,
+            keeper,
+            images,
+            volumes,
+            networks,
+            defaults,
+            index: Index::default(),
+            unreadable: UnreadableContainers::default(),
+            execs: Execs::default(),
+            health: HealthStore::default(),
+            shippers: Shippers::default(),
+            start_permits: Semaphore::new(CONCURRENT_STARTS),
+            exits,
+            restored: watch::Sender::new(false),
+            events,
+            listener: Mutex::new(None),
+        });
+        inner.load()?;
+        let weak = Arc::downgrade(&inner);
+        thread::Builder::new()
+            .name("containers".to_owned())
+            .spawn(move || follow_keeper(&weak, &keeper_events))
+            .map_err(|error| ContainerError::file("start the event thread for", &inner.roots.data, error))?;
+        let engine = Self { inner };
+        for view in engine.list() {
+            let id = &view.record.id;
+            if view.state.is_running() {
+                engine.spawn_monitor(id, was_healthy(&engine.inner.roots.dir(id)))?;
+            }
+            engine.spawn_shipper(id);
+        }
+        Ok((engine.clone(), Supervisor::new(engine, exited)))
+    }
+
+    /// All readable containers, newest first.
+    #[must_use]
+    pub fn list(&self) -> Vec<ContainerView> {
+        let mut all = self.inner.index.all();
+        all.sort_by_key(|view| std::cmp::Reverse(view.record.created_at));
+        all
+    }
+
+    /// Finds a container. Fails if none or several match, or if its files are unreadable.
+    pub fn inspect(&self, reference: &str) -> Result<ContainerView, ContainerError> {
+        self.inner.index.find(reference).map_err(|error| self.inner.unreadable.explain(error))
+    }
+
+    /// A container's stored spec. A container with an owner has none.
+    #[must_use]
+    pub fn spec(&self, id: &str) -> Option<ContainerSpec> {
+        self.inner.index.stored(id).map(|stored| stored.spec.clone())
+    }
+
+    /// Whether a container without an owner was started, and has not been stopped on request since.
+    #[must_use]
+    pub fn should_run(&self, id: &str) -> bool {
+        self.inner.index.stored(id).is_some_and(|stored| stored.should_run)
+    }
+
+    /// The ID, key and state of each container that has an owner, including unreadable ones that were claimed.
+    #[must_use]
+    pub fn owned(&self) -> Vec<(String, ContainerKey, RunState)> {
+        let readable = self.inner.index.all().into_iter().filter(|view| view.record.owner == Owner::Client);
+        let readable = readable.map(|view| (view.record.id.clone(), view.record.key, view.state));
+        readable.chain(self.inner.unreadable.claimed()).collect()
+    }
+
+    /// Sets the receiver of notifications about containers that have an owner. It is called on threads that may block.
+    pub fn set_listener(&self, listener: impl Fn(ContainerKey, Notification) + Send + Sync + 'static) {
+        *self.inner.listener.lock().unwrap_or_else(PoisonError::into_inner) = Some(Listener(Arc::new(listener)));
+    }
+
+    /// Returns recent and future events.
+    #[must_use]
+    pub fn events(&self) -> LocalEventFeed {
+        self.inner.events.subscribe()
+    }
+
+    /// Makes the keeper kill all leased containers at `until` on `CLOCK_BOOTTIME`, unless this is called again first.
+    pub async fn hold_lease(&self, until: Duration) -> Result<(), ContainerError> {
+        self.blocking(move |inner| Ok(inner.keeper.hold_lease(until)?)).await
+    }
+
+    /// Runs `work` on a thread that may block.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Inner) -> Result<T, ContainerError> + Send + 'static,
+    ) -> Result<T, ContainerError> {
+        let inner = Arc::clone(&self.inner);
+        match tokio::task::spawn_blocking(move || work(&inner)).await {
+            Ok(outcome) => outcome,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_) => Err(ContainerError::Stopped),
+        }
+    }
+}
+
+impl Inner {
+    /// Builds the index from the container directories and the keeper's list.
+    fn load(&self) -> Result<(), ContainerError> {
+        let mut live: HashMap<String, ContainerState> =
+            self.keeper.list()?.into_iter().map(|state| (state.id.as_str().to_owned(), state)).collect();
+        let mut ids = names_in(&self.roots.parents())?;
+        ids.extend(live.keys().cloned());
+        for id in ids {
+            let (dir, live) = (self.roots.dir(&id), live.remove(&id));
+            let (file, reason) = match dir.load() {
+                Ok(Some((record, exit))) if record.id == id => match StoredSpec::load(&dir.file(SPEC_FILE)) {
+                    Ok(stored) => {
+                        self.adopt(record, stored, exit.as_ref(), live)?;
+                        continue;
+                    }
+                    Err(error) => (SPEC_FILE, error.to_string()),
+                },
+                Ok(None) if live.is_none() && dir.is_leftover() => {
+                    self.delete_files(&id)?;
+                    continue;
+                }
+                Ok(None) => (RECORD_FILE, "the file is missing".to_owned()),
+                Ok(Some((record, _))) => (RECORD_FILE, format!("it describes container {}", record.id)),
+                Err(error) => (RECORD_FILE, error.to_string()),
+            };
+            let state = state_of(live, None);
+            if state.is_finished() {
+                self.release_mounts(&id);
+            } else {
+                // It may use any volume.
+                self.volumes.hold_all_mounted(&id)?;
+            }
+            self.add_unreadable(&id, &dir.file(file), reason, state);
+        }
+        self.adopt_volumes()
+    }
+
+    fn adopt(
+        &self,
+        record: ContainerRecord,
+        stored: Option<StoredSpec>,
+        saved_exit: Option<&ExitInfo>,
+        live: Option<ContainerState>,
+    ) -> Result<(), ContainerError> {
+        let dir = self.roots.dir(&record.id);
+        let state = match (state_of(live, saved_exit), record.owner) {
+            (RunState::Lost, Owner::User { prepared: false }) => RunState::Created { pid: 0 },
+            (RunState::Lost, Owner::User { prepared: true }) => {
+                RunState::Exited(ExitInfo::unobserved("the host restarted while the container was running"))
+            }
+            (state, _) => state,
+        };
+        if let (RunState::Exited(exit), None) = (&state, saved_exit) {
+            dir.save_exit(exit)?;
+        }
+        if state.is_finished() {
+            unmount_files(&dir.memory_files())?;
+        }
+        self.index.insert(record, state, stored);
+        Ok(())
+    }
+
+    /// Calls the listener, which may block.
+    pub(crate) fn notify(&self, key: ContainerKey, notification: Notification) {
+        let listener = self.listener.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some(Listener(listener)) = listener {
+            listener(key, notification);
+        }
+    }
+
+    pub(crate) fn publish(&self, id: &str, action: &str, attributes: BTreeMap<String, String>) {
+        if let Some(view) = self.index.get(id) {
+            self.publish_for(&view.record, action, attributes);
+        }
+    }
+
+    pub(crate) fn publish_for(&self, record: &ContainerRecord, action: &str, mut attributes: BTreeMap<String, String>) {
+        attributes.extend(record.config.labels.clone());
+        attributes.insert("image".to_owned(), record.image.clone());
+        attributes.insert("name".to_owned(), record.name.clone());
+        self.events.publish(LocalEvent {
+            time: now(),
+            kind: LocalEventKind::Container,
+            action: action.to_owned(),
+            id: record.id.clone(),
+            attributes,
+        });
+    }
+}
+
+impl fmt::Debug for Listener {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Listener")
+    }
+}
+
+fn names_in(directories: &[PathBuf]) -> Result<BTreeSet<String>, ContainerError> {
+    let mut names = BTreeSet::new();
+    for directory in directories {
+        let entries = fs::read_dir(directory).map_err(|error| ContainerError::file("list", directory, error))?;
+        names.extend(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()));
+    }
+    Ok(names)
+}
+
+fn create_mountpoints(layer: &Path) -> io::Result<()> {
+    for name in ["dev", "proc", "sys", "etc"] {
+        DirBuilder::new().recursive(true).mode(0o755).create(layer.join(name))?;
+    }
+    for name in ETC_FILES {
+        OpenOptions::new().create(true).append(true).open(layer.join("etc").join(name))?;
+    }
+    Ok(())
+}
+
+/// Converts a container ID to the runtime's type.
+pub(crate) fn runtime_id(id: &str) -> Result<ContainerId, ContainerError> {
+    ContainerId::new(id).map_err(|error| ContainerError::NotFound(error.value))
+}

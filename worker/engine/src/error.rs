@@ -1,0 +1,87 @@
+//! The engine's errors, by cause. Where Docker has a message for the same case, the text is Docker's.
+
+use std::io;
+use std::path::PathBuf;
+
+use shoal_image::ImageError;
+use shoal_network::HostNetworkError;
+use shoal_runtime::client::KeeperError;
+use shoal_runtime::failure::Failure;
+use shoal_volume::VolumeError;
+
+/// Why a request to the engine failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ContainerError {
+    #[error("No such container: {0}")]
+    NotFound(String),
+    #[error("multiple containers have IDs that begin with {0}: use a longer prefix")]
+    Ambiguous(String),
+    #[error("container {0} is not running")]
+    NotRunning(String),
+    #[error(
+        "Conflict. The container name \"/{name}\" is already in use by container \"{holder}\". You have to remove (or rename) that container to be able to reuse that name."
+    )]
+    NameTaken { name: String, holder: String },
+    #[error("You cannot remove a running container {0}. Stop the container before attempting removal or force remove")]
+    Running(String),
+    /// The container's files cannot be parsed. The message names the file, the cause and the remedy.
+    #[error("{0}")]
+    Unreadable(String),
+    #[error("container {0} is already in the requested state")]
+    Unchanged(String),
+    #[error("No such exec instance: {0}")]
+    ExecNotFound(String),
+    #[error("exec {0} has already been started: create a new one")]
+    ExecStarted(String),
+    #[error("configured logging driver does not support reading")]
+    NoLog,
+    #[error("invalid {field} '{value}': {remedy}")]
+    Invalid { field: String, value: String, remedy: String },
+    #[error("No such image: {0}")]
+    NoSuchImage(String),
+    #[error("no command specified, and image {0} has no default command")]
+    NoCommand(String),
+    #[error("invalid mount config for type \"bind\": bind source path does not exist: {}", .0.display())]
+    BindSourceMissing(PathBuf),
+    #[error("endpoint with name {container} already exists in network {network}")]
+    Connected { container: String, network: String },
+    #[error("container {container} is not connected to network {network}")]
+    NotConnected { container: String, network: String },
+    /// The network mode is `host` or `none`, so the container's networks cannot change.
+    #[error("{0}")]
+    FixedNetworkMode(&'static str),
+    #[error(transparent)]
+    Image(#[from] ImageError),
+    #[error(transparent)]
+    Volume(#[from] VolumeError),
+    #[error(transparent)]
+    Network(#[from] HostNetworkError),
+    #[error(transparent)]
+    Keeper(#[from] KeeperError),
+    #[error("failed to {action} {}", path.display())]
+    File { action: &'static str, path: PathBuf, source: io::Error },
+    /// The daemon is shutting down.
+    #[error("the worker has stopped")]
+    Stopped,
+}
+
+impl ContainerError {
+    pub(crate) fn invalid(field: impl Into<String>, value: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self::Invalid { field: field.into(), value: value.into(), remedy: remedy.into() }
+    }
+
+    pub(crate) fn file(action: &'static str, path: impl Into<PathBuf>, source: io::Error) -> Self {
+        Self::File { action, path: path.into(), source }
+    }
+
+    /// Whether creating or starting the same container again would fail in the same way.
+    #[must_use]
+    pub fn is_permanent(&self) -> bool {
+        match self {
+            Self::Invalid { .. } | Self::NoCommand(_) | Self::BindSourceMissing(_) | Self::Unreadable(_) => true,
+            Self::Keeper(KeeperError::Refused(Failure::Invalid { .. } | Failure::Start(_))) => true,
+            Self::Volume(error) => !error.is_temporary(),
+            _ => false,
+        }
+    }
+}

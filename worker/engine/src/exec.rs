@@ -1,0 +1,437 @@
+//! Execs: commands that run inside a running container. Each is created, started once, and remembered after it exits.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::pin::Pin;
+use std::sync::{Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use rand::Rng;
+use shoal_runtime::client::{ExecHandle, KeeperError, Stdio};
+use shoal_runtime::failure::Failure;
+use shoal_runtime::signal::Signal;
+use shoal_runtime::spec::ExecSpec;
+use shoal_runtime::state::ExecId;
+use tokio::io::unix::AsyncFd;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::unix::pipe;
+use tokio::sync::watch;
+
+use crate::engine::{Inner, runtime_id};
+use crate::limits::EXEC_HISTORY;
+use crate::{ContainerError, Engine};
+
+/// A command to run in a container.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ExecRequest {
+    /// The program and its arguments; must not be empty.
+    pub args: Vec<String>,
+    /// Added to the container's environment.
+    pub env: Vec<String>,
+    /// Defaults to the container's working directory.
+    pub cwd: Option<String>,
+    /// `USER[:GROUP]`; defaults to the container's user.
+    pub user: Option<String>,
+    pub tty: bool,
+    /// Rows and columns of the terminal.
+    pub size: Option<(u16, u16)>,
+    /// This and the next two fields select the streams to attach.
+    pub stdin: bool,
+    pub stdout: bool,
+    pub stderr: bool,
+}
+
+/// A snapshot of an exec.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExecView {
+    /// 64 hexadecimal digits.
+    pub id: String,
+    /// The container's ID.
+    pub container: String,
+    pub request: ExecRequest,
+    pub running: bool,
+    /// The PID on the host, once the exec has started.
+    pub pid: Option<i32>,
+    pub exit_code: Option<i32>,
+}
+
+/// A process's standard input. Dropping it signals the end of the input.
+pub type ExecInput = Pin<Box<dyn AsyncWrite + Send>>;
+pub(crate) type Output = Pin<Box<dyn AsyncRead + Send>>;
+
+/// A process's output streams.
+pub enum ExecOutput {
+    /// A terminal combines standard output and standard error.
+    Terminal(Output),
+    /// `None` for a stream that was not requested.
+    Pipes { stdout: Option<Output>, stderr: Option<Output> },
+}
+
+/// A process's standard streams.
+pub struct ExecStreams {
+    /// `None` if it was not requested.
+    pub stdin: Option<ExecInput>,
+    pub output: ExecOutput,
+    /// Completes when the exit code is known.
+    pub finished: BoxFuture<'static, ()>,
+}
+
+impl ExecStreams {
+    /// Streams for a process that does not exist.
+    pub(crate) fn empty() -> Self {
+        let output = ExecOutput::Pipes { stdout: None, stderr: None };
+        Self { stdin: None, output, finished: std::future::ready(()).boxed() }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Execs {
+    table: Mutex<ExecTable>,
+}
+
+#[derive(Debug)]
+struct ExecTable {
+    execs: BoundedMap<Exec>,
+    /// Exit codes that arrived before the keeper's reply to the start.
+    early: BoundedMap<i32>,
+}
+
+#[derive(Debug)]
+struct Exec {
+    view: ExecView,
+    keeper_id: Option<ExecId>,
+    exited: watch::Sender<bool>,
+}
+
+/// A map that drops its oldest entry when it is full.
+#[derive(Debug)]
+struct BoundedMap<T> {
+    entries: BTreeMap<String, T>,
+    order: VecDeque<String>,
+    capacity: usize,
+}
+
+impl<T> BoundedMap<T> {
+    fn new(capacity: usize) -> Self {
+        Self { entries: BTreeMap::new(), order: VecDeque::new(), capacity }
+    }
+
+    fn insert(&mut self, key: String, value: T) {
+        while self.order.len() >= self.capacity {
+            if let Some(oldest) = self.order.pop_front() {
+                self.entries.remove(&oldest);
+            }
+        }
+        self.order.push_back(key.clone());
+        self.entries.insert(key, value);
+    }
+
+    fn get_mut(&mut self, key: &str) -> Option<&mut T> {
+        self.entries.get_mut(key)
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&String, &T)> {
+        self.entries.iter()
+    }
+}
+
+impl Default for Execs {
+    fn default() -> Self {
+        let table = ExecTable { execs: BoundedMap::new(EXEC_HISTORY), early: BoundedMap::new(EXEC_HISTORY) };
+        Self { table: Mutex::new(table) }
+    }
+}
+
+impl Execs {
+    fn running_in(&self, container: &str) -> Vec<String> {
+        let table = self.lock();
+        let running = table.execs.iter().filter(|(_, exec)| exec.view.running && exec.view.container == container);
+        running.map(|(id, _)| id.clone()).collect()
+    }
+
+    fn with<T>(
+        &self,
+        id: &str,
+        work: impl FnOnce(&mut Exec) -> Result<T, ContainerError>,
+    ) -> Result<T, ContainerError> {
+        let mut table = self.lock();
+        work(table.execs.get_mut(id).ok_or_else(|| ContainerError::ExecNotFound(id.to_owned()))?)
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, ExecTable> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Engine {
+    /// Creates an exec without starting it, and returns its ID. The container must be running.
+    pub fn create_exec(&self, container: &str, request: ExecRequest) -> Result<String, ContainerError> {
+        let view = self.inner.index.find(container)?;
+        if !view.state.is_running() {
+            return Err(ContainerError::NotRunning(view.record.id.clone()));
+        }
+        if request.args.is_empty() {
+            return Err(ContainerError::invalid("exec command", "", "specify a command"));
+        }
+        let id = crate::plan::hex(&rand::rng().random::<[u8; 32]>());
+        let action = format!("exec_create: {}", request.args.join(" "));
+        let exec = ExecView {
+            id: id.clone(),
+            container: view.record.id.clone(),
+            request,
+            running: false,
+            pid: None,
+            exit_code: None,
+        };
+        let exec = Exec { view: exec, keeper_id: None, exited: watch::channel(false).0 };
+        self.inner.execs.lock().execs.insert(id.clone(), exec);
+        self.inner.publish_for(&view.record, &action, exec_attributes(&id));
+        Ok(id)
+    }
+
+    /// Starts an exec and returns its streams, or `None` if `detach` is set. If the command cannot be run, this fails
+    /// and the exit code becomes 126 or 127.
+    pub async fn start_exec(&self, id: &str, detach: bool) -> Result<Option<ExecStreams>, ContainerError> {
+        let (container, request, mut exited) = self.inner.execs.with(id, |exec| {
+            if exec.view.running || exec.view.exit_code.is_some() {
+                return Err(ContainerError::ExecStarted(id.to_owned()));
+            }
+            exec.view.running = true;
+            Ok((exec.view.container.clone(), exec.view.request.clone(), exec.exited.subscribe()))
+        })?;
+        let exec = id.to_owned();
+        let handle = self.blocking(move |inner| inner.start_exec(&exec, &container, &request, detach)).await?;
+        if detach {
+            return Ok(None);
+        }
+        let (stdin, output) =
+            streams(handle.stdio).map_err(|error| ContainerError::file("use the streams of", id, error))?;
+        let finished = async move {
+            // An error means that the exec was dropped from the history.
+            let _exited = exited.wait_for(|exited| *exited).await;
+        };
+        Ok(Some(ExecStreams { stdin, output, finished: finished.boxed() }))
+    }
+
+    /// Also works after the exec has exited.
+    pub fn inspect_exec(&self, id: &str) -> Result<ExecView, ContainerError> {
+        self.inner.execs.with(id, |exec| Ok(exec.view.clone()))
+    }
+
+    /// Kills an exec. Succeeds if it has already exited.
+    pub(crate) async fn kill_exec(&self, id: &str) -> Result<(), ContainerError> {
+        let keeper_id = self.inner.execs.with(id, |exec| Ok(exec.keeper_id.clone().filter(|_| exec.view.running)))?;
+        let Some(keeper_id) = keeper_id else { return Ok(()) };
+        self.blocking(move |inner| match inner.keeper.exec_signal(&keeper_id, Signal::KILL) {
+            Err(KeeperError::Refused(Failure::ExecNotFound { .. })) => Ok(()),
+            outcome => Ok(outcome?),
+        })
+        .await
+    }
+
+    /// The IDs of a container's running execs.
+    #[must_use]
+    pub fn execs_of(&self, container: &str) -> Vec<String> {
+        self.inner.execs.running_in(container)
+    }
+
+    /// Sets the size of an exec's terminal, or its initial size if it has not started.
+    pub async fn resize_exec(&self, id: &str, rows: u16, columns: u16) -> Result<(), ContainerError> {
+        let keeper_id = self.inner.execs.with(id, |exec| {
+            exec.view.request.size = Some((rows, columns));
+            Ok(exec.keeper_id.clone())
+        })?;
+        match keeper_id {
+            Some(keeper_id) => {
+                self.blocking(move |inner| Ok(inner.keeper.exec_resize(&keeper_id, rows, columns)?)).await
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+impl Inner {
+    fn start_exec(
+        &self,
+        id: &str,
+        container: &str,
+        request: &ExecRequest,
+        detach: bool,
+    ) -> Result<ExecHandle, ContainerError> {
+        let mut spec = ExecSpec::new(request.args.clone());
+        spec.env.clone_from(&request.env);
+        if request.tty && !request.env.iter().any(|entry| entry.starts_with("TERM=")) {
+            spec.env.push("TERM=xterm".to_owned());
+        }
+        spec.cwd.clone_from(&request.cwd);
+        spec.user.clone_from(&request.user);
+        spec.terminal = request.tty;
+        spec.terminal_size = request.size;
+        spec.stdin = request.stdin && !detach;
+        spec.stdout = request.stdout && !detach;
+        spec.stderr = request.stderr && !detach;
+        let handle = match self.keeper.exec(&runtime_id(container)?, &spec) {
+            Ok(handle) => handle,
+            Err(error) => {
+                self.finish_exec(id, exec_code(&error));
+                return Err(error.into());
+            }
+        };
+        self.publish(container, &format!("exec_start: {}", request.args.join(" ")), exec_attributes(id));
+        let early = {
+            let mut table = self.execs.lock();
+            if let Some(exec) = table.execs.get_mut(id) {
+                exec.keeper_id = Some(handle.exec.clone());
+                exec.view.pid = i32::try_from(handle.pid).ok();
+            }
+            table.early.get_mut(&handle.exec.0).map(|code| *code)
+        };
+        if let Some(code) = early {
+            self.finish_exec(id, code);
+        }
+        Ok(handle)
+    }
+
+    /// Handles the keeper's event for the exit of an exec.
+    pub(crate) fn on_exec_exited(&self, container: &str, keeper_id: &ExecId, code: i32) {
+        let id = {
+            let mut table = self.execs.lock();
+            let id = table
+                .execs
+                .iter()
+                .find(|(_, exec)| exec.keeper_id.as_ref() == Some(keeper_id))
+                .map(|(id, _)| id.clone());
+            if id.is_none() {
+                table.early.insert(keeper_id.0.clone(), code);
+            }
+            id
+        };
+        if let Some(id) = id {
+            self.finish_exec(&id, code);
+            let mut attributes = exec_attributes(&id);
+            attributes.insert("exitCode".to_owned(), code.to_string());
+            self.publish(container, "exec_die", attributes);
+        }
+    }
+
+    /// Marks the execs of a container that has exited as killed.
+    pub(crate) fn finish_execs(&self, container: &str) {
+        for id in self.execs.running_in(container) {
+            self.finish_exec(&id, 137);
+        }
+    }
+
+    fn finish_exec(&self, id: &str, code: i32) {
+        // The exec may have been dropped from the history.
+        let _forgotten = self.execs.with(id, |exec| {
+            exec.view.running = false;
+            exec.view.exit_code.get_or_insert(code);
+            exec.exited.send_replace(true);
+            Ok(())
+        });
+    }
+}
+
+/// Docker's exit code for a command that could not be run.
+fn exec_code(error: &KeeperError) -> i32 {
+    match error {
+        KeeperError::Refused(Failure::Start(failure)) if failure.exit_code() != 128 => i32::from(failure.exit_code()),
+        // Unlike a container, an exec reports 126 for every other failure.
+        _ => 126,
+    }
+}
+
+fn exec_attributes(id: &str) -> BTreeMap<String, String> {
+    BTreeMap::from([("execID".to_owned(), id.to_owned())])
+}
+
+fn streams(stdio: Stdio) -> io::Result<(Option<ExecInput>, ExecOutput)> {
+    let reader = |fd: Option<OwnedFd>| -> io::Result<Option<Output>> {
+        fd.map(|fd| Ok(Box::pin(pipe::Receiver::from_owned_fd(fd)?) as Output)).transpose()
+    };
+    match stdio {
+        Stdio::Terminal(master) => {
+            let writer = Terminal::new(master.try_clone()?)?;
+            Ok((Some(Box::pin(writer)), ExecOutput::Terminal(Box::pin(Terminal::new(master)?))))
+        }
+        Stdio::Pipes { stdin, stdout, stderr } => {
+            let stdin = stdin.map(|fd| io::Result::Ok(Box::pin(pipe::Sender::from_owned_fd(fd)?) as ExecInput));
+            Ok((stdin.transpose()?, ExecOutput::Pipes { stdout: reader(stdout)?, stderr: reader(stderr)? }))
+        }
+    }
+}
+
+/// The master side of a pseudo-terminal. A read fails with `EIO` once no process has the other side open, which is
+/// treated as the end of the stream.
+#[derive(Debug)]
+pub(crate) struct Terminal {
+    master: AsyncFd<OwnedFd>,
+}
+
+impl Terminal {
+    pub(crate) fn new(master: OwnedFd) -> io::Result<Self> {
+        rustix::io::ioctl_fionbio(&master, true)?;
+        #[expect(
+            deprecated,
+            reason = "the replacement is unsafe because of borrowed descriptors, which an `OwnedFd` is not"
+        )]
+        let master = AsyncFd::new(master)?;
+        Ok(Self { master })
+    }
+}
+
+impl AsyncRead for Terminal {
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        loop {
+            let mut ready = ready!(self.master.poll_read_ready(context))?;
+            let read = ready.try_io(|fd| Ok(rustix::io::read(fd.get_ref(), buffer.initialize_unfilled())?));
+            match read {
+                Ok(Ok(bytes)) => {
+                    buffer.advance(bytes);
+                    return Poll::Ready(Ok(()));
+                }
+                Ok(Err(error)) if error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => {
+                    return Poll::Ready(Ok(()));
+                }
+                Ok(Err(error)) => return Poll::Ready(Err(error)),
+                Err(_would_block) => {}
+            }
+        }
+    }
+}
+
+impl AsyncWrite for Terminal {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        loop {
+            let mut ready = ready!(self.master.poll_write_ready(context))?;
+            match ready.try_io(|fd| Ok(rustix::io::write(fd.get_ref(), bytes)?)) {
+                Ok(outcome) => return Poll::Ready(outcome),
+                Err(_would_block) => {}
+            }
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl fmt::Debug for ExecStreams {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("ExecStreams").field("output", &self.output).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for ExecOutput {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(if matches!(self, Self::Terminal(_)) { "Terminal" } else { "Pipes" })
+    }
+}

@@ -1,0 +1,353 @@
+//! Runs health checks, keeps their latest results, and reports when a container becomes healthy or unhealthy.
+//!
+//! Each running container with a check has one monitor, which stops when the container exits. A marker file records
+//! that the container is healthy, so that it is still healthy after a restart of the daemon.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::sync::{Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use shoal_image::ContainerConfig;
+use shoal_proto::model::Timestamp;
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::engine::Inner;
+use crate::events::now;
+use crate::limits::{HEALTH_OUTPUT_BYTES_MAX, HEALTH_REASON_LENGTH, HEALTH_RESULTS_KEPT};
+use crate::record::ContainerDir;
+use crate::{ContainerError, ContainerRecord, Engine, ExecOutput, ExecRequest, Notification, Owner, RunState};
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum HealthStatus {
+    /// The container has no health check.
+    #[default]
+    None,
+    /// No check has succeeded yet, and the retry limit has not been reached.
+    Starting,
+    /// A check has succeeded, and the failures since then are below the retry limit.
+    Healthy,
+    /// The consecutive failures have reached the retry limit.
+    Unhealthy,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Health {
+    pub status: HealthStatus,
+    /// Consecutive failures.
+    pub failing_streak: u32,
+    /// The last results, oldest first.
+    pub log: Vec<HealthResult>,
+}
+
+/// The result of one check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HealthResult {
+    pub start: Timestamp,
+    pub end: Timestamp,
+    /// Zero means success. -1 means that the check could not run or timed out.
+    pub exit_code: i32,
+    /// The start of the check's output.
+    pub output: String,
+}
+
+/// The health of all containers, by ID.
+#[derive(Debug, Default)]
+pub(crate) struct HealthStore {
+    by_id: Mutex<BTreeMap<String, Health>>,
+}
+
+impl HealthStore {
+    pub(crate) fn get(&self, id: &str) -> Health {
+        self.lock().get(id).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn set(&self, id: &str, health: Health) {
+        self.lock().insert(id.to_owned(), health);
+    }
+
+    pub(crate) fn remove(&self, id: &str) {
+        self.lock().remove(id);
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Health>> {
+        self.by_id.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A check with its defaults filled in.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Check {
+    args: Vec<String>,
+    interval: Duration,
+    timeout: Duration,
+    start_period: Duration,
+    start_interval: Duration,
+    retries: u32,
+}
+
+impl Check {
+    /// Returns `None` if the configuration has no health check or disables it.
+    pub(crate) fn of(config: &ContainerConfig) -> Result<Option<Self>, ContainerError> {
+        let Some(requested) = &config.healthcheck else { return Ok(None) };
+        let shell = config.shell.clone().filter(|shell| !shell.is_empty());
+        let shell = shell.unwrap_or_else(|| vec!["/bin/sh".into(), "-c".into()]);
+        let args = match requested.test.split_first() {
+            None => return Ok(None),
+            Some((kind, _)) if kind == "NONE" => return Ok(None),
+            Some((kind, args)) if kind == "CMD" && !args.is_empty() => args.to_vec(),
+            Some((kind, [line])) if kind == "CMD-SHELL" => [shell, vec![line.clone()]].concat(),
+            Some(_) => {
+                let value = requested.test.join(" ");
+                return Err(ContainerError::invalid(
+                    "health check",
+                    value,
+                    "it must begin with CMD, CMD-SHELL or NONE",
+                ));
+            }
+        };
+        let or = |nanos: i64, default: Duration| match u64::try_from(nanos) {
+            Ok(0) | Err(_) => default,
+            Ok(nanos) => Duration::from_nanos(nanos),
+        };
+        Ok(Some(Self {
+            args,
+            interval: or(requested.interval, DEFAULT_INTERVAL),
+            timeout: or(requested.timeout, DEFAULT_INTERVAL),
+            start_period: or(requested.start_period, Duration::ZERO),
+            start_interval: or(requested.start_interval, DEFAULT_START_INTERVAL),
+            retries: u32::try_from(requested.retries).ok().filter(|retries| *retries > 0).unwrap_or(DEFAULT_RETRIES),
+        }))
+    }
+}
+
+/// Runs the health check of one container.
+#[derive(Debug)]
+pub(crate) struct Monitor {
+    engine: Weak<Inner>,
+    record: std::sync::Arc<ContainerRecord>,
+    check: Check,
+    state: watch::Receiver<RunState>,
+    health: Health,
+    since: Instant,
+}
+
+impl Engine {
+    /// Returns a container's health status and latest results.
+    pub fn health(&self, name: &str) -> Result<Health, ContainerError> {
+        let view = self.inner.index.find(name)?;
+        Ok(self.inner.health.get(&view.record.id))
+    }
+
+    /// Starts to monitor a running container, if it has a health check.
+    pub(crate) fn spawn_monitor(&self, id: &str, known_healthy: bool) -> Result<(), ContainerError> {
+        let Some(view) = self.inner.index.get(id) else { return Ok(()) };
+        let Some(check) = Check::of(&view.record.config)? else { return Ok(()) };
+        let Some(state) = self.inner.index.watch(id) else { return Ok(()) };
+        let status = if known_healthy { HealthStatus::Healthy } else { HealthStatus::Starting };
+        let health = Health { status, ..Health::default() };
+        self.inner.health.set(id, health.clone());
+        let engine = std::sync::Arc::downgrade(&self.inner);
+        let monitor = Monitor { engine, record: view.record, check, state, health, since: Instant::now() };
+        tokio::spawn(monitor.run());
+        Ok(())
+    }
+}
+
+impl Monitor {
+    async fn run(mut self) {
+        loop {
+            let in_start_period =
+                self.health.status == HealthStatus::Starting && self.since.elapsed() < self.check.start_period;
+            let pause =
+                if in_start_period { self.check.start_interval.min(self.check.interval) } else { self.check.interval };
+            let mut state = self.state.clone();
+            tokio::select! {
+                _finished = state.wait_for(RunState::is_finished) => return,
+                () = tokio::time::sleep(pause) => {}
+            }
+            let Some(inner) = self.engine.upgrade() else { return };
+            let result = self.probe(&Engine { inner: inner.clone() }).await;
+            if self.state.borrow().is_finished() {
+                return;
+            }
+            let before = self.health.status;
+            let in_start_period = self.since.elapsed() < self.check.start_period;
+            self.health.record(result, self.check.retries, in_start_period);
+            inner.health.set(&self.record.id, self.health.clone());
+            if before != self.health.status {
+                self.report(&inner).await;
+            }
+        }
+    }
+
+    /// Runs the check once.
+    async fn probe(&self, engine: &Engine) -> HealthResult {
+        let start = now();
+        let request =
+            ExecRequest { args: self.check.args.clone(), stdout: true, stderr: true, ..ExecRequest::default() };
+        let outcome = match engine.create_exec(&self.record.id, request) {
+            Ok(id) => run_probe(engine, &id, self.check.timeout).await,
+            Err(error) => Err(error),
+        };
+        let (exit_code, output) = outcome.unwrap_or_else(|error| (-1, shoal_fs::chain(&error)));
+        HealthResult { start, end: now(), exit_code, output }
+    }
+
+    /// Persists the new status, publishes an event and notifies the owner.
+    async fn report(&self, inner: &std::sync::Arc<Inner>) {
+        let (status, notification) = match self.health.status {
+            HealthStatus::Healthy => ("healthy", Notification::Healthy),
+            HealthStatus::Unhealthy => ("unhealthy", Notification::Unhealthy(self.health.failure_reason())),
+            HealthStatus::None | HealthStatus::Starting => return,
+        };
+        let marker = inner.roots.dir(&self.record.id).file(HEALTHY_MARKER);
+        let marked = match self.health.status {
+            HealthStatus::Healthy => File::create(&marker).map(|_file| ()),
+            _ => fs::remove_file(&marker).or_else(|error| match error.kind() {
+                std::io::ErrorKind::NotFound => Ok(()),
+                _ => Err(error),
+            }),
+        };
+        if let Err(error) = marked {
+            tracing::warn!(container = %self.record.id, %error, "failed to save the health status");
+        }
+        inner.publish_for(&self.record, &format!("health_status: {status}"), BTreeMap::new());
+        if self.record.owner == Owner::Client {
+            let (inner, key) = (inner.clone(), self.record.key);
+            let _notified = tokio::task::spawn_blocking(move || inner.notify(key, notification)).await;
+        }
+    }
+}
+
+impl Health {
+    /// One success makes the container healthy. Failures during the start period do not count until then.
+    fn record(&mut self, result: HealthResult, retries: u32, in_start_period: bool) {
+        if result.exit_code == 0 {
+            self.failing_streak = 0;
+            self.status = HealthStatus::Healthy;
+        } else if !(in_start_period && self.status == HealthStatus::Starting) {
+            self.failing_streak = self.failing_streak.saturating_add(1);
+            if self.failing_streak >= retries {
+                self.status = HealthStatus::Unhealthy;
+            }
+        }
+        if self.log.len() == HEALTH_RESULTS_KEPT {
+            self.log.remove(0);
+        }
+        self.log.push(result);
+    }
+
+    /// The first line of the latest check's output, or its exit code.
+    fn failure_reason(&self) -> String {
+        let Some(last) = self.log.last() else { return "no health check has completed".to_owned() };
+        let first_line = last.output.lines().map(str::trim).find(|line| !line.is_empty());
+        first_line.map_or_else(
+            || format!("the health check exited with code {} and no output", last.exit_code),
+            |line| line.chars().take(HEALTH_REASON_LENGTH).collect(),
+        )
+    }
+}
+
+/// Whether the marker file says that the container was healthy.
+pub(crate) fn was_healthy(dir: &ContainerDir) -> bool {
+    dir.file(HEALTHY_MARKER).exists()
+}
+
+/// Returns the start of a stream and discards the rest, because a check that cannot write would fail.
+async fn read_prefix(stream: Option<impl AsyncRead + Unpin>) -> Vec<u8> {
+    let mut output = Vec::new();
+    if let Some(mut stream) = stream {
+        // A read error only truncates the output.
+        let _read = (&mut stream).take(HEALTH_OUTPUT_BYTES_MAX).read_to_end(&mut output).await;
+        let _rest = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
+    }
+    output
+}
+
+async fn run_probe(engine: &Engine, id: &str, timeout: Duration) -> Result<(i32, String), ContainerError> {
+    let Some(streams) = engine.start_exec(id, false).await? else { return Ok((-1, String::new())) };
+    let ExecOutput::Pipes { stdout, stderr } = streams.output else { return Ok((-1, String::new())) };
+    let whole = async {
+        let (mut output, errors) = tokio::join!(read_prefix(stdout), read_prefix(stderr));
+        streams.finished.await;
+        output.extend(errors);
+        output
+    };
+    match tokio::time::timeout(timeout, whole).await {
+        Ok(output) => {
+            let code = engine.inspect_exec(id)?.exit_code.unwrap_or(-1);
+            Ok((code, String::from_utf8_lossy(&output).into_owned()))
+        }
+        Err(_) => {
+            engine.kill_exec(id).await?;
+            Ok((-1, format!("Health check exceeded timeout ({timeout:?})")))
+        }
+    }
+}
+
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);
+const DEFAULT_START_INTERVAL: Duration = Duration::from_secs(5);
+const DEFAULT_RETRIES: u32 = 3;
+const HEALTHY_MARKER: &str = "healthy";
+
+#[cfg(test)]
+mod tests {
+    use shoal_image::Healthcheck;
+
+    use super::*;
+
+    fn result(exit_code: i32) -> HealthResult {
+        HealthResult { start: Timestamp(0), end: Timestamp(1), exit_code, output: String::new() }
+    }
+
+    #[test]
+    fn one_success_is_healthy_and_consecutive_failures_are_unhealthy() {
+        let mut health = Health { status: HealthStatus::Starting, ..Health::default() };
+        for _ in 0..5 {
+            health.record(result(1), 3, true);
+            assert_eq!((health.status, health.failing_streak), (HealthStatus::Starting, 0));
+        }
+        health.record(result(0), 3, true);
+        assert_eq!(health.status, HealthStatus::Healthy);
+        for (streak, status) in [(1, HealthStatus::Healthy), (2, HealthStatus::Healthy), (3, HealthStatus::Unhealthy)] {
+            health.record(result(-1), 3, true);
+            assert_eq!((health.failing_streak, health.status), (streak, status));
+        }
+        assert_eq!(health.log.len(), HEALTH_RESULTS_KEPT);
+    }
+
+    #[test]
+    fn the_failure_reason_comes_from_the_latest_check() {
+        let mut health = Health::default();
+        health.record(result(1), 1, false);
+        assert_eq!(health.failure_reason(), "the health check exited with code 1 and no output");
+        let output = format!("\n  curl: (7) refused \n{}", "x".repeat(HEALTH_REASON_LENGTH));
+        health.record(HealthResult { output, ..result(1) }, 1, false);
+        assert_eq!(health.failure_reason(), "curl: (7) refused");
+        health.record(HealthResult { output: "é".repeat(2 * HEALTH_REASON_LENGTH), ..result(1) }, 1, false);
+        assert_eq!(health.failure_reason().chars().count(), HEALTH_REASON_LENGTH);
+    }
+
+    #[test]
+    fn checks_use_dockers_defaults() {
+        let words = |list: &[&str]| list.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
+        let config = |test: &[&str]| {
+            let healthcheck = Some(Healthcheck { test: words(test), ..Healthcheck::default() });
+            ContainerConfig { healthcheck, ..ContainerConfig::default() }
+        };
+        let of = |test: &[&str]| Check::of(&config(test));
+        let with_bash = ContainerConfig { shell: Some(words(&["bash", "-c"])), ..config(&["CMD-SHELL", "true"]) };
+        assert_eq!(Check::of(&with_bash).unwrap().unwrap().args, ["bash", "-c", "true"]);
+        assert_eq!(of(&["NONE"]).unwrap(), None);
+        assert_eq!(of(&[]).unwrap(), None);
+        assert_eq!(of(&["CMD-SHELL", "exit 1"]).unwrap().unwrap().args, ["/bin/sh", "-c", "exit 1"]);
+        let check = of(&["CMD", "/check"]).unwrap().unwrap();
+        assert_eq!((check.interval, check.retries), (Duration::from_secs(30), 3));
+        for broken in [&["CMD"][..], &["CURL", "x"], &["CMD-SHELL"]] {
+            assert!(of(broken).is_err(), "{broken:?}");
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! The in-memory index of containers: their records, states, locks and names.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::watch;
+
+use crate::restart::RestartState;
+use crate::stored::StoredSpec;
+use crate::{ContainerError, ContainerRecord, ContainerView, RunState};
+
+/// The mutex guards only the maps, and is never held across I/O.
+#[derive(Debug, Default)]
+pub(crate) struct Index(Mutex<Maps>);
+
+#[derive(Debug, Default)]
+struct Maps {
+    entries: BTreeMap<String, Entry>,
+    /// Container IDs by name, including reserved names.
+    names: HashMap<String, String>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    record: Arc<ContainerRecord>,
+    state: watch::Sender<RunState>,
+    stored: Option<Arc<StoredSpec>>,
+    lock: Arc<tokio::sync::Mutex<RestartState>>,
+}
+
+/// Keeps other containers from taking a name. Dropping it frees the name, unless the container has it by then.
+#[derive(Debug)]
+pub(crate) struct NameReservation<'a> {
+    index: &'a Index,
+    name: &'a str,
+}
+
+impl Index {
+    pub(crate) fn reserve_name<'a>(&'a self, name: &'a str, id: &str) -> Result<NameReservation<'a>, ContainerError> {
+        let holder = self.maps().names.entry(name.to_owned()).or_insert_with(|| id.to_owned()).clone();
+        if holder != id {
+            return Err(ContainerError::NameTaken { name: name.to_owned(), holder });
+        }
+        Ok(NameReservation { index: self, name })
+    }
+
+    /// Adds a container. If it exists, only its record and state are replaced.
+    pub(crate) fn insert(&self, record: ContainerRecord, state: RunState, stored: Option<StoredSpec>) {
+        let (mut maps, record) = (self.maps(), Arc::new(record));
+        maps.names.insert(record.name.clone(), record.id.clone());
+        if let Some(entry) = maps.entries.get_mut(&record.id) {
+            entry.record = record;
+            entry.state.send_replace(state);
+        } else {
+            let (state, stored) = (watch::Sender::new(state), stored.map(Arc::new));
+            maps.entries.insert(record.id.clone(), Entry { record, state, stored, lock: Arc::default() });
+        }
+    }
+
+    /// Changes a record and returns the result. A new name must have been reserved.
+    pub(crate) fn update_record(&self, id: &str, change: impl FnOnce(&mut ContainerRecord)) -> Option<ContainerView> {
+        let Maps { entries, names } = &mut *self.maps();
+        let entry = entries.get_mut(id)?;
+        names.remove(&entry.record.name);
+        change(Arc::make_mut(&mut entry.record));
+        names.insert(entry.record.name.clone(), id.to_owned());
+        Some(entry.view())
+    }
+
+    /// Sets the state if `is_allowed` accepts the current one. Returns the record if the state was set.
+    pub(crate) fn transition(
+        &self,
+        id: &str,
+        is_allowed: impl FnOnce(&RunState) -> bool,
+        next: RunState,
+    ) -> Option<Arc<ContainerRecord>> {
+        let maps = self.maps();
+        let entry = maps.entries.get(id).filter(|entry| is_allowed(&entry.state.borrow()))?;
+        entry.state.send_replace(next);
+        Some(Arc::clone(&entry.record))
+    }
+
+    /// Removes a container, frees its name and wakes its watchers.
+    pub(crate) fn remove(&self, id: &str) -> Option<Arc<ContainerRecord>> {
+        let mut maps = self.maps();
+        let entry = maps.entries.remove(id)?;
+        maps.names.remove(&entry.record.name);
+        entry.state.send_modify(|state| *state = RunState::Removed { exit_code: state.exit_code() });
+        Some(entry.record)
+    }
+
+    pub(crate) fn get(&self, id: &str) -> Option<ContainerView> {
+        self.maps().entries.get(id).map(Entry::view)
+    }
+
+    pub(crate) fn all(&self) -> Vec<ContainerView> {
+        self.maps().entries.values().map(Entry::view).collect()
+    }
+
+    /// Finds a container by ID, name or unique ID prefix.
+    pub(crate) fn find(&self, reference: &str) -> Result<ContainerView, ContainerError> {
+        let text = reference.strip_prefix('/').unwrap_or(reference);
+        let Maps { entries, names } = &*self.maps();
+        if let Some(entry) = entries.get(text).or_else(|| entries.get(names.get(text)?)) {
+            return Ok(entry.view());
+        }
+        let mut matches =
+            entries.range(text.to_owned()..).take_while(|(id, _)| id.starts_with(text) && !text.is_empty());
+        match (matches.next(), matches.next()) {
+            (Some((_, entry)), None) => Ok(entry.view()),
+            (Some(_), Some(_)) => Err(ContainerError::Ambiguous(text.to_owned())),
+            (None, _) => Err(ContainerError::NotFound(text.to_owned())),
+        }
+    }
+
+    pub(crate) fn watch(&self, id: &str) -> Option<watch::Receiver<RunState>> {
+        self.maps().entries.get(id).map(|entry| entry.state.subscribe())
+    }
+
+    pub(crate) fn stored(&self, id: &str) -> Option<Arc<StoredSpec>> {
+        self.maps().entries.get(id)?.stored.clone()
+    }
+
+    pub(crate) fn set_stored(&self, id: &str, stored: StoredSpec) {
+        if let Some(entry) = self.maps().entries.get_mut(id) {
+            entry.stored = Some(Arc::new(stored));
+        }
+    }
+
+    /// The container's lock. An unknown container gets a new one, because there is nothing left to protect.
+    pub(crate) fn lock_of(&self, id: &str) -> Arc<tokio::sync::Mutex<RestartState>> {
+        self.maps().entries.get(id).map(|entry| Arc::clone(&entry.lock)).unwrap_or_default()
+    }
+
+    fn maps(&self) -> MutexGuard<'_, Maps> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Entry {
+    fn view(&self) -> ContainerView {
+        ContainerView { record: Arc::clone(&self.record), state: self.state.borrow().clone() }
+    }
+}
+
+impl Drop for NameReservation<'_> {
+    fn drop(&mut self) {
+        let Maps { entries, names } = &mut *self.index.maps();
+        if names.get(self.name).and_then(|id| entries.get(id)).is_none_or(|entry| entry.record.name != self.name) {
+            names.remove(self.name);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_has_one_holder_from_reservation_to_removal() {
+        let index = Index::default();
+        let reservation = index.reserve_name("web", "a").unwrap();
+        index.reserve_name("web", "b").unwrap_err();
+        index.find("web").unwrap_err();
+        drop(reservation);
+
+        let reservation = index.reserve_name("web", "b").unwrap();
+        index.insert(ContainerRecord::example("b", "web"), RunState::Lost, None);
+        drop(reservation);
+        index.reserve_name("web", "a").unwrap_err();
+
+        index.update_record("b", |record| record.name = "db".into());
+        assert_eq!(index.find("db").unwrap().record.id, "b");
+        index.reserve_name("web", "a").unwrap();
+        index.remove("b");
+        index.reserve_name("db", "a").unwrap();
+    }
+}

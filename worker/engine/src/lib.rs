@@ -1,0 +1,66 @@
+//! The container engine: creates, runs and removes the containers of one host.
+//!
+//! A client describes a container with a [`ContainerSpec`] and drives it through the [`Engine`], which also provides
+//! exec, attach, logs, health checks, statistics and events. The engine does not know why a container exists. A client
+//! that supervises its own containers sets [`ContainerSpec::owner`] to find them again. Root file systems come from
+//! `shoal-image`, volumes from `shoal-volume` and network namespaces from `shoal-network`. The processes belong to the
+//! container supervisor (the keeper) in `shoal-runtime`, so they survive a restart of the daemon.
+//!
+//! `<data-root>/container/<id>/` holds the record, the stored spec, the log and the root file system's writable layer.
+//! `<exec-root>/container/<id>/` holds `hosts`, `hostname`, `resolv.conf` and the tmpfs for in-memory files.
+//!
+//! Invariants:
+//! - A container's ID is derived from its key, and its record is on disk before the keeper learns of it. A crash
+//!   therefore neither duplicates nor loses a container.
+//! - Changes to one container are serialized by its own lock. Different containers do not wait for each other.
+//! - A container's ports and DNS names are free again before a stop, kill, wait or remove request returns.
+//! - A container whose files cannot be parsed is left untouched.
+
+mod attach;
+mod create;
+mod engine;
+mod environment;
+mod error;
+mod etc_files;
+pub mod events;
+mod exec;
+mod health;
+mod index;
+mod lifecycle;
+mod limits;
+mod logs;
+mod memory_files;
+mod mounts;
+mod networks;
+mod plan;
+mod process;
+mod ps;
+mod record;
+mod restart;
+mod runtime_events;
+mod spec;
+mod stats;
+mod stored;
+mod unreadable;
+mod volumes;
+
+pub use engine::{Engine, EngineParts, Notification};
+pub use error::ContainerError;
+pub use exec::{ExecInput, ExecOutput, ExecRequest, ExecStreams, ExecView};
+pub use health::{Health, HealthResult, HealthStatus};
+pub use lifecycle::WaitFor;
+pub use logs::{LogQuery, LogRecord, OutputStream};
+pub use plan::ContainerDefaults;
+pub use process::process_problems;
+pub use ps::Process;
+pub use record::{
+    ContainerOptions, ContainerRecord, ContainerView, ExitInfo, LogSettings, MountPoint, NetworkSettings, Owner,
+    RunState,
+};
+pub use restart::Supervisor;
+pub use shoal_runtime::defaults::{MASKED_PATHS, READONLY_PATHS, SHM_SIZE};
+pub use spec::{ContainerSpec, CpuOptions, HostNamespaces, MemoryFile, RestartPolicy, Sandbox};
+pub use stats::{InterfaceCounters, StatsSample, TrafficCounters};
+
+#[cfg(test)]
+mod formats;

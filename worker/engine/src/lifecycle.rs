@@ -1,0 +1,347 @@
+//! The container lifecycle: start, stop, restart, kill, rename, wait and remove. `restart` handles exits.
+//!
+//! Each change takes the container's lock. Anything that can take long happens outside it: waiting for an exit, and
+//! acquiring resources from other hosts. A container that is slow to stop or start can therefore still be killed or
+//! removed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use shoal_runtime::client::KeeperError;
+use shoal_runtime::failure::Failure;
+use shoal_runtime::signal::Signal;
+use tokio::sync::{OwnedMutexGuard, watch};
+
+use crate::engine::{Inner, runtime_id};
+use crate::limits::{KILL_WAIT, START_WAIT, STOP_TIMEOUT_SECONDS};
+use crate::process::parse_signal;
+use crate::restart::RestartState;
+use crate::spec::check_name;
+use crate::stored::{SPEC_FILE, StoredSpec};
+use crate::{ContainerError, ContainerRecord, Engine, ExitInfo, RunState};
+
+/// The condition of [`Engine::wait`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WaitFor {
+    /// Met immediately if the container is not running.
+    NotRunning,
+    NextExit,
+    Removed,
+}
+
+impl Engine {
+    /// Starts a container. When this returns, the container is reported as running or has already exited.
+    ///
+    /// Fails with [`ContainerError::Unchanged`] if it is running. Any other failure releases its ports and addresses.
+    pub async fn start(&self, reference: &str) -> Result<(), ContainerError> {
+        let id = self.resolve(reference)?;
+        let acquired = self.acquire_remote_resources(&id).await;
+        let _lock = self.lock(&id).await;
+        self.start_locked(&id, acquired).await
+    }
+
+    /// Sends the stop signal, and SIGKILL after `timeout`. Both default to the container's settings. Returns when the
+    /// container has exited and released its ports.
+    ///
+    /// Fails with [`ContainerError::Unchanged`] if it is not running. An unreadable container can be stopped by its ID.
+    pub async fn stop(
+        &self,
+        reference: &str,
+        signal: Option<String>,
+        timeout: Option<Duration>,
+    ) -> Result<(), ContainerError> {
+        if let Some(state) = self.inner.unreadable.watch(reference) {
+            let timeout = timeout.unwrap_or(Duration::from_secs(STOP_TIMEOUT_SECONDS));
+            return self.stop_process(reference, state, signal, timeout).await;
+        }
+        let id = self.resolve(reference)?;
+        let lock = self.lock(&id).await;
+        self.set_should_run(&id, false).await?;
+        // Read under the lock: the restart policy may have been starting the container.
+        let (view, state) = (self.inspect(&id)?, self.watch(&id)?);
+        drop(lock);
+        if !view.state.is_running() {
+            return Err(ContainerError::Unchanged(id));
+        }
+        let timeout = timeout.unwrap_or(Duration::from_secs(view.record.stop_timeout_s));
+        self.stop_process(&id, state, signal, timeout).await?;
+        let _lock = self.lock(&id).await;
+        self.release_endpoint(&id).await
+    }
+
+    /// Stops the container if it is running, then starts it. The exit in between does not trigger auto-removal.
+    pub async fn restart(
+        &self,
+        reference: &str,
+        signal: Option<String>,
+        timeout: Option<Duration>,
+    ) -> Result<(), ContainerError> {
+        let id = self.resolve(reference)?;
+        self.lock(&id).await.requested = true;
+        let stopped = match self.stop(&id, signal, timeout).await {
+            Ok(()) | Err(ContainerError::Unchanged(_)) => Ok(self.acquire_remote_resources(&id).await),
+            Err(error) => Err(error),
+        };
+        let mut restart = self.lock(&id).await;
+        restart.requested = false;
+        self.start_locked(&id, stopped?).await
+    }
+
+    /// Sends a signal. After SIGKILL, returns when the container has exited and released its ports, as Docker does.
+    pub async fn kill(&self, reference: &str, signal: &str) -> Result<(), ContainerError> {
+        let view = self.inspect(reference)?;
+        let id = view.record.id.clone();
+        if !view.state.is_running() {
+            return Err(ContainerError::NotRunning(id));
+        }
+        let signal = parse_signal(signal)?;
+        if signal == Signal::KILL {
+            let _lock = self.lock(&id).await;
+            self.set_should_run(&id, false).await?;
+        }
+        let sent = self.blocking(move |inner| {
+            inner.keeper.signal(&runtime_id(&view.record.id)?, signal)?;
+            inner.publish_kill(&view.record.id, signal.number());
+            Ok(())
+        });
+        match sent.await {
+            // The container has just exited.
+            Err(ContainerError::Keeper(KeeperError::Refused(Failure::WrongStatus { .. }))) => {
+                self.await_state(&id, KILL_WAIT, RunState::is_finished).await;
+                Err(ContainerError::NotRunning(id))
+            }
+            Ok(()) if signal == Signal::KILL => {
+                self.await_state(&id, KILL_WAIT, RunState::is_finished).await;
+                let _lock = self.lock(&id).await;
+                self.release_endpoint(&id).await
+            }
+            sent => sent,
+        }
+    }
+
+    /// Removes a container, and its anonymous volumes if `volumes` is set. A running container requires `force`.
+    pub async fn remove(&self, reference: &str, force: bool, volumes: bool) -> Result<(), ContainerError> {
+        let id = self.resolve(reference)?;
+        if force {
+            match self.kill(&id, "KILL").await {
+                // Deleting the process kills whatever is left.
+                Ok(()) | Err(ContainerError::NotRunning(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let _lock = self.lock(&id).await;
+        if !force && self.inspect(&id)?.state.is_running() {
+            return Err(ContainerError::Running(id));
+        }
+        self.remove_locked(&id, volumes).await
+    }
+
+    /// Renames a container. The new name resolves on its networks immediately.
+    pub async fn rename(&self, reference: &str, name: &str) -> Result<(), ContainerError> {
+        let id = self.resolve(reference)?;
+        check_name(name)?;
+        let _lock = self.lock(&id).await;
+        let (record, new_name) = (self.inspect(&id)?.record, name.to_owned());
+        self.blocking(move |inner| inner.rename(&record, &new_name)).await?;
+        self.inner.networks.rename(&id, name);
+        self.update_stored(&id, |stored| name.clone_into(&mut stored.spec.name)).await
+    }
+
+    /// Starts to watch a container. The future returns its exit code when `condition` is met or it is removed.
+    pub fn wait(&self, reference: &str, condition: WaitFor) -> Result<BoxFuture<'static, i32>, ContainerError> {
+        let (engine, id) = (self.clone(), self.resolve(reference)?);
+        let mut state = self.watch(&id)?;
+        // A short run can begin and end between two polls, so exits are compared instead of watching for the start.
+        let initial = state.borrow().clone();
+        let is_met = move |state: &RunState| match (condition, state) {
+            (_, RunState::Removed { .. }) => true,
+            (WaitFor::NotRunning, state) => !state.is_running(),
+            (WaitFor::NextExit, state) => state.is_finished() && *state != initial,
+            (WaitFor::Removed, _) => false,
+        };
+        let wait = async move {
+            let code = state.wait_for(is_met).await.map_or(0, |state| state.exit_code());
+            // The caller may reuse the ports at once. The supervisor does the same, and logs any failure.
+            let _lock = engine.lock(&id).await;
+            let _released = engine.release_endpoint(&id).await;
+            code
+        };
+        Ok(wait.boxed())
+    }
+
+    pub(crate) fn resolve(&self, reference: &str) -> Result<String, ContainerError> {
+        Ok(self.inspect(reference)?.record.id.clone())
+    }
+
+    pub(crate) fn watch(&self, id: &str) -> Result<watch::Receiver<RunState>, ContainerError> {
+        self.inner.index.watch(id).ok_or_else(|| ContainerError::NotFound(id.to_owned()))
+    }
+
+    /// Takes the container's lock. Waits until the endpoints are restored, because that removes all unknown endpoints.
+    pub(crate) async fn lock(&self, id: &str) -> OwnedMutexGuard<RestartState> {
+        drop(self.inner.restored.subscribe().wait_for(|restored| *restored).await);
+        self.inner.index.lock_of(id).lock_owned().await
+    }
+
+    /// Changes and saves the stored spec, if the container has one. Requires the lock.
+    pub(crate) async fn update_stored(
+        &self,
+        id: &str,
+        change: impl FnOnce(&mut StoredSpec),
+    ) -> Result<(), ContainerError> {
+        let Some(mut stored) = self.inner.index.stored(id).map(Arc::unwrap_or_clone) else { return Ok(()) };
+        change(&mut stored);
+        let id = id.to_owned();
+        self.blocking(move |inner| {
+            stored.save(&inner.roots.dir(&id).file(SPEC_FILE))?;
+            inner.index.set_stored(&id, stored);
+            Ok(())
+        })
+        .await
+    }
+
+    pub(crate) async fn set_should_run(&self, id: &str, should_run: bool) -> Result<(), ContainerError> {
+        if self.should_run(id) == should_run {
+            return Ok(());
+        }
+        self.update_stored(id, |stored| stored.should_run = should_run).await
+    }
+
+    /// `acquired` is the result of [`Self::acquire_remote_resources`]. Its failure is handled like a failed start.
+    pub(crate) async fn start_locked(
+        &self,
+        id: &str,
+        acquired: Result<(), ContainerError>,
+    ) -> Result<(), ContainerError> {
+        if self.inspect(id).is_ok_and(|view| view.state.is_running()) {
+            return Err(ContainerError::Unchanged(id.to_owned()));
+        }
+        let started = async {
+            acquired?;
+            self.set_should_run(id, true).await?;
+            self.prepare(id).await?;
+            self.spawn_shipper(id);
+            let (_permit, container) = (self.inner.start_permits.acquire().await, id.to_owned());
+            self.blocking(move |inner| inner.start_process(&container)).await?;
+            self.spawn_monitor(id, false)
+        };
+        if let Err(error) = started.await {
+            self.abandon_start(id).await?;
+            return Err(error);
+        }
+        self.await_state(id, START_WAIT, |state| !matches!(state, RunState::Created { .. })).await;
+        Ok(())
+    }
+
+    async fn abandon_start(&self, id: &str) -> Result<(), ContainerError> {
+        self.inner.volumes.release(id);
+        self.set_should_run(id, false).await?;
+        if self.inner.index.stored(id).is_some_and(|stored| stored.spec.auto_remove) {
+            return self.remove_locked(id, true).await;
+        }
+        let released = self.release_endpoint(id).await;
+        self.inner.networks.release_addresses(id, None);
+        released
+    }
+
+    pub(crate) async fn remove_locked(&self, id: &str, volumes: bool) -> Result<(), ContainerError> {
+        // The network goes first, so that the ports are free when waiters learn of the removal.
+        let disconnected = if self.inner.index.stored(id).is_some() { self.leave_networks(id).await } else { Ok(()) };
+        let id = id.to_owned();
+        self.blocking(move |inner| inner.remove(&id, volumes)).await.and(disconnected)
+    }
+
+    async fn stop_process(
+        &self,
+        id: &str,
+        mut state: watch::Receiver<RunState>,
+        signal: Option<String>,
+        timeout: Duration,
+    ) -> Result<(), ContainerError> {
+        let (container, signal) = (id.to_owned(), signal.as_deref().map(parse_signal).transpose()?);
+        self.blocking(move |inner| inner.request_stop(&container, signal, timeout)).await?;
+        // An error means that the container has been removed.
+        drop(state.wait_for(RunState::is_finished).await);
+        self.inner.publish(id, "stop", BTreeMap::new());
+        Ok(())
+    }
+
+    /// Waits until the container's recorded state is `reached`. The state follows the keeper's events, which another
+    /// thread handles, so it can lag behind the keeper's reply to a request.
+    async fn await_state(&self, id: &str, limit: Duration, reached: fn(&RunState) -> bool) {
+        let Ok(mut state) = self.watch(id) else { return };
+        if tokio::time::timeout(limit, state.wait_for(reached)).await.is_err() {
+            tracing::warn!(container = id, ?limit, "timed out waiting for the container's state to change");
+        }
+    }
+}
+
+impl Inner {
+    fn start_process(&self, id: &str) -> Result<(), ContainerError> {
+        let Err(error) = self.keeper.start(&runtime_id(id)?) else { return Ok(()) };
+        self.release_mounts(id);
+        let code = match &error {
+            KeeperError::Refused(Failure::Start(failure)) => i32::from(failure.exit_code()),
+            _ => 128,
+        };
+        let exit = ExitInfo { code, ..ExitInfo::unobserved(&shoal_fs::chain(&error)) };
+        self.save_exit(id, &exit);
+        let never_ran = |state: &RunState| matches!(state, RunState::Created { .. } | RunState::Exited(_));
+        self.index.transition(id, never_ran, RunState::Exited(exit));
+        Err(error.into())
+    }
+
+    fn request_stop(&self, id: &str, signal: Option<Signal>, timeout: Duration) -> Result<(), ContainerError> {
+        self.publish_kill(id, signal.map_or(libc::SIGTERM, Signal::number));
+        match self.keeper.stop(&runtime_id(id)?, signal, Some(timeout)) {
+            Err(KeeperError::Refused(Failure::NotFound { .. })) => {
+                self.release_mounts(id);
+                self.index.transition(id, |state| !state.is_finished(), RunState::Lost);
+                Ok(())
+            }
+            outcome => Ok(outcome?),
+        }
+    }
+
+    fn publish_kill(&self, id: &str, signal: i32) {
+        self.publish(id, "kill", BTreeMap::from([("signal".to_owned(), signal.to_string())]));
+    }
+
+    fn remove(&self, id: &str, volumes: bool) -> Result<(), ContainerError> {
+        self.delete_process(id)?;
+        self.delete_files(id)?;
+        self.volumes.release(id);
+        if volumes && let Some(view) = self.index.get(id) {
+            self.remove_anonymous_volumes(&view.record)?;
+        }
+        self.health.remove(id);
+        if let Some(record) = self.index.remove(id) {
+            self.publish_for(&record, "destroy", BTreeMap::new());
+        }
+        Ok(())
+    }
+
+    fn rename(&self, record: &ContainerRecord, name: &str) -> Result<(), ContainerError> {
+        if record.name == name {
+            return Err(ContainerError::NameTaken { name: name.to_owned(), holder: record.id.clone() });
+        }
+        self.unreadable.check_name(name)?;
+        let _reservation = self.index.reserve_name(name, &record.id)?;
+        self.update_record(&record.id, |record| name.clone_into(&mut record.name))?;
+        self.publish(&record.id, "rename", BTreeMap::new());
+        Ok(())
+    }
+
+    /// Changes and saves the record.
+    pub(crate) fn update_record(
+        &self,
+        id: &str,
+        change: impl FnOnce(&mut ContainerRecord),
+    ) -> Result<(), ContainerError> {
+        let view = self.index.update_record(id, change).ok_or_else(|| ContainerError::NotFound(id.to_owned()))?;
+        self.roots.dir(id).save(&view)
+    }
+}

@@ -1,0 +1,46 @@
+//! The engine's limits and timeouts, with the reason for each value.
+
+use std::time::Duration;
+
+/// Containers that are created or started concurrently. Each occupies a blocking thread and a keeper slot, and more
+/// than a few per CPU only compete with each other.
+pub(crate) const CONCURRENT_STARTS: usize = 16;
+/// Exits queued for the supervisor. It takes them immediately, except while it restores networks at startup.
+pub(crate) const EXIT_QUEUE: usize = 256;
+/// The delay before the first automatic restart, as in Docker. It doubles with each restart.
+pub(crate) const RESTART_DELAY_MIN: Duration = Duration::from_millis(100);
+/// The longest restart delay, as in Docker.
+pub(crate) const RESTART_DELAY_MAX: Duration = Duration::from_secs(60);
+/// A run longer than this resets the restart delay, as in Docker.
+pub(crate) const RESTART_DELAY_RESET: Duration = Duration::from_secs(10);
+/// Seconds between the stop signal and SIGKILL if the spec sets no timeout, as in Docker.
+pub(crate) const STOP_TIMEOUT_SECONDS: u64 = 10;
+/// How long to wait for the exit after SIGKILL. It is immediate unless the process is blocked on disk I/O.
+pub(crate) const KILL_WAIT: Duration = Duration::from_secs(10);
+/// How long a start waits for the keeper's event that confirms it. The keeper sends the event before its reply, so only
+/// a backlog of earlier events delays it.
+pub(crate) const START_WAIT: Duration = Duration::from_secs(10);
+/// Published ports per container. Each needs a socket and an nftables element.
+pub(crate) const PORTS_MAX: usize = 4096;
+/// Events kept for late and slow subscribers: a few minutes on a busy host.
+pub(crate) const EVENT_HISTORY: usize = 1024;
+/// Execs whose result is kept; the oldest is dropped first. Clients read the result right after the exit.
+pub(crate) const EXEC_HISTORY: usize = 1024;
+/// Health check results kept per container, as in Docker.
+pub(crate) const HEALTH_RESULTS_KEPT: usize = 5;
+/// Bytes kept from each output stream of a health check, as in Docker.
+pub(crate) const HEALTH_OUTPUT_BYTES_MAX: u64 = 4096;
+/// Characters of health check output in an "unhealthy" notification: one or two terminal lines.
+pub(crate) const HEALTH_REASON_LENGTH: usize = 200;
+/// Bytes read from a log file at a time.
+pub(crate) const LOG_CHUNK_BYTES: usize = 64 << 10;
+/// The longest log line that is parsed: 16 KiB of output with every byte escaped to six, plus attributes.
+pub(crate) const LOG_LINE_BYTES_MAX: usize = 256 << 10;
+/// How often a log is polled if no inotify instance is available. The default limit is 128 per user.
+pub(crate) const LOG_POLL: Duration = Duration::from_millis(250);
+/// How long a log collector may take to accept a connection or a line.
+pub(crate) const LOG_SINK_TIMEOUT: Duration = Duration::from_secs(30);
+/// The delay before a line that the collector did not accept is sent again.
+pub(crate) const LOG_SINK_RETRY: Duration = Duration::from_secs(1);
+/// How often the log cursor is saved. After a crash, lines from at most this period are sent twice.
+pub(crate) const LOG_CURSOR_INTERVAL: Duration = Duration::from_secs(1);

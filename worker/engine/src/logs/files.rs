@@ -1,0 +1,161 @@
+//! Opens the current and the rotated files of a log, and watches them for changes.
+
+use std::io::{self, SeekFrom};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::inotify;
+use shoal_proto::model::LOG_FILES_MAX;
+use tokio::fs::File;
+use tokio::io::unix::AsyncFd;
+use tokio::io::{AsyncReadExt, AsyncSeekExt};
+
+use crate::limits::{LOG_CHUNK_BYTES, LOG_POLL};
+
+/// An open log file. The inode identifies it, because rotation changes its name.
+#[derive(Debug)]
+pub(super) struct LogFile {
+    pub(super) file: File,
+    pub(super) inode: u64,
+}
+
+impl LogFile {
+    pub(super) async fn open(path: &Path) -> io::Result<Option<Self>> {
+        match File::open(path).await {
+            Ok(file) => {
+                let inode = file.metadata().await?.ino();
+                Ok(Some(Self { file, inode }))
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Opens all files of a log, oldest first. A file that a concurrent rotation shows twice is opened once.
+pub(super) async fn open_all(path: &Path) -> io::Result<Vec<LogFile>> {
+    let mut files: Vec<LogFile> = Vec::new();
+    // Start with the current file, so that a concurrent rotation can repeat a file but never hide one.
+    for number in 0..LOG_FILES_MAX {
+        match LogFile::open(&numbered(path, number)).await? {
+            Some(file) if files.iter().any(|known| known.inode == file.inode) => {}
+            Some(file) => files.push(file),
+            None if number == 0 => {}
+            None => break,
+        }
+    }
+    files.reverse();
+    Ok(files)
+}
+
+/// Opens the files that are newer than the one with this inode, oldest first.
+pub(super) async fn opened_after(path: &Path, inode: u64) -> io::Result<Vec<LogFile>> {
+    match tokio::fs::metadata(path).await {
+        Ok(current) if current.ino() == inode => return Ok(Vec::new()),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let mut files = open_all(path).await?;
+    // If rotation has deleted that file, all remaining files are newer.
+    let later = files.iter().position(|file| file.inode == inode).map_or(0, |index| index + 1);
+    Ok(files.split_off(later))
+}
+
+/// Positions the files so that reading them yields the last `lines` lines.
+pub(super) async fn seek_to_tail(files: &mut Vec<LogFile>, lines: u64) -> io::Result<()> {
+    let mut left = lines;
+    let mut first = files.len();
+    while left > 0 && first > 0 {
+        first -= 1;
+        left = seek_back(&mut files[first].file, left).await?;
+    }
+    if lines == 0 {
+        if let Some(current) = files.last_mut() {
+            current.file.seek(SeekFrom::End(0)).await?;
+        }
+        first = files.len().saturating_sub(1);
+    }
+    files.drain(..first);
+    Ok(())
+}
+
+/// Seeks to the start of the file's last `lines` lines. Returns how many more lines are needed.
+async fn seek_back(file: &mut File, lines: u64) -> io::Result<u64> {
+    let end = file.seek(SeekFrom::End(0)).await?;
+    let mut position = end;
+    let mut found = 0;
+    let mut chunk = vec![0; LOG_CHUNK_BYTES];
+    while position > 0 {
+        let length = usize::try_from(position).unwrap_or(LOG_CHUNK_BYTES).min(LOG_CHUNK_BYTES);
+        position -= length as u64;
+        file.seek(SeekFrom::Start(position)).await?;
+        file.read_exact(&mut chunk[..length]).await?;
+        for index in (0..length).rev() {
+            let at = position + index as u64;
+            // The final newline ends the last line. Every other newline starts a line.
+            if chunk[index] == b'\n' && at + 1 != end {
+                found += 1;
+                if found == lines {
+                    file.seek(SeekFrom::Start(at + 1)).await?;
+                    return Ok(0);
+                }
+            }
+        }
+    }
+    file.seek(SeekFrom::Start(0)).await?;
+    Ok(if end == 0 { lines } else { lines - found - 1 })
+}
+
+fn numbered(path: &Path, number: u32) -> PathBuf {
+    if number == 0 {
+        return path.to_owned();
+    }
+    let mut name = path.as_os_str().to_owned();
+    name.push(format!(".{number}"));
+    PathBuf::from(name)
+}
+
+/// Watches the log's directory for changes.
+#[derive(Debug)]
+pub(super) struct Changes {
+    /// `None` if no inotify instance was available; the directory is then polled.
+    watch: Option<AsyncFd<OwnedFd>>,
+}
+
+impl Changes {
+    pub(super) fn of(path: &Path) -> io::Result<Self> {
+        let watch = match inotify::init(inotify::CreateFlags::CLOEXEC | inotify::CreateFlags::NONBLOCK) {
+            Err(rustix::io::Errno::MFILE) => return Ok(Self { watch: None }),
+            watch => watch?,
+        };
+        let dir = path.parent().unwrap_or(Path::new("/"));
+        let kinds = inotify::WatchFlags::MODIFY | inotify::WatchFlags::CREATE | inotify::WatchFlags::MOVED_TO;
+        inotify::add_watch(&watch, dir, kinds)?;
+        #[expect(
+            deprecated,
+            reason = "the replacement is unsafe because of borrowed descriptors, which an `OwnedFd` is not"
+        )]
+        let watch = AsyncFd::new(watch)?;
+        Ok(Self { watch: Some(watch) })
+    }
+
+    /// Waits until something has changed since the previous call.
+    pub(super) async fn next(&mut self) -> io::Result<()> {
+        let Some(watch) = &self.watch else {
+            tokio::time::sleep(LOG_POLL).await;
+            return Ok(());
+        };
+        let mut ready = watch.readable().await?;
+        let mut buffer = [0; 4096];
+        // The events are only drained, because the reader checks the files itself.
+        loop {
+            match ready.try_io(|watch| Ok(rustix::io::read(watch.get_ref(), &mut buffer)?)) {
+                Ok(outcome) => {
+                    outcome?;
+                }
+                Err(_would_block) => return Ok(()),
+            }
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Formats a log line for a collector, with the fields that Docker's log drivers send.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use serde_json::json;
+use shoal_proto::codec;
+use shoal_proto::model::{LogAddress, LogFormat, SyslogHeader};
+use time::OffsetDateTime;
+use time::macros::format_description;
+
+use super::plan::{TAG, short};
+use super::{LogRecord, OutputStream};
+
+/// Identifies the container that wrote the lines.
+#[derive(Debug)]
+pub(super) struct Origin {
+    pub(super) host: String,
+    pub(super) id: String,
+    pub(super) name: String,
+    pub(super) image: String,
+}
+
+pub(super) struct Message<'a> {
+    pub(super) origin: &'a Origin,
+    pub(super) record: &'a LogRecord,
+}
+
+impl Message<'_> {
+    /// Encodes the line as datagrams, or as chunks of a stream.
+    pub(super) fn packets(&self, (format, address): &(LogFormat, LogAddress)) -> io::Result<Vec<Vec<u8>>> {
+        let line = String::from_utf8_lossy(&self.record.line);
+        let text = line.trim_end_matches(['\r', '\n']);
+        Ok(match (format, address) {
+            (LogFormat::Journald, _) => vec![self.journald(text)],
+            (LogFormat::Fluentd, _) => vec![self.fluentd(text)?],
+            // The other formats do not allow an empty message.
+            _ if text.is_empty() => Vec::new(),
+            (LogFormat::Syslog { facility, header }, _) => {
+                vec![self.syslog(text, *facility, *header).map_err(io::Error::other)?.into()]
+            }
+            (LogFormat::Gelf, LogAddress::Udp(_)) => chunks(self.gelf(text).into(), rand::random()),
+            (LogFormat::Gelf, _) => vec![(self.gelf(text) + "\0").into()],
+        })
+    }
+
+    /// RFC 3164, section 4.1, and RFC 5424, section 6. Times are in UTC.
+    fn syslog(&self, text: &str, facility: u8, header: SyslogHeader) -> Result<String, time::Error> {
+        let priority = facility << 3 | self.severity();
+        // A newline ends a syslog message. The other formats escape or length-prefix their fields.
+        let [host, tag] = [self.origin.host.as_str(), self.tag()].map(|field| field.replace(char::is_control, "_"));
+        let at = OffsetDateTime::from_unix_timestamp_nanos(self.record.time.0.into())?;
+        let old = format_description!("[month repr:short] [day padding:space] [hour]:[minute]:[second]");
+        let new = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]Z");
+        Ok(match header {
+            SyslogHeader::Local => format!("<{priority}>{} {tag}: {text}\n", at.format(old)?),
+            SyslogHeader::Rfc3164 => format!("<{priority}>{} {host} {tag}: {text}\n", at.format(old)?),
+            SyslogHeader::Rfc5424 => format!("<{priority}>1 {} {host} {tag} - - - {text}\n", at.format(new)?),
+        })
+    }
+
+    /// systemd's native protocol. Values are length-prefixed, so that none can inject another field.
+    fn journald(&self, text: &str) -> Vec<u8> {
+        let (Origin { id, name, image, .. }, priority) = (self.origin, self.severity().to_string());
+        let own = [
+            ("MESSAGE", text),
+            ("PRIORITY", &priority),
+            ("CONTAINER_ID", short(id)),
+            ("CONTAINER_ID_FULL", id),
+            ("CONTAINER_NAME", name),
+            ("CONTAINER_TAG", self.tag()),
+            ("SYSLOG_IDENTIFIER", self.tag()),
+            ("IMAGE_NAME", image),
+        ];
+        let field = |(key, value): (&str, &str)| {
+            let key = key.to_ascii_uppercase().replace(|char: char| !char.is_ascii_alphanumeric(), "_");
+            let length = (value.len() as u64).to_le_bytes();
+            [key.trim_start_matches('_').as_bytes(), b"\n", &length, value.as_bytes(), b"\n"].concat()
+        };
+        own.into_iter().chain(self.attributes()).flat_map(field).collect()
+    }
+
+    /// GELF 1.1.
+    fn gelf(&self, text: &str) -> String {
+        let Origin { host, id, name, image } = self.origin;
+        let seconds = (self.record.time.0 / 1_000_000) as f64 / 1e3;
+        let mut message = json!({ "version": "1.1", "host": host, "short_message": text, "timestamp": seconds });
+        message["level"] = self.severity().into();
+        let own = [("tag", self.tag()), ("container_id", id), ("container_name", name), ("image_name", image)];
+        self.attributes().chain(own).for_each(|(key, value)| message[format!("_{key}")] = value.into());
+        message.to_string()
+    }
+
+    /// Fluentd's forward protocol, in its message mode.
+    fn fluentd(&self, text: &str) -> io::Result<Vec<u8>> {
+        let source = if self.record.stream == OutputStream::Stderr { "stderr" } else { "stdout" };
+        let name = format!("/{}", self.origin.name);
+        let own = [("log", text), ("source", source), ("container_id", &self.origin.id), ("container_name", &name)];
+        let fields: BTreeMap<&str, &str> = self.attributes().chain(own).collect();
+        codec::encode(&(self.tag(), self.record.time.0 / 1_000_000_000, fields)).map_err(io::Error::other)
+    }
+
+    /// The syslog severity: error for standard error, otherwise informational.
+    fn severity(&self) -> u8 {
+        if self.record.stream == OutputStream::Stderr { 3 } else { 6 }
+    }
+
+    fn tag(&self) -> &str {
+        self.record.details.get(TAG).map_or(short(&self.origin.id), String::as_str)
+    }
+
+    fn attributes(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.record.details.iter().filter(|(key, _)| *key != TAG).map(|(key, value)| (key.as_str(), value.as_str()))
+    }
+}
+
+/// Splits a GELF message into chunks that fit a typical MTU.
+fn chunks(message: Vec<u8>, id: [u8; 8]) -> Vec<Vec<u8>> {
+    const BYTES: usize = 1400;
+    let count = u8::try_from(message.len().div_ceil(BYTES)).unwrap_or(u8::MAX);
+    let chunk = |(part, number): (&[u8], u8)| [&[0x1e, 0x0f][..], &id, &[number, count], part].concat();
+    if count == 1 { vec![message] } else { message.chunks(BYTES).zip(0..count).map(chunk).collect() }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::Timestamp;
+
+    use super::*;
+
+    fn sent(format: LogFormat, line: &str) -> Vec<Vec<u8>> {
+        let origin = Origin { host: "h".into(), id: "0123456789abcdef".into(), name: "web".into(), image: "i".into() };
+        let (details, line) = ([("a.b".to_owned(), "c".to_owned())].into(), line.to_owned().into());
+        let record = LogRecord { stream: OutputStream::Stderr, time: Timestamp(1_500_000_000), details, line };
+        Message { origin: &origin, record: &record }.packets(&(format, LogAddress::Udp(String::new()))).unwrap()
+    }
+
+    #[test]
+    fn control_characters_in_a_tag_cannot_end_a_message() {
+        let origin =
+            Origin { host: "h\n".into(), id: "0123456789abcdef".into(), name: "web".into(), image: "i".into() };
+        let details = [(TAG.to_owned(), "a\n\0b".to_owned())].into();
+        let line = "hi\n".to_owned().into();
+        let record = LogRecord { stream: OutputStream::Stderr, time: Timestamp(0), details, line };
+        let message = Message { origin: &origin, record: &record };
+        let stream = |format| message.packets(&(format, LogAddress::Tcp(String::new()))).unwrap().concat();
+        let syslog = stream(LogFormat::Syslog { facility: 3, header: SyslogHeader::Rfc3164 });
+        assert_eq!(syslog, b"<27>Jan  1 00:00:00 h_ a__b: hi\n");
+        let gelf = stream(LogFormat::Gelf);
+        assert_eq!(gelf.iter().position(u8::is_ascii_control), Some(gelf.len() - 1));
+    }
+
+    #[test]
+    fn each_format_is_encoded() {
+        let text = |format| String::from_utf8(sent(format, "hi\n").concat()).unwrap();
+        let syslog = |header| text(LogFormat::Syslog { facility: 3, header });
+        assert_eq!(syslog(SyslogHeader::Local), "<27>Jan  1 00:00:01 0123456789ab: hi\n");
+        assert_eq!(syslog(SyslogHeader::Rfc5424), "<27>1 1970-01-01T00:00:01.500000Z h 0123456789ab - - - hi\n");
+        assert!(text(LogFormat::Journald).ends_with("\nA_B\n\x01\0\0\0\0\0\0\0c\n"));
+        let gelf: serde_json::Value = serde_json::from_str(&text(LogFormat::Gelf)).unwrap();
+        assert_eq!(
+            [&gelf["short_message"], &gelf["timestamp"], &gelf["_a.b"]],
+            [&json!("hi"), &json!(1.5), &json!("c")]
+        );
+        let (tag, time, fields): (String, u64, BTreeMap<String, String>) =
+            codec::decode(&sent(LogFormat::Fluentd, "hi\n")[0]).unwrap();
+        assert_eq!((&*tag, time, &*fields["log"]), ("0123456789ab", 1, "hi"));
+        let long = sent(LogFormat::Gelf, &"x".repeat(3000));
+        assert_eq!(
+            long.iter().map(|chunk| [chunk[0], chunk[10], chunk[11]]).collect::<Vec<_>>(),
+            [[30, 0, 3], [30, 1, 3], [30, 2, 3]]
+        );
+    }
+}

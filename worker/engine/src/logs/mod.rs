@@ -1,0 +1,20 @@
+//! Reads container logs: the last lines, a time range, or new lines as they are written.
+//!
+//! The keeper writes the files; this module only reads them. A reader sees every line once and in order, even across
+//! rotations. Log drivers that send lines to a collector are readers too (`shipper`), so no container waits for a
+//! collector.
+
+mod files;
+mod line;
+mod message;
+mod plan;
+mod reader;
+mod shipper;
+
+pub use line::{LogRecord, OutputStream};
+pub(crate) use plan::plan_log;
+pub use reader::LogQuery;
+pub(crate) use shipper::Shippers;
+
+#[cfg(test)]
+mod formats;

@@ -1,0 +1,47 @@
+//! Turns a log driver and its options into the keeper's log configuration.
+
+use shoal_proto::model::{Labels, LogDriver, LogWish};
+use shoal_runtime::spec::LogSpec;
+
+use crate::record::ContainerDir;
+use crate::{ContainerError, ContainerRecord, LogSettings};
+
+/// `record` must be complete except for its log settings.
+pub(crate) fn plan_log(
+    driver: Option<LogDriver>,
+    record: &ContainerRecord,
+    dir: &ContainerDir,
+) -> Result<(LogSettings, Option<LogSpec>), ContainerError> {
+    let mut driver = driver.unwrap_or_default();
+    if driver.name.is_empty() {
+        "json-file".clone_into(&mut driver.name);
+    }
+    let config = LogWish::read(&driver)
+        .map_err(|problems| ContainerError::invalid("log driver", &driver.name, problems.join("; ")))?;
+    let spec = config.map(|config| LogSpec {
+        path: dir.file(&format!("{}-json.log", record.id)),
+        max_size: config.file_bytes,
+        max_files: config.files,
+        attributes: attributes(&config, record),
+    });
+    let (path, attributes) = spec.clone().map(|spec| (Some(spec.path), spec.attributes)).unwrap_or_default();
+    Ok((LogSettings { driver: driver.name, options: driver.options, path, attributes }, spec))
+}
+
+fn attributes(config: &LogWish, record: &ContainerRecord) -> Labels {
+    let labels = config.labels.iter().filter_map(|key| Some((key.as_str(), record.config.labels.get(key)?.as_str())));
+    let variables = record.config.env.iter().filter_map(|variable| variable.split_once('='));
+    let variables = variables.filter(|(key, _)| config.variables.iter().any(|requested| requested == key));
+    let (id, image) = (&record.id, &record.image_id);
+    let tag = config.tag([short(id), id, &record.name, short(image), image, &record.image, "docker"]);
+    let all = labels.chain(variables).chain(tag.as_deref().map(|tag| (TAG, tag)));
+    all.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+}
+
+/// The short form of a container or image ID.
+pub(super) fn short(id: &str) -> &str {
+    id.trim_start_matches("sha256:").get(..12).unwrap_or(id)
+}
+
+/// The attribute that holds the log tag.
+pub(super) const TAG: &str = "tag";

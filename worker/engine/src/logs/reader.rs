@@ -1,0 +1,312 @@
+//! Streams the lines of a log that match a query.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::PathBuf;
+
+use futures_util::stream::{BoxStream, StreamExt, unfold};
+use shoal_proto::model::Timestamp;
+use tokio::io::AsyncReadExt;
+use tokio::sync::watch;
+
+use super::files::{Changes, LogFile, open_all, opened_after, seek_to_tail};
+use super::{LogRecord, OutputStream};
+use crate::limits::{LOG_CHUNK_BYTES, LOG_LINE_BYTES_MAX};
+use crate::{ContainerError, Engine, RunState};
+
+/// Selects log lines.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LogQuery {
+    /// Keep streaming new lines until the container exits.
+    pub follow: bool,
+    pub stdout: bool,
+    pub stderr: bool,
+    /// Inclusive.
+    pub since: Option<Timestamp>,
+    /// Inclusive.
+    pub until: Option<Timestamp>,
+    /// Only the last this many lines; `None` for all.
+    pub tail: Option<u64>,
+}
+
+impl Engine {
+    /// Returns whether the container has a terminal, and its log lines. Fails if its log driver is `none`.
+    pub async fn logs(
+        &self,
+        name: &str,
+        query: LogQuery,
+    ) -> Result<(bool, BoxStream<'static, Result<LogRecord, ContainerError>>), ContainerError> {
+        let view = self.inner.index.find(name)?;
+        let path = view.record.log.path.clone().ok_or(ContainerError::NoLog)?;
+        let state = self.inner.index.watch(&view.record.id);
+        let state = state.ok_or_else(|| ContainerError::NotFound(name.to_owned()))?;
+        let reader = LogReader::open(path.clone(), query, state).await;
+        let reader = reader.map_err(|error| ContainerError::file("read", &path, error))?;
+        Ok((view.record.tty, reader.stream()))
+    }
+}
+
+/// Reads a log, line by line.
+#[derive(Debug)]
+pub(super) struct LogReader {
+    path: PathBuf,
+    query: LogQuery,
+    state: watch::Receiver<RunState>,
+    changes: Option<Changes>,
+    /// The remaining files, oldest first. The first is being read.
+    files: VecDeque<LogFile>,
+    /// Bytes that were read. The buffer starts at the beginning of a line.
+    buffer: Vec<u8>,
+    /// The number of bytes in `buffer` that have been consumed.
+    taken: usize,
+    failed: bool,
+}
+
+impl LogReader {
+    pub(super) async fn open(path: PathBuf, query: LogQuery, state: watch::Receiver<RunState>) -> io::Result<Self> {
+        // Watch before opening the files, so that no change is missed.
+        let changes = if query.follow { Some(Changes::of(&path)?) } else { None };
+        let mut files = open_all(&path).await?;
+        if let Some(lines) = query.tail {
+            seek_to_tail(&mut files, lines).await?;
+        }
+        Ok(Self { path, query, state, changes, files: files.into(), buffer: Vec::new(), taken: 0, failed: false })
+    }
+
+    pub(super) fn stream(self) -> BoxStream<'static, Result<LogRecord, ContainerError>> {
+        unfold(self, |mut reader| async move {
+            if reader.failed {
+                return None;
+            }
+            let item = match reader.next().await {
+                Ok(None) => return None,
+                Ok(Some(record)) => Ok(record),
+                Err(error) => {
+                    reader.failed = true;
+                    Err(ContainerError::file("read", &reader.path, error))
+                }
+            };
+            Some((item, reader))
+        })
+        .boxed()
+    }
+
+    /// The next matching line; `None` at the end.
+    async fn next(&mut self) -> io::Result<Option<LogRecord>> {
+        loop {
+            while let Some(record) = self.take_line() {
+                if self.query.until.is_some_and(|until| record.time > until) {
+                    return Ok(None);
+                }
+                if self.wants(&record) {
+                    return Ok(Some(record));
+                }
+            }
+            // Checked before the read, so that everything written before the exit is read.
+            let finished = self.state.borrow().is_finished();
+            if self.read_some().await? {
+                continue;
+            }
+            if !self.advance_to_next_file().await? {
+                if !self.query.follow || finished {
+                    return Ok(None);
+                }
+                self.wait().await?;
+            }
+        }
+    }
+
+    fn wants(&self, record: &LogRecord) -> bool {
+        let stream = match record.stream {
+            OutputStream::Stdout => self.query.stdout,
+            OutputStream::Stderr => self.query.stderr,
+        };
+        stream && self.query.since.is_none_or(|since| record.time >= since)
+    }
+
+    /// Consumes complete lines from the buffer until one parses.
+    fn take_line(&mut self) -> Option<LogRecord> {
+        loop {
+            let rest = &self.buffer[self.taken..];
+            let Some(length) = rest.iter().position(|byte| *byte == b'\n') else {
+                self.buffer.drain(..self.taken);
+                self.taken = 0;
+                return None;
+            };
+            let record = LogRecord::parse(&rest[..length]);
+            self.taken += length + 1;
+            if record.is_some() {
+                return record;
+            }
+        }
+    }
+
+    /// Reads more of the current file. Returns false at its end.
+    async fn read_some(&mut self) -> io::Result<bool> {
+        let Some(current) = self.files.front_mut() else { return Ok(false) };
+        if self.buffer.len() > LOG_LINE_BYTES_MAX {
+            // The keeper writes no line this long, so it is skipped.
+            self.buffer.clear();
+        }
+        self.buffer.reserve(LOG_CHUNK_BYTES);
+        Ok(current.file.read_buf(&mut self.buffer).await? > 0)
+    }
+
+    /// Moves on from the end of a file. Returns false if there is no newer file.
+    async fn advance_to_next_file(&mut self) -> io::Result<bool> {
+        if self.files.len() <= 1 {
+            if self.changes.is_none() {
+                return Ok(false);
+            }
+            let before = self.files.len();
+            match self.files.front().map(|current| current.inode) {
+                Some(inode) => self.files.extend(opened_after(&self.path, inode).await?),
+                None => self.files.extend(open_all(&self.path).await?),
+            }
+            // Nothing is written to a file after its rotation, but its remainder must be read first.
+            return Ok(self.files.len() > before);
+        }
+        self.files.pop_front();
+        // An incomplete line does not continue in the next file.
+        self.buffer.clear();
+        self.taken = 0;
+        Ok(true)
+    }
+
+    async fn wait(&mut self) -> io::Result<()> {
+        let Some(changes) = &mut self.changes else { return Ok(()) };
+        tokio::select! {
+            changed = changes.next() => changed,
+            // An error means that the engine has stopped, which also ends the log.
+            _finished = self.state.wait_for(RunState::is_finished) => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs::{self, File, OpenOptions};
+    use std::io::Write;
+    use std::path::Path;
+    use std::time::Duration;
+
+    struct Log {
+        dir: tempfile::TempDir,
+        state: watch::Sender<RunState>,
+        written: i64,
+    }
+
+    impl Log {
+        fn new() -> Self {
+            let state = watch::channel(RunState::Running { pid: 1, started_at: Timestamp(0) }).0;
+            let log = Self { dir: tempfile::tempdir().unwrap(), state, written: 0 };
+            File::create(log.path()).unwrap();
+            log
+        }
+
+        fn path(&self) -> PathBuf {
+            self.dir.path().join("c-json.log")
+        }
+
+        /// Writes numbered lines, one per second. Odd lines go to stderr.
+        fn write(&mut self, lines: i64) {
+            let mut file = OpenOptions::new().append(true).create(true).open(self.path()).unwrap();
+            for _ in 0..lines {
+                let number = self.written;
+                self.written += 1;
+                let stream = if number % 2 == 1 { "stderr" } else { "stdout" };
+                let time = format!("1970-01-01T00:{:02}:{:02}Z", number / 60, number % 60);
+                writeln!(file, r#"{{"log":"{number}\n","stream":"{stream}","time":"{time}"}}"#).unwrap();
+            }
+        }
+
+        fn rotate(&self) {
+            let numbered = |n: u32| self.dir.path().join(format!("c-json.log.{n}"));
+            for n in (1..5).rev().filter(|n| numbered(*n).exists()) {
+                fs::rename(numbered(n), numbered(n + 1)).unwrap();
+            }
+            fs::rename(self.path(), numbered(1)).unwrap();
+            File::create(self.path()).unwrap();
+        }
+
+        fn exit(&self) {
+            self.state.send_replace(RunState::Lost);
+        }
+
+        async fn open(&self, query: LogQuery) -> BoxStream<'static, Result<LogRecord, ContainerError>> {
+            LogReader::open(self.path(), query, self.state.subscribe()).await.unwrap().stream()
+        }
+
+        async fn read(&self, query: LogQuery) -> Vec<i64> {
+            numbers(self.open(query).await, usize::MAX).await
+        }
+    }
+
+    async fn numbers(
+        mut stream: impl futures_util::Stream<Item = Result<LogRecord, ContainerError>> + Unpin,
+        most: usize,
+    ) -> Vec<i64> {
+        let mut numbers = Vec::new();
+        while numbers.len() < most {
+            let next = tokio::time::timeout(Duration::from_secs(20), stream.next()).await.expect("a line within 20 s");
+            let Some(record) = next else { break };
+            numbers.push(std::str::from_utf8(&record.unwrap().line).unwrap().trim_end().parse().unwrap());
+        }
+        numbers
+    }
+
+    fn both() -> LogQuery {
+        LogQuery { stdout: true, stderr: true, ..LogQuery::default() }
+    }
+
+    #[tokio::test]
+    async fn queries_select_lines_across_rotations() {
+        let mut log = Log::new();
+        for lines in [5, 3, 4] {
+            log.write(lines);
+            log.rotate();
+        }
+        log.write(2);
+        assert_eq!(log.read(both()).await, (0..14).collect::<Vec<_>>());
+        for (tail, first) in [(0, 14), (1, 13), (2, 12), (3, 11), (6, 8), (7, 7), (14, 0), (99, 0)] {
+            let query = LogQuery { tail: Some(tail), ..both() };
+            assert_eq!(log.read(query).await, (first..14).collect::<Vec<_>>(), "tail {tail}");
+        }
+        let second = |n: i64| Some(Timestamp(n * 1_000_000_000));
+        let query = LogQuery { since: second(3), until: second(8), stderr: false, ..both() };
+        assert_eq!(log.read(query).await, [4, 6, 8]);
+    }
+
+    #[tokio::test]
+    async fn following_continues_across_rotations_until_the_container_exits() {
+        let mut log = Log::new();
+        log.write(2);
+        let mut stream = log.open(LogQuery { follow: true, tail: Some(1), ..both() }).await;
+        assert_eq!(numbers(&mut stream, 1).await, [1]);
+        log.write(2);
+        assert_eq!(numbers(&mut stream, 2).await, [2, 3]);
+        // Two rotations happen before the reader continues.
+        log.write(1);
+        log.rotate();
+        log.write(1);
+        log.rotate();
+        log.write(1);
+        assert_eq!(numbers(&mut stream, 3).await, [4, 5, 6]);
+        log.write(1);
+        log.exit();
+        assert_eq!(numbers(&mut stream, usize::MAX).await, [7]);
+    }
+
+    #[tokio::test]
+    async fn incomplete_and_invalid_lines_are_skipped() {
+        let mut log = Log::new();
+        log.write(1);
+        let mut file = OpenOptions::new().append(true).open(log.path()).unwrap();
+        file.write_all(b"not json\n").unwrap();
+        log.write(1);
+        file.write_all(b"{\"log\":\"torn").unwrap();
+        assert_eq!(log.read(both()).await, [0, 1]);
+        assert!(Path::new(&log.path()).exists());
+    }
+}

@@ -1,0 +1,221 @@
+//! Sends a container's log lines to its collector, and saves a cursor that records the progress.
+//!
+//! A line is retried until the collector's socket accepts it. Lines written while the collector or the daemon was down
+//! are therefore sent later, unless rotation has deleted them. Lines in flight when a connection breaks are lost,
+//! because collectors do not acknowledge them.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use futures_util::StreamExt;
+use serde::{Deserialize, Serialize};
+use shoal_fs::state_file::{self, Durability, unreadable};
+use shoal_proto::model::{LogAddress, LogDriver, LogFormat, LogWish, Timestamp};
+use tokio::io::AsyncWriteExt;
+use tokio::net::{TcpStream, UdpSocket, UnixDatagram, UnixStream, lookup_host};
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+
+use super::message::{Message, Origin};
+use super::reader::LogReader;
+use super::{LogQuery, LogRecord};
+use crate::limits::{LOG_CURSOR_INTERVAL, LOG_SINK_RETRY, LOG_SINK_TIMEOUT};
+use crate::{Engine, RunState};
+
+/// The running shippers, by container ID.
+#[derive(Debug, Default)]
+pub(crate) struct Shippers(Mutex<HashMap<String, AbortHandle>>);
+
+impl Engine {
+    /// Ships the container's log until it exits, if it has a collector. Replaces any earlier shipper.
+    pub(crate) fn spawn_shipper(&self, id: &str) -> Option<()> {
+        let (record, state) = (self.inner.index.get(id)?.record, self.inner.index.watch(id)?);
+        let driver = LogDriver { name: record.log.driver.clone(), options: record.log.options.clone() };
+        let (sink, log) = (LogWish::read(&driver).ok()??.sink?, record.log.path.clone()?);
+        let host = self.inner.defaults.hostname.clone();
+        let origin = Origin { host, id: id.to_owned(), name: record.name.clone(), image: record.image.clone() };
+        let shipper = Shipper { origin, sink, log, state, connection: None };
+        let mut all = self.inner.shippers.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, shipper| !shipper.is_finished());
+        all.remove(id).inspect(AbortHandle::abort);
+        all.insert(id.to_owned(), tokio::spawn(shipper.run()).abort_handle());
+        Some(())
+    }
+}
+
+struct Shipper {
+    origin: Origin,
+    sink: (LogFormat, LogAddress),
+    log: PathBuf,
+    state: watch::Receiver<RunState>,
+    connection: Option<Connection>,
+}
+
+/// A position in a log: a timestamp, and the number of lines with that timestamp that precede the position.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Cursor(Timestamp, u64);
+
+impl Cursor {
+    /// The cursor is saved too often to be synced. A file that a power failure left without data means the start of
+    /// the log, so lines are sent twice rather than lost.
+    async fn load(path: &Path) -> io::Result<Self> {
+        let parsed = match tokio::fs::read(path).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
+            Ok(bytes) if bytes.iter().all(|byte| *byte == 0) => {
+                tracing::warn!(path = %path.display(), "the log cursor is empty; sending the whole log again");
+                Ok(Self::default())
+            }
+            bytes => bytes.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+        };
+        parsed.map_err(|error| {
+            let reason = format!("failed to read {}: {error}", path.display());
+            unreadable(reason, "delete it to send the whole log again; then restart shoald")
+        })
+    }
+}
+
+impl Shipper {
+    async fn run(mut self) {
+        if let Err(error) = self.ship().await {
+            tracing::warn!(container = self.origin.name, %error, "failed to ship the whole log");
+        }
+    }
+
+    async fn ship(&mut self) -> io::Result<()> {
+        let query = LogQuery { follow: true, stdout: true, stderr: true, ..LogQuery::default() };
+        let mut lines = LogReader::open(self.log.clone(), query, self.state.clone()).await?.stream();
+        let before = Cursor::load(&self.log.with_file_name(CURSOR)).await?;
+        let (mut read, mut sent, mut saved) = (Cursor::default(), before, before);
+        let mut saving = interval(LOG_CURSOR_INTERVAL);
+        saving.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let line = tokio::select! {
+                line = lines.next() => line.transpose().map_err(io::Error::other)?,
+                _ = saving.tick(), if sent != saved => {
+                    saved = self.save(sent).await;
+                    continue;
+                }
+            };
+            let Some(record) = line else { break };
+            read = Cursor(record.time, if record.time == read.0 { read.1 + 1 } else { 1 });
+            // After catching up, timestamps are ignored, because the clock may be set back.
+            if sent != before || read > before {
+                self.deliver(&record).await?;
+                sent = read;
+            }
+        }
+        self.save(sent).await;
+        Ok(())
+    }
+
+    /// A failure is not fatal: at worst, lines are sent twice.
+    async fn save(&self, cursor: Cursor) -> Cursor {
+        let path = self.log.with_file_name(CURSOR);
+        let write = move || state_file::replace(&path, &serde_json::to_vec(&cursor)?, Durability::Unsynced);
+        let written = async { tokio::task::spawn_blocking(write).await? };
+        if let Err(error) = written.await {
+            tracing::debug!(container = self.origin.name, %error, "failed to save the log cursor");
+        }
+        cursor
+    }
+
+    /// Retries until the line is sent or the container is removed.
+    async fn deliver(&mut self, record: &LogRecord) -> io::Result<()> {
+        let packets = Message { origin: &self.origin, record }.packets(&self.sink)?;
+        for attempt in 0_u64.. {
+            let Err(error) =
+                timeout(LOG_SINK_TIMEOUT, self.send(&packets)).await.unwrap_or_else(|late| Err(late.into()))
+            else {
+                break;
+            };
+            if matches!(*self.state.borrow(), RunState::Removed { .. }) {
+                return Err(error);
+            }
+            if attempt == 0 {
+                tracing::warn!(container = self.origin.name, to = ?self.sink.1, %error, "failed to send a log line to the collector");
+            }
+            if error.raw_os_error() == Some(libc::EMSGSIZE) {
+                break;
+            }
+            sleep(LOG_SINK_RETRY).await;
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, packets: &[Vec<u8>]) -> io::Result<()> {
+        let mut connection = match self.connection.take().filter(Connection::is_open) {
+            Some(connection) => connection,
+            None => Connection::open(&self.sink.1).await?,
+        };
+        for packet in packets {
+            connection.send(packet).await?;
+        }
+        self.connection = Some(connection);
+        Ok(())
+    }
+}
+
+enum Connection {
+    Tcp(TcpStream),
+    Udp(UdpSocket),
+    Unix(UnixStream),
+    Unixgram(UnixDatagram),
+}
+
+impl Connection {
+    async fn open(address: &LogAddress) -> io::Result<Self> {
+        match address {
+            LogAddress::Tcp(host) => TcpStream::connect(host).await.map(Self::Tcp),
+            LogAddress::Unix(path) => UnixStream::connect(path).await.map(Self::Unix),
+            LogAddress::Udp(host) => {
+                let to = lookup_host(host).await?.min().ok_or(io::ErrorKind::NotFound)?;
+                let any: IpAddr =
+                    if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+                let socket = UdpSocket::bind((any, 0)).await?;
+                socket.connect(to).await.map(|()| Self::Udp(socket))
+            }
+            LogAddress::Unixgram(path) => {
+                let socket = UnixDatagram::unbound()?;
+                socket.connect(path).map(|()| Self::Unixgram(socket))
+            }
+        }
+    }
+
+    /// A TCP socket would accept, and lose, one more line after the collector has closed the connection.
+    fn is_open(&self) -> bool {
+        !matches!(self, Self::Tcp(stream) if matches!(stream.try_read(&mut [0]), Ok(0)))
+    }
+
+    async fn send(&mut self, packet: &[u8]) -> io::Result<()> {
+        match self {
+            Self::Tcp(stream) => stream.write_all(packet).await,
+            Self::Unix(stream) => stream.write_all(packet).await,
+            Self::Udp(socket) => socket.send(packet).await.map(drop),
+            Self::Unixgram(socket) => socket.send(packet).await.map(drop),
+        }
+    }
+}
+
+/// The cursor's file, in the log's directory.
+const CURSOR: &str = "shipped";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_unreadable_cursor_is_an_error_that_names_the_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(CURSOR);
+        for (text, cursor) in [("[5,2]", Cursor(Timestamp(5), 2)), ("", Cursor::default())] {
+            std::fs::write(&path, text).unwrap();
+            assert_eq!(Cursor::load(&path).await.unwrap(), cursor);
+        }
+        std::fs::write(&path, "[5,").unwrap();
+        assert!(Cursor::load(&path).await.unwrap_err().to_string().contains(path.to_str().unwrap()));
+    }
+}

@@ -1,0 +1,239 @@
+//! Describes a container's main process: its command, user, privileges and limits, from the spec, the image and the
+//! daemon's defaults.
+
+use std::time::Duration;
+
+use shoal_image::{ContainerConfig, Healthcheck};
+use shoal_proto::model::{HealthCheck, Ulimit};
+use shoal_runtime::capability::{Capabilities, CapabilitySet};
+use shoal_runtime::seccomp::SeccompProfile;
+use shoal_runtime::signal::Signal;
+use shoal_runtime::spec::{ProcessSpec, Rlimit, RlimitKind};
+
+use crate::environment::environment;
+use crate::{ContainerError, ContainerSpec};
+
+/// Overrides the image's configuration with the spec. Inspect shows the result.
+pub(crate) fn merge(image: &ContainerConfig, spec: &ContainerSpec, hostname: &str) -> ContainerConfig {
+    let mut merged = image.clone();
+    merged.env = environment(&image.env, &spec.env, hostname, spec.tty);
+    if !spec.entrypoint.is_empty() {
+        merged.entrypoint = Some(spec.entrypoint.clone());
+        // The image's arguments were meant for its own entrypoint.
+        merged.cmd = None;
+    }
+    if spec.clear_entrypoint {
+        merged.entrypoint = Some(Vec::new());
+    }
+    if !spec.cmd.is_empty() {
+        merged.cmd = Some(spec.cmd.clone());
+    }
+    if let Some(user) = &spec.user {
+        merged.user.clone_from(user);
+    }
+    if let Some(dir) = &spec.working_dir {
+        merged.working_dir.clone_from(dir);
+    }
+    if let Some(signal) = &spec.stop_signal {
+        merged.stop_signal.clone_from(signal);
+    }
+    merged.labels.extend(spec.labels.clone());
+    if let Some(requested) = &spec.health_check {
+        merged.healthcheck = Some(merge_health(image.healthcheck.clone().unwrap_or_default(), requested));
+    }
+    if !spec.shell.is_empty() {
+        merged.shell = Some(spec.shell.clone());
+    }
+    for port in &spec.exposed_ports {
+        if !merged.exposed_ports.contains(port) {
+            merged.exposed_ports.push(port.clone());
+        }
+    }
+    merged
+}
+
+/// Overrides the image's health check with the fields that the spec sets.
+fn merge_health(mut image: Healthcheck, requested: &HealthCheck) -> Healthcheck {
+    if !requested.test.is_empty() {
+        image.test.clone_from(&requested.test);
+    }
+    let set = |known: &mut i64, requested: Duration| {
+        if !requested.is_zero() {
+            *known = i64::try_from(requested.as_nanos()).unwrap_or(i64::MAX);
+        }
+    };
+    set(&mut image.interval, requested.interval);
+    set(&mut image.timeout, requested.timeout);
+    set(&mut image.start_period, requested.start_period);
+    set(&mut image.start_interval, requested.start_interval);
+    if requested.retries > 0 {
+        image.retries = i64::from(requested.retries);
+    }
+    image
+}
+
+pub(crate) fn process(
+    merged: &ContainerConfig,
+    spec: &ContainerSpec,
+    default_ulimits: &[Ulimit],
+) -> Result<ProcessSpec, ContainerError> {
+    let words = merged.entrypoint.iter().flatten().chain(merged.cmd.iter().flatten());
+    let args: Vec<String> = words.cloned().collect();
+    if args.is_empty() {
+        return Err(ContainerError::NoCommand(spec.image.clone()));
+    }
+    let mut process = ProcessSpec::new(args);
+    process.env.clone_from(&merged.env);
+    if !merged.working_dir.is_empty() {
+        check_directory(&merged.working_dir)?;
+        process.cwd.clone_from(&merged.working_dir);
+    }
+    process.user.clone_from(&merged.user);
+    process.additional_groups.clone_from(&spec.groups);
+    process.capabilities = capabilities(spec)?;
+    process.no_new_privileges = spec.privileges.no_new_privileges;
+    process.rlimits = rlimits(&spec.ulimits, default_ulimits)?;
+    process.oom_score_adj = (spec.oom_score_adj != 0).then_some(spec.oom_score_adj);
+    process.terminal = spec.tty;
+    process.open_stdin = spec.open_stdin;
+    Ok(process)
+}
+
+/// The errors that would keep the process from starting on any host and with any image.
+#[must_use]
+pub fn process_problems(spec: &ContainerSpec) -> Vec<ContainerError> {
+    let signal = spec.stop_signal.as_deref().and_then(|signal| parse_signal(signal).err());
+    let limits = spec.ulimits.iter().map(|ulimit| rlimit_kind(ulimit).err());
+    let directory = spec.working_dir.as_deref().and_then(|directory| check_directory(directory).err());
+    [capabilities(spec).err(), signal, directory, seccomp(spec).err()].into_iter().chain(limits).flatten().collect()
+}
+
+fn check_directory(directory: &str) -> Result<(), ContainerError> {
+    if directory.starts_with('/') {
+        Ok(())
+    } else {
+        Err(ContainerError::invalid("working directory", directory, "use an absolute path"))
+    }
+}
+
+fn capabilities(spec: &ContainerSpec) -> Result<Capabilities, ContainerError> {
+    let mut dropped = spec.capability_drop.clone();
+    if spec.capability_add.iter().any(|name| name.eq_ignore_ascii_case("ALL")) {
+        // `ALL` means the capabilities that the daemon itself has.
+        let permitted = rustix::thread::capabilities(None).map_or(u64::MAX, |sets| sets.permitted.bits());
+        dropped.extend(CapabilitySet::from_bits(!permitted).names());
+    }
+    Capabilities::adjusted(&spec.capability_add, &dropped).map_err(|error| {
+        ContainerError::invalid("capability", &error.value, "use a name such as CAP_NET_ADMIN, or ALL")
+    })
+}
+
+pub(crate) fn stop_signal(merged: &ContainerConfig) -> Result<Signal, ContainerError> {
+    if merged.stop_signal.is_empty() {
+        return Ok(shoal_runtime::defaults::STOP_SIGNAL);
+    }
+    parse_signal(&merged.stop_signal)
+}
+
+/// Accepts a name or a number.
+pub(crate) fn parse_signal(text: &str) -> Result<Signal, ContainerError> {
+    Signal::parse(text)
+        .map_err(|_| ContainerError::invalid("stop signal", text, "use a name or number such as SIGTERM or 15"))
+}
+
+/// The spec's own seccomp profile; `None` if the daemon's default applies.
+pub(crate) fn seccomp(spec: &ContainerSpec) -> Result<Option<SeccompProfile>, ContainerError> {
+    if spec.privileges.seccomp_unconfined {
+        return Ok(Some(SeccompProfile::Unconfined));
+    }
+    match spec.privileges.seccomp_profile.as_deref() {
+        None => Ok(None),
+        Some("builtin") => Ok(Some(SeccompProfile::Default)),
+        Some(json) => SeccompProfile::parse(json).map(Some).map_err(|error| {
+            let prefix: String = json.chars().take(40).collect();
+            ContainerError::invalid("seccomp profile", prefix, format!("use Docker's JSON format: {error}"))
+        }),
+    }
+}
+
+fn rlimits(spec: &[Ulimit], defaults: &[Ulimit]) -> Result<Vec<Rlimit>, ContainerError> {
+    let named = |name: &str| spec.iter().any(|ulimit| ulimit.name == name);
+    let inherited = defaults.iter().filter(|ulimit| !named(&ulimit.name));
+    spec.iter().chain(inherited).map(rlimit).collect()
+}
+
+fn rlimit_kind(ulimit: &Ulimit) -> Result<RlimitKind, ContainerError> {
+    RlimitKind::parse(&ulimit.name)
+        .ok_or_else(|| ContainerError::invalid("ulimit", &ulimit.name, "use a name such as nofile, nproc or core"))
+}
+
+fn rlimit(ulimit: &Ulimit) -> Result<Rlimit, ContainerError> {
+    let kind = rlimit_kind(ulimit)?;
+    // A negative value means no limit.
+    let bound = |value: i64| if value < 0 { u64::MAX } else { value.unsigned_abs() };
+    let (soft, hard) = (bound(ulimit.soft), bound(ulimit.hard));
+    if soft > hard {
+        let value = format!("{}={}:{}", ulimit.name, ulimit.soft, ulimit.hard);
+        return Err(ContainerError::invalid("ulimit", value, "the soft limit must not exceed the hard limit"));
+    }
+    Ok(Rlimit { kind, soft, hard })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(list: &[&str]) -> Vec<String> {
+        list.iter().map(|text| (*text).to_owned()).collect()
+    }
+
+    fn image() -> ContainerConfig {
+        ContainerConfig {
+            entrypoint: Some(words(&["/entry"])),
+            cmd: Some(words(&["image"])),
+            working_dir: "/srv".into(),
+            user: "1000".into(),
+            ..ContainerConfig::default()
+        }
+    }
+
+    fn args(spec: &ContainerSpec) -> Vec<String> {
+        process(&merge(&image(), spec, "h"), spec, &[]).unwrap().args
+    }
+
+    #[test]
+    fn the_entrypoint_and_command_override_the_image_as_in_docker() {
+        let spec = ContainerSpec::default();
+        assert_eq!(args(&spec), ["/entry", "image"]);
+        assert_eq!(args(&ContainerSpec { cmd: words(&["a"]), ..spec.clone() }), ["/entry", "a"]);
+        assert_eq!(args(&ContainerSpec { entrypoint: words(&["/c"]), ..spec.clone() }), ["/c"]);
+        let both = ContainerSpec { entrypoint: words(&["/c"]), cmd: words(&["a", "b"]), ..spec };
+        assert_eq!(args(&both), ["/c", "a", "b"]);
+    }
+
+    #[test]
+    fn errors_name_the_invalid_value() {
+        let ulimit = |name: &str, soft, hard| Ulimit { name: name.into(), soft, hard };
+        let refused = |change: &dyn Fn(&mut ContainerSpec)| {
+            let mut spec = ContainerSpec::default();
+            change(&mut spec);
+            process(&merge(&image(), &spec, "h"), &spec, &[]).unwrap_err().to_string()
+        };
+        assert!(refused(&|spec| spec.capability_add = words(&["CAP_FLY"])).contains("'CAP_FLY'"));
+        assert!(refused(&|spec| spec.ulimits = vec![ulimit("wings", 1, 1)]).contains("'wings'"));
+        assert!(refused(&|spec| spec.ulimits = vec![ulimit("nofile", 2, 1)]).contains("nofile=2:1"));
+        assert!(refused(&|spec| spec.working_dir = Some("srv".into())).contains("'srv'"));
+        let empty = process(&ContainerConfig::default(), &ContainerSpec::default(), &[]);
+        assert!(matches!(empty, Err(ContainerError::NoCommand(_))));
+    }
+
+    #[test]
+    fn defaults_apply_to_unset_fields() {
+        let ulimit = |name: &str, soft| Ulimit { name: name.into(), soft, hard: -1 };
+        let spec = ContainerSpec { ulimits: vec![ulimit("nofile", 5)], ..ContainerSpec::default() };
+        let process = process(&merge(&image(), &spec, "h"), &spec, &[ulimit("nofile", 9), ulimit("core", 0)]).unwrap();
+        let soft: Vec<_> = process.rlimits.iter().map(|limit| (limit.kind.name(), limit.soft, limit.hard)).collect();
+        assert_eq!(soft, [("nofile", 5, u64::MAX), ("core", 0, u64::MAX)]);
+        assert_eq!((process.cwd.as_str(), process.user.as_str()), ("/srv", "1000"));
+    }
+}

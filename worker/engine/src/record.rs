@@ -1,0 +1,405 @@
+//! A container's record, state and directories.
+//!
+//! `record.json` has one line that describes the container as it was created and, after an exit, one with the exit
+//! status. Serialized field and variant names are part of the disk format.
+
+use std::collections::BTreeMap;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use shoal_fs::state_file::{self, Durability};
+use shoal_image::ContainerConfig;
+use shoal_network::{ContainerInterface, HostPort};
+use shoal_proto::model::{ContainerKey, DnsConfig, HealthCheck, Labels, PortConfig, Resources, Timestamp, Ulimit};
+
+use crate::events::now;
+use crate::stored::SPEC_FILE;
+use crate::{ContainerError, ContainerSpec};
+
+pub(crate) const RECORD_FILE: &str = "record.json";
+const REMOVED_FILE: &str = "record.removed";
+
+/// A container's spec merged with its image and the daemon's defaults. It is rewritten for each run.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ContainerRecord {
+    /// 64 hexadecimal digits.
+    pub id: String,
+    pub name: String,
+    /// The owner's key, or a random one. The ID and the names of anonymous volumes are derived from it.
+    #[serde(rename = "task")]
+    pub key: ContainerKey,
+    #[serde(default)]
+    pub owner: Owner,
+    /// The image reference from the spec.
+    pub image: String,
+    pub image_id: String,
+    pub created_at: Timestamp,
+    /// The entrypoint followed by the command.
+    pub command: Vec<String>,
+    pub hostname: String,
+    /// The image's configuration with the spec's overrides.
+    pub config: ContainerConfig,
+    pub tty: bool,
+    pub open_stdin: bool,
+    pub init: bool,
+    pub read_only: bool,
+    pub resources: Resources,
+    /// The added and the dropped capabilities.
+    pub capabilities: (Vec<String>, Vec<String>),
+    #[serde(default)]
+    pub options: ContainerOptions,
+    pub mounts: Vec<MountPoint>,
+    pub network: NetworkSettings,
+    pub log: LogSettings,
+    /// Seconds between the stop signal and SIGKILL.
+    pub stop_timeout_s: u64,
+}
+
+/// Fields that are copied from the spec, so that inspect can show them even if the spec is not stored.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ContainerOptions {
+    /// Additional lines of `/etc/hosts`.
+    pub hosts: Vec<String>,
+    pub dns: DnsConfig,
+    pub groups: Vec<String>,
+    pub ulimits: Vec<Ulimit>,
+    pub sysctls: BTreeMap<String, String>,
+    pub oom_score_adj: i32,
+    pub health_check: Option<HealthCheck>,
+}
+
+impl ContainerOptions {
+    pub(crate) fn of(spec: &ContainerSpec) -> Self {
+        Self {
+            hosts: spec.extra_hosts.clone(),
+            dns: spec.dns.clone(),
+            groups: spec.groups.clone(),
+            ulimits: spec.ulimits.clone(),
+            sysctls: spec.sysctls.clone(),
+            oom_score_adj: spec.oom_score_adj,
+            health_check: spec.health_check.clone(),
+        }
+    }
+}
+
+/// Who decides when a container runs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Owner {
+    /// The client that set [`ContainerSpec::owner`].
+    #[default]
+    #[serde(rename = "Task")]
+    Client,
+    /// The user, and the restart policy in the stored spec.
+    #[serde(rename = "Person")]
+    User {
+        /// A process was created. If the keeper does not know it, the container has exited.
+        prepared: bool,
+    },
+}
+
+/// A mount as inspect shows it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MountPoint {
+    /// `bind`, `volume` or `tmpfs`.
+    pub kind: String,
+    /// The volume's name.
+    pub name: Option<String>,
+    /// The path on the host; empty for tmpfs.
+    pub source: PathBuf,
+    pub target: String,
+    pub writable: bool,
+    /// Empty except for bind mounts.
+    pub propagation: String,
+}
+
+/// A container's network during its latest run.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NetworkSettings {
+    /// The spec's network mode.
+    pub mode: String,
+    pub interfaces: Vec<ContainerInterface>,
+    /// The host ports that the owner published.
+    pub ports: Vec<PortConfig>,
+    /// The host ports that the engine published.
+    pub bindings: Vec<HostPort>,
+    /// The path of the network namespace.
+    pub namespace: Option<PathBuf>,
+}
+
+/// Where a container's output goes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogSettings {
+    pub driver: String,
+    pub options: Labels,
+    /// The current log file; `None` for the driver `none`.
+    pub path: Option<PathBuf>,
+    /// Written with every line.
+    pub attributes: BTreeMap<String, String>,
+}
+
+/// How a run of a container ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExitInfo {
+    /// The exit status, or 128 plus the signal; 255 if it is unknown.
+    pub code: i32,
+    pub signal: Option<i32>,
+    pub oom_killed: bool,
+    /// Zero if the container never started.
+    pub started_at: Timestamp,
+    pub finished_at: Timestamp,
+    /// Why the container failed to start or has no exit status; otherwise empty.
+    pub error: String,
+}
+
+impl ExitInfo {
+    /// An exit for which the keeper reported no status.
+    pub(crate) fn unobserved(error: &str) -> Self {
+        let (started_at, finished_at, error) = (Timestamp::default(), now(), error.to_owned());
+        Self { code: 255, signal: None, oom_killed: false, started_at, finished_at, error }
+    }
+}
+
+/// A container's state. PIDs are those of the host's namespace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RunState {
+    /// Not started. `pid` is the process that waits to execute the command, or zero if there is none yet.
+    Created {
+        pid: i32,
+    },
+    Running {
+        pid: i32,
+        started_at: Timestamp,
+    },
+    Exited(ExitInfo),
+    /// The process disappeared without an exit status, usually because the host restarted.
+    Lost,
+    /// Only those who were already watching the container see this state.
+    Removed {
+        exit_code: i32,
+    },
+}
+
+impl RunState {
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        matches!(self, Self::Running { .. })
+    }
+
+    /// Whether the container has exited, was lost or was removed.
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        matches!(self, Self::Exited(_) | Self::Lost | Self::Removed { .. })
+    }
+
+    /// Whether the container has a process, and therefore holds its endpoint and volumes.
+    pub(crate) fn has_process(&self) -> bool {
+        matches!(self, Self::Created { pid: 1.. } | Self::Running { .. })
+    }
+
+    /// Zero if the container has not exited.
+    pub(crate) fn exit_code(&self) -> i32 {
+        match self {
+            Self::Exited(ExitInfo { code, .. }) | Self::Removed { exit_code: code } => *code,
+            _ => 0,
+        }
+    }
+}
+
+/// A snapshot of a container.
+#[derive(Debug, Clone)]
+pub struct ContainerView {
+    pub record: Arc<ContainerRecord>,
+    pub state: RunState,
+}
+
+/// The daemon's data root and exec root.
+#[derive(Debug, Clone)]
+pub(crate) struct Roots {
+    pub(crate) data: PathBuf,
+    pub(crate) exec: PathBuf,
+}
+
+/// The two directories of one container.
+#[derive(Debug, Clone)]
+pub(crate) struct ContainerDir {
+    /// Survives a reboot. Holds the record, the stored spec, the log and the writable layer.
+    pub(crate) data: PathBuf,
+    /// Does not survive a reboot. Holds the files that are mounted into the container.
+    pub(crate) exec: PathBuf,
+}
+
+impl Roots {
+    pub(crate) fn dir(&self, id: &str) -> ContainerDir {
+        let [data, exec] = self.parents().map(|parent| parent.join(id));
+        ContainerDir { data, exec }
+    }
+
+    /// The directories that contain the containers' directories.
+    pub(crate) fn parents(&self) -> [PathBuf; 2] {
+        [&self.data, &self.exec].map(|root| root.join("container"))
+    }
+}
+
+impl ContainerDir {
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
+        self.data.join(name)
+    }
+
+    /// The mount point of the tmpfs for in-memory files.
+    pub(crate) fn memory_files(&self) -> PathBuf {
+        self.exec.join("payloads")
+    }
+
+    /// Reads the record and, if the container has exited, its exit status. `None` if the file does not exist.
+    pub(crate) fn load(&self) -> io::Result<Option<(ContainerRecord, Option<ExitInfo>)>> {
+        let path = self.file(RECORD_FILE);
+        let bytes = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            bytes => bytes?,
+        };
+        // Line breaks are not significant, so a record that was repaired in an editor may be formatted in any way.
+        let mut values = serde_json::Deserializer::from_slice(&bytes);
+        let record = ContainerRecord::deserialize(&mut values)?;
+        let exit = match values.into_iter().next().transpose() {
+            Ok(exit) => exit,
+            Err(error) if error.is_data() => return Err(error.into()),
+            Err(error) => {
+                tracing::warn!(path = %path.display(), %error, "ignoring an exit status that a crash left incomplete");
+                None
+            }
+        };
+        Ok(Some((record, exit)))
+    }
+
+    /// Saves the record and, if the container has exited, its exit status.
+    pub(crate) fn save(&self, view: &ContainerView) -> Result<(), ContainerError> {
+        self.save_record(&view.record)?;
+        match &view.state {
+            RunState::Exited(exit) => self.save_exit(exit),
+            _ => Ok(()),
+        }
+    }
+
+    /// Atomically replaces the record, which also clears the exit status.
+    pub(crate) fn save_record(&self, record: &ContainerRecord) -> Result<(), ContainerError> {
+        self.write_line(record, |path, line| state_file::replace(path, line, Durability::Synced))
+    }
+
+    /// Appends the exit status without syncing it. An owner that depends on it must persist it.
+    pub(crate) fn save_exit(&self, exit: &ExitInfo) -> Result<(), ContainerError> {
+        self.write_line(exit, |path, line| OpenOptions::new().append(true).open(path)?.write_all(line))
+    }
+
+    /// The first step of a removal. If the daemon is killed after it, the next start finishes the removal instead of
+    /// showing a container that has lost some of its files.
+    pub(crate) fn mark_removed(&self) -> Result<(), ContainerError> {
+        match fs::rename(self.file(RECORD_FILE), self.file(REMOVED_FILE)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(ContainerError::file("remove", self.file(RECORD_FILE), error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a directory that has no record was left by an interrupted creation or removal.
+    pub(crate) fn is_leftover(&self) -> bool {
+        self.file(REMOVED_FILE).exists()
+            || match fs::read_dir(self.file("upper")) {
+                Ok(mut written) => written.next().is_none() && !self.file(SPEC_FILE).exists(),
+                Err(error) => error.kind() == io::ErrorKind::NotFound,
+            }
+    }
+
+    fn write_line(
+        &self,
+        value: &impl Serialize,
+        write: impl FnOnce(&Path, &[u8]) -> io::Result<()>,
+    ) -> Result<(), ContainerError> {
+        let path = self.file(RECORD_FILE);
+        let written = serde_json::to_string(value).map_err(io::Error::from);
+        let written = written.and_then(|json| write(&path, format!("{json}\n").as_bytes()));
+        written.map_err(|error| ContainerError::file("write", path, error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::Id;
+
+    impl ContainerRecord {
+        pub(crate) fn example(id: &str, name: &str) -> Self {
+            Self {
+                id: id.into(),
+                name: name.into(),
+                key: ContainerKey::from_random(1),
+                owner: Owner::Client,
+                image: "web:1".into(),
+                image_id: "sha256:1".into(),
+                created_at: Timestamp(1),
+                command: vec!["/web".into()],
+                hostname: "c".into(),
+                config: ContainerConfig::default(),
+                tty: false,
+                open_stdin: false,
+                init: false,
+                read_only: false,
+                resources: Resources::default(),
+                capabilities: Default::default(),
+                options: ContainerOptions::default(),
+                mounts: Vec::new(),
+                network: NetworkSettings::default(),
+                log: LogSettings::default(),
+                stop_timeout_s: 10,
+            }
+        }
+    }
+
+    use super::*;
+
+    #[test]
+    fn only_a_torn_exit_status_is_ignored() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = ContainerDir { data: root.path().to_owned(), exec: root.path().to_owned() };
+        assert_eq!(dir.load().unwrap(), None);
+        let record = ContainerRecord::example("c", "web.1.c");
+        let exit = ExitInfo {
+            code: 1,
+            signal: None,
+            oom_killed: false,
+            started_at: Timestamp(1),
+            finished_at: Timestamp(2),
+            error: String::new(),
+        };
+        dir.save_record(&record).unwrap();
+        assert_eq!(dir.load().unwrap(), Some((record.clone(), None)));
+        dir.save_exit(&exit).unwrap();
+        assert_eq!(dir.load().unwrap(), Some((record.clone(), Some(exit))));
+        let bytes = fs::read(dir.file(RECORD_FILE)).unwrap();
+        let record_length = bytes.iter().position(|byte| *byte == b'\n').unwrap();
+        for length in 0..bytes.len() - 1 {
+            fs::write(dir.file(RECORD_FILE), &bytes[..length]).unwrap();
+            let expected = (length >= record_length).then(|| Some((record.clone(), None)));
+            assert_eq!(dir.load().ok(), expected, "{length}");
+        }
+        fs::write(dir.file(RECORD_FILE), [&bytes[..=record_length], b"{\"code\":\"unknown\"}\n"].concat()).unwrap();
+        dir.load().unwrap_err();
+    }
+
+    #[test]
+    fn a_directory_with_data_is_a_leftover_only_after_removal_began() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = ContainerDir { data: root.path().to_owned(), exec: root.path().to_owned() };
+        fs::create_dir(dir.file("upper")).unwrap();
+        assert!(dir.is_leftover());
+        fs::write(dir.file("upper/data"), "").unwrap();
+        assert!(!dir.is_leftover());
+        fs::write(dir.file(RECORD_FILE), "").unwrap();
+        dir.mark_removed().unwrap();
+        assert!(dir.is_leftover() && dir.load().unwrap().is_none());
+    }
+}

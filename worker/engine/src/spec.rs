@@ -1,0 +1,236 @@
+//! [`ContainerSpec`]: everything that a client can say about a container.
+//!
+//! To support another field of Docker's `Config` or `HostConfig`, add it here, fill it in the API conversion, and apply
+//! it in `plan` or `process`. It is stored without further changes. Serialized field names are part of the disk format.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use shoal_network::{ContainerInterface, EndpointConfig, HostPort, PortRequest};
+use shoal_proto::model::{
+    ContainerKey, DnsConfig, HealthCheck, Labels, LogDriver, Mount, PortConfig, Privileges, Resources, SensitiveBytes,
+    Ulimit,
+};
+
+use crate::ContainerError;
+use crate::limits::PORTS_MAX;
+
+/// Describes a container. A field that is empty or `None` falls back to the image, and then to the daemon's default.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ContainerSpec {
+    /// Unique on this host.
+    pub name: String,
+    /// The image reference, as the user wrote it.
+    pub image: String,
+    pub labels: Labels,
+
+    /// Replaces the image's entrypoint and discards the image's command.
+    #[serde(rename = "command")]
+    pub entrypoint: Vec<String>,
+    /// Runs the command without any entrypoint.
+    pub clear_entrypoint: bool,
+    #[serde(rename = "args")]
+    pub cmd: Vec<String>,
+    /// `NAME=value`, or `NAME` to unset a variable of the image.
+    pub env: Vec<String>,
+    #[serde(rename = "dir")]
+    pub working_dir: Option<String>,
+    /// `USER[:GROUP]`, as names or numbers.
+    pub user: Option<String>,
+    /// Supplementary groups.
+    pub groups: Vec<String>,
+    /// Runs a minimal init as process 1.
+    pub init: Option<bool>,
+    pub tty: bool,
+    pub open_stdin: bool,
+    /// Closes standard input when the first attached client closes it.
+    pub stdin_once: bool,
+
+    pub stop_signal: Option<String>,
+    /// The time between the stop signal and SIGKILL.
+    #[serde(rename = "stop_grace_period")]
+    pub stop_timeout: Option<Duration>,
+    #[serde(rename = "restart")]
+    pub restart_policy: RestartPolicy,
+    /// Removes the container and its anonymous volumes when it exits.
+    pub auto_remove: bool,
+    pub health_check: Option<HealthCheck>,
+    /// Runs `CMD-SHELL` health checks.
+    pub shell: Vec<String>,
+    /// Options without a driver name extend the daemon's default driver.
+    pub log_driver: Option<LogDriver>,
+
+    pub privileges: Privileges,
+    /// Overrides the daemon's `no-new-privileges` default.
+    pub allow_new_privileges: bool,
+    /// `CAP_NAME` or `ALL`.
+    pub capability_add: Vec<String>,
+    pub capability_drop: Vec<String>,
+    /// Replaces the default list, even if it is empty.
+    pub masked_paths: Option<Vec<String>>,
+    /// Replaces the default list, even if it is empty.
+    pub readonly_paths: Option<Vec<String>>,
+    pub host_namespaces: HostNamespaces,
+    pub sysctls: BTreeMap<String, String>,
+
+    pub resources: Resources,
+    /// CPU limits other than `NanoCpus`.
+    pub cpu: CpuOptions,
+    pub ulimits: Vec<Ulimit>,
+    pub oom_score_adj: i32,
+    /// An absolute cgroup path.
+    pub cgroup_parent: Option<String>,
+
+    /// Makes the root file system read-only.
+    pub read_only: bool,
+    /// All mounts, including those that `binds`, `volumes` and `tmpfs` describe.
+    pub mounts: Vec<Mount>,
+    /// Additional options for tmpfs mounts, by target, in mount(8) syntax.
+    pub tmpfs: Labels,
+    /// `HostConfig.Binds`, for inspect. They are also the first entries of `mounts`.
+    pub binds: Vec<String>,
+    /// The keys of `Config.Volumes`, for inspect.
+    pub volumes: Vec<String>,
+    /// The size of `/dev/shm` in bytes.
+    pub shm_size: Option<u64>,
+
+    /// `default`, `bridge`, `host`, `none`, or the name of a network.
+    #[serde(rename = "mode")]
+    pub network_mode: String,
+    /// The networks to attach to, in interface order. Empty in the modes `host` and `none`.
+    pub networks: Vec<EndpointConfig>,
+    /// Host ports that are published while the container runs.
+    pub ports: Vec<PortRequest>,
+    /// Exposed in addition to the image's ports, as `80/tcp`.
+    pub exposed_ports: Vec<String>,
+    /// For inspect. `ports` already includes the exposed ports.
+    pub publish_all_ports: bool,
+    /// For inspect. `network_mode` is then `none`.
+    pub network_disabled: bool,
+    pub hostname: Option<String>,
+    /// The NIS domain name. It also qualifies the host name in `/etc/hosts`.
+    pub domainname: Option<String>,
+    /// Additional lines of `/etc/hosts`: an address, then names.
+    #[serde(rename = "hosts")]
+    pub extra_hosts: Vec<String>,
+    pub dns: DnsConfig,
+
+    /// Set by a client that supervises the container itself. The engine derives the container's ID from this key,
+    /// records it, and includes it in [notifications](crate::Notification).
+    ///
+    /// The owner keeps the spec, so the engine does not store it and the container can run only once. To run it again,
+    /// the owner creates it again, which keeps its files and anonymous volumes. The owner also provides the network:
+    /// `sandbox` replaces `networks` and `ports`.
+    #[serde(skip)]
+    pub owner: Option<ContainerKey>,
+    /// The local image to use, if the client has already resolved `image`.
+    #[serde(skip)]
+    pub image_id: Option<String>,
+    /// The network namespace that the owner has set up; `None` for the host's.
+    #[serde(skip)]
+    pub sandbox: Option<Sandbox>,
+    /// Files that must never be written to disk. Requires an owner.
+    #[serde(skip)]
+    pub files: Vec<MemoryFile>,
+    /// Bind mount sources that the container may open if they are block devices. Requires an owner.
+    #[serde(skip)]
+    pub block_devices: Vec<PathBuf>,
+    /// The keeper kills the container when [the lease](crate::Engine::hold_lease) expires. Requires an owner.
+    #[serde(skip)]
+    pub leased: bool,
+}
+
+/// When the engine restarts a container that has exited.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestartPolicy {
+    #[default]
+    No,
+    /// After every exit. A container that the user stopped is started again when the daemon starts.
+    Always,
+    /// After every exit, unless the user stopped the container.
+    UnlessStopped,
+    /// After a non-zero exit, at most this many times. Zero means no limit.
+    OnFailure(u32),
+}
+
+/// Which namespaces a container shares with the host.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HostNamespaces {
+    pub pid: bool,
+    pub ipc: bool,
+    pub uts: bool,
+    pub cgroup: bool,
+}
+
+/// Settings of the cpu and cpuset cgroup controllers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CpuOptions {
+    /// Relative weight; 1024 is neutral.
+    pub shares: Option<u64>,
+    /// Microseconds of CPU time per period; -1 is unlimited.
+    pub quota: Option<i64>,
+    /// In microseconds.
+    pub period: Option<u64>,
+    /// A list such as `0-3,7`.
+    pub cpuset_cpus: Option<String>,
+    /// A list of NUMA nodes.
+    pub cpuset_mems: Option<String>,
+}
+
+/// A configured network namespace for a container to join.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Sandbox {
+    pub namespace: PathBuf,
+    pub interfaces: Vec<ContainerInterface>,
+    /// The address that `host-gateway` resolves to, if the host is reachable.
+    pub host_gateway: Option<IpAddr>,
+    /// The ports that the owner has published.
+    pub ports: Vec<PortConfig>,
+    /// The ports that the engine has published for [`ContainerSpec::ports`].
+    pub bindings: Vec<HostPort>,
+}
+
+/// A read-only file that is held in memory, such as a secret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemoryFile {
+    /// The absolute path in the container.
+    pub path: String,
+    pub uid: u32,
+    pub gid: u32,
+    pub mode: u32,
+    pub data: SensitiveBytes,
+}
+
+impl ContainerSpec {
+    /// Checks the name, the number of ports and the restart policy. Planning checks the rest.
+    pub(crate) fn check(&self) -> Result<(), ContainerError> {
+        check_name(&self.name)?;
+        if self.ports.len() > PORTS_MAX {
+            let remedy = format!("at most {PORTS_MAX} are possible");
+            return Err(ContainerError::invalid("published ports", self.ports.len().to_string(), remedy));
+        }
+        if self.auto_remove && self.restart_policy != RestartPolicy::No {
+            let (policy, remedy) =
+                (format!("{:?}", self.restart_policy), "can't create 'AutoRemove' container with restart policy");
+            return Err(ContainerError::invalid("HostConfig.RestartPolicy", policy, remedy));
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn check_name(name: &str) -> Result<(), ContainerError> {
+    let is_valid = name.len() >= 2
+        && name.starts_with(|letter: char| letter.is_ascii_alphanumeric())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
+    if is_valid {
+        return Ok(());
+    }
+    let message = format!("Invalid container name ({name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed");
+    Err(ContainerError::invalid("container name", name, message))
+}

@@ -1,0 +1,131 @@
+//! The stored form of a [`ContainerSpec`], which lets the engine start a container again.
+//!
+//! The spec is flat, but the released file format spreads its fields over nested JSON objects. [`SECTIONS`] lists where
+//! the fields of format version 1 belong. Every other field goes into `options`, so new fields need no change here.
+
+use std::path::Path;
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize, Serializer, ser};
+use serde_json::{Map, Value, json};
+use shoal_fs::state_file::{self, Durability};
+use shoal_proto::model::ContainerKey;
+
+use crate::{ContainerError, ContainerSpec};
+
+/// The file's name in the container's directory.
+pub(crate) const SPEC_FILE: &str = "person.json";
+
+/// Objects below the file's `spec` key, as JSON pointers, and the space-separated fields that each holds.
+const SECTIONS: [(&str, &str); 3] = [
+    ("", "name mode networks ports stdin_once auto_remove restart"),
+    ("/task", "resources log_driver"),
+    (
+        "/task/container",
+        "image labels command args hostname env dir user groups privileges init stop_signal tty open_stdin read_only \
+         mounts stop_grace_period health_check hosts dns sysctls capability_add capability_drop ulimits oom_score_adj",
+    ),
+];
+
+/// A spec, with what the engine resolved when it created the container.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(try_from = "File")]
+pub(crate) struct StoredSpec {
+    pub(crate) key: ContainerKey,
+    pub(crate) image_id: String,
+    pub(crate) spec: ContainerSpec,
+    /// The container was started, and has not been stopped or killed on request since.
+    pub(crate) should_run: bool,
+    /// The sections without the spec's fields. Earlier releases wrote more keys, which are written back unchanged.
+    sections: Value,
+}
+
+#[derive(Serialize, Deserialize)]
+struct File {
+    #[serde(rename = "task")]
+    key: ContainerKey,
+    image: String,
+    spec: Value,
+    wanted: bool,
+}
+
+impl StoredSpec {
+    pub(crate) fn new(key: ContainerKey, image_id: String, spec: ContainerSpec) -> Self {
+        Self { key, image_id, spec, should_run: false, sections: Value::Null }
+    }
+
+    /// Returns `None` if the file does not exist.
+    pub(crate) fn load(path: &Path) -> io::Result<Option<Self>> {
+        match fs::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            bytes => Ok(Some(serde_json::from_slice(&bytes?)?)),
+        }
+    }
+
+    /// Replaces the file atomically and durably.
+    pub(crate) fn save(&self, path: &Path) -> Result<(), ContainerError> {
+        let write = || state_file::replace(path, &serde_json::to_vec(self)?, Durability::Synced);
+        write().map_err(|error| ContainerError::file("write", path, error))
+    }
+}
+
+impl TryFrom<File> for StoredSpec {
+    type Error = String;
+
+    fn try_from(file: File) -> Result<Self, String> {
+        let mut sections = file.spec;
+        let options = sections.as_object_mut().and_then(|spec| spec.remove("options")).unwrap_or(json!({}));
+        let mut fields: Map<_, _> = serde_json::from_value(options).map_err(|error| error.to_string())?;
+        for (pointer, names) in SECTIONS {
+            let section = sections.pointer_mut(pointer).and_then(Value::as_object_mut);
+            let section = section.ok_or_else(|| format!("missing object `spec{pointer}`"))?;
+            for name in names.split_whitespace() {
+                match section.remove_entry(name) {
+                    None if pointer.is_empty() => return Err(format!("missing field `{name}`")),
+                    field => fields.extend(field),
+                }
+            }
+        }
+        let spec = serde_json::from_value(fields.into()).map_err(|error| error.to_string())?;
+        Ok(Self { key: file.key, image_id: file.image, spec, should_run: file.wanted, sections })
+    }
+}
+
+impl Serialize for StoredSpec {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serde_json::to_value(&self.spec).map_err(ser::Error::custom)?;
+        let mut spec = self.sections.clone();
+        for (pointer, names) in SECTIONS {
+            let section = pointer.split('/').skip(1).fold(&mut spec, |object, key| &mut object[key]);
+            for name in names.split_whitespace() {
+                section[name] = fields.as_object_mut().and_then(|fields| fields.remove(name)).unwrap_or_default();
+            }
+        }
+        spec["options"] = fields;
+        File { key: self.key, image: self.image_id.clone(), spec, wanted: self.should_run }.serialize(serializer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::Id;
+
+    use super::*;
+
+    #[test]
+    fn fields_are_stored_where_released_versions_read_them() {
+        let spec =
+            ContainerSpec { name: "web".into(), cmd: vec!["run".into()], shm_size: Some(7), ..Default::default() };
+        let file = json!(StoredSpec::new(ContainerKey::from_random(1), "sha256:1".into(), spec.clone()));
+        assert_eq!(file["spec"]["name"], "web");
+        assert_eq!(file["spec"]["task"]["container"]["args"], json!(["run"]));
+        assert_eq!(file["spec"]["options"]["shm_size"], 7);
+        assert_eq!(StoredSpec::deserialize(&file).unwrap().spec, spec);
+
+        for (key, damage) in [("task", json!(null)), ("options", json!(1)), ("restart", json!("Future"))] {
+            let mut damaged = file.clone();
+            damaged["spec"][key] = damage;
+            StoredSpec::deserialize(&damaged).unwrap_err();
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Performs the core's actions and returns their results as inputs. It makes no decisions, and limits concurrency.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use shoal_network::PortsHeard;
+use shoal_proto::model::{NetworkId, PullCredentials, TaskId};
+use shoal_worker_core::{
+    Action, AdoptedContainer, AdoptedState, EndpointPlan, Failure, FailureKind, Input, NetworkNamespace, Operation,
+    PullId,
+};
+use tokio::sync::{Semaphore, mpsc};
+
+use super::traits::{Containers, CreateRequest, Endpoints, Images, TaskEndpoint};
+use crate::csi::ClusterVolumes;
+use crate::limits::{PULLS_AT_ONCE, REMOVALS_AT_ONCE};
+
+/// Performs actions. Clones share their state and limits.
+#[derive(Debug, Clone)]
+pub(crate) struct ActionRunner {
+    pub(super) images: Arc<dyn Images>,
+    pub(super) endpoints: Arc<dyn Endpoints>,
+    pub(super) containers: Arc<dyn Containers>,
+    pub(super) volumes: ClusterVolumes,
+    /// The tasks' endpoints, which their containers join.
+    task_endpoints: Arc<Mutex<HashMap<TaskId, TaskEndpoint>>>,
+    permits: Arc<Permits>,
+}
+
+#[derive(Debug)]
+struct Permits {
+    removals: Semaphore,
+    pulls: Semaphore,
+}
+
+/// An image that tasks wait for.
+#[derive(Debug)]
+pub(super) struct PullRequest {
+    pub(super) pull: PullId,
+    pub(super) image: String,
+    pub(super) credentials: Option<PullCredentials>,
+}
+
+impl ActionRunner {
+    pub(crate) fn new(
+        images: Arc<dyn Images>,
+        endpoints: Arc<dyn Endpoints>,
+        containers: Arc<dyn Containers>,
+        volumes: ClusterVolumes,
+    ) -> Self {
+        let permits = Permits { removals: Semaphore::new(REMOVALS_AT_ONCE), pulls: Semaphore::new(PULLS_AT_ONCE) };
+        Self { images, endpoints, containers, volumes, task_endpoints: Arc::default(), permits: Arc::new(permits) }
+    }
+
+    /// Lists the existing networks and containers, for the core to adopt.
+    pub(super) async fn find(&self) -> Result<(Vec<NetworkId>, Vec<AdoptedContainer>), Failure> {
+        let networks = self.endpoints.networks_found().await?;
+        let found = self.containers.found().await?;
+        let alive =
+            found.iter().filter(|found| matches!(found.state, AdoptedState::Running { .. } | AdoptedState::Created));
+        let mut endpoints: HashMap<String, TaskEndpoint> =
+            self.endpoints.adopt(alive.map(|found| found.container.clone()).collect()).await?.into_iter().collect();
+        let mut known = self.task_endpoints.lock().unwrap_or_else(PoisonError::into_inner);
+        let adopted = found.into_iter().map(|found| {
+            let endpoint = endpoints.remove(&found.container);
+            let info = endpoint.as_ref().map(|endpoint| endpoint.info.clone());
+            known.extend(endpoint.map(|endpoint| (found.task, endpoint)));
+            AdoptedContainer { task: found.task, container: found.container, state: found.state, endpoint: info }
+        });
+        Ok((networks, adopted.collect()))
+    }
+
+    /// Extends the lease in the keeper.
+    pub(super) async fn hold_lease(self, until: Duration) -> Vec<Input> {
+        if let Err(failure) = self.containers.hold_lease(until).await {
+            // The previous deadline still applies, so leased containers never run too long.
+            tracing::warn!(reason = %failure.message, "failed to extend the lease in the keeper");
+        }
+        Vec::new()
+    }
+
+    /// Pulls an image and reports its progress.
+    pub(super) async fn pull(self, request: PullRequest, inputs: mpsc::Sender<Input>) -> Vec<Input> {
+        let PullRequest { pull, image, credentials } = request;
+        let report = |progress: String| {
+            // If the queue is full, the next report replaces this one.
+            let _full = inputs.try_send(Input::ImageComes { pull, progress });
+        };
+        let permit = match self.permits.pulls.try_acquire() {
+            Ok(permit) => Ok(permit),
+            Err(_) => {
+                report("waiting for other image pulls to finish".to_owned());
+                self.permits.pulls.acquire().await
+            }
+        };
+        let outcome = self.images.ensure(&image, credentials.as_ref(), &report).await;
+        drop(permit);
+        vec![match outcome {
+            Ok(image) => Input::ImageReady { pull, image },
+            Err(failure) => Input::ImageFailed { pull, failure },
+        }]
+    }
+
+    /// Performs an action and returns the resulting inputs, in order.
+    pub(super) async fn perform(self, action: Action) -> Vec<Input> {
+        match action {
+            Action::EnsureNetwork { network, assignment } => {
+                let outcome = self.endpoints.ensure_network(network, &assignment).await;
+                vec![network_result(outcome, network, Input::NetworkReady { network })]
+            }
+            Action::RemoveNetwork { network } => {
+                let outcome = self.endpoints.remove_network(network).await;
+                vec![network_result(outcome, network, Input::NetworkRemoved { network })]
+            }
+            Action::SetPeers { network, peers } => {
+                let outcome = self.endpoints.set_peers(network, &peers).await;
+                vec![network_result(outcome, network, Input::PeersSet { network })]
+            }
+            Action::SetServices(services) => {
+                let outcome = self.endpoints.set_services(&services).await;
+                vec![match outcome {
+                    Ok(()) => Input::ServicesSet,
+                    Err(failure) => {
+                        tracing::warn!(reason = %failure.message, "failed to update the published services");
+                        Input::ServicesFailed { failure }
+                    }
+                }]
+            }
+            Action::AwaitPorts { task, ports, limit } => {
+                let PortsHeard { silent, listening } = self.await_ports(task, &ports, limit).await;
+                vec![Input::PortsAwaited { task, silent, listening }]
+            }
+            Action::Verify { number } => {
+                let outcome = self.endpoints.verify().await;
+                let traffic = self.endpoints.traffic(self.namespaces()).await;
+                vec![Input::Verified { number, outcome, traffic }]
+            }
+            task_action => self.perform_on_task(task_action).await.into_iter().collect(),
+        }
+    }
+
+    async fn perform_on_task(&self, action: Action) -> Option<Input> {
+        let (task, operation, outcome) = match action {
+            Action::CreateEndpoint(plan) => (plan.task, Operation::CreateEndpoint, self.create_endpoint(plan).await),
+            Action::RemoveEndpoint { task } => (task, Operation::RemoveEndpoint, self.remove_endpoint(task).await),
+            Action::CreateContainer { task, image, namespace, files } => {
+                let id = task.id;
+                let endpoint = self.endpoint_for(id, namespace);
+                let outcome = match endpoint {
+                    Ok(endpoint) => {
+                        self.create(CreateRequest { task, image, endpoint, files, cluster_volumes: Vec::new() }).await
+                    }
+                    Err(failure) => Err(failure),
+                };
+                (id, Operation::CreateContainer, outcome)
+            }
+            Action::StartContainer { task, container } => {
+                let started = self.containers.start(&container).await;
+                let started = started.map(|started| Input::ContainerStarted {
+                    task,
+                    pid: started.pid,
+                    awaits_health: started.awaits_health,
+                });
+                (task, Operation::StartContainer, started)
+            }
+            Action::StopContainer { task, container, signal, grace } => {
+                let stopped = self.containers.stop(&container, signal, grace).await;
+                (task, Operation::StopContainer, stopped.map(|()| Input::StopDone { task }))
+            }
+            Action::RemoveContainer { task, container, last } => {
+                let _permit = self.permits.removals.acquire().await;
+                let removed = self.containers.remove(&container, last).await;
+                (task, Operation::RemoveContainer, removed.map(|()| Input::ContainerRemoved { task }))
+            }
+            // The driver handles all other actions itself.
+            _ => return None,
+        };
+        Some(outcome.unwrap_or_else(|failure| {
+            tracing::warn!(%task, ?operation, reason = %failure.message, "an operation failed");
+            Input::OperationFailed { task, operation, failure }
+        }))
+    }
+
+    async fn create(&self, mut request: CreateRequest) -> Result<Input, Failure> {
+        // Keeps the volumes mounted until the engine lists the container as their user.
+        let mounted = self.volumes.bind(&mut request.task).await?;
+        request.cluster_volumes = mounted.iter().map(|volume| volume.path.clone()).collect();
+        let task = request.task.id;
+        self.containers.create(request).await?;
+        Ok(Input::ContainerCreated { task, container: self.containers.id_of(task) })
+    }
+
+    async fn create_endpoint(&self, plan: EndpointPlan) -> Result<Input, Failure> {
+        let task = plan.task;
+        let endpoint = self.endpoints.create(&self.containers.id_of(task), &plan).await?;
+        let info = endpoint.info.clone();
+        self.task_endpoints.lock().unwrap_or_else(PoisonError::into_inner).insert(task, endpoint);
+        Ok(Input::EndpointReady { task, endpoint: info })
+    }
+
+    async fn remove_endpoint(&self, task: TaskId) -> Result<Input, Failure> {
+        self.endpoints.remove(&self.containers.id_of(task)).await?;
+        self.task_endpoints.lock().unwrap_or_else(PoisonError::into_inner).remove(&task);
+        Ok(Input::EndpointRemoved { task })
+    }
+
+    /// A failed check does not delay the task.
+    async fn await_ports(&self, task: TaskId, ports: &BTreeSet<u16>, limit: Duration) -> PortsHeard {
+        let namespace = self.endpoint_of(task).map(|endpoint| endpoint.namespace);
+        let Some(namespace) = namespace else { return PortsHeard::default() };
+        self.endpoints.await_ports(&namespace, ports, limit).await.unwrap_or_else(|failure| {
+            tracing::warn!(%task, reason = %failure.message, "failed to check for listeners on the task's ports");
+            PortsHeard::default()
+        })
+    }
+
+    fn namespaces(&self) -> BTreeMap<TaskId, PathBuf> {
+        let known = self.task_endpoints.lock().unwrap_or_else(PoisonError::into_inner);
+        known.iter().map(|(task, endpoint)| (*task, endpoint.namespace.clone())).collect()
+    }
+
+    fn endpoint_of(&self, task: TaskId) -> Option<TaskEndpoint> {
+        self.task_endpoints.lock().unwrap_or_else(PoisonError::into_inner).get(&task).cloned()
+    }
+
+    fn endpoint_for(&self, task: TaskId, namespace: NetworkNamespace) -> Result<Option<TaskEndpoint>, Failure> {
+        match namespace {
+            NetworkNamespace::Host => Ok(None),
+            NetworkNamespace::Endpoint => {
+                let gone = || Failure {
+                    message: "the task's network namespace is gone".to_owned(),
+                    kind: FailureKind::Temporary,
+                };
+                self.endpoint_of(task).map(Some).ok_or_else(gone)
+            }
+        }
+    }
+}
+
+fn network_result(outcome: Result<(), Failure>, network: NetworkId, done: Input) -> Input {
+    match outcome {
+        Ok(()) => done,
+        Err(failure) => {
+            tracing::warn!(%network, reason = %failure.message, "failed to update a network");
+            Input::NetworkFailed { network, failure }
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Connects the agent to the container engine: runs the containers of tasks and reads their logs.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::stream::{BoxStream, StreamExt, unfold};
+use shoal_engine::events::LocalEventKind;
+use shoal_engine::{ContainerError, ContainerRecord, Engine, ExitInfo, HealthStatus, LogQuery, Notification, RunState};
+use shoal_proto::model::{LogTarget, TaskExit, TaskId, container_id};
+use shoal_worker_core::{AdoptedState, ContainerExit, Failure, Input};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::mpsc;
+
+use super::failure::{fatal, temporary};
+use super::task_spec::{SERVICE_LABEL, container_spec, task_of};
+use super::traits::{Containers, CreateRequest, Found, Started};
+use crate::session::{Lines, LogSource};
+
+#[async_trait]
+impl Containers for Engine {
+    fn id_of(&self, task: TaskId) -> String {
+        container_id(task)
+    }
+
+    fn watch(&self, inputs: mpsc::Sender<Input>) {
+        self.set_listener(move |key, notification| {
+            let task = task_of(key);
+            // Sending fails only after the node has left the swarm.
+            let _left = inputs.blocking_send(match notification {
+                Notification::Exited(exit) => Input::ContainerExited { task, exit: container_exit(&exit) },
+                Notification::Healthy => Input::Healthy { task },
+                Notification::Unhealthy(reason) => Input::Unhealthy { task, reason },
+            });
+        });
+    }
+
+    async fn found(&self) -> Result<Vec<Found>, Failure> {
+        let found = self.owned().into_iter().filter_map(|(container, key, state)| {
+            let state = match state {
+                RunState::Created { .. } => AdoptedState::Created,
+                RunState::Running { pid, started_at } => {
+                    let healthy = matches!(health_of(self, &container), HealthStatus::None | HealthStatus::Healthy);
+                    AdoptedState::Running { pid, started_at, healthy }
+                }
+                RunState::Exited(exit) => AdoptedState::Exited(container_exit(&exit)),
+                RunState::Lost => AdoptedState::Lost,
+                RunState::Removed { .. } => return None,
+            };
+            Some(Found { container, task: task_of(key), state })
+        });
+        Ok(found.collect())
+    }
+
+    async fn create(&self, request: CreateRequest) -> Result<(), Failure> {
+        Self::create(self, container_spec(request)).await.map(drop).map_err(failure)
+    }
+
+    async fn start(&self, container: &str) -> Result<Started, Failure> {
+        // Read before the start, because the process may exit at once.
+        let (RunState::Created { pid } | RunState::Running { pid, .. }) =
+            self.inspect(container).map_err(failure)?.state
+        else {
+            return Err(failure(ContainerError::NotRunning(container.to_owned())));
+        };
+        match Self::start(self, container).await {
+            Ok(()) | Err(ContainerError::Unchanged(_)) => {
+                Ok(Started { pid, awaits_health: health_of(self, container) != HealthStatus::None })
+            }
+            Err(error) => Err(failure(error)),
+        }
+    }
+
+    async fn stop(&self, container: &str, signal: Option<String>, grace: Duration) -> Result<(), Failure> {
+        match Self::stop(self, container, signal, Some(grace)).await {
+            Ok(()) | Err(ContainerError::Unchanged(_) | ContainerError::NotFound(_)) => Ok(()),
+            Err(error) => Err(failure(error)),
+        }
+    }
+
+    async fn hold_lease(&self, until: Duration) -> Result<(), Failure> {
+        Self::hold_lease(self, until).await.map_err(failure)
+    }
+
+    async fn remove(&self, container: &str, last: bool) -> Result<(), Failure> {
+        match Self::remove(self, container, true, last).await {
+            // Only the user may delete an unreadable container.
+            Ok(()) | Err(ContainerError::NotFound(_) | ContainerError::Unreadable(_)) => Ok(()),
+            Err(error) => Err(failure(error)),
+        }
+    }
+}
+
+#[async_trait]
+impl LogSource for Engine {
+    fn containers(&self, target: LogTarget) -> Vec<(String, TaskId)> {
+        let matching = self.list().into_iter().rev().filter(|view| belongs_to(&view.record, target));
+        matching.map(|view| (view.record.id.clone(), task_of(view.record.key))).collect()
+    }
+
+    fn arrivals(&self) -> BoxStream<'static, ()> {
+        let arrivals = unfold(self.events().live, |mut events| async move {
+            loop {
+                match events.recv().await {
+                    Ok(event) if event.kind == LocalEventKind::Container && event.action == "create" => break,
+                    // One of the missed events may have been a request.
+                    Err(RecvError::Lagged(_)) => break,
+                    Ok(_) => {}
+                    Err(RecvError::Closed) => return None,
+                }
+            }
+            Some(((), events))
+        });
+        arrivals.boxed()
+    }
+
+    async fn lines(&self, container: &str, query: LogQuery) -> Result<Lines, ContainerError> {
+        self.logs(container, query).await.map(|(_tty, lines)| lines)
+    }
+}
+
+fn belongs_to(record: &ContainerRecord, target: LogTarget) -> bool {
+    match target {
+        LogTarget::Task(task) => task_of(record.key) == task,
+        LogTarget::Service(service) => record.config.labels.get(SERVICE_LABEL) == Some(&service.to_string()),
+    }
+}
+
+fn health_of(engine: &Engine, container: &str) -> HealthStatus {
+    engine.health(container).unwrap_or_default().status
+}
+
+fn container_exit(exit: &ExitInfo) -> ContainerExit {
+    let ExitInfo { code, oom_killed, signal, started_at, finished_at, .. } = *exit;
+    ContainerExit { exit: TaskExit { code, oom_killed }, signal, started_at, finished_at }
+}
+
+fn failure(error: ContainerError) -> Failure {
+    if error.is_permanent() { fatal(&error) } else { temporary(&error) }
+}

@@ -1,0 +1,127 @@
+//! The executor's interfaces to images, networks and containers. Tests implement them with fakes.
+//!
+//! Every method is idempotent: creating what exists and removing what does not both succeed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use shoal_network::{ContainerInterface, PortsHeard};
+use shoal_proto::model::{
+    NetworkAssignment, NetworkId, NodeId, Peers, PullCredentials, ServiceSet, Task, TaskId, TaskTraffic,
+};
+use shoal_worker_core::{AdoptedState, ContainerFile, EndpointInfo, EndpointPlan, Failure, Input, ProbedHost};
+use tokio::sync::mpsc;
+
+/// Pulls images.
+#[async_trait]
+pub(crate) trait Images: Debug + Send + Sync {
+    /// Makes the image available under the pull policy of services, and returns its ID. Reports progress periodically.
+    async fn ensure(
+        &self,
+        image: &str,
+        credentials: Option<&PullCredentials>,
+        report: &(dyn Fn(String) + Send + Sync),
+    ) -> Result<String, Failure>;
+}
+
+/// Manages this host's swarm networks and the endpoints of tasks.
+#[async_trait]
+pub(crate) trait Endpoints: Debug + Send + Sync {
+    /// The networks that an earlier daemon created.
+    async fn networks_found(&self) -> Result<Vec<NetworkId>, Failure>;
+    /// Creates or updates a network.
+    async fn ensure_network(&self, network: NetworkId, assignment: &NetworkAssignment) -> Result<(), Failure>;
+    async fn remove_network(&self, network: NetworkId) -> Result<(), Failure>;
+    /// Replaces a network's peers.
+    async fn set_peers(&self, network: NetworkId, peers: &Peers) -> Result<(), Failure>;
+    /// Replaces the set of published services.
+    async fn set_services(&self, services: &ServiceSet) -> Result<(), Failure>;
+    /// Sends probe results to the core from now on.
+    fn watch(&self, inputs: mpsc::Sender<Input>);
+    /// Replaces the set of probed hosts. This is synchronous, so that calls take effect in order.
+    fn probe(&self, network: Option<NetworkId>, hosts: BTreeMap<NodeId, ProbedHost>);
+    /// Creates a container's network namespace and interfaces.
+    async fn create(&self, container: &str, plan: &EndpointPlan) -> Result<TaskEndpoint, Failure>;
+    /// Removes a container's endpoint.
+    async fn remove(&self, container: &str) -> Result<(), Failure>;
+    /// Waits up to `limit` for listeners on these TCP ports in a network namespace.
+    async fn await_ports(
+        &self,
+        namespace: &Path,
+        ports: &BTreeSet<u16>,
+        limit: Duration,
+    ) -> Result<PortsHeard, Failure>;
+    /// Keeps the endpoints of these containers and removes all others. Returns those that exist.
+    async fn adopt(&self, containers: Vec<String>) -> Result<Vec<(String, TaskEndpoint)>, Failure>;
+    /// Compares the kernel's network state with the desired state and repairs it. Returns one line per difference.
+    async fn verify(&self) -> Result<Vec<String>, Failure>;
+    /// Reads the traffic counters of tasks. A task whose namespace is gone is left out.
+    async fn traffic(&self, namespaces: BTreeMap<TaskId, PathBuf>) -> BTreeMap<TaskId, TaskTraffic>;
+    /// Removes all swarm networks after the node has left the swarm.
+    async fn teardown(&self) -> Result<(), Failure>;
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct TaskEndpoint {
+    /// The part that the core needs.
+    pub(crate) info: EndpointInfo,
+    pub(crate) namespace: PathBuf,
+    /// In the order of the plan.
+    pub(crate) interfaces: Vec<ContainerInterface>,
+    /// An address at which the container reaches its host.
+    pub(crate) host: Option<IpAddr>,
+}
+
+/// Runs the containers of tasks.
+#[async_trait]
+pub(crate) trait Containers: Debug + Send + Sync {
+    /// The ID of a task's container. It is derived from the task's ID, so a crash never leads to a second container.
+    fn id_of(&self, task: TaskId) -> String;
+    /// Sends exits and health changes to the core from now on.
+    fn watch(&self, inputs: mpsc::Sender<Input>);
+    /// Lists the containers of all tasks.
+    async fn found(&self) -> Result<Vec<Found>, Failure>;
+    /// Creates a container without starting it. May wait for the file servers of its volumes.
+    async fn create(&self, request: CreateRequest) -> Result<(), Failure>;
+    async fn start(&self, container: &str) -> Result<Started, Failure>;
+    /// Sends the stop signal, and SIGKILL after `grace`. Returns after the exit has been sent to the core.
+    async fn stop(&self, container: &str, signal: Option<String>, grace: Duration) -> Result<(), Failure>;
+    /// Kills all leased containers at `until` on `CLOCK_BOOTTIME`, unless this is called again first.
+    async fn hold_lease(&self, until: Duration) -> Result<(), Failure>;
+    /// Removes a container, and its anonymous volumes if `last` is set.
+    async fn remove(&self, container: &str, last: bool) -> Result<(), Failure>;
+}
+
+#[derive(Debug)]
+pub(crate) struct CreateRequest {
+    pub(crate) task: Box<Task>,
+    /// The image ID that [`Images::ensure`] returned.
+    pub(crate) image: String,
+    /// `None` for the host's network.
+    pub(crate) endpoint: Option<TaskEndpoint>,
+    /// The task's secrets and configs.
+    pub(crate) files: Vec<ContainerFile>,
+    /// The host paths of its cluster volumes, which the task mounts as binds.
+    pub(crate) cluster_volumes: Vec<PathBuf>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Started {
+    /// The main process.
+    pub(crate) pid: i32,
+    /// The container has a health check.
+    pub(crate) awaits_health: bool,
+}
+
+/// A container that an earlier daemon created.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Found {
+    /// The container's ID.
+    pub(crate) container: String,
+    pub(crate) task: TaskId,
+    pub(crate) state: AdoptedState,
+}
