@@ -15,11 +15,16 @@ use crate::seccomp::program::{
 use crate::seccomp::{Action, Arch, ArgumentRule, Profile, SeccompProfile, calls_aarch64, calls_x86_64};
 use crate::sys::Instruction;
 
+/// A condition takes at most six instructions, and a conditional jump can skip at most 255.
+const CONDITIONS_MAX: usize = 42;
+
 /// A profile that cannot be made into a program.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CompileError {
     #[error("an argument rule of {call} has the index {index}: a system call has arguments 0 to 5")]
     Argument { call: String, index: u32 },
+    #[error("a rule for {call} has {count} argument conditions: use at most {CONDITIONS_MAX}")]
+    Conditions { call: String, count: usize },
     #[error("the program has {0} instructions, and the kernel takes {SECCOMP_INSTRUCTIONS_MAX}: shorten the profile")]
     TooLong(usize),
 }
@@ -63,6 +68,9 @@ fn leaves(profile: &Profile, facts: &Facts) -> Result<BTreeMap<u32, Leaf>, Compi
         for name in rule.names.iter().chain(&rule.name) {
             if let Some(argument) = rule.args.iter().find(|argument| argument.index > 5) {
                 return Err(CompileError::Argument { call: name.clone(), index: argument.index });
+            }
+            if rule.args.len() > CONDITIONS_MAX {
+                return Err(CompileError::Conditions { call: name.clone(), count: rule.args.len() });
             }
             let Some(number) = numbers.get(name.as_str()) else { continue };
             let leaf = leaves.entry(*number).or_default();
@@ -281,6 +289,15 @@ mod tests {
             {"names":["kill"],"action":"SCMP_ACT_ERRNO","args":[{"index":6,"value":9,"op":"SCMP_CMP_EQ"}]}]}"#;
         let error = compile(&SeccompProfile::parse(json).unwrap(), &facts(Arch::X86_64, CapabilitySet::EMPTY));
         assert_eq!(error, Err(CompileError::Argument { call: "kill".into(), index: 6 }));
+    }
+
+    #[test]
+    fn a_rule_whose_jumps_would_overflow_is_rejected() {
+        let args = [r#"{"index":1,"value":9,"op":"SCMP_CMP_MASKED_EQ"}"#; CONDITIONS_MAX + 1].join(",");
+        let rule = format!(r#"{{"names":["kill"],"action":"SCMP_ACT_ERRNO","args":[{args}]}}"#);
+        let json = format!(r#"{{"defaultAction":"SCMP_ACT_ALLOW","syscalls":[{rule}]}}"#);
+        let error = compile(&SeccompProfile::parse(&json).unwrap(), &facts(Arch::X86_64, CapabilitySet::EMPTY));
+        assert_eq!(error, Err(CompileError::Conditions { call: "kill".into(), count: CONDITIONS_MAX + 1 }));
     }
 
     #[test]

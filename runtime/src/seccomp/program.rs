@@ -81,7 +81,7 @@ pub(super) fn conditions(rules: &[ArgumentRule], on_fail: usize) -> Vec<Instruct
         block_end += block.len();
         for step in block {
             let after = code.len() + 1;
-            // Six arguments of at most five instructions each: every distance fits the eight bits it has.
+            // The compiler limits the conditions of a rule, so every distance fits in eight bits.
             let distance = |goal: Goal| match goal {
                 Goal::Next => 0,
                 Goal::Pass => (block_end - after) as u8,
