@@ -199,7 +199,7 @@ fn ports(file: PortFile) -> Result<Vec<PortConfig>, PublishError> {
                 mode.to_owned(),
                 text("host_ip", &port.host_ip),
             ];
-            let mut ports = written.concat()[1..].parse::<PublishedPorts>()?.0;
+            let mut ports = written.concat().trim_start_matches(',').parse::<PublishedPorts>()?.0;
             ports.iter_mut().for_each(|config| config.protocol = port.protocol);
             Ok(ports)
         }

@@ -208,3 +208,9 @@ services:
     let document = merged(vec![parse(under).unwrap(), parse(over).unwrap(), parse("services:").unwrap()]);
     insta::assert_snapshot!(serde_saphyr::to_string(&document).unwrap());
 }
+
+#[test]
+fn a_port_with_an_empty_target_is_an_error() {
+    let error = refusal("services: {web: {image: web, ports: [{target: '${UNSET}'}]}}");
+    assert!(error.contains("port"), "{error}");
+}
