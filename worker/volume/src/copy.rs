@@ -15,6 +15,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::{chroot, fchdir};
 use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, mknodat, openat, openat2};
+use rustix::io::Errno;
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen,
 };
@@ -23,6 +24,9 @@ use rustix::io::Errno;
 
 use super::VolumeError;
 use crate::limits::COPY_DEPTH_MAX;
+
+/// Attempts to open the source directory while the kernel returns EAGAIN.
+const OPEN_ATTEMPTS: usize = 100;
 
 /// Fills `data` with what the image has at `target`; with nothing when it has no folder there.
 pub(super) fn fill(data: &Path, layers: &[PathBuf], target: &str) -> Result<(), VolumeError> {
@@ -54,8 +58,13 @@ fn open_source(data: &Path, layers: &[PathBuf], target: &str) -> Result<Option<(
         .map_err(|error| VolumeError::file("read the image for", data, error))?;
     let inside = Path::new(target).strip_prefix("/").unwrap_or(Path::new(target));
     let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC;
-    let opened = openat2(root.as_fd(), inside_or_root(inside), flags, Mode::empty(), ResolveFlags::IN_ROOT);
-    Ok(opened.ok().map(|folder| (root, folder)))
+    // The kernel returns EAGAIN if a mount or rename anywhere on the host races with the lookup of a `..`.
+    let mut attempts = (0..OPEN_ATTEMPTS).map(|_| openat2(root.as_fd(), inside_or_root(inside), flags, Mode::empty(), ResolveFlags::IN_ROOT));
+    match attempts.find(|result| !matches!(result, Err(Errno::AGAIN))).unwrap_or(Err(Errno::AGAIN)) {
+        Ok(directory) => Ok(Some((root, directory))),
+        Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => Ok(None),
+        Err(error) => Err(VolumeError::file("read the image for", data, error.into())),
+    }
 }
 
 fn copy_whole(source: &Path, data: &Path) -> Result<(), VolumeError> {
