@@ -31,7 +31,7 @@ impl Host {
         let cgroups = Hierarchy::detect(&mountinfo, |mount| {
             fs::read_to_string(mount.join("cgroup.controllers")).unwrap_or_default()
         })
-        .map_err(|error| KeepError::Host { what: error.to_string(), source: io::ErrorKind::NotFound.into() })?;
+        .map_err(|error| KeepError::host("detect the cgroup hierarchy")(io::Error::other(error.to_string())))?;
         let kernel = KernelVersion::parse(&read("/proc/sys/kernel/osrelease")?).unwrap_or(KernelVersion(0, 0));
         let mut hasher = DefaultHasher::new();
         options.socket.hash(&mut hasher);
