@@ -1,5 +1,8 @@
 //! The top of the command line: docker's nouns and their short forms, and how arguments are read.
 
+#[cfg(test)]
+mod reference;
+
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
