@@ -1,11 +1,29 @@
 #!/usr/bin/env bash
 # Installs what the tests need, then runs them all: format, lints, units, golden scripts, simulation, clusters of real
 # daemons. As root, on a fresh Debian 12 or Ubuntu host with Rust; at most 30 minutes on two cores.
+#
+# With --quick, runs only the format check, Clippy and the fast tests that need no privileges (see
+# tests/scripts/quick-filter.sh). It installs nothing, and shares its build artifacts with the full run.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-tests/scripts/install-packages.sh
-[ -d /proc/sys/net/bridge ] || modprobe br_netfilter
+case "$*" in
+"") quick=false ;;
+--quick) quick=true ;;
+*)
+    echo "usage: tests/run.sh [--quick]" >&2
+    exit 2
+    ;;
+esac
+
+test_options=()
+if $quick; then
+    # Selecting packages with -p would change their features and rebuild them, so filter the test binaries instead.
+    test_options=(--config "target.'cfg(unix)'.runner = ['tests/scripts/quick-filter.sh']")
+else
+    tests/scripts/install-packages.sh
+    [ -d /proc/sys/net/bridge ] || modprobe br_netfilter
+fi
 
 # Snapshots are compared, never written.
 export INSTA_UPDATE=no
@@ -14,7 +32,7 @@ step() { printf '\n== %s (after %d s)\n' "$*" "$SECONDS"; }
 step format
 cargo fmt --all --check
 tests/scripts/mistakes/try --check
-tests/scripts/lint.sh
+$quick || tests/scripts/lint.sh
 # Clippy's compiler lints what it builds, so nothing is compiled once for each. It takes its arguments as cargo-clippy
 # gives them.
 export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__
@@ -22,5 +40,5 @@ step build
 cargo build --workspace --locked
 step tests
 # One failure must not hide another.
-cargo test --workspace --locked --no-fail-fast
-step done
+cargo test --workspace --locked --no-fail-fast "${test_options[@]}"
+step "done"
