@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Lints the Python files, and the shell and C files listed below. Clippy covers Rust as part of the build.
+# Lints the Python files and the shell and C files listed below, and checks the dependencies against deny.toml.
+# Clippy covers Rust as part of the build.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -11,5 +12,17 @@ fi
 "$tools/bin/ruff" check --quiet --no-cache --line-length 120 tests
 "$tools/bin/mypy" --strict --no-error-summary --cache-dir "$tools/cache" tests/formats/recorder
 # Add new shell and C files here; the older ones predate these checks.
-shellcheck deploy/sandbox.sh tests/upgrade.sh tests/scripts/{build-commit,install-packages,lint}.sh
+shellcheck deploy/sandbox.sh tests/{run,upgrade}.sh tests/scripts/{build-commit,install-packages,lint,quick-filter}.sh
 cc -fsyntax-only -Wall -Wextra -Werror tests/formats/recorder/app.c
+
+deny_version=0.19.0
+deny=$PWD/target/cargo-deny-$deny_version
+if [ ! -x "$deny/bin/cargo-deny" ]; then
+    # Prefer the prebuilt package: compiling cargo-deny takes several minutes.
+    if command -v micromamba >/dev/null; then
+        micromamba create --yes --quiet --prefix "$deny" --channel conda-forge "cargo-deny=$deny_version"
+    else
+        cargo install --locked --root "$deny" "cargo-deny@$deny_version"
+    fi
+fi
+"$deny/bin/cargo-deny" --locked check licenses bans
