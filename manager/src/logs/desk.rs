@@ -1,9 +1,9 @@
 //! Where publications find their reader: by the request's id, and only from nodes that were asked.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use dashmap::DashMap;
 use shoal_proto::model::{LogRequestId, NodeId, ServiceId};
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -14,7 +14,7 @@ use crate::limits::LOG_READERS_MAX;
 
 /// The readers at this manager.
 #[derive(Debug, Default)]
-pub(crate) struct LogDesk(Mutex<BTreeMap<LogRequestId, Arc<Reader>>>);
+pub(crate) struct LogDesk(DashMap<LogRequestId, Arc<Reader>>);
 
 /// One reader, as publications see it.
 #[derive(Debug)]
@@ -78,26 +78,23 @@ impl LogDesk {
             changed: Notify::new(),
             over: CancellationToken::new(),
         });
-        let mut readers = self.readers();
-        if readers.len() >= LOG_READERS_MAX {
+        // Insert before counting, so that concurrent calls cannot exceed the limit. Dropping the guard removes the entry.
+        self.0.insert(id, Arc::clone(&reader));
+        let guard = Seat { desk: Arc::clone(self), id, reader };
+        if self.0.len() > LOG_READERS_MAX {
             return Err(Crowded);
         }
-        readers.insert(id, Arc::clone(&reader));
-        Ok(Seat { desk: Arc::clone(self), id, reader })
+        Ok(guard)
     }
 
     /// Takes up what a node publishes.
     pub(crate) fn publication(&self, id: LogRequestId, node: NodeId) -> Result<Publication, Refusal> {
-        let reader = self.readers().get(&id).map(Arc::clone).ok_or(Refusal::Unknown)?;
+        let reader = self.0.get(&id).map(|entry| Arc::clone(&entry)).ok_or(Refusal::Unknown)?;
         if !reader.gathering().begins(node) {
             return Err(Refusal::Unasked);
         }
         reader.changed.notify_one();
         Ok(Publication { reader, node, all_said: false })
-    }
-
-    fn readers(&self) -> MutexGuard<'_, BTreeMap<LogRequestId, Arc<Reader>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -158,7 +155,7 @@ impl Drop for Publication {
 
 impl Drop for Seat {
     fn drop(&mut self) {
-        self.desk.readers().remove(&self.id);
+        self.desk.0.remove(&self.id);
         // The reader sees the end once its publications have let go of it.
         self.reader.over.cancel();
     }
