@@ -4,6 +4,8 @@ mod change;
 mod command;
 mod drain;
 mod list;
+mod name;
 mod show;
 
-pub(crate) use command::{NodeCommand, resolve};
+pub(crate) use command::NodeCommand;
+pub(crate) use name::resolve;

@@ -3,6 +3,8 @@
 
 mod change;
 mod command;
+mod kind;
 mod show;
 
-pub(crate) use command::{ConfigCommand, Kind, SecretCommand};
+pub(crate) use command::{ConfigCommand, SecretCommand};
+pub(crate) use kind::Kind;

@@ -6,6 +6,7 @@ mod deploy;
 mod list;
 mod load;
 mod members;
+mod name;
 mod remove;
 
 pub(crate) use command::StackCommand;

@@ -1,5 +1,6 @@
 //! `shoal swarm`: forming a swarm, entering and leaving it, and what holds for all of it.
 
+mod api;
 mod backup;
 mod ca;
 mod command;

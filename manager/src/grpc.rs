@@ -13,8 +13,9 @@ mod raft;
 mod refusals;
 mod session;
 mod skew;
+mod status;
 
-pub(crate) use raft::chain;
+pub(crate) use status::chain;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +40,7 @@ use tonic::{Request, Status};
 use crate::ca::Identity;
 use crate::driver::Standing;
 use crate::handle::ManagerHandle;
-use crate::leader::FORWARDED;
+use crate::leader::{FORWARDED, LEADER};
 use crate::limits::{
     DRAIN_TIMEOUT, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, LEADER_WAIT, LOG_BATCH_BYTES_MAX, MESSAGE_BYTES,
     STREAM_WINDOW_BYTES, WORKER_KEEP_ALIVE_INTERVAL, WORKER_MESSAGE_BYTES,
@@ -49,9 +50,6 @@ use crate::transport::PeerRuntime;
 use caller::{Caller, Shown, managing};
 use listener::{Accepted, Connections, Listener};
 use refusals::Refusals;
-
-/// Metadata of a refusal by a follower: host:port of the leader, when it is known.
-pub(crate) const LEADER: &str = "shoal-leader";
 
 /// Metadata of a leader's refusal to a node that is none of the swarm, or to a manager that is no member.
 pub(crate) const REMOVED: &str = "shoal-removed";

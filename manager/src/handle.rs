@@ -21,11 +21,12 @@ use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
 use crate::driver::{Ask, Mailbox, Message, View};
-use crate::keys::{DataKey, UnlockKey};
+use crate::error::ManagerError;
+use crate::keys::UnlockKey;
 use crate::leader::{CarryError, LeaderClient};
 use crate::limits::{ANSWER_GRACE, CALL_RETRY, IMAGE_RETRY, LEADER_WAIT, LOG_NODE_PATIENCE, REQUEST_TIMEOUT};
 use crate::logs::{Gatherer, LogDesk, LogLines};
-use crate::manager::ManagerError;
+use crate::seal::DataKey;
 use crate::tls::{ConnectError, ManagerConnector};
 
 /// Docker's words, which its users know.
@@ -469,7 +470,7 @@ fn left<T>(status: &Status) -> Attempt<T> {
     let error = |kind| ControlError::new(kind, status.message());
     match status.code() {
         Code::Unavailable | Code::Cancelled | Code::Unknown => Attempt::Lost(unavailable(NO_LEADER)),
-        Code::FailedPrecondition if status.metadata().contains_key(crate::grpc::LEADER) => {
+        Code::FailedPrecondition if status.metadata().contains_key(crate::leader::LEADER) => {
             Attempt::Unmade(unavailable(NO_LEADER))
         }
         Code::FailedPrecondition => Attempt::Answered(Err(error(ControlErrorKind::FailedPrecondition))),

@@ -18,11 +18,8 @@ use shoal_fs::{Durability, write_atomic};
 use shoal_proto::model::Sensitive;
 
 use crate::magic::has_newer_magic;
+pub use crate::seal::DataKey;
 use crate::seal::{FileKey, SALT_BYTES, TAG_BYTES, new_salt};
-
-/// 32 random bytes under which a manager's log, snapshots and private key are encrypted.
-#[derive(Clone, PartialEq, Eq)]
-pub struct DataKey(pub [u8; 32]);
 
 /// The data key in use, and those before it under which something may still lie.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -265,12 +262,6 @@ fn open(key: &DataKey, kind: &'static [u8], sealed: &[u8]) -> Option<Vec<u8>> {
     let (salt, sealed) = sealed.split_first_chunk::<SALT_BYTES>()?;
     let key = FileKey::new(key, salt, kind).ok()?;
     if sealed.len() < TAG_BYTES { None } else { key.open(0, sealed).ok() }
-}
-
-impl fmt::Debug for DataKey {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("DataKey(<hidden>)")
-    }
 }
 
 impl fmt::Debug for UnlockKey {

@@ -25,6 +25,9 @@ use crate::tls::{ConnectError, ManagerConnector};
 /// Marks a call that a follower carried to the leader: answer or refuse, never carry on.
 pub(crate) const FORWARDED: &str = "shoal-forwarded";
 
+/// Metadata of a refusal by a follower: host:port of the leader, when it is known.
+pub(crate) const LEADER: &str = "shoal-leader";
+
 /// Carries calls to the leader.
 #[derive(Debug)]
 pub(crate) struct LeaderClient {

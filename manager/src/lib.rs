@@ -14,6 +14,7 @@ pub mod backup;
 pub mod ca;
 mod config;
 mod driver;
+mod error;
 mod grpc;
 mod handle;
 mod http;
@@ -33,9 +34,10 @@ pub mod tls;
 mod transport;
 
 pub use config::{InitParameters, ManagerConfig, RestoreParameters};
+pub use error::ManagerError;
 pub use handle::{LocalStatus, ManagerHandle, MemberStatus};
 pub use logs::{LogLine, LogLines, LogStream};
-pub use manager::{Manager, ManagerEnd, ManagerError};
+pub use manager::{Manager, ManagerEnd};
 pub use member::MemberFileError;
 pub use shoal_manager_core::{Change, ChangeSet, Difference, Leadership, Member, version_skew, watch_interval};
 

@@ -1,7 +1,7 @@
 //! The raft log on disk: entries, hard state and snapshots behind one small trait, [`LogStore`].
 //!
 //! A store owns one directory. It knows nothing of what entries mean: they are numbered, opaque bytes, encrypted at rest
-//! under a [`crate::keys::DataKey`]. What a call has written is durable when it returns; a write that failed leaves the store refusing all
+//! under a [`crate::seal::DataKey`]. What a call has written is durable when it returns; a write that failed leaves the store refusing all
 //! further ones, because what the disk holds is then known only after opening it anew.
 
 mod file;
@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 
 use shoal_manager_core::Persist;
 
-use crate::keys::DataKey;
-
 pub use file::FileLog;
 pub use snapshot::SnapshotWriter;
+
+use crate::seal::DataKey;
 
 /// Keeps a manager's part of the consensus through crashes.
 pub trait LogStore: Send + std::fmt::Debug {

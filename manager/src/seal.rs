@@ -6,11 +6,11 @@
 //! to after a restart (opening starts a new file), and a write that failed closes the store, so a number is never given
 //! out again. The number also binds a record to its place: one that is moved, repeated or left out fails to open.
 
+use std::fmt;
+
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf;
 use ring::rand::{SecureRandom, SystemRandom};
-
-use crate::keys::DataKey;
 
 pub(crate) const SALT_BYTES: usize = 32;
 /// What sealing adds.
@@ -62,4 +62,14 @@ fn nonce(number: u64) -> Nonce {
     let mut bytes = [0; NONCE_LEN];
     bytes[NONCE_LEN - 8..].copy_from_slice(&number.to_be_bytes());
     Nonce::assume_unique_for_key(bytes)
+}
+
+/// 32 random bytes under which a manager's log, snapshots and private key are encrypted.
+#[derive(Clone, PartialEq, Eq)]
+pub struct DataKey(pub [u8; 32]);
+
+impl fmt::Debug for DataKey {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("DataKey(<hidden>)")
+    }
 }

@@ -5,6 +5,7 @@
 //! client that reads an object, changes one field and sends it back changes one field.
 
 mod authority;
+mod availability;
 mod cluster;
 mod container;
 mod drawn_name;
@@ -35,6 +36,7 @@ mod volume;
 mod word;
 
 pub use authority::{Roots, root_wish};
+pub use availability::availability;
 pub use cluster::{cluster_info, cluster_spec, join_tokens};
 pub use drawn_name::drawn_name;
 pub use event::{TASK_EVENT, manager_event, swarm_events};
@@ -45,7 +47,7 @@ pub use local::{container_inspect, container_status, container_summary, health_s
 pub use local_network::{local_network_resource, local_network_spec, member};
 pub use network::{host_verification, network_resource, network_spec, task_endpoint};
 pub use network_use::{is_used, network_containers, network_peers, network_services, standing_network};
-pub use node::{availability, node, node_spec};
+pub use node::{node, node_spec};
 pub use person::{fill_person, network_wish, person_spec};
 pub use ps::{Moment, process_list};
 pub use secret::{config, config_spec, secret, secret_spec};

@@ -16,8 +16,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use api::ApiSettings;
-pub use error::SettingsError;
-pub use file::FileError;
+pub use error::{FileError, SettingsError};
 use flags::{FLAGS, Use};
 pub use flags::{SIMULATE, command};
 pub use protection::ContainerProtection;

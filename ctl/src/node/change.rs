@@ -3,8 +3,8 @@
 use clap::Args;
 use shoal_api::types::{Node, NodeAvailability, NodeRole};
 
-use super::command::resolve;
 use super::drain::wait_for_drain;
+use super::name::resolve;
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::FlagError;
 use crate::flags::pair::{Pair, to_map};

@@ -1,7 +1,7 @@
 //! The subcommands of `shoal node`.
 
 use clap::{Args, Subcommand};
-use shoal_api::types::{NodeRole, SystemInfo};
+use shoal_api::types::NodeRole;
 
 use super::change::{UpdateArgs, change_roles, update};
 use super::list::list;
@@ -59,20 +59,6 @@ impl NodeCommand {
             Self::Update(args) => update(args, client).await,
         }
     }
-}
-
-/// The name to ask for: `self` is the node that answers.
-pub(crate) async fn resolve(client: &Client, name: &str) -> Result<String, Error> {
-    if name != "self" {
-        return Ok(name.to_owned());
-    }
-    let info: SystemInfo = client.get("/info", "find this node").fetch().await?;
-    if info.swarm.node_id.is_empty() {
-        // Asking for an empty identifier would list all nodes; a call of the swarm says what is the matter.
-        client.get("/nodes", "find this node").done().await?;
-        return Err(Error::NotFound { kind: "node", name: name.to_owned() });
-    }
-    Ok(info.swarm.node_id)
 }
 
 async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Error> {

@@ -9,8 +9,8 @@ use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{EngineDescription, Node, NodeRole, TlsInfo};
 
-use super::command::resolve;
 use super::list::{availability, manager, state};
+use super::name::resolve;
 use crate::error::{EXIT_DONE, Error};
 use crate::output::console::{print, print_formatted};
 use crate::output::escape::decode_for_display;

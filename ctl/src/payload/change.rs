@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use shoal_api::types::{Driver, SecretSpec, UpperIdResponse};
 
-use super::command::Kind;
+use super::kind::Kind;
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::FlagError;
 use crate::flags::pair::{Pair, label, to_map};

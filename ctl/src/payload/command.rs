@@ -3,17 +3,11 @@
 use clap::Subcommand;
 
 use super::change::{ConfigArgs, RemoveArgs, SecretArgs, create_config, create_secret, remove};
+use super::kind::Kind;
 use super::show::{InspectArgs, inspect, list};
 use crate::error::Error;
 use crate::flags::ListFlags;
 use crate::transport::Client;
-
-/// Which of the two.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
-    Secret,
-    Config,
-}
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SecretCommand {
@@ -61,24 +55,6 @@ impl ConfigCommand {
             Self::Inspect(args) => inspect(Kind::Config, args, client).await,
             Self::Ls(flags) => list(Kind::Config, flags, client).await,
             Self::Rm(args) => remove(Kind::Config, args, client).await,
-        }
-    }
-}
-
-impl Kind {
-    /// Where they are in the API.
-    pub(crate) fn path(self) -> &'static str {
-        match self {
-            Self::Secret => "/secrets",
-            Self::Config => "/configs",
-        }
-    }
-
-    /// One of two texts.
-    pub(crate) fn choose(self, of_secret: &'static str, of_config: &'static str) -> &'static str {
-        match self {
-            Self::Secret => of_secret,
-            Self::Config => of_config,
         }
     }
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use shoal_api::types::{Config, Secret};
 use time::OffsetDateTime;
 
-use super::command::Kind;
+use super::kind::Kind;
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::ListFlags;
 use crate::output::console::{print, print_formatted};

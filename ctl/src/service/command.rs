@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use shoal_api::types::ServiceUpdateResponse;
 
+use super::api::{Sending, fetch, send};
 use super::create::{CreateArgs, create};
 use super::endpoints::{EndpointsArgs, endpoints};
 use super::flags::WaitFlags;
@@ -12,7 +13,7 @@ use super::logs::{LogsArgs, logs};
 use super::progress::Goal;
 use super::scale::{ScaleArgs, scale};
 use super::tasks::{TasksArgs, tasks};
-use super::update::{Sending, UpdateArgs, fetch, send, update};
+use super::update::{UpdateArgs, update};
 use super::watch::watch_for;
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::ListFlags;

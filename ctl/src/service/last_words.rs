@@ -2,7 +2,7 @@
 
 use shoal_api::types::{Service, Task, TaskState};
 
-use super::update::fetch;
+use super::api::fetch;
 use crate::error::Error;
 use crate::limits::LAST_WORDS;
 use crate::output::console::note;

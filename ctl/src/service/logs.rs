@@ -75,7 +75,7 @@ pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Erro
 async fn find(client: &Client, target: &str) -> Result<(String, bool), Error> {
     let has_tty =
         |task: &shoal_api::types::TaskSpec| task.container_spec.as_ref().is_some_and(|container| container.tty);
-    match super::update::fetch(client, target).await {
+    match super::api::fetch(client, target).await {
         Ok(service) => Ok((format!("/services/{target}/logs"), has_tty(&service.spec.task_template))),
         Err(Error::Api { status: 404, .. }) => {
             let task = client.get(format!("/tasks/{target}"), "find the service or task").fetch::<Task>().await;
@@ -127,7 +127,7 @@ impl Labels<'_> {
     async fn name(&self, task: &str, service: &str, node: &str) -> Result<String, Error> {
         let short = |id: &str| if self.args.no_trunc { id.to_owned() } else { short_id(id).to_owned() };
         let (mut name, mut host) = (short(service), short(node));
-        let spec = there(super::update::fetch(self.client, service).await)?.map(|found| found.spec);
+        let spec = there(super::api::fetch(self.client, service).await)?.map(|found| found.spec);
         if !self.args.no_resolve {
             name = spec.as_ref().map_or(name, |spec| spec.name.clone());
             let found = there(self.client.get(format!("/nodes/{node}"), ACTION).fetch::<Node>().await)?;

@@ -1,9 +1,9 @@
 //! `shoal service scale web=3 db=2`.
 
 use clap::Args;
-use shoal_api::types::ServiceMode;
 
-use super::update::{Sending, fetch, send};
+use super::api::{Sending, fetch, send};
+use super::update::set_replicas;
 use super::watch::watch;
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::FlagError;
@@ -60,16 +60,4 @@ async fn scale_one(client: &Client, name: &str, replicas: u64) -> Result<(), Err
     let mut spec = service.spec.clone();
     set_replicas(&mut spec.mode, name, replicas)?;
     send(client, &service, &spec, Sending::default()).await
-}
-
-pub(super) fn set_replicas(mode: &mut ServiceMode, name: &str, replicas: u64) -> Result<(), FlagError> {
-    if mode.global.is_some() || mode.global_job.is_some() {
-        return Err(FlagError::NotScalable(name.to_owned()));
-    }
-    if let Some(job) = &mut mode.replicated_job {
-        job.total_completions = Some(replicas);
-    } else {
-        mode.replicated.get_or_insert_default().replicas = Some(replicas);
-    }
-    Ok(())
 }

@@ -43,7 +43,7 @@ pub(crate) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error>
     let mut filters = args.list.list.filters();
     let mut schedules = Vec::new();
     for name in &args.services {
-        match super::update::fetch(client, name).await {
+        match super::api::fetch(client, name).await {
             Ok(service) => {
                 schedules.extend(schedule(&service));
                 filters.entry("service".to_owned()).or_default().insert(service.id, true);

@@ -1,22 +1,22 @@
 //! `shoal service update`: the standing spec with the flags merged into it, by docker's rules of merging.
 
 use clap::Args;
-use shoal_api::types::{CredentialSpec, Privileges, Service, ServiceSpec, ServiceUpdateResponse};
+use shoal_api::types::{CredentialSpec, Privileges, ServiceMode, ServiceSpec};
 
+use super::api::{Credentials, Sending, fetch, send};
 use super::create::credential_spec;
 use super::flags::SharedFlags;
 use super::merge::MergeFlags;
 use super::progress::Goal;
 use super::references;
-use super::scale::set_replicas;
 use super::spec::container;
 use super::watch::watch_for;
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::FlagError;
 use crate::flags::attachment::{FileFlag, NetworkFlag};
 use crate::flags::words::Words;
-use crate::output::console::{note, print_line};
-use crate::transport::{Client, registry_auth};
+use crate::output::console::print_line;
+use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct UpdateArgs {
@@ -69,26 +69,6 @@ struct ReferenceFlags {
     secret_rm: Vec<String>,
 }
 
-/// How a changed spec is sent.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Sending {
-    /// Have the daemon go back to the previous spec.
-    pub(crate) rollback: bool,
-    pub(crate) credentials: Credentials,
-}
-
-/// Which credentials for the image the daemon shall use from now on.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) enum Credentials {
-    /// Nothing is said of them, so that they stay.
-    #[default]
-    Unsaid,
-    /// Those of the present spec.
-    Standing,
-    /// The user's own.
-    Sent,
-}
-
 /// Updates the service and, unless told otherwise, waits until it converged.
 pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Error> {
     let service = fetch(client, &args.service).await?;
@@ -112,36 +92,6 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
     }
     let goal = if args.rollback { Goal::Rollback } else { Goal::Forward };
     watch_for(client, &args.service, wait.quiet, goal).await
-}
-
-/// One service by name or identifier, as it stands.
-pub(crate) async fn fetch(client: &Client, name: &str) -> Result<Service, Error> {
-    client.get(format!("/services/{name}"), "inspect the service").query("insertDefaults", "false").fetch().await
-}
-
-/// Posts a changed spec for the version that was read, and shows the daemon's warnings.
-pub(crate) async fn send(
-    client: &Client,
-    service: &Service,
-    spec: &ServiceSpec,
-    sending: Sending,
-) -> Result<(), Error> {
-    let path = format!("/services/{}/update", service.id);
-    let mut call = client.post(path, "update the service").query("version", service.version.index.to_string());
-    if sending.rollback {
-        call = call.query("rollback", "previous");
-    }
-    match sending.credentials {
-        Credentials::Unsaid => {}
-        Credentials::Standing => call = call.query("registryAuthFrom", "spec"),
-        Credentials::Sent => {
-            let image = spec.task_template.container_spec.as_ref().map_or("", |container| container.image.as_str());
-            call = call.header(registry_auth::HEADER, registry_auth::for_image(client, image)?);
-        }
-    }
-    let answer: ServiceUpdateResponse = call.json(spec).fetch().await?;
-    answer.warnings.iter().for_each(|warning| note(warning));
-    Ok(())
 }
 
 impl UpdateArgs {
@@ -227,4 +177,16 @@ impl ReferenceFlags {
         networks.sort_by(|left, right| left.target.cmp(&right.target));
         Ok(())
     }
+}
+
+pub(super) fn set_replicas(mode: &mut ServiceMode, name: &str, replicas: u64) -> Result<(), FlagError> {
+    if mode.global.is_some() || mode.global_job.is_some() {
+        return Err(FlagError::NotScalable(name.to_owned()));
+    }
+    if let Some(job) = &mut mode.replicated_job {
+        job.total_completions = Some(replicas);
+    } else {
+        mode.replicated.get_or_insert_default().replicas = Some(replicas);
+    }
+    Ok(())
 }

@@ -6,9 +6,9 @@ use shoal_api::types::{Node, NodeState, Task, TaskExplanation, TaskState};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
+use super::api::fetch;
 use super::last_words;
 use super::progress::{Goal, Look, Progress, Verdict, ended, unplaceable};
-use super::update::fetch;
 use crate::error::{EXIT_DONE, Error};
 use crate::limits::{POLL_INTERVAL, TROUBLE_MAX};
 use crate::output::console::note;

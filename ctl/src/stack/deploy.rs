@@ -11,9 +11,9 @@ use shoal_api::types::{
     UpperIdResponse,
 };
 
-use super::command::name;
 use super::load::load;
 use super::members::Members;
+use super::name::name;
 use super::remove::remove_services;
 use crate::compose::{IMAGE_LABEL, StackPayload, StackService};
 use crate::error::{EXIT_DONE, Error};

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use clap::Args;
 use shoal_api::types::{Service, Task};
 
-use super::command::name;
 use super::members::of_stack;
+use super::name::name;
 use crate::compose::STACK_LABEL;
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::ListFlags;

@@ -4,8 +4,8 @@ use clap::Args;
 use shoal_api::types::{Node, NodeState, Service, Task, TaskState};
 use tokio::time::sleep;
 
-use super::command::name;
 use super::members::{Members, of_stack};
+use super::name::name;
 use crate::error::{EXIT_DONE, Error};
 use crate::limits::POLL_INTERVAL;
 use crate::output::console::{note, print_line};

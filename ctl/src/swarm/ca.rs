@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use shoal_api::types::{ExternalCa, Node, Swarm, SystemInfo};
 
-use super::command::fetch;
+use super::api::fetch;
 use super::settings::{Rotation, send};
 use crate::error::Error;
 use crate::flags::FlagError;

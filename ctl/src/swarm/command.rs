@@ -1,8 +1,9 @@
 //! The subcommands of `shoal swarm`.
 
 use clap::{Args, Subcommand};
-use shoal_api::types::{LocalNodeState, Swarm, SystemInfo, UnlockRequest};
+use shoal_api::types::{LocalNodeState, SystemInfo, UnlockRequest};
 
+use super::api::{fetch, fetch_unlock_key, unlock_text};
 use super::backup::{BackupArgs, RestoreArgs, backup, restore};
 use super::ca::{CaArgs, ca};
 use super::form::{InitArgs, JoinArgs, init, join};
@@ -76,11 +77,6 @@ impl SwarmCommand {
     }
 }
 
-/// The swarm as it stands.
-pub(super) async fn fetch(client: &Client) -> Result<Swarm, Error> {
-    client.get("/swarm", "inspect the swarm").fetch().await
-}
-
 async fn leave(args: LeaveArgs, client: &Client) -> Result<(), Error> {
     let mut call = client.post("/swarm/leave", "leave the swarm");
     if args.force {
@@ -119,18 +115,4 @@ async fn unlock_key(args: UnlockKeyArgs, client: &Client) -> Result<(), Error> {
         return Err(Error::NoUnlockKey);
     }
     if args.quiet { print_line(&key) } else { print(&unlock_text(&key)) }
-}
-
-pub(super) async fn fetch_unlock_key(client: &Client) -> Result<String, Error> {
-    let answer: UnlockRequest = client.get("/swarm/unlockkey", "read the unlock key").fetch().await?;
-    Ok(answer.unlock_key)
-}
-
-pub(super) fn unlock_text(key: &str) -> String {
-    format!(
-        "To unlock a swarm manager after it restarts, run the `shoal swarm unlock`\n\
-         command and provide the following key:\n\n    {key}\n\n\
-         Remember to store this key in a password manager, since without it you\n\
-         will not be able to restart the manager.\n"
-    )
 }

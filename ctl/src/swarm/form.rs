@@ -3,7 +3,7 @@
 use clap::Args;
 use shoal_api::types::{InitRequest, JoinRequest, NodeAvailability, SystemInfo};
 
-use super::command::{fetch, fetch_unlock_key, unlock_text};
+use super::api::{fetch, fetch_unlock_key, unlock_text};
 use super::settings::SettingsFlags;
 use super::tokens::{JoinRole, join_text};
 use crate::error::Error;

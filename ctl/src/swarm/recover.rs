@@ -3,7 +3,7 @@
 use clap::Args;
 use shoal_api::types::{InitRequest, SystemInfo};
 
-use super::command::fetch;
+use super::api::fetch;
 use super::tokens::{JoinRole, join_text};
 use crate::error::Error;
 use crate::output::console::print;

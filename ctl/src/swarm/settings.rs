@@ -3,7 +3,7 @@
 use clap::Args;
 use shoal_api::types::SwarmSpec;
 
-use super::command::{fetch, fetch_unlock_key, unlock_text};
+use super::api::{fetch, fetch_unlock_key, unlock_text};
 use crate::error::Error;
 use crate::flags::duration::Nanoseconds;
 use crate::flags::external_ca::ExternalCaFlag;

@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use shoal_api::types::{Node, Swarm, SystemInfo};
 
-use super::command::fetch;
+use super::api::fetch;
 use super::settings::{Rotation, send};
 use crate::error::Error;
 use crate::output::console::{print, print_line};

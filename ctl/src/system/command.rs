@@ -1,9 +1,10 @@
 //! The subcommands of `shoal system`, most of which have short forms at the top.
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 
 use super::dial_stdio::dial_stdio;
 use super::events::{EventsArgs, events};
+use super::format::FormatArgs;
 use super::info::info;
 use super::inspect::{InspectArgs, inspect};
 use super::version::version;
@@ -23,13 +24,6 @@ pub(crate) enum SystemCommand {
     Inspect(InspectArgs),
     /// Show the version information of both sides
     Version(FormatArgs),
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct FormatArgs {
-    /// Format output: 'json' or a Go template
-    #[arg(short, long, value_name = "string")]
-    pub(crate) format: Option<String>,
 }
 
 impl SystemCommand {

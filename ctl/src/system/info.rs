@@ -5,7 +5,7 @@ use std::fmt::{self, Write};
 use serde_json::Value;
 use shoal_api::types::{ClusterInfo, LocalNodeState, SwarmInfo, SystemInfo};
 
-use super::command::FormatArgs;
+use super::format::FormatArgs;
 use crate::error::{EXIT_DONE, Error};
 use crate::flags::duration::Nanoseconds;
 use crate::output::console::{note, print, print_formatted};

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use shoal_api::types::SystemVersion;
 
-use super::command::FormatArgs;
+use super::format::FormatArgs;
 use crate::error::{EXIT_DONE, Error};
 use crate::limits::{API_VERSION_MAX, API_VERSION_MIN};
 use crate::output::Inspection;

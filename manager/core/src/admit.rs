@@ -21,13 +21,14 @@ mod volume;
 pub(crate) use cluster::check_cluster;
 pub use control_characters::check_node_description;
 pub use image_watch::{WATCH_IMAGE, watch_interval};
-pub(crate) use network::{check_network_removal, is_encrypted, place_network, wished_mtu};
+pub(crate) use network::{check_network_removal, is_encrypted, place_network};
 pub(crate) use node::{check_node_removal, check_node_update, check_only_tasks};
 pub(crate) use payload::{
     PayloadChange, VERSION_OF, check_payload, check_payload_change, check_payload_removal, check_payload_size,
     is_payload_outlived,
 };
 pub(crate) use service::{check_service, check_service_change};
+pub(crate) use subnets::wished_mtu;
 pub(crate) use volume::{check_volume, check_volume_removal};
 
 use serde::Serialize;

@@ -2,6 +2,7 @@
 
 mod edits;
 mod lookup;
+mod objects;
 mod payloads;
 mod read;
 mod removal;

@@ -23,6 +23,7 @@ pub mod reaper;
 pub mod remarks;
 pub mod replicated;
 pub mod restart;
+pub mod restart_policy;
 pub mod scheduler;
 pub mod silence;
 pub mod subnet;

@@ -12,7 +12,7 @@ pub(crate) mod required;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ControlError, ControlErrorKind, Node, NodeView};
 
-use crate::deciders::condition::name_of;
+use crate::deciders::constraint::name_of;
 use crate::limits::OUTDATED_NODES_NAMED;
 use crate::store::Tables;
 

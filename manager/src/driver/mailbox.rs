@@ -14,9 +14,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::bulk::BulkLane;
-use crate::keys::DataKey;
 use crate::limits::{INBOX, REQUEST_TIMEOUT};
 use crate::log::LogError;
+use crate::seal::DataKey;
 
 /// The answer to an [`Ask`], with the log index that it reflects.
 pub(crate) type Replied = Result<(Answer, u64), ControlError>;

@@ -6,10 +6,10 @@
 use shoal_manager_core::{Answer, Input};
 use shoal_proto::grpc::certificate_authority_server::CertificateAuthority;
 use shoal_proto::grpc::{IssueReply, IssueRequest, RootReply, RootRequest};
-use shoal_proto::model::{Availability, Cluster, ControlError, ControlErrorKind, Id, NodeId, Role};
+use shoal_proto::model::{Availability, Cluster, Id, NodeId, Role};
 use tonic::{Request, Response, Status, async_trait};
 
-use super::raft::chain;
+use super::status::{chain, parse_node, refusal};
 use super::{Services, deadline, within};
 use crate::ca::{CaError, Issuance, JoinToken, role_name};
 use crate::driver::{Ask, Message};
@@ -152,24 +152,5 @@ fn parse_availability(text: &str) -> Result<Availability, Status> {
         other => {
             Err(Status::invalid_argument(format!("invalid availability '{other}': active, pause or drain is expected")))
         }
-    }
-}
-
-pub(super) fn parse_node(text: &str) -> Result<NodeId, Status> {
-    text.parse().map_err(|error| Status::invalid_argument(format!("node id: {error}")))
-}
-
-/// A refusal of the plane, in gRPC's words.
-pub(super) fn refusal(error: ControlError) -> Status {
-    match error.kind {
-        ControlErrorKind::Invalid => Status::invalid_argument(error.message),
-        ControlErrorKind::NotFound | ControlErrorKind::Ambiguous => Status::not_found(error.message),
-        ControlErrorKind::Conflict => Status::already_exists(error.message),
-        ControlErrorKind::FailedPrecondition => Status::failed_precondition(error.message),
-        ControlErrorKind::Forbidden => Status::permission_denied(error.message),
-        ControlErrorKind::Unimplemented => Status::unimplemented(error.message),
-        ControlErrorKind::OutOfSequence => Status::aborted(error.message),
-        ControlErrorKind::Unavailable => Status::unavailable(error.message),
-        ControlErrorKind::Internal => Status::internal(error.message),
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status, Streaming, async_trait};
 
-use super::authority::{parse_node, refusal};
+use super::status::{chain, parse_node, refusal};
 use super::{Services, deadline, managing, removed, within};
 use crate::driver::{Ask, Message};
 use crate::leader::FORWARDED;
@@ -215,17 +215,6 @@ async fn collect(mut chunks: Streaming<SnapshotChunk>) -> Result<(Bytes, Bytes),
 
 fn raft_member(member: Member) -> RaftMember {
     RaftMember { raft_id: member.raft_id, node_id: member.node.to_string(), address: member.address }
-}
-
-/// An error with its sources, for a message that crosses to another host.
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(error) = source {
-        text = format!("{text}: {error}");
-        source = error.source();
-    }
-    text
 }
 
 #[cfg(test)]

@@ -17,9 +17,10 @@ use super::record::Record;
 use super::segment::{SegmentContents, SegmentWriter, Tail};
 use super::snapshot::{self, SnapshotWriter};
 use super::{LogError, LogStore, sync_directory};
-use crate::keys::{DataKey, DataKeys};
+use crate::keys::DataKeys;
 use crate::limits::SEGMENT_BYTES;
 use crate::priority;
+use crate::seal::DataKey;
 
 /// A log in files that are only appended to.
 #[derive(Debug)]

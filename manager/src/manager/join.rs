@@ -10,8 +10,8 @@ use shoal_proto::model::{ControlError, ControlErrorKind};
 use tokio::time::sleep;
 use tonic::{Code, Request, Status};
 
-use super::ManagerError;
 use crate::config::ManagerConfig;
+use crate::error::ManagerError;
 use crate::limits::{JOIN_RETRY, JOIN_TIMEOUT, REQUEST_TIMEOUT};
 use crate::tls::ManagerConnector;
 

@@ -7,9 +7,10 @@ use shoal_manager_core::{ControlPlane, Leadership, Member, PlaneConfig, Restored
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::{Manager, ManagerEnd, ManagerError, advertised};
+use super::{Manager, ManagerEnd, advertised};
 use crate::config::ManagerConfig;
 use crate::driver::{Driver, DriverEnd, DriverState, Mailbox, View};
+use crate::error::ManagerError;
 use crate::grpc::Door;
 use crate::handle::{ManagerHandle, Shared};
 use crate::leader::LeaderClient;

@@ -13,9 +13,10 @@ use shoal_manager_core::{Founder, Recovery, Restored, Survivor, check_node_descr
 use shoal_proto::model::Timestamp;
 
 use super::launch::{Parts, launch};
-use super::{Manager, ManagerError, advertised, log_directory, new_raft_id, open_door, own_member, vacant};
+use super::{Manager, advertised, log_directory, new_raft_id, open_door, own_member, vacant};
 use crate::backup::Backup;
 use crate::config::{ManagerConfig, RestoreParameters};
+use crate::error::ManagerError;
 use crate::log::{FileLog, LogStore};
 use crate::member::MemberFile;
 

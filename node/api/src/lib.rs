@@ -17,6 +17,8 @@ mod lifecycle;
 #[cfg(feature = "server")]
 mod limits;
 #[cfg(feature = "server")]
+mod process;
+#[cfg(feature = "server")]
 mod query;
 #[cfg(feature = "server")]
 mod server;
@@ -25,14 +27,15 @@ mod usage;
 
 #[cfg(feature = "server")]
 pub use backend::{
-    Backend, ByteReader, ByteWriter, ContainerBackend, EventFeed, ExecOutput, ExecStarted, ExecStreams, ImageBackend,
-    LogFeed, LogRecord, NetworkBackend, OutputStream, SecretBackend, ServiceBackend, SwarmBackend, SwarmMembership,
-    SystemBackend,
+    Backend, ContainerBackend, EventFeed, ImageBackend, LogFeed, LogRecord, NetworkBackend, OutputStream,
+    SecretBackend, ServiceBackend, SwarmBackend, SwarmMembership, SystemBackend,
 };
 #[cfg(feature = "server")]
 pub use error::{ApiError, ErrorKind};
 #[cfg(feature = "server")]
 pub use lifecycle::{AttachQuery, AttachedContainer, ContainerRemoveQuery, LifecycleBackend, StopQuery, WaitCondition};
+#[cfg(feature = "server")]
+pub use process::{ByteReader, ByteWriter, ExecOutput, ExecStarted, ExecStreams};
 #[cfg(feature = "server")]
 pub use query::{
     ContainerListQuery, ImageListQuery, ImageRemoveQuery, LogStreams, LogsQuery, NetworkInspectQuery, PullRequest,

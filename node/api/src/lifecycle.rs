@@ -6,8 +6,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
-use crate::backend::ExecStreams;
 use crate::error::ApiError;
+use crate::process::ExecStreams;
 use crate::query::TerminalSize;
 use crate::types::{ContainerCreateRequest, NetworkConnectRequest, NetworkDisconnectRequest};
 

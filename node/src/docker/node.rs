@@ -1,9 +1,10 @@
 //! Nodes.
 
 use shoal_api::types;
-use shoal_proto::model::{Availability, NodeSpec, NodeState, NodeView, Reachability, Role, Shortage};
+use shoal_proto::model::{NodeSpec, NodeState, NodeView, Reachability, Role, Shortage};
 
 use super::authority::Roots;
+use super::availability::{availability, shown_availability};
 use super::generic::shown_generic;
 use super::volume::shown_csi;
 use super::word::meta;
@@ -19,16 +20,6 @@ pub fn node_spec(spec: types::NodeSpec) -> NodeSpec {
             types::NodeRole::Manager => Role::Manager,
         },
         availability: availability(spec.availability),
-    }
-}
-
-/// Whether a node gets tasks, from Docker's words.
-#[must_use]
-pub fn availability(availability: types::NodeAvailability) -> Availability {
-    match availability {
-        types::NodeAvailability::Active => Availability::Active,
-        types::NodeAvailability::Pause => Availability::Pause,
-        types::NodeAvailability::Drain => Availability::Drain,
     }
 }
 
@@ -98,12 +89,4 @@ pub fn node(view: NodeView, roots: &Roots) -> types::Node {
 fn short_of(shortage: Shortage) -> Vec<String> {
     let all = [("processors", shortage.processors), ("memory", shortage.memory), ("disk", shortage.disk)];
     all.iter().filter(|(_, is_short)| *is_short).map(|(name, _)| (*name).to_owned()).collect()
-}
-
-pub(super) fn shown_availability(availability: Availability) -> types::NodeAvailability {
-    match availability {
-        Availability::Active => types::NodeAvailability::Active,
-        Availability::Pause => types::NodeAvailability::Pause,
-        Availability::Drain => types::NodeAvailability::Drain,
-    }
 }

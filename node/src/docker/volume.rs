@@ -6,7 +6,7 @@ use shoal_proto::model::{
     VolumeScope, VolumeSharing, VolumeSpec,
 };
 
-use super::node::{availability, shown_availability};
+use super::availability::{availability, shown_availability};
 use super::word::{WordError, meta};
 
 /// What a client wants of a cluster volume.

@@ -1,6 +1,7 @@
 //! Why the daemon's settings cannot be used.
 
-use super::file::FileError;
+use std::io;
+use std::path::PathBuf;
 
 /// A flag or a key of the configuration file cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -30,4 +31,47 @@ impl SettingsError {
     pub(super) fn invalid(flag: &str, value: &str, remedy: impl Into<String>) -> Self {
         Self::Value { name: format!("--{flag}"), value: value.to_owned(), remedy: remedy.into() }
     }
+}
+
+/// The configuration file can't be used.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    /// It can't be read.
+    #[error("failed to read the configuration file {path}")]
+    Read {
+        /// Which.
+        path: PathBuf,
+        /// Why.
+        #[source]
+        source: io::Error,
+    },
+    /// It is no JSON object.
+    #[error("failed to parse the configuration file {path}: a JSON object is expected")]
+    Parse {
+        /// Which.
+        path: PathBuf,
+        /// Where and why.
+        #[source]
+        source: serde_json::Error,
+    },
+    /// A key is unknown.
+    #[error("the configuration file {path} has the key '{key}', which no setting has: mend or remove it")]
+    UnknownKey {
+        /// Which file.
+        path: PathBuf,
+        /// Which key.
+        key: String,
+    },
+    /// A value has a type that its setting cannot have.
+    #[error(
+        "the configuration file {path} has for '{key}' the value {value}: a text, number, true, false or list is expected"
+    )]
+    Type {
+        /// Which file.
+        path: PathBuf,
+        /// Which key.
+        key: String,
+        /// What was there.
+        value: String,
+    },
 }

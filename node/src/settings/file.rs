@@ -1,55 +1,13 @@
 //! The configuration file: JSON with dockerd's keys. An empty file, as /dev/null is, sets nothing.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde_json::Value;
 
+use super::error::FileError;
 use super::flags::FLAGS;
 use super::value::Values;
-
-/// The configuration file can't be used.
-#[derive(Debug, thiserror::Error)]
-pub enum FileError {
-    /// It can't be read.
-    #[error("failed to read the configuration file {path}")]
-    Read {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        #[source]
-        source: io::Error,
-    },
-    /// It is no JSON object.
-    #[error("failed to parse the configuration file {path}: a JSON object is expected")]
-    Parse {
-        /// Which.
-        path: PathBuf,
-        /// Where and why.
-        #[source]
-        source: serde_json::Error,
-    },
-    /// A key is unknown.
-    #[error("the configuration file {path} has the key '{key}', which no setting has: mend or remove it")]
-    UnknownKey {
-        /// Which file.
-        path: PathBuf,
-        /// Which key.
-        key: String,
-    },
-    /// A value has a type that its setting cannot have.
-    #[error(
-        "the configuration file {path} has for '{key}' the value {value}: a text, number, true, false or list is expected"
-    )]
-    Type {
-        /// Which file.
-        path: PathBuf,
-        /// Which key.
-        key: String,
-        /// What was there.
-        value: String,
-    },
-}
 
 /// Reads the file; one that is not there sets nothing unless it was asked for by name.
 pub(super) fn read(path: &Path, named: bool) -> Result<Values, FileError> {

@@ -17,7 +17,6 @@ use super::address::{AddressError, AddressFlags, host_addresses, towards};
 use super::dial::Connector;
 use super::handle::Request;
 use super::join;
-use super::lock::Locked;
 use super::member::{ManagerEvent, Member, Start};
 use super::state::{StateFile, SwarmState};
 use super::watch::AddressWatch;
@@ -476,3 +475,10 @@ async fn address_news(watch: &Option<AddressWatch>) -> std::io::Result<()> {
 /// What is wrong with a node that the managers removed.
 const REMOVED: &str =
     "This node was removed from the swarm: its tasks were stopped. Leave the swarm and join it again.";
+
+/// A manager whose keys are sealed.
+#[derive(Debug)]
+pub(super) struct Locked {
+    pub(super) node: NodeId,
+    pub(super) state: SwarmState,
+}

@@ -6,21 +6,14 @@
 use std::sync::Arc;
 
 use shoal_manager::keys::{KeyError, UnlockKey};
-use shoal_proto::model::{NodeCertificate, NodeId, Role};
+use shoal_proto::model::{NodeCertificate, Role};
 use shoal_worker::SwarmSession;
 
 use super::SwarmError;
-use super::actor::SwarmNode;
+use super::actor::{Locked, SwarmNode};
 use super::member::{Member, Start};
 use super::state::SwarmState;
 use crate::identity::{CertificateFiles, FilesError, Vault, is_locked};
-
-/// A manager whose keys are sealed.
-#[derive(Debug)]
-pub(super) struct Locked {
-    pub(super) node: NodeId,
-    pub(super) state: SwarmState,
-}
 
 impl SwarmNode {
     /// Takes up the swarm that this node was in; one that is locked waits for its key.

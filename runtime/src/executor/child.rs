@@ -9,15 +9,14 @@ use rustix::process::{
     DumpableBehavior, Signal, set_dumpable_behavior, set_parent_process_death_signal, setsid, umask,
 };
 
+use super::command::Never;
+use super::prepared::Standing;
 use crate::cgroup::{self, Location, Step};
-use crate::executor::accounts::Identity;
 use crate::executor::channel::{Channel, FromChild, Inherited, Task, ToChild, Work};
-use crate::executor::console::Terminal;
 use crate::executor::failure::{AtStage, cgroup_failure, refuse};
 use crate::executor::stdio::Streams;
 use crate::executor::{command, credentials, init, join, start};
 use crate::failure::{Stage, StartFailure};
-use crate::plan::ProcessPlan;
 use crate::sys::{self, SingleThread};
 
 /// How a child waits for work that is not there yet: in a cgroup that becomes the container's.
@@ -26,18 +25,6 @@ pub(crate) struct Parking {
     pub(crate) steps: Vec<Step>,
     pub(crate) location: Location,
 }
-
-/// A process that stands in the container, ready to become the command.
-pub(super) struct Standing {
-    pub(super) process: ProcessPlan,
-    pub(super) identity: Identity,
-    pub(super) terminal: Option<Terminal>,
-    /// It becomes pid 1, and the command its child.
-    pub(super) init: bool,
-}
-
-/// A type without values: success is the command itself.
-pub(super) enum Never {}
 
 /// Runs a child. Never returns into the caller's code: whatever happens, the process ends or becomes the command.
 pub(crate) fn child_main(single: &SingleThread, control: OwnedFd, parking: Option<&Parking>) -> ! {

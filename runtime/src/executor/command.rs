@@ -5,7 +5,6 @@ use std::io;
 
 use crate::defaults;
 use crate::executor::accounts::Identity;
-use crate::executor::child::Never;
 use crate::executor::failure::refuse;
 use crate::failure::{Stage, StartFailure};
 use crate::plan::ProcessPlan;
@@ -72,6 +71,9 @@ fn c_strings(strings: &[String]) -> Result<Vec<CString>, StartFailure> {
         })
         .collect()
 }
+
+/// A type without values: success is the command itself.
+pub(super) enum Never {}
 
 #[cfg(test)]
 mod tests {

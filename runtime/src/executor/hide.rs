@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{CWD, FileType, Mode, OFlags, fstat, major, minor, openat};
 use rustix::mount::{OpenTreeFlags, open_tree};
 
+use super::mounts::is_proc;
 use crate::executor::failure::{AtStage, refuse};
-use crate::executor::mounts::{attach, has_magic, new_mount};
+use crate::executor::mounts::{attach, new_mount};
 use crate::executor::root::Root;
 use crate::failure::{Stage, StartFailure};
 use crate::sys::{self, MountAttributes};
@@ -83,15 +84,9 @@ fn clone_mount(target: impl AsFd, recursive: bool) -> io::Result<OwnedFd> {
     Ok(open_tree(target, "", flags | below)?)
 }
 
-/// Whether a descriptor is on a procfs.
-pub(super) fn is_proc(descriptor: impl AsFd) -> io::Result<bool> {
-    has_magic(descriptor, PROC_SUPER_MAGIC)
-}
-
 /// Fails when a descriptor is not on a procfs.
 pub(super) fn expect_proc(descriptor: impl AsFd) -> io::Result<()> {
     if is_proc(descriptor)? { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::EXDEV)) }
 }
 
-const PROC_SUPER_MAGIC: i64 = 0x9fa0;
 const EMPTY: u64 = sys::ATTR_RDONLY | sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC;

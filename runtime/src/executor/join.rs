@@ -6,9 +6,9 @@ use std::path::Path;
 use rustix::fs::{CWD, Mode, OFlags, openat};
 
 use crate::cgroup;
-use crate::executor::child::Standing;
 use crate::executor::console::Terminal;
 use crate::executor::failure::{AtStage, cgroup_failure};
+use crate::executor::prepared::Standing;
 use crate::executor::root::Root;
 use crate::executor::start::enter_directory;
 use crate::executor::{accounts, credentials};

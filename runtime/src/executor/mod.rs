@@ -17,6 +17,7 @@ mod hide;
 mod init;
 mod join;
 mod mounts;
+mod prepared;
 mod root;
 mod rootfs;
 mod sources;

@@ -11,10 +11,10 @@ use rustix::mount::{
     fsmount, fsopen, move_mount,
 };
 
+use crate::executor::devices;
 use crate::executor::failure::{AtStage, refuse};
 use crate::executor::root::Root;
 use crate::executor::sources::Sources;
-use crate::executor::{devices, hide};
 use crate::failure::{Stage, StartFailure};
 use crate::plan::{PlannedKind, PlannedMount, StartPlan};
 use crate::sys::{self, MountAttributes};
@@ -111,7 +111,7 @@ fn bind(root: &Root, planned: &PlannedMount, source: &OwnedFd) -> Result<(), Sta
 
 /// A symlink may have led into /proc, where the plan refused to go.
 fn check_target(path: &Path, target: &OwnedFd) -> Result<(), StartFailure> {
-    let inside_proc = hide::is_proc(target).at(Stage::Mount, || path.display().to_string())?;
+    let inside_proc = is_proc(target).at(Stage::Mount, || path.display().to_string())?;
     if inside_proc && !path.starts_with("/proc") {
         return Err(refuse(Stage::Mount, format!("{} leads into /proc, where nothing may be mounted", path.display())));
     }
@@ -158,3 +158,10 @@ pub(super) fn has_magic(descriptor: impl AsFd, magic: i64) -> io::Result<bool> {
 
 /// MOUNT_ATTR_STRICTATIME.
 const STRICTATIME: u64 = 0x20;
+
+/// Whether a descriptor is on a procfs.
+pub(super) fn is_proc(descriptor: impl AsFd) -> io::Result<bool> {
+    has_magic(descriptor, PROC_SUPER_MAGIC)
+}
+
+const PROC_SUPER_MAGIC: i64 = 0x9fa0;

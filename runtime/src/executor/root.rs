@@ -9,8 +9,6 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{Mode, OFlags, ResolveFlags, mkdirat, openat, openat2};
 use rustix::io::Errno;
 
-use crate::executor::start::DIRECTORY_MODE;
-
 /// The root of a container.
 #[derive(Debug)]
 pub(super) struct Root(OwnedFd);
@@ -121,6 +119,9 @@ fn normal<'a>(component: Component<'a>) -> Option<&'a OsStr> {
 
 /// How often a path that is being renamed is looked up again.
 const ATTEMPTS_MAX: u32 = 128;
+
+/// Mode of directories that are made on the way.
+pub(super) const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o755);
 
 #[cfg(test)]
 mod tests {

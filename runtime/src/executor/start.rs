@@ -3,16 +3,16 @@
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::OFlags;
 use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_change, unmount};
 use rustix::process::{fchdir, getcwd, pivot_root};
 
 use crate::cgroup;
 use crate::executor::channel::CgroupEntry;
-use crate::executor::child::Standing;
 use crate::executor::console::Terminal;
 use crate::executor::failure::{AtStage, cgroup_failure, refuse};
 use crate::executor::mounts::Devices;
+use crate::executor::prepared::Standing;
 use crate::executor::root::Root;
 use crate::executor::sources::Sources;
 use crate::executor::{accounts, credentials, hide, mounts, rootfs};
@@ -123,6 +123,3 @@ pub(super) fn enter_directory(cwd: impl AsFd, process: &ProcessPlan) -> Result<(
     }
     Ok(())
 }
-
-/// Mode of directories that are made on the way.
-pub(super) const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o755);

@@ -3,11 +3,12 @@
 
 mod filter;
 mod mounts;
+mod path;
 mod process;
 mod start;
 mod sysctl;
 
 pub(crate) use filter::Filters;
-pub(crate) use mounts::{PlannedKind, PlannedMount, Target};
+pub(crate) use mounts::{PlannedKind, PlannedMount};
 pub(crate) use process::{ExecPlan, ProcessPlan};
 pub(crate) use start::{HostFacts, StartPlan};

@@ -1,16 +1,14 @@
 //! What is mounted, where and in which order: the mounts that every container has, replaced or joined by its own.
 
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::path::{Target, target};
 use crate::failure::Failure;
-use crate::plan::start::{absolute, is_below};
+use crate::plan::path::{absolute, is_below};
 use crate::spec::{BindMount, ContainerSpec, Mount, MountKind, Namespace, TmpfsMount};
 use crate::sys;
-
-/// An absolute path in the container without `.`, `..` or double slashes.
-pub(crate) type Target = PathBuf;
 
 /// One mount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,25 +93,6 @@ fn plan_mount(mount: &Mount) -> Result<PlannedMount, Failure> {
         MountKind::Tmpfs(tmpfs) => PlannedKind::Tmpfs(plan_tmpfs(tmpfs)?),
     };
     Ok(PlannedMount { target: clean, kind })
-}
-
-/// The path without `.`, `..` and double slashes; `None` when it is not absolute or is the root itself.
-pub(super) fn target(path: impl AsRef<Path>) -> Option<Target> {
-    let path = path.as_ref();
-    if !path.is_absolute() || path.as_os_str().as_encoded_bytes().contains(&0) {
-        return None;
-    }
-    let mut clean = PathBuf::from("/");
-    for component in path.components() {
-        match component {
-            Component::Normal(name) => clean.push(name),
-            Component::ParentDir => {
-                clean.pop();
-            }
-            Component::RootDir | Component::CurDir | Component::Prefix(_) => {}
-        }
-    }
-    (clean != Path::new("/")).then_some(clean)
 }
 
 /// What lies below /proc tells the runtime and the container the truth: only harmless files may be covered.

@@ -1,16 +1,17 @@
 //! The plan of one start.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use super::path::absolute;
 use crate::cgroup::{CgroupPlan, Hierarchy};
 use crate::failure::Failure;
-use crate::plan::mounts::{plan_mounts, target};
+use crate::plan::PlannedMount;
+use crate::plan::mounts::plan_mounts;
 use crate::plan::process::{ProcessPlan, plan_process};
 use crate::plan::sysctl::check_sysctl;
-use crate::plan::{PlannedMount, Target};
 use crate::seccomp::{Arch, KernelVersion};
 use crate::spec::{ContainerSpec, Layers, Namespace, NetworkNamespace, RootFs};
 
@@ -115,19 +116,6 @@ fn check_rootfs(rootfs: &RootFs) -> Result<RootFs, Failure> {
     Ok(RootFs { layers, mountpoint, read_only: rootfs.read_only })
 }
 
-/// A path that begins at the root, without anything that C strings or mount options cannot hold.
-pub(super) fn absolute(field: &str, path: &Path) -> Result<PathBuf, Failure> {
-    let sound = path.is_absolute() && !path.as_os_str().as_encoded_bytes().contains(&0);
-    if sound {
-        return Ok(path.to_owned());
-    }
-    Err(Failure::Invalid {
-        field: field.to_owned(),
-        value: path.display().to_string(),
-        remedy: "give an absolute path".to_owned(),
-    })
-}
-
 fn host_name(field: &str, name: Option<&str>, uts: Namespace) -> Result<Option<String>, Failure> {
     let refuse = |value: &str, remedy: &str| {
         Err(Failure::Invalid { field: field.to_owned(), value: value.to_owned(), remedy: remedy.to_owned() })
@@ -179,11 +167,6 @@ impl fmt::Display for StartPlan {
         }
         write!(f, "{}", self.process)
     }
-}
-
-/// Whether a target is inside another, or the same.
-pub(super) fn is_below(path: &Target, above: &str) -> bool {
-    target(above).is_some_and(|above| path.starts_with(&above))
 }
 
 /// The kernel's limit (__NEW_UTS_LEN).

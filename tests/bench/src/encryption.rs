@@ -10,7 +10,7 @@ use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::TcpCongestion;
 use shoal_cluster_tests::{Client, Engine, Swarm, wait_for, within};
 
-use crate::measure::{Measurement, PATIENCE};
+use crate::measurement::{Measurement, PATIENCE};
 use crate::table::Row;
 
 pub(crate) const ENCRYPTION: Measurement = Measurement { name: "encryption", run: encryption };

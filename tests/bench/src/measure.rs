@@ -1,18 +1,13 @@
 //! What is measured: each a swarm of its own, made, timed and taken down.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use shoal_cluster_tests::{Client, Engine, Host, Swarm, wait_for};
 
 use crate::encryption::ENCRYPTION;
 use crate::footprint::{processes_with, proportional_kib, resident_kib};
+use crate::measurement::{Measurement, PATIENCE};
 use crate::table::Row;
-
-/// A measurement, by the name that the command line takes.
-pub(crate) struct Measurement {
-    pub(crate) name: &'static str,
-    pub(crate) run: fn(Engine) -> Vec<(Row, f64)>,
-}
 
 pub(crate) const ALL: &[Measurement] = &[
     Measurement { name: "scale", run: scale },
@@ -33,9 +28,6 @@ const LEADER_LOST: Row =
     Row { name: "leader cut off -> next write, median of 9", unit: "s", wanted: "at most 1.5, aim 0.7" };
 const LEADER_LOST_WORST: Row =
     Row { name: "leader cut off -> next write, worst of 9", unit: "s", wanted: "at most 1.5" };
-
-/// Longest wait for anything: the peer takes 20 s for some.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
 
 fn scale(engine: Engine) -> Vec<(Row, f64)> {
     let swarm = Swarm::of_engine(engine, Client::Docker, 1, 0);

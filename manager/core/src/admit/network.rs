@@ -6,15 +6,13 @@ use shoal_proto::model::{
 };
 
 use super::Problems;
-use super::subnets::{check_subnets, choose_subnets, has_family};
-use crate::deciders::allocator::needs_ingress;
-use crate::deciders::condition::name_of;
+use super::subnets::{OPTION_MTU, check_subnets, choose_subnets, has_family};
+use crate::deciders::condition::needs_ingress;
+use crate::deciders::constraint::name_of;
 use crate::deciders::subnet::{free_vni, is_vni_taken};
 use crate::limits::{IPV6_MTU, NETWORK_NAME_LENGTH, VNIS};
 use crate::store::Tables;
 
-/// Docker's names of options that mean something here.
-const OPTION_MTU: &str = "com.docker.network.driver.mtu";
 const OPTION_VNI: &str = "com.docker.network.driver.overlay.vxlanid_list";
 const OPTION_ENCRYPTED: &str = "encrypted";
 
@@ -137,11 +135,6 @@ fn guests_on(tables: &Tables, network: &Network) -> impl Iterator<Item = String>
         let on_it = node.guests.values().filter(|guest| guest.wish.network == network.id && guest.address().is_some());
         on_it.map(|guest| format!("{} on {}", guest.wish.names.first().unwrap_or(&guest.wish.container), name_of(node)))
     })
-}
-
-/// The size of packets that the user named for a network.
-pub(crate) fn wished_mtu(spec: &NetworkSpec) -> Option<u32> {
-    spec.driver_options.get(OPTION_MTU)?.parse().ok()
 }
 
 /// Whether the network's packets go between hosts encrypted.

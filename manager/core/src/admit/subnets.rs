@@ -5,8 +5,7 @@ use std::net::IpAddr;
 use shoal_proto::model::{AddressFamilies, Cidr, ControlError, ControlErrorKind, IpamConfig, NetworkSpec};
 
 use super::Problems;
-use super::network::wished_mtu;
-use crate::deciders::condition::name_of;
+use crate::deciders::constraint::name_of;
 use crate::deciders::subnet::{free_ipv6_subnet, free_subnet, hidden_route, mesh_subnet, overlapped};
 use crate::limits::{IPV6_MTU, IPV6_PREFIX_BESIDE_IPV4, SUBNETS_A_NETWORK};
 use crate::store::Tables;
@@ -121,3 +120,11 @@ fn check_parts(config: &IpamConfig, has_ipv4: bool, problems: &mut Problems) {
         format!("range {range} can't be kept: IPv6 addresses end in the IPv4 ones beside them; name a range of those")
     });
 }
+
+/// The size of packets that the user named for a network.
+pub(crate) fn wished_mtu(spec: &NetworkSpec) -> Option<u32> {
+    spec.driver_options.get(OPTION_MTU)?.parse().ok()
+}
+
+/// Docker's names of options that mean something here.
+pub(super) const OPTION_MTU: &str = "com.docker.network.driver.mtu";

@@ -9,7 +9,7 @@ use shoal_proto::model::{
 };
 
 use super::find_payload;
-use super::write::{check_version, fresh};
+use super::objects::{check_version, fresh};
 use crate::ObjectKey;
 use crate::admit::{
     PayloadChange, VERSION_OF, check_payload, check_payload_change, check_payload_removal, is_payload_outlived,

@@ -5,7 +5,7 @@ use shoal_proto::model::{
 };
 
 use super::lookup::find_volume;
-use super::write::check_version;
+use super::objects::check_version;
 use crate::ObjectKey;
 use crate::admit::{brief, check_volume, check_volume_removal};
 use crate::random::Random;

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use shoal_proto::model::{
-    Cluster, ClusterSpec, ContainerSpec, ControlError, ControlErrorKind, ControlReply, ControlRequest, Endpoint, Id,
-    Meta, Network, NetworkId, NetworkSpec, NodeId, NodeSpec, Role, Rollback, Rotation, Service, ServiceId, ServiceSpec,
+    Cluster, ClusterSpec, ContainerSpec, ControlError, ControlErrorKind, ControlReply, ControlRequest, Endpoint, Meta,
+    Network, NetworkId, NetworkSpec, NodeId, NodeSpec, Role, Rollback, Rotation, Service, ServiceId, ServiceSpec,
     Timestamp, Timetable, UpdateState, UpdateStatus, Version,
 };
 
+use super::objects::{check_version, fresh};
 use super::{edits, find_network, find_node, find_service, payloads, volumes};
 use crate::ObjectKey;
 use crate::admit::{
@@ -76,18 +77,6 @@ pub(crate) fn write(
             Ok(ControlReply::Done)
         }
     }
-}
-
-/// Whether the writer has seen all that people did to the object. What the managers did since then does not matter:
-/// their writes and people's do not touch.
-pub(super) fn check_version(draft: &Draft, key: ObjectKey, seen: Version) -> Result<(), ControlError> {
-    let tables = draft.tables();
-    let newest = tables.version(key).unwrap_or_default();
-    if seen >= tables.spec_written(key) && seen <= newest {
-        return Ok(());
-    }
-    let text = format!("update out of sequence: version {} was changed to {} since; read it again", seen.0, newest.0);
-    Err(ControlError::new(ControlErrorKind::OutOfSequence, text))
 }
 
 fn not_found(kind: &str, id: impl std::fmt::Display) -> ControlError {
@@ -164,16 +153,6 @@ fn create_network(draft: &mut Draft, random: &mut Random, spec: NetworkSpec) -> 
     }
     draft.put_network(Network { id, meta, spec, subnet, further_subnets, vni });
     Ok(ControlReply::NetworkCreated { network: id })
-}
-
-/// An identifier that no object has.
-pub(super) fn fresh<T: Id>(random: &mut Random, is_free: impl Fn(&T) -> bool) -> T {
-    loop {
-        let id = random.id();
-        if is_free(&id) {
-            return id;
-        }
-    }
 }
 
 /// Names of networks become their identifiers, which stay right when a name becomes another network's.

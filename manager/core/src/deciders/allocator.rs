@@ -16,18 +16,13 @@ use shoal_proto::model::{
     PortProtocol, PublishMode, Service, ServiceId, Task, TaskSpec, VirtualIp,
 };
 
+use super::condition::needs_ingress;
 use super::plan::{Plan, Step};
 use crate::limits::DYNAMIC_PORTS;
 use crate::store::Tables;
 pub use guests::decide_guests;
 pub use pool::Cursor;
 use pool::Pools;
-
-/// Whether the service is answered on every host.
-#[must_use]
-pub fn needs_ingress(service: &Service) -> bool {
-    service.spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress)
-}
 
 /// The overlay networks that tasks of this spec are on beside the ingress, in the order of the wishes.
 pub fn overlays<'a>(

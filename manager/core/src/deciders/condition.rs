@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Availability, Node, NodeId, NodeState, PublishMode, Service, Task, TaskSpec, TaskState, Timestamp,
+    Availability, Mount, MountKind, Node, NodeId, NodeState, PublishMode, Service, ServiceMode, Task, TaskSpec,
+    TaskState, Timestamp,
 };
 
-use super::allocator::needs_ingress;
-use super::constraint::all_hold;
+use super::constraint::{all_hold, name_of};
+use super::scheduler::is_of_host;
 use crate::limits::{REFUSED_TASKS_MAX, RESTART_DELAY, STOP_GRACE};
 use crate::store::Tables;
 
@@ -34,14 +35,6 @@ pub(crate) fn node_names(tables: &Tables, nodes: &[NodeId]) -> String {
 /// A node by the name that people know it by.
 pub(crate) fn node_name(tables: &Tables, node: NodeId) -> String {
     tables.node(node).map_or_else(|| node.to_string(), |node| name_of(node))
-}
-
-/// The same of one that is at hand.
-pub(crate) fn name_of(node: &Node) -> String {
-    match node.description.hostname.as_str() {
-        "" => node.id.to_string(),
-        name => name.to_owned(),
-    }
 }
 
 /// Whether tasks may not stay on the node.
@@ -166,4 +159,21 @@ pub(crate) fn is_stuck(tables: &Tables, service: &Service) -> bool {
     let mut refused = tables.fresh_tasks().chain(tables.free_tasks()).filter(|task| is_refused(task));
     let is_large = tables.service_tasks(service.id).nth(REFUSED_TASKS_MAX - 1).is_some();
     is_large && refused.nth(REFUSED_TASKS_MAX - 1).is_some()
+}
+
+/// Whether the service is answered on every host.
+#[must_use]
+pub(crate) fn needs_ingress(service: &Service) -> bool {
+    service.spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress)
+}
+
+/// Whether two tasks may run in one slot for a while.
+pub(super) fn may_double(service: &Service, spec: &TaskSpec) -> bool {
+    let is_replicated = matches!(service.spec.mode, ServiceMode::Replicated { .. });
+    is_replicated && !service.spec.is_at_most_one() && !spec.container.mounts.iter().any(is_shared)
+}
+
+/// Whether tasks on two hosts would write the same data: the volume is of no host.
+fn is_shared(mount: &Mount) -> bool {
+    mount.is_cluster() || (matches!(mount.kind, MountKind::Volume { .. }) && !mount.read_only && !is_of_host(mount))
 }

@@ -6,8 +6,6 @@ use std::net::IpAddr;
 
 use shoal_proto::model::{Cidr, Labels, Node, Role};
 
-use super::condition::name_of;
-
 /// One constraint. Read anew for every node, so it only refers to its text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Constraint<'a> {
@@ -227,4 +225,12 @@ fn is_key(key: &str) -> bool {
 
 fn is_value_char(char: char) -> bool {
     char.is_ascii_alphanumeric() || char.is_ascii_whitespace() || ":-_.*()?+[]\\^$|/".contains(char)
+}
+
+/// The same of one that is at hand.
+pub(crate) fn name_of(node: &Node) -> String {
+    match node.description.hostname.as_str() {
+        "" => node.id.to_string(),
+        name => name.to_owned(),
+    }
 }

@@ -7,7 +7,7 @@ use shoal_proto::model::{Availability, NodeState, Service, TaskState, UpdateStat
 use super::condition::{is_live, takes_tasks, would_be_eligible};
 use super::plan::{Plan, Step};
 use super::replicated::remove_all;
-use super::restart::is_settled;
+use super::restart_policy::is_settled;
 use super::silence::outlasts_silence;
 use crate::store::{Slot, Tables};
 

@@ -9,15 +9,13 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Availability, Mount, MountKind, Node, NodeState, Service, ServiceMode, Task, TaskSpec, TaskState, Timestamp,
-    UpdateState,
+    Availability, Node, NodeState, Service, ServiceMode, Task, TaskState, Timestamp, UpdateState,
 };
 
 use super::backoff;
-use super::condition::{ended_by_itself, is_current, is_live};
+use super::condition::{ended_by_itself, is_current, is_live, may_double};
 use super::plan::{Plan, Step};
-use super::restart::is_settled;
-use super::scheduler::is_of_host;
+use super::restart_policy::is_settled;
 use super::silence::{outlasts_silence, silent_since, successor_due};
 use crate::limits::LEFT_BEHIND_NAMES;
 use crate::store::{Slot, Tables, occupies};
@@ -120,12 +118,6 @@ pub(crate) fn is_paused(service: &Service) -> bool {
     matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused))
 }
 
-/// Whether two tasks may run in one slot for a while.
-pub(super) fn may_double(service: &Service, spec: &TaskSpec) -> bool {
-    let is_replicated = matches!(service.spec.mode, ServiceMode::Replicated { .. });
-    is_replicated && !service.spec.is_at_most_one() && !spec.container.mounts.iter().any(is_shared)
-}
-
 /// How far a drained node is; `None`: it is not drained.
 pub(super) fn progress(tables: &Tables, node: &Node) -> Option<String> {
     if node.spec.availability != Availability::Drain {
@@ -165,9 +157,4 @@ fn obstacle(tables: &Tables, task: &Task) -> Option<String> {
 fn is_on_its_way(task: &Task) -> bool {
     let is_placed = task.status.state >= TaskState::Assigned && !task.status.state.is_terminal();
     is_placed || (task.status.state < TaskState::Assigned && task.status.error.is_empty())
-}
-
-/// Whether tasks on two hosts would write the same data: the volume is of no host.
-fn is_shared(mount: &Mount) -> bool {
-    mount.is_cluster() || (matches!(mount.kind, MountKind::Volume { .. }) && !mount.read_only && !is_of_host(mount))
 }

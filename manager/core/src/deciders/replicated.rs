@@ -7,7 +7,7 @@ use shoal_proto::model::{NodeId, Service, Task, TaskState};
 
 use super::condition::{first_wish, is_gone, is_live, is_stuck};
 use super::plan::{Plan, Step};
-use super::restart::is_settled;
+use super::restart_policy::is_settled;
 use crate::limits::SLOTS_REMOVED_AT_ONCE;
 use crate::store::{Slot, Tables};
 

@@ -17,6 +17,7 @@ use super::condition::{
 };
 use super::moves::{Moves, leaves};
 use super::plan::{Plan, Step};
+use super::restart_policy::may_restart;
 use super::silence::outlasts_silence;
 use crate::limits::{HELD_BACK_LOOK, STOP_GRACE, STOP_WAIT_MARGIN};
 use crate::store::{Slot, Tables};
@@ -54,38 +55,6 @@ fn by_run<'a>(service: &Service, tasks: Vec<&'a Arc<Task>>) -> Vec<Vec<&'a Arc<T
     let mut runs: BTreeMap<Option<Version>, Vec<&Arc<Task>>> = BTreeMap::new();
     tasks.into_iter().for_each(|task| runs.entry(task.job_iteration).or_default().push(task));
     runs.into_values().collect()
-}
-
-/// Whether a slot whose newest task ended by itself stays as it is: its restart policy says so.
-pub(crate) fn is_settled(service: &Service, tasks: &[&Arc<Task>]) -> bool {
-    let Some(newest) = tasks.last() else { return false };
-    newest.desired != TaskState::Remove && ended_by_itself(newest) && !may_restart(service, tasks, newest)
-}
-
-/// Whether the policy allows a successor of `ended`, which ended by itself. The window ends with that task, so a slot that
-/// has given up stays so.
-fn may_restart(service: &Service, tasks: &[&Arc<Task>], ended: &Task) -> bool {
-    let policy = &ended.spec.restart;
-    let condition = match (policy.condition, service.spec.mode.is_job()) {
-        // A job that ended well is done.
-        (RestartCondition::Any, true) => RestartCondition::OnFailure,
-        (condition, _) => condition,
-    };
-    match condition {
-        RestartCondition::None => return false,
-        RestartCondition::OnFailure if ended.status.state == TaskState::Complete => return false,
-        RestartCondition::OnFailure | RestartCondition::Any => {}
-    }
-    if policy.max_attempts == 0 {
-        return true;
-    }
-    let mut same = tasks.iter().filter(|task| task.desired != TaskState::Remove && same_spec(&task.spec, &ended.spec));
-    // The first is no restart.
-    same.next();
-    let in_window = |task: &&&Arc<Task>| {
-        policy.window == Duration::ZERO || ended.status.timestamp.since(task.meta.created_at) < policy.window
-    };
-    (same.filter(in_window).count() as u64) < policy.max_attempts
 }
 
 /// Whether it is a job's, may have begun, and must never be repeated.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use shoal_proto::model::{Availability, Labels, Node, NodeState, Service, Task, TaskState, Timestamp};
 
-use super::moves::may_double;
+use super::condition::may_double;
 use crate::schedule::duration;
 use crate::store::Tables;
 

@@ -16,7 +16,7 @@ use super::condition::{
     ended_by_itself, first_wish, is_current, is_current_by, is_live, is_stopping, node_names, same_spec, takes_tasks,
 };
 use super::plan::{Plan, Step};
-use super::restart::is_settled;
+use super::restart_policy::is_settled;
 use super::scheduler::exclusion;
 use super::silence::outlasts_silence;
 use crate::limits::{CONVERGENCE_LOOK, CONVERGENCE_MAX, ORPHAN_AFTER};

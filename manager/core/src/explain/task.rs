@@ -8,7 +8,8 @@ use shoal_proto::model::{
 };
 
 use crate::deciders::condition::{ended_by_itself, is_current, is_gone, is_live, node_name};
-use crate::deciders::restart::{hold, is_settled};
+use crate::deciders::restart::hold;
+use crate::deciders::restart_policy::is_settled;
 use crate::deciders::scheduler::{crowding, verdicts};
 use crate::deciders::volumes;
 use crate::store::{Slot, Tables};

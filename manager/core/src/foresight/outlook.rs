@@ -11,9 +11,9 @@ use shoal_proto::model::{
 
 use super::course::{Budget, Course, Running};
 use super::quorum::Quorum;
-use super::survey::lonely_volumes;
+use super::survey::{host, lonely_volumes};
 use crate::control::{find_node, status, write};
-use crate::deciders::condition::{is_gone, is_live, node_name};
+use crate::deciders::condition::is_live;
 use crate::deciders::membership::MembersView;
 use crate::deciders::memory::Memory;
 use crate::deciders::moves::is_paused;
@@ -232,11 +232,4 @@ fn wanted_of<'a>(tasks: &[&'a Arc<Task>]) -> Option<&'a Arc<Task>> {
 
 fn is_unplaced(task: &Task) -> bool {
     is_live(task) && task.status.state < TaskState::Assigned
-}
-
-/// Where the task is, when its node is there to run it.
-pub(super) fn host(tables: &Tables, task: &Task) -> Option<HostName> {
-    let state = task.status.state;
-    let node: NodeId = task.node.filter(|_| state >= TaskState::Assigned && !state.is_terminal())?;
-    (!is_gone(tables, node)).then(|| HostName { node, hostname: node_name(tables, node) })
 }

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use shoal_proto::model::{
     ControlError, ControlErrorKind, DomainSurvival, HostName, MountKind, NodeId, ServiceId, ServiceLoss, ServiceMode,
-    Stage, Survival, Task,
+    Stage, Survival, Task, TaskState,
 };
 
 use super::course::{Budget, Course};
-use super::outlook::host;
 use super::quorum::Quorum;
 use crate::deciders::allocator::Cursor;
-use crate::deciders::condition::{is_live, name_of};
+use crate::deciders::condition::{is_gone, is_live, node_name};
+use crate::deciders::constraint::name_of;
 use crate::deciders::membership::MembersView;
 use crate::deciders::memory::Memory;
 use crate::deciders::scheduler::{label_value, volume_name};
@@ -206,4 +206,11 @@ fn domains(tables: &Tables, by: &str) -> VecDeque<Domain> {
         domains.entry(key).or_default().push(host);
     }
     domains.into_iter().map(|((name, _), hosts)| Domain { name, hosts }).collect()
+}
+
+/// Where the task is, when its node is there to run it.
+pub(super) fn host(tables: &Tables, task: &Task) -> Option<HostName> {
+    let state = task.status.state;
+    let node: NodeId = task.node.filter(|_| state >= TaskState::Assigned && !state.is_terminal())?;
+    (!is_gone(tables, node)).then(|| HostName { node, hostname: node_name(tables, node) })
 }

@@ -9,9 +9,9 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 
 use super::answer::{self, Answer};
+use super::app::App;
 use super::params::Params;
 use super::request_body::JsonBody;
-use super::serve::App;
 use crate::error::ApiError;
 use crate::limits::{BACKUP_BYTES_MAX, BACKUP_CHUNK_BYTES};
 use crate::types::{BackupRequest, RestoreQuery};

@@ -10,7 +10,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tower::ServiceExt as _;
 
-use super::serve::App;
+use super::app::App;
 use super::version::{self, ApiVersion};
 use super::{answer, routes, unbuilt};
 use crate::error::ApiError;

@@ -3,8 +3,8 @@
 use axum::extract::{Path, State};
 
 use super::answer::{self, Answer};
+use super::app::App;
 use super::params::RegistryAuth;
-use super::serve::App;
 use crate::error::ApiError;
 
 pub(super) async fn inspect(

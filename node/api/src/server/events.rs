@@ -6,8 +6,8 @@ use futures_util::future::Either;
 use time::OffsetDateTime;
 
 use super::answer::{self, Answer};
+use super::app::App;
 use super::params::Params;
-use super::serve::App;
 use crate::error::ApiError;
 use crate::types::{EventMessage, Filters, Timestamp};
 

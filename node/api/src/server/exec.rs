@@ -4,12 +4,12 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 
 use super::answer::{self, Answer};
+use super::app::App;
 use super::hijack::Hijack;
 use super::params::Params;
 use super::request_body::JsonBody;
-use super::serve::App;
-use crate::backend::{ExecOutput, ExecStarted, ExecStreams};
 use crate::error::ApiError;
+use crate::process::{ExecOutput, ExecStarted, ExecStreams};
 use crate::query::TerminalSize;
 use crate::types::{ExecCreateRequest, ExecStartRequest, IdResponse};
 

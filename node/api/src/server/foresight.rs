@@ -3,9 +3,9 @@
 use axum::extract::State;
 
 use super::answer::{self, Answer};
+use super::app::App;
 use super::params::Params;
 use super::request_body::JsonBody;
-use super::serve::App;
 use super::version_gates;
 use crate::types::PlanRequest;
 

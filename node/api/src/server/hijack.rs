@@ -18,13 +18,13 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_util::io::ReaderStream;
 
+use super::app::App;
 use super::header_wait::HeaderWait;
-use super::serve::App;
 use super::stdcopy::{FrameStream, MULTIPLEXED, RAW, frame};
 use super::version::{self, ApiVersion};
-use crate::backend::{ByteReader, ByteWriter, ExecOutput, ExecStreams};
 use crate::error::ApiError;
 use crate::limits::{EXEC_CHUNK_BYTES, HIJACK_LINGER};
+use crate::process::{ByteReader, ByteWriter, ExecOutput, ExecStreams};
 
 /// The connection of a request, before it is handed over to a process.
 pub(super) struct Hijack {

@@ -12,8 +12,8 @@ use http_body_util::BodyExt as _;
 use tokio::sync::mpsc;
 
 use super::answer::{self, Answer};
+use super::app::App;
 use super::params::{Params, RegistryAuth};
-use super::serve::App;
 use super::version::ApiVersion;
 use super::version_gates;
 use crate::error::ApiError;

@@ -8,15 +8,15 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
 
 use super::answer::{self, Answer};
+use super::app::App;
 use super::checked_body;
 use super::hijack::Hijack;
 use super::params::Params;
 use super::request_body::JsonBody;
-use super::serve::App;
-use crate::backend::ExecOutput;
 use crate::error::ApiError;
 use crate::fields;
 use crate::lifecycle::{AttachQuery, ContainerRemoveQuery, StopQuery, WaitCondition};
+use crate::process::ExecOutput;
 use crate::query::TerminalSize;
 use crate::types::{
     ContainerCreateRequest, ContainerCreateResponse, ContainerWaitResponse, NetworkConnectRequest,

@@ -5,6 +5,7 @@
 //! answers. What Docker has and Shoal has not yet is listed, and refused by name, in `unbuilt`.
 
 mod answer;
+mod app;
 mod backup;
 mod checked_body;
 mod containers;

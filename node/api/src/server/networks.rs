@@ -4,9 +4,9 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 
 use super::answer::{self, Answer};
+use super::app::App;
 use super::params::Params;
 use super::request_body::JsonBody;
-use super::serve::App;
 use crate::error::ApiError;
 use crate::query::NetworkInspectQuery;
 use crate::types::{Filters, NetworkCreateRequest, Volume, VolumeCreateRequest, VolumeUpdateRequest};

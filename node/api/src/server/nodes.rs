@@ -4,9 +4,9 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 
 use super::answer::{self, Answer};
+use super::app::App;
 use super::params::Params;
 use super::request_body::JsonBody;
-use super::serve::App;
 use crate::types::NodeSpec;
 
 pub(super) async fn list(State(app): State<App>, params: Params) -> Answer {

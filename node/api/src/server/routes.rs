@@ -4,7 +4,7 @@ use axum::Router;
 use axum::http::Method;
 use axum::routing::{delete, get, post};
 
-use super::serve::App;
+use super::app::App;
 use super::{
     backup, containers, distribution, events, exec, foresight, images, lifecycle, networks, nodes, secrets, services,
     swarm, system, tasks, usage,

@@ -5,9 +5,9 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 
 use super::answer::{self, Answer};
+use super::app::App;
 use super::params::Params;
 use super::request_body::JsonBody;
-use super::serve::App;
 use super::version::ApiVersion;
 use super::version_gates;
 use crate::types::{ConfigSpec, SecretSpec, UpperIdResponse};

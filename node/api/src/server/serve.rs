@@ -18,6 +18,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::app::App;
 use super::dispatch::Dispatcher;
 use super::header_wait::HeaderWait;
 use super::listen::Listener;
@@ -44,28 +45,6 @@ pub async fn serve(listeners: Vec<Listener>, backend: Arc<dyn Backend>, shutdown
         tracing::warn!(open = app.tasks.len(), "cutting requests that did not finish in time");
         app.cut.cancel();
         app.tasks.wait().await;
-    }
-}
-
-/// What every request can reach.
-#[derive(Clone)]
-pub(super) struct App {
-    pub(super) backend: Arc<dyn Backend>,
-    /// Begin to stop: accept nothing, end endless streams.
-    pub(super) shutdown: CancellationToken,
-    /// Stop now.
-    cut: CancellationToken,
-    tasks: TaskTracker,
-}
-
-impl App {
-    /// Runs work to its end even when the request that began it is gone; cut only when the daemon must stop.
-    pub(super) fn spawn<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> tokio::task::JoinHandle<Option<T>> {
-        let cut = self.cut.clone();
-        self.tasks.spawn(async move { cut.run_until_cancelled(work).await })
     }
 }
 

@@ -5,10 +5,10 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 
 use super::answer::{self, Answer};
+use super::app::App;
 use super::logs;
 use super::params::{Params, RegistryAuth};
 use super::request_body::ReadableBody;
-use super::serve::App;
 use super::version::ApiVersion;
 use super::version_gates;
 use crate::error::ApiError;

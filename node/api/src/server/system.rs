@@ -5,8 +5,8 @@ use axum::http::{HeaderName, header};
 use axum::response::{IntoResponse, Response};
 
 use super::answer::{self, Answer};
+use super::app::App;
 use super::request_body::JsonBody;
-use super::serve::App;
 use super::version;
 use crate::backend::SwarmMembership;
 use crate::error::ApiError;

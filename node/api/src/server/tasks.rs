@@ -4,9 +4,9 @@ use axum::Extension;
 use axum::extract::{Path, State};
 
 use super::answer::{self, Answer};
+use super::app::App;
 use super::logs;
 use super::params::Params;
-use super::serve::App;
 use super::version::ApiVersion;
 
 pub(super) async fn list(State(app): State<App>, params: Params) -> Answer {

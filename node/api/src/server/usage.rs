@@ -5,8 +5,8 @@ use axum::extract::{Path, State};
 use futures_util::{StreamExt as _, stream};
 
 use super::answer::{self, Answer};
+use super::app::App;
 use super::params::Params;
-use super::serve::App;
 use super::version::ApiVersion;
 use crate::error::{ApiError, ErrorKind};
 use crate::limits::STATS_INTERVAL;

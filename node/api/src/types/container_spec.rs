@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::common::Empty;
 use super::json::unset;
 use super::mount::Mount;
 use super::{Base64Bytes, StringMap};
@@ -75,11 +76,6 @@ pub struct ContainerSpec {
     #[serde(skip_serializing_if = "unset")]
     pub oom_score_adj: i64,
 }
-
-/// An object without members: `{}`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Empty {}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::container_spec::{Empty, HealthConfig};
+use super::common::Empty;
+use super::container_spec::HealthConfig;
 use super::json::unset;
 use super::{StringMap, Timestamp};
 

@@ -8,6 +8,7 @@
 mod auth;
 mod backup;
 mod base64_bytes;
+mod common;
 mod container;
 mod container_config;
 mod container_create;
@@ -24,6 +25,7 @@ mod json_keys;
 mod mount;
 mod network;
 mod node;
+mod port;
 mod progress;
 mod resources;
 mod secret;
@@ -39,6 +41,7 @@ mod volume;
 pub use auth::{AuthConfig, AuthStatus};
 pub use backup::{BackupRequest, BackupSummary, RestoreQuery};
 pub use base64_bytes::Base64Bytes;
+pub use common::{Driver, Empty, Version};
 pub use container::{
     ContainerHealth, ContainerInspect, ContainerNetworkSettings, ContainerState, ContainerSummary, HealthLogEntry,
     MountPoint, PortSummary, SummaryHostConfig, SummaryNetworkSettings,
@@ -49,8 +52,8 @@ pub use container_create::{
     NetworkDisconnectRequest, NetworkingConfig,
 };
 pub use container_spec::{
-    AppArmorOpts, ConfigReference, ContainerSpec, CredentialSpec, DnsConfig, Empty, FileTarget, HealthConfig,
-    Privileges, SeLinuxContext, SeccompOpts, SecretReference, Ulimit,
+    AppArmorOpts, ConfigReference, ContainerSpec, CredentialSpec, DnsConfig, FileTarget, HealthConfig, Privileges,
+    SeLinuxContext, SeccompOpts, SecretReference, Ulimit,
 };
 pub use events::{EventActor, EventMessage};
 pub use exec::{ExecCreateRequest, ExecInspect, ExecProcessConfig, ExecStartRequest};
@@ -75,28 +78,27 @@ pub use node::{
     EngineDescription, ManagerStatus, Node, NodeAvailability, NodeDescription, NodeRole, NodeSpec, NodeState,
     NodeStatus, Platform, PluginDescription, Reachability, TlsInfo,
 };
+pub use port::{PortConfig, PortProtocol, PublishMode};
 pub use progress::{ErrorDetail, ErrorResponse, IdResponse, ProgressDetail, ProgressMessage, UpperIdResponse};
 pub use resources::{
     DiscreteGenericResource, GenericResource, Limit, NamedGenericResource, ResourceRequirements, Resources,
 };
 pub use secret::{Config, ConfigSpec, Secret, SecretSpec};
 pub use service::{
-    Endpoint, EndpointMode, EndpointSpec, EndpointVirtualIp, FailureAction, JobStatus, PortConfig, PortProtocol,
-    PublishMode, ReplicatedJob, ReplicatedService, Service, ServiceCreateResponse, ServiceMode, ServiceSpec,
-    ServiceStatus, ServiceUpdateResponse, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
+    Endpoint, EndpointMode, EndpointSpec, EndpointVirtualIp, FailureAction, JobStatus, ReplicatedJob,
+    ReplicatedService, Service, ServiceCreateResponse, ServiceMode, ServiceSpec, ServiceStatus, ServiceUpdateResponse,
+    UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
 };
 pub use simulation::{SimulatedAct, SimulatedLoss, SimulatedNode, SimulatedService, Simulation, SimulationRequest};
 pub use swarm::{
     CaConfig, ClusterInfo, DispatcherConfig, EncryptionConfig, ExternalCa, InitRequest, JoinRequest, JoinTokens,
     LocalNodeState, OrchestrationConfig, Peer, RaftConfig, Swarm, SwarmInfo, SwarmSpec, TaskDefaults, UnlockRequest,
-    Version,
 };
 pub use system::{DiskUsage, SystemVersion, VersionComponent, VersionPlatform};
 pub use task::{
-    ContainerStatus, Driver, NetworkAttachment, NetworkAttachmentConfig, NetworkAttachmentSpec, Placement,
-    PlacementPreference, PluginPrivilege, PluginSpec, PortStatus, RestartCondition, RestartPolicy, SpreadOver,
-    SwarmIpamConfig, SwarmIpamOptions, SwarmNetwork, SwarmNetworkSpec, Task, TaskSpec, TaskState, TaskStatus,
-    VolumeAttachment,
+    ContainerStatus, NetworkAttachment, NetworkAttachmentConfig, NetworkAttachmentSpec, Placement, PlacementPreference,
+    PluginPrivilege, PluginSpec, PortStatus, RestartCondition, RestartPolicy, SpreadOver, SwarmIpamConfig,
+    SwarmIpamOptions, SwarmNetwork, SwarmNetworkSpec, Task, TaskSpec, TaskState, TaskStatus, VolumeAttachment,
 };
 pub use timestamp::Timestamp;
 pub use usage::{

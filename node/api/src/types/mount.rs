@@ -3,9 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::StringMap;
-use super::container_spec::Empty;
+use super::common::{Driver, Empty};
 use super::json::unset;
-use super::task::Driver;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]

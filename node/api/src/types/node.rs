@@ -3,8 +3,8 @@
 use serde::de::{Error as _, IntoDeserializer as _};
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::common::Version;
 use super::json::unset;
-use super::swarm::Version;
 use super::{Base64Bytes, Resources, StringMap, Timestamp};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

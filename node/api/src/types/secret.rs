@@ -2,9 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::common::{Driver, Version};
 use super::json::unset;
-use super::swarm::Version;
-use super::task::Driver;
 use super::{Base64Bytes, StringMap, Timestamp};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::common::{Driver, Version};
 use super::json::unset;
 use super::node::{NodeAvailability, TlsInfo};
-use super::task::Driver;
 use super::{StringMap, Timestamp};
 
 /// `GET /swarm`.
@@ -35,14 +35,6 @@ pub struct ClusterInfo {
     pub subnet_size: u32,
     /// UDP port of overlay traffic.
     pub data_path_port: u32,
-}
-
-/// Version of an object; must be echoed in updates.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct Version {
-    #[serde(skip_serializing_if = "unset")]
-    pub index: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::common::{Driver, Version};
 use super::container_spec::ContainerSpec;
 use super::json::unset;
 use super::node::Platform;
+use super::port::PortConfig;
 use super::resources::{GenericResource, ResourceRequirements};
-use super::service::PortConfig;
-use super::swarm::Version;
 use super::{StringMap, Timestamp};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -169,16 +169,6 @@ pub struct NetworkAttachmentConfig {
     pub aliases: Vec<String>,
     #[serde(skip_serializing_if = "unset")]
     pub driver_opts: StringMap,
-}
-
-/// A log, network or secret driver.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct Driver {
-    #[serde(skip_serializing_if = "unset")]
-    pub name: String,
-    #[serde(skip_serializing_if = "unset")]
-    pub options: StringMap,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

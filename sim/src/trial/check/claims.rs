@@ -17,7 +17,6 @@ use super::Violation;
 use super::book::Book;
 use super::conduct::Conduct;
 use super::constraints::all_hold;
-use super::ending::HOUR;
 use super::service;
 use crate::trial::client::written_by;
 
@@ -394,3 +393,6 @@ impl<K, H> Default for Holders<K, H> {
         Self { held: BTreeMap::new(), touched: BTreeSet::new() }
     }
 }
+
+/// Between two runs of the clients' jobs, in nanoseconds.
+pub(crate) const HOUR: i64 = 3_600_000_000_000;

@@ -13,7 +13,7 @@ use shoal_proto::model::{
     ServiceId, ServiceMode, Task, TaskState, UpdateState,
 };
 
-use super::claims::Claims;
+use super::claims::{Claims, HOUR};
 use super::conduct::ended_by_itself;
 use super::constraints::all_hold;
 use super::history::History;
@@ -315,9 +315,6 @@ fn room(service: &Service, nodes: usize) -> usize {
         (false, bound) => nodes.saturating_mul(bound),
     }
 }
-
-/// Between two runs of the clients' jobs, in nanoseconds.
-pub(crate) const HOUR: i64 = 3_600_000_000_000;
 
 /// What may wait for a manager at rest: a tick, a few messages.
 const QUIET_QUEUE: usize = 16;

@@ -5,12 +5,12 @@
 //! host makes a client wait.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr};
 
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::homing::HOMING_MARK;
-use super::local::{LocalRange, local_rules};
+use super::local::{LOOPBACK6, LocalRange, local_rules};
 use super::statement::ElementValue;
 use super::{
     Action, ChainHook, Change, Element, ElementBatch, Family, Hook, IpFamily, Key, Match, PortVerdict, Rule, SetKind,
@@ -84,7 +84,6 @@ const FORGING: &str = "forging";
 /// The mark of packets that programs have led to a task and left to the host's stack: `mesh.bpf.c`.
 const LED_MARK: u32 = 0x5a00_0002;
 const LOOPBACK: Cidr = Cidr { address: IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), prefix: 8 };
-pub(super) const LOOPBACK6: Cidr = Cidr { address: IpAddr::V6(Ipv6Addr::LOCALHOST), prefix: 128 };
 
 impl HostRules {
     /// Builds the table, whatever is there now under its name.

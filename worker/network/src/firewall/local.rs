@@ -8,7 +8,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use shoal_proto::model::Cidr;
 
-use super::host::LOOPBACK6;
 use super::{Action, Change, IpFamily, Match, Rule};
 
 /// A local network as rules see it.
@@ -70,3 +69,5 @@ pub(super) fn local_rules(ranges: &[LocalRange]) -> Vec<Change> {
 fn rule(chain: &str, matches: Vec<Match>, action: Action) -> Change {
     Change::Rule(Rule { chain: chain.to_owned(), matches, action })
 }
+
+pub(super) const LOOPBACK6: Cidr = Cidr { address: IpAddr::V6(Ipv6Addr::LOCALHOST), prefix: 128 };

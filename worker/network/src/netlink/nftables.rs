@@ -17,13 +17,15 @@ mod denials;
 mod expression;
 mod intervals;
 mod legacy;
+mod query;
 mod survey;
 mod translation;
 mod xtables;
 
 pub(crate) use denials::input_rules;
 pub(crate) use legacy::{LegacyFilter, legacy_filters};
-pub(crate) use survey::{FoundChain, chains, find_chain, generation};
+pub(crate) use query::FoundChain;
+pub(crate) use survey::{chains, find_chain, generation};
 pub(crate) use translation::{host_ports, published, translations};
 
 /// Performs a transaction; on a refusal the position is that of the change.

@@ -7,7 +7,7 @@
 use shoal_proto::model::{Mount, MountKind, Node, Service, Task, TaskSpec};
 
 use super::volume_name;
-use crate::deciders::condition::name_of;
+use crate::deciders::constraint::name_of;
 use crate::store::{Slot, Tables};
 
 /// The label of a service that says whether its tasks wait for the host that has their volumes: `true` or `false`.

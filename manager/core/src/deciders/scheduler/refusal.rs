@@ -14,8 +14,7 @@ use shoal_proto::model::{Node, NodeId, PlacementFilter, Platform, PortProtocol};
 
 use super::units::{Cpus, Mebibytes};
 use super::volumes::{Cause, Obstacle};
-use crate::deciders::condition::name_of;
-use crate::deciders::constraint::{self, Constraint, Remedy};
+use crate::deciders::constraint::{self, Constraint, Remedy, name_of};
 use crate::versions::name_list;
 
 /// Why one node was refused by one filter. Made for every node in every pass, so it only refers to what it tells.

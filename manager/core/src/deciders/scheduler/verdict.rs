@@ -6,7 +6,7 @@ use super::candidate::Candidate;
 use super::filter::refusals;
 use super::home::Home;
 use super::refusal::Refusals;
-use crate::deciders::condition::name_of;
+use crate::deciders::constraint::name_of;
 use crate::store::Tables;
 
 /// Of all nodes that may have the task.

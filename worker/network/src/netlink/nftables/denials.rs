@@ -18,9 +18,9 @@ use shoal_proto::model::{Cidr, PortProtocol};
 use super::super::channel::Channel;
 use super::expression::protocol_number;
 use super::intervals::{ranges, subnets};
-use super::survey::{FoundChain, question};
+use super::query::{FoundChain, question};
 use super::translation::keys_of_set;
-use super::xtables::{Matched, asked_by_match};
+use super::xtables::{Matched, STATE_NEW, TCP_SYN, asked_by_match};
 use crate::firewall::{Asks, FoundRule, FoundTable, FoundVerdict, IpFamily};
 
 /// The rules of every table of others that has a chain at the input hook. `chains` are all that there are.
@@ -276,10 +276,6 @@ impl Reader {
 
 const NFPROTO_IPV4: u8 = 2;
 const NFPROTO_IPV6: u8 = 10;
-/// NF_CT_STATE_BIT(IP_CT_NEW), linux/netfilter/nf_conntrack_common.h: that of a client's first packet.
-pub(super) const STATE_NEW: u32 = 1 << 3;
-/// What a TCP client's first packet has.
-pub(super) const TCP_SYN: u8 = 2;
 /// NFT_LOOKUP_F_INV: what is not in the set.
 const INVERTED: u32 = 1;
 const NF_DROP: u32 = 0;

@@ -12,7 +12,7 @@ use nix::libc;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use shoal_proto::model::Cidr;
 
-use super::survey::FoundChain;
+use super::query::FoundChain;
 use super::translation::{address_in, protocol_of};
 use super::xtables::{Matched, asked_by_match};
 use crate::firewall::{Asks, FoundRule, FoundTable, FoundVerdict, IpFamily};

@@ -2,36 +2,16 @@
 
 use std::io;
 
+use netlink_packet_netfilter::NetfilterMessageInner;
 use netlink_packet_netfilter::nftables::{
     ChainAttribute, ChainMessage, GenAttribute, GenMessage, Hook, HookNumber, NfTablesMessage,
 };
-use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 
 use super::super::channel::Channel;
 use super::denials::rules_of;
 use super::protocol_family;
+use super::query::{FoundChain, question};
 use crate::firewall::Family;
-
-/// A chain that is there, whoever made it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct FoundChain {
-    pub(crate) table: String,
-    pub(crate) name: String,
-    /// Rules in it and references to it.
-    pub(crate) uses: u32,
-    /// It sees forwarded packets and drops what no rule accepts.
-    pub(crate) drops_forwarded: bool,
-    /// It may refuse packets that arrive or are forwarded, if it has rules.
-    pub(crate) filters: bool,
-    /// It filters forwarded packets.
-    pub(crate) forward: bool,
-    /// It filters what is for the host itself.
-    pub(crate) input: bool,
-    /// Lower is earlier.
-    pub(crate) priority: i32,
-    /// As the kernel numbers protocol families.
-    pub(crate) family: u8,
-}
 
 /// All chains of the namespace.
 pub(crate) fn chains(channel: &mut Channel) -> io::Result<Vec<FoundChain>> {
@@ -88,10 +68,6 @@ pub(crate) fn generation(channel: &mut Channel) -> io::Result<Option<u32>> {
         }
         _ => None,
     }))
-}
-
-pub(super) fn question(message: NfTablesMessage) -> NetfilterMessage {
-    NetfilterMessage::new(NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0), message)
 }
 
 /// Other families have other hooks under the same numbers, and other packets.

@@ -3,8 +3,6 @@
 
 use std::ops::RangeInclusive;
 
-use super::denials::{STATE_NEW, TCP_SYN};
-
 /// What a match asks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Matched {
@@ -91,6 +89,12 @@ fn multiport(info: &[u8]) -> Option<Vec<RangeInclusive<u16>>> {
     }
     Some(ranges)
 }
+
+/// NF_CT_STATE_BIT(IP_CT_NEW), linux/netfilter/nf_conntrack_common.h: that of a client's first packet.
+pub(super) const STATE_NEW: u32 = 1 << 3;
+
+/// What a TCP client's first packet has.
+pub(super) const TCP_SYN: u8 = 2;
 
 #[cfg(test)]
 mod tests {

@@ -1,0 +1,25 @@
+//! The API calls that read the swarm and its unlock key, and the text that presents the key.
+
+use shoal_api::types::{Swarm, UnlockRequest};
+
+use crate::error::Error;
+use crate::transport::Client;
+
+/// The swarm as it stands.
+pub(super) async fn fetch(client: &Client) -> Result<Swarm, Error> {
+    client.get("/swarm", "inspect the swarm").fetch().await
+}
+
+pub(super) async fn fetch_unlock_key(client: &Client) -> Result<String, Error> {
+    let answer: UnlockRequest = client.get("/swarm/unlockkey", "read the unlock key").fetch().await?;
+    Ok(answer.unlock_key)
+}
+
+pub(super) fn unlock_text(key: &str) -> String {
+    format!(
+        "To unlock a swarm manager after it restarts, run the `shoal swarm unlock`\n\
+         command and provide the following key:\n\n    {key}\n\n\
+         Remember to store this key in a password manager, since without it you\n\
+         will not be able to restart the manager.\n"
+    )
+}

@@ -1,0 +1,34 @@
+//! Converts errors to gRPC statuses and their messages.
+
+use shoal_proto::model::{ControlError, ControlErrorKind, NodeId};
+use tonic::Status;
+
+/// An error with its sources, for a message that crosses to another host.
+pub(crate) fn chain(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut source = error.source();
+    while let Some(error) = source {
+        text = format!("{text}: {error}");
+        source = error.source();
+    }
+    text
+}
+
+pub(super) fn parse_node(text: &str) -> Result<NodeId, Status> {
+    text.parse().map_err(|error| Status::invalid_argument(format!("node id: {error}")))
+}
+
+/// A refusal of the plane, in gRPC's words.
+pub(super) fn refusal(error: ControlError) -> Status {
+    match error.kind {
+        ControlErrorKind::Invalid => Status::invalid_argument(error.message),
+        ControlErrorKind::NotFound | ControlErrorKind::Ambiguous => Status::not_found(error.message),
+        ControlErrorKind::Conflict => Status::already_exists(error.message),
+        ControlErrorKind::FailedPrecondition => Status::failed_precondition(error.message),
+        ControlErrorKind::Forbidden => Status::permission_denied(error.message),
+        ControlErrorKind::Unimplemented => Status::unimplemented(error.message),
+        ControlErrorKind::OutOfSequence => Status::aborted(error.message),
+        ControlErrorKind::Unavailable => Status::unavailable(error.message),
+        ControlErrorKind::Internal => Status::internal(error.message),
+    }
+}
