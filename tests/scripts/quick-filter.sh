@@ -10,7 +10,8 @@ target=${target%-*}
 filters=()
 needs_docker=()
 case $CARGO_PKG_NAME/$target in
-shoal-proto/* | shoal-manager-core/* | shoal-worker-core/* | shoal-fs/* | shoal-format-tests/* | shoal-tidy/*) ;;
+shoal-proto/* | shoal-syntax/* | shoal-template/* | shoal-manager-core/* | shoal-worker-core/*) ;;
+shoal-fs/* | shoal-format-tests/* | shoal-tidy/*) ;;
 shoal-api/*)
     needs_docker=(--skip docker_cli:: --skip fidelity::)
     ;;
