@@ -245,7 +245,7 @@ impl Inner {
     fn adopt(
         &self,
         record: ContainerRecord,
-        stored: Option<StoredSpec>,
+        mut stored: Option<StoredSpec>,
         saved_exit: Option<&ExitInfo>,
         live: Option<ContainerState>,
     ) -> Result<(), ContainerError> {
@@ -262,6 +262,10 @@ impl Inner {
         }
         if state.is_finished() {
             unmount_files(&dir.memory_files())?;
+        }
+        if let Some(stored) = &mut stored {
+            // A rename writes the record first, so the spec has the old name if a crash interrupted it.
+            stored.spec.name.clone_from(&record.name);
         }
         self.index.insert(record, state, stored);
         Ok(())

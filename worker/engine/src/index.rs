@@ -47,6 +47,9 @@ impl Index {
     /// Adds a container. If it exists, only its record and state are replaced.
     pub(crate) fn insert(&self, record: ContainerRecord, state: RunState, stored: Option<StoredSpec>) {
         let (mut maps, record) = (self.maps(), Arc::new(record));
+        if let Some(replaced) = maps.entries.get(&record.id).map(|entry| Arc::clone(&entry.record)) {
+            maps.names.remove(&replaced.name);
+        }
         maps.names.insert(record.name.clone(), record.id.clone());
         if let Some(entry) = maps.entries.get_mut(&record.id) {
             entry.record = record;
@@ -174,5 +177,14 @@ mod tests {
         index.reserve_name("web", "a").unwrap();
         index.remove("b");
         index.reserve_name("db", "a").unwrap();
+    }
+
+    #[test]
+    fn replacing_a_record_frees_its_old_name() {
+        let index = Index::default();
+        index.insert(ContainerRecord::example("a", "old"), RunState::Lost, None);
+        index.insert(ContainerRecord::example("a", "new"), RunState::Lost, None);
+        assert_eq!(index.find("new").unwrap().record.id, "a");
+        index.reserve_name("old", "b").unwrap();
     }
 }

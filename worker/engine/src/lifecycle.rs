@@ -62,10 +62,13 @@ impl Engine {
         self.set_should_run(&id, false).await?;
         // Read under the lock: the restart policy may have been starting the container.
         let (view, state) = (self.inspect(&id)?, self.watch(&id)?);
-        drop(lock);
-        if !view.state.is_running() {
+        // An owner may stop a container whose start the recorded state does not show yet.
+        let has_owner = self.inner.index.stored(&id).is_none();
+        if view.state.is_finished() || !(has_owner || view.state.is_running()) {
+            self.release_endpoint(&id).await?;
             return Err(ContainerError::Unchanged(id));
         }
+        drop(lock);
         let timeout = timeout.unwrap_or(Duration::from_secs(view.record.stop_timeout_s));
         self.stop_process(&id, state, signal, timeout).await?;
         let _lock = self.lock(&id).await;
@@ -95,7 +98,7 @@ impl Engine {
         let view = self.inspect(reference)?;
         let id = view.record.id.clone();
         if !view.state.is_running() {
-            return Err(ContainerError::NotRunning(id));
+            return self.kill_exited(id).await;
         }
         let signal = parse_signal(signal)?;
         if signal == Signal::KILL {
@@ -111,7 +114,7 @@ impl Engine {
             // The container has just exited.
             Err(ContainerError::Keeper(KeeperError::Refused(Failure::WrongStatus { .. }))) => {
                 self.await_state(&id, KILL_WAIT, RunState::is_finished).await;
-                Err(ContainerError::NotRunning(id))
+                self.kill_exited(id).await
             }
             Ok(()) if signal == Signal::KILL => {
                 self.await_state(&id, KILL_WAIT, RunState::is_finished).await;
@@ -120,6 +123,13 @@ impl Engine {
             }
             sent => sent,
         }
+    }
+
+    /// Fails with [`ContainerError::NotRunning`] once the ports are free, because the caller may reuse them at once.
+    async fn kill_exited(&self, id: String) -> Result<(), ContainerError> {
+        let _lock = self.lock(&id).await;
+        self.release_endpoint(&id).await?;
+        Err(ContainerError::NotRunning(id))
     }
 
     /// Removes a container, and its anonymous volumes if `volumes` is set. A running container requires `force`.
@@ -133,7 +143,7 @@ impl Engine {
             }
         }
         let _lock = self.lock(&id).await;
-        if !force && self.inspect(&id)?.state.is_running() {
+        if !force && self.inspect(&id).is_ok_and(|view| view.state.is_running()) {
             return Err(ContainerError::Running(id));
         }
         self.remove_locked(&id, volumes).await
