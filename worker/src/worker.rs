@@ -129,6 +129,7 @@ impl Membership {
             return driver.serve(session).await;
         }
         let state = StateFiles::open(&self.config.data_root, &self.config.exec_root)?;
+        let saved = state.load()?;
         let swarm = SwarmConfig {
             node_id: session.node,
             data_path_addr: session.data_path_address,
@@ -141,8 +142,8 @@ impl Membership {
             prefer_offline: self.config.prefer_offline_image,
             events: self.parts.events.clone(),
         };
-        let tunnel_keys = networks.actor().tunnel_keys();
-        let saved = state.load()?;
+        let scope = networks.actor().clone();
+        let tunnel_keys = scope.tunnel_keys();
         let attachments = saved.assignments.as_ref().map(|set| set.guests.clone()).unwrap_or_default();
         let guests = self.parts.networks.request_attachments(&attachments, |id| self.parts.containers.should_run(id));
         let endpoints = SwarmEndpoints::new(networks);
@@ -165,7 +166,11 @@ impl Membership {
         };
         let (actor, driver) = Driver::new(parts, saved);
         self.driver.spawn(actor.run());
-        driver.serve(session).await?;
+        if let Err(error) = driver.serve(session).await {
+            // This fails only if the network thread has ended, and then the scope is closed already.
+            let _stopped = scope.close().await;
+            return Err(error);
+        }
         self.swarm = Some(Serving { driver, endpoints });
         Ok(())
     }

@@ -145,7 +145,30 @@ impl Actor {
     }
 
     /// Removes a scope with all its networks, endpoints, kernel objects and files. Returns the endpoints' container IDs.
+    /// The scope is closed even if a step fails, because nothing retries and drift repair would restore what is left.
     pub(super) fn teardown(&mut self, scope: NetworkScope) -> Result<Vec<String>, NetworkError> {
+        let removed = self.remove_scope_objects(scope);
+        self.close(scope);
+        if scope == NetworkScope::Local {
+            return removed;
+        }
+        let detached = self.detach_overlay_interfaces();
+        let cleared = self.each_path(|path| path.set_names(&[]).and_then(|()| path.update_rules()));
+        removed.and_then(|containers| detached.and(cleared).map(|_| containers))
+    }
+
+    /// Marks the overlay interfaces of all remaining endpoints as detached, even if saving one of them fails.
+    fn detach_overlay_interfaces(&mut self) -> Result<(), NetworkError> {
+        for interface in self.endpoints.values_mut().flat_map(|placed| &mut placed.place.interfaces) {
+            interface.detached = matches!(interface.network, AttachmentNetwork::Overlay(_));
+        }
+        self.endpoints
+            .values()
+            .filter(|placed| placed.is_on_overlay())
+            .try_for_each(|placed| self.save_endpoint(placed))
+    }
+
+    fn remove_scope_objects(&mut self, scope: NetworkScope) -> Result<Vec<String>, NetworkError> {
         let path = self.data_path(scope)?;
         let containers: Vec<String> = path.endpoints().map(|placed| placed.request.container_id.clone()).collect();
         let locals: Vec<_> = path.locals().map(|local| local.wish.id).collect();
@@ -166,12 +189,8 @@ impl Actor {
         let bridge = Leftovers { links: vec![path.bridge.name.clone()], ..Leftovers::default() };
         self.sweep(scope)?;
         self.executor.perform(&sweep_plan(&bridge))?;
-        let removed = self.scope(scope)?.files.remove_all();
-        self.close(scope);
-        if scope == NetworkScope::Swarm {
-            self.each_path(|path| path.set_names(&[]).and_then(|()| path.update_rules()))?;
-        }
-        removed.map(|()| containers)
+        self.scope(scope)?.files.remove_all()?;
+        Ok(containers)
     }
 
     /// Whether containers themselves must remember which host sent a client's packets: programs do it for them.
@@ -305,6 +324,7 @@ impl Actor {
             mtu: bridge.mtu,
             role: InterfaceRole::Bridge { gateway: bridge.gateway.address },
             wish: InterfaceWish { apart, ..attachment.wish.clone() },
+            detached: false,
         })
     }
 
@@ -329,7 +349,7 @@ impl Actor {
         let subnets: Vec<Cidr> = network.wish.subnets().collect();
         let (beside, near) = surroundings(address.address, &subnets);
         let (network, wish) = (attachment.network, attachment.wish.clone());
-        Ok(Interface { network, link, bridge, address, beside, near, mtu, role, wish })
+        Ok(Interface { network, link, bridge, address, beside, near, mtu, role, wish, detached: false })
     }
 
     fn hold_ports(

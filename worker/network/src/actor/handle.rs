@@ -341,6 +341,18 @@ impl Networks {
         self.call(move |actor, scope| actor.teardown(scope)).await
     }
 
+    /// Stops maintaining this scope, and leaves its kernel objects and files for the next open to adopt.
+    ///
+    /// # Errors
+    /// Fails if the network thread has ended.
+    pub async fn close(&self) -> Result<(), NetworkError> {
+        self.call(|actor, scope| {
+            actor.close(scope);
+            Ok(())
+        })
+        .await
+    }
+
     async fn call<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut Actor, NetworkScope) -> Result<T, NetworkError> + Send + 'static,

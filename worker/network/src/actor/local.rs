@@ -193,7 +193,18 @@ impl Actor {
         let [address, rest @ ..] = given.as_slice() else { return Err(NetworkError::UnknownNetwork(id)) };
         let (network, address, beside, near) = (attachment.network, *address, rest.first().copied(), Vec::new());
         let role = role_on(&wish, &given);
-        Ok(Interface { network, link, bridge, address, beside, near, mtu, role, wish: attachment.wish.clone() })
+        Ok(Interface {
+            network,
+            link,
+            bridge,
+            address,
+            beside,
+            near,
+            mtu,
+            role,
+            wish: attachment.wish.clone(),
+            detached: false,
+        })
     }
 
     /// Removes networks that are here only while somebody is on them.

@@ -388,7 +388,7 @@ impl DataPath<'_> {
             }
             names.push(name.clone());
         }
-        let own = self.all_endpoints.values().flat_map(|placed| &placed.place.interfaces);
+        let own = self.all_endpoints.values().flat_map(|placed| &placed.place.interfaces).filter(|one| !one.detached);
         let own =
             own.filter(|one| matches!(one.network, AttachmentNetwork::Overlay(id) if self.networks.contains_key(&id)));
         let own = own.map(|interface| {

@@ -133,7 +133,10 @@ impl DataPath<'_> {
         let first = newly_served(&former, &self.names.wished.vips);
         self.names.served.extend(first);
         self.names.way.set_vips(&self.names.wished, self.executor)?;
-        if !self.names.served.is_empty() {
+        if self.scope == NetworkScope::Local {
+            // Standalone containers always use nftables, so none of their sockets waits for a backend.
+            self.names.served.clear();
+        } else if !self.names.served.is_empty() {
             let namespaces = self.endpoints().map(|placed| placed.place.namespace.clone()).collect();
             self.executor.lead_waiting(std::mem::take(&mut self.names.served), namespaces);
         }

@@ -219,7 +219,7 @@ impl Actor {
     /// A container that is on a network.
     fn user_of(&self, id: NetworkId) -> Option<&str> {
         let is_on = |endpoint: &&PlacedEndpoint| {
-            endpoint.place.interfaces.iter().any(|one| one.network == AttachmentNetwork::Overlay(id))
+            endpoint.place.interfaces.iter().any(|one| !one.detached && one.network == AttachmentNetwork::Overlay(id))
         };
         let mut users = self.endpoints.values().filter(is_on);
         let user = users.find(|user| user.scope == NetworkScope::Swarm || !self.is_leaving);
@@ -231,7 +231,7 @@ impl Actor {
         self.endpoints
             .values()
             .flat_map(|endpoint| &endpoint.place.interfaces)
-            .filter(move |one| one.network == AttachmentNetwork::Overlay(id))
+            .filter(move |one| !one.detached && one.network == AttachmentNetwork::Overlay(id))
             .map(|one| one.address.address)
     }
 

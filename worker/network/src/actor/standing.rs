@@ -28,6 +28,7 @@ impl Actor {
         let interfaces = self.endpoints.values().flat_map(|placed| &placed.place.interfaces);
         // A standalone container keeps its interfaces when the node leaves the swarm, but their bridges are gone.
         let interfaces = interfaces
+            .filter(|one| !one.detached)
             .filter(|one| !matches!(one.network, AttachmentNetwork::Overlay(id) if !self.networks.contains_key(&id)));
         // A container may have taken its links along.
         let joined = interfaces.filter(|one| present.contains(&one.link)).flat_map(|one| one.standing().steps);

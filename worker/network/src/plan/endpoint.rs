@@ -39,6 +39,9 @@ pub(crate) struct Interface {
     /// What else was wished of it.
     #[serde(default)]
     pub(crate) wish: InterfaceWish,
+    /// The node has left the swarm of this overlay interface, so its address may now belong to another container.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) detached: bool,
 }
 
 /// What an interface is for.

@@ -78,6 +78,7 @@ fn place() -> EndpointPlace {
         mtu: 1450,
         role,
         wish: InterfaceWish::default(),
+        detached: false,
     };
     let overlay = AttachmentNetwork::Overlay(NetworkId::from_random(1));
     let out = InterfaceRole::Bridge { gateway: address("172.17.0.1") };
@@ -158,6 +159,7 @@ fn local_place() -> EndpointPlace {
         mtu: 1500,
         role,
         wish: InterfaceWish::default(),
+        detached: false,
     };
     let role = |gateway: &str, internal| InterfaceRole::Local {
         gateway: address(gateway),
@@ -237,6 +239,7 @@ fn shared_interfaces() {
         mtu: 1500,
         role: InterfaceRole::Shared { sharing, gateways: gateways.iter().copied().map(address).collect() },
         wish: InterfaceWish::default(),
+        detached: false,
     };
     let (macvlan, ipvlan) =
         (LinkSharing::Macvlan(MacvlanMode::Bridge), LinkSharing::Ipvlan(IpvlanMode::L3, IpvlanReach::Private));

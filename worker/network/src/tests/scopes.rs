@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use super::fabric::{Fabric, Host, connect, serve, within};
 use super::local::{self, greeting, on, port};
 use super::names::{overlay, request, task, vip, wish};
-use crate::{NetworkActor, NetworkError, NetworkScope, Networks};
+use crate::{NetworkActor, NetworkError, NetworkScope, Networks, Peer};
 
 fn start(host: &Host) -> NetworkActor {
     host.start_actor(host.config(), async |actor| actor)
@@ -18,6 +18,18 @@ async fn join(host: &Host, actor: &NetworkActor) -> Networks {
 
 fn has_objects(host: &Host, scope: NetworkScope) -> bool {
     (host.ip("-o link") + &host.nft()).contains(&host.config().tag(scope).to_string())
+}
+
+/// Creates the overlay network again, and checks that the interface that container `a` kept does not count as part of it.
+async fn assert_overlay_is_unused(host: &Host, other: &Host, swarm: &Networks) {
+    swarm.ensure_network(wish(overlay(), 1)).await.unwrap();
+    let peer = Peer { host: other.address().into(), addresses: vec![task(12)], own: None, tunnel: None };
+    swarm.set_peers(overlay(), vec![peer]).await.unwrap();
+    let neighbours = host.ip("neigh show nud permanent");
+    assert!(neighbours.contains(&format!("{} ", task(12))), "another host now has the address: {neighbours}");
+    let repairs = swarm.verify().await.unwrap();
+    assert!(!repairs.iter().any(|repair| repair.contains("somebody else undid")), "{repairs:?}");
+    swarm.remove_network(overlay()).await.unwrap();
 }
 
 #[tokio::test]
@@ -68,6 +80,15 @@ async fn a_restart_adopts_both_scopes_and_leaving_removes_only_the_swarm_scope()
     assert_connected();
     assert_eq!(standalone.verify().await.unwrap(), Vec::<String>::new());
 
-    assert_eq!(join(host, &actor).await.networks().await.unwrap(), []);
+    drop(swarm);
+    let swarm = join(host, &actor).await;
+    assert_eq!(swarm.networks().await.unwrap(), []);
+    assert_overlay_is_unused(host, client, &swarm).await;
+
+    drop((actor, swarm, standalone));
+    let actor = start(host);
+    let standalone = actor.open_local(Vec::new()).await.unwrap();
+    assert_eq!(standalone.adopt(vec!["a".to_owned()]).await.unwrap().len(), 1);
+    assert_overlay_is_unused(host, client, &join(host, &actor).await).await;
     assert!(greeting(&client.namespace, (host.address(), 8080)).unwrap().starts_with("a "));
 }
