@@ -2,9 +2,10 @@
 //!
 //! Pure. OCI's and Docker's forms are one here. A document that could be read as both a manifest and an index is refused.
 
+use oci_spec::image as oci;
 use serde::Deserialize;
 
-use super::{error::ImageError, limits, platform::Platform, record::Descriptor};
+use super::{digest::Digest, error::ImageError, limits, platform::Platform, record::Descriptor};
 
 /// The forms that we ask for, best first.
 pub(super) const MEDIA_TYPES: [&str; 4] = [
@@ -30,24 +31,24 @@ pub(super) struct Manifest {
 }
 
 /// One entry of an index.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct IndexEntry {
-    #[serde(flatten)]
     pub(super) descriptor: Descriptor,
     pub(super) platform: Option<Platform>,
-    #[serde(default)]
     pub(super) annotations: std::collections::BTreeMap<String, String>,
 }
 
+/// The fields of both kinds of document. `oci::ImageManifest` would reject an image whose `layers` is null or missing,
+/// and neither it nor `oci::ImageIndex` notices a document that is both.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Wire {
     #[serde(default)]
     schema_version: u32,
     media_type: Option<String>,
-    config: Option<Descriptor>,
-    layers: Option<Vec<Descriptor>>,
-    manifests: Option<Vec<IndexEntry>>,
+    config: Option<oci::Descriptor>,
+    layers: Option<Vec<oci::Descriptor>>,
+    manifests: Option<Vec<oci::Descriptor>>,
 }
 
 impl Document {
@@ -70,7 +71,7 @@ impl Document {
                     let limit = format!("{} entries", limits::INDEX_ENTRIES_MAX);
                     return Err(ImageError::TooLarge { what: "manifest list", limit });
                 }
-                Ok(Self::Index(entries))
+                Ok(Self::Index(entries.iter().map(index_entry).collect::<Result<_, _>>()?))
             }
             (Some(config), layers, None) => {
                 let layers = layers.unwrap_or_default();
@@ -80,11 +81,29 @@ impl Document {
                         limit: format!("{} layers", limits::LAYERS_MAX),
                     });
                 }
-                Ok(Self::Manifest(Manifest { config, layers }))
+                let layers = layers.iter().map(descriptor).collect::<Result<_, _>>()?;
+                Ok(Self::Manifest(Manifest { config: descriptor(&config)?, layers }))
             }
             _ => Err(refused("it is neither an image (config, layers) nor an index (manifests)".into())),
         }
     }
+}
+
+/// Converts to the stored form. Fails if the digest uses an algorithm that the store cannot verify.
+fn descriptor(wire: &oci::Descriptor) -> Result<Descriptor, ImageError> {
+    let digest = wire.digest().to_string().parse::<Digest>();
+    let digest = digest.map_err(|error| ImageError::malformed("manifest", error.to_string()))?;
+    Ok(Descriptor { media_type: wire.media_type().to_string(), digest, size: wire.size() })
+}
+
+fn index_entry(wire: &oci::Descriptor) -> Result<IndexEntry, ImageError> {
+    let platform = wire.platform().as_ref().map(|platform| Platform {
+        os: platform.os().to_string(),
+        architecture: platform.architecture().to_string(),
+        variant: platform.variant().clone().unwrap_or_default(),
+    });
+    let annotations = wire.annotations().clone().into_iter().flatten().collect();
+    Ok(IndexEntry { descriptor: descriptor(wire)?, platform, annotations })
 }
 
 /// The entry of an index that serves a platform best.
@@ -110,7 +129,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::digest::Digest;
 
     fn entry(name: &str, os: &str, architecture: &str) -> serde_json::Value {
         json!({"mediaType": MEDIA_TYPES[2], "digest": Digest::sha256(name.as_bytes()), "size": 1, "platform": {"os": os, "architecture": architecture}})
@@ -128,6 +146,23 @@ mod tests {
         assert_eq!(choose(&entries, &wanted).unwrap().descriptor.digest, Digest::sha256(b"b"));
         let error = choose(&entries, &"linux/s390x".parse().unwrap()).unwrap_err();
         assert_eq!(error.to_string(), "no matching manifest for linux/s390x in the manifest list entries");
+    }
+
+    #[test]
+    fn docker_types_unknown_platforms_and_null_layers_are_accepted() {
+        let parse = |document: serde_json::Value| Document::parse(document.to_string().as_bytes(), "");
+        let mut docker = entry("a", "linux", "x86_64");
+        docker["mediaType"] = MEDIA_TYPES[3].into();
+        let Ok(Document::Index(entries)) =
+            parse(json!({"schemaVersion": 2, "manifests": [entry("b", "", ""), docker]}))
+        else {
+            panic!("not an index")
+        };
+        assert_eq!(choose(&entries, &"linux/amd64".parse().unwrap()).unwrap().descriptor.media_type, MEDIA_TYPES[3]);
+        let mut config = json!({"mediaType": "c", "digest": Digest::sha256(b""), "size": 1});
+        parse(json!({"schemaVersion": 2, "config": config, "layers": null})).unwrap();
+        config["digest"] = format!("sha384:{}", "0".repeat(96)).into();
+        parse(json!({"schemaVersion": 2, "config": config})).unwrap_err();
     }
 
     #[test]
