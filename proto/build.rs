@@ -1,4 +1,4 @@
-//! Compiles the files of `proto/` without a system protoc.
+//! Compiles the `.proto` files in `proto/` without needing a system `protoc`.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");

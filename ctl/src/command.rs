@@ -1,4 +1,4 @@
-//! The top of the command line: docker's nouns and their short forms, and how arguments are read.
+//! The top-level command line: Docker's management commands, their shortcuts, and argument parsing.
 
 #[cfg(test)]
 mod reference;
@@ -7,14 +7,14 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::container::{ContainerCommand, ExecArgs, ListArgs, LogsArgs};
+use crate::dry_run::{PlanArgs, SurviveArgs, plan, survive};
 use crate::error::Error;
 use crate::explain::{ExplainArgs, explain};
-use crate::foresight::{PlanArgs, SurviveArgs, plan, survive};
 use crate::image::{ImageCommand, ImageListArgs, ImageRemoveArgs, LoadArgs, PullArgs};
 use crate::network::NetworkCommand;
 use crate::node::NodeCommand;
 use crate::output::console::print;
-use crate::payload::{ConfigCommand, SecretCommand};
+use crate::secret_config::{ConfigCommand, SecretCommand};
 use crate::service::ServiceCommand;
 use crate::simulate::{SimulateArgs, simulate};
 use crate::stack::StackCommand;
@@ -22,10 +22,10 @@ use crate::swarm::SwarmCommand;
 use crate::system::{EventsArgs, FormatArgs, InspectArgs, SystemCommand, client_text, dial_stdio};
 use crate::transport::select::ConnectionFlags;
 use crate::transport::{Client, Endpoint};
-use crate::usage::refusal;
+use crate::usage::docker_error;
 use crate::volume::VolumeCommand;
 
-/// Drives shoald, and any daemon that speaks Docker's Engine API.
+/// A client for shoald and any other daemon that implements the Docker Engine API
 #[derive(Debug, Parser)]
 #[command(name = "shoal", version, disable_help_subcommand = true)]
 pub(crate) struct Arguments {
@@ -46,9 +46,9 @@ pub(crate) enum Command {
     /// Manage services
     #[command(subcommand)]
     Service(ServiceCommand),
-    /// Manage the services of stack files together
+    /// Manage swarm stacks
     Stack {
-        /// Scripts written for older clients say it; there is only swarm mode
+        /// Ignored; accepted for scripts written for older clients
         #[arg(long = "orchestrator", global = true, hide = true)]
         _orchestrator: Option<String>,
         #[command(subcommand)]
@@ -72,16 +72,16 @@ pub(crate) enum Command {
     /// Manage volumes
     #[command(subcommand)]
     Volume(VolumeCommand),
-    /// See the daemon as a whole
+    /// Manage the daemon
     #[command(subcommand)]
     System(SystemCommand),
-    /// Say where tasks stand, why they do not run, and what helps
+    /// Explain the state of tasks, why they are not running, and how to fix it
     Explain(ExplainArgs),
-    /// Say what a service, a drain or the loss of hosts would do, and change nothing
+    /// Preview the effect of a service change, a node drain or a node failure without changing anything
     Plan(Box<PlanArgs>),
-    /// Say which hosts can be lost without a service losing tasks for good
+    /// Show which nodes can fail without a service permanently losing tasks
     Survive(SurviveArgs),
-    /// Say what becomes of a stack file on a swarm that is not there yet: placement, updates, loss of nodes
+    /// Simulate a stack file on a hypothetical swarm: placement, updates and node failures
     Simulate(Box<SimulateArgs>),
     /// List containers
     Ps(ListArgs),
@@ -99,7 +99,7 @@ pub(crate) enum Command {
     Images(ImageListArgs),
     /// Remove one or more images
     Rmi(ImageRemoveArgs),
-    /// Show the version information of both sides
+    /// Show the client and server version information
     Version(FormatArgs),
     /// Display system-wide information
     Info(FormatArgs),
@@ -108,23 +108,23 @@ pub(crate) enum Command {
 }
 
 impl Arguments {
-    /// Reads the arguments of this process, which ends here when they ask for help or the version.
+    /// Parses the process's arguments. Exits the process after printing help or the version.
     pub(crate) fn read() -> Result<Self, Error> {
         let mut definition = definition();
         let matches = definition.try_get_matches_from_mut(std::env::args_os());
-        matches.and_then(|matches| Self::from_arg_matches(&matches)).map_err(|problem| {
-            if !problem.use_stderr() {
-                problem.exit();
+        matches.and_then(|matches| Self::from_arg_matches(&matches)).map_err(|error| {
+            if !error.use_stderr() {
+                error.exit();
             }
             definition.build();
             let words: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into()).collect();
-            refusal(&problem, &definition, &words).unwrap_or(Error::Arguments(problem))
+            docker_error(&error, &definition, &words).unwrap_or(Error::Arguments(error))
         })
     }
 }
 
 impl Command {
-    /// Connects and does what was asked; the number is the exit code.
+    /// Connects, runs the command and returns the exit code.
     pub(crate) async fn run(self, endpoint: Endpoint) -> Result<u8, Error> {
         if let Self::System(SystemCommand::DialStdio) = self {
             // The client at the other end negotiates the API version.
@@ -132,8 +132,8 @@ impl Command {
         }
         let client = Client::connect(endpoint).await;
         if let (Self::Version(FormatArgs { format: None }), Err(_)) = (&self, &client) {
-            // Of the two sides this one is known even now.
-            print(&client_text("not agreed"))?;
+            // The client version can be shown even without a connection.
+            print(&client_text("not negotiated"))?;
         }
         self.run_with(&client?).await
     }
@@ -170,14 +170,14 @@ impl Command {
     }
 }
 
-/// The commands with docker's habits, which differ from clap's: a switch takes `=true` and `=false`, a value may begin
-/// with a hyphen, and of a flag given twice the later one stands.
+/// Returns the command definition adjusted to Docker's flag conventions, which differ from clap's: a boolean flag
+/// accepts `=true` and `=false`, a value may start with a hyphen, and the last occurrence of a repeated flag wins.
 fn definition() -> clap::Command {
-    with_dockers_habits(Arguments::command())
+    with_docker_conventions(Arguments::command())
 }
 
-fn with_dockers_habits(command: clap::Command) -> clap::Command {
-    command.mut_args(docker_argument).mut_subcommands(with_dockers_habits)
+fn with_docker_conventions(command: clap::Command) -> clap::Command {
+    command.mut_args(docker_argument).mut_subcommands(with_docker_conventions)
 }
 
 fn docker_argument(argument: clap::Arg) -> clap::Arg {
@@ -203,9 +203,10 @@ fn docker_argument(argument: clap::Arg) -> clap::Arg {
     }
 }
 
-/// A flag that stands alone or with `=true`, `=false` and the other words that Go reads.
+/// Makes a boolean flag that can be given alone, or with `=true`, `=false` or any other value that Go's `ParseBool`
+/// accepts.
 fn as_switch(argument: clap::Arg) -> clap::Arg {
-    let truth = |word: String| matches!(word.as_str(), "1" | "t" | "T" | "true" | "TRUE" | "True");
+    let to_bool = |word: String| matches!(word.as_str(), "1" | "t" | "T" | "true" | "TRUE" | "True");
     argument
         .action(ArgAction::Set)
         .num_args(0..=1)
@@ -213,7 +214,7 @@ fn as_switch(argument: clap::Arg) -> clap::Arg {
         .default_missing_value("true")
         .value_name("bool")
         .hide_possible_values(true)
-        .value_parser(PossibleValuesParser::new(BOOLEANS).map(truth))
+        .value_parser(PossibleValuesParser::new(BOOLEANS).map(to_bool))
 }
 
 const BOOLEANS: [&str; 12] = ["true", "false", "1", "0", "t", "f", "T", "F", "TRUE", "FALSE", "True", "False"];
@@ -223,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_definition_is_sound() {
+    fn command_definition_is_valid() {
         definition().debug_assert();
     }
 }

@@ -1,4 +1,5 @@
-//! `shoal container`: the containers of one host, commands run in them (`exec`) and what they wrote (`logs`).
+//! `shoal container`: lists and inspects the containers of one node, runs commands in them (`exec`) and shows their
+//! output (`logs`).
 
 mod command;
 mod exec;

@@ -1,7 +1,7 @@
-//! The one place where failures meet people: what failed, why (the chain of causes), and a `hint:` with the next
-//! command. Also the exit codes.
+//! The CLI's errors and exit codes. An error report shows what failed, the chain of causes, and a `hint:` with the next
+//! command to run.
 //!
-//! Every part of the command line returns `Error`; nothing else prints failures or chooses an exit code.
+//! Every part of the CLI returns `Error`. No other module prints errors or chooses their exit codes.
 
 use std::error::Error as _;
 use std::fmt::Write;
@@ -15,38 +15,38 @@ use crate::flags::FlagError;
 use crate::flags::pair::PairError;
 use crate::output::escape;
 use crate::output::template::TemplateError;
-use crate::transport::endpoint::Origin;
+use crate::transport::endpoint::AddressOrigin;
 use crate::transport::host::HostError;
 use crate::transport::stream::FrameError;
 
-/// The command did what was asked.
-pub(crate) const EXIT_DONE: u8 = 0;
-/// The command failed, its arguments do not go together, or a service did not converge.
+/// The command succeeded.
+pub(crate) const EXIT_SUCCESS: u8 = 0;
+/// The command failed, its arguments conflict, or a service did not converge.
 pub(crate) const EXIT_FAILED: u8 = 1;
-/// `info` and `events`: the template cannot be read. Docker's code.
+/// The template of `info` or `events` is invalid. Matches Docker.
 pub(crate) const EXIT_FORMAT: u8 = 64;
-/// A flag cannot be read; nothing was sent. Docker's code; `exec` keeps lower ones for the command it runs.
+/// A flag is invalid and no request was sent. Matches Docker; `exec` leaves lower codes to the command that it runs.
 pub(crate) const EXIT_USAGE: u8 = 125;
-/// `exec`: the command exists and cannot be run.
+/// `exec`: the command exists but is not executable.
 pub(crate) const EXIT_NOT_EXECUTABLE: u8 = 126;
 /// `exec`: the command does not exist.
 pub(crate) const EXIT_NOT_FOUND: u8 = 127;
-/// Stopped by Ctrl-C while the operation went on in the background.
+/// Interrupted by Ctrl-C while the operation continues in the background.
 pub(crate) const EXIT_INTERRUPTED: u8 = 130;
 
-/// Everything that can go wrong, by cause.
+/// All CLI errors, by cause.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("{message}")]
-    Unreadable { message: String, hint: String },
+    InvalidFlag { message: String, hint: String },
     #[error("{message}")]
-    Misused { message: String, hint: String },
+    Usage { message: String, hint: String },
     #[error(transparent)]
     Arguments(clap::Error),
-    #[error("failed to use {value:?} as the address of a daemon")]
-    Host { value: String, origin: Origin, source: HostError },
+    #[error("invalid daemon address {value:?}")]
+    Host { value: String, origin: AddressOrigin, source: HostError },
     #[error("failed to connect to {host}")]
-    Connect { host: String, origin: Origin, source: io::Error },
+    Connect { host: String, origin: AddressOrigin, source: io::Error },
     #[error("failed to connect to {host}: {reason}")]
     Handshake { host: String, reason: String, hint: &'static str },
     #[error("failed to run ssh")]
@@ -59,23 +59,23 @@ pub(crate) enum Error {
     TlsFile { path: PathBuf, reason: String },
     #[error("failed to set up TLS")]
     Tls(#[source] rustls::Error),
-    #[error("the daemon speaks API version {server}, older than any that shoal speaks")]
+    #[error("the daemon's API version {server} is older than any that shoal supports")]
     VersionTooOld { server: String },
     #[error("failed to {action}: Error response from daemon: {message}")]
     Api { action: &'static str, status: u16, message: String },
-    #[error("failed to {action}: the daemon answered {status} where it should have given over the connection")]
-    NotTakenOver { action: &'static str, status: u16 },
-    #[error("failed to {action}: the connection broke")]
+    #[error("failed to {action}: the daemon responded with status {status} instead of upgrading the connection")]
+    NotUpgraded { action: &'static str, status: u16 },
+    #[error("failed to {action}: the connection was lost")]
     Transport { action: &'static str, source: hyper::Error },
-    #[error("failed to {action}: the answer could not be read to its end")]
+    #[error("failed to {action}: the response could not be read completely")]
     Body { action: &'static str, source: Box<dyn std::error::Error + Send + Sync> },
-    #[error("failed to {action}: the daemon's answer makes no sense")]
-    Answer { action: &'static str, source: Box<dyn std::error::Error + Send + Sync> },
-    #[error("failed to {action}: the daemon's stream makes no sense")]
+    #[error("failed to {action}: invalid response from the daemon")]
+    InvalidResponse { action: &'static str, source: Box<dyn std::error::Error + Send + Sync> },
+    #[error("failed to {action}: invalid stream from the daemon")]
     Frames { action: &'static str, source: FrameError },
-    #[error("failed to {action}: the request could not be written as JSON")]
+    #[error("failed to {action}: the request could not be encoded as JSON")]
     Encode { action: &'static str, source: serde_json::Error },
-    #[error("failed to {action}: the request is no valid HTTP")]
+    #[error("failed to {action}: the request is not valid HTTP")]
     Request { action: &'static str, source: hyper::http::Error },
     #[error("failed to {action}: {message}")]
     Stream { action: &'static str, message: String },
@@ -101,7 +101,7 @@ pub(crate) enum Error {
     Spec { path: PathBuf, source: Box<dyn std::error::Error + Send + Sync> },
     #[error("failed to read the stack file {path}")]
     Stack { path: PathBuf, source: StackError },
-    #[error("the stack can't be written as YAML")]
+    #[error("failed to encode the stack as YAML")]
     Yaml { source: Box<dyn std::error::Error + Send + Sync> },
     #[error(
         "network {name:?} is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed"
@@ -113,9 +113,9 @@ pub(crate) enum Error {
     Simulation { message: String },
     #[error("failed to write the output")]
     Output { source: io::Error },
-    #[error("the reader of the output went away")]
+    #[error("standard output was closed")]
     OutputClosed,
-    #[error("failed to read the standard input")]
+    #[error("failed to read standard input")]
     Input { source: io::Error },
     #[error("failed to use the terminal")]
     Terminal { source: io::Error },
@@ -137,17 +137,17 @@ pub(crate) enum Error {
     NotAutolocked,
     #[error("no passphrase was given")]
     NoPassphrase,
-    #[error("this node is in no swarm: there is nothing to recover")]
+    #[error("this node is not in a swarm: there is nothing to recover")]
     NothingToRecover,
     #[error("service {service} {operation} paused: {message}")]
     Paused { service: String, operation: &'static str, message: String },
     #[error("service {service} did not converge: {reason}")]
     NotConverged { service: String, reason: String },
     #[error("service {service} did not converge: {reason}")]
-    Ended { service: String, reason: String, remedy: String },
+    TasksExited { service: String, reason: String, remedy: String },
     #[error("service {service} did not converge: it was rolled back ({message})")]
     RolledBack { service: String, message: String },
-    #[error("node {node} can't be emptied: {reason}")]
+    #[error("node {node} cannot be drained: {reason}")]
     NotDrained { node: String, reason: String },
     #[error("stopped watching; the operation continues in the background")]
     Interrupted { service: String },
@@ -156,7 +156,7 @@ pub(crate) enum Error {
 }
 
 impl Error {
-    /// Success when nothing failed; one failure stands for itself.
+    /// Combines failures into one result: `Ok` for none, the error itself for one, and `Several` otherwise.
     pub(crate) fn all(mut failures: Vec<Self>) -> Result<(), Self> {
         match failures.len() {
             0 => Ok(()),
@@ -165,7 +165,7 @@ impl Error {
         }
     }
 
-    /// Words the daemon's "not found" as docker's client does for some commands.
+    /// Replaces the daemon's 404 message with the one that Docker's client prints for some commands.
     pub(crate) fn or_no_such(self, kind: &'static str, name: &str) -> Self {
         match self {
             Self::Api { status: 404, .. } => Self::NotFound { kind, name: name.to_owned() },
@@ -173,12 +173,12 @@ impl Error {
         }
     }
 
-    /// The exit code that tells scripts what kind of failure this is.
+    /// Returns the exit code, which identifies the kind of failure for scripts.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
-            Self::Arguments(help) if help.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => EXIT_DONE,
-            Self::Arguments(_) | Self::Unreadable { .. } => EXIT_USAGE,
-            // To `plan` and `simulate`, code 1 is an answer.
+            Self::Arguments(help) if help.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => EXIT_SUCCESS,
+            Self::Arguments(_) | Self::InvalidFlag { .. } => EXIT_USAGE,
+            // For `plan` and `simulate`, exit code 1 is a result, so usage errors need another code.
             Self::Flag(
                 FlagError::ServiceWithoutImage
                 | FlagError::MoreManagers { .. }
@@ -187,14 +187,14 @@ impl Error {
             ) => EXIT_USAGE,
             Self::Format(_) => EXIT_FORMAT,
             Self::Interrupted { .. } => EXIT_INTERRUPTED,
-            // `shoal ps | head` is no failure of either.
-            Self::OutputClosed => EXIT_DONE,
+            // `shoal ps | head` is not a failure.
+            Self::OutputClosed => EXIT_SUCCESS,
             Self::Api { action: EXEC, message, .. } | Self::Stream { action: EXEC, message } => exec_code(message),
             _ => EXIT_FAILED,
         }
     }
 
-    /// All that standard error shows: the failure, its causes, and a hint where there is one.
+    /// Returns the text for standard error: the error, its causes, and a hint if there is one.
     pub(crate) fn report(&self) -> String {
         match self {
             Self::OutputClosed => return String::new(),
@@ -232,61 +232,61 @@ impl Error {
             Self::SshProgram { .. } => "ssh:// addresses need the OpenSSH client on the PATH".into(),
             Self::NoContext { .. } => "`docker context ls` lists the contexts; `--context default` uses none".into(),
             Self::ConfigFile { .. } => "correct the file, or use another directory with --config".into(),
-            Self::VersionTooOld { .. } => "upgrade the daemon; `shoal version` shows both sides".into(),
+            Self::VersionTooOld { .. } => "upgrade the daemon; `shoal version` shows the client and server versions".into(),
             Self::Transport { .. } | Self::Body { .. } => {
-                "the daemon may be restarting: run the command again, and see its log if that fails too".into()
+                "the daemon may be restarting: run the command again, and check its log if that also fails".into()
             }
-            Self::Answer { .. } | Self::Frames { .. } | Self::NotTakenOver { .. } => {
+            Self::InvalidResponse { .. } | Self::Frames { .. } | Self::NotUpgraded { .. } => {
                 "check with `shoal version` that the address belongs to shoald or dockerd".into()
             }
             Self::Api { action, status, message } => return api_hint(action, *status, message),
             Self::Stream { message, .. } => return image_hint(message),
-            Self::Unreadable { hint, .. } | Self::Misused { hint, .. } => hint.clone(),
-Self::EmptyStack { .. } => "`shoal stack ls` shows what there is".into(),
+            Self::InvalidFlag { hint, .. } | Self::Usage { hint, .. } => hint.clone(),
+Self::EmptyStack { .. } => "`shoal stack ls` lists the existing ones".into(),
 Self::Template(_) | Self::Format(_) => "`--format json` prints every field".into(),
             Self::Paused { service, .. } => format!(
-                "see why with `shoal service ps --no-trunc {service}`, then `shoal service update` with a mended spec, or `shoal service rollback {service}`"
+                "find the cause with `shoal service ps --no-trunc {service}`, then run `shoal service update` with a corrected spec, or `shoal service rollback {service}`"
             ),
             Self::NotConverged { service, .. } => format!(
-                "it keeps trying in the background: `shoal service ps --no-trunc {service}` shows its tasks, `shoal service logs {service}` what they wrote"
+                "it keeps trying in the background: `shoal service ps --no-trunc {service}` shows its tasks, and `shoal service logs {service}` shows their output"
             ),
-            Self::Ended { remedy, .. } => remedy.clone(),
+            Self::TasksExited { remedy, .. } => remedy.clone(),
             Self::NotDrained { .. } => {
-                "make room for them elsewhere, as `shoal explain SERVICE` says; or stop the host, and they are down until it is back".into()
+                "free up capacity for its tasks on other nodes (see `shoal explain SERVICE`), or stop the node and accept that they are down until it returns".into()
             }
             Self::RolledBack { service, .. } => format!(
-                "it runs as before the update: `shoal service ps --no-trunc {service}` shows why the new tasks failed"
+                "it is running its previous spec: `shoal service ps --no-trunc {service}` shows why the new tasks failed"
             ),
-            Self::ExternalNetwork { name } => format!("`shoal network create {name}` makes it"),
-            Self::Simulator { .. } => "shoald does the playing: install it beside shoal, or on the PATH".into(),
+            Self::ExternalNetwork { name } => format!("create it with `shoal network create {name}`"),
+            Self::Simulator { .. } => "shoald runs the simulation: install it in the same directory as shoal, or on the PATH".into(),
             Self::Simulation { message } if message.contains("unexpected argument") => {
-                "shoald is of an earlier release than shoal: install both of one".into()
+                "shoald is older than shoal: install the same release of both".into()
             }
-            Self::NoUnlockKey => "managers are not locked: they start without a key".into(),
-            Self::NotAutolocked => "`shoal swarm update --autolock=true` locks managers, and prints their key".into(),
+            Self::NoUnlockKey => "autolock is off, so managers start without a key".into(),
+            Self::NotAutolocked => "`shoal swarm update --autolock=true` enables autolock and prints the unlock key".into(),
             Self::NoPassphrase => {
-                "write it on standard input, name a file with --passphrase-file, or say --unencrypted".into()
+                "provide it on standard input, use --passphrase-file, or pass --unencrypted".into()
             }
             Self::NothingToRecover => {
-                "`shoal swarm init` makes a new swarm; look whether shoald's --data-root is right".into()
+                "`shoal swarm init` creates a new swarm; check that shoald's --data-root is correct".into()
             }
-            Self::NotFound { kind, .. } | Self::Reference { kind, .. } => return listing_of(kind).map(|list| format!("`{list}` shows what there is")),
+            Self::NotFound { kind, .. } | Self::Reference { kind, .. } => return list_command_for(kind).map(|list| format!("`{list}` lists the existing ones")),
             Self::Flag(error) => return error.hint(),
             _ => return None,
         })
     }
 }
 
-/// A cause as text; one of the system's as docker writes it, in lower case and without its number.
+/// Formats a cause. OS errors are formatted as Docker does, in lower case and without the error number.
 pub(crate) fn reason(cause: &(dyn std::error::Error + 'static)) -> String {
     let text = cause.to_string();
     match text.split_once(" (os error ") {
-        Some((words, _)) if cause.is::<io::Error>() => words.to_lowercase(),
+        Some((message, _)) if cause.is::<io::Error>() => message.to_lowercase(),
         _ => text,
     }
 }
 
-/// The action under which `exec` runs its command, whose failures have their own exit codes.
+/// The error action for `exec`, whose failures have their own exit codes.
 pub(crate) const EXEC: &str = "run the command in the container";
 
 fn exec_code(message: &str) -> u8 {
@@ -299,68 +299,65 @@ fn exec_code(message: &str) -> u8 {
     }
 }
 
-fn address_advice(origin: &Origin) -> String {
+fn address_advice(origin: &AddressOrigin) -> String {
     match origin {
-        Origin::Flag => "check the address given with --host".into(),
-        Origin::ShoalHost => "check the address in the environment variable SHOAL_HOST".into(),
-        Origin::DockerHost => {
+        AddressOrigin::Flag => "check the address given with --host".into(),
+        AddressOrigin::ShoalHost => "check the address in the environment variable SHOAL_HOST".into(),
+        AddressOrigin::DockerHost => {
             "the address comes from the environment variable DOCKER_HOST; --host or SHOAL_HOST overrides it".into()
         }
-        Origin::Context { name, selected_by } => {
+        AddressOrigin::Context { name, selected_by } => {
             format!("the address comes from context {name:?}, selected by {selected_by}; `--context default` uses none")
         }
-        Origin::Default => "start it, or name another daemon with --host or SHOAL_HOST".into(),
+        AddressOrigin::Default => "start it, or select another daemon with --host or SHOAL_HOST".into(),
     }
 }
 
-/// The next command for a failure that the daemon reported.
+/// Returns the hint for an error reported by the daemon.
 fn api_hint(action: &str, status: u16, message: &str) -> Option<String> {
     let known: &[(&str, &str)] = &[
-        ("update out of sequence", "someone changed it at the same moment: look at it again and repeat the command"),
-        ("already part of a swarm", "`shoal swarm leave` first, if it should belong to another swarm"),
-        (
-            "not part of a swarm",
-            "make this host a manager with `shoal swarm init`, or let it join with `shoal swarm join`",
-        ),
+        ("update out of sequence", "the object was changed concurrently: inspect it again and repeat the command"),
+        ("already part of a swarm", "run `shoal swarm leave` first if this node should join another swarm"),
+        ("not part of a swarm", "create a swarm with `shoal swarm init`, or join one with `shoal swarm join`"),
         (
             "not a swarm manager",
             "run the command on a manager, or make this host one: `shoal swarm init` for a new swarm, `shoal node promote` from a manager",
         ),
         (
             "does not have a leader",
-            "more than half of the managers must run: start them; if they are lost for good, `shoal swarm recover` goes on with this one",
+            "more than half of the managers must be running: start them, or if they are permanently lost, run `shoal swarm recover` to continue with this one",
         ),
-        ("is not down and can't be removed", "stop the daemon there first, or add --force"),
-        ("must be demoted", "`shoal node demote NODE` first"),
+        ("is not down and can't be removed", "stop the daemon on that node first, or add --force"),
+        ("must be demoted", "run `shoal node demote NODE` first"),
         ("attempting to demote the last manager", "promote another node first: `shoal node promote NODE`"),
-        ("loss of quorum", "bring the other managers back first: `shoal node ls` shows who is unreachable"),
-        ("is already in use by service", "choose another published port; `shoal service ls` shows those taken"),
+        ("loss of quorum", "bring the other managers back first: `shoal node ls` shows which are unreachable"),
+        ("is already in use by service", "choose another published port; `shoal service ls` shows the ports in use"),
         (
             "name conflicts with an existing object",
-            "choose another --name, or change the one there with `shoal service update`",
+            "choose another --name, or change the existing service with `shoal service update`",
         ),
         (
             "does not have a previous spec",
-            "there is nothing to roll back to: `shoal service update` with the spec that you want",
+            "there is nothing to roll back to: run `shoal service update` with the spec that you want",
         ),
         ("invalid join token", "`shoal swarm join-token worker` (or manager) on a manager prints the right one"),
-        ("You are attempting to leave the swarm", "add --force if this is meant"),
+        ("You are attempting to leave the swarm", "add --force if you are sure"),
         (
             "Swarm is encrypted",
-            "`shoal swarm unlock` asks for the key; `shoal swarm unlock-key` on another manager prints it",
+            "`shoal swarm unlock` prompts for the key; `shoal swarm unlock-key` on another manager prints it",
         ),
     ];
     if let Some((_, hint)) = known.iter().find(|(text, _)| message.contains(text)) {
         return Some((*hint).to_owned());
     }
     if status == 404 {
-        // What a registry does not have, no list here shows.
+        // No local listing can show what a registry is missing.
         if action.contains("pull") {
             return image_hint(message);
         }
         let kind =
             ["service", "node", "task", "network", "image", "container"].into_iter().find(|kind| action.contains(kind));
-        return kind.and_then(listing_of).map(|list| format!("`{list}` shows what there is"));
+        return kind.and_then(list_command_for).map(|list| format!("`{list}` lists the existing ones"));
     }
     image_hint(message)
 }
@@ -369,13 +366,13 @@ fn image_hint(message: &str) -> Option<String> {
     if message.contains("No such image") {
         Some("`shoal pull IMAGE` fetches it".into())
     } else if message.contains("server gave HTTP response to HTTPS client") {
-        Some("if the registry speaks plain HTTP, start shoald with --insecure-registry HOST:PORT".into())
+        Some("if the registry uses plain HTTP, start shoald with --insecure-registry HOST:PORT".into())
     } else {
         None
     }
 }
 
-fn listing_of(kind: &str) -> Option<&'static str> {
+fn list_command_for(kind: &str) -> Option<&'static str> {
     Some(match kind {
         "service" | "task" | "task or service" => "shoal service ls",
         "node" => "shoal node ls",

@@ -1,4 +1,4 @@
-//! `shoal explain`: where tasks stand, why they do not run, and what helps.
+//! `shoal explain`: shows the state of tasks, why they are not running, and how to fix it.
 
 mod text;
 
@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{ServiceExplanation, TaskExplanation};
 
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::Inspection;
 use crate::output::console::{print, print_formatted};
 use crate::output::escape::decode_for_display;
@@ -24,45 +24,49 @@ pub(crate) struct ExplainArgs {
     objects: Vec<String>,
 }
 
-/// What was explained, as it came.
-enum Explained {
+/// The daemon's raw JSON explanation.
+enum Explanation {
     Service(Value),
     Task(Value),
 }
 
 pub(crate) async fn explain(args: ExplainArgs, client: &Client) -> Result<u8, Error> {
     let inspection = args.format.as_deref().map(|format| Inspection::new(Some(format))).transpose()?;
-    let (mut told, mut failures) = (Vec::new(), Vec::new());
+    let (mut explanations, mut failures) = (Vec::new(), Vec::new());
     for name in &args.objects {
-        match ask(client, name).await {
-            Ok(explained) => told.push(explained),
+        match fetch_explanation(client, name).await {
+            Ok(explanation) => explanations.push(explanation),
             Err(error) => failures.push(error),
         }
     }
     match inspection {
         Some(inspection) => {
-            print_formatted(&inspection.render(&told.into_iter().map(Explained::into_value).collect::<Vec<_>>())?)?;
+            print_formatted(
+                &inspection.render(&explanations.into_iter().map(Explanation::into_value).collect::<Vec<_>>())?,
+            )?;
         }
-        None => print(&told.into_iter().map(Explained::into_text).collect::<Result<Vec<_>, _>>()?.join("\n"))?,
+        None => {
+            print(&explanations.into_iter().map(Explanation::into_text).collect::<Result<Vec<_>, _>>()?.join("\n"))?
+        }
     }
-    Error::all(failures).map(|()| EXIT_DONE)
+    Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
-/// A service of that name, else a task.
-async fn ask(client: &Client, name: &str) -> Result<Explained, Error> {
+/// Fetches the explanation for the service with that name, or else for the task.
+async fn fetch_explanation(client: &Client, name: &str) -> Result<Explanation, Error> {
     let service = client.get(format!("/shoal/services/{name}/explain"), "explain the service");
     match service.fetch().await {
-        Ok(told) => return Ok(Explained::Service(told)),
+        Ok(value) => return Ok(Explanation::Service(value)),
         Err(Error::Api { status: 404, .. }) => {}
         Err(error) => return Err(error),
     }
     match client.get(format!("/shoal/tasks/{name}/explain"), "explain the task").fetch().await {
         Err(Error::Api { status: 404, .. }) => Err(Error::NotFound { kind: "service or task", name: name.to_owned() }),
-        told => told.map(Explained::Task),
+        value => value.map(Explanation::Task),
     }
 }
 
-impl Explained {
+impl Explanation {
     fn into_value(self) -> Value {
         match self {
             Self::Service(value) | Self::Task(value) => value,
@@ -72,12 +76,12 @@ impl Explained {
     fn into_text(self) -> Result<String, Error> {
         match self {
             Self::Service(value) => {
-                let told: ServiceExplanation = decode_for_display(value, "explain the service")?;
-                Ok(service_text(&told))
+                let explanation: ServiceExplanation = decode_for_display(value, "explain the service")?;
+                Ok(service_text(&explanation))
             }
             Self::Task(value) => {
-                let told: TaskExplanation = decode_for_display(value, "explain the task")?;
-                Ok(task_text(&told))
+                let explanation: TaskExplanation = decode_for_display(value, "explain the task")?;
+                Ok(task_text(&explanation))
             }
         }
     }

@@ -1,4 +1,4 @@
-//! `shoal image`: fetching, loading, listing and removing images of one host.
+//! `shoal image`: pulls, loads, lists and removes the images of one node.
 
 mod command;
 mod fetch;

@@ -1,4 +1,4 @@
-//! Files that arguments name, where `-` is the standard input; and keys that people type.
+//! Reads user input: files named in arguments (`-` is standard input), and keys typed at a prompt.
 
 use std::io::{BufRead, ErrorKind, IsTerminal, Read};
 use std::path::Path;
@@ -7,16 +7,16 @@ use crate::error::Error;
 use crate::output::console::note;
 use crate::terminal::{INTERRUPT, TerminalMode};
 
-/// A line of the standard input. A terminal shows the question, and not what is typed.
-pub(crate) fn read_hidden(question: &str) -> Result<String, Error> {
+/// Reads a line from standard input. On a terminal, shows the prompt and disables echo.
+pub(crate) fn read_hidden(prompt: &str) -> Result<String, Error> {
     let failed = |source| Error::Input { source };
     let mut input = std::io::stdin().lock();
     if !input.is_terminal() {
         return input.lines().next().unwrap_or(Ok(String::new())).map_err(failed);
     }
     let hidden = TerminalMode::hidden()?;
-    note(question);
-    // A terminal gives one line at a time.
+    note(prompt);
+    // A terminal delivers one line per read.
     let line = input.fill_buf().map_err(failed)?;
     drop(hidden);
     if line.last() == Some(&INTERRUPT) {
@@ -25,16 +25,16 @@ pub(crate) fn read_hidden(question: &str) -> Result<String, Error> {
     Ok(String::from_utf8_lossy(line).into_owned())
 }
 
-/// Reads a file of at most `limit` bytes; what is behind them is left out.
+/// Reads at most `limit` bytes of a file and ignores the rest.
 pub(crate) fn read(path: &Path, limit: u64) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
     if path == Path::new("-") {
         let input = std::io::stdin().lock().take(limit).read_to_end(&mut bytes);
         input.map_err(|source| Error::Input { source })?;
     } else {
-        let broken = |source| Error::ReadFile { path: path.to_owned(), source };
-        let file = std::fs::File::open(path).map_err(broken)?;
-        file.take(limit).read_to_end(&mut bytes).map_err(broken)?;
+        let read_error = |source| Error::ReadFile { path: path.to_owned(), source };
+        let file = std::fs::File::open(path).map_err(read_error)?;
+        file.take(limit).read_to_end(&mut bytes).map_err(read_error)?;
     }
     Ok(bytes)
 }
@@ -44,9 +44,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_read_as_it_is_and_not_without_end() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("key");
+    fn reads_raw_bytes_up_to_the_limit() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("key");
         std::fs::write(&path, b"\xff\0one\n").unwrap();
         assert_eq!(read(&path, 100).unwrap(), b"\xff\0one\n");
         assert_eq!(read(Path::new("/dev/zero"), 100).unwrap().len(), 100);

@@ -1,49 +1,52 @@
-//! Every bound of the command line, with its reason.
+//! All limits and timeouts of the CLI, each with its reason.
 
 use std::time::Duration;
 
-/// The newest API version that this client speaks; older servers are followed down.
+/// The newest API version that this client supports. It negotiates down for older servers.
 pub(crate) const API_VERSION_MAX: (u16, u16) = (1, 50);
-/// The oldest API version that this client speaks: below it there are no job modes and no `status` in service lists.
+/// The oldest API version that this client supports. Older ones have no job modes and no `status` in service lists.
 pub(crate) const API_VERSION_MIN: (u16, u16) = (1, 41);
 
-/// Between two looks at a service that converges: docker's own rhythm, and quick enough for the eye.
+/// The polling interval while waiting for a service to converge. It matches Docker's and looks responsive.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Services of a stack that are watched at a time: each watch asks the daemon three things in that time.
-pub(crate) const WATCHED_AT_ONCE: usize = 8;
-/// How long a converged service must stay so, when it has no monitor period of its own: docker's value.
+/// The number of a stack's services that are watched concurrently. Each watch makes three requests per poll.
+pub(crate) const CONCURRENT_WATCHES_MAX: usize = 8;
+/// How long a converged service must stay converged if it has no monitor period of its own. Matches Docker.
 pub(crate) const STABLE_FOR: Duration = Duration::from_secs(5);
-/// Lines of progress, one a task; above it only the sum is shown, as a screen has no room for more.
+/// The maximum number of per-task progress lines. Beyond that only the total is shown, because more would not fit on a
+/// screen.
 pub(crate) const PROGRESS_LINES_MAX: usize = 20;
-/// Width of a task's error in progress lines and lists without `--no-trunc`, docker's values.
+/// The width of a task's error in progress lines, and in lists without `--no-trunc`. Both match Docker.
 pub(crate) const PROGRESS_ERROR_WIDTH: usize = 75;
 pub(crate) const LIST_ERROR_WIDTH: usize = 30;
 
-/// Bytes of one JSON answer: a list of 100,000 tasks is about 200 MB, more is a server gone wrong.
-pub(crate) const ANSWER_BYTES_MAX: usize = 256 << 20;
-/// Bytes of a secret's or config's file that are read: twice what a config may have, docker's value, so that the daemon
-/// can say what is too much.
-pub(crate) const PAYLOAD_BYTES_MAX: u64 = 2 * (1000 << 10);
-/// Bytes of one line of a progress or event stream: messages are below 1 kB, this stops a server without line ends.
+/// The maximum size of a JSON response. A list of 100,000 tasks is about 200 MB; more indicates a faulty server.
+pub(crate) const RESPONSE_BYTES_MAX: usize = 256 << 20;
+/// How much of a secret or config file is read. Like Docker, this is twice the maximum config size, so that the daemon
+/// can report an oversized one.
+pub(crate) const SECRET_OR_CONFIG_BYTES_MAX: u64 = 2 * (1000 << 10);
+/// The maximum line length in a progress or event stream. Messages are under 1 kB; this guards against a server that
+/// sends no newlines.
 pub(crate) const STREAM_LINE_BYTES_MAX: usize = 1 << 20;
-/// Bytes of one frame of a multiplexed stream; the engine writes at most 16 kB a frame, service logs one line a frame.
+/// The maximum frame size in a multiplexed stream. The engine writes at most 16 kB per frame, and service logs one line
+/// per frame.
 pub(crate) const FRAME_BYTES_MAX: usize = 16 << 20;
-/// Tasks that fail at one place, none running between them, before a watch calls the service failed: one may be bad
-/// luck, and with the default delay three show within 15 s that it is not.
+/// The number of consecutive task failures in one slot after which a watch reports the service as failed. One failure
+/// may be transient; with the default restart delay, three take at most 15 s.
 pub(crate) const FAILURES_MAX: usize = 3;
-/// How long a watch bears answers that say the daemon has trouble: a change of leader takes about a second, a daemon
-/// that restarts a few.
-pub(crate) const TROUBLE_MAX: Duration = Duration::from_secs(15);
+/// How long a watch tolerates transient daemon errors. A leader change takes about a second, and a daemon restart a
+/// few.
+pub(crate) const TRANSIENT_ERROR_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Lines that are shown of a task whose failure ended a deployment.
-pub(crate) const LAST_WORDS: usize = 10;
+/// The number of log lines shown for a task whose failure ended a deployment.
+pub(crate) const FAILURE_LOG_LINES: usize = 10;
 
-/// Nodes of a swarm that is simulated: as many as Shoal is made for.
+/// The maximum number of nodes in a simulation, which is the size that Shoal is designed for.
 pub(crate) const SIMULATED_NODES_MAX: u64 = 1000;
 
-/// Bytes of an answer to a question: a word, and blanks around it.
+/// The maximum size of an answer to a confirmation prompt: one word with surrounding whitespace.
 pub(crate) const CONFIRMATION_BYTES_MAX: u64 = 64;
-/// Bytes of a file that holds a service spec: the managers take half a megabyte, written more tightly.
+/// The maximum size of a service spec file. The managers accept half a megabyte in their more compact encoding.
 pub(crate) const SPEC_BYTES_MAX: u64 = 4 << 20;
 
 /// Size of `config.json`, a context or a PEM file. A bundle of all public CAs is about 200 kB.

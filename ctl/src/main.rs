@@ -1,22 +1,22 @@
-//! `shoal`, the command line: a client of the API like any other. It knows nothing of the daemon but HTTP.
+//! The `shoal` CLI. It is an ordinary API client and talks to the daemon only over HTTP.
 //!
-//! A noun has a folder (`swarm`, `node`, `service`, ...), a flag's syntax a file in `flags`, output lives in `output`,
-//! the way to a daemon in `transport`, and failures with their exit codes in `error`.
+//! Each management command has a module (`swarm`, `node`, `service`, ...). `flags` parses flag values, `output` formats
+//! results, `transport` connects to the daemon, and `error` defines errors and exit codes.
 
 mod command;
 mod compose;
 mod container;
+mod dry_run;
 mod error;
 mod explain;
 mod flags;
-mod foresight;
 mod image;
 mod input;
 mod limits;
 mod network;
 mod node;
 mod output;
-mod payload;
+mod secret_config;
 mod service;
 mod simulate;
 mod stack;
@@ -44,7 +44,7 @@ fn main() -> ExitCode {
         Err(source) => return report(&Error::Signals { source }),
     };
     let outcome = runtime.block_on(run(arguments));
-    // A read of the terminal that nobody waits for any more must not hold the process.
+    // A pending terminal read must not keep the process alive.
     runtime.shutdown_background();
     match outcome {
         Ok(code) => ExitCode::from(code),
@@ -54,7 +54,7 @@ fn main() -> ExitCode {
 
 async fn run(arguments: Arguments) -> Result<u8, Error> {
     match arguments.command {
-        // These need no daemon, wherever one may be.
+        // These commands need no daemon, so do not resolve an endpoint for them.
         Command::Simulate(args) => return simulate(*args),
         Command::Stack { command: StackCommand::Config(args), .. } => return config(&args),
         _ => {}

@@ -1,4 +1,4 @@
-//! `shoal network`: networks that a host knows, and those of the swarm.
+//! `shoal network`: manages local and swarm-scoped networks.
 
 mod change;
 mod command;

@@ -1,4 +1,4 @@
-//! `shoal node`: the hosts of the swarm, what they are and what they may do.
+//! `shoal node`: lists, inspects and updates the nodes of the swarm.
 
 mod change;
 mod command;

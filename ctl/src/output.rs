@@ -1,5 +1,5 @@
-//! How results are shown. `listing` owns `--format` of lists, `template` the template language, `human` docker's words
-//! for sizes and ages, `console` the two output streams.
+//! Output formatting. `listing` implements `--format` for lists, `template` the Go template language, `human` Docker's
+//! formats for sizes and ages, and `console` the two output streams.
 
 pub(crate) mod console;
 pub(crate) mod escape;

@@ -1,14 +1,14 @@
-//! `shoal service`. `create` and `update` turn flags (`flags`, `merge`, `spec`) into specs and look names up
-//! (`references`); `watch` waits for convergence by what `progress` decides; `list`, `tasks`,
-//! `endpoints`, `inspect` and `logs` show what there is.
+//! `shoal service`. `create` and `update` convert flags to specs (`flags`, `merge`, `spec`) and resolve names
+//! (`references`). `watch` waits for convergence, which `progress` evaluates. `list`, `tasks`, `endpoints`, `inspect`
+//! and `logs` show the current state.
 
 mod api;
 mod command;
 mod create;
 mod endpoints;
+mod failure_logs;
 mod flags;
 mod inspect;
-mod last_words;
 mod list;
 mod logs;
 mod merge;
@@ -21,11 +21,11 @@ mod tasks;
 mod update;
 mod watch;
 
-pub(crate) use api::{Credentials, Sending, send};
+pub(crate) use api::{Credentials, UpdateOptions, send};
 pub(crate) use command::ServiceCommand;
 pub(crate) use create::CreateArgs;
-pub(crate) use flags::{DeliveryFlags, WaitFlags};
+pub(crate) use flags::{RegistryFlags, WaitFlags};
 pub(crate) use list::list_services;
 pub(crate) use references::{pin_image, with_tag};
-pub(crate) use tasks::{TaskListFlags, listed as listed_tasks};
-pub(crate) use watch::{passes, watch_beside};
+pub(crate) use tasks::{TaskListFlags, render_tasks};
+pub(crate) use watch::{is_transient, watch_without_progress};

@@ -1,4 +1,4 @@
-//! `shoal simulate`: what becomes of a stack on a swarm that is not there yet. `shoald simulate` does the playing.
+//! `shoal simulate`: shows how a stack would behave on a hypothetical swarm. `shoald simulate` runs the simulation.
 
 mod label;
 mod simulator;
@@ -7,10 +7,12 @@ mod text;
 use std::path::PathBuf;
 
 use clap::Args;
-use shoal_api::types::{NetworkCreateRequest, ServiceSpec, SimulatedAct, SimulatedNode, Simulation, SimulationRequest};
+use shoal_api::types::{
+    NetworkCreateRequest, ServiceSpec, SimulatedNode, SimulatedPhase, Simulation, SimulationRequest,
+};
 
 use crate::compose::StackService;
-use crate::error::{EXIT_DONE, EXIT_FAILED, Error};
+use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
 use crate::flags::FlagError;
 use crate::flags::duration::PositiveNanoseconds;
 use crate::flags::quantity::{Bytes, NanoCpus};
@@ -23,61 +25,62 @@ use label::NodeLabel;
 
 #[derive(Args, Debug)]
 pub(crate) struct SimulateArgs {
-    /// Nodes of the swarm
+    /// Number of nodes in the swarm
     #[arg(long, value_name = "uint", default_value = "3", value_parser = clap::value_parser!(u64).range(1..=SIMULATED_NODES_MAX))]
     nodes: u64,
-    /// Managers among them [default: 3, or 1 of fewer nodes]
+    /// Number of those nodes that are managers [default: 3, or 1 if there are fewer than 3 nodes]
     #[arg(long, value_name = "uint", value_parser = clap::value_parser!(u64).range(1..))]
     managers: Option<u64>,
-    /// CPUs of each node
+    /// CPUs per node
     #[arg(long, value_name = "decimal", default_value = "4")]
     cpus: NanoCpus,
-    /// Memory of each node
+    /// Memory per node
     #[arg(long, value_name = "bytes", default_value = "8G")]
     memory: Bytes,
-    /// Name the first nodes; the others are node2, node3 and so on
+    /// Hostnames of the first nodes; the rest are named node2, node3 and so on
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     hostname: Vec<String>,
-    /// Label nodes: rack=a,b,c in turn; disk=ssd:2 the first two
+    /// Label nodes: rack=a,b,c assigns the values round-robin; disk=ssd:2 labels the first two nodes
     #[arg(long, value_name = "KEY=VALUE[:COUNT],...")]
     label: Vec<NodeLabel>,
-    /// Lose so many nodes at once, chosen by the seed
+    /// Fail this many nodes at once, chosen by the seed
     #[arg(long, value_name = "uint", default_value = "0")]
     kill: u64,
-    /// Lose the nodes that share a value of a label, such as node.labels.rack: the value that hits hardest
+    /// Fail all nodes that share a value of this label (such as node.labels.rack), choosing the value with the worst
+    /// effect
     #[arg(long, value_name = "label", conflicts_with = "kill")]
     kill_by: Option<String>,
-    /// What is left to chance follows from this: the same seed, the same output
+    /// Random seed; the same seed gives the same output
     #[arg(long, value_name = "uint", default_value = "0")]
     seed: u64,
-    /// Assume that an image is there after this time, on a node that lacks it
+    /// Assumed time to pull an image on a node that does not have it
     #[arg(long, value_name = "duration", default_value = "10s")]
     pull: PositiveNanoseconds,
-    /// Assume that a container serves this time after its start
+    /// Assumed time from a container's start until it is ready to serve
     #[arg(long, value_name = "duration", default_value = "2s")]
     start: PositiveNanoseconds,
-    /// Assume that a container ends this time after it is asked to
+    /// Assumed time for a container to stop
     #[arg(long, value_name = "duration", default_value = "1s")]
     stop: PositiveNanoseconds,
     /// Format output: 'json' or a Go template
     #[arg(long, value_name = "string")]
     format: Option<String>,
-    /// Stack file (Compose); - is the standard input
+    /// Compose file (use "-" for STDIN)
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }
 
-/// Ends with code 1 when a task would not run, an update would not end, or something would be lost for good.
+/// Returns exit code 1 if a task would not run, an update would not finish, or something would be permanently lost.
 pub(crate) fn simulate(args: SimulateArgs) -> Result<u8, Error> {
     let inspection = args.format.as_deref().map(|format| Inspection::new(Some(format))).transpose()?;
     let request = args.request()?;
-    let answer = simulator::ask(&request)?;
-    let told: Simulation = decode_for_display(answer.clone(), simulator::ACTION)?;
+    let response = simulator::run(&request)?;
+    let simulation: Simulation = decode_for_display(response.clone(), simulator::ACTION)?;
     match inspection {
-        Some(inspection) => print_formatted(&inspection.render(&[answer])?)?,
-        None => print(&text::text(&request, &told))?,
+        Some(inspection) => print_formatted(&inspection.render(&[response])?)?,
+        None => print(&text::text(&request, &simulation))?,
     }
-    Ok(if is_well(&told) { EXIT_DONE } else { EXIT_FAILED })
+    Ok(if is_successful(&simulation) { EXIT_SUCCESS } else { EXIT_FAILED })
 }
 
 impl SimulateArgs {
@@ -117,12 +120,12 @@ impl SimulateArgs {
         };
         let mut nodes: Vec<SimulatedNode> = (1..=self.nodes).map(node).collect();
         nodes.iter_mut().zip(&self.hostname).for_each(|(node, name)| node.hostname.clone_from(name));
-        self.label.iter().try_for_each(|label| label.write_on(&mut nodes))?;
+        self.label.iter().try_for_each(|label| label.assign(&mut nodes))?;
         Ok(nodes)
     }
 }
 
-/// A service as people know it, by the names of its file. What it reads says nothing of where it can run.
+/// Returns a service with the names from its file, and without secrets and configs, which do not affect placement.
 fn as_simulated(service: StackService) -> ServiceSpec {
     let in_file = |name: &mut String| {
         if let Some(short) = name.strip_prefix(PREFIX) {
@@ -137,17 +140,18 @@ fn as_simulated(service: StackService) -> ServiceSpec {
     spec
 }
 
-fn is_well(told: &Simulation) -> bool {
-    let runs = |act: &SimulatedAct| act.whole && act.services.iter().all(|service| service.running >= service.wanted);
-    let ended = told.update.services.iter().all(|service| service.update.is_empty() || service.update_lasts > 0);
-    let loss = told.loss.as_ref();
-    runs(&told.deployment)
-        && runs(&told.update)
+fn is_successful(simulation: &Simulation) -> bool {
+    let runs =
+        |phase: &SimulatedPhase| phase.whole && phase.services.iter().all(|service| service.running >= service.wanted);
+    let ended = simulation.update.services.iter().all(|service| service.update.is_empty() || service.update_lasts > 0);
+    let loss = simulation.loss.as_ref();
+    runs(&simulation.deployment)
+        && runs(&simulation.update)
         && ended
         && loss.is_none_or(|loss| !loss.loses_quorum && runs(&loss.act))
 }
 
-/// What the stack is called, which its networks' names begin with.
+/// The stack name used in simulations, which prefixes its network names.
 const STACK: &str = "stack";
 const PREFIX: &str = "stack_";
 
@@ -166,13 +170,13 @@ mod tests {
     }
 
     #[test]
-    fn the_first_nodes_get_the_names_given() {
+    fn first_nodes_get_the_given_hostnames() {
         let nodes = request(&["--hostname", "db,edge"], "services: {web: {image: web}}").nodes;
         assert_eq!(Vec::from_iter(nodes.into_iter().map(|node| node.hostname)), ["db", "edge", "node3"]);
     }
 
     #[test]
-    fn external_networks_are_taken_for_overlays_unless_every_host_has_them() {
+    fn external_networks_become_overlays_unless_predefined() {
         let stack = "services: {web: {image: web, networks: [proxy]}, agent: {image: agent, networks: [host]}}\n\
                      networks: {proxy: {external: true}, host: {external: true}}";
         let networks = request(&[], stack).networks;

@@ -1,5 +1,5 @@
-//! `shoal stack`: the services, networks, secrets and configs of stack files, deployed and taken down together. The
-//! label that docker gives them says what belongs to a stack, so that both clients may take turns.
+//! `shoal stack`: deploys and removes the services, networks, secrets and configs of stack files as a unit. Membership
+//! is recorded in Docker's label, so both clients can manage the same stack.
 
 mod command;
 mod deploy;

@@ -1,10 +1,10 @@
-//! `shoal swarm`: forming a swarm, entering and leaving it, and what holds for all of it.
+//! `shoal swarm`: creates, joins and leaves a swarm, and manages swarm-wide settings.
 
 mod api;
 mod backup;
 mod ca;
 mod command;
-mod form;
+mod init_join;
 mod recover;
 mod settings;
 mod tokens;

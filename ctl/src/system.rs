@@ -1,4 +1,4 @@
-//! What concerns the daemon as a whole: its version and state, its events, and objects of any kind.
+//! Daemon-wide commands: version, info, events, and inspecting objects of any kind.
 
 mod command;
 mod dial_stdio;

@@ -1,6 +1,6 @@
-//! The user's terminal while a command in a container owns it or a key is typed: its mode, and its size.
+//! Controls the terminal's mode and reads its size, for `exec` and for hidden prompts.
 //!
-//! Invariant: dropping a `TerminalMode`, on every path, gives the old mode back.
+//! Invariant: dropping a `TerminalMode` always restores the previous mode.
 
 use std::io::{self, IsTerminal};
 
@@ -11,20 +11,20 @@ use crate::error::Error;
 /// Ctrl-C.
 pub(crate) const INTERRUPT: u8 = 3;
 
-/// Another mode of the terminal behind standard input.
+/// A guard that holds the standard input terminal in a changed mode.
 #[derive(Debug)]
 pub(crate) struct TerminalMode {
     before: Termios,
 }
 
 impl TerminalMode {
-    /// Enters raw mode: every key goes to the container, none is a command to this terminal.
+    /// Enters raw mode, in which every key goes to the container and none is interpreted locally.
     pub(crate) fn raw() -> Result<Self, Error> {
         Self::enter(Termios::make_raw)
     }
 
-    /// Of what is typed, the end of the line alone is shown. [`INTERRUPT`] ends a line too, and not the process, which
-    /// would leave the terminal so.
+    /// Disables echo except for the newline. [`INTERRUPT`] ends the line instead of killing the process, which would
+    /// leave echo disabled.
     pub(crate) fn hidden() -> Result<Self, Error> {
         Self::enter(|mode| {
             mode.local_modes = (mode.local_modes - LocalModes::ECHO - LocalModes::ISIG) | LocalModes::ECHONL;
@@ -44,18 +44,18 @@ impl TerminalMode {
 
 impl Drop for TerminalMode {
     fn drop(&mut self) {
-        // A terminal that went away meanwhile needs nothing back.
-        let _gone = tcsetattr(io::stdin(), OptionalActions::Now, &self.before);
+        // If the terminal has been closed, there is nothing to restore.
+        let _ignored = tcsetattr(io::stdin(), OptionalActions::Now, &self.before);
     }
 }
 
-/// Rows and columns of the terminal behind standard output, if it is one and knows.
+/// Returns the rows and columns of the terminal on standard output, if known.
 pub(crate) fn size() -> Option<(u16, u16)> {
     let size = tcgetwinsize(io::stdout()).ok()?;
     (size.ws_row > 0 && size.ws_col > 0).then_some((size.ws_row, size.ws_col))
 }
 
-/// Is standard input a terminal?
+/// Returns whether standard input is a terminal.
 pub(crate) fn stdin_is_terminal() -> bool {
     io::stdin().is_terminal()
 }

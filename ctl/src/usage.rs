@@ -1,19 +1,20 @@
-//! Command lines that cannot be read: clap's refusals in docker's words, which scripts and people know.
+//! Translates clap's parse errors into Docker's messages, which scripts and users expect.
 //!
-//! Docker tells two kinds apart, by its exit code: a flag that it cannot read, and all that it finds wrong later.
+//! Docker uses different exit codes for a flag that it cannot parse and for any error that it finds later.
 
 use std::error::Error as _;
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, Command};
-use shoal_api::types::unknown_word;
+use shoal_api::types::invalid_enum_message;
 
 use crate::error::Error;
 
-/// What docker says to `words`; nothing where it has no such refusal, and clap's own stands.
-pub(crate) fn refusal(problem: &clap::Error, definition: &Command, words: &[String]) -> Option<Error> {
-    let context = |kind| problem.get(kind).map(ToString::to_string).unwrap_or_default();
-    let [culprit, value, unknown] =
+/// Returns Docker's error for the command line `words`, or `None` if Docker has no equivalent and clap's error should
+/// be used.
+pub(crate) fn docker_error(error: &clap::Error, definition: &Command, words: &[String]) -> Option<Error> {
+    let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let [invalid_arg, value, unknown] =
         [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand].map(context);
     let known = words.iter().take_while(|word| **word != unknown);
     let command = known.fold(definition, |command, word| command.find_subcommand(word).unwrap_or(command));
@@ -22,69 +23,69 @@ pub(crate) fn refusal(problem: &clap::Error, definition: &Command, words: &[Stri
         similar if similar.is_empty() => format!("`{path} --help` shows the usage"),
         similar => format!("did you mean {similar}?"),
     };
-    let unreadable = |message| Error::Unreadable { message, hint: hint.clone() };
-    let misused = |message| Error::Misused { message, hint: hint.clone() };
-    Some(match problem.kind() {
-        ErrorKind::InvalidSubcommand => misused(format!("unknown command: {path} {unknown}")),
+    let invalid_flag = |message| Error::InvalidFlag { message, hint: hint.clone() };
+    let usage_error = |message| Error::Usage { message, hint: hint.clone() };
+    Some(match error.kind() {
+        ErrorKind::InvalidSubcommand => usage_error(format!("unknown command: {path} {unknown}")),
         ErrorKind::InvalidValue | ErrorKind::ValueValidation => {
-            let argument = command.get_arguments().find(|argument| argument.to_string() == culprit)?;
+            let argument = command.get_arguments().find(|argument| argument.to_string() == invalid_arg)?;
             let choices = || format!("use one of {}", context(ContextKind::ValidValue));
-            let reason = problem.source().map_or_else(choices, ToString::to_string);
+            let reason = error.source().map_or_else(choices, ToString::to_string);
             let last = words.last()?;
-            if value.is_empty() && problem.source().is_none() && last.starts_with('-') {
-                unreadable(format!("flag needs an argument: {}", spelled(last)))
+            if value.is_empty() && error.source().is_none() && last.starts_with('-') {
+                invalid_flag(format!("flag needs an argument: {}", describe_flag(last)))
             } else if is_text(argument) {
-                misused(format!("{}: {reason}", wrong_word(path, argument, &value)))
+                usage_error(format!("{}: {reason}", invalid_choice_message(path, argument, &value)))
             } else if is_named_resource(argument, &value) {
-                misused(reason)
+                usage_error(reason)
             } else {
-                unreadable(format!("{}: {reason}", wrong_value(argument, &value)))
+                invalid_flag(format!("{}: {reason}", invalid_argument_message(argument, &value)))
             }
         }
-        ErrorKind::UnknownArgument if culprit.starts_with('-') && culprit != "-" => {
-            let kind = if culprit.starts_with("--") { "flag" } else { "shorthand flag" };
-            unreadable(format!("unknown {kind}: {}", spelled(&culprit)))
+        ErrorKind::UnknownArgument if invalid_arg.starts_with('-') && invalid_arg != "-" => {
+            let kind = if invalid_arg.starts_with("--") { "flag" } else { "shorthand flag" };
+            invalid_flag(format!("unknown {kind}: {}", describe_flag(&invalid_arg)))
         }
         ErrorKind::UnknownArgument | ErrorKind::MissingRequiredArgument | ErrorKind::TooFewValues
-            if !culprit.starts_with("--") =>
+            if !invalid_arg.starts_with("--") =>
         {
-            misused(format!("'{path}' {}", count(command)))
+            usage_error(format!("'{path}' {}", argument_count_message(command)))
         }
         _ => return None,
     })
 }
 
-/// Docker reads any text there, and judges it later or lets the daemon do so.
+/// Returns whether Docker parses this argument as a plain string, and validates it later or leaves that to the daemon.
 fn is_text(argument: &Arg) -> bool {
     argument.is_positional() || matches!(argument.get_value_names(), Some([name]) if name.starts_with("string"))
 }
 
-/// Of these docker reads only that they have a name.
+/// Returns whether this is a generic resource with a `name=`, which is all that Docker checks while parsing flags.
 fn is_named_resource(argument: &Arg, value: &str) -> bool {
     argument.get_id().as_str().starts_with("generic_resource") && value.contains('=')
 }
 
-/// The words of docker's client, else of its daemon.
-fn wrong_word(path: &str, argument: &Arg, word: &str) -> String {
+/// Returns the message of Docker's client for an invalid value, or else that of its daemon.
+fn invalid_choice_message(path: &str, argument: &Arg, word: &str) -> String {
     match (path.split(' ').nth(1).unwrap_or_default(), argument.get_id().as_str()) {
         ("swarm", "role") => format!("unknown role {word}"),
         ("swarm", "availability") => {
             format!("invalid availability {word:?}, only active, pause and drain are supported")
         }
-        ("node", "role") => unknown_word("Role", word),
-        ("node", "availability") => unknown_word("Availability", word),
+        ("node", "role") => invalid_enum_message("Role", word),
+        ("node", "availability") => invalid_enum_message("Availability", word),
         (_, "mode") => format!("Unknown mode: {word}, only replicated and global supported"),
-        (_, "endpoint_mode") => unknown_word("Mode", word),
-        (_, "restart_condition") => unknown_word("Condition", word),
-        (_, "update_order" | "rollback_order") => unknown_word("Order", word),
-        (_, "update_failure_action" | "rollback_failure_action") => unknown_word("FailureAction", word),
+        (_, "endpoint_mode") => invalid_enum_message("Mode", word),
+        (_, "restart_condition") => invalid_enum_message("Condition", word),
+        (_, "update_order" | "rollback_order") => invalid_enum_message("Order", word),
+        (_, "update_failure_action" | "rollback_failure_action") => invalid_enum_message("FailureAction", word),
         (_, "resolve_image") => format!("Invalid option {word} for flag --resolve-image"),
         (_, "stack" | "stacks") => format!("invalid stack name: {word:?}"),
-        _ => wrong_value(argument, word),
+        _ => invalid_argument_message(argument, word),
     }
 }
 
-fn wrong_value(argument: &Arg, value: &str) -> String {
+fn invalid_argument_message(argument: &Arg, value: &str) -> String {
     match (argument.get_short(), argument.get_long()) {
         (Some(short), Some(long)) => format!("invalid argument {value:?} for \"-{short}, --{long}\" flag"),
         (None, Some(long)) => format!("invalid argument {value:?} for \"--{long}\" flag"),
@@ -92,12 +93,12 @@ fn wrong_value(argument: &Arg, value: &str) -> String {
     }
 }
 
-fn spelled(flag: &str) -> String {
+fn describe_flag(flag: &str) -> String {
     if flag.starts_with("--") { flag.to_owned() } else { format!("'{}' in {flag}", flag.trim_start_matches('-')) }
 }
 
-/// How many arguments a command takes.
-fn count(command: &Command) -> String {
+/// Describes how many arguments a command accepts.
+fn argument_count_message(command: &Command) -> String {
     let (mut least, mut most) = (0, 0_usize);
     for argument in command.get_positionals() {
         let range = argument.get_num_args().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `shoal volume`: volumes of the daemon's host, and cluster volumes.
+//! `shoal volume`: manages local volumes and cluster volumes.
 
 mod command;
 mod create;

@@ -1,4 +1,4 @@
-//! How much room files take.
+//! Disk usage of directory trees.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,13 +6,13 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Bytes of all files below a folder: each once, however many names it has, and none of another file system that is
-/// mounted there. What vanishes meanwhile takes none.
-pub fn bytes_below(folder: &Path) -> io::Result<u64> {
-    let device = fs::symlink_metadata(folder)?.dev();
-    let (mut bytes, mut seen, mut folders) = (0_u64, BTreeSet::new(), vec![folder.to_owned()]);
-    while let Some(folder) = folders.pop() {
-        let entries = match fs::read_dir(&folder) {
+/// Returns the total size in bytes of the files under a directory. Hard links count once. Other mounted filesystems,
+/// and files deleted during the walk, are skipped.
+pub fn directory_size(directory: &Path) -> io::Result<u64> {
+    let device = fs::symlink_metadata(directory)?.dev();
+    let (mut bytes, mut seen, mut directories) = (0_u64, BTreeSet::new(), vec![directory.to_owned()]);
+    while let Some(directory) = directories.pop() {
+        let entries = match fs::read_dir(&directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             entries => entries?,
         };
@@ -26,7 +26,7 @@ pub fn bytes_below(folder: &Path) -> io::Result<u64> {
                 continue;
             }
             if found.is_dir() {
-                folders.push(entry.path());
+                directories.push(entry.path());
             } else if found.nlink() == 1 || seen.insert(found.ino()) {
                 bytes += found.len();
             }
@@ -40,16 +40,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_count_once_and_links_lead_nowhere() {
+    fn hard_links_count_once_and_symlinks_are_not_followed() {
         let root = tempfile::tempdir().unwrap();
-        let folder = root.path().join("folder");
-        fs::create_dir_all(folder.join("inner")).unwrap();
+        let directory = root.path().join("folder");
+        fs::create_dir_all(directory.join("inner")).unwrap();
         fs::write(root.path().join("beside"), [0; 1000]).unwrap();
-        fs::write(folder.join("file"), [0; 10]).unwrap();
-        fs::write(folder.join("inner/file"), [0; 5]).unwrap();
-        fs::hard_link(folder.join("file"), folder.join("inner/same")).unwrap();
-        std::os::unix::fs::symlink("..", folder.join("up")).unwrap();
-        assert_eq!(bytes_below(&folder).unwrap(), 15 + 2);
-        assert!(bytes_below(&folder.join("none")).is_err());
+        fs::write(directory.join("file"), [0; 10]).unwrap();
+        fs::write(directory.join("inner/file"), [0; 5]).unwrap();
+        fs::hard_link(directory.join("file"), directory.join("inner/same")).unwrap();
+        std::os::unix::fs::symlink("..", directory.join("up")).unwrap();
+        assert_eq!(directory_size(&directory).unwrap(), 15 + 2);
+        assert!(directory_size(&directory.join("none")).is_err());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-/// The error and its causes, outermost first.
+/// Formats an error and its causes as one line, outermost first.
 pub fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

@@ -1,17 +1,18 @@
-//! Measures the log store: entries a second, every write synced, at 1, 64 and 512 entries in flight.
+//! Measures the log store's throughput in entries per second, with every write synced, at 1, 64 and 512 entries in
+//! flight.
 //!
-//! The driver drains its inbox before it writes, so what is in flight is written as one. Run it on the disk that counts:
-//! `cargo run --release -p shoal-manager --example log_store -- DIRECTORY`.
+//! The driver drains its inbox before it writes, so all entries in flight go into one write. Run it on the disk that
+//! you want to measure: `cargo run --release -p shoal-manager --example log_store -- DIRECTORY`.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use shoal_manager::keys::DataKey;
-use shoal_manager::log::{FileLog, LogStore};
+use shoal_manager::wal::{FileLog, LogStore};
 use shoal_manager_core::{LogEntry, Persist};
 
-/// As large as a small service's spec.
+/// About the size of a small service spec.
 const ENTRY_BYTES: usize = 512;
 const MEASURED: Duration = Duration::from_secs(3);
 
@@ -43,7 +44,7 @@ fn measure(name: &str, log: &mut dyn LogStore, in_flight: u64) -> Result<(), Box
     }
     times.sort_unstable();
     let rate = (next - 1) as f64 / begin.elapsed().as_secs_f64();
-    let (median, late) = (times[times.len() / 2], times[times.len() * 99 / 100]);
-    println!("{name:6} {in_flight:4} in flight: {rate:9.0} entries/s, a write p50 {median:?}, p99 {late:?}");
+    let (median, p99) = (times[times.len() / 2], times[times.len() * 99 / 100]);
+    println!("{name:6} {in_flight:4} in flight: {rate:9.0} entries/s, a write p50 {median:?}, p99 {p99:?}");
     Ok(())
 }

@@ -1,10 +1,12 @@
-//! Backups: a swarm's whole state in one file, to be proved and to be restored from.
+//! The backup file format, which holds a swarm's entire state for verification and restore.
 //!
-//! A file is a magic number, the format's version, a header in JSON, the tables as a snapshot holds them, and the SHA-256
-//! of all that. The tables hold the swarm's identity, the key of its certificate authority, its tokens and secrets. They
-//! are sealed (AES-256-GCM) under a key that PBKDF2 derives from a passphrase and a salt of this file's own, with the
-//! header authenticated; or they are in the clear, when whoever made the file said so. Damage, a newer format and a wrong
-//! passphrase are told apart: the checksum is looked at before the passphrase is. Nothing here touches a file.
+//! A file consists of a magic number, the format version, a JSON header, a snapshot of the state store, and the SHA-256
+//! of all preceding bytes. The snapshot contains the swarm's identity, CA key, tokens and secrets. Unless the user asks
+//! for a plaintext backup, it is encrypted with AES-256-GCM, with the header as authenticated data. PBKDF2 derives the
+//! key from a passphrase and a per-file salt.
+//!
+//! Corruption, a newer format and a wrong passphrase are distinct errors, because the checksum is verified before
+//! decryption. This module does no file I/O.
 
 use std::num::NonZeroU32;
 
@@ -14,9 +16,9 @@ use ring::pbkdf2;
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use shoal_manager_core::store::{Image, Tables};
+use shoal_manager_core::store::{StoreSnapshot, Tables};
 use shoal_proto::codec::CodecError;
-use shoal_proto::model::{ClusterId, PayloadKind, Sensitive, Timestamp};
+use shoal_proto::model::{ClusterId, SecretOrConfigKind, Sensitive, Timestamp};
 
 use crate::limits::{BACKUP_HEADER_BYTES, PASSPHRASE_ROUNDS, PASSPHRASE_ROUNDS_MAX};
 
@@ -24,43 +26,41 @@ const MAGIC: &[u8; 8] = b"SHOALBAK";
 const VERSION: u32 = 1;
 const SALT_BYTES: usize = 16;
 const CHECKSUM_BYTES: usize = 32;
-/// Magic, version, the header's length.
+/// The size of the magic number, the version and the header length.
 const PREFIX_BYTES: usize = 8 + 4 + 4;
 
-/// What a backup says of itself, readable without a passphrase.
+/// Backup metadata, readable without a passphrase.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupHeader {
-    /// The swarm.
     pub cluster: ClusterId,
-    /// When it was made, by the clock of the manager that made it.
+    /// The creation time, by the clock of the manager that wrote the backup.
     pub created_at: Timestamp,
-    /// The entry of the log that it reflects.
+    /// The Raft log index of the snapshot.
     pub index: u64,
-    /// Of shoald.
+    /// The version of the shoald that wrote the backup.
     pub engine_version: String,
-    /// How it is sealed; `None`: it is in the clear.
-    pub seal: Option<Seal>,
+    /// `None` for an unencrypted backup.
+    #[serde(rename = "seal")]
+    pub encryption: Option<KeyDerivation>,
 }
 
-/// How a passphrase becomes the key.
+/// The PBKDF2 parameters that derive the encryption key from the passphrase.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seal {
+pub struct KeyDerivation {
     salt: [u8; SALT_BYTES],
     rounds: u32,
 }
 
-/// A backup that was read whole.
+/// A fully decoded and verified backup.
 pub struct Backup {
-    /// What it says of itself.
     pub header: BackupHeader,
-    /// The tables, as [`shoal_manager_core::refound`] takes them.
-    pub(crate) image: Bytes,
+    /// The encoded store snapshot, as `shoal_manager_core` takes it for a restore.
+    pub(crate) snapshot: Bytes,
     tables: Tables,
 }
 
-/// How many objects a backup holds.
+/// The number of objects of each kind in a backup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names say it")]
 pub struct BackupCounts {
     pub nodes: usize,
     pub services: usize,
@@ -70,68 +70,62 @@ pub struct BackupCounts {
     pub configs: usize,
 }
 
-/// A backup can't be made or used.
+/// An error writing or reading a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// Something else.
-    #[error("read the backup: this is not a file that 'shoal swarm backup' wrote")]
-    Foreign,
-    /// Of a later release.
-    #[error("read the backup: its format is of version {found}, this shoald reads up to {VERSION}; upgrade Shoal")]
-    Newer {
-        /// Which.
-        found: u32,
-    },
-    /// It was cut off or changed.
-    #[error("read the backup: it is damaged ({what}); use another copy")]
+    /// The file does not start with the magic number.
+    #[error("failed to read the backup: the file was not written by 'shoal swarm backup'")]
+    NotABackup,
+    /// A later release wrote the file.
+    #[error(
+        "failed to read the backup: it has format version {found}, but this shoald supports only up to {VERSION}; upgrade Shoal"
+    )]
+    Newer { found: u32 },
+    /// The file is truncated or modified.
+    #[error("failed to read the backup: the file is damaged ({what}); use another copy")]
     Damaged {
-        /// What shows it.
+        /// The symptom.
         what: &'static str,
     },
-    /// It is sealed.
-    #[error("open the backup: it is sealed; name its passphrase")]
-    Sealed,
-    /// Another passphrase sealed it.
-    #[error("open the backup: the passphrase is not the one that it was sealed with")]
-    Passphrase,
-    /// Too long a key derivation.
-    #[error("open the backup: its passphrase would be hashed {rounds} times, at most {PASSPHRASE_ROUNDS_MAX} are done")]
-    Rounds {
-        /// How many.
-        rounds: u32,
-    },
-    /// Empty passphrases protect nothing.
-    #[error("seal the backup: the passphrase is empty")]
-    Empty,
-    /// The tables are of another release, or were damaged before they were backed up.
-    #[error("read the tables in the backup")]
+    /// The backup is encrypted and no passphrase was given.
+    #[error("failed to open the backup: it is encrypted; provide its passphrase")]
+    PassphraseRequired,
+    #[error("failed to open the backup: wrong passphrase")]
+    WrongPassphrase,
+    /// The header's PBKDF2 round count is zero or above the limit.
+    #[error(
+        "failed to open the backup: it specifies {rounds} key derivation rounds, and the limit is {PASSPHRASE_ROUNDS_MAX}"
+    )]
+    Rounds { rounds: u32 },
+    /// An empty passphrase would protect nothing.
+    #[error("failed to encrypt the backup: the passphrase is empty")]
+    EmptyPassphrase,
+    /// The snapshot is from an incompatible release, or was corrupt before the backup was made.
+    #[error("failed to read the swarm state in the backup")]
     Tables(#[source] CodecError),
-    /// There is no swarm in it.
-    #[error("read the tables in the backup: they hold no swarm")]
+    /// The snapshot has no cluster object that matches the header.
+    #[error("failed to read the swarm state in the backup: it contains no swarm")]
     NoSwarm,
-    /// The system has no randomness, or a header grew too long.
-    #[error("write the backup")]
+    /// The system random number generator failed, or the header or snapshot is too large.
+    #[error("failed to write the backup")]
     Write(#[source] std::io::Error),
 }
 
-/// Writes a backup of `image`, sealed when there is a passphrase.
-///
-/// # Errors
-/// [`BackupError::Empty`], [`BackupError::Tables`], [`BackupError::NoSwarm`], [`BackupError::Write`].
-pub fn write(image: &Image, now: Timestamp, passphrase: Option<&Sensitive>) -> Result<Vec<u8>, BackupError> {
-    let cluster = image.cluster_id().ok_or(BackupError::NoSwarm)?;
-    let mut body = image.encode().map_err(BackupError::Tables)?;
-    let seal = match passphrase {
-        Some(passphrase) if passphrase.0.is_empty() => return Err(BackupError::Empty),
-        Some(_) => Some(Seal { salt: random().map_err(BackupError::Write)?, rounds: PASSPHRASE_ROUNDS }),
+/// Encodes a store snapshot as a backup file, encrypted if a passphrase is given.
+pub fn write(snapshot: &StoreSnapshot, now: Timestamp, passphrase: Option<&Sensitive>) -> Result<Vec<u8>, BackupError> {
+    let cluster = snapshot.cluster_id().ok_or(BackupError::NoSwarm)?;
+    let mut body = snapshot.encode().map_err(BackupError::Tables)?;
+    let encryption = match passphrase {
+        Some(passphrase) if passphrase.0.is_empty() => return Err(BackupError::EmptyPassphrase),
+        Some(_) => Some(KeyDerivation { salt: random_salt().map_err(BackupError::Write)?, rounds: PASSPHRASE_ROUNDS }),
         None => None,
     };
     let engine_version = env!("CARGO_PKG_VERSION").to_owned();
-    let header = BackupHeader { cluster, created_at: now, index: image.index(), engine_version, seal };
+    let header = BackupHeader { cluster, created_at: now, index: snapshot.index(), engine_version, encryption };
     let text = serde_json::to_vec(&header).map_err(std::io::Error::other).map_err(BackupError::Write)?;
-    if let (Some(seal), Some(passphrase)) = (&header.seal, passphrase) {
-        let sealed = seal.key(passphrase)?.seal_in_place_append_tag(nonce(), Aad::from(&text), &mut body);
-        sealed.map_err(|_| BackupError::Write(std::io::Error::other("the tables are too long to be sealed")))?;
+    if let (Some(encryption), Some(passphrase)) = (&header.encryption, passphrase) {
+        let encrypted = encryption.key(passphrase)?.seal_in_place_append_tag(nonce(), Aad::from(&text), &mut body);
+        encrypted.map_err(|_| BackupError::Write(std::io::Error::other("the swarm state is too large to encrypt")))?;
     }
     let length = u32::try_from(text.len()).map_err(std::io::Error::other).map_err(BackupError::Write)?;
     let mut file = Vec::with_capacity(PREFIX_BYTES + text.len() + body.len() + CHECKSUM_BYTES);
@@ -145,60 +139,57 @@ pub fn write(image: &Image, now: Timestamp, passphrase: Option<&Sensitive>) -> R
     Ok(file)
 }
 
-/// Reads a backup whole: its checksum, its seal, its tables.
-///
-/// # Errors
-/// [`BackupError`].
+/// Verifies a backup's checksum, decrypts it and decodes its snapshot.
 pub fn read(file: &[u8], passphrase: Option<&Sensitive>) -> Result<Backup, BackupError> {
     let damaged = |what| BackupError::Damaged { what };
-    let rest = file.strip_prefix(MAGIC).ok_or(BackupError::Foreign)?;
-    let (version, rest) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("it ends in its first bytes"))?;
+    let rest = file.strip_prefix(MAGIC).ok_or(BackupError::NotABackup)?;
+    let (version, rest) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("it is truncated before the header"))?;
     let found = u32::from_le_bytes(*version);
     if found > VERSION {
         return Err(BackupError::Newer { found });
     }
-    let content = file.len().checked_sub(CHECKSUM_BYTES).ok_or_else(|| damaged("it ends in its first bytes"))?;
+    let content = file.len().checked_sub(CHECKSUM_BYTES).ok_or_else(|| damaged("it is truncated before the header"))?;
     let (content, checksum) = file.split_at(content);
     let expected: [u8; CHECKSUM_BYTES] = Sha256::digest(content).into();
     if expected != *checksum {
-        return Err(damaged("its checksum is another"));
+        return Err(damaged("checksum mismatch"));
     }
-    let (length, _) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("it ends in its first bytes"))?;
+    let (length, _) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("it is truncated before the header"))?;
     let length = u32::from_le_bytes(*length) as usize;
     if length > BACKUP_HEADER_BYTES {
         return Err(damaged("its header is too long"));
     }
-    let rest = content.get(PREFIX_BYTES..).ok_or_else(|| damaged("it ends in its first bytes"))?;
-    let (text, body) = rest.split_at_checked(length).ok_or_else(|| damaged("it ends in its header"))?;
-    let header: BackupHeader = serde_json::from_slice(text).map_err(|_| damaged("its header can't be read"))?;
-    let image = match (&header.seal, passphrase) {
+    let rest = content.get(PREFIX_BYTES..).ok_or_else(|| damaged("it is truncated before the header"))?;
+    let (text, body) = rest.split_at_checked(length).ok_or_else(|| damaged("its header is truncated"))?;
+    let header: BackupHeader = serde_json::from_slice(text).map_err(|_| damaged("its header is invalid"))?;
+    let snapshot = match (&header.encryption, passphrase) {
         (None, _) => Bytes::copy_from_slice(body),
-        (Some(_), None) => return Err(BackupError::Sealed),
-        (Some(seal), Some(passphrase)) => open(seal, passphrase, text, body)?,
+        (Some(_), None) => return Err(BackupError::PassphraseRequired),
+        (Some(encryption), Some(passphrase)) => decrypt(encryption, passphrase, text, body)?,
     };
-    let tables = Image::decode(&image).map_err(BackupError::Tables)?.into_tables();
+    let tables = StoreSnapshot::decode(&snapshot).map_err(BackupError::Tables)?.into_tables();
     if tables.cluster().is_none_or(|cluster| cluster.id != header.cluster) {
         return Err(BackupError::NoSwarm);
     }
-    Ok(Backup { header, image, tables })
+    Ok(Backup { header, snapshot, tables })
 }
 
 impl Backup {
-    /// The objects in it.
+    /// Counts the objects in the backup.
     #[must_use]
     pub fn counts(&self) -> BackupCounts {
-        let payloads = |kind| self.tables.payloads().filter(|payload| payload.kind == kind).count();
+        let count_kind = |kind| self.tables.secrets_and_configs().filter(|object| object.kind == kind).count();
         BackupCounts {
             nodes: self.tables.nodes().count(),
             services: self.tables.services().count(),
             tasks: self.tables.tasks().count(),
             networks: self.tables.networks().count(),
-            secrets: payloads(PayloadKind::Secret),
-            configs: payloads(PayloadKind::Config),
+            secrets: count_kind(SecretOrConfigKind::Secret),
+            configs: count_kind(SecretOrConfigKind::Config),
         }
     }
 
-    /// The swarm's settings, its certificate authority among them: there in whatever [`read`] gave.
+    /// Returns the cluster object, which includes the root CA. Always `Some` for a backup returned by [`read`].
     #[must_use]
     pub fn cluster(&self) -> Option<&shoal_proto::model::Cluster> {
         self.tables.cluster().map(|cluster| &**cluster)
@@ -207,38 +198,46 @@ impl Backup {
 
 impl std::fmt::Debug for Backup {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Its bytes hold keys and secrets.
+        // Omit the snapshot, which contains keys and secrets.
         out.debug_struct("Backup").field("header", &self.header).finish_non_exhaustive()
     }
 }
 
-impl Seal {
+impl KeyDerivation {
     fn key(&self, passphrase: &Sensitive) -> Result<LessSafeKey, BackupError> {
         let rounds = NonZeroU32::new(self.rounds).filter(|rounds| rounds.get() <= PASSPHRASE_ROUNDS_MAX);
         let rounds = rounds.ok_or(BackupError::Rounds { rounds: self.rounds })?;
         let mut key = [0; 32];
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds, &self.salt, passphrase.0.as_bytes(), &mut key);
-        let key = UnboundKey::new(&AES_256_GCM, &key).map_err(|_| BackupError::Passphrase)?;
+        let key = UnboundKey::new(&AES_256_GCM, &key).map_err(|_| BackupError::WrongPassphrase)?;
         Ok(LessSafeKey::new(key))
     }
 }
 
-fn open(seal: &Seal, passphrase: &Sensitive, header: &[u8], body: &[u8]) -> Result<Bytes, BackupError> {
-    let mut image = body.to_vec();
-    let key = seal.key(passphrase)?;
-    let length = key.open_in_place(nonce(), Aad::from(header), &mut image).map_err(|_| BackupError::Passphrase)?.len();
-    image.truncate(length);
-    Ok(image.into())
+fn decrypt(
+    encryption: &KeyDerivation,
+    passphrase: &Sensitive,
+    header: &[u8],
+    body: &[u8],
+) -> Result<Bytes, BackupError> {
+    let mut snapshot = body.to_vec();
+    let key = encryption.key(passphrase)?;
+    let length =
+        key.open_in_place(nonce(), Aad::from(header), &mut snapshot).map_err(|_| BackupError::WrongPassphrase)?.len();
+    snapshot.truncate(length);
+    Ok(snapshot.into())
 }
 
-/// The same for every file: the salt makes each key another, and a key seals once.
+/// Returns a fixed nonce. This is safe because the salt gives each file its own key, and each key encrypts only once.
 fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
 }
 
-fn random() -> Result<[u8; SALT_BYTES], std::io::Error> {
+fn random_salt() -> Result<[u8; SALT_BYTES], std::io::Error> {
     let mut salt = [0; SALT_BYTES];
-    SystemRandom::new().fill(&mut salt).map_err(|_| std::io::Error::other("the system has no randomness"))?;
+    SystemRandom::new()
+        .fill(&mut salt)
+        .map_err(|_| std::io::Error::other("the system random number generator failed"))?;
     Ok(salt)
 }
 

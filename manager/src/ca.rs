@@ -1,75 +1,70 @@
-//! The certificate authority of a swarm, and what a host needs of it to join.
+//! The swarm's certificate authority, and the credentials that a node needs to join.
 //!
-//! It owns five things: the root ([`Root`]: made at init, signs nodes' requests), its succession by another ([`succeed`]), a node's own key and request
-//! ([`KeyAndRequest`]), what a certificate says of its holder ([`Identity`], [`Validity`]) and the tokens that hosts show
-//! to join ([`JoinToken`]). Nothing here waits, reads a clock or touches a file: times are arguments, keys and tokens are
-//! returned to be stored by others. Randomness for keys comes from the operating system.
+//! This module owns the root CA ([`RootSigner`], created at init, which signs nodes' requests), root rotation
+//! ([`rotate`]), a node's key and CSR ([`KeyAndRequest`]), certificate parsing ([`Identity`], [`Validity`]) and join
+//! tokens ([`JoinToken`]). It never blocks, reads a clock or touches a file: times are arguments, and callers store the
+//! returned keys and tokens. Key randomness comes from the operating system.
 //!
-//! Invariants: of a request only the public key is believed; names, roles and lifetimes are the managers' own words.
-//! A token's digest covers the whole text of the root, so that nothing can be added to it on the way.
+//! Invariants: only the public key of a CSR is trusted; the managers choose names, roles and lifetimes. A token's
+//! digest covers the entire PEM text of the root CA, so nothing can be appended to it in transit.
 
-mod answer;
 mod certificate;
+mod external_response;
 mod private_key;
 mod root;
-mod succession;
+mod rotation;
 mod token;
 
-pub(crate) use answer::{is_as_asked, is_voucher};
 pub(crate) use certificate::role_name;
 pub use certificate::{Identity, Issuer, KeyAndRequest, Validity, fingerprint, issuer_fingerprint};
-pub use root::{Issuance, Root, SWARM_CA_NAME};
-pub use succession::{RootWish, SuccessionError, given, succeed};
-pub(crate) use succession::{change, stay};
+pub(crate) use external_response::{is_cross_signed, matches_request};
+pub use root::{IssueParams, RootSigner, SWARM_CA_NAME};
+pub use rotation::{RotationError, RotationTarget, import_root, rotate};
+pub(crate) use rotation::{keep_root, replace_root};
 pub use token::{JoinToken, TokenError, TokenSecret};
 
-/// A certificate, key or request could not be made or read.
+/// An error creating or parsing a certificate, key or CSR.
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
-    /// The cryptography library failed to make a key or certificate.
-    #[error("make {what}")]
-    Make {
-        /// Which.
+    /// The cryptography library failed to create a key or certificate.
+    #[error("failed to create {what}")]
+    Create {
         what: &'static str,
-        /// What it said.
         #[source]
         source: rcgen::Error,
     },
-    /// Text that should be a key, certificate or request is not.
-    #[error("read {what}: PEM of one {what} is expected")]
+    /// The text is not a valid key, certificate or CSR.
+    #[error("failed to read {what}: expected one PEM-encoded {what}")]
     Read {
-        /// Which.
         what: &'static str,
-        /// What the parser said.
         #[source]
         source: rcgen::Error,
     },
-    /// A private key can't sign here.
+    /// The private key is unreadable or of an unsupported type.
     #[error(
-        "read the root's private key: PEM of one that is not encrypted is expected, of P-256, P-384 or RSA; \
-         `openssl pkcs8 -topk8 -nocrypt` makes one of others"
+        "failed to read the root CA private key: expected an unencrypted P-256, P-384 or RSA key in PEM format; \
+         convert other formats with `openssl pkcs8 -topk8 -nocrypt`"
     )]
     Key,
     /// A certificate is not X.509 in DER or PEM.
-    #[error("read a certificate: X.509 is expected")]
+    #[error("failed to read a certificate: expected X.509")]
     Certificate,
-    /// A certificate is X.509 but not one of a swarm's node.
-    #[error("find {field} in the certificate: found '{value}'; a certificate of this swarm is expected")]
+    /// The certificate is valid X.509 but is not a swarm node certificate.
+    #[error("expected {field} in the certificate, found '{value}'; use a certificate issued by this swarm")]
     Foreign {
-        /// The part of the subject.
+        /// The expected subject attribute.
         field: &'static str,
-        /// What it held.
         value: String,
     },
-    /// A root's name is written in a way that can't be repeated.
+    /// The root CA's subject cannot be re-encoded byte for byte.
     #[error(
-        "use the root certificate's subject: no attribute may be in it twice (as in DC=a,DC=b), and each must be UTF-8 or printable letters; make a root with such a subject"
+        "unsupported root certificate subject: no attribute may appear twice (as in DC=a,DC=b), and each must be a UTF-8 or printable string; create a root CA with such a subject"
     )]
     Name,
-    /// A time outside of what a certificate can hold.
-    #[error("write the time {nanos} ns into a certificate")]
+    /// A time is outside the range that a certificate can represent.
+    #[error("the time {nanos} ns is out of range for a certificate")]
     Time {
-        /// Since the Unix epoch.
+        /// Nanoseconds since the Unix epoch.
         nanos: i128,
     },
 }

@@ -1,27 +1,28 @@
-//! The driver: feeds a [`ControlPlane`] with what happens and does what it wants done.
+//! The driver feeds inputs to a [`ControlPlane`] and performs its outputs.
 //!
-//! One actor owns the plane, the log, the peers and the workers' sessions. It takes all that waits in its inbox at once,
-//! lets the plane decide, and performs the outputs in their order, so that nothing is sent that rests on something not
-//! yet durable. It runs on a thread of its own: a slow disk or a long decision then delays nobody else. What others may
-//! know without asking is published ([`View`]).
+//! One actor owns the control plane, the write-ahead log, the peers and the worker sessions. It drains its inbox in
+//! batches, runs the control plane, and performs the outputs in order, so no message is sent before the state that it
+//! depends on is durable. It runs on a dedicated thread, so a slow disk or a long computation does not delay other
+//! tasks. State that other tasks need without a request is published as a [`View`].
 //!
-//! When the log fails, the driver ends at once and says why: what is not durable must not be acted upon.
+//! If the log fails, the driver exits immediately with the error, because state that is not durable must not be acted
+//! on.
 
-mod bulk;
 mod clock;
 mod mailbox;
 mod sessions;
 mod view;
+mod write_throttle;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use shoal_manager_core::store::Image;
+use shoal_manager_core::store::StoreSnapshot;
 use shoal_manager_core::{
     Change, ChangeSet, ControlPlane, Input, Leadership, Member, Output, RequestId, Snapshot, SnapshotOutcome,
-    has_to_remove,
+    removal_target_exists,
 };
 use shoal_proto::model::{ControlError, ControlErrorKind, Node, NodeId, Role};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
@@ -29,19 +30,19 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use crate::ca::fingerprint;
-use crate::limits::{INPUTS_AT_ONCE, LONG_TURN, REMOVAL_PATIENCE, TRANSFER_TIMEOUT};
-use crate::log::{LogError, LogStore, SnapshotWriter};
+use crate::limits::{INPUT_BATCH_MAX, REMOVAL_CONFIRM_DELAY, SLOW_ITERATION, TRANSFER_TIMEOUT};
 use crate::plugins::Plugins;
 use crate::priority;
 use crate::transport::{OutgoingSnapshot, PeerEvent, Peers};
+use crate::wal::{LogError, LogStore, SnapshotWriter};
 use clock::Clock;
 use sessions::Sessions;
 
-pub(crate) use mailbox::{Ask, Inbox, Mailbox, Message, Replied, SessionEvent, SessionNews, Standing};
+pub(crate) use mailbox::{Inbox, Mailbox, Message, NodeAuth, PlaneRequest, RequestResult, SessionEvent, SwarmInfo};
 pub(crate) use sessions::SessionEvents;
 pub(crate) use view::View;
 
-/// Performs what a control plane decides. See the module's text.
+/// Performs the outputs of a control plane. See the module documentation.
 #[derive(Debug)]
 pub(crate) struct Driver {
     pub(crate) core: ControlPlane,
@@ -53,135 +54,138 @@ pub(crate) struct Driver {
     pub(crate) view: watch::Sender<View>,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) changes: broadcast::Sender<Arc<ChangeSet>>,
-    /// Ends the driver at once.
+    /// Stops the driver immediately.
     pub(crate) stop: CancellationToken,
     pub(crate) state: DriverState,
 }
 
-/// What the driver keeps between its rounds; all of it can be thrown away.
+/// Volatile state that the driver keeps between iterations.
 #[derive(Debug, Default)]
 pub(crate) struct DriverState {
     clock: Clock,
     next_request: u64,
-    pending: BTreeMap<RequestId, oneshot::Sender<Replied>>,
+    pending: BTreeMap<RequestId, oneshot::Sender<RequestResult>>,
     sessions: Sessions,
-    /// Inputs that performing outputs gave rise to.
+    /// Inputs that resulted from performing outputs.
     feedback: Vec<Input>,
-    /// A snapshot on its way to the disk.
-    saving: Option<oneshot::Receiver<Written>>,
-    /// What workers are told of the swarm may have changed.
-    news: bool,
+    /// The snapshot that is being written to disk.
+    saving: Option<oneshot::Receiver<SnapshotWriteResult>>,
+    /// Set if the [`SwarmInfo`] sent to workers may have changed.
+    swarm_info_changed: bool,
     was_member: bool,
-    /// Since when leaders say that this manager is no member, while none leads it.
+    /// When a leader first reported that this manager is not a Raft member. Cleared when leadership changes.
     removed_since: Option<Instant>,
-    /// They said so for long enough.
+    /// Set once those reports have continued for long enough.
     removed: bool,
     stop_by: Option<Instant>,
-    /// How long the log took in this round.
+    /// Time spent writing the log in this iteration.
     writing: Duration,
 }
 
-/// Why a driver ended.
+/// The reason why a driver exited.
 #[derive(Debug)]
-pub(crate) enum DriverEnd {
-    /// It was asked to.
+pub(crate) enum DriverExit {
+    /// A stop was requested.
     Stopped,
-    /// This node is no manager any longer.
+    /// This node is no longer a manager.
     Demoted,
-    /// The log can't be written.
+    /// Writing the log failed.
     Log(LogError),
 }
 
 impl Driver {
-    pub(crate) async fn run(mut self) -> DriverEnd {
+    pub(crate) async fn run(mut self) -> DriverExit {
         let mut ticks = interval(self.core.config().tick);
-        // Ticks that a slow disk or a stopped process kept back must not come in a burst: they would be an election.
+        // Ticks delayed by a slow disk or a suspended process must not arrive in a burst, which would trigger an
+        // election.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.start();
         loop {
-            // What follows from the last round comes with whatever was said meanwhile: no chain of decisions keeps others waiting.
+            // Batch the previous iteration's feedback with new messages, so that a chain of follow-up work cannot
+            // starve them.
             let (mut inputs, mut is_due) = (std::mem::take(&mut self.state.feedback), false);
             tokio::select! {
-                // What was said before a tick counts before it: a heartbeat that waited behind a slow disk is no miss.
+                // Handle messages before ticks, so that a heartbeat queued behind a slow disk write does not count as
+                // missed.
                 biased;
-                () = self.stop.cancelled() => return DriverEnd::Stopped,
-                Some(message) = self.inbox.of_members.recv() => self.take(message, &mut inputs),
-                message = self.inbox.lane.recv() => match message {
-                    Some(message) => self.take(message, &mut inputs),
-                    None => return DriverEnd::Stopped,
+                () = self.stop.cancelled() => return DriverExit::Stopped,
+                Some(message) = self.inbox.priority.recv() => self.accept_message(message, &mut inputs),
+                message = self.inbox.normal.recv() => match message {
+                    Some(message) => self.accept_message(message, &mut inputs),
+                    None => return DriverExit::Stopped,
                 },
-                Some(event) = self.events.recv() => self.take_event(event, &mut inputs),
-                written = written(&mut self.state.saving) => match self.keep(written) {
+                Some(event) = self.events.recv() => self.accept_peer_event(event, &mut inputs),
+                written = wait_for_snapshot(&mut self.state.saving) => match self.commit_snapshot(written) {
                     Ok(saved) => inputs.push(saved),
                     Err(error) => {
-                        self.give_up_requests(&error);
-                        return DriverEnd::Log(error);
+                        self.fail_pending_requests(&error);
+                        return DriverExit::Log(error);
                     }
                 },
                 _ = ticks.tick() => is_due = true,
-                // Lets the clock go on, too.
+                // Yielding also lets timers advance.
                 () = tokio::task::yield_now(), if !inputs.is_empty() || self.core.has_more() => {}
             }
             self.drain(&mut inputs);
-            // However much is said, time goes on: a leader's heartbeats are sent by ticks.
+            // Tick even under constant load, because ticks drive the leader's heartbeats.
             if is_due || ticks.tick().now_or_never().is_some() {
-                self.take_tick(&mut inputs);
+                self.push_tick_inputs(&mut inputs);
             }
-            let (begun, count) = (Instant::now(), inputs.len());
+            let (started, count) = (Instant::now(), inputs.len());
             self.state.writing = Duration::ZERO;
             if let Err(error) = self.handle(inputs) {
-                self.give_up_requests(&error);
-                return DriverEnd::Log(error);
+                self.fail_pending_requests(&error);
+                return DriverExit::Log(error);
             }
-            let took = begun.elapsed();
-            if took > LONG_TURN {
+            let took = started.elapsed();
+            if took > SLOW_ITERATION {
                 let writing = self.state.writing;
                 tracing::warn!(
                     ?took,
                     ?writing,
                     inputs = count,
-                    "the manager was busy: others may think that it is gone"
+                    "the manager's event loop was slow; other nodes may consider it unreachable"
                 );
             }
-            if let Some(end) = self.end() {
+            if let Some(end) = self.exit_reason() {
                 return self.finish(end);
             }
         }
     }
 
-    /// Sees to what follows from the last round, so that whoever asked before the end has an answer. Under load that never ends by
-    /// itself.
-    fn finish(&mut self, end: DriverEnd) -> DriverEnd {
-        let by = Instant::now() + TRANSFER_TIMEOUT / 2;
-        while (self.core.has_more() || !self.state.feedback.is_empty()) && Instant::now() < by {
+    /// Processes remaining feedback so that requests received before the exit get a reply. The time is bounded, because
+    /// under load the feedback never runs out.
+    fn finish(&mut self, end: DriverExit) -> DriverExit {
+        let deadline = Instant::now() + TRANSFER_TIMEOUT / 2;
+        while (self.core.has_more() || !self.state.feedback.is_empty()) && Instant::now() < deadline {
             let inputs = std::mem::take(&mut self.state.feedback);
             if let Err(error) = self.handle(inputs) {
-                self.give_up_requests(&error);
-                return DriverEnd::Log(error);
+                self.fail_pending_requests(&error);
+                return DriverExit::Log(error);
             }
         }
         end
     }
 
-    /// Tells those who wait why they get no answer.
-    fn give_up_requests(&mut self, cause: &LogError) {
+    /// Fails all pending requests with the log error.
+    fn fail_pending_requests(&mut self, cause: &LogError) {
         let text =
-            format!("this manager stopped before it could answer, look whether the request took effect: {cause}");
+            format!("this manager stopped before it could reply; check whether the request took effect: {cause}");
         for reply in std::mem::take(&mut self.state.pending).into_values() {
-            // Fails only when the caller waits no longer.
+            // Fails only if the caller has stopped waiting.
             let _ = reply.send(Err(ControlError::new(ControlErrorKind::Internal, text.clone())));
         }
     }
 
-    /// Publishes what the log held.
+    /// Publishes the state that was restored from the log.
     fn start(&mut self) {
         let members = self.core.tables().members();
         self.set_members(members);
-        self.tell_news();
+        self.publish_swarm_info();
     }
 
-    fn take_tick(&mut self, inputs: &mut Vec<Input>) {
-        inputs.extend(self.state.clock.news().map(|at| Input::WallClock { at }));
+    fn push_tick_inputs(&mut self, inputs: &mut Vec<Input>) {
+        inputs.extend(self.state.clock.wall_clock_change().map(|at| Input::WallClock { at }));
         inputs.extend(self.peers.moved().cloned().map(Input::MemberAddress));
         self.state.pending.retain(|_, reply| !reply.is_closed());
         inputs.push(Input::Tick);
@@ -189,22 +193,22 @@ impl Driver {
 
     fn drain(&mut self, inputs: &mut Vec<Input>) {
         while let Ok(event) = self.events.try_recv() {
-            self.take_event(event, inputs);
+            self.accept_peer_event(event, inputs);
         }
         let (mut counted, mut weight) = (0, 0);
         loop {
             weight += inputs[counted..].iter().map(weight_of).sum::<usize>();
             counted = inputs.len();
-            let next = if weight < INPUTS_AT_ONCE { self.inbox.try_next() } else { None };
+            let next = if weight < INPUT_BATCH_MAX { self.inbox.try_next() } else { None };
             let Some(message) = next else { return };
-            self.take(message, inputs);
+            self.accept_message(message, inputs);
         }
     }
 
-    fn take(&mut self, message: Message, inputs: &mut Vec<Input>) {
+    fn accept_message(&mut self, message: Message, inputs: &mut Vec<Input>) {
         match message {
-            Message::Inputs(some) => inputs.extend(some),
-            Message::Ask { ask, reply } => {
+            Message::Inputs(batch) => inputs.extend(batch),
+            Message::Request { request: ask, reply } => {
                 self.state.next_request += 1;
                 let id = RequestId(self.state.next_request);
                 self.state.pending.insert(id, reply);
@@ -213,35 +217,35 @@ impl Driver {
             Message::OpenSession { opened, events } => {
                 if let Input::SessionOpened { node, session, .. } = &*opened {
                     self.state.sessions.open(*session, *node, events);
-                    self.state.news = true;
+                    self.state.swarm_info_changed = true;
                 }
                 inputs.push(*opened);
             }
             Message::Sender(member) => self.peers.learn(member),
-            Message::Standing { node, reply } => {
-                // Fails only when the caller waits no longer.
-                let _ = reply.send(self.standing(node));
+            Message::NodeAuth { node, reply } => {
+                // Fails only if the caller has stopped waiting.
+                let _ = reply.send(self.node_auth(node));
             }
             Message::Node { node, reply } => {
-                // Fails only when the caller waits no longer.
+                // Fails only if the caller has stopped waiting.
                 let _ = reply.send(self.core.tables().node(node).cloned());
             }
-            Message::HasToRemove { request, reply } => {
-                // Fails only when the caller waits no longer.
-                let _ = reply.send(has_to_remove(self.core.tables(), &request));
+            Message::DeletesExisting { request, reply } => {
+                // Fails only if the caller has stopped waiting.
+                let _ = reply.send(removal_target_exists(self.core.tables(), &request));
             }
-            Message::WantLogs { node, wanted, reply } => {
-                // Fails only when the caller waits no longer.
+            Message::RequestLogs { node, wanted, reply } => {
+                // Fails only if the caller has stopped waiting.
                 let _ = reply.send(self.state.sessions.offer(node, &SessionEvent::Logs(wanted)));
             }
-            Message::Image { at_least, reply } => {
+            Message::Snapshot { at_least, reply } => {
                 let tables = self.core.tables();
-                let image = (tables.index() >= at_least).then(|| Image::of(tables, Vec::new(), Vec::new()));
-                // Fails only when the caller waits no longer.
-                let _ = reply.send(image);
+                let snapshot = (tables.index() >= at_least).then(|| StoreSnapshot::new(tables, Vec::new(), Vec::new()));
+                // Fails only if the caller has stopped waiting.
+                let _ = reply.send(snapshot);
             }
             Message::Rekey { key, reply } => {
-                // Fails only when the caller waits no longer.
+                // Fails only if the caller has stopped waiting.
                 let _ = reply.send(self.log.rekey(&key));
             }
             Message::Stop => {
@@ -251,14 +255,14 @@ impl Driver {
         }
     }
 
-    fn standing(&self, node: NodeId) -> Option<Standing> {
+    fn node_auth(&self, node: NodeId) -> Option<NodeAuth> {
         let tables = self.core.tables();
         let role = tables.certificate_role(node)?;
         let node = tables.node(node)?;
-        Some(Standing { role, certificate_since: node.description.certificate.since })
+        Some(NodeAuth { role, certificate_since: node.description.certificate.since })
     }
 
-    fn take_event(&mut self, event: PeerEvent, inputs: &mut Vec<Input>) {
+    fn accept_peer_event(&mut self, event: PeerEvent, inputs: &mut Vec<Input>) {
         match event {
             PeerEvent::Reachable(raft_id) => self.set_reachable(raft_id, true),
             PeerEvent::Unreachable(raft_id) => {
@@ -267,13 +271,13 @@ impl Driver {
             }
             PeerEvent::Removed => {
                 let since = *self.state.removed_since.get_or_insert_with(Instant::now);
-                self.state.removed |= since.elapsed() >= REMOVAL_PATIENCE;
+                self.state.removed |= since.elapsed() >= REMOVAL_CONFIRM_DELAY;
             }
             PeerEvent::SnapshotSent { to: raft_id, outcome } => inputs.push(Input::SnapshotSent { raft_id, outcome }),
         }
     }
 
-    /// Lets the plane decide, and does what it says.
+    /// Runs the control plane on a batch of inputs and performs its outputs.
     fn handle(&mut self, inputs: Vec<Input>) -> Result<(), LogError> {
         for input in &inputs {
             if let Input::SessionClosed { session, .. } = input {
@@ -286,26 +290,26 @@ impl Driver {
             tracing::error!("{reason}");
             self.view.send_modify(|view| view.halted = Some(reason.to_owned()));
         }
-        // Before the rest, so that a message to a new member finds it.
+        // Update the members first, so that messages to a new member can be delivered.
         if let Some(members) = outputs.iter().rev().find_map(members_of) {
             self.set_members(members.to_vec());
         }
-        let mut answers = Vec::new();
+        let mut replies = Vec::new();
         for output in outputs {
             match output {
-                Output::Reply { id, outcome, index } => answers.push((id, outcome, index)),
+                Output::Reply { id, outcome, index } => replies.push((id, outcome, index)),
                 output => self.perform(output)?,
             }
         }
         let voters = self.core.voters();
         self.view.send_if_modified(|view| std::mem::replace(&mut view.voters, voters) != view.voters);
-        if std::mem::take(&mut self.state.news) {
-            self.tell_news();
+        if std::mem::take(&mut self.state.swarm_info_changed) {
+            self.publish_swarm_info();
         }
-        // Last, so that whoever has an answer finds its effect in all that this manager shows.
-        for (id, outcome, index) in answers {
+        // Reply last, so that a caller can observe the effect of its request in everything that this manager publishes.
+        for (id, outcome, index) in replies {
             if let Some(reply) = self.state.pending.remove(&id) {
-                // Fails only when the caller waits no longer.
+                // Fails only if the caller has stopped waiting.
                 let _ = reply.send(outcome.map(|answer| (answer, index)));
             }
         }
@@ -315,16 +319,16 @@ impl Driver {
     fn perform(&mut self, output: Output) -> Result<(), LogError> {
         match output {
             Output::Persist(persist) => {
-                let (number, begun) = (persist.number, Instant::now());
+                let (number, started) = (persist.number, Instant::now());
                 self.log.append(persist)?;
-                self.state.writing += begun.elapsed();
+                self.state.writing += started.elapsed();
                 self.state.feedback.push(Input::Persisted { number });
             }
-            Output::SaveSnapshot(snapshot) => self.save(snapshot)?,
+            Output::SaveSnapshot(snapshot) => self.start_snapshot(snapshot)?,
             Output::Compact { through } => self.log.compact(through)?,
             Output::Send { to, message, snapshot: None } => self.peers.send(to, message),
-            Output::Send { to, message, snapshot: Some(image) } => {
-                if self.peers.send_snapshot(to, OutgoingSnapshot { message, image }).is_err() {
+            Output::Send { to, message, snapshot: Some(store) } => {
+                if self.peers.send_snapshot(to, OutgoingSnapshot { message, store }).is_err() {
                     let outcome = SnapshotOutcome::Failed;
                     self.state.feedback.push(Input::SnapshotSent { raft_id: to, outcome });
                 }
@@ -339,24 +343,24 @@ impl Driver {
                     self.state.feedback.push(Input::SessionClosed { node, session });
                 }
             }
-            Output::AskDriver(question) => self.state.feedback.extend(self.plugins.ask(question)),
+            Output::AskDriver(request) => self.state.feedback.extend(self.plugins.submit(request)),
             Output::CloseSession { session, reason, .. } => self.state.sessions.close(session, reason),
             Output::Leadership(leadership) => {
                 tracing::info!(?leadership, "leadership changed");
                 self.state.removed_since = None;
                 self.view.send_modify(|view| view.leadership = leadership.clone());
                 self.leadership.send_replace(leadership);
-                self.state.news = true;
+                self.state.swarm_info_changed = true;
             }
-            // `handle` has seen to them.
+            // Already processed by `handle`.
             Output::Members(_) | Output::Reply { .. } => {}
             Output::Changed(changes) => self.publish(changes),
         }
         Ok(())
     }
 
-    /// Has a snapshot written on another thread: one of a large swarm takes seconds.
-    fn save(&mut self, snapshot: Snapshot) -> Result<(), LogError> {
+    /// Writes a snapshot on another thread, because it takes seconds for a large swarm.
+    fn start_snapshot(&mut self, snapshot: Snapshot) -> Result<(), LogError> {
         let mut writer = self.log.begin_snapshot(snapshot.index)?;
         let (done, saving) = oneshot::channel();
         tokio::task::spawn_blocking(move || {
@@ -366,24 +370,24 @@ impl Driver {
                 writer.write(record)?;
                 Ok((writer, saved))
             });
-            // Fails only when the driver has ended.
+            // Fails only if the driver has exited.
             let _ = done.send(written);
         });
         self.state.saving = Some(saving);
         Ok(())
     }
 
-    fn keep(&mut self, written: Written) -> Result<Input, LogError> {
+    fn commit_snapshot(&mut self, written: SnapshotWriteResult) -> Result<Input, LogError> {
         let (writer, saved) = written?;
-        let former = self.core.tables().cluster().map_or(0, |cluster| cluster.spec.raft.keep_old_snapshots);
-        self.log.keep_snapshot(writer, usize::try_from(former).unwrap_or(usize::MAX))?;
+        let keep_old = self.core.tables().cluster().map_or(0, |cluster| cluster.spec.raft.keep_old_snapshots);
+        self.log.commit_snapshot(writer, usize::try_from(keep_old).unwrap_or(usize::MAX))?;
         Ok(saved)
     }
 
     fn publish(&mut self, changes: ChangeSet) {
         let concerns_workers = |change: &Change| matches!(change, Change::Cluster(_) | Change::Node(_));
-        self.state.news |= changes.resynced || changes.changes.iter().any(concerns_workers);
-        // Fails only when nobody listens.
+        self.state.swarm_info_changed |= changes.resynced || changes.changes.iter().any(concerns_workers);
+        // Fails only if there are no subscribers.
         let _ = self.changes.send(Arc::new(changes));
     }
 
@@ -394,7 +398,7 @@ impl Driver {
             view.members = members;
         });
         self.state.was_member |= self.is_member();
-        self.state.news = true;
+        self.state.swarm_info_changed = true;
     }
 
     fn set_reachable(&mut self, raft_id: u64, reachable: bool) {
@@ -403,8 +407,8 @@ impl Driver {
         });
     }
 
-    /// Publishes the swarm's settings, and tells workers what they should know of it.
-    fn tell_news(&mut self) {
+    /// Publishes the cluster object and sends any changed [`SwarmInfo`] to workers.
+    fn publish_swarm_info(&mut self) {
         let tables = self.core.tables();
         let since = |node: &Arc<Node>| (node.id, node.description.certificate.since);
         self.peers.set_certificates(tables.managers().map(since).collect());
@@ -415,12 +419,12 @@ impl Driver {
         }
         let Some(cluster) = cluster else { return };
         let managers = self.managers_leader_first();
-        let issuer = match &cluster.root_ca.successor {
+        let issuer = match &cluster.root_ca.next_root {
             Some(next) => next.fingerprint.clone(),
-            // A root that can't be read signs nothing either.
+            // An unreadable root CA cannot sign certificates anyway.
             None => fingerprint(&cluster.root_ca.certificate_pem).unwrap_or_default(),
         };
-        let lost = self.state.sessions.tell(|node| SessionNews {
+        let lost = self.state.sessions.send_swarm_info(|node| SwarmInfo {
             managers: Arc::clone(&managers),
             role: tables.certificate_role(node).unwrap_or(Role::Worker),
             root_pem: cluster.root_ca.certificate_pem.clone(),
@@ -441,15 +445,15 @@ impl Driver {
         members.into_iter().map(|member| member.address.clone()).collect()
     }
 
-    /// Whether this round was the last.
-    fn end(&self) -> Option<DriverEnd> {
+    /// Returns the reason to exit after this iteration, if any.
+    fn exit_reason(&self) -> Option<DriverExit> {
         if self.state.removed || (self.state.was_member && !self.is_member()) {
-            return Some(DriverEnd::Demoted);
+            return Some(DriverExit::Demoted);
         }
-        let by = self.state.stop_by?;
+        let deadline = self.state.stop_by?;
         let view = self.view.borrow();
         let leads_others = matches!(view.leadership, Leadership::Leader) && !view.reachable.is_empty();
-        (!leads_others || Instant::now() >= by).then_some(DriverEnd::Stopped)
+        (!leads_others || Instant::now() >= deadline).then_some(DriverExit::Stopped)
     }
 
     fn is_member(&self) -> bool {
@@ -458,18 +462,18 @@ impl Driver {
     }
 }
 
-/// A snapshot that was written, and what to say of it once it is kept.
-type Written = Result<(SnapshotWriter, Input), LogError>;
+/// A finished snapshot write, with the input to send to the control plane once the snapshot is committed.
+type SnapshotWriteResult = Result<(SnapshotWriter, Input), LogError>;
 
-/// Waits for the snapshot under way; for ever when there is none.
-async fn written(saving: &mut Option<oneshot::Receiver<Written>>) -> Written {
+/// Waits for the snapshot write in progress. Never resolves if there is none.
+async fn wait_for_snapshot(saving: &mut Option<oneshot::Receiver<SnapshotWriteResult>>) -> SnapshotWriteResult {
     let Some(receiver) = saving else { return std::future::pending().await };
     let written = receiver.await;
     *saving = None;
     written.unwrap_or(Err(LogError::Closed))
 }
 
-/// What an input counts for, in statuses.
+/// Returns an input's weight toward the batch limit, in task status reports.
 fn weight_of(input: &Input) -> usize {
     match input {
         Input::Reports { reports, .. } => reports.len().max(1),
@@ -484,5 +488,5 @@ fn members_of(output: &Output) -> Option<&[Member]> {
     }
 }
 
-/// How long a driver that was asked to stop may take.
+/// The time that a driver may take to stop gracefully.
 pub(crate) const STOP_TIMEOUT: Duration = TRANSFER_TIMEOUT.saturating_mul(2);

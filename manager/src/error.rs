@@ -7,67 +7,65 @@ use std::path::PathBuf;
 use shoal_manager_core::{RecoveryError, RestoreError};
 use shoal_proto::model::ControlError;
 
-use crate::log::LogError;
-use crate::member::MemberFileError;
+use crate::member_file::MemberFileError;
+use crate::wal::LogError;
 
-/// A manager could not be started, or could not go on.
+/// An error that prevented a manager from starting or continuing.
 #[derive(Debug, thiserror::Error)]
 pub enum ManagerError {
-    /// The listening socket could not be made.
-    #[error("listen on {address}: choose another --listen-addr, or stop who uses it")]
+    #[error("failed to listen on {address}: choose another --listen-addr, or stop the process that uses it")]
     Listen {
-        /// What was asked for.
         address: SocketAddr,
-        /// What the system said.
         #[source]
         source: io::Error,
     },
-    /// The log.
-    #[error("use the raft log")]
+    #[error("failed to access the Raft log")]
     Log(#[from] LogError),
-    /// The log holds what this version can't read.
-    #[error("take up the raft log")]
+    /// The log contains data that this version cannot decode.
+    #[error("failed to restore state from the Raft log")]
     Restore(#[from] RestoreError),
-    /// The log, or a backup, holds nothing that a swarm could go on from.
-    #[error("go on from the swarm's last state")]
+    /// The log or backup contains no state that a swarm can be recovered from.
+    #[error("failed to recover the swarm from its last state")]
     Recovery(#[from] RecoveryError),
-    /// The file that says which member this is.
-    #[error("tell which member of the consensus this is")]
+    #[error("failed to access the Raft member file")]
     Member(#[from] MemberFileError),
-    /// Init or join on a directory that holds a manager's log.
-    #[error("make a new manager in {directory}: it holds a manager's log already; start it, or leave the swarm first")]
+    /// Init or join was attempted on a directory that already holds a Raft log.
+    #[error(
+        "cannot create a new manager in {directory}: it already holds a Raft log; start that manager, or leave the swarm first"
+    )]
     Occupied {
         /// The data directory.
         directory: PathBuf,
     },
-    /// Start on a directory that is no member's.
-    #[error("start the manager in {directory}: it belongs to no member of this swarm; join the swarm again")]
+    /// The directory does not belong to a member of this swarm.
+    #[error(
+        "cannot start the manager in {directory}: it does not belong to a member of this swarm; join the swarm again"
+    )]
     Vacant {
         /// The data directory.
         directory: PathBuf,
     },
-    /// The swarm refused.
+    /// The swarm rejected the request.
     #[error(transparent)]
-    Refused(#[from] ControlError),
-    /// No manager let this one join.
-    #[error("join the consensus through the managers at {remotes}")]
+    Rejected(#[from] ControlError),
+    /// No manager admitted this one.
+    #[error("failed to join the Raft group through the managers at {remotes}")]
     Join {
-        /// host:port of those that were asked.
+        /// The host:port addresses that were tried.
         remotes: String,
-        /// What the last one said.
+        /// The error from the last manager that was tried.
         #[source]
         source: ControlError,
     },
-    /// A thread could not be started.
-    #[error("start a thread")]
+    #[error("failed to start a thread")]
     Thread(#[source] io::Error),
-    /// The gRPC server broke.
-    #[error("serve gRPC")]
+    /// The gRPC server failed.
+    #[error("failed to serve gRPC")]
     Serve(#[source] tonic::transport::Error),
-    /// It is asked after its end.
-    #[error("ask the manager of this host: it has ended")]
+    /// A request was made after the manager exited.
+    #[error("the manager on this node has stopped")]
     Ended,
     /// The driver or the server panicked.
-    #[error("run the manager: one of its parts broke")]
+    #[error("the manager failed: an internal component panicked")]
     Broken,
 }

@@ -2,7 +2,7 @@
 
 use shoal_format_tests::{Host, Json};
 
-use crate::member::MemberFile;
+use crate::member_file::MemberFile;
 
 #[test]
 fn member_file() {

@@ -1,21 +1,21 @@
-//! The gRPC services of a manager, over mutual TLS on one port.
+//! A manager's gRPC services, served over mutual TLS on one port.
 //!
-//! Each service takes apart its envelopes, asks who calls and whether they may, and hands model types to the driver. What
-//! only the leader can do, a follower carries to it once, or refuses with the leader's address.
+//! Each service decodes its requests, authenticates and authorizes the caller, and passes model types to the driver. A
+//! follower forwards a leader-only call at most once, or rejects it with the leader's address.
 
-mod authority;
-mod caller;
+mod auth;
+mod ca;
 mod control;
 mod dispatcher;
 mod listener;
+mod log_dedup;
 mod logs;
 mod raft;
-mod refusals;
 mod session;
 mod skew;
 mod status;
 
-pub(crate) use status::chain;
+pub(crate) use status::error_chain;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,55 +38,56 @@ use tonic::transport::Server;
 use tonic::{Request, Status};
 
 use crate::ca::Identity;
-use crate::driver::Standing;
+use crate::driver::NodeAuth;
 use crate::handle::ManagerHandle;
-use crate::leader::{FORWARDED, LEADER};
+use crate::leader_client::{FORWARDED, LEADER};
 use crate::limits::{
     DRAIN_TIMEOUT, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, LEADER_WAIT, LOG_BATCH_BYTES_MAX, MESSAGE_BYTES,
     STREAM_WINDOW_BYTES, WORKER_KEEP_ALIVE_INTERVAL, WORKER_MESSAGE_BYTES,
 };
 use crate::tls::NodeTls;
 use crate::transport::PeerRuntime;
-use caller::{Caller, Shown, managing};
+use auth::{Caller, PeerCert, require_manager};
 use listener::{Accepted, Connections, Listener};
-use refusals::Refusals;
+use log_dedup::RejectionLog;
 
-/// Metadata of a leader's refusal to a node that is none of the swarm, or to a manager that is no member.
+/// The metadata key that marks a leader's rejection of a node that is not in the swarm, or of a manager that is not a
+/// Raft member.
 pub(crate) const REMOVED: &str = "shoal-removed";
 
-/// The door of a manager: takes handshakes at once, and calls when there is somebody to answer them. Managers are served on
-/// a thread of their own.
+/// A manager's gRPC server. It accepts TLS handshakes immediately and serves calls once the manager has started.
+/// Connections from other managers are served on a dedicated thread.
 #[derive(Debug)]
-pub(crate) struct Door {
+pub(crate) struct GrpcServer {
     connections: Connections,
     peers: PeerRuntime,
-    refusals: Arc<Refusals>,
+    rejections: Arc<RejectionLog>,
     listening: JoinHandle<()>,
-    /// Closes the door of a manager that could not be started.
+    /// Stops the listener if the manager fails to start.
     stop: DropGuard,
 }
 
-impl Door {
-    /// Opens the door on a bound socket. Calls wait until [`Door::serve`].
+impl GrpcServer {
+    /// Starts accepting connections on a bound socket. Calls wait until [`GrpcServer::serve`].
     pub(crate) fn open(listener: TcpListener, tls: &NodeTls, stop: CancellationToken) -> std::io::Result<Self> {
-        let (refusals, peers) = (Arc::new(Refusals::default()), PeerRuntime::start()?);
+        let (rejections, peers) = (Arc::new(RejectionLog::default()), PeerRuntime::start()?);
         let (listener, connections) =
-            Listener::new(listener, tls, (Arc::clone(&refusals), peers.handle()), stop.clone());
+            Listener::new(listener, tls, (Arc::clone(&rejections), peers.handle()), stop.clone());
         let listening = tokio::spawn(listener.run());
-        Ok(Self { connections, peers, refusals, listening, stop: stop.drop_guard() })
+        Ok(Self { connections, peers, rejections, listening, stop: stop.drop_guard() })
     }
 
-    /// Where to have tasks run that speak to other managers, for as long as the door is served.
+    /// Returns the runtime for tasks that talk to other managers. It lives as long as the server.
     pub(crate) fn peers(&self) -> Handle {
         self.peers.handle()
     }
 
-    /// Serves until it is stopped, and a little longer for what is under way. The port is free after that.
+    /// Serves until stopped, then briefly drains calls in progress. The port is free when this returns.
     pub(crate) async fn serve(self, manager: ManagerHandle) -> Result<(), tonic::transport::Error> {
         let stop = self.stop.disarm();
-        let services = Services { manager, refusals: self.refusals, stop: stop.clone() };
+        let services = Services { manager, rejections: self.rejections, stop: stop.clone() };
         let Connections { managers, others } = self.connections;
-        // One does not serve without the other.
+        // If either server exits, stop the other.
         let serve = |connections, keep_alive| {
             let (served, stop) = (services.clone().serve(connections, keep_alive), stop.clone().drop_guard());
             async move {
@@ -94,37 +95,38 @@ impl Door {
                 served.await
             }
         };
-        let of_managers = self.peers.handle().spawn(serve(managers, KEEP_ALIVE_INTERVAL));
+        let manager_server = self.peers.handle().spawn(serve(managers, KEEP_ALIVE_INTERVAL));
         let serving = async {
-            let (of_others, of_managers) = tokio::join!(serve(others, WORKER_KEEP_ALIVE_INTERVAL), of_managers);
-            // A panic has told of itself.
-            of_others.and(of_managers.unwrap_or(Ok(())))
+            let (worker_server, manager_server) =
+                tokio::join!(serve(others, WORKER_KEEP_ALIVE_INTERVAL), manager_server);
+            // The panic hook has already reported a panic.
+            worker_server.and(manager_server.unwrap_or(Ok(())))
         };
-        let late = async {
+        let drain_timeout = async {
             stop.cancelled().await;
             tokio::time::sleep(DRAIN_TIMEOUT).await;
         };
         let served = tokio::select! {
             result = serving => result,
-            () = late => Ok(()),
+            () = drain_timeout => Ok(()),
         };
         stop.cancel();
-        // Fails only when it panicked, and then the port is free as well.
+        // Fails only if the task panicked, which also frees the port.
         let _ = self.listening.await;
         served
     }
 }
 
-/// All services: they share who answers and whom they refused.
+/// The state shared by all gRPC services.
 #[derive(Debug, Clone)]
 struct Services {
     manager: ManagerHandle,
-    refusals: Arc<Refusals>,
+    rejections: Arc<RejectionLog>,
     stop: CancellationToken,
 }
 
 impl Services {
-    /// Takes calls on these connections until it is stopped.
+    /// Serves calls on these connections until stopped.
     async fn serve(self, connections: Accepted, keep_alive: Duration) -> Result<(), tonic::transport::Error> {
         let stop = self.stop.clone();
         let raft = RaftServer::new(self.clone())
@@ -151,83 +153,84 @@ impl Services {
             .await
     }
 
-    /// The node that calls, if it is one of this swarm.
-    fn node<T>(&self, request: &Request<T>) -> Result<(Identity, Caller), Status> {
-        let caller = Caller::of(request)?;
+    /// Authenticates the caller as a node of this swarm.
+    fn authenticate_node<T>(&self, request: &Request<T>) -> Result<(Identity, Caller), Status> {
+        let caller = Caller::from_request(request)?;
         match caller.node(self.manager.cluster()) {
             Ok(identity) => Ok((identity, caller)),
-            Err(status) => Err(self.refuse(&caller, status)),
+            Err(status) => Err(self.reject(&caller, status)),
         }
     }
 
-    /// The node that calls, if it is a manager of this swarm.
-    fn manager<T>(&self, request: &Request<T>) -> Result<(NodeId, Caller), Status> {
-        let caller = Caller::of(request)?;
+    /// Authenticates the caller as a manager of this swarm, by its certificate alone.
+    fn authenticate_manager<T>(&self, request: &Request<T>) -> Result<(NodeId, Caller), Status> {
+        let caller = Caller::from_request(request)?;
         match caller.manager(self.manager.cluster()) {
             Ok(node) => Ok((node, caller)),
-            Err(status) => Err(self.refuse(&caller, status)),
+            Err(status) => Err(self.reject(&caller, status)),
         }
     }
 
-    /// The node that calls, if it is a manager of this swarm by its certificate and by the managers' decision: a
-    /// certificate outlives the removal of its node.
-    async fn standing_manager<T>(&self, request: &Request<T>) -> Result<(NodeId, Caller), Status> {
-        let (node, caller) = self.manager(request)?;
-        self.must_manage(node, &caller).await?;
+    /// Requires the caller to be a manager according to both its certificate and the store, because a certificate
+    /// remains valid after its node is removed.
+    async fn authorize_manager<T>(&self, request: &Request<T>) -> Result<(NodeId, Caller), Status> {
+        let (node, caller) = self.authenticate_manager(request)?;
+        self.require_manager_role(node, &caller).await?;
         Ok((node, caller))
     }
 
-    async fn must_manage(&self, node: NodeId, caller: &Caller) -> Result<(), Status> {
-        match self.standing(node, caller).await?.role {
+    async fn require_manager_role(&self, node: NodeId, caller: &Caller) -> Result<(), Status> {
+        match self.node_auth(node, caller).await?.role {
             Role::Manager => Ok(()),
             Role::Worker => {
-                let refusal = Status::permission_denied(format!("node {node} is no manager any longer"));
-                Err(self.refuse(caller, refusal))
+                let error = Status::permission_denied(format!("node {node} is no longer a manager"));
+                Err(self.reject(caller, error))
             }
         }
     }
 
-    /// The node that calls, also by a certificate that ended while the node was off, if the node is one of the swarm still.
-    /// For renewals, and for what members of the consensus tell each other: after all of them were off, one must lead
-    /// before any certificate is signed.
+    /// Authenticates the caller, accepting a certificate that expired while the node was offline if the node is still
+    /// in the swarm. This is used for renewals and for Raft messages: after all managers were offline, one must become
+    /// leader before any certificate can be signed.
     ///
-    /// An ended certificate opens no more than that, and only the newest that the node has shown does: a key that leaked
-    /// and was replaced is worth nothing once its certificate has ended. That members listen to each other gives nothing
-    /// away, since whoever passes here may have a valid certificate for the asking.
-    async fn returning<T>(&self, request: &Request<T>) -> Result<(Shown, Caller), Status> {
-        let caller = Caller::of(request)?;
-        let shown = caller.shown(self.manager.cluster()).map_err(|status| self.refuse(&caller, status))?;
-        let node = shown.holder.node;
-        if !shown.has_ended || self.standing(node, &caller).await?.certificate_since <= shown.since {
-            return Ok((shown, caller));
+    /// An expired certificate grants nothing else, and only the newest one that the node has presented is accepted. A
+    /// leaked key that was replaced is therefore useless once its certificate expires. Accepting Raft messages adds no
+    /// risk, because any caller that passes this check could obtain a valid certificate by renewing.
+    async fn authenticate_allow_expired<T>(&self, request: &Request<T>) -> Result<(PeerCert, Caller), Status> {
+        let caller = Caller::from_request(request)?;
+        let cert = caller.peer_cert(self.manager.cluster()).map_err(|status| self.reject(&caller, status))?;
+        let node = cert.holder.node;
+        if !cert.is_expired || self.node_auth(node, &caller).await?.certificate_since <= cert.not_before {
+            return Ok((cert, caller));
         }
-        let text = format!("the certificate of node {node} has expired, and the node has shown a newer one since");
-        // Not a denial: those tell a manager that it is no member.
-        Err(self.refuse(&caller, Status::unauthenticated(text)))
+        let text = format!("the certificate of node {node} has expired, and the node has since presented a newer one");
+        // Not `PermissionDenied`, which a manager takes to mean that it is not a Raft member.
+        Err(self.reject(&caller, Status::unauthenticated(text)))
     }
 
-    /// What the managers hold of a node of the swarm.
-    async fn standing(&self, node: NodeId, caller: &Caller) -> Result<Standing, Status> {
+    /// Looks up a node's authorization state, and rejects unknown nodes.
+    async fn node_auth(&self, node: NodeId, caller: &Caller) -> Result<NodeAuth, Status> {
         let stopped = |_| Status::unavailable("this manager has stopped");
-        match self.manager.mailbox().standing(node).await.map_err(stopped)? {
-            Some(standing) => Ok(standing),
+        match self.manager.mailbox().node_auth(node).await.map_err(stopped)? {
+            Some(auth) => Ok(auth),
             None if self.manager.view().is_leader() => {
                 let text = format!("node {node} was removed from the swarm: leave the swarm and join it again");
-                Err(self.refuse(caller, removed(Status::permission_denied(text))))
+                Err(self.reject(caller, mark_removed(Status::permission_denied(text))))
             }
-            // It may have joined after what this manager knows.
+            // This follower's store may not include the node's join yet.
             None => Err(Status::unavailable(format!("this manager does not know node {node}; try again"))),
         }
     }
 
-    fn refuse(&self, caller: &Caller, status: Status) -> Status {
-        self.refusals.log(caller.remote.ip(), status.message(), "refused a call");
+    fn reject(&self, caller: &Caller, status: Status) -> Status {
+        self.rejections.log(caller.remote.ip(), status.message(), "rejected a call");
         status
     }
 
-    /// Where to carry a call that is the leader's: `None` when this manager leads. Waits for an election to end.
-    async fn leader_for<T>(&self, request: &Request<T>) -> Result<Option<String>, Status> {
-        let carried = request.metadata().contains_key(FORWARDED);
+    /// Returns the address to forward a leader-only call to, or `None` if this manager is the leader. Waits for an
+    /// election in progress.
+    async fn forward_target<T>(&self, request: &Request<T>) -> Result<Option<String>, Status> {
+        let forwarded = request.metadata().contains_key(FORWARDED);
         let mut leadership = self.manager.leadership();
         let is_known = |leadership: &Leadership| !matches!(leadership, Leadership::Follower { leader: None });
         let known = match timeout(LEADER_WAIT, leadership.wait_for(is_known)).await {
@@ -236,37 +239,40 @@ impl Services {
         };
         match known {
             Leadership::Leader => Ok(None),
-            Leadership::Follower { leader: Some(leader) } if !carried => Ok(Some(leader.address)),
+            Leadership::Follower { leader: Some(leader) } if !forwarded => Ok(Some(leader.address)),
             Leadership::Follower { leader } => Err(not_leader(leader.as_ref().map(|leader| &*leader.address))),
         }
     }
 }
 
-/// Marks a refusal as one that nothing but joining again mends.
-fn removed(mut status: Status) -> Status {
+/// Marks a rejection as permanent: the node must join the swarm again.
+fn mark_removed(mut status: Status) -> Status {
     status.metadata_mut().insert(REMOVED, MetadataValue::from_static("1"));
     status
 }
 
-/// A follower's refusal.
+/// Builds a follower's rejection of a leader-only call.
 fn not_leader(leader: Option<&str>) -> Status {
     let Some(leader) = leader else {
         return Status::unavailable(crate::handle::NO_LEADER);
     };
-    let mut status = Status::failed_precondition(format!("this manager does not lead; ask the leader at {leader}"));
+    let mut status = Status::failed_precondition(format!(
+        "this manager is not the leader; send the request to the leader at {leader}"
+    ));
     if let Ok(value) = MetadataValue::try_from(leader) {
         status.metadata_mut().insert(LEADER, value);
     }
     status
 }
 
-/// The time that a caller still waits, at most `longest`.
-fn deadline<T>(request: &Request<T>, longest: Duration) -> Duration {
-    let asked = request.metadata().get("grpc-timeout").and_then(|value| value.to_str().ok()).and_then(parse_timeout);
-    asked.map_or(longest, |asked| asked.min(longest))
+/// Returns the caller's `grpc-timeout`, capped at `limit`.
+fn deadline<T>(request: &Request<T>, limit: Duration) -> Duration {
+    let requested =
+        request.metadata().get("grpc-timeout").and_then(|value| value.to_str().ok()).and_then(parse_timeout);
+    requested.map_or(limit, |requested| requested.min(limit))
 }
 
-/// gRPC's form: digits and a unit.
+/// Parses a `grpc-timeout` value: digits followed by a unit.
 fn parse_timeout(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let number: u64 = digits.parse().ok()?;
@@ -281,9 +287,7 @@ fn parse_timeout(text: &str) -> Option<Duration> {
     }
 }
 
-/// Performs `work` within `longest`.
-async fn within<T>(longest: Duration, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    timeout(longest, work)
-        .await
-        .unwrap_or_else(|_| Err(Status::deadline_exceeded("the managers did not answer in time")))
+/// Runs `work` with a timeout.
+async fn with_timeout<T>(limit: Duration, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    timeout(limit, work).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("timed out waiting for the managers")))
 }

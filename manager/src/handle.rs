@@ -1,15 +1,15 @@
-//! What the daemon asks of its manager: [`ManagerHandle`], cheap to clone.
+//! [`ManagerHandle`], the daemon's cheaply cloneable interface to its manager.
 //!
-//! Any manager answers: what only the leader can do is carried to it, and tried again while an election is on, for a
-//! bounded time. Control requests may be made twice without harm, because names are unique and updates name the version
-//! that they change; a refusal that an earlier, lost attempt may have caused says so.
+//! Any manager accepts requests. Leader-only requests are forwarded to the leader and retried for a bounded time during
+//! an election. Control requests are safe to retry, because names are unique and updates specify the version that they
+//! change. If an earlier attempt was lost and may have caused an error, the error message says so.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustls::client::ResolvesClientCert;
-use shoal_manager_core::store::Image;
-use shoal_manager_core::{Answer, ChangeSet, Leadership, Member, removed};
+use shoal_manager_core::store::StoreSnapshot;
+use shoal_manager_core::{Answer, ChangeSet, Leadership, Member, removal_reply};
 use shoal_proto::codec::encode;
 use shoal_proto::grpc::{LeaveRequest, LogsWanted, LogsWantedOfNode};
 use shoal_proto::model::{
@@ -20,20 +20,20 @@ use tokio::sync::{broadcast, watch};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
-use crate::driver::{Ask, Mailbox, Message, View};
+use crate::driver::{Mailbox, Message, PlaneRequest, View};
+use crate::encryption::DataKey;
 use crate::error::ManagerError;
 use crate::keys::UnlockKey;
-use crate::leader::{CarryError, LeaderClient};
-use crate::limits::{ANSWER_GRACE, CALL_RETRY, IMAGE_RETRY, LEADER_WAIT, LOG_NODE_PATIENCE, REQUEST_TIMEOUT};
-use crate::logs::{Gatherer, LogDesk, LogLines};
-use crate::seal::DataKey;
+use crate::leader_client::{ForwardError, LeaderClient};
+use crate::limits::{CALL_RETRY, CATCH_UP_POLL, LEADER_WAIT, LOG_NODE_TIMEOUT, REPLY_GRACE, REQUEST_TIMEOUT};
+use crate::log_broker::{LogLines, SubscriptionTask, Subscriptions};
 use crate::tls::{ConnectError, ManagerConnector};
 
-/// Docker's words, which its users know.
+/// Docker's message, which its users recognize.
 pub(crate) const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers are online. \
                                     Make sure more than half of the managers are online.";
 
-/// Speaks to a running manager.
+/// A handle to a running manager.
 #[derive(Debug, Clone)]
 pub struct ManagerHandle(pub(crate) Arc<Shared>);
 
@@ -47,132 +47,130 @@ pub(crate) struct Shared {
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) changes: broadcast::Sender<Arc<ChangeSet>>,
     pub(crate) connector: ManagerConnector,
-    /// Takes certificates that have ended, as members do of each other.
-    pub(crate) returning: ManagerConnector,
+    /// A connector that accepts expired certificates, as Raft peers do.
+    pub(crate) expired_ok_connector: ManagerConnector,
     pub(crate) leader: LeaderClient,
-    pub(crate) logs: Arc<LogDesk>,
+    pub(crate) logs: Arc<Subscriptions>,
 }
 
-/// What this manager knows of the managers.
+/// This manager's view of the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalStatus {
-    /// Its own number in the consensus.
+    /// This manager's Raft ID.
     pub raft_id: u64,
-    /// Whether it leads.
     pub is_leader: bool,
     /// All managers, this one included.
     pub members: Vec<MemberStatus>,
 }
 
-/// One manager, as another sees it.
+/// The status of one Raft member, as seen by this manager.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Who and where.
     pub member: Member,
-    /// Whether it leads.
     pub is_leader: bool,
-    /// Whether it votes; a new member does once it has caught up.
+    /// A new member becomes a voter once it has caught up.
     pub is_voter: bool,
-    /// Whether a connection to it stands; this manager reaches itself.
+    /// Whether this manager is connected to the member. A manager is always reachable to itself.
     pub reachability: Reachability,
 }
 
-/// How one attempt at a request ended.
+/// The outcome of one attempt at a request.
 enum Attempt<T> {
-    Answered(Result<T, ControlError>),
-    /// It had no effect, and may be made again.
-    Unmade(ControlError),
-    /// It may have taken effect.
+    Completed(Result<T, ControlError>),
+    /// The request had no effect and can be retried.
+    NotApplied(ControlError),
+    /// The request may have taken effect.
     Lost(ControlError),
 }
 
-/// Why no attempt has answered a request with what was asked for.
-struct Refused {
-    refusal: ControlError,
+/// The error of a request after all attempts.
+struct RequestFailure {
+    error: ControlError,
     /// An earlier attempt may have taken effect.
     lost: bool,
 }
 
 impl ManagerHandle {
-    /// Asks the swarm, here or at the leader. The number is the log index that the answer reflects; zero where an attempt
-    /// removed something and its answer was lost.
+    /// Executes a control request, locally or on the leader. Returns the reply and the log index that it reflects. The
+    /// index is zero if a delete succeeded in an attempt whose reply was lost.
     ///
     /// # Errors
-    /// The leader's refusal; of kind `Unavailable` when nobody leads, or no leader answered within ten seconds.
+    /// Fails with the leader's error, or with `Unavailable` if there is no leader or it did not reply within ten
+    /// seconds.
     pub async fn call(&self, request: ControlRequest) -> Result<(ControlReply, u64), ControlError> {
-        let removed = self.removed(&request).await;
-        let answer = self.persist(|leader, remaining| {
+        let delete_reply = self.reply_if_deleting(&request).await;
+        let result = self.retry_on_leader(|leader, remaining| {
             let request = &request;
             async move {
                 match leader {
-                    None => here(self.call_here(request.clone()).await),
-                    Some(address) => carried(self.0.leader.call(&address, request, remaining).await),
+                    None => local_attempt(self.call_locally(request.clone()).await),
+                    Some(address) => forwarded_attempt(self.0.leader.call(&address, request, remaining).await),
                 }
             }
         });
-        match (answer.await, removed) {
-            // It was there and is gone: an attempt has removed it whose answer was lost.
-            (Err(refused), Some(reply)) if refused.lost && refused.refusal.kind == ControlErrorKind::NotFound => {
+        match (result.await, delete_reply) {
+            // The object existed and is now gone, so an attempt whose reply was lost deleted it.
+            (Err(failure), Some(reply)) if failure.lost && failure.error.kind == ControlErrorKind::NotFound => {
                 Ok((reply, 0))
             }
-            (answer, _) => answer.map_err(Refused::told),
+            (result, _) => result.map_err(RequestFailure::into_error),
         }
     }
 
-    /// What is answered when a removal is done of something that this manager knows.
-    async fn removed(&self, request: &ControlRequest) -> Option<ControlReply> {
-        let reply = removed(request)?;
-        let is_there = self.0.mailbox.has_to_remove(request.clone()).await;
-        is_there.is_ok_and(|is_there| is_there).then_some(reply)
+    /// Returns the success reply for a delete request, if its object exists in this manager's store.
+    async fn reply_if_deleting(&self, request: &ControlRequest) -> Option<ControlReply> {
+        let reply = removal_reply(request)?;
+        let exists = self.0.mailbox.deletes_existing(request.clone()).await;
+        exists.is_ok_and(|exists| exists).then_some(reply)
     }
 
-    /// Whether a node has ever had a session with this swarm, as far as this manager knows. Those that a backup names have
-    /// had none with what was restored from it.
-    pub async fn has_heard(&self, node: NodeId) -> bool {
+    /// Returns whether a node has ever had a session with this swarm, according to this manager's store. After a
+    /// restore, this is false for the nodes in the backup.
+    pub async fn has_node_connected(&self, node: NodeId) -> bool {
         self.known_node(node).await.is_some_and(|node| !node.status.address.is_empty())
     }
 
-    /// A node as this manager knows it, also while nobody leads.
+    /// Looks up a node in this manager's store. Works without a leader.
     pub async fn known_node(&self, node: NodeId) -> Option<Arc<Node>> {
         self.0.mailbox.node(node).await.ok().flatten()
     }
 
-    /// The tables as a whole, with all that was acknowledged before: for a backup.
+    /// Returns a snapshot of the store for a backup, including every write acknowledged before the call.
     ///
     /// # Errors
-    /// As [`ManagerHandle::call`]; of kind `Unavailable` when this manager does not catch up within `patience`.
-    pub async fn image(&self, patience: Duration) -> Result<Image, ControlError> {
+    /// Fails like [`ManagerHandle::call`], or with `Unavailable` if this manager does not catch up within `max_wait`.
+    pub async fn snapshot(&self, max_wait: Duration) -> Result<StoreSnapshot, ControlError> {
         let (_, index) = self.call(ControlRequest::GetCluster).await?;
         let caught_up = async {
             loop {
-                let image = self.0.mailbox.image(index).await;
-                match image.map_err(|error| ControlError::new(ControlErrorKind::Internal, error.to_string()))? {
-                    Some(image) => return Ok(image),
-                    None => sleep(IMAGE_RETRY).await,
+                let snapshot = self.0.mailbox.snapshot(index).await;
+                match snapshot.map_err(|error| ControlError::new(ControlErrorKind::Internal, error.to_string()))? {
+                    Some(snapshot) => return Ok(snapshot),
+                    None => sleep(CATCH_UP_POLL).await,
                 }
             }
         };
-        let behind = "this manager has not caught up with the leader: back up on another one, or try again";
+        let behind = "this manager has not caught up with the leader: back up on another manager, or try again";
         let late = |_| ControlError::new(ControlErrorKind::Unavailable, behind);
-        timeout(patience, caught_up).await.map_err(late)?
+        timeout(max_wait, caught_up).await.map_err(late)?
     }
 
-    /// Seals the log on this manager's disk under `key`; the keys of before are not needed any longer then.
+    /// Re-encrypts this manager's write-ahead log with `key`, after which the previous keys are no longer needed.
     ///
     /// # Errors
-    /// [`ManagerError`]; it may be called again, and until it has succeeded all keys are needed to start.
+    /// The call can be retried after a failure. Until it succeeds, all keys are needed to start the manager.
     pub async fn rekey(&self, key: &DataKey) -> Result<(), ManagerError> {
         Ok(self.0.mailbox.rekey(key.clone()).await.map_err(|_| ManagerError::Ended)??)
     }
 
-    /// Waits until the swarm has its managers locked by another key than `present` (`None`: by none), and gives that.
-    /// Never ends when the manager has.
-    pub async fn lock_changed(&self, present: Option<&UnlockKey>) -> Option<UnlockKey> {
+    /// Waits until the swarm's autolock key differs from `current`, and returns the new key. `None` means that autolock
+    /// is off. Never resolves after the manager has exited.
+    pub async fn wait_for_unlock_key_change(&self, current: Option<&UnlockKey>) -> Option<UnlockKey> {
         let wanted = |view: &View| {
             let cluster = view.cluster.as_ref()?;
             Some(cluster.unlock_key.as_ref().and_then(|key| key.0.parse::<UnlockKey>().ok()))
         };
-        let differs = |view: &View| wanted(view).is_some_and(|wanted| wanted.as_ref() != present);
+        let differs = |view: &View| wanted(view).is_some_and(|wanted| wanted.as_ref() != current);
         let mut view = self.0.view.clone();
         let changed = view.wait_for(differs).await.ok().map(|view| wanted(&view).flatten());
         match changed {
@@ -181,127 +179,132 @@ impl ManagerHandle {
         }
     }
 
-    /// Takes this manager out of the consensus; refused when the others would lose their quorum.
+    /// Removes this manager from the Raft group.
     ///
     /// # Errors
-    /// As [`ManagerHandle::call`].
+    /// Fails if the remaining managers would lose quorum, or like [`ManagerHandle::call`].
     pub async fn leave(&self) -> Result<(), ControlError> {
         self.remove_member(self.0.node).await
     }
 
-    /// Calls a manager that was found at `address`, and goes on with it there when it is one that is not in reach.
+    /// Identifies the manager discovered at `address`. If it is an unreachable Raft member, uses that address for it
+    /// from now on.
     ///
     /// # Errors
-    /// [`ConnectError`] when none answers there that shows a certificate of this swarm.
-    pub async fn meet(&self, address: &str) -> Result<(), ConnectError> {
+    /// Fails if nothing at the address presents a certificate of this swarm.
+    pub async fn probe_discovered_manager(&self, address: &str) -> Result<(), ConnectError> {
         let view = self.view();
         let is_at = |member: &Member| member.address == address && view.reachable.contains(&member.raft_id);
         if view.members.iter().any(is_at) {
             return Ok(());
         }
-        let found = self.0.returning.identify(address).await?;
+        let found = self.0.expired_ok_connector.identify(address).await?;
         let is_found = |member: &&Member| member.node == found.node && !view.reachable.contains(&member.raft_id);
         if let Some(member) = view.members.iter().find(is_found) {
-            let present = Member { address: address.to_owned(), ..member.clone() };
-            // Fails only when the driver has ended: it needs nobody then.
-            let _ = self.0.mailbox.send(Message::Sender(present)).await;
+            let moved = Member { address: address.to_owned(), ..member.clone() };
+            // Fails only if the driver has exited, and then the address is not needed.
+            let _ = self.0.mailbox.send(Message::Sender(moved)).await;
         }
         Ok(())
     }
 
-    /// Takes a manager out of the consensus; refused when the rest would lose their quorum.
+    /// Removes a manager from the Raft group.
     ///
     /// # Errors
-    /// As [`ManagerHandle::call`].
+    /// Fails if the remaining managers would lose quorum, or like [`ManagerHandle::call`].
     pub async fn remove_member(&self, node: NodeId) -> Result<(), ControlError> {
-        self.persist(|leader, remaining| async move {
+        self.retry_on_leader(|leader, remaining| async move {
             match leader {
-                None => here(self.0.mailbox.ask(Ask::Leave { node }).await.map(|_| ())),
+                None => local_attempt(self.0.mailbox.request(PlaneRequest::Leave { node }).await.map(|_| ())),
                 Some(address) => {
                     let request = LeaveRequest { node_id: node.to_string() };
                     match self.0.leader.leave(&address, request, remaining).await {
-                        Ok(_) => Attempt::Answered(Ok(())),
-                        Err(status) => left(&status),
+                        Ok(_) => Attempt::Completed(Ok(())),
+                        Err(status) => leave_attempt(&status),
                     }
                 }
             }
         })
         .await
-        .map_err(Refused::told)
+        .map_err(RequestFailure::into_error)
     }
 
-    /// Reads what containers of a target wrote, on all nodes. `service` is the target's own, or that of its task.
+    /// Streams the container logs of a service or task from all nodes. `service` is the target service, or the target
+    /// task's service.
     ///
     /// # Errors
-    /// As [`ManagerHandle::call`]; of kind `Unavailable` when too many read.
+    /// Fails like [`ManagerHandle::call`], or with `Unavailable` if there are too many subscribers.
     pub async fn read_logs(
         &self,
         target: LogTarget,
         service: ServiceId,
         options: LogOptions,
     ) -> Result<LogLines, ControlError> {
-        let (gatherer, lines) = Gatherer::new(self.clone(), target, service, options).await?;
-        tokio::spawn(gatherer.run());
+        let (subscription, lines) = SubscriptionTask::new(self.clone(), target, service, options).await?;
+        tokio::spawn(subscription.run());
         Ok(lines)
     }
 
-    /// Has the leader tell a node that logs are wanted. It may be asked again without harm.
-    pub(crate) async fn want_logs(&self, node: NodeId, request: &LogRequest) -> Result<(), Status> {
-        let request = encode(request).map_err(|_| Status::internal("the request can't be written"))?;
+    /// Asks the leader to send a log request to a node. Idempotent.
+    pub(crate) async fn request_logs(&self, node: NodeId, request: &LogRequest) -> Result<(), Status> {
+        let request = encode(request).map_err(|_| Status::internal("failed to encode the request"))?;
         let wanted = LogsWanted { request: request.into() };
         let view = self.view();
         if view.is_leader() {
-            return self.want_logs_here(node, wanted).await;
+            return self.request_logs_locally(node, wanted).await;
         }
         let leader = view.leader_address().ok_or_else(|| Status::unavailable(NO_LEADER))?;
         let request = LogsWantedOfNode { node_id: node.to_string(), wanted: Some(wanted) };
-        self.0.leader.want_logs(leader, request, LOG_NODE_PATIENCE).await
+        self.0.leader.request_logs(leader, request, LOG_NODE_TIMEOUT).await
     }
 
-    /// Tells a node's session, which is at this manager while it leads.
-    pub(crate) async fn want_logs_here(&self, node: NodeId, wanted: LogsWanted) -> Result<(), Status> {
-        match self.0.mailbox.want_logs(node, wanted).await {
+    /// Sends a log request over a node's session. Only the leader has sessions.
+    pub(crate) async fn request_logs_locally(&self, node: NodeId, wanted: LogsWanted) -> Result<(), Status> {
+        match self.0.mailbox.request_logs(node, wanted).await {
             Ok(true) => Ok(()),
-            Ok(false) => Err(Status::unavailable(format!("node {node} has no session that takes this now; try again"))),
+            Ok(false) => Err(Status::unavailable(format!(
+                "node {node} has no session that can accept the request now; try again"
+            ))),
             Err(stopped) => Err(Status::unavailable(stopped.to_string())),
         }
     }
 
-    /// host:port where nodes reach this manager, once it is a member.
+    /// Returns this manager's advertised host:port, once it is a Raft member.
     pub(crate) fn own_address(&self) -> Option<String> {
         let view = self.view();
         let own = view.members.iter().find(|member| member.raft_id == self.0.raft_id)?;
         Some(own.address.clone())
     }
 
-    pub(crate) fn logs_desk(&self) -> &Arc<LogDesk> {
+    pub(crate) fn log_subscriptions(&self) -> &Arc<Subscriptions> {
         &self.0.logs
     }
 
-    /// Who leads. Changes are seen at once.
+    /// Returns a watch on the current leadership, which is updated immediately.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.clone()
     }
 
-    /// Changes of the swarm's objects from now on, in the order of the log. One who lags is told that it missed some.
+    /// Subscribes to future changes of swarm objects, in log order. A lagging receiver is notified that it missed
+    /// changes.
     #[must_use]
     pub fn subscribe_changes(&self) -> broadcast::Receiver<Arc<ChangeSet>> {
         self.0.changes.subscribe()
     }
 
-    /// What this manager knows of the managers, without asking anybody.
+    /// Returns this manager's view of the Raft group, without any network request.
     #[must_use]
     pub fn local_status(&self) -> LocalStatus {
         self.status_of(self.view())
     }
 
-    /// Waits until what this manager knows of the managers fits. `None` when the manager ended before.
-    pub async fn wait_for_status(&self, mut fits: impl FnMut(&LocalStatus) -> bool) -> Option<LocalStatus> {
+    /// Waits until the local status satisfies `predicate`. Returns `None` if the manager exits first.
+    pub async fn wait_for_status(&self, mut predicate: impl FnMut(&LocalStatus) -> bool) -> Option<LocalStatus> {
         let mut view = self.0.view.clone();
         loop {
             let status = self.status_of(view.borrow_and_update().clone());
-            if fits(&status) {
+            if predicate(&status) {
                 return Some(status);
             }
             view.changed().await.ok()?;
@@ -331,33 +334,34 @@ impl ManagerHandle {
         }
     }
 
-    /// Whether both speak to the same running manager.
+    /// Returns whether both handles refer to the same running manager.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// This manager's node.
+    /// Returns this manager's node ID.
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.0.node
     }
 
-    /// The swarm.
+    /// Returns the swarm's ID.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.0.cluster
     }
 
-    /// Waits until this manager leads and holds no member of that number. `None` when it ended before.
+    /// Waits until this manager is the leader and has no member with that Raft ID. Returns `None` if the manager exits
+    /// first.
     pub(crate) async fn wait_until_removed(&self, raft_id: u64) -> Option<()> {
         let is_removed = |view: &View| view.is_leader() && !view.members.iter().any(|member| member.raft_id == raft_id);
         self.0.view.clone().wait_for(is_removed).await.ok().map(|_| ())
     }
 
-    /// Waits until this manager leads, or has a connection to the one that does. `None` when it ended before.
-    pub(crate) async fn wait_for_leader_in_reach(&self) -> Option<()> {
-        self.0.view.clone().wait_for(View::has_leader_in_reach).await.ok().map(|_| ())
+    /// Waits until this manager is the leader or is connected to it. Returns `None` if the manager exits first.
+    pub(crate) async fn wait_for_reachable_leader(&self) -> Option<()> {
+        self.0.view.clone().wait_for(View::is_leader_reachable).await.ok().map(|_| ())
     }
 
     pub(crate) fn view(&self) -> View {
@@ -368,10 +372,10 @@ impl ManagerHandle {
         &self.0.mailbox
     }
 
-    /// The node's certificate, for those outside of the swarm that want to see it.
+    /// Returns the node's TLS client certificate, for external services that require one.
     #[must_use]
-    pub fn shown_certificate(&self) -> Arc<dyn ResolvesClientCert> {
-        self.0.connector.shown()
+    pub fn client_cert_resolver(&self) -> Arc<dyn ResolvesClientCert> {
+        self.0.connector.client_cert_resolver()
     }
 
     pub(crate) fn connector(&self) -> &ManagerConnector {
@@ -382,17 +386,19 @@ impl ManagerHandle {
         &self.0.leader
     }
 
-    /// Asks this manager's own plane, which answers when it leads.
-    pub(crate) async fn call_here(&self, request: ControlRequest) -> Result<(ControlReply, u64), ControlError> {
-        match self.0.mailbox.ask(Ask::Control(request)).await? {
+    /// Sends a request to the local control plane, which serves it only if this manager is the leader.
+    pub(crate) async fn call_locally(&self, request: ControlRequest) -> Result<(ControlReply, u64), ControlError> {
+        match self.0.mailbox.request(PlaneRequest::Control(request)).await? {
             (Answer::Control(reply), index) => Ok((reply, index)),
-            _ => Err(ControlError::new(ControlErrorKind::Internal, "the answer is to another question")),
+            _ => Err(ControlError::new(ControlErrorKind::Internal, "unexpected reply type")),
         }
     }
 
-    /// Attempts until there is an answer, or no time is left, or nobody has led for [`LEADER_WAIT`]. An attempt gets the leader's address, or `None` when this
-    /// manager leads, and the time that remains; it is given up when the leader changes, because the old one may be gone.
-    async fn persist<T, F, Fut>(&self, attempt: F) -> Result<T, Refused>
+    /// Retries until an attempt completes, the request times out, or there has been no leader for [`LEADER_WAIT`].
+    ///
+    /// Each attempt receives the leader's address (`None` if this manager is the leader) and the remaining time. It is
+    /// abandoned if the leader changes, because the old leader may be down.
+    async fn retry_on_leader<T, F, Fut>(&self, attempt: F) -> Result<T, RequestFailure>
     where
         F: Fn(Option<String>, Duration) -> Fut,
         Fut: Future<Output = Attempt<T>>,
@@ -411,85 +417,84 @@ impl ManagerHandle {
             leaderless = leader.is_none().then(|| leaderless.unwrap_or_else(Instant::now));
             let mut watched = leadership.clone();
             let changed = async move {
-                // Fails only when the driver has ended, which ends the attempt as well.
+                // Fails only if the driver has exited, which also ends the attempt.
                 let _ = watched.changed().await;
-                // The old leader's answer may be under way.
-                sleep(ANSWER_GRACE).await;
+                // The old leader's reply may still be in flight.
+                sleep(REPLY_GRACE).await;
             };
-            let ended = match leader {
+            let outcome = match leader {
                 Some(leader) => tokio::select! {
-                    ended = attempt(leader, remaining) => ended,
-                    () = changed => Attempt::Lost(unavailable("the leader changed meanwhile")),
+                    outcome = attempt(leader, remaining) => outcome,
+                    () = changed => Attempt::Lost(unavailable("the leader changed during the request")),
                 },
-                None => Attempt::Unmade(unavailable(self.view().halted.as_deref().unwrap_or(NO_LEADER))),
+                None => Attempt::NotApplied(unavailable(self.view().halted.as_deref().unwrap_or(NO_LEADER))),
             };
-            let error = match ended {
-                Attempt::Answered(answer) => return answer.map_err(|refusal| Refused { refusal, lost }),
-                Attempt::Unmade(error) => error,
+            let error = match outcome {
+                Attempt::Completed(result) => return result.map_err(|refusal| RequestFailure { error: refusal, lost }),
+                Attempt::NotApplied(error) => error,
                 Attempt::Lost(error) => {
                     lost = true;
                     error
                 }
             };
             if self.0.mailbox.has_stopped() {
-                let text =
-                    "This node is not a swarm manager any longer, or its manager has stopped: ask another manager.";
-                return Err(Refused { refusal: unavailable(text), lost });
+                let text = "This node is not a swarm manager anymore, or its manager has stopped: use another manager.";
+                return Err(RequestFailure { error: unavailable(text), lost });
             }
-            let patience = leaderless.map_or(until, |since| until.min(since + LEADER_WAIT));
-            if Instant::now() + CALL_RETRY >= patience {
-                return Err(Refused { refusal: error, lost });
+            let deadline = leaderless.map_or(until, |since| until.min(since + LEADER_WAIT));
+            if Instant::now() + CALL_RETRY >= deadline {
+                return Err(RequestFailure { error, lost });
             }
-            // A change of leader ends the pause early; that it does not come is no failure.
+            // A leadership change ends the pause early. A timeout is not an error.
             let _ = timeout(CALL_RETRY, leadership.changed()).await;
         }
     }
 }
 
-fn here<T>(answer: Result<T, ControlError>) -> Attempt<T> {
-    match answer {
-        // The plane lost its leadership, and what was under way may be decided by the next leader.
+fn local_attempt<T>(result: Result<T, ControlError>) -> Attempt<T> {
+    match result {
+        // This manager lost leadership, and the next leader may still commit the request.
         Err(error) if error.kind == ControlErrorKind::Unavailable => Attempt::Lost(error),
-        answer => Attempt::Answered(answer),
+        result => Attempt::Completed(result),
     }
 }
 
-fn carried<T>(answer: Result<Result<T, ControlError>, CarryError>) -> Attempt<T> {
-    match answer {
-        Ok(answer) => here(answer),
-        Err(CarryError::Unreachable(_) | CarryError::NotLeader(_)) => Attempt::Unmade(unavailable(NO_LEADER)),
-        Err(CarryError::Lost { .. }) => Attempt::Lost(unavailable(NO_LEADER)),
-        Err(error @ CarryError::Codec(_)) => {
-            let text = format!("failed to {error}: it is of another version");
-            Attempt::Answered(Err(ControlError::new(ControlErrorKind::Internal, text)))
+fn forwarded_attempt<T>(result: Result<Result<T, ControlError>, ForwardError>) -> Attempt<T> {
+    match result {
+        Ok(result) => local_attempt(result),
+        Err(ForwardError::Unreachable(_) | ForwardError::NotLeader(_)) => Attempt::NotApplied(unavailable(NO_LEADER)),
+        Err(ForwardError::Lost { .. }) => Attempt::Lost(unavailable(NO_LEADER)),
+        Err(error @ ForwardError::Codec(_)) => {
+            let text = format!("{error}: the leader runs a different Shoal version");
+            Attempt::Completed(Err(ControlError::new(ControlErrorKind::Internal, text)))
         }
     }
 }
 
-fn left<T>(status: &Status) -> Attempt<T> {
+fn leave_attempt<T>(status: &Status) -> Attempt<T> {
     let error = |kind| ControlError::new(kind, status.message());
     match status.code() {
         Code::Unavailable | Code::Cancelled | Code::Unknown => Attempt::Lost(unavailable(NO_LEADER)),
-        Code::FailedPrecondition if status.metadata().contains_key(crate::leader::LEADER) => {
-            Attempt::Unmade(unavailable(NO_LEADER))
+        Code::FailedPrecondition if status.metadata().contains_key(crate::leader_client::LEADER) => {
+            Attempt::NotApplied(unavailable(NO_LEADER))
         }
-        Code::FailedPrecondition => Attempt::Answered(Err(error(ControlErrorKind::FailedPrecondition))),
-        Code::NotFound => Attempt::Answered(Err(error(ControlErrorKind::NotFound))),
-        Code::InvalidArgument => Attempt::Answered(Err(error(ControlErrorKind::Invalid))),
-        _ => Attempt::Answered(Err(error(ControlErrorKind::Internal))),
+        Code::FailedPrecondition => Attempt::Completed(Err(error(ControlErrorKind::FailedPrecondition))),
+        Code::NotFound => Attempt::Completed(Err(error(ControlErrorKind::NotFound))),
+        Code::InvalidArgument => Attempt::Completed(Err(error(ControlErrorKind::Invalid))),
+        _ => Attempt::Completed(Err(error(ControlErrorKind::Internal))),
     }
 }
 
-impl Refused {
-    fn told(self) -> ControlError {
-        let Self { mut refusal, lost } = self;
+impl RequestFailure {
+    fn into_error(self) -> ControlError {
+        let Self { mut error, lost } = self;
         if lost {
-            refusal.message.push_str(
-                " (an earlier attempt of this request was lost with its leader and may have taken effect: look before \
-                 making it again)",
+            error.message.push_str(
+                " (an earlier attempt of this request was lost with its leader and may have taken effect: check before \
+                 retrying)",
             );
         }
-        refusal
+        error
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a manager asks of others by HTTP/1.1: one JSON document there and one back, each on a connection of its own.
+//! A minimal HTTP/1.1 client that sends one JSON request per connection and reads the response.
 
 use std::error::Error;
 
@@ -10,23 +10,23 @@ use hyper::header::{ACCEPT, CONTENT_TYPE, HOST};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// A request.
+/// A JSON POST request.
 #[derive(Debug)]
 pub(crate) struct Post<'a> {
-    /// host:port, or what stands for it.
+    /// The value of the Host header.
     pub(crate) authority: &'a str,
-    /// With the query.
+    /// The path, including the query string.
     pub(crate) path: &'a str,
-    /// Media type of the answer.
+    /// The value of the Accept header.
     pub(crate) accept: &'static str,
     /// JSON.
     pub(crate) body: Vec<u8>,
-    /// The longest body that is read.
-    pub(crate) answer_max: usize,
+    /// The maximum size of the response body, in bytes.
+    pub(crate) response_max: usize,
 }
 
 impl Post<'_> {
-    /// Sends it over a new connection. The status and the body that come back.
+    /// Sends the request over a new connection and returns the response status and body.
     pub(crate) async fn send<S>(self, stream: S) -> Result<(u16, Bytes), Box<dyn Error + Send + Sync>>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -38,15 +38,15 @@ impl Post<'_> {
             .header(CONTENT_TYPE, "application/json")
             .body(Full::new(Bytes::from(self.body)))?;
         let exchange = async {
-            let answer = sender.send_request(request).await?;
-            let status = answer.status().as_u16();
-            let body = Limited::new(answer.into_body(), self.answer_max).collect().await?;
+            let response = sender.send_request(request).await?;
+            let status = response.status().as_u16();
+            let body = Limited::new(response.into_body(), self.response_max).collect().await?;
             Ok((status, body.to_bytes()))
         };
         tokio::pin!(exchange);
-        // The connection is driven here, and ends with the answer.
+        // Drive the connection here, and drop it once the response has arrived.
         tokio::select! {
-            answer = &mut exchange => answer,
+            response = &mut exchange => response,
             ended = connection => match ended {
                 Ok(()) => exchange.await,
                 Err(error) => Err(error.into()),

@@ -1,44 +1,48 @@
-//! The effects around a manager's control plane: log on disk, transport between managers, gRPC services, CA keys.
+//! The I/O layer around a manager's control plane: write-ahead log, Raft transport, gRPC services and CA keys.
 //!
-//! What a manager decides is in `shoal-manager-core`; this crate performs it. A [`Manager`] is made, joined or started
-//! from a [`ManagerConfig`]; a [`ManagerHandle`] asks it. Inside, the `driver` owns plane, log, peers and sessions;
-//! `grpc` is the door, `logs` gathers what containers wrote, `transport` the way to the other managers, `leader` the way of a carried call. [`ca`] makes and
-//! checks certificates and tokens, [`backup`] writes and reads backups, [`log`] is the log on disk, [`keys`] what
-//! opens it, [`tls`] makes
-//! connections to managers; these serve the node as well. `plugins` asks the drivers of secrets, `signing` authorities outside.
+//! `shoal-manager-core` makes the decisions and this crate carries them out. A [`Manager`] is initialized, joined or
+//! started from a [`ManagerConfig`], and a [`ManagerHandle`] sends it requests.
+//!
+//! - `driver` owns the control plane, the write-ahead log, the peers and the worker sessions.
+//! - `grpc` serves incoming calls, `transport` sends Raft messages, and `leader_client` forwards calls to the leader.
+//! - `log_broker` collects container logs from workers.
+//! - `plugins` calls secret drivers, and `signing` calls external CAs.
+//!
+//! The node also uses these modules: [`ca`] creates and verifies certificates and join tokens, [`backup`] writes and
+//! reads backups, [`wal`] is the Raft write-ahead log, [`keys`] holds the keys that decrypt it, and [`tls`] connects to
+//! managers.
 
 #![forbid(unsafe_code)]
-#![warn(missing_docs)]
 
 pub mod backup;
 pub mod ca;
 mod config;
 mod driver;
+mod encryption;
 mod error;
 mod grpc;
 mod handle;
 mod http;
 pub mod keys;
-mod leader;
+mod leader_client;
 pub mod limits;
-pub mod log;
-mod logs;
+mod log_broker;
 mod magic;
 mod manager;
-mod member;
+mod member_file;
 mod plugins;
 mod priority;
-mod seal;
 pub mod signing;
 pub mod tls;
 mod transport;
+pub mod wal;
 
 pub use config::{InitParameters, ManagerConfig, RestoreParameters};
 pub use error::ManagerError;
 pub use handle::{LocalStatus, ManagerHandle, MemberStatus};
-pub use logs::{LogLine, LogLines, LogStream};
-pub use manager::{Manager, ManagerEnd};
-pub use member::MemberFileError;
+pub use log_broker::{LogLine, LogLines, LogStream};
+pub use manager::{Manager, ManagerExit};
+pub use member_file::MemberFileError;
 pub use shoal_manager_core::{Change, ChangeSet, Difference, Leadership, Member, version_skew, watch_interval};
 
 #[cfg(test)]

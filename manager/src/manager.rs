@@ -1,7 +1,7 @@
-//! A running manager: made from nothing, by joining, or from what its disk holds; and how it ends.
+//! The lifecycle of a manager: bootstrapping a swarm, joining one, starting from disk, and stopping.
 //!
-//! It owns the driver's thread and the gRPC server. Either's end is the end of both. The raft number is on disk before
-//! the plane that uses it is made.
+//! A [`Manager`] owns the driver thread and the gRPC server; if either exits, both stop. The Raft ID is persisted
+//! before the control plane that uses it is created.
 
 mod join;
 mod launch;
@@ -18,44 +18,40 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{InitParameters, ManagerConfig};
-use crate::driver::{Ask, Message, STOP_TIMEOUT};
+use crate::driver::{Message, PlaneRequest, STOP_TIMEOUT};
 use crate::error::ManagerError;
-use crate::grpc::Door;
+use crate::grpc::GrpcServer;
 use crate::handle::ManagerHandle;
 use crate::limits::REQUEST_TIMEOUT;
-use crate::log::FileLog;
-use crate::member::{MemberFile, MemberFileError};
-use join::ask_to_join;
+use crate::member_file::{MemberFile, MemberFileError};
+use crate::wal::FileLog;
+use join::request_join;
 use launch::{Parts, launch};
 
-/// A running manager. Dropping it stops it at once.
+/// A running manager. Dropping it stops it immediately.
 #[derive(Debug)]
 pub struct Manager {
     handle: ManagerHandle,
     address: SocketAddr,
     stop: CancellationToken,
-    supervisor: JoinHandle<ManagerEnd>,
+    supervisor: JoinHandle<ManagerExit>,
 }
 
-/// How a manager ended.
+/// The reason why a manager exited.
 #[derive(Debug)]
-pub enum ManagerEnd {
-    /// It was asked to.
+pub enum ManagerExit {
+    /// A stop was requested.
     Stopped,
-    /// This node is no manager any longer: its role was changed, or it was removed.
+    /// This node is no longer a manager, because it was demoted or removed.
     Demoted,
-    /// It could not go on.
     Failed(ManagerError),
 }
 
 impl Manager {
-    /// Makes a new swarm with this node as its only member. On failure nothing of the swarm is left.
-    ///
-    /// # Errors
-    /// [`ManagerError`].
+    /// Creates a new swarm with this node as its only member. On failure, no swarm state remains.
     pub async fn bootstrap(config: ManagerConfig, init: InitParameters) -> Result<Self, ManagerError> {
-        let (log, restored) = vacant(&config)?;
-        let (door, address, stop) = open_door(&config).await?;
+        let (log, restored) = open_empty_log(&config)?;
+        let (server, address, stop) = bind_server(&config).await?;
         let member =
             MemberFile { raft_id: new_raft_id(), node: config.node, cluster: config.cluster, recovering: false };
         member.save(&config.data_dir)?;
@@ -73,99 +69,94 @@ impl Manager {
             manager_address: advertised(&config, address),
             data_path_address: init.data_path_address,
         };
-        let manager = launch(&config, Parts { log, restored, member, door, address, stop })?;
-        match manager.found(swarm).await {
+        let manager = launch(&config, Parts { log, restored, member, server, address, stop })?;
+        match manager.create_swarm(swarm).await {
             Ok(()) => Ok(manager),
             Err(error) => {
                 manager.abort().await;
-                forget(&config);
+                remove_unused_log(&config);
                 Err(error)
             }
         }
     }
 
-    /// Makes the swarm, and waits until it can be asked.
-    async fn found(&self, swarm: NewSwarm) -> Result<(), ManagerError> {
-        match self.handle.mailbox().ask(Ask::Bootstrap(Box::new(swarm))).await? {
+    /// Creates the swarm and waits until this manager is the leader.
+    async fn create_swarm(&self, swarm: NewSwarm) -> Result<(), ManagerError> {
+        match self.handle.mailbox().request(PlaneRequest::Bootstrap(Box::new(swarm))).await? {
             (Answer::Bootstrapped { .. }, _) => {}
-            _ => return Err(ControlError::new(ControlErrorKind::Internal, "the answer is to another question").into()),
+            _ => return Err(ControlError::new(ControlErrorKind::Internal, "unexpected reply type").into()),
         }
         let mut leadership = self.handle.leadership();
-        let leads = leadership.wait_for(|leadership| matches!(leadership, Leadership::Leader));
-        match timeout(REQUEST_TIMEOUT, leads).await {
+        let elected = leadership.wait_for(|leadership| matches!(leadership, Leadership::Leader));
+        match timeout(REQUEST_TIMEOUT, elected).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(ControlError::new(ControlErrorKind::Unavailable, crate::handle::NO_LEADER).into()),
         }
     }
 
-    /// Joins the consensus of a swarm through any of the managers at `remotes` (host:port), with an empty log. The node's
-    /// certificate must say manager.
+    /// Joins a swarm's Raft group with an empty log, through any of the managers at `remotes` (host:port). The node's
+    /// certificate must have the manager role.
     ///
     /// # Errors
-    /// [`ManagerError`]; a refusal is final, an unreachable manager is tried again for a while.
+    /// A rejection fails immediately. Unreachable managers are retried for a while.
     pub async fn join(config: ManagerConfig, remotes: &[String]) -> Result<Self, ManagerError> {
-        let (log, restored) = vacant(&config)?;
-        // The leader calls back before it agrees, so the door is open first.
-        let (door, address, stop) = open_door(&config).await?;
-        let raft_id = ask_to_join(&config, &advertised(&config, address), remotes).await?;
+        let (log, restored) = open_empty_log(&config)?;
+        // The leader connects back before it admits this manager, so start listening first.
+        let (server, address, stop) = bind_server(&config).await?;
+        let raft_id = request_join(&config, &advertised(&config, address), remotes).await?;
         let member = MemberFile { raft_id, node: config.node, cluster: config.cluster, recovering: false };
         member.save(&config.data_dir)?;
-        launch(&config, Parts { log, restored, member, door, address, stop })
+        launch(&config, Parts { log, restored, member, server, address, stop })
     }
 
-    /// Takes up what the data directory holds.
-    ///
-    /// # Errors
-    /// [`ManagerError`].
+    /// Starts the manager from the state in its data directory.
     pub async fn start(config: ManagerConfig) -> Result<Self, ManagerError> {
         let member = own_member(&config)?;
         if member.recovering {
             return Self::recover(config).await;
         }
         let (log, restored) = FileLog::open(&log_directory(&config), config.data_keys.clone())?;
-        let (door, address, stop) = open_door(&config).await?;
-        launch(&config, Parts { log, restored, member, door, address, stop })
+        let (server, address, stop) = bind_server(&config).await?;
+        launch(&config, Parts { log, restored, member, server, address, stop })
     }
 
-    /// Whether `data_dir` holds a member that [`Manager::start`] takes up.
-    ///
-    /// # Errors
-    /// [`MemberFileError`] when that can't be told.
+    /// Returns whether `data_dir` holds a Raft member that [`Manager::start`] can start.
     pub fn is_member(data_dir: &Path) -> Result<bool, MemberFileError> {
         Ok(MemberFile::load(data_dir)?.is_some())
     }
 
-    /// Speaks to it.
+    /// Returns a handle for sending requests to the manager.
     #[must_use]
     pub fn handle(&self) -> ManagerHandle {
         self.handle.clone()
     }
 
-    /// Where it listens.
+    /// Returns the bound gRPC address.
     #[must_use]
     pub fn listen_address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Waits until it has ended. Not to be awaited again after that.
-    pub async fn ended(&mut self) -> ManagerEnd {
-        (&mut self.supervisor).await.unwrap_or(ManagerEnd::Failed(ManagerError::Broken))
+    /// Waits until the manager exits. Must not be awaited again after it has returned.
+    pub async fn wait(&mut self) -> ManagerExit {
+        (&mut self.supervisor).await.unwrap_or(ManagerExit::Failed(ManagerError::Broken))
     }
 
-    /// Stops in order: hands over leadership, ends sessions and calls, closes the log. Takes a few seconds at most.
-    pub async fn shutdown(mut self) -> ManagerEnd {
-        // Fails only when the driver has ended already.
+    /// Stops gracefully: transfers leadership, ends sessions and calls, and closes the log. Takes at most a few
+    /// seconds.
+    pub async fn shutdown(mut self) -> ManagerExit {
+        // Fails only if the driver has already exited.
         let _ = self.handle.mailbox().send(Message::Stop).await;
-        match timeout(STOP_TIMEOUT, self.ended()).await {
+        match timeout(STOP_TIMEOUT, self.wait()).await {
             Ok(end) => end,
             Err(_) => self.abort().await,
         }
     }
 
-    /// Stops at once, as a crash would: nothing is handed over.
-    pub async fn abort(mut self) -> ManagerEnd {
+    /// Stops immediately without transferring leadership, as in a crash.
+    pub async fn abort(mut self) -> ManagerExit {
         self.stop.cancel();
-        self.ended().await
+        self.wait().await
     }
 }
 
@@ -179,7 +170,7 @@ fn log_directory(config: &ManagerConfig) -> PathBuf {
     config.data_dir.join("raft")
 }
 
-/// The member that the data directory belongs to: this one.
+/// Loads the member file and checks that it belongs to this node and swarm.
 fn own_member(config: &ManagerConfig) -> Result<MemberFile, ManagerError> {
     MemberFile::load(&config.data_dir)?
         .filter(|member| member.node == config.node && member.cluster == config.cluster)
@@ -187,7 +178,7 @@ fn own_member(config: &ManagerConfig) -> Result<MemberFile, ManagerError> {
 }
 
 /// Opens a log that must be empty.
-fn vacant(config: &ManagerConfig) -> Result<(FileLog, Restored), ManagerError> {
+fn open_empty_log(config: &ManagerConfig) -> Result<(FileLog, Restored), ManagerError> {
     let (log, restored) = FileLog::open(&log_directory(config), config.data_keys.clone())?;
     if restored == Restored::default() {
         Ok((log, restored))
@@ -196,24 +187,24 @@ fn vacant(config: &ManagerConfig) -> Result<(FileLog, Restored), ManagerError> {
     }
 }
 
-async fn open_door(config: &ManagerConfig) -> Result<(Door, SocketAddr, CancellationToken), ManagerError> {
+async fn bind_server(config: &ManagerConfig) -> Result<(GrpcServer, SocketAddr, CancellationToken), ManagerError> {
     let listen = |source| ManagerError::Listen { address: config.listen, source };
     let listener = TcpListener::bind(config.listen).await.map_err(listen)?;
     let address = listener.local_addr().map_err(listen)?;
     let stop = CancellationToken::new();
-    let door = Door::open(listener, &config.tls, stop.clone()).map_err(ManagerError::Thread)?;
-    Ok((door, address, stop))
+    let server = GrpcServer::open(listener, &config.tls, stop.clone()).map_err(ManagerError::Thread)?;
+    Ok((server, address, stop))
 }
 
-/// Removes what a swarm that was not made left behind, so that the next attempt finds nothing.
-fn forget(config: &ManagerConfig) {
+/// Removes the log of a failed bootstrap, so that the next attempt starts clean.
+fn remove_unused_log(config: &ManagerConfig) {
     let directory = log_directory(config);
     if let Err(error) = std::fs::remove_dir_all(&directory) {
         tracing::warn!(?directory, error = &error as &dyn std::error::Error, "failed to remove an unused raft log");
     }
 }
 
-/// host:port for the other managers, with the port that was bound in place of zero.
+/// Returns the advertised host:port, with port 0 replaced by the bound port.
 fn advertised(config: &ManagerConfig, bound: SocketAddr) -> String {
     match config.advertise.rsplit_once(':') {
         Some((host, "0")) => format!("{host}:{}", bound.port()),

@@ -1,82 +1,83 @@
-//! Asks the plugins that have secrets' data, by Docker's protocol for plugins on the same host.
+//! Fetches secret values from secret driver plugins on this host, using Docker's plugin protocol.
 //!
-//! The control plane says what is asked and when again; here is only the way there and back. Every question is answered
-//! within a bounded time, by a value or by a reason with its remedy. Values are kept nowhere.
+//! The control plane decides what to request and when to retry; this module only performs the calls. Every request
+//! completes within a bounded time, with a value or with an error that names the fix. Values are never stored.
 
-mod folders;
-mod words;
+mod discovery;
+mod protocol;
 
 use std::io;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use shoal_manager_core::{DriverQuestion, Input};
+use shoal_manager_core::{DriverRequest, Input};
 use shoal_proto::model::SensitiveBytes;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::driver::{Mailbox, Message};
-use crate::grpc::chain;
+use crate::grpc::error_chain;
 use crate::http::Post;
-use crate::limits::{PLUGIN_ANSWER_BYTES, PLUGIN_CALLS, PLUGIN_TIMEOUT};
-use folders::Place;
-use words::{Manifest, SecretAnswer, SecretRequest, complaint};
+use crate::limits::{PLUGIN_CALLS, PLUGIN_RESPONSE_BYTES, PLUGIN_TIMEOUT};
+use discovery::PluginAddress;
+use protocol::{Manifest, SecretRequest, SecretResponse, error_message};
 
-pub(crate) use folders::PluginFolders;
+pub(crate) use discovery::PluginDirectories;
 
-/// Takes questions, and never waits.
+/// Queues secret driver requests without blocking.
 #[derive(Debug)]
-pub(crate) struct Plugins(mpsc::Sender<DriverQuestion>);
+pub(crate) struct Plugins(mpsc::Sender<DriverRequest>);
 
-/// Has questions answered until nobody can ask any more.
+/// Executes queued requests until the sender is dropped.
 #[derive(Debug)]
 pub(crate) struct PluginCalls {
-    folders: PluginFolders,
-    questions: mpsc::Receiver<DriverQuestion>,
-    answers: Mailbox,
+    directories: PluginDirectories,
+    requests: mpsc::Receiver<DriverRequest>,
+    mailbox: Mailbox,
 }
 
-/// A plugin did not give what it was asked for. The texts end in the remedy: they stand in a task's status.
+/// A plugin call failed. The messages appear in a task's status, so they end with the fix.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PluginError {
     #[error("there is no such plugin: start it on every manager, with its socket at {0}")]
     Missing(String),
-    #[error("{0} does not say where the plugin is: write unix:///PATH or tcp://HOST:PORT into it")]
+    #[error("{0} contains no valid plugin address: write unix:///PATH or tcp://HOST:PORT into it")]
     Spec(String),
-    #[error("{0} can't be read: see its owner and its permissions")]
+    #[error("cannot read {0}: check its owner and permissions")]
     Unreadable(String, #[source] io::Error),
-    #[error("the plugin is not reached at {0}: see that it runs")]
-    Unreachable(Place, #[source] io::Error),
-    #[error("the plugin at {0} did not answer within {PLUGIN_TIMEOUT:?}: see its log")]
-    TimedOut(Place),
-    #[error("the plugin at {0} broke off: see its log")]
-    Broken(Place, #[source] Box<dyn std::error::Error + Send + Sync>),
-    #[error("the plugin at {0} has no secrets: it must implement secretprovider, and says that it implements '{1}'")]
-    OtherKind(Place, String),
-    #[error("the plugin answered {0}: {1}")]
+    #[error("cannot connect to the plugin at {0}: check that it is running")]
+    Unreachable(PluginAddress, #[source] io::Error),
+    #[error("the plugin at {0} did not respond within {PLUGIN_TIMEOUT:?}: check its log")]
+    TimedOut(PluginAddress),
+    #[error("the request to the plugin at {0} failed: check its log")]
+    Http(PluginAddress, #[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("the plugin at {0} is not a secret driver: it must implement secretprovider, but it implements '{1}'")]
+    WrongKind(PluginAddress, String),
+    #[error("the plugin responded with status {0}: {1}")]
     Status(u16, String),
-    // What the parser says may hold a part of the value.
-    #[error("the plugin's answer to {0} is not understood: see that it speaks Docker's protocol for plugins")]
-    Answer(&'static str),
-    #[error("the plugin's Value is no base64: another release of it may do better")]
+    // The parser's error is omitted, because it may contain part of the secret.
+    #[error("the plugin's response to {0} is invalid: check that it implements Docker's plugin protocol")]
+    InvalidResponse(&'static str),
+    #[error("the plugin's Value is not valid base64: try another version of the plugin")]
     Encoding,
-    #[error("the plugin says: {0}")]
-    Refused(String),
+    #[error("the plugin returned an error: {0}")]
+    Rejected(String),
 }
 
 impl Plugins {
-    pub(crate) fn new(folders: PluginFolders, answers: Mailbox) -> (Self, PluginCalls) {
-        let (sender, questions) = mpsc::channel(PLUGIN_CALLS);
-        (Self(sender), PluginCalls { folders, questions, answers })
+    pub(crate) fn new(directories: PluginDirectories, mailbox: Mailbox) -> (Self, PluginCalls) {
+        let (sender, requests) = mpsc::channel(PLUGIN_CALLS);
+        (Self(sender), PluginCalls { directories, requests, mailbox })
     }
 
-    /// Has a question answered. What is answered already comes back: there were too many.
-    pub(crate) fn ask(&self, question: DriverQuestion) -> Option<Input> {
-        let refused = self.0.try_send(question).err()?.into_inner();
-        let why = format!("{PLUGIN_CALLS} questions to plugins wait for answers: see which of them hang");
-        Some(Input::DriverAnswered { id: refused.id, answer: Err(why) })
+    /// Queues a request. If the queue is full, returns the input that fails the request immediately.
+    pub(crate) fn submit(&self, request: DriverRequest) -> Option<Input> {
+        let rejected = self.0.try_send(request).err()?.into_inner();
+        let reason =
+            format!("too many plugin requests in progress (limit {PLUGIN_CALLS}): check which plugin is hanging");
+        Some(Input::DriverAnswered { id: rejected.id, answer: Err(reason) })
     }
 }
 
@@ -85,12 +86,12 @@ impl PluginCalls {
         let mut calls = FuturesUnordered::new();
         loop {
             tokio::select! {
-                question = self.questions.recv(), if calls.len() < PLUGIN_CALLS => match question {
-                    Some(question) => calls.push(answer(&self.folders, question)),
+                request = self.requests.recv(), if calls.len() < PLUGIN_CALLS => match request {
+                    Some(request) => calls.push(execute(&self.directories, request)),
                     None => return,
                 },
-                Some(answered) = calls.next() => {
-                    if self.answers.send(Message::Inputs(vec![answered])).await.is_err() {
+                Some(completed) = calls.next() => {
+                    if self.mailbox.send(Message::Inputs(vec![completed])).await.is_err() {
                         return;
                     }
                 }
@@ -99,46 +100,48 @@ impl PluginCalls {
     }
 }
 
-async fn answer(folders: &PluginFolders, question: DriverQuestion) -> Input {
-    let answer = ask(folders, &question, PLUGIN_TIMEOUT).await.map_err(|error| chain(&error));
-    Input::DriverAnswered { id: question.id, answer }
+async fn execute(directories: &PluginDirectories, request: DriverRequest) -> Input {
+    let answer = fetch_secret(directories, &request, PLUGIN_TIMEOUT).await.map_err(|error| error_chain(&error));
+    Input::DriverAnswered { id: request.id, answer }
 }
 
-async fn ask(
-    folders: &PluginFolders,
-    question: &DriverQuestion,
-    patience: Duration,
+async fn fetch_secret(
+    directories: &PluginDirectories,
+    request: &DriverRequest,
+    time_limit: Duration,
 ) -> Result<SensitiveBytes, PluginError> {
-    let place = folders.find(&question.driver)?;
-    let talk = async {
-        let manifest: Manifest = call(&place, "/Plugin.Activate", Vec::new()).await?;
-        if !manifest.has_secrets() {
-            return Err(PluginError::OtherKind(place.clone(), manifest.implements.join(", ")));
+    let address = directories.find(&request.driver)?;
+    let exchange = async {
+        let manifest: Manifest = call(&address, "/Plugin.Activate", Vec::new()).await?;
+        if !manifest.is_secret_provider() {
+            return Err(PluginError::WrongKind(address.clone(), manifest.implements.join(", ")));
         }
-        let request = SecretRequest::of(question);
-        let request = serde_json::to_vec(&request).map_err(|error| PluginError::Broken(place.clone(), error.into()))?;
-        call::<SecretAnswer>(&place, "/SecretProvider.GetSecret", request).await?.value()
+        let body = SecretRequest::new(request);
+        let body = serde_json::to_vec(&body).map_err(|error| PluginError::Http(address.clone(), error.into()))?;
+        call::<SecretResponse>(&address, "/SecretProvider.GetSecret", body).await?.value()
     };
-    timeout(patience, talk).await.unwrap_or_else(|_| Err(PluginError::TimedOut(place.clone())))
+    timeout(time_limit, exchange).await.unwrap_or_else(|_| Err(PluginError::TimedOut(address.clone())))
 }
 
 async fn call<T: serde::de::DeserializeOwned>(
-    place: &Place,
+    address: &PluginAddress,
     path: &'static str,
     body: Vec<u8>,
 ) -> Result<T, PluginError> {
-    let unreachable = |source| PluginError::Unreachable(place.clone(), source);
+    let unreachable = |source| PluginError::Unreachable(address.clone(), source);
     let accept = "application/vnd.docker.plugins.v1.2+json";
-    let post = |authority| Post { authority, path, accept, body, answer_max: PLUGIN_ANSWER_BYTES };
-    let sent = match place {
-        Place::Socket(path) => post("localhost").send(UnixStream::connect(path).await.map_err(unreachable)?).await,
-        Place::Host(host) => post(host).send(TcpStream::connect(host).await.map_err(unreachable)?).await,
+    let post = |authority| Post { authority, path, accept, body, response_max: PLUGIN_RESPONSE_BYTES };
+    let sent = match address {
+        PluginAddress::Socket(path) => {
+            post("localhost").send(UnixStream::connect(path).await.map_err(unreachable)?).await
+        }
+        PluginAddress::Host(host) => post(host).send(TcpStream::connect(host).await.map_err(unreachable)?).await,
     };
-    let (status, body) = sent.map_err(|source| PluginError::Broken(place.clone(), source))?;
+    let (status, body) = sent.map_err(|source| PluginError::Http(address.clone(), source))?;
     if status != 200 {
-        return Err(PluginError::Status(status, complaint(&body)));
+        return Err(PluginError::Status(status, error_message(&body)));
     }
-    serde_json::from_slice(&body).map_err(|_| PluginError::Answer(path))
+    serde_json::from_slice(&body).map_err(|_| PluginError::InvalidResponse(path))
 }
 
 #[cfg(test)]

@@ -1,26 +1,26 @@
-//! The consensus goes before what else a daemon does: a heartbeat that waits while images are unpacked, or while a thousand
-//! workers shake hands, costs the leader its place, and a vote that waits leaves the swarm without one.
+//! Gives the Raft threads priority over the daemon's other work. A heartbeat that is delayed by image unpacking or a
+//! thousand worker handshakes costs the leader its leadership, and a delayed vote leaves the swarm without a leader.
 
 use std::io;
 
 use rustix::process::{getpid, getpriority_process, setpriority_process};
 
-use crate::limits::CONSENSUS_NICENESS;
+use crate::limits::RAFT_NICENESS;
 
-/// Has the thread that calls, and those that it starts, run before the daemon's others.
+/// Raises the priority of the calling thread and of the threads that it starts.
 pub(crate) fn raise() {
-    set(Ok(CONSENSUS_NICENESS));
+    set(Ok(RAFT_NICENESS));
 }
 
-/// Takes a thread that one with priority has started back among the others.
+/// Restores normal priority for a thread that was started by a high-priority thread.
 pub(crate) fn lower() {
     set(getpriority_process(Some(getpid())).map_err(Into::into));
 }
 
 fn set(niceness: io::Result<i32>) {
-    // Of no process: of this thread alone, as Linux has it (setpriority(2)).
+    // On Linux, `None` affects only the calling thread, not the process (setpriority(2)).
     if let Err(error) = niceness.and_then(|niceness| Ok(setpriority_process(None, niceness)?)) {
-        tracing::debug!(%error, "a thread keeps its priority");
+        tracing::debug!(%error, "failed to change the thread priority");
     }
 }
 
@@ -29,17 +29,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_has_a_priority_of_its_own() {
+    fn priority_is_per_thread() {
         let own = || getpriority_process(None).unwrap();
-        let usual = own();
-        let of_thread = std::thread::spawn(move || {
+        let normal = own();
+        let thread = std::thread::spawn(move || {
             raise();
             let raised = own();
             lower();
             (raised, own())
         });
         // Only root may raise it.
-        let raised = if rustix::process::geteuid().is_root() { CONSENSUS_NICENESS } else { usual };
-        assert_eq!((of_thread.join().unwrap(), own()), ((raised, usual), usual));
+        let raised = if rustix::process::geteuid().is_root() { RAFT_NICENESS } else { normal };
+        assert_eq!((thread.join().unwrap(), own()), ((raised, normal), normal));
     }
 }

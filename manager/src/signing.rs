@@ -1,8 +1,7 @@
-//! Who signs nodes' certificates: the swarm's own root, or a certificate authority outside of it that was named for that
-//! root.
+//! Signs node certificates, with either the swarm's own root CA or an external CA that is configured for that root.
 //!
-//! The managers decide who a node is; an authority outside is told, and what it signs is looked at before it goes out. It
-//! also says how long its certificates hold.
+//! The managers decide a node's identity. An external CA receives that identity in the request, and its certificate is
+//! verified before it is returned. The external CA chooses the certificate's lifetime.
 
 mod cfssl;
 
@@ -12,113 +11,119 @@ use rustls::client::ResolvesClientCert;
 use shoal_proto::model::{ClusterSpec, ExternalCa, Role, RootCa, RootChange, Timestamp};
 
 use crate::ca::{
-    self, CaError, Issuance, Root, RootWish, SWARM_CA_NAME, SuccessionError, is_as_asked, is_voucher, role_name,
+    self, CaError, IssueParams, RootSigner, RotationError, RotationTarget, SWARM_CA_NAME, is_cross_signed,
+    matches_request, role_name,
 };
 use cfssl::{Cfssl, Name, SignRequest, Subject};
 
 pub use cfssl::CfsslError;
 
-/// Nobody signed.
+/// An error signing a certificate or changing the CA settings.
 #[derive(Debug, thiserror::Error)]
 pub enum SigningError {
-    /// The request is none, or the root can't sign.
+    /// The CSR is invalid, or the root CA cannot sign.
     #[error(transparent)]
     Ca(#[from] CaError),
-    /// The managers have no key, and no other authority was named for the present root.
+    /// The managers do not have the root key, and no external CA is configured for the current root.
     #[error(
-        "no external CA is named for this swarm's root, whose key the managers don't have: name one with \
+        "the managers do not have this swarm's root CA key and no external CA is configured for it: add one with \
          'docker swarm update --external-ca protocol=cfssl,url=URL,cacert=FILE'"
     )]
-    Nobody,
-    /// An authority was named that would sign nothing.
+    NoSigner,
+    /// A newly configured external CA would never be used, because it has a different root.
     #[error(
-        "the external CA at {0} signs with another root than this swarm's: rotate the swarm to that one with \
+        "the external CA at {0} uses a different root CA than this swarm: rotate the swarm to that root with \
          'docker swarm ca --rotate --ca-cert FILE --external-ca protocol=cfssl,url=URL'"
     )]
     OtherRoot(String),
-    /// The authority outside did not sign.
+    /// The external CA request failed.
     #[error(transparent)]
     External(#[from] CfsslError),
-    /// The wish for another root can't be granted.
+    /// The requested root rotation is invalid.
     #[error(transparent)]
-    Succession(#[from] SuccessionError),
-    /// Neither root's key is here.
+    Rotation(#[from] RotationError),
+    /// The managers have the key of neither the old nor the new root.
     #[error(
-        "rotating from one external CA to a different external CA is not supported: rotate to a root of the swarm's own \
-         first ('docker swarm ca --rotate'), then to the other"
+        "rotating from one external CA to a different external CA is not supported: first rotate to a root CA managed by \
+         the swarm ('docker swarm ca --rotate'), then to the other external CA"
     )]
-    Abroad,
-    /// It did not vouch for the next root.
+    ExternalToExternal,
+    /// The external CA did not cross-sign the new root.
     #[error(
-        "the external CA at {0} did not sign the new root certificate as one: give it a profile named CA whose \
-         ca_constraint has is_ca, and the usage cert sign"
+        "the external CA at {0} did not sign the new root certificate as a CA: give it a profile named CA with \
+         is_ca in ca_constraint and the usage 'cert sign'"
     )]
-    NoVoucher(String),
-    /// It signed something else.
+    NotCrossSigned(String),
+    /// The returned certificate does not match the request.
     #[error(
-        "the external CA at {0} signed another certificate than it was asked for: it must take over the subject and the \
-         hosts of requests, and sign with the key of the root that was named for it (cacert)"
+        "the external CA at {0} returned a certificate that does not match the request: it must copy the subject and \
+         hosts from the request, and sign with the key of its configured root (cacert)"
     )]
     Altered(String),
 }
 
-/// A swarm's certificate authority, wherever its key is.
+/// A swarm's certificate authority, whether its key is local or external.
 #[derive(Debug)]
 pub struct Signer<'a> {
     authority: &'a RootCa,
     external: &'a [ExternalCa],
-    shown: Option<Arc<dyn ResolvesClientCert>>,
+    client_cert: Option<Arc<dyn ResolvesClientCert>>,
 }
 
 impl<'a> Signer<'a> {
-    /// `shown` is the certificate for authorities outside that want to see one.
+    /// Creates a signer. `client_cert` is presented to external CAs that request a client certificate.
     #[must_use]
-    pub fn new(authority: &'a RootCa, spec: &'a ClusterSpec, shown: Option<Arc<dyn ResolvesClientCert>>) -> Self {
-        Self { authority, external: &spec.ca.external, shown }
+    pub fn new(authority: &'a RootCa, spec: &'a ClusterSpec, client_cert: Option<Arc<dyn ResolvesClientCert>>) -> Self {
+        Self { authority, external: &spec.ca.external, client_cert }
     }
 
-    /// Signs a node's request (PKCS#10, PEM) by the root that signs now, and returns the certificate with what vouches for
-    /// that root, PEM.
+    /// Signs a node's CSR (PKCS#10, PEM) with the root CA that currently signs. Returns the PEM certificate, followed
+    /// by that root's cross-signed certificate if there is one.
     ///
     /// # Errors
-    /// [`SigningError`]; of several authorities outside, what the last one said.
-    pub async fn sign(&self, request_pem: &str, issuance: &Issuance, now: Timestamp) -> Result<String, SigningError> {
+    /// If several external CAs fail, returns the last one's error.
+    pub async fn sign(
+        &self,
+        request_pem: &str,
+        issuance: &IssueParams,
+        now: Timestamp,
+    ) -> Result<String, SigningError> {
         let (root_pem, key_pem, cross_signed_pem) = self.authority.signing();
-        let mut outcome = Err(SigningError::Nobody);
-        for named in self.external_of(root_pem) {
+        let mut outcome = Err(SigningError::NoSigner);
+        for external_ca in self.external_cas_for(root_pem) {
             let request = node_request(request_pem, issuance);
-            outcome = match Cfssl::new(named, self.shown.clone())?.sign(&request).await {
+            outcome = match Cfssl::new(external_ca, self.client_cert.clone())?.sign(&request).await {
                 Ok(signed) => {
-                    let asked = (request_pem, &*request.hosts);
-                    if is_as_asked((root_pem, &signed), asked, issuance, now).is_ok_and(|fits| fits) {
+                    let requested = (request_pem, &*request.hosts);
+                    if matches_request((root_pem, &signed), requested, issuance, now).is_ok_and(|fits| fits) {
                         return Ok(format!("{}\n{cross_signed_pem}", signed.trim_end()));
                     }
-                    Err(SigningError::Altered(named.url.clone()))
+                    Err(SigningError::Altered(external_ca.url.clone()))
                 }
                 Err(error) => Err(error.into()),
             };
         }
         match outcome {
-            Err(SigningError::Nobody) if !key_pem.0.is_empty() => {
-                Ok(Root::from_stored(self.authority)?.sign(request_pem, issuance, now)?)
+            Err(SigningError::NoSigner) if !key_pem.0.is_empty() => {
+                Ok(RootSigner::from_stored(self.authority)?.sign(request_pem, issuance, now)?)
             }
             outcome => outcome,
         }
     }
 
-    /// What other settings change about the root: `wish`, if any. Refused when nobody would sign afterwards. The authorities
-    /// outside are looked for when they, or the root, are others than in the settings `before`.
+    /// Validates new CA settings and returns the root change for `target`, if any. External CAs are contacted only if
+    /// they or the root differ from the settings in `before`.
     ///
     /// # Errors
-    /// [`SigningError`], in words for whoever gave the settings.
-    pub async fn change(
+    /// Fails if no CA could sign afterwards. The messages are meant for the user who supplied the settings.
+    pub async fn plan_change(
         &self,
         before: &ClusterSpec,
-        wish: Option<RootWish>,
+        target: Option<RotationTarget>,
         now: Timestamp,
     ) -> Result<Option<RootChange>, SigningError> {
-        let change = match wish {
-            Some(wish) => Some(self.succeed(wish, now).await?),
+        let change = match target {
+            Some(target) => Some(self.rotate(target, now).await?),
             None => None,
         };
         let (root_pem, key_pem) = match &change {
@@ -126,56 +131,57 @@ impl<'a> Signer<'a> {
             Some(_) => (&*self.authority.certificate_pem, &self.authority.key_pem),
             None => (self.authority.signing().0, self.authority.signing().1),
         };
-        // Those of a root of before may stay named, and sign nothing.
-        let is_new = |named: &&ExternalCa| !before.ca.external.contains(named);
-        if let Some(named) = self.external.iter().filter(is_new).find(|named| named.root_pem.trim() != root_pem.trim())
+        // External CAs of a previous root may stay configured; they are not used.
+        let is_new = |external_ca: &&ExternalCa| !before.ca.external.contains(external_ca);
+        if let Some(external_ca) =
+            self.external.iter().filter(is_new).find(|external_ca| external_ca.root_pem.trim() != root_pem.trim())
         {
-            return Err(SigningError::OtherRoot(named.url.clone()));
+            return Err(SigningError::OtherRoot(external_ca.url.clone()));
         }
-        if key_pem.0.is_empty() && self.external_of(root_pem).next().is_none() {
-            return Err(SigningError::Nobody);
+        if key_pem.0.is_empty() && self.external_cas_for(root_pem).next().is_none() {
+            return Err(SigningError::NoSigner);
         }
         if change.is_some() || before.ca.external != self.external {
-            for named in self.external_of(root_pem) {
-                Cfssl::new(named, self.shown.clone())?.reach().await?;
+            for external_ca in self.external_cas_for(root_pem) {
+                Cfssl::new(external_ca, self.client_cert.clone())?.check_reachable().await?;
             }
         }
         Ok(change)
     }
 
-    /// What takes over from the present root, which vouches for it wherever its key is.
-    async fn succeed(&self, wish: RootWish, now: Timestamp) -> Result<RootChange, SigningError> {
-        let present = self.authority;
-        if !present.key_pem.0.is_empty() {
-            return Ok(ca::succeed(present, wish, now)?);
+    /// Prepares a rotation in which the current root cross-signs the new one, locally or through its external CA.
+    async fn rotate(&self, target: RotationTarget, now: Timestamp) -> Result<RootChange, SigningError> {
+        let current = self.authority;
+        if !current.key_pem.0.is_empty() {
+            return Ok(ca::rotate(current, target, now)?);
         }
-        let Some(next) = wish.root(present, now)? else { return Ok(ca::stay(present)) };
+        let Some(next) = target.resolve(current, now)? else { return Ok(ca::keep_root(current)) };
         if next.key_pem.0.is_empty() {
-            return Err(SigningError::Abroad);
+            return Err(SigningError::ExternalToExternal);
         }
-        let cross_signed_pem = self.vouch_for(&next).await?;
-        Ok(ca::change(present, RootCa { cross_signed_pem, ..next })?)
+        let cross_signed_pem = self.cross_sign_externally(&next).await?;
+        Ok(ca::replace_root(current, RootCa { cross_signed_pem, ..next })?)
     }
 
-    async fn vouch_for(&self, next: &RootCa) -> Result<String, SigningError> {
-        let present = &self.authority.certificate_pem;
-        let named = self.external_of(present).next().ok_or(SigningError::Nobody)?;
-        let certificate_request = Root::read(&next.certificate_pem, &next.key_pem)?.request_voucher()?;
+    async fn cross_sign_externally(&self, next: &RootCa) -> Result<String, SigningError> {
+        let current = &self.authority.certificate_pem;
+        let external_ca = self.external_cas_for(current).next().ok_or(SigningError::NoSigner)?;
+        let certificate_request = RootSigner::read(&next.certificate_pem, &next.key_pem)?.cross_sign_request()?;
         let request = SignRequest { certificate_request, hosts: Vec::new(), subject: None, profile: "CA" };
-        let signed = Cfssl::new(named, self.shown.clone())?.sign(&request).await?;
-        if is_voucher(present, &signed, &next.certificate_pem)? {
+        let signed = Cfssl::new(external_ca, self.client_cert.clone())?.sign(&request).await?;
+        if is_cross_signed(current, &signed, &next.certificate_pem)? {
             Ok(signed)
         } else {
-            Err(SigningError::NoVoucher(named.url.clone()))
+            Err(SigningError::NotCrossSigned(external_ca.url.clone()))
         }
     }
 
-    fn external_of(&self, root_pem: &str) -> impl Iterator<Item = &'a ExternalCa> {
+    fn external_cas_for(&self, root_pem: &str) -> impl Iterator<Item = &'a ExternalCa> {
         self.external.iter().filter(move |external| external.root_pem.trim() == root_pem.trim())
     }
 }
 
-fn node_request(request_pem: &str, issuance: &Issuance) -> SignRequest {
+fn node_request(request_pem: &str, issuance: &IssueParams) -> SignRequest {
     let (node, unit) = (issuance.node.to_string(), role_name(issuance.role).to_owned());
     let mut hosts = vec![node.clone(), unit.clone()];
     if issuance.role == Role::Manager {

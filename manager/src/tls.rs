@@ -1,10 +1,11 @@
-//! Mutual TLS: what the caller hands in ([`NodeTls`]) and gRPC channels to managers over it ([`ManagerConnector`]).
+//! Mutual TLS: the configuration that the node supplies ([`NodeTls`]) and gRPC channels to managers
+//! ([`ManagerConnector`]).
 //!
-//! Keys and certificates belong to the node: its resolvers and verifiers rotate by themselves, so that nothing here has
-//! to be rebuilt when a certificate is renewed. A manager is verified by the name of its role, not by its address.
+//! The node owns the keys and certificates. Its resolvers and verifiers always use the current ones, so nothing here is
+//! rebuilt when a certificate is renewed. A manager is verified by its role name, not by its address.
 
 mod clock;
-mod trust;
+mod verifier;
 
 use std::fmt;
 use std::io;
@@ -25,32 +26,33 @@ use crate::ca::{CaError, Identity, Validity};
 use crate::limits::{CONNECT_TIMEOUT, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT};
 
 pub use clock::{SwarmClock, wall_clock};
-pub use trust::{Ended, Trust};
+pub use verifier::{ExpiredPolicy, SwarmVerifier};
 
 /// The name that managers' certificates carry and clients verify.
 pub const MANAGER_SERVER_NAME: &str = "swarm-manager";
 
-/// A node's two halves of mutual TLS.
+/// A node's client and server TLS configurations.
 #[derive(Clone)]
 pub struct NodeTls {
-    /// Shows the node's certificate, trusts the swarm's root.
+    /// Presents the node's certificate and trusts the swarm's root CA.
     pub client: Arc<ClientConfig>,
-    /// The same, and takes managers whose certificate has ended: to get a certificate, and between the members of the
-    /// consensus.
-    pub returning: Arc<ClientConfig>,
-    /// Shows the node's certificate; verifies a client's certificate against the swarm's root **if it shows one**
-    /// (joining hosts have none yet; every other method refuses them). Lets one in that has ended, for the two calls
-    /// that take it.
+    /// Like `client`, but also accepts managers with expired certificates. Used for certificate renewal and between
+    /// Raft peers.
+    pub client_allow_expired: Arc<ClientConfig>,
+    /// Presents the node's certificate, and verifies a client certificate against the swarm's root CA **only if one is
+    /// presented**. Joining nodes have none yet, and all other methods reject such callers. Expired certificates pass
+    /// the handshake, for the two calls that accept them.
     pub server: Arc<ServerConfig>,
-    /// By which it is told whether a certificate has ended.
+    /// The clock that decides whether a certificate has expired.
     pub clock: SwarmClock,
 }
 
-/// Whom a member's address must lead to.
+/// The identity that a Raft peer must present.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Expected {
+pub(crate) struct ExpectedPeer {
     pub(crate) node: NodeId,
-    /// When the certificate began that it showed last: an earlier one is worth nothing once it has ended.
+    /// The `not_before` time of the peer's latest known certificate. An older certificate is rejected once it has
+    /// expired.
     pub(crate) since: Timestamp,
     pub(crate) now: Timestamp,
 }
@@ -61,58 +63,53 @@ impl fmt::Debug for NodeTls {
     }
 }
 
-/// Makes gRPC channels to managers over TCP and TLS, verified as `swarm-manager`.
+/// Creates gRPC channels to managers over TLS, verifying the server name `swarm-manager`.
 #[derive(Clone)]
 pub struct ManagerConnector {
     tls: TlsConnector,
 }
 
-/// The text is no address of a manager.
+/// A manager address is not in host:port form.
 #[derive(Debug, thiserror::Error)]
-#[error("invalid address '{address}' of a manager: host:port is expected, as in 192.0.2.1:2377")]
+#[error("invalid manager address '{address}': expected host:port, such as 192.0.2.1:2377")]
 pub struct AddressError {
-    /// What was given.
     pub address: String,
 }
 
 /// A manager could not be reached.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// The text is no address.
     #[error(transparent)]
     Address(#[from] AddressError),
-    /// Nobody answers, or somebody else.
-    #[error("reach the manager at {address}")]
+    /// The connection failed, or the peer is not the expected manager.
+    #[error("failed to reach the manager at {address}")]
     Unreachable {
         /// host:port.
         address: String,
-        /// What the transport said.
         #[source]
         source: tonic::transport::Error,
     },
     /// The TCP connection or the handshake failed.
-    #[error("reach the manager at {address}")]
+    #[error("failed to reach the manager at {address}")]
     Handshake {
         /// host:port.
         address: String,
-        /// What the system or TLS said.
         #[source]
         source: io::Error,
     },
-    /// Who answers shows no node's certificate.
-    #[error("tell who answers at {address}")]
-    Stranger {
+    /// The peer did not present a node certificate.
+    #[error("failed to identify the node at {address}")]
+    NotANode {
         /// host:port.
         address: String,
-        /// What is wrong with the certificate.
         #[source]
         source: CaError,
     },
 }
 
 impl ManagerConnector {
-    /// Connects with the given half of [`NodeTls`]. ALPN is set here, and sessions are not resumed: a resumed one would
-    /// show the certificate of its beginning, with the role of that time.
+    /// Creates a connector from one of the client configurations in [`NodeTls`]. It sets ALPN and disables resumption,
+    /// because a resumed session would keep its original certificate, whose role may be stale.
     #[must_use]
     pub fn new(tls: &Arc<ClientConfig>) -> Self {
         let mut tls = ClientConfig::clone(tls);
@@ -121,42 +118,37 @@ impl ManagerConnector {
         Self { tls: TlsConnector::from(Arc::new(tls)) }
     }
 
-    /// What is shown to others.
-    pub(crate) fn shown(&self) -> Arc<dyn ResolvesClientCert> {
+    /// Returns the resolver for this node's client certificate.
+    pub(crate) fn client_cert_resolver(&self) -> Arc<dyn ResolvesClientCert> {
         Arc::clone(&self.tls.config().client_auth_cert_resolver)
     }
 
-    /// A channel to `address` (host:port), which connects at the first call and again after each failure. Dead peers are
-    /// noticed by keep-alives.
-    ///
-    /// # Errors
-    /// [`AddressError`] when `address` is not host:port.
+    /// Returns a lazy channel to `address` (host:port), which connects on the first call and reconnects after each
+    /// failure. Keep-alives detect dead peers.
     pub fn channel(&self, address: &str) -> Result<Channel, AddressError> {
         let endpoint = endpoint(address)?;
         Ok(endpoint.connect_with_connector_lazy(self.service()))
     }
 
-    /// A channel to `address` (host:port) that stands.
+    /// Connects to `address` (host:port) and returns the channel.
     ///
     /// # Errors
-    /// [`ConnectError`] when `address` is not host:port, nobody answers there, or who answers is not a manager of ours.
+    /// Fails if the address is invalid or unreachable, or the peer is not a manager of this swarm.
     pub async fn connect(&self, address: &str) -> Result<Channel, ConnectError> {
         let endpoint = endpoint(address)?;
         let connected = endpoint.connect_with_connector(self.service()).await;
         connected.map_err(|source| ConnectError::Unreachable { address: address.to_owned(), source })
     }
 
-    /// A channel to a member of the consensus, and to nobody else: the swarm's secrets go there.
-    ///
-    /// # Errors
-    /// As [`ManagerConnector::connect`].
-    pub(crate) async fn connect_member(&self, address: &str, expected: Expected) -> Result<Channel, ConnectError> {
+    /// Connects to a specific Raft member. The node ID is verified, because the swarm's secrets are sent over this
+    /// channel.
+    pub(crate) async fn connect_member(&self, address: &str, expected: ExpectedPeer) -> Result<Channel, ConnectError> {
         let tls = self.tls.clone();
         let service = tower::service_fn(move |uri: Uri| {
             let connecting = connect(tls.clone(), uri);
             async move {
                 let stream = connecting.await?;
-                expected.check(shown(stream.inner()))?;
+                expected.check(peer_certificate(stream.inner()))?;
                 Ok::<_, io::Error>(stream)
             }
         });
@@ -164,13 +156,13 @@ impl ManagerConnector {
         connected.map_err(|source| ConnectError::Unreachable { address: address.to_owned(), source })
     }
 
-    /// Who answers at `address` (host:port), by the certificate.
+    /// Returns the identity in the certificate of the node at `address` (host:port).
     pub(crate) async fn identify(&self, address: &str) -> Result<Identity, ConnectError> {
         let failed = |source| ConnectError::Handshake { address: address.to_owned(), source };
         let (host, port) = parse(address)?;
         let stream = open(&self.tls, &host, port).await.map_err(failed)?;
-        let shown = Identity::from_der(shown(&stream));
-        shown.map_err(|source| ConnectError::Stranger { address: address.to_owned(), source })
+        let identity = Identity::from_der(peer_certificate(&stream));
+        identity.map_err(|source| ConnectError::NotANode { address: address.to_owned(), source })
     }
 
     fn service(
@@ -182,23 +174,29 @@ impl ManagerConnector {
     }
 }
 
-impl Expected {
+impl ExpectedPeer {
     fn check(self, certificate: &[u8]) -> io::Result<()> {
         let holder = Identity::from_der(certificate).map_err(io::Error::other)?;
         let validity = Validity::from_der(certificate).map_err(io::Error::other)?;
         if holder.node != self.node {
-            return Err(io::Error::other(format!("node {} answers there, not node {}", holder.node, self.node)));
+            return Err(io::Error::other(format!(
+                "the address belongs to node {}, not node {}",
+                holder.node, self.node
+            )));
         }
         if self.now > validity.not_after && validity.not_before < self.since {
-            let text = format!("the certificate of node {} has expired, and the node has shown a newer one", self.node);
+            let text = format!(
+                "the certificate of node {} has expired, and the node has since presented a newer one",
+                self.node
+            );
             return Err(io::Error::other(text));
         }
         Ok(())
     }
 }
 
-/// The certificate of who answers.
-fn shown(stream: &TlsStream<TcpStream>) -> &[u8] {
+/// Returns the peer's DER certificate.
+fn peer_certificate(stream: &TlsStream<TcpStream>) -> &[u8] {
     let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
     certificates.first().map(AsRef::as_ref).unwrap_or_default()
 }
@@ -212,11 +210,11 @@ fn endpoint(address: &str) -> Result<Endpoint, AddressError> {
     Ok(endpoint)
 }
 
-/// The scheme is http to tonic, because the connector brings the TLS.
+/// Uses the http scheme for tonic, because the connector adds TLS itself.
 fn uri(address: &str) -> Result<Uri, AddressError> {
-    let refused = || AddressError { address: address.to_owned() };
-    let uri: Uri = format!("http://{address}").parse().map_err(|_| refused())?;
-    if uri.port().is_none() || uri.path() != "/" { Err(refused()) } else { Ok(uri) }
+    let invalid = || AddressError { address: address.to_owned() };
+    let uri: Uri = format!("http://{address}").parse().map_err(|_| invalid())?;
+    if uri.port().is_none() || uri.path() != "/" { Err(invalid()) } else { Ok(uri) }
 }
 
 fn parse(address: &str) -> Result<(String, u16), AddressError> {
@@ -248,7 +246,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn refuses_what_is_no_address() {
+    async fn rejects_invalid_addresses() {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let tls = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

@@ -1,8 +1,7 @@
-//! Carries consensus messages to the other managers: one long call a peer, one actor a peer.
+//! Sends Raft messages to the other managers, with one actor and one long-lived call per peer.
 //!
-//! [`Peers`] is what the driver holds. It never waits: a message for a peer whose queue is full is dropped, which the
-//! consensus repairs by itself. Messages are opaque here; what is told back ([`PeerEvent`]) is that a peer is in reach or
-//! out of it, and how the sending of a snapshot ended.
+//! The driver holds [`Peers`], which never blocks: if a peer's queue is full, the message is dropped and Raft resends
+//! it. Messages are opaque here. [`PeerEvent`]s report peer reachability and the outcome of snapshot transfers.
 
 mod install;
 mod peer;
@@ -12,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use shoal_manager_core::store::Image;
+use shoal_manager_core::store::StoreSnapshot;
 use shoal_manager_core::{AddressBook, Member, SnapshotOutcome};
 use shoal_proto::model::{NodeId, Timestamp};
 use tokio::runtime::Handle;
@@ -20,37 +19,37 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::limits::{PEER_QUEUE, SNAPSHOTS_IN_FLIGHT};
-use crate::tls::{Expected, ManagerConnector, NodeTls, SwarmClock};
+use crate::tls::{ExpectedPeer, ManagerConnector, NodeTls, SwarmClock};
 use install::InstallJob;
 use peer::Peer;
 
 pub(crate) use runtime::PeerRuntime;
 
-/// What the driver learns of its peers.
+/// A peer event for the driver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PeerEvent {
-    /// A connection stands.
+    /// A connection was established.
     Reachable(u64),
-    /// A connection broke or could not be made.
+    /// A connection broke or could not be established.
     Unreachable(u64),
-    /// A peer that leads says that this manager is no member.
+    /// A peer that is the leader reports that this manager is not a member.
     Removed,
-    /// A snapshot was taken in by the peer, or was lost.
+    /// A snapshot transfer succeeded or failed.
     SnapshotSent { to: u64, outcome: SnapshotOutcome },
 }
 
-/// A snapshot on its way: the message that names it, and the tables, which are encoded when they go.
+/// A snapshot to send: its Raft message and the store snapshot, which is encoded when the transfer starts.
 #[derive(Debug, Clone)]
 pub(crate) struct OutgoingSnapshot {
     pub(crate) message: Bytes,
-    pub(crate) image: Image,
+    pub(crate) store: StoreSnapshot,
 }
 
-/// The other managers, by their numbers in the consensus.
+/// The other managers, keyed by Raft ID.
 #[derive(Debug)]
 pub(crate) struct Peers {
     connector: ManagerConnector,
-    /// Where the actors run: neither on the driver's thread, whose disk they should not wait for, nor among workers' calls.
+    /// The runtime for the peer actors, so that they wait for neither the driver's disk writes nor worker calls.
     runtime: Handle,
     events: mpsc::Sender<PeerEvent>,
     peers: BTreeMap<u64, PeerHandle>,
@@ -58,7 +57,7 @@ pub(crate) struct Peers {
     certificates: Certificates,
 }
 
-/// Since when each member has its certificate, as the log tells it.
+/// The `not_before` time of each member's certificate, according to the store.
 #[derive(Debug, Clone)]
 struct Certificates {
     since: Arc<Mutex<BTreeMap<NodeId, Timestamp>>>,
@@ -66,9 +65,9 @@ struct Certificates {
 }
 
 impl Certificates {
-    fn of(&self, node: NodeId) -> Expected {
+    fn expected_peer(&self, node: NodeId) -> ExpectedPeer {
         let known = self.since.lock().unwrap_or_else(PoisonError::into_inner);
-        Expected { node, since: known.get(&node).copied().unwrap_or_default(), now: self.clock.now() }
+        ExpectedPeer { node, since: known.get(&node).copied().unwrap_or_default(), now: self.clock.now() }
     }
 }
 
@@ -83,25 +82,25 @@ struct PeerHandle {
 impl Peers {
     pub(crate) fn new(own: Member, tls: &NodeTls, runtime: Handle, events: mpsc::Sender<PeerEvent>) -> Self {
         let certificates = Certificates { since: Arc::default(), clock: tls.clock.clone() };
-        let connector = ManagerConnector::new(&tls.returning);
+        let connector = ManagerConnector::new(&tls.client_allow_expired);
         Self { book: AddressBook::new(own), connector, certificates, runtime, events, peers: BTreeMap::new() }
     }
 
-    /// Connections made from now on are to holders of these certificates, or of newer ones.
+    /// Requires future connections to present these certificates or newer ones.
     pub(crate) fn set_certificates(&self, since: BTreeMap<NodeId, Timestamp>) {
         *self.certificates.since.lock().unwrap_or_else(PoisonError::into_inner) = since;
     }
 
-    /// Makes the peers those of `members`: new ones are connected to, changed ones anew, the others are let go.
+    /// Updates the peers to match `members`: connects to new ones, reconnects to changed ones and drops the rest.
     pub(crate) fn set_members(&mut self, members: &[Member], reachable: &BTreeSet<u64>) {
         self.book.set_members(members, reachable);
-        self.follow_book();
+        self.sync_with_address_book();
     }
 
-    /// A peer has called, or was found.
+    /// Records the address of a peer that has connected or was discovered.
     pub(crate) fn learn(&mut self, sender: Member) {
         self.book.learn(sender);
-        self.follow_book();
+        self.sync_with_address_book();
     }
 
     /// See [`AddressBook::moved`].
@@ -109,7 +108,7 @@ impl Peers {
         self.book.moved()
     }
 
-    fn follow_book(&mut self) {
+    fn sync_with_address_book(&mut self) {
         let wanted = self.book.others();
         self.peers.retain(|id, peer| wanted.get(id) == Some(&&peer.member));
         for (id, member) in wanted {
@@ -119,16 +118,16 @@ impl Peers {
         }
     }
 
-    /// Sends a message if there is room for it.
+    /// Queues a message, or drops it if the peer's queue is full.
     pub(crate) fn send(&self, to: u64, message: Bytes) {
         let Some(peer) = self.peers.get(&to) else { return };
         if peer.messages.try_send(message).is_err() {
             let address = &peer.member.address;
-            tracing::debug!(peer = to, %address, "dropped a message to a manager that does not keep up");
+            tracing::debug!(peer = to, %address, "dropped a message to a manager that is not keeping up");
         }
     }
 
-    /// Sends a snapshot in chunks. The end of it comes as [`PeerEvent::SnapshotSent`], unless it is refused here.
+    /// Queues a snapshot transfer. Unless this returns an error, the outcome arrives as [`PeerEvent::SnapshotSent`].
     pub(crate) fn send_snapshot(&self, to: u64, snapshot: OutgoingSnapshot) -> Result<(), SnapshotOutcome> {
         let peer = self.peers.get(&to).ok_or(SnapshotOutcome::Failed)?;
         peer.snapshots.try_send(snapshot).map_err(|_| SnapshotOutcome::Failed)

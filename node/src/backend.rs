@@ -1,11 +1,12 @@
-//! What the API asks for, from the parts that know: managers for the swarm's objects, the worker for this host's.
+//! Implements the API's backend traits, using the managers for swarm objects and the worker for local ones.
 //!
-//! Holds handles, no facts. Each area of the API is a file; `control` is the way to the managers. Every refusal becomes
-//! an API error here, and nowhere else in the daemon.
+//! This module holds only handles and has no state of its own. Each API area has its own file, and `control` is the
+//! client for the managers. This is the only place in the daemon where errors are converted to API errors.
 
 mod backup;
 mod containers;
 mod control;
+mod csi_controller;
 mod events;
 mod image_watch;
 mod images;
@@ -18,7 +19,6 @@ mod swarm;
 mod system;
 mod unreadable;
 mod usage;
-mod volume_orders;
 mod volumes;
 
 use std::future::Future;
@@ -30,10 +30,10 @@ use shoal_api::ApiError;
 use shoal_image::ImageStore;
 use shoal_worker::WorkerHandle;
 
-use crate::events::EventBoard;
+use crate::events::EventBus;
 use crate::settings::Settings;
 use crate::swarm::{LOCKED, Membership, SwarmHandle};
-use control::Control;
+use control::ControlClient;
 
 /// The backend of the API.
 #[derive(Debug, Clone)]
@@ -42,43 +42,43 @@ pub struct Daemon {
     swarm: SwarmHandle,
     worker: WorkerHandle,
     engine_id: Arc<str>,
-    events: EventBoard,
+    events: EventBus,
 }
 
 const NOT_IN_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";
-const STARTING: &str = "this node starts and takes up its swarm: try again in a moment";
+const STARTING: &str = "this node is starting and rejoining its swarm: retry shortly";
 const NOT_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.";
 
 impl Daemon {
-    /// Answers by these; `engine_id` names this engine as long as its data-root lives.
+    /// Creates the backend. `engine_id` identifies this engine for the lifetime of its data root.
     #[must_use]
     pub fn new(
         settings: Arc<Settings>,
         engine_id: Arc<str>,
         swarm: SwarmHandle,
         worker: WorkerHandle,
-        events: EventBoard,
+        events: EventBus,
     ) -> Self {
         Self { settings, swarm, worker, engine_id, events }
     }
 
-    /// The way to the managers, when this node is one.
-    fn control(&self) -> Result<Control, ApiError> {
+    /// Returns a client for the control API. Fails unless this node is a manager.
+    fn control(&self) -> Result<ControlClient, ApiError> {
         let view = self.swarm.view();
         match (&view.manager, view.membership) {
-            (Some(manager), _) => Ok(Control::new(manager.clone())),
+            (Some(manager), _) => Ok(ControlClient::new(manager.clone())),
             (None, Membership::Active) => Err(ApiError::unavailable(NOT_MANAGER)),
             (None, Membership::Locked) => Err(ApiError::unavailable(LOCKED)),
             (None, Membership::Error) => {
-                Err(ApiError::unavailable(format!("this node can't serve its swarm: {}", view.error)))
+                Err(ApiError::unavailable(format!("this node cannot serve its swarm: {}", view.error)))
             }
             (None, Membership::Pending) => Err(ApiError::unavailable(STARTING)),
             (None, Membership::Inactive) => Err(ApiError::unavailable(NOT_IN_SWARM)),
         }
     }
 
-    /// The same, while its manager leads.
-    fn leading(&self) -> Option<Control> {
+    /// Like [`Self::control`], but returns a client only while this manager is the leader.
+    fn leader_control(&self) -> Option<ControlClient> {
         self.control().ok().filter(|control| control.manager().local_status().is_leader)
     }
 
@@ -87,8 +87,9 @@ impl Daemon {
     }
 }
 
-/// A stream whose source is driven by being polled: nothing runs on once the client has gone.
-fn driven<T: Send + 'static>(
+/// Returns a stream of `items` that also polls `work`, their producer. Dropping the stream cancels the work, so nothing
+/// keeps running after the client disconnects.
+fn with_producer<T: Send + 'static>(
     items: impl stream::Stream<Item = T> + Send + Unpin + 'static,
     work: impl Future<Output = ()> + Send + 'static,
 ) -> BoxStream<'static, T> {

@@ -1,4 +1,4 @@
-//! The daemon's life: build, announce, run, drain with a deadline.
+//! The daemon's lifecycle: start the components, serve until signalled, then drain with a deadline.
 
 use std::io;
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ use crate::roots::{RootError, Roots};
 use crate::settings::{Settings, SettingsError};
 use crate::swarm::{SwarmHandle, SwarmNode, SwarmNodeConfig};
 
-/// The daemon can't run.
+/// The daemon failed to start or to reload its configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum DaemonError {
     /// The data root or the exec root cannot be used.
@@ -34,31 +34,30 @@ pub enum DaemonError {
     /// A TLS file cannot be used.
     #[error(transparent)]
     Tls(#[from] shoal_api::TlsError),
-    /// The pidfile can't be had.
+    /// The pidfile cannot be created.
     #[error(transparent)]
     Pidfile(#[from] PidfileError),
-    /// The process can't be set up.
-    #[error("failed to set up the process: {what}")]
+    /// Process setup failed.
+    #[error("failed to {what}")]
     Process {
-        /// What was being done.
+        /// The step that failed, as a verb phrase.
         what: &'static str,
-        /// Why it failed.
         #[source]
         source: io::Error,
     },
-    /// The worker can't run.
+    /// The worker failed to start.
     #[error(transparent)]
     Worker(#[from] WorkerError),
-    /// The registries' settings can't be used.
+    /// The registry settings are invalid.
     #[error(transparent)]
     Images(shoal_image::ImageError),
-    /// The API can't be served.
+    /// An API socket cannot be bound.
     #[error(transparent)]
     Listen(#[from] shoal_api::ListenError),
-    /// The settings can't be read again.
+    /// The settings cannot be reloaded.
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    /// The log can't follow.
+    /// The log level cannot be changed.
     #[error(transparent)]
     Log(#[from] LogError),
 }
@@ -66,28 +65,29 @@ pub enum DaemonError {
 /// Loads the files that control access to the API. `--validate` calls this too; it changes nothing.
 ///
 /// # Errors
-/// [`DaemonError::Tls`] when a certificate or the key cannot be used.
+/// Fails with [`DaemonError::Tls`] if a certificate or the key cannot be used.
 pub fn api_access(settings: &Settings) -> Result<ListenAccess, DaemonError> {
     let tls = settings.api.tls.as_ref().map(ServerTls::load).transpose()?;
     Ok(ListenAccess { tls, group: settings.api.socket_group })
 }
 
-/// Runs until SIGTERM or SIGINT.
+/// Runs the daemon until SIGTERM or SIGINT.
 ///
 /// # Errors
-/// [`DaemonError`] when something it stands on is not there.
+/// Fails if a resource that the daemon needs is unavailable.
 pub fn run(settings: Settings, matches: &ArgMatches, level: &LogLevel) -> Result<(), DaemonError> {
     let access = api_access(&settings)?;
     let roots = Roots::lock(&settings.data_root, &settings.exec_root)?;
     let _pidfile = Pidfile::create(&settings.pidfile)?;
     raise_descriptor_limit();
-    // Two providers in one process would make rustls panic at its first use; this one is ours.
+    // Select the crypto provider explicitly. With two compiled in, rustls would panic on first use.
     drop(rustls::crypto::ring::default_provider().install_default());
     panics::abort_outside_requests();
-    let failed = |source| DaemonError::Process { what: "starting the runtime's threads", source };
+    let failed = |source| DaemonError::Process { what: "start the async runtime's threads", source };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(failed)?;
     let requests = panics::request_runtime().map_err(failed)?;
-    // Bind first: a conflict with another daemon must end this one before it opens a store or contacts the keeper.
+    // Bind first, so that a conflict with another daemon stops this one before it opens a store or contacts the keeper
+    // (the container supervisor).
     let bind = |address: &ListenAddress| requests.block_on(address.bind(&access));
     let listeners = settings.api.hosts.iter().map(bind).collect::<Result<_, _>>()?;
     roots.claim()?;
@@ -134,11 +134,11 @@ async fn serve(
     let volumes = Arc::clone(&backend).control_volumes(CsiPlugins::new(settings.csi_plugins.clone()));
     let volumes = tokio::spawn(stopping.clone().run_until_cancelled_owned(volumes));
     let api = api.runtime.spawn(serve_clients(api.listeners, backend, swarm.clone(), stopping.clone()));
-    tracing::info!(version = env!("CARGO_PKG_VERSION"), "shoald serves");
-    while let Wish::Reload = signals.next().await {
+    tracing::info!(version = env!("CARGO_PKG_VERSION"), "shoald started");
+    while let SignalAction::Reload = signals.next().await {
         reload(&settings, matches, level, &worker);
     }
-    tracing::info!("shoald stops; containers live on");
+    tracing::info!("shoald is stopping; containers keep running");
     stopping.cancel();
     let drain = async {
         swarm.stop().await;
@@ -152,26 +152,27 @@ async fn serve(
         drop(runner.await);
     };
     if tokio::time::timeout(DRAIN_TIMEOUT, drain).await.is_err() {
-        tracing::warn!("not everything ended in time");
+        tracing::warn!("some components did not stop before the shutdown deadline");
     }
-    settings.api.hosts.iter().for_each(ListenAddress::forget);
+    settings.api.hosts.iter().for_each(ListenAddress::remove_socket_file);
     Ok(())
 }
 
-/// Clients that come early wait: none is told that this host is in no swarm while it takes one up.
+/// Serves the API once the node has loaded its swarm state. Early clients wait, so that none is told that the node is
+/// not in a swarm while it is rejoining one.
 async fn serve_clients(
     listeners: Vec<shoal_api::Listener>,
     backend: Arc<Daemon>,
     swarm: SwarmHandle,
     stopping: CancellationToken,
 ) {
-    stopping.run_until_cancelled(swarm.taken_up()).await;
+    stopping.run_until_cancelled(swarm.wait_until_loaded()).await;
     drop(swarm);
     shoal_api::serve(listeners, backend, stopping).await;
 }
 
 fn worker_config(settings: &Settings, description: NodeDescription) -> WorkerConfig {
-    let usual = WorkerConfig::new(&settings.data_root, &settings.exec_root, runtime_binary());
+    let defaults = WorkerConfig::new(&settings.data_root, &settings.exec_root, runtime_binary());
     WorkerConfig {
         description,
         insecure_registries: settings.insecure_registries.clone(),
@@ -185,19 +186,22 @@ fn worker_config(settings: &Settings, description: NodeDescription) -> WorkerCon
         default_seccomp_profile: settings.protection.seccomp_profile.clone(),
         csi_plugins: CsiPlugins::new(settings.csi_plugins.clone()),
         default_log_driver: Some(settings.log_driver.clone()),
-        prefer_offline_image: std::env::var("DOCKER_SERVICE_PREFER_OFFLINE_IMAGE").is_ok_and(|wish| wish == "1"),
-        tunnel_key_age: settings.tunnel_key_age.unwrap_or(usual.tunnel_key_age),
-        ..usual
+        prefer_offline_image: std::env::var("DOCKER_SERVICE_PREFER_OFFLINE_IMAGE").is_ok_and(|value| value == "1"),
+        tunnel_key_age: settings.tunnel_key_age.unwrap_or(defaults.tunnel_key_age),
+        ..defaults
     }
 }
 
-/// Beside shoald, where packages put it; else wherever the path leads.
+/// Finds `shoal-runtime` next to shoald, where packages install it. Falls back to searching `PATH`.
 fn runtime_binary() -> PathBuf {
-    let beside = std::env::current_exe().ok().and_then(|own| own.parent().map(|folder| folder.join("shoal-runtime")));
-    beside.filter(|path| path.is_file()).unwrap_or_else(|| PathBuf::from("shoal-runtime"))
+    let sibling = std::env::current_exe()
+        .ok()
+        .and_then(|executable| executable.parent().map(|directory| directory.join("shoal-runtime")));
+    sibling.filter(|path| path.is_file()).unwrap_or_else(|| PathBuf::from("shoal-runtime"))
 }
 
-/// SIGHUP: level and registries follow the configuration file; everything else needs a restart.
+/// Handles SIGHUP by reloading the log level and registry settings from the configuration file. Other settings need a
+/// restart.
 fn reload(settings: &Settings, matches: &ArgMatches, level: &LogLevel, worker: &WorkerHandle) {
     let attempt = || -> Result<(), DaemonError> {
         let fresh = Settings::load(matches)?;
@@ -220,22 +224,26 @@ fn reload(settings: &Settings, matches: &ArgMatches, level: &LogLevel, worker: &
         Ok(())
     };
     match attempt() {
-        Ok(()) => tracing::info!("the configuration was read again"),
-        Err(error) => tracing::error!(error = &error as &dyn std::error::Error, "the configuration stays as it was"),
+        Ok(()) => tracing::info!("configuration reloaded"),
+        Err(error) => tracing::error!(
+            error = &error as &dyn std::error::Error,
+            "failed to reload the configuration; keeping the previous one"
+        ),
     }
 }
 
-/// Sessions, logs and containers hold descriptors; the soft limit of a shell is too low for a thousand.
+/// Raises the open-file soft limit to the hard limit. Sessions, logs and containers all hold descriptors, and a shell's
+/// default is too low for a thousand of them.
 fn raise_descriptor_limit() {
     use nix::sys::resource::{Resource, getrlimit, setrlimit};
     let raised =
         getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
     if let Err(error) = raised {
-        tracing::warn!(%error, "the limit of open files could not be raised");
+        tracing::warn!(%error, "failed to raise the open-file limit");
     }
 }
 
-enum Wish {
+enum SignalAction {
     Stop,
     Reload,
 }
@@ -248,7 +256,8 @@ struct Signals {
 
 impl Signals {
     fn new() -> Result<Self, DaemonError> {
-        let watch = |kind| signal(kind).map_err(|source| DaemonError::Process { what: "watching for signals", source });
+        let watch =
+            |kind| signal(kind).map_err(|source| DaemonError::Process { what: "install signal handlers", source });
         Ok(Self {
             terminate: watch(SignalKind::terminate())?,
             interrupt: watch(SignalKind::interrupt())?,
@@ -256,11 +265,11 @@ impl Signals {
         })
     }
 
-    async fn next(&mut self) -> Wish {
+    async fn next(&mut self) -> SignalAction {
         tokio::select! {
-            _ = self.terminate.recv() => Wish::Stop,
-            _ = self.interrupt.recv() => Wish::Stop,
-            _ = self.hangup.recv() => Wish::Reload,
+            _ = self.terminate.recv() => SignalAction::Stop,
+            _ = self.interrupt.recv() => SignalAction::Stop,
+            _ = self.hangup.recv() => SignalAction::Reload,
         }
     }
 }

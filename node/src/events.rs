@@ -1,10 +1,11 @@
-//! What happened in the swarm lately, for those who watch it through this host's API.
+//! Recent swarm events, for clients of this node's API.
 //!
-//! [`SwarmEvents`] follows this host's manager, for as long as it has one, whichever it is at the time, and notes what happens
-//! in files beside a broadcast. Every manager applies the same log, so that the same events come from each, but for who leads
-//! and who is in reach; a worker has none. Events of tasks have files of their own: there are many, and they must not push out the rest.
+//! [`SwarmEvents`] follows whichever manager this node is currently running. It appends events to files and broadcasts
+//! them. Every manager applies the same Raft log and so produces the same events, except for those about leadership and
+//! reachability. A worker has none. Task events have separate files, because there are many and they must not displace
+//! the others.
 //!
-//! Invariant: no entry of the log is told twice, though a manager that starts again goes through the last of them anew.
+//! Invariant: no log entry is published twice, even though a restarted manager replays the most recent entries.
 
 mod archive;
 
@@ -17,61 +18,62 @@ use shoal_manager::{LocalStatus, ManagerHandle};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
-use crate::docker::{TASK_EVENT, manager_event, swarm_events};
-use crate::limits::{EVENT_AHEAD_NANOS_MAX, EVENTS_BEHIND, SWARM_EVENT_BYTES, TASK_EVENT_BYTES};
+use crate::convert::{TASK_EVENT, manager_event, swarm_events};
+use crate::limits::{EVENT_AHEAD_NANOS_MAX, EVENT_LAG_MAX, SWARM_EVENT_BYTES, TASK_EVENT_BYTES};
 use crate::swarm::{SwarmHandle, now};
-use archive::{Archive, Past, Record};
+use archive::{Archive, History, Record};
 
-/// Where the swarm's events are heard. Clones are handles to the same.
+/// Distributes swarm events to subscribers. Clones share the same bus.
 #[derive(Debug, Clone)]
-pub struct EventBoard {
+pub struct EventBus {
     shared: Arc<Mutex<Shared>>,
 }
 
-/// Events before and after a moment, without gap or repetition.
+/// Past and live events, with no gap or overlap between them.
 #[derive(Debug)]
 pub struct SwarmEventFeed {
-    past: [Past; 2],
-    /// Those to come; `Lagged` says how many a slow reader missed.
+    past: [History; 2],
+    /// Live events. `Lagged` gives the number that a slow reader missed.
     pub live: broadcast::Receiver<EventMessage>,
 }
 
-/// The actor that fills the board.
+/// The actor that publishes to the [`EventBus`].
 #[derive(Debug)]
 pub struct SwarmEvents {
-    board: EventBoard,
+    bus: EventBus,
     swarm: SwarmHandle,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
-/// The lock keeps past and broadcast in step; under it, files are written that nobody syncs.
+/// The lock keeps the history and the broadcast consistent. Files are written while it is held, but never synced.
 #[derive(Debug)]
 struct Shared {
     archives: Option<Archives>,
     live: broadcast::Sender<EventMessage>,
 }
 
-/// The past of one swarm.
+/// The event history of one swarm.
 #[derive(Debug)]
 struct Archives {
     objects: Archive,
     tasks: Archive,
-    /// The last entry of the log that was told.
-    told: u64,
-    /// The time of the last event, in nanoseconds since 1970.
-    told_at: i64,
+    /// The index of the last Raft log entry that was published.
+    last_index: u64,
+    /// The time of the last event, in nanoseconds since the Unix epoch.
+    last_time: i64,
 }
 
 impl SwarmEvents {
-    /// The actor, which keeps the past in this folder, and its board; nothing is heard until [`SwarmEvents::run`].
+    /// Creates the actor, which stores the history in `directory`, and its bus. Nothing is published until
+    /// [`SwarmEvents::run`] is called.
     #[must_use]
-    pub fn new(swarm: SwarmHandle, folder: PathBuf) -> (Self, EventBoard) {
-        let (live, _) = broadcast::channel(EVENTS_BEHIND);
-        let board = EventBoard { shared: Arc::new(Mutex::new(Shared { archives: None, live })) };
-        (Self { board: board.clone(), swarm, folder }, board)
+    pub fn new(swarm: SwarmHandle, directory: PathBuf) -> (Self, EventBus) {
+        let (live, _) = broadcast::channel(EVENT_LAG_MAX);
+        let bus = EventBus { shared: Arc::new(Mutex::new(Shared { archives: None, live })) };
+        (Self { bus: bus.clone(), swarm, directory }, bus)
     }
 
-    /// Follows until the swarm's actor ends.
+    /// Publishes events until the swarm actor stops.
     pub async fn run(self) {
         let mut view = self.swarm.watch();
         loop {
@@ -83,7 +85,7 @@ impl SwarmEvents {
                 std::future::pending().await
             };
             let is_over = tokio::select! {
-                next = view.wait_for(|view| !same(manager.as_ref(), view.manager.as_ref())) => next.is_err(),
+                next = view.wait_for(|view| !is_same_manager(manager.as_ref(), view.manager.as_ref())) => next.is_err(),
                 never = followed => never,
             };
             if is_over {
@@ -92,19 +94,19 @@ impl SwarmEvents {
         }
     }
 
-    /// Until the manager ends.
+    /// Publishes one manager's events until that manager stops.
     async fn follow(&self, manager: &ManagerHandle) {
         let (mut changes, mut status) = (manager.subscribe_changes(), manager.local_status());
-        self.board.turn_to(&self.folder, status.raft_id);
+        self.bus.open_history(&self.directory, status.raft_id);
         loop {
             tokio::select! {
-                heard = changes.recv() => match heard {
-                    Ok(set) => self.board.publish(Some(set.index), swarm_events(&set, now())),
-                    Err(RecvError::Lagged(missed)) => tracing::warn!(missed, "changes of the swarm were missed as events"),
+                received = changes.recv() => match received {
+                    Ok(set) => self.bus.publish(Some(set.index), swarm_events(&set, now())),
+                    Err(RecvError::Lagged(missed)) => tracing::warn!(missed, "the event publisher lagged; some swarm changes produced no events"),
                     Err(RecvError::Closed) => return,
                 },
                 Some(next) = manager.wait_for_status(|next| *next != status) => {
-                    self.board.publish(None, manager_events(manager, [&status, &next]).await);
+                    self.bus.publish(None, manager_events(manager, [&status, &next]).await);
                     status = next;
                 }
             }
@@ -112,79 +114,80 @@ impl SwarmEvents {
     }
 }
 
-impl EventBoard {
-    /// What happened lately, and what will.
+impl EventBus {
+    /// Subscribes to past and future events.
     ///
     /// # Errors
-    /// Fails when the past can't be read.
+    /// Fails if the history cannot be read.
     pub fn subscribe(&self) -> io::Result<SwarmEventFeed> {
         let shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         let past = match &shared.archives {
-            Some(archives) => [archives.objects.past()?, archives.tasks.past()?],
+            Some(archives) => [archives.objects.history()?, archives.tasks.history()?],
             None => Default::default(),
         };
         Ok(SwarmEventFeed { past, live: shared.live.subscribe() })
     }
 
-    /// How many hear what happens: each stream of events does.
+    /// Returns the number of subscribers. Each open event stream is one.
     #[must_use]
     pub fn listeners(&self) -> usize {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner).live.receiver_count()
     }
 
-    /// Goes on with the past of a member of the consensus. That of another, which this host was before, is gone: a restored
-    /// swarm counts entries anew.
-    fn turn_to(&self, folder: &Path, member: u64) {
-        let archives = Archives::open(folder, member).inspect_err(|error| {
-            let folder = folder.display();
-            tracing::error!(%folder, %error, "events of the swarm are not kept: only who listens hears of them");
+    /// Opens the history for the given Raft member ID. The history of any earlier membership of this node is deleted,
+    /// because a restored swarm restarts its log indexes.
+    fn open_history(&self, directory: &Path, member: u64) {
+        let archives = Archives::open(directory, member).inspect_err(|error| {
+            let directory = directory.display();
+            tracing::error!(%directory, %error, "failed to open the swarm event history; only live subscribers will receive events");
         });
         self.shared.lock().unwrap_or_else(PoisonError::into_inner).archives = archives.ok();
     }
 
-    /// `index`: of the log's entry that they come from, if they do.
+    /// Stores and broadcasts events. `index` is the Raft log entry that they come from, if any.
     fn publish(&self, index: Option<u64>, mut events: Vec<EventMessage>) {
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(archives) = &mut shared.archives {
-            if index.is_some_and(|index| index <= archives.told) {
+            if index.is_some_and(|index| index <= archives.last_index) {
                 return;
             }
-            archives.told = index.unwrap_or(archives.told);
-            events.iter_mut().for_each(|event| archives.told_at = stamp(event, archives.told_at, now().0));
-            if let Err(error) = archives.append(archives.told, &events) {
-                tracing::warn!(%error, "events of the swarm were not kept");
+            archives.last_index = index.unwrap_or(archives.last_index);
+            events.iter_mut().for_each(|event| archives.last_time = stamp(event, archives.last_time, now().0));
+            if let Err(error) = archives.append(archives.last_index, &events) {
+                tracing::warn!(%error, "failed to store swarm events");
             }
         }
         for event in events {
-            // Nobody listening is no failure.
+            // Having no subscribers is not an error.
             let _listeners = shared.live.send(event);
         }
     }
 }
 
 impl SwarmEventFeed {
-    /// What has happened since a moment, in nanoseconds since 1970, and who hears of what follows. Reads files.
+    /// Returns the past events since `since_nanos` (nanoseconds since the Unix epoch) and the receiver for live ones.
+    /// Blocks on file I/O.
     #[must_use]
-    pub fn since(self, moment: i64) -> (Vec<EventMessage>, broadcast::Receiver<EventMessage>) {
-        let events = self.past.into_iter().flat_map(Past::records).map(|record| record.event);
-        (events.filter(|event| event.time_nano >= moment).collect(), self.live)
+    pub fn since(self, since_nanos: i64) -> (Vec<EventMessage>, broadcast::Receiver<EventMessage>) {
+        let events = self.past.into_iter().flat_map(History::records).map(|record| record.event);
+        (events.filter(|event| event.time_nano >= since_nanos).collect(), self.live)
     }
 }
 
 impl Archives {
-    fn open(folder: &Path, member: u64) -> io::Result<Self> {
-        let own = folder.join(member.to_string());
-        if !own.exists() && folder.exists() {
-            fs::remove_dir_all(folder)?;
+    fn open(directory: &Path, member: u64) -> io::Result<Self> {
+        let member_directory = directory.join(member.to_string());
+        if !member_directory.exists() && directory.exists() {
+            fs::remove_dir_all(directory)?;
         }
-        fs::create_dir_all(&own)?;
-        let objects = Archive::open(&own.join("objects"), SWARM_EVENT_BYTES)?;
-        let tasks = Archive::open(&own.join("tasks"), TASK_EVENT_BYTES)?;
-        let (mut told, mut told_at) = (0, 0);
-        for record in objects.past()?.records().chain(tasks.past()?.records()) {
-            (told, told_at) = (told.max(record.index), told_at.max(record.event.time_nano));
+        fs::create_dir_all(&member_directory)?;
+        let objects = Archive::open(&member_directory.join("objects"), SWARM_EVENT_BYTES)?;
+        let tasks = Archive::open(&member_directory.join("tasks"), TASK_EVENT_BYTES)?;
+        let (mut last_index, mut last_time) = (0, 0);
+        for record in objects.history()?.records().chain(tasks.history()?.records()) {
+            (last_index, last_time) = (last_index.max(record.index), last_time.max(record.event.time_nano));
         }
-        Ok(Self { objects, tasks, told, told_at })
+        Ok(Self { objects, tasks, last_index, last_time })
     }
 
     fn append(&mut self, index: u64, events: &[EventMessage]) -> io::Result<()> {
@@ -200,8 +203,8 @@ impl Archives {
     }
 }
 
-/// Gives an event a time that `--since` can go on from: later than the last one's, and not that of a leader whose clock
-/// was far ahead. All are nanoseconds since 1970.
+/// Gives an event a timestamp from which `--since` can resume: strictly after the previous event's, and not far ahead
+/// of the local clock even if the leader's clock was. All times are nanoseconds since the Unix epoch.
 fn stamp(event: &mut EventMessage, last: i64, now: i64) -> i64 {
     let credible = |time: i64| if time > now + EVENT_AHEAD_NANOS_MAX { now } else { time };
     event.time_nano = credible(event.time_nano).max(credible(last) + 1);
@@ -209,21 +212,21 @@ fn stamp(event: &mut EventMessage, last: i64, now: i64) -> i64 {
     event.time_nano
 }
 
-/// Who has gained or lost the leadership, or the connection.
+/// Returns events for the managers whose leadership or reachability changed.
 async fn manager_events(manager: &ManagerHandle, [before, after]: [&LocalStatus; 2]) -> Vec<EventMessage> {
     let mut events = Vec::new();
-    for is in &after.members {
-        if let Some(was) = before.members.iter().find(|was| was.member.node == is.member.node)
-            && (was.is_leader, was.reachability) != (is.is_leader, is.reachability)
-            && let Some(node) = manager.known_node(is.member.node).await
+    for current in &after.members {
+        if let Some(previous) = before.members.iter().find(|previous| previous.member.node == current.member.node)
+            && (previous.is_leader, previous.reachability) != (current.is_leader, current.reachability)
+            && let Some(node) = manager.known_node(current.member.node).await
         {
-            events.push(manager_event(&node, [was, is], now()));
+            events.push(manager_event(&node, [previous, current], now()));
         }
     }
     events
 }
 
-fn same(one: Option<&ManagerHandle>, other: Option<&ManagerHandle>) -> bool {
+fn is_same_manager(one: Option<&ManagerHandle>, other: Option<&ManagerHandle>) -> bool {
     match (one, other) {
         (Some(one), Some(other)) => one.is_same(other),
         (None, None) => true,
@@ -239,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_rise_and_stay_near_the_clock() {
+    fn timestamps_increase_and_stay_near_the_clock() {
         let mut last = 0;
         let times = [5, 5, 3, i64::MAX, i64::MAX].map(|time_nano| {
             last = stamp(&mut EventMessage { time_nano, ..EventMessage::default() }, last, 100);
@@ -249,37 +252,37 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_past_goes_on_after_a_restart_and_ends_with_its_swarm() {
-        let folder = tempfile::tempdir().unwrap();
-        let folder = folder.path().join("events");
+    async fn history_survives_a_restart_and_is_deleted_for_a_new_membership() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path().join("events");
         let start = |member: u64| {
-            let (live, _) = broadcast::channel(EVENTS_BEHIND);
-            let board = EventBoard { shared: Arc::new(Mutex::new(Shared { archives: None, live })) };
-            board.turn_to(&folder, member);
-            board
+            let (live, _) = broadcast::channel(EVENT_LAG_MAX);
+            let bus = EventBus { shared: Arc::new(Mutex::new(Shared { archives: None, live })) };
+            bus.open_history(&directory, member);
+            bus
         };
         let event =
             |kind: &str, time: i64| EventMessage { kind: kind.to_owned(), time_nano: time, ..EventMessage::default() };
-        let board = start(1);
-        board.publish(Some(7), vec![event("service", 1), event(TASK_EVENT, 2)]);
-        board.publish(Some(8), vec![event(TASK_EVENT, 3)]);
-        let (past, mut live) = board.subscribe().unwrap().since(2);
+        let bus = start(1);
+        bus.publish(Some(7), vec![event("service", 1), event(TASK_EVENT, 2)]);
+        bus.publish(Some(8), vec![event(TASK_EVENT, 3)]);
+        let (past, mut live) = bus.subscribe().unwrap().since(2);
         assert_eq!(past, [event(TASK_EVENT, 2), event(TASK_EVENT, 3)]);
 
-        board.publish(Some(8), vec![event("node", 4)]);
-        board.publish(Some(9), vec![event("node", 5)]);
-        assert_eq!(live.recv().await.unwrap(), event("node", 5), "an entry is told once");
+        bus.publish(Some(8), vec![event("node", 4)]);
+        bus.publish(Some(9), vec![event("node", 5)]);
+        assert_eq!(live.recv().await.unwrap(), event("node", 5), "an entry is published only once");
 
-        let board = start(1);
-        board.publish(Some(9), vec![event("node", 6)]);
-        let times = |board: &EventBoard| -> Vec<i64> {
-            board.subscribe().unwrap().since(0).0.iter().map(|event| event.time_nano).collect()
+        let bus = start(1);
+        bus.publish(Some(9), vec![event("node", 6)]);
+        let times = |bus: &EventBus| -> Vec<i64> {
+            bus.subscribe().unwrap().since(0).0.iter().map(|event| event.time_nano).collect()
         };
-        assert_eq!(times(&board), [1, 5, 2, 3], "nor again after a restart");
-        board.publish(None, vec![event("node", 4)]);
-        assert_eq!(times(&board), [1, 5, 6, 2, 3], "and times go on from the last");
-        let board = start(2);
-        board.publish(Some(3), vec![event("node", 7)]);
-        assert_eq!(times(&board), [7]);
+        assert_eq!(times(&bus), [1, 5, 2, 3], "an entry is not published again after a restart");
+        bus.publish(None, vec![event("node", 4)]);
+        assert_eq!(times(&bus), [1, 5, 6, 2, 3], "timestamps continue from the last stored one");
+        let bus = start(2);
+        bus.publish(Some(3), vec![event("node", 7)]);
+        assert_eq!(times(&bus), [7]);
     }
 }

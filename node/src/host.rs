@@ -1,4 +1,4 @@
-//! Facts about this host: what it is, what it has.
+//! Gathers facts about this host: its identity, platform and resources.
 
 use std::fs;
 use std::path::Path;
@@ -9,10 +9,9 @@ use shoal_proto::model::{
     GenericResources, LOG_DRIVERS, NodeCertificate, NodeDescription, Platform, Plugin, ResourceReservations,
 };
 
-/// What this host is and has. Found out at the start; a host's name may change later.
+/// Facts about this host at the time they were gathered. The hostname may change later.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostFacts {
-    /// The host's name.
     pub hostname: String,
     /// `uname -r`.
     pub kernel: String,
@@ -20,16 +19,16 @@ pub struct HostFacts {
     pub machine: String,
     /// From os-release.
     pub operating_system: String,
-    /// Processors that this process may use.
+    /// Number of CPUs that this process may use.
     pub cpus: u64,
-    /// Bytes.
+    /// Total memory in bytes.
     pub memory: u64,
-    /// 1 or 2: which hierarchy has the controllers.
+    /// 1 or 2, depending on which hierarchy has the controllers.
     pub cgroup_version: u8,
 }
 
 impl HostFacts {
-    /// Finds them out; what the kernel does not tell stays empty or zero.
+    /// Gathers the facts. Any that the kernel does not provide stay empty or zero.
     #[must_use]
     pub fn gather() -> Self {
         let names = uname().ok();
@@ -47,7 +46,7 @@ impl HostFacts {
         }
     }
 
-    /// What the node says of itself to the managers.
+    /// Builds the description that the node reports to the managers.
     #[must_use]
     pub fn description(&self, engine_labels: &[(String, String)]) -> NodeDescription {
         let plugin = |kind: &str, name: &str| Plugin { kind: kind.to_owned(), name: name.to_owned() };
@@ -60,13 +59,13 @@ impl HostFacts {
                 nano_cpus: i64::try_from(self.cpus.saturating_mul(1_000_000_000)).unwrap_or(i64::MAX),
                 memory_bytes: i64::try_from(self.memory).unwrap_or(i64::MAX),
             },
-            // The operator says what there is.
+            // The caller fills these in from the operator's settings.
             generic: GenericResources::new(),
             engine_version: env!("CARGO_PKG_VERSION").to_owned(),
             format_version: FormatVersion::CURRENT,
             engine_labels: engine_labels.iter().cloned().collect(),
             plugins: logs.into_iter().chain(networks).chain([plugin("Volume", "local")]).collect(),
-            // The worker's session knows them.
+            // The worker's session fills these in.
             tunnel_keys: Vec::new(),
             certificate: NodeCertificate::default(),
             routes: Vec::new(),
@@ -97,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_the_kernel_writes() {
+    fn parses_meminfo_and_os_release() {
         assert_eq!(memory("MemTotal:       24684096 kB\nMemFree: 1 kB\n"), 24_684_096 * 1024);
         assert_eq!(memory(""), 0);
         assert_eq!(pretty_name("NAME=x\nPRETTY_NAME=\"Debian 12\"\n").as_deref(), Some("Debian 12"));

@@ -1,13 +1,14 @@
-//! Who this node is: its key, its certificate and the root it trusts, as files, as TLS settings and as facts.
+//! This node's identity: its private key, its certificate and the root CA that it trusts, both on disk and as TLS
+//! configuration.
 //!
-//! The key is made here and never leaves the host. [`NodeIdentity`] is shared by everything that speaks TLS: what it holds
-//! is replaced as one when a certificate is renewed, and connections made after that use the new one. [`Vault`] keeps it
-//! on disk. Invariant: what is there is a matching triple of key, certificate and root, or nothing.
+//! The key is generated here and never leaves the host. Everything that uses TLS shares one [`NodeIdentity`]. Renewal
+//! replaces its content atomically, and later connections use the new certificate. [`Keystore`] stores it on disk.
+//! Invariant: either the key, certificate and root all exist and match, or none exists.
 
 mod enroll;
 mod files;
+mod keystore;
 mod tls;
-mod vault;
 
 use std::sync::Arc;
 
@@ -17,12 +18,12 @@ use shoal_manager::keys::UnlockKey;
 use shoal_manager::tls::SwarmClock;
 use shoal_proto::model::{NodeCertificate, Sensitive, Timestamp};
 
-pub use enroll::{Breakdown, EnrollError, enroll, renew};
+pub use enroll::{EnrollError, TransportError, enroll, renew};
 pub use files::{CertificateFiles, FilesError};
+pub use keystore::{Keystore, is_locked};
 pub use tls::{TlsError, node_tls};
-pub use vault::{Vault, is_locked};
 
-/// Key, certificate and root that belong together.
+/// A matching private key, certificate and root CA certificate.
 #[derive(Debug, Clone)]
 pub struct Credentials {
     /// PEM, leaf first.
@@ -31,30 +32,28 @@ pub struct Credentials {
     pub key_pem: Sensitive,
     /// PEM.
     pub root_pem: String,
-    /// What the certificate says of its holder.
+    /// The node, role and cluster named in the certificate.
     pub holder: Identity,
-    /// From when to when it holds.
     pub validity: Validity,
-    /// Who signed it, and whom it trusts.
+    /// The fingerprints of the issuer and of the trusted root.
     pub certificate: NodeCertificate,
 }
 
-/// What a node gets of the certificate authority.
+/// The CA's response to an enrollment or renewal.
 #[derive(Debug, Clone)]
 pub struct Enrolled {
-    /// From now on.
     pub credentials: Credentials,
-    /// What locks managers; for those only.
+    /// The autolock key. Sent only to managers.
     pub unlock_key: Option<UnlockKey>,
-    /// What the managers' clock said.
+    /// The manager's time when it responded.
     pub time: Timestamp,
 }
 
 impl Credentials {
-    /// Reads what the certificate says.
+    /// Parses the certificate and builds the credentials.
     ///
     /// # Errors
-    /// [`CaError`] when the certificate is none of a swarm's.
+    /// Fails if the certificate is not a swarm node certificate.
     pub fn new(certificate_pem: String, key_pem: Sensitive, root_pem: String) -> Result<Self, CaError> {
         let holder = Identity::from_pem(&certificate_pem)?;
         let validity = Validity::from_pem(&certificate_pem)?;
@@ -64,7 +63,7 @@ impl Credentials {
     }
 }
 
-/// The node's credentials, as they are now.
+/// A shared handle to the node's current credentials.
 #[derive(Debug, Clone)]
 pub struct NodeIdentity {
     current: Arc<ArcSwap<Credentials>>,
@@ -72,31 +71,29 @@ pub struct NodeIdentity {
 }
 
 impl NodeIdentity {
-    /// Holds these until they are replaced.
     #[must_use]
     pub fn new(credentials: Credentials) -> Self {
         Self { current: Arc::new(ArcSwap::from_pointee(credentials)), clock: SwarmClock::default() }
     }
 
-    /// As they are now.
     #[must_use]
     pub fn current(&self) -> Arc<Credentials> {
         self.current.load_full()
     }
 
-    /// By which certificates are judged.
+    /// Returns the clock against which certificate validity is checked.
     #[must_use]
     pub fn clock(&self) -> &SwarmClock {
         &self.clock
     }
 
-    /// Whether the managers take the certificate for no more than getting the next one.
+    /// Returns whether the certificate has expired. Managers then accept it only for renewal.
     #[must_use]
-    pub fn has_ended(&self) -> bool {
+    pub fn has_expired(&self) -> bool {
         self.clock.now() > self.current().validity.not_after
     }
 
-    /// Connections made from now on use these.
+    /// Replaces the credentials. New connections use the new ones.
     pub fn replace(&self, enrolled: Enrolled) {
         self.clock.set(enrolled.time);
         self.current.store(Arc::new(enrolled.credentials));

@@ -1,8 +1,8 @@
-//! shoald, the daemon: assembles this host's worker and, when its role says so, its manager, and serves the API.
+//! shoald, the daemon. It runs this node's worker and, if the node is a manager, its manager, and serves the API.
 //!
-//! It owns what is the host's own business: settings, the node's identity (key, certificate, renewal), membership of a
-//! swarm (init, join, leave, promotion, demotion) and the doors' translation between Docker's words and the model. What
-//! a swarm decides is the manager's, what a container is, the worker's.
+//! This crate owns the node's own concerns: settings, identity (key, certificate, renewal), swarm membership (init,
+//! join, leave, promotion, demotion), and conversion between Docker's API types and the model. Swarm-level decisions
+//! belong to the manager crate, and containers to the worker crate.
 
 #![forbid(unsafe_code)]
 
@@ -10,8 +10,8 @@
 compile_error!("shoald needs panic = \"unwind\", so that a panic in one API request does not end the daemon");
 
 pub mod backend;
+pub mod convert;
 pub mod daemon;
-pub mod docker;
 pub mod events;
 pub mod host;
 pub mod identity;

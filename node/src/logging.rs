@@ -1,4 +1,4 @@
-//! The daemon's log: standard error, one line an event, level changeable while it runs.
+//! The daemon's logging: one line per event on stderr, with a level that can be changed at run time.
 
 use std::io::{self, Write};
 
@@ -7,28 +7,27 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Registry, reload};
 
-/// Changes the level of a running log.
+/// A handle for changing the log level at run time.
 #[derive(Debug, Clone)]
 pub struct LogLevel {
     handle: reload::Handle<EnvFilter, Registry>,
 }
 
-/// The log can't be set up.
+/// Logging cannot be set up or reconfigured.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// There is one already.
-    #[error("failed to set up the log")]
+    /// A global subscriber is already installed.
+    #[error("failed to initialize logging")]
     Init(#[from] tracing_subscriber::util::TryInitError),
-    /// The level can't be changed.
-    #[error("failed to change the log's level")]
+    #[error("failed to change the log level")]
     Reload(#[from] reload::Error),
 }
 
-/// Starts logging at `level` (debug, info, warn, error). `SHOAL_LOG` in the environment, in tracing's filter syntax,
-/// says more finely what is logged and wins.
+/// Starts logging at `level` (debug, info, warn or error). If set, the `SHOAL_LOG` environment variable overrides it
+/// with a filter in tracing's syntax.
 ///
 /// # Errors
-/// [`LogError::Init`] when the process logs already.
+/// Fails if logging is already initialized.
 pub fn start(level: &str, json: bool) -> Result<LogLevel, LogError> {
     let (filter, handle) = reload::Layer::new(filter(level));
     let lines = tracing_subscriber::fmt::layer().with_writer(|| OneLine(io::stderr()));
@@ -42,10 +41,10 @@ pub fn start(level: &str, json: bool) -> Result<LogLevel, LogError> {
 }
 
 impl LogLevel {
-    /// From now on logs at `level`.
+    /// Changes the log level.
     ///
     /// # Errors
-    /// [`LogError::Reload`] when logging has ended.
+    /// Fails if the subscriber has been dropped.
     pub fn set(&self, level: &str) -> Result<(), LogError> {
         Ok(self.handle.reload(filter(level))?)
     }
@@ -53,8 +52,8 @@ impl LogLevel {
 
 fn filter(level: &str) -> EnvFilter {
     EnvFilter::try_from_env("SHOAL_LOG").unwrap_or_else(|_| {
-        // At debug, what the wire libraries say of every frame would bury what Shoal says; to boringtun each handshake
-        // with a host that is away is an error.
+        // At debug level, the protocol libraries log every frame and would bury Shoal's own messages. boringtun logs an
+        // error for each handshake with an unreachable host.
         let quiet = "h2=info,hyper=info,hyper_util=info,tower=info,rustls=info,tonic=info,boringtun=off";
         EnvFilter::new(format!("{level},{quiet}"))
     })

@@ -1,4 +1,4 @@
-//! shoald's table of contents.
+//! The entry point of shoald.
 
 use std::process::ExitCode;
 
@@ -13,15 +13,15 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     let matches = settings::command().get_matches();
     if matches.subcommand_matches(settings::SIMULATE).is_some() {
-        return simulation::run().map_or_else(|error| failed(&error), |()| ExitCode::SUCCESS);
+        return simulation::run().map_or_else(|error| report_error(&error), |()| ExitCode::SUCCESS);
     }
     let settings = match Settings::load(&matches) {
         Ok(settings) => settings,
-        Err(error) => return failed(&error),
+        Err(error) => return report_error(&error),
     };
     let level = match logging::start(&settings.log_level, settings.log_json) {
         Ok(level) => level,
-        Err(error) => return failed(&error),
+        Err(error) => return report_error(&error),
     };
     for warning in settings.warnings.iter().chain(&settings.api.exposure_warnings()) {
         tracing::warn!("{warning}");
@@ -31,10 +31,10 @@ fn main() -> ExitCode {
     } else {
         daemon::run(settings, &matches, &level)
     };
-    outcome.map_or_else(|error| failed(&error), |()| ExitCode::SUCCESS)
+    outcome.map_or_else(|error| report_error(&error), |()| ExitCode::SUCCESS)
 }
 
-fn failed(error: &dyn std::error::Error) -> ExitCode {
+fn report_error(error: &dyn std::error::Error) -> ExitCode {
     eprint!("shoald: {error}");
     let mut source = error.source();
     while let Some(cause) = source {

@@ -1,8 +1,9 @@
-//! What a panic does to the daemon.
+//! The daemon's panic policy.
 //!
-//! API requests run on their own Tokio runtime, together with the tasks and blocking work that they spawn. A panic there
-//! unwinds and fails one request. A panic anywhere else aborts the process: a daemon that has lost its Raft driver, agent
-//! or network thread would still look alive, whereas a restart recovers and leaves the containers running.
+//! API requests run on their own Tokio runtime, together with the tasks and blocking work that they spawn. A panic
+//! there unwinds and fails one request. A panic anywhere else aborts the process: a daemon that has lost its Raft
+//! driver, agent or network thread would still look alive, whereas a restart recovers and leaves the containers
+//! running.
 
 use std::io;
 
@@ -13,7 +14,7 @@ const REQUEST_THREAD_NAME: &str = "api";
 /// Creates the runtime for API requests.
 ///
 /// # Errors
-/// When its threads cannot be started.
+/// Fails if its threads cannot be started.
 pub(crate) fn request_runtime() -> io::Result<Runtime> {
     tokio::runtime::Builder::new_multi_thread().enable_all().thread_name(REQUEST_THREAD_NAME).build()
 }

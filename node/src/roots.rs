@@ -32,13 +32,11 @@ pub enum RootError {
         source: io::Error,
     },
     #[error(
-        "failed to start daemon: another shoald uses the {flag} {path}: stop it, or give the second daemon its own \
-         --data-root, --exec-root, --pidfile, --host and --cgroup-parent"
+        "failed to start daemon: another shoald is using the {flag} {path}: stop it, or give the second daemon its own --data-root, --exec-root, --pidfile, --host and --cgroup-parent"
     )]
     InUse { flag: &'static str, path: PathBuf },
     #[error(
-        "{path} says format version {found}, but this shoald reads versions up to {FORMAT_VERSION}: install the newer \
-         release again"
+        "{path} has format version {found}, but this shoald supports only up to {FORMAT_VERSION}: reinstall the newer release"
     )]
     Newer { path: PathBuf, found: u32 },
     #[error("{path} cannot be parsed: it must contain {expected}")]
@@ -63,7 +61,7 @@ impl Roots {
     /// Creates, locks and checks the roots.
     ///
     /// # Errors
-    /// [`RootError`] when one of the module's invariants would be broken.
+    /// Fails if using the roots would break one of the module's invariants.
     pub fn lock(data_root: &Path, exec_root: &Path) -> Result<Self, RootError> {
         let (data_root, exec_root) = (create(data_root)?, create(exec_root)?);
         let mut locks = vec![lock("data-root", &data_root)?];
@@ -77,11 +75,11 @@ impl Roots {
         Ok(roots)
     }
 
-    /// Records the format version and the ownership. Call it when nothing else can refuse the start, and before any
+    /// Records the format version and the ownership. Call it after every other startup check has passed, and before any
     /// store is opened.
     ///
     /// # Errors
-    /// [`RootError::Io`] when a file cannot be written.
+    /// Fails with [`RootError::Io`] if a file cannot be written.
     pub fn claim(&self) -> Result<(), RootError> {
         store(&self.data_root, ENGINE_ID_FILE, &self.engine_id)?;
         store(&self.exec_root, OWNER_FILE, &format!("{} {}\n", self.engine_id, self.data_root.display()))?;
@@ -89,13 +87,14 @@ impl Roots {
         store(&self.exec_root, VERSION_FILE, &format!("{FORMAT_VERSION}\n"))
     }
 
-    /// Identifies this engine for as long as its data root exists.
+    /// Returns the ID that identifies this engine for as long as its data root exists.
     #[must_use]
     pub fn engine_id(&self) -> &str {
         &self.engine_id
     }
 
-    /// A data root that was moved keeps its ID, and one that was emptied keeps its path. Both are still the owner.
+    /// Checks that the exec root has no containers of another data root. A data root that was moved keeps its ID, and
+    /// one that was emptied keeps its path. Both still count as the owner.
     fn check_owner(&self) -> Result<(), RootError> {
         let path = self.exec_root.join(OWNER_FILE);
         let Some(text) = read(&path)? else { return Ok(()) };
@@ -113,7 +112,8 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> RootError {
     move |source| RootError::Io { path: path.to_owned(), source }
 }
 
-/// Returns the canonical path. Other users may traverse a root to reach sockets and volumes, but not list it.
+/// Creates a root and returns its canonical path. Other users may traverse a root to reach sockets and volumes, but not
+/// list it.
 fn create(root: &Path) -> Result<PathBuf, RootError> {
     fs::DirBuilder::new()
         .recursive(true)

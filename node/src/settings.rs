@@ -1,8 +1,9 @@
-//! What the daemon was told: command line, then configuration file, then defaults, made into one [`Settings`].
+//! The daemon's [`Settings`], merged from the command line, the configuration file and the defaults, in that order of
+//! precedence.
 //!
-//! The flags are dockerd's, in one table ([`flags`]): it makes the command line, names the keys of the configuration
-//! file and knows which flags Shoal has no meaning for. Reading has no side effects; a value that can't be used is
-//! refused here, with the flag's name, before anything is started.
+//! The flags are dockerd's and are defined in one table ([`flags`]), which generates the command line, names the
+//! configuration file's keys, and marks the flags that Shoal ignores. Loading has no side effects. An invalid value is
+//! rejected here, with the flag's name, before anything starts.
 
 mod api;
 mod bridge;
@@ -17,75 +18,74 @@ use std::time::Duration;
 
 pub use api::ApiSettings;
 pub use error::{FileError, SettingsError};
-use flags::{FLAGS, Use};
+use flags::{FLAGS, Support};
 pub use flags::{SIMULATE, command};
 pub use protection::ContainerProtection;
 use value::Values;
 
 use shoal_network::{BridgeSettings, Mechanism};
-use shoal_proto::model::{GenericAmount, GenericResources, LogDriver, LogWish};
+use shoal_proto::model::{GenericAmount, GenericResources, LogConfig, LogDriver};
 
 use crate::limits::KEY_AGES;
 
-/// All that the daemon was told.
+/// The daemon's configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Persistent state.
+    /// Directory for persistent state.
     pub data_root: PathBuf,
-    /// State of a run: sockets, namespaces, keeper.
+    /// Directory for runtime state: sockets, namespaces and the keeper (the container supervisor).
     pub exec_root: PathBuf,
     pub api: ApiSettings,
     /// `--validate`: check the settings and exit.
     pub validate_only: bool,
-    /// Holds the process id while the daemon runs.
     pub pidfile: PathBuf,
-    /// The configuration file, read again at SIGHUP.
+    /// The configuration file, which is reloaded on SIGHUP.
     pub config_file: PathBuf,
     /// Log level: debug, info, warn, error.
     pub log_level: String,
-    /// Log lines as JSON.
+    /// Write log lines as JSON.
     pub log_json: bool,
-    /// Registries spoken to without TLS or without verifying it: host[:port] or subnet.
+    /// Registries that may be reached without TLS or without certificate verification: host[:port] or a subnet.
     pub insecure_registries: Vec<String>,
-    /// Asked before docker.io.
+    /// Mirrors to try before docker.io.
     pub registry_mirrors: Vec<String>,
     /// Parent of all containers' cgroups.
     pub cgroup_parent: Option<String>,
-    /// How services' virtual addresses are translated.
+    /// The backend that translates service virtual IPs.
     pub vip_translation: Mechanism,
-    /// What leads packets for published ports.
+    /// The backend that forwards packets for published ports.
     pub mesh_forwarding: Mechanism,
     pub bridges: BridgeSettings,
     pub protection: ContainerProtection,
-    /// Advertised when `swarm init` and `join` name no address: address or interface.
+    /// The address or interface to advertise if `swarm init` or `swarm join` specifies none.
     pub advertise_default: Option<String>,
     /// The node's engine labels.
     pub labels: Vec<(String, String)>,
-    /// What the host has beside processors and memory.
+    /// The node's generic resources.
     pub generic: GenericResources,
     /// The sockets of CSI plugins, by name.
     pub csi_plugins: Vec<(String, PathBuf)>,
-    /// For containers that name none.
+    /// The default log driver for containers.
     pub log_driver: LogDriver,
-    /// Age at which the key of encrypted networks is replaced; `None`: the worker's own.
+    /// Rotation interval for the encrypted-network key. `None` uses the worker's default.
     pub tunnel_key_age: Option<Duration>,
-    /// What to warn about once logging is set up.
+    /// Warnings to log once logging is set up.
     pub warnings: Vec<String>,
 }
 
 const DEFAULT_CONFIG_FILE: &str = "/etc/shoal/daemon.json";
 
 impl Settings {
-    /// Merges the parsed command line over the configuration file over the defaults.
+    /// Merges the command line, the configuration file and the defaults, in that order of precedence.
     ///
     /// # Errors
-    /// [`SettingsError`], naming the flag or key, its value and what is expected.
+    /// Fails if a value is invalid. The error names the flag or key, its value and what is expected.
     pub fn load(matches: &clap::ArgMatches) -> Result<Self, SettingsError> {
         let from_flags = Values::from_matches(matches);
         let named = from_flags.last("config-file").map(PathBuf::from);
         let config_file = named.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_CONFIG_FILE));
         let from_file = file::read(&config_file, named.is_some())?;
-        Self::build(&from_flags.over(from_file), config_file)
+        Self::build(&from_flags.merged_over(from_file), config_file)
     }
 
     fn build(values: &Values, config_file: PathBuf) -> Result<Self, SettingsError> {
@@ -124,13 +124,13 @@ impl Settings {
 
 fn warnings(values: &Values) -> Result<Vec<String>, SettingsError> {
     let mut warnings = Vec::new();
-    for flag in FLAGS.iter().filter(|flag| flag.used == Use::Accepted && values.is_set(flag.long)) {
-        warnings.push(format!("--{} is accepted and has no effect: Shoal has no such part", flag.long));
+    for flag in FLAGS.iter().filter(|flag| flag.support == Support::Accepted && values.is_set(flag.long)) {
+        warnings.push(format!("--{} is accepted for dockerd compatibility but has no effect in Shoal", flag.long));
     }
     match values.last("storage-driver") {
         None | Some("" | "overlay2" | "overlayfs") => {}
         Some(other) => {
-            let remedy = "Shoal stores images for overlayfs: leave it out or say overlay2".to_owned();
+            let remedy = "Shoal supports only overlayfs: omit the flag or set it to overlay2".to_owned();
             return Err(SettingsError::Value { name: "--storage-driver".to_owned(), value: other.to_owned(), remedy });
         }
     }
@@ -144,7 +144,7 @@ fn parse_log_level(level: &str) -> Result<String, SettingsError> {
         other => Err(SettingsError::Value {
             name: "--log-level".to_owned(),
             value: other.to_owned(),
-            remedy: "debug, info, warn, error or fatal are expected".to_owned(),
+            remedy: "expected debug, info, warn, error or fatal".to_owned(),
         }),
     }
 }
@@ -154,7 +154,7 @@ fn parse_mechanism(values: &Values, flag: &str) -> Result<Mechanism, SettingsErr
     name.parse().map_err(|_| SettingsError::Value {
         name: format!("--{flag}"),
         value: name.to_owned(),
-        remedy: "auto, ebpf or nftables is expected".to_owned(),
+        remedy: "expected auto, ebpf or nftables".to_owned(),
     })
 }
 
@@ -165,7 +165,7 @@ fn parse_key_age(text: &str) -> Result<Duration, SettingsError> {
     age.ok_or_else(|| SettingsError::Value {
         name: "--tunnel-key-age".to_owned(),
         value: text.to_owned(),
-        remedy: "10s to 720h is expected, such as 12h".to_owned(),
+        remedy: "expected a duration from 10s to 720h, such as 12h".to_owned(),
     })
 }
 
@@ -175,33 +175,36 @@ fn parse_pairs(name: &str, pairs: &[String]) -> Result<Vec<(String, String)>, Se
         _ => Err(SettingsError::Value {
             name: name.to_owned(),
             value: pair.clone(),
-            remedy: "KEY=VALUE is expected".to_owned(),
+            remedy: "expected KEY=VALUE".to_owned(),
         }),
     };
     pairs.iter().map(parse).collect()
 }
 
-/// A file that was written for dockerd may name a driver or an option that is not here; the daemon starts all the same.
+/// Falls back to the `local` driver with a warning, so that the daemon still starts with a dockerd configuration file
+/// that names an unsupported driver or option.
 fn parse_log_driver(values: &Values, warnings: &mut Vec<String>) -> Result<LogDriver, SettingsError> {
     let name = values.last("log-driver").unwrap_or("json-file").to_owned();
     let driver = LogDriver { name, options: parse_pairs("--log-opt", &values.all("log-opt"))?.into_iter().collect() };
-    let Err(wrong) = LogWish::read(&driver) else { return Ok(driver) };
-    warnings.push(format!("logs of containers are kept by the driver local: {}", wrong.join("; ")));
+    let Err(problems) = LogConfig::parse(&driver) else { return Ok(driver) };
+    warnings.push(format!("falling back to the local log driver for containers: {}", problems.join("; ")));
     Ok(LogDriver { name: "local".to_owned(), ..LogDriver::default() })
 }
 
 fn parse_sockets(name: &str, pairs: &[String]) -> Result<Vec<(String, PathBuf)>, SettingsError> {
-    let socket = |(key, place): (String, String)| (key, PathBuf::from(place.trim_start_matches("unix://")));
+    let socket = |(key, path): (String, String)| (key, PathBuf::from(path.trim_start_matches("unix://")));
     Ok(parse_pairs(name, pairs)?.into_iter().map(socket).collect())
 }
 
-/// `gpu=2` says how many there are, `gpu=GPU-1a` names one; several may stand in one word, apart by commas.
-fn parse_generic(words: &[String]) -> Result<GenericResources, SettingsError> {
+/// Parses generic resources: `gpu=2` gives a count, and `gpu=GPU-1a` names one unit. One value may list several,
+/// separated by commas.
+fn parse_generic(values: &[String]) -> Result<GenericResources, SettingsError> {
     const FLAG: &str = "--node-generic-resource";
     let mut found = GenericResources::new();
-    let words: Vec<String> = words.iter().flat_map(|word| word.split(',')).map(|word| word.trim().to_owned()).collect();
-    for (kind, value) in parse_pairs(FLAG, &words)? {
-        let wrong = |remedy: &str| {
+    let values: Vec<String> =
+        values.iter().flat_map(|word| word.split(',')).map(|word| word.trim().to_owned()).collect();
+    for (kind, value) in parse_pairs(FLAG, &values)? {
+        let invalid = |remedy: &str| {
             Err(SettingsError::Value {
                 name: FLAG.to_owned(),
                 value: format!("{kind}={value}"),
@@ -209,7 +212,7 @@ fn parse_generic(words: &[String]) -> Result<GenericResources, SettingsError> {
             })
         };
         if value.is_empty() || value.starts_with('-') {
-            return wrong("a number from 0 on, or a name, is expected");
+            return invalid("expected a non-negative number or a name");
         }
         match (value.parse::<u64>(), found.get_mut(&kind)) {
             (Ok(count), None) => {
@@ -221,7 +224,7 @@ fn parse_generic(words: &[String]) -> Result<GenericResources, SettingsError> {
             (Err(_), Some(GenericAmount::Names(names))) => {
                 names.insert(value);
             }
-            _ => return wrong("say either how many there are, once, or the name of each"),
+            _ => return invalid("specify either a single count or the name of each unit"),
         }
     }
     Ok(found)
@@ -247,13 +250,13 @@ mod tests {
             [("gpu".to_owned(), GenericAmount::Names(names.into())), ("licence".to_owned(), GenericAmount::Count(3))];
         assert_eq!(settings.generic, expected.into());
         for wrong in ["gpu", "gpu=-1", "gpu=", "gpu=2,gpu=a", "gpu=2,gpu=2"] {
-            let refused = load(&[flag, wrong]).unwrap_err().to_string();
-            assert!(refused.contains(flag), "{refused}");
+            let message = load(&[flag, wrong]).unwrap_err().to_string();
+            assert!(message.contains(flag), "{message}");
         }
     }
 
     #[test]
-    fn defaults_need_nothing() {
+    fn defaults_apply_without_flags() {
         let settings = load(&["--config-file", "/dev/null"]).unwrap();
         assert_eq!(settings.api.hosts, [ListenAddress::Unix(PathBuf::from("/var/run/shoal.sock"))]);
         assert_eq!(settings.log_level, "info");
@@ -281,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_repeat() {
+    fn host_flag_is_repeatable() {
         let settings =
             load(&["--config-file=/dev/null", "-H", "unix:///tmp/a.sock", "-H", "tcp://127.0.0.1:0"]).unwrap();
         let tcp = ListenAddress::Tcp("127.0.0.1:0".parse().unwrap());
@@ -290,7 +293,7 @@ mod tests {
 
     #[test]
     fn other_dockerd_flags_cause_one_warning_unless_they_promise_protection() {
-        for flag in FLAGS.iter().filter(|flag| flag.used == Use::Accepted) {
+        for flag in FLAGS.iter().filter(|flag| flag.support == Support::Accepted) {
             let argument = match flag.kind {
                 flags::Kind::Switch => format!("--{}", flag.long),
                 flags::Kind::One | flags::Kind::Many => format!("--{}=1", flag.long),
@@ -306,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_flag_value_and_remedy() {
+    fn errors_name_flag_value_and_fix() {
         let cases: [&[&str]; 16] = [
             &["--ip", "localhost"],
             &["--bip", "10.60.0.0/24"],
@@ -327,8 +330,8 @@ mod tests {
         ];
         for case in cases {
             let arguments: Vec<&str> = ["--config-file=/dev/null"].iter().chain(case).copied().collect();
-            let refusal = load(&arguments).unwrap_err().to_string();
-            assert!(refusal.contains(case[1]) && refusal.contains("--"), "{refusal}");
+            let message = load(&arguments).unwrap_err().to_string();
+            assert!(message.contains(case[1]) && message.contains("--"), "{message}");
         }
     }
 }

@@ -1,45 +1,42 @@
-//! `shoald simulate`: plays a stack on a swarm that is not there. Reads a [`SimulationRequest`] from the standard input and
-//! writes a [`Simulation`](types::Simulation) to the standard output; starts no daemon, and needs none, no root and no
-//! network. `shoal simulate` is its user.
+//! `shoald simulate`, which `shoal simulate` runs to deploy a stack on a simulated swarm. It reads a
+//! [`SimulationRequest`] from stdin and writes a [`Simulation`](types::Simulation) to stdout. It starts no daemon and
+//! needs no running daemon, root privileges or network.
 
 use std::io::{self, Read, Write};
 
 use shoal_api::types::{self, DecodeError, SimulationRequest};
-use shoal_sim::rehearsal::{RehearsalError, rehearse};
+use shoal_sim::stack_sim::{StackSimError, simulate_stack};
 
-use crate::docker::{WordError, script, simulation};
+use crate::convert::{ValidationError, simulation, simulation_config};
 use crate::limits::SIMULATION_BYTES_MAX;
 
-/// Nothing was simulated.
+/// The simulation could not be run.
 #[derive(Debug, thiserror::Error)]
 pub enum SimulationError {
-    /// The request can't be read, or the answer can't be written.
-    #[error("failed to read the request or to write the answer")]
+    /// Reading stdin or writing stdout failed.
+    #[error("failed to read the request or write the result")]
     Stream(#[from] io::Error),
-    /// The request is none.
-    #[error("failed to read the request, which `shoal simulate` writes")]
+    /// The request is not valid JSON of the expected type.
+    #[error("failed to decode the request from `shoal simulate`")]
     Request(#[from] DecodeError),
-    /// The request has a value that can't be used.
+    /// The request has an invalid value.
     #[error(transparent)]
-    Word(#[from] WordError),
-    /// The answer can't be written down.
-    #[error("failed to write the answer")]
-    Answer(#[from] serde_json::Error),
-    /// The swarm refuses the stack.
+    Invalid(#[from] ValidationError),
+    /// The result cannot be serialized.
+    #[error("failed to encode the result")]
+    Encode(#[from] serde_json::Error),
+    /// The simulated swarm rejected the stack.
     #[error(transparent)]
-    Rehearsal(#[from] RehearsalError),
+    Rejected(#[from] StackSimError),
 }
 
-/// Reads, plays, answers.
-///
-/// # Errors
-/// [`SimulationError`]
+/// Reads the request, runs the simulation and writes the result.
 pub fn run() -> Result<(), SimulationError> {
     let mut request = Vec::new();
     io::stdin().lock().take(SIMULATION_BYTES_MAX).read_to_end(&mut request)?;
     let request: SimulationRequest = types::decode(&request)?;
-    let story = rehearse(&script(request)?)?;
-    let mut answer = serde_json::to_vec(&simulation(story))?;
-    answer.push(b'\n');
-    Ok(io::stdout().lock().write_all(&answer)?)
+    let report = simulate_stack(&simulation_config(request)?)?;
+    let mut output = serde_json::to_vec(&simulation(report))?;
+    output.push(b'\n');
+    Ok(io::stdout().lock().write_all(&output)?)
 }

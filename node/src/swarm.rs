@@ -1,20 +1,22 @@
-//! This node's membership of a swarm: init, join, leave, and what follows from its role.
+//! This node's swarm membership: init, join, leave and role changes.
 //!
-//! Owns the node's credentials on disk and in use, the memory of the swarm, and the manager while this node is one; tells
-//! the worker whom to serve. Everything else asks through [`SwarmHandle`] and reads [`SwarmView`]. Invariants: a node is
-//! in a swarm exactly when its state file says so, and that file is written last and removed first; a manager runs
-//! exactly while the certificate says manager.
+//! This module owns the node's credentials (on disk and in memory), its persisted swarm state, and the manager while
+//! the node is one. It tells the worker which managers to connect to. Other modules send requests through
+//! [`SwarmHandle`] and read [`SwarmView`].
+//!
+//! Invariants: the node is in a swarm exactly when its state file exists, and that file is written last and removed
+//! first. A manager runs exactly while the certificate has the manager role.
 
 mod actor;
 pub mod address;
-mod beacon;
+mod address_change;
+mod autolock;
 mod dial;
+mod discovery;
 mod error;
 mod handle;
 mod join;
-mod lock;
 mod member;
-mod moved;
 mod recover;
 mod restore;
 pub mod state;

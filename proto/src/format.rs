@@ -23,7 +23,8 @@ impl FormatVersion {
     /// The version of this build.
     pub const CURRENT: Self = Self(FORMAT_VERSION);
 
-    /// Version 1 is left out when serializing, so that data which uses nothing newer keeps its encoding.
+    /// Returns whether this is version 1, which is omitted when serializing so that data which uses nothing newer keeps
+    /// its encoding.
     pub(crate) fn is_v1(&self) -> bool {
         *self == Self::V1
     }

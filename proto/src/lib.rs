@@ -1,26 +1,23 @@
-//! The contract between hosts: the domain [`model`], and the gRPC services that carry it.
+//! The node-to-node contract: the domain [`model`] and the gRPC services that carry it.
 //!
-//! The model is what the cores reason about. The generated messages of [`grpc`] are envelopes; they are taken apart at
-//! the door (`transport`, `session`, `grpc` modules of the shells) and go no further. What both share is [`codec`], the
-//! encoding of model types inside envelopes, in the log and on disk, and [`template`], the texts that name the task they
-//! are for.
+//! The cores work only with model types. The generated [`grpc`] messages are envelopes, which are unpacked at the
+//! boundary (the `transport`, `session` and `grpc` modules of the I/O shells). [`codec`] encodes model types for
+//! envelopes, the Raft log and disk. [`template`] expands Go templates that refer to a task.
 
 #![forbid(unsafe_code)]
-#![warn(missing_docs)]
 
 pub mod codec;
 pub mod format;
 pub mod model;
 pub mod template;
 
-/// The largest message of these services, in bytes; both ends of `Raft`, `Control` and `Dispatcher` raise tonic's limit
-/// to it. A worker's whole assignment of some ten thousand tasks fits, and so does a list of all tasks.
+/// Maximum gRPC message size in bytes. Both ends of `Raft`, `Control` and `Dispatcher` raise tonic's limit to this
+/// value. It fits a worker's full assignment set of about ten thousand tasks, or a list of all tasks.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// The generated services and messages of `proto/shoal.proto`.
 #[cfg(feature = "grpc")]
 #[allow(
-    missing_docs,
     missing_debug_implementations,
     unreachable_pub,
     unused_qualifications,
@@ -31,7 +28,7 @@ pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 pub mod grpc {
     tonic::include_proto!("shoal.v1");
 
-    /// Those of `proto/csi.proto`, for plugins of storage.
+    /// The generated code for `proto/csi.proto`, used to call storage plugins.
     pub mod csi {
         tonic::include_proto!("csi.v1");
     }

@@ -1,20 +1,21 @@
-//! The domain: what a swarm consists of, in types that carry its rules.
+//! The domain model: the objects that make up a swarm, as types that enforce their rules.
 //!
-//! Nothing here does anything but parse, print and compare. Objects ([`Service`], [`Task`], [`Node`], [`Network`],
-//! [`Payload`], [`Cluster`]) are what the store holds; specs are the user's wish inside them; [`AssignmentSet`] is what a worker is
-//! told; [`ControlRequest`] is what the doors ask of the leader.
+//! This module only parses, formats and compares. The state store holds objects ([`Service`], [`Task`], [`Node`],
+//! [`Network`], [`SecretOrConfig`], [`Cluster`]), and each object's spec is the user's desired state. [`AssignmentSet`]
+//! is what the leader sends to a worker. [`ControlRequest`] is what the API and the CLI send to the leader.
 
 mod assignment;
+mod attachment;
 mod cidr;
 mod cluster;
 mod container;
 mod container_id;
-mod control;
+mod control_api;
+mod cron;
+mod dry_run;
 mod endpoint_options;
 mod explanation;
-mod foresight;
-mod generic;
-mod guest;
+mod generic_resource;
 mod id;
 mod lease;
 mod log;
@@ -22,63 +23,63 @@ mod log_options;
 mod meta;
 mod network;
 mod node;
-mod payload;
 mod peers;
-mod schedule;
+mod secret_config;
 mod service;
 mod task;
-mod traffic;
+mod traffic_stats;
 mod tunnel;
 mod verification;
 mod volume;
 
 pub use assignment::{
-    AssignmentDiff, AssignmentSet, Drained, GuestDiff, HostAttachment, NetworkAssignment, NetworkService, NetworkTask,
-    PayloadAssignment, PeerEndpoints, Revision, ServiceBackend, ServiceEndpoints, ServiceSet, TaskAssignment,
-    TaskReport,
+    AssignmentDiff, AssignmentSet, AttachmentDiff, Drained, HostAttachment, NetworkAssignment, NetworkService,
+    NetworkTask, PeerEndpoints, Revision, SecretOrConfigAssignment, ServiceBackend, ServiceEndpoints, ServiceSet,
+    TaskAssignment, TaskReport,
 };
+pub use attachment::{AttachmentAllocation, AttachmentSpec, StandaloneAttachment};
 pub use cidr::{Cidr, CidrError, address_tail};
 pub use cluster::{
-    CaConfig, Cluster, ClusterSpec, ExternalCa, JoinTokens, RaftConfig, RootCa, RootChange, Rotation, Sensitive,
-    Successor,
+    CaConfig, Cluster, ClusterSpec, ExternalCa, JoinTokens, NextRootCa, RaftConfig, RootCa, RootChange, Rotation,
+    Sensitive,
 };
 pub use container::{
     BindOptions, ContainerSpec, DnsConfig, HealthCheck, Mount, MountConsistency, MountKind, MountPropagation,
     Privileges, PullCredentials, TmpfsOptions, Ulimit, VolumeOptions,
 };
 pub use container_id::{SHORT_ID, container_id, short_container_id};
-pub use control::{
+pub use control_api::{
     ControlError, ControlErrorKind, ControlReply, ControlRequest, NodeView, Reference, Rollback, ServiceStatus,
     ServiceView, TaskFilter,
 };
-pub use endpoint_options::{EndpointOptionError, EndpointOptions, LinkSetting};
-pub use explanation::{NodeRefusal, NodeVerdict, PlacementFilter, ServiceExplanation, Stage, TaskExplanation};
-pub use foresight::{
+pub use cron::{CronState, CronStatus, JobRun, RunEnd, RunOutcome, SkippedRun};
+pub use dry_run::{
     DomainSurvival, Forecast, HostName, ServiceForecast, ServiceLoss, Survival, TaskChange, TaskForecast, WhatIf,
 };
-pub use generic::{GenericAmount, GenericResources};
-pub use guest::{Guest, GuestPlace, GuestWish};
+pub use endpoint_options::{EndpointOptionError, EndpointOptions, InterfaceSysctl};
+pub use explanation::{NodeFilterResult, NodeRejection, PlacementFilter, ServiceExplanation, Stage, TaskExplanation};
+pub use generic_resource::{GenericAmount, GenericResources};
 pub use id::{
-    ClusterId, ContainerKey, GuestId, Id, IdError, NetworkId, NodeId, PayloadId, ServiceId, TaskId, VolumeId,
+    AttachmentId, ClusterId, ContainerKey, Id, IdError, NetworkId, NodeId, SecretOrConfigId, ServiceId, TaskId,
+    VolumeId,
 };
-pub use lease::{AT_MOST_ONE, LEASE, LEASE_OVER};
+pub use lease::{AT_MOST_ONE, LEASE, LEASE_EXPIRY};
 pub use log::{LogOptions, LogRequest, LogRequestId, LogResume, LogTarget};
-pub use log_options::{LOG_DRIVERS, LOG_FILES_MAX, LogAddress, LogFormat, LogWish, SyslogHeader};
+pub use log_options::{LOG_DRIVERS, LOG_FILES_MAX, LogAddress, LogConfig, LogFormat, SyslogHeader};
 pub use meta::{Labels, Meta, Timestamp, Version};
 pub use network::{
     AddressFamilies, IpamConfig, Listening, LocalDriver, LocalNetwork, Network, NetworkDriver, NetworkSpec, PathFaults,
     PerHost, ProbedHost,
 };
 pub use node::{
-    Availability, HostRoute, ManagerStatus, Node, NodeCertificate, NodeDescription, NodeSpec, NodeState, NodeStatus,
-    Platform, Plugin, Reachability, Role, Shortage,
-};
-pub use payload::{
-    FileTarget, Payload, PayloadKind, PayloadReference, PayloadSpec, PayloadTarget, SecretDriver, SensitiveBytes,
-    TemplateDriver,
+    Availability, HostRoute, ManagerStatus, Node, NodeCertificate, NodeDescription, NodePressure, NodeSpec, NodeState,
+    NodeStatus, Platform, Plugin, Reachability, Role,
 };
 pub use peers::{PeerTable, Peers};
-pub use schedule::{JobRun, LeftOut, RunEnd, RunOutcome, ScheduleOutlook, Timetable};
+pub use secret_config::{
+    FileTarget, SecretDriver, SecretOrConfig, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigSpec,
+    SecretOrConfigTarget, SensitiveBytes, TemplateDriver,
+};
 pub use service::{
     Endpoint, EndpointMode, EndpointSpec, FailureAction, HostBinding, LogDriver, NetworkAttachmentSpec, Placement,
     PortConfig, PortProtocol, Preference, PublishMode, ResourceLimits, ResourceReservations, Resources,
@@ -86,11 +87,11 @@ pub use service::{
     UpdateState, UpdateStatus, VirtualIp,
 };
 pub use task::{NetworkAttachment, PortStatus, Task, TaskExit, TaskState, TaskStatus};
-pub use traffic::{EndpointState, TaskEndpoint, TaskTraffic};
+pub use traffic_stats::{EndpointState, TaskEndpoint, TaskTraffic};
 pub use tunnel::{TunnelKey, TunnelKeyError};
 pub use verification::{EndpointDigest, HostState, HostVerification, Verification};
 pub use volume::{
-    CsiNode, Publication, PublicationState, ReleasedVolumes, Topology, Volume, VolumeAccess, VolumeAssignment,
-    VolumeBrief, VolumeFileSystem, VolumeInfo, VolumeOrder, VolumeOutcome, VolumeScope, VolumeSharing, VolumeSpec,
-    VolumeUse,
+    CsiNode, CsiVolume, Publication, PublicationState, ReleasedVolumes, Topology, Volume, VolumeAccess,
+    VolumeAssignment, VolumeFileSystem, VolumeInfo, VolumeOperation, VolumeOutcome, VolumeScope, VolumeSharing,
+    VolumeSpec, VolumeUse,
 };

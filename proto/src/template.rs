@@ -1,8 +1,9 @@
-//! Texts that name the task they are for: `{{.Task.Slot}}` in an environment, `{{secret "key"}}` in a config.
+//! Templates that refer to a task, such as `{{.Task.Slot}}` in an environment variable or `{{secret "key"}}` in a
+//! config.
 //!
-//! Go's text/template, as far as swarm mode's templates can use it: fields, variables, pipelines, `if`, `with`, `range`,
-//! templates within templates, comments, trim marks and functions. The managers read a text when it is admitted, and refuse
-//! what nobody would know later; workers expand it for each task. Neither takes longer than an [`Allowance`].
+//! Implements the part of Go's text/template that swarm mode templates can use: fields, variables, pipelines, `if`,
+//! `with`, `range`, nested templates, comments, trim markers and functions. Managers parse a template at admission and
+//! reject names that could never be resolved. Workers expand it for each task. A [`Budget`] bounds the work on both.
 
 mod check;
 mod expand;
@@ -11,176 +12,163 @@ mod value;
 
 use shoal_template::{Dialect, Error};
 
-pub use expand::{PayloadSource, TaskContext};
+pub use expand::{TaskContext, TaskLookup};
 
 use functions::Function;
 
-/// Where a template stands, which decides what it may name.
+/// Where a template is used, which determines the functions that it may call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
-    /// In a service's spec: fields, and functions of them.
+    /// In a service spec: fields and the general functions.
     Spec,
     /// In a secret or config: also `env`, `secret` and `config`.
-    Payload,
+    SecretOrConfig,
 }
 
-/// A text with actions to be replaced.
+/// A parsed template.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Template(shoal_template::Template);
 
-/// What expansions may still do, in steps and in bytes that they make or compare. A loop can ask for any number of them.
+/// The remaining work allowed for expansion, counted in steps and in bytes produced or compared. Without it, a loop
+/// could do unbounded work.
 #[derive(Debug)]
-pub struct Allowance(usize);
+pub struct Budget(usize);
 
-impl Allowance {
-    /// For all texts of a spec together: twice as much as the largest spec has. To try them takes a leader some hundredths of a
-    /// second at the most.
+impl Budget {
+    /// Returns the budget for all templates of one spec: twice the maximum size of a spec. Checking them costs the
+    /// leader a few tens of milliseconds at most.
     #[must_use]
-    pub fn of_spec() -> Self {
+    pub fn for_spec() -> Self {
         Self(1 << 20)
     }
 
-    /// For one name, of which a leader makes thousands at once.
+    /// Returns the budget for one name. It is small because the leader expands thousands of names at once.
     #[must_use]
-    pub fn of_name() -> Self {
+    pub fn for_name() -> Self {
         Self(1 << 12)
     }
 
-    /// For one secret or config: the largest, with some others in it.
+    /// Returns the budget for one secret or config: enough for the largest one with several others embedded in it.
     #[must_use]
-    pub fn of_payload() -> Self {
+    pub fn for_secret_or_config() -> Self {
         Self(16 << 20)
     }
 
     fn spend(&mut self, work: usize) -> Result<(), TemplateError> {
-        self.0 = self.0.checked_sub(work).ok_or(TemplateError::TooMuch)?;
+        self.0 = self.0.checked_sub(work).ok_or(TemplateError::BudgetExceeded)?;
         Ok(())
     }
 }
 
-/// A template that can't be, or can't be expanded.
+/// A template could not be parsed or expanded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
-    /// An action without its end.
-    #[error("'{{{{{0}' is never closed: end it with '}}}}'")]
+    /// An action has no closing braces.
+    #[error("unclosed action '{{{{{0}': end it with '}}}}'")]
     Unclosed(
-        /// Its beginning.
+        /// The start of the action.
         String,
     ),
-    /// A block without its end.
-    #[error("'{{{{{0}}}}}' has no end: write '{{{{end}}}}' behind what it is about")]
-    NoEnd(
-        /// The word that began it.
+    /// A block has no `end`.
+    #[error("unclosed block '{{{{{0}}}}}': add '{{{{end}}}}' after its body")]
+    MissingEnd(
+        /// The keyword that opened the block.
         &'static str,
     ),
-    /// Something that can't stand where it does.
+    /// A keyword is not allowed at this position.
     #[error("unexpected '{{{{{0}}}}}': {1}")]
     Misplaced(
-        /// What stands there.
+        /// The keyword.
         String,
-        /// Where it could.
+        /// Why it is not allowed.
         &'static str,
     ),
-    /// A field that tasks don't have.
-    #[error("there is no field {0}; the fields are {FIELDS}")]
+    /// The task context has no such field.
+    #[error("unknown field {0}; the available fields are {FIELDS}")]
     UnknownField(
-        /// As it was written.
+        /// The field path as written.
         String,
     ),
-    /// A variable that was not declared before, or in another block.
+    /// A variable is not declared, or is out of scope.
     #[error(
-        "undefined variable \"${0}\": declare it before, in this block or around it, as in {{{{${0} := .Task.Slot}}}}"
+        "undefined variable \"${0}\": declare it earlier in this block or an enclosing one, as in {{{{${0} := .Task.Slot}}}}"
     )]
-    UnknownVariable(
-        /// Its name.
-        String,
-    ),
-    /// Variables without end.
-    #[error("there are more than {0} variables: set one that is there again, as in {{{{$x = .Task.Slot}}}}")]
+    UnknownVariable(String),
+    /// Too many variables are in scope.
+    #[error("more than {0} variables: assign to an existing one instead, as in {{{{$x = .Task.Slot}}}}")]
     TooManyVariables(
-        /// How many there may be.
+        /// The limit.
         usize,
     ),
-    /// A template that the text does not define.
-    #[error("template \"{0}\" not defined: write {{{{define \"{0}\"}}}} and {{{{end}}}} around it in the same text")]
-    UnknownTemplate(
-        /// Its name.
+    /// A called template is not defined.
+    #[error("template \"{0}\" not defined: define it in the same text with {{{{define \"{0}\"}}}} ... {{{{end}}}}")]
+    UnknownTemplate(String),
+    /// Two templates have the same name.
+    #[error("multiple definition of template \"{0}\": rename one of them")]
+    DefinedTwice(String),
+    /// `range` was given a value that is not iterable.
+    #[error("range can't iterate over '{0}': use .Service.Labels or a number")]
+    NotIterable(
+        /// The start of the value.
         String,
     ),
-    /// Two templates of one name.
-    #[error("multiple definition of template \"{0}\": give one of them another name")]
-    DefinedTwice(
-        /// Their name.
-        String,
-    ),
-    /// Something of which there are not several.
-    #[error("range can't iterate over '{0}': give it .Service.Labels or a number")]
-    NoRange(
-        /// What it comes to.
-        String,
-    ),
-    /// A function that is not there, or not in this place.
-    #[error("there is no function '{name}'; the functions here are {known}")]
+    /// A function does not exist, or is not available in this scope.
+    #[error("unknown function '{name}'; the functions available here are {known}")]
     UnknownFunction {
-        /// As it was written.
         name: String,
-        /// Those that are there.
+        /// The available functions, comma-separated.
         known: String,
     },
-    /// A function was given too little, too much, or the wrong kind.
+    /// A function was called with the wrong number or types of arguments.
     #[error("'{function}' takes {takes}")]
     Arguments {
-        /// Which.
         function: &'static str,
-        /// What it should be given.
+        /// Describes the expected arguments.
         takes: &'static str,
     },
-    /// Anything else between the braces.
-    #[error(
-        "'{{{{{0}}}}}' is not understood; write a field such as {{{{.Task.Slot}}}}, or a function and its arguments"
-    )]
+    /// Any other syntax error in an action.
+    #[error("invalid action '{{{{{0}}}}}'; use a field such as {{{{.Task.Slot}}}}, or a function and its arguments")]
     Syntax(
-        /// What stands there.
+        /// The start of the action.
         String,
     ),
-    /// A label that the service does not have.
-    #[error("the service has no label '{0}'; add it, or leave the action out")]
+    /// The service has no such label.
+    #[error("the service has no label '{0}'; add the label or remove the action")]
     NoLabel(
-        /// Its key.
+        /// The label key.
         String,
     ),
-    /// A secret or config that the task does not have.
-    #[error("{kind} target {target} not found; give the service a {kind} with this target")]
-    NoPayload {
+    /// The task has no such secret or config.
+    #[error("{kind} target {target} not found; add a {kind} with this target to the service")]
+    TargetNotFound {
         /// `secret` or `config`.
         kind: &'static str,
-        /// As it was written.
         target: String,
     },
-    /// Bytes that are no text can be no template, and stand in none.
+    /// Data that is not UTF-8 can neither be a template nor be embedded in one.
     #[error("{0} is not UTF-8 text")]
     NotText(
-        /// What.
+        /// Describes the data.
         String,
     ),
-    /// The text would grow too long, or never be done.
-    #[error("it makes too much text, or takes too many steps: shorten what its loops repeat")]
-    TooMuch,
-    /// Templates within templates, or blocks within blocks, without end.
-    #[error("exceeded maximum template depth ({0}): see which template calls itself")]
+    /// The expansion exceeded its [`Budget`].
+    #[error("the template produces too much output or takes too many steps: reduce the work in its loops")]
+    BudgetExceeded,
+    /// Templates or blocks are nested too deeply.
+    #[error("exceeded maximum template depth ({0}): check for a template that calls itself")]
     TooDeep(
-        /// How many were within each other.
+        /// The depth limit.
         usize,
     ),
 }
 
 impl Template {
-    /// Reads a text.
+    /// Parses a template.
     ///
     /// # Errors
-    /// [`TemplateError`], with the first action that can't be.
+    /// Returns the error for the first invalid action.
     pub fn parse(text: &str, scope: Scope) -> Result<Self, TemplateError> {
-        let functions = |name: &str| Function::named(name, scope).map(|function| function.name);
+        let functions = |name: &str| Function::lookup(name, scope).map(|function| function.name);
         let template = shoal_template::Template::parse(text, Dialect::Task, functions);
         let template = template.map_err(|error| TemplateError::in_scope(error, scope))?;
         check::check(&template)?;
@@ -193,7 +181,7 @@ impl TemplateError {
         match error {
             Error::Unclosed { action, .. } => Self::Unclosed(action),
             Error::Syntax { action } | Error::ExpressionTooDeep { action, .. } => Self::Syntax(action),
-            Error::MissingEnd(keyword) => Self::NoEnd(keyword),
+            Error::MissingEnd(keyword) => Self::MissingEnd(keyword),
             Error::Misplaced { keyword, reason } => Self::Misplaced(keyword.to_owned(), reason),
             Error::UnknownFunction(name) => Self::UnknownFunction { name, known: Function::names(scope) },
             Error::UnknownVariable(name) => Self::UnknownVariable(name),
@@ -206,7 +194,7 @@ impl TemplateError {
 
 impl From<Error> for TemplateError {
     fn from(error: Error) -> Self {
-        Self::in_scope(error, Scope::Payload)
+        Self::in_scope(error, Scope::SecretOrConfig)
     }
 }
 

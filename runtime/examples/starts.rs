@@ -1,8 +1,8 @@
-//! How fast containers start and end: one after the other, spaced, and many at a time. Needs root and a C compiler.
+//! Benchmarks container start and exit: back to back, with idle gaps, and concurrently. Requires root and a C compiler.
 //!
-//! `cargo run --release -p shoal-runtime --example starts` (the program `shoal-runtime` must have been built in the same
-//! profile). Prints wall time from `run` to the end of `/true`, and CPU time of the keeper and the containers together.
-#![expect(clippy::unwrap_used, reason = "a measurement says by panicking what went wrong")]
+//! Run `cargo run --release -p shoal-runtime --example starts` after building `shoal-runtime` in the same profile. It
+//! prints the wall time from `run` until `/true` exits, and the combined CPU time of the keeper and the containers.
+#![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -33,11 +33,11 @@ fn main() {
     println!("{:<34} {:>8} {:>8} {:>8} {:>10} {:>10}", "", "p50 ms", "p95 ms", "max ms", "cpu ms", "per second");
     bench.hot("run to exit, hot, seccomp", SeccompProfile::Default, 300);
     bench.hot("run to exit, hot, unconfined", SeccompProfile::Unconfined, 300);
-    bench.spaced("run answered, one per 0.3 s", 30);
+    bench.spaced("run latency, one per 0.3 s", 30);
     for threads in [2, 8] {
-        bench.many(threads, 200);
+        bench.concurrent(threads, 200);
     }
-    bench.end();
+    bench.shutdown();
 }
 
 struct Bench {
@@ -80,15 +80,15 @@ impl Bench {
         spec
     }
 
-    /// CPU time of everything below the parent cgroup, the keeper included.
+    /// Returns the CPU time of everything under the parent cgroup, including the keeper.
     fn cpu(&self) -> Duration {
         let v1 = fs::read_to_string(format!("/sys/fs/cgroup/cpuacct{}/cpuacct.usage", self.parent));
         Duration::from_nanos(v1.ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0))
     }
 
-    fn wait_exit(&self, wanted: &ContainerId) {
+    fn wait_exit(&self, container: &ContainerId) {
         while let Some(event) = self.events.next() {
-            if matches!(&event, Event::Exited { id, .. } if id == wanted) {
+            if matches!(&event, Event::Exited { id, .. } if id == container) {
                 return;
             }
         }
@@ -112,7 +112,7 @@ impl Bench {
     fn spaced(&mut self, name: &str, count: usize) {
         let (mut times, before) = (Vec::new(), self.cpu());
         for _ in 0..count {
-            // Nothing runs, so nothing happens: this is a pause.
+            // No container is running, so this only waits for the timeout.
             assert_eq!(self.events.next_timeout(Duration::from_millis(300)), Ok(None));
             let spec = self.spec("/true");
             let begin = Instant::now();
@@ -125,7 +125,7 @@ impl Bench {
         report(name, &mut times, self.cpu() - before, total);
     }
 
-    fn many(&mut self, threads: usize, count: usize) {
+    fn concurrent(&mut self, threads: usize, count: usize) {
         let specs: Arc<Vec<ContainerSpec>> = Arc::new((0..count).map(|_| self.spec("/pause")).collect());
         let phase = |name: String, work: fn(&Keeper, &ContainerSpec)| {
             let (cpu, begin, next) = (self.cpu(), Instant::now(), Arc::new(AtomicUsize::new(0)));
@@ -153,7 +153,7 @@ impl Bench {
         phase(format!("{count} deletes, {threads} at a time"), |keeper, spec| keeper.delete(&spec.id).unwrap());
     }
 
-    /// Private and proportional memory of the keeper, MiB.
+    /// Returns the keeper's proportional set size (PSS) in MiB.
     fn keeper_memory(&self) -> f64 {
         let pid = self.keeper.info().unwrap().pid;
         let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap();
@@ -161,7 +161,7 @@ impl Bench {
         kib.parse::<f64>().unwrap() / 1024.0
     }
 
-    fn end(self) {
+    fn shutdown(self) {
         self.keeper.shutdown().unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! Linux capabilities by name, and the five sets that a process has.
+//! Linux capability names and a process's five capability sets.
 
 use std::fmt;
 
@@ -7,33 +7,29 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::defaults;
 
-/// A set of capabilities. Written as a list of names (`CAP_CHOWN`).
+/// A set of capabilities, serialized as a list of names such as `CAP_CHOWN`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct CapabilitySet(u64);
 
-/// A name that is no capability.
+/// Error for an unknown capability name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{value:?} is not a capability: give a name such as NET_ADMIN or CAP_NET_ADMIN, or ALL")]
+#[error("{value:?} is not a capability: use a name such as NET_ADMIN or CAP_NET_ADMIN, or ALL")]
 pub struct CapabilityError {
-    /// What was given, shortened to 64 characters.
+    /// The input, truncated to 64 characters.
     pub value: String,
 }
 
 impl CapabilitySet {
-    /// No capability.
     pub const EMPTY: Self = Self(0);
     /// Every capability that this build knows.
     pub const ALL: Self = Self((1 << NAMES.len()) - 1);
 
-    /// The set that holds one capability, by its kernel number. Unknown numbers give the empty set.
-    pub const fn of(number: u32) -> Self {
+    /// Returns the set with one capability, by kernel number. An unknown number gives the empty set.
+    pub const fn from_number(number: u32) -> Self {
         Self((1u64 << (number & 63)) & Self::ALL.0)
     }
 
-    /// The capability of that name (`NET_ADMIN`, `CAP_NET_ADMIN`, either case), or `ALL`.
-    ///
-    /// # Errors
-    /// When there is none.
+    /// Parses a capability name (`NET_ADMIN` or `CAP_NET_ADMIN`, case-insensitive) or `ALL`.
     pub fn parse(name: &str) -> Result<Self, CapabilityError> {
         let upper = name.to_ascii_uppercase();
         let bare = upper.strip_prefix("CAP_").unwrap_or(&upper);
@@ -46,39 +42,37 @@ impl CapabilitySet {
         }
     }
 
-    /// The capabilities of a bit mask, those unknown to this build dropped.
+    /// Creates a set from a bit mask, dropping capabilities that this build does not know.
     pub const fn from_bits(bits: u64) -> Self {
         Self(bits & Self::ALL.0)
     }
 
-    /// As a bit mask, one bit for each kernel number.
+    /// Returns the set as a bit mask, with one bit for each kernel capability number.
     pub const fn bits(self) -> u64 {
         self.0
     }
 
-    /// Both sets together.
     #[must_use]
     pub const fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    /// This set without the other.
+    /// Returns the set difference.
     #[must_use]
     pub const fn without(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
 
-    /// Whether every capability of the other is in this one.
+    /// Returns whether `other` is a subset of this set.
     pub const fn contains(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }
 
-    /// Whether there is none.
     pub const fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// Names with `CAP_` in front, in the kernel's order.
+    /// Returns the `CAP_`-prefixed names in kernel order.
     pub fn names(self) -> impl Iterator<Item = String> {
         NAMES.iter().enumerate().filter(move |(n, _)| self.0 & (1 << n) != 0).map(|(_, name)| format!("CAP_{name}"))
     }
@@ -104,26 +98,26 @@ impl<'de> Deserialize<'de> for CapabilitySet {
     }
 }
 
-/// The five sets of a process. A user other than root loses `effective` and `permitted` when the command is executed,
-/// as the kernel has it, unless `ambient` names them.
+/// A process's five capability sets. The kernel clears a non-root user's `effective` and `permitted` sets on exec,
+/// except for capabilities in `ambient`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capabilities {
-    /// What no descendant can ever have more than.
+    /// Upper limit on the capabilities of the process and its descendants.
     pub bounding: CapabilitySet,
-    /// What counts now.
+    /// Capabilities that the kernel checks.
     pub effective: CapabilitySet,
-    /// What may be made effective.
+    /// Capabilities that can be made effective.
     pub permitted: CapabilitySet,
-    /// Kept across execution of a file that has them too. Empty unless asked for.
+    /// Preserved across exec of a file that also has them. Empty by default.
     #[serde(default)]
     pub inheritable: CapabilitySet,
-    /// Kept across execution of any file. Empty unless asked for.
+    /// Preserved across exec of any file. Empty by default.
     #[serde(default)]
     pub ambient: CapabilitySet,
 }
 
 impl Capabilities {
-    /// The same set as bounding, effective and permitted; nothing inheritable or ambient. This is what Docker gives.
+    /// Uses `set` for bounding, effective and permitted, and leaves inheritable and ambient empty, as Docker does.
     pub const fn same(set: CapabilitySet) -> Self {
         Self {
             bounding: set,
@@ -134,11 +128,11 @@ impl Capabilities {
         }
     }
 
-    /// Docker's default set changed by `--cap-add` and `--cap-drop`, `ALL` understood in both as Docker does: a name
-    /// that is added wins over `ALL` dropped, a name that is dropped wins over `ALL` added.
+    /// Applies `--cap-add` and `--cap-drop` to Docker's default set. As in Docker, an added name overrides dropping
+    /// `ALL`, and a dropped name overrides adding `ALL`.
     ///
     /// # Errors
-    /// When a name is no capability.
+    /// Fails if a name is not a capability.
     pub fn adjusted(add: &[String], drop: &[String]) -> Result<Self, CapabilityError> {
         let collect = |names: &[String]| {
             names
@@ -243,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_survives_its_text() {
+    fn set_round_trips_through_json() {
         let json = serde_json::to_string(&defaults::CAPABILITIES).unwrap();
         assert!(json.starts_with("[\"CAP_CHOWN\",\"CAP_DAC_OVERRIDE\""), "{json}");
         assert_eq!(serde_json::from_str::<CapabilitySet>(&json).unwrap(), defaults::CAPABILITIES);

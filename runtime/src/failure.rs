@@ -1,74 +1,60 @@
-//! Why the keeper refused or failed, in a form that crosses the socket without losing its cause.
+//! Keeper errors, in a serializable form that keeps their cause across the socket.
 
 use serde::{Deserialize, Serialize};
 
 use crate::spec::ContainerId;
 
-/// The keeper's answer when it did not do what was asked. Nothing is left half-done.
+/// The keeper's response to a request that it rejected or could not complete. No partial changes remain.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Failure {
-    /// There is no such container.
-    #[error("there is no container {id}")]
-    NotFound {
-        /// Which one was asked for.
-        id: ContainerId,
-    },
-    /// The id is taken.
-    #[error("a container {id} exists already; delete it first")]
-    AlreadyExists {
-        /// The id.
-        id: ContainerId,
-    },
-    /// The container is not in the state that the request needs.
+    #[error("container {id} does not exist")]
+    NotFound { id: ContainerId },
+    #[error("container {id} already exists; delete it first")]
+    AlreadyExists { id: ContainerId },
+    /// The container's status does not allow the request.
     #[error("container {id} is {status}: it cannot be {request}")]
     WrongStatus {
-        /// Which container.
         id: ContainerId,
-        /// Its status: created, running, exited.
+        /// One of created, running or exited.
         status: String,
-        /// What was asked for, as a participle: started, attached to, ...
+        /// The request as a past participle, such as "started" or "attached to".
         request: String,
     },
-    /// There is no such exec process, or it has ended.
-    #[error("there is no running exec {exec}")]
-    ExecNotFound {
-        /// Which one was asked for.
-        exec: String,
-    },
-    /// A field holds something that cannot be.
-    #[error("{field} {value:?} is not acceptable: {remedy}")]
+    /// The exec process does not exist or has exited.
+    #[error("exec {exec} is not running")]
+    ExecNotFound { exec: String },
+    /// A field has an invalid value.
+    #[error("invalid {field} {value:?}: {remedy}")]
     Invalid {
-        /// The field, as a path: `resources.memory`.
+        /// The field's path, such as `resources.memory`.
         field: String,
-        /// What it holds.
         value: String,
-        /// What it may hold, or what to change.
+        /// How to fix the value.
         remedy: String,
     },
     /// The container or the exec process could not be started.
     #[error(transparent)]
     Start(#[from] StartFailure),
-    /// A limit of the keeper itself is reached.
-    #[error("the keeper holds {held} {what} already")]
+    /// One of the keeper's own limits was reached.
+    #[error("the keeper already has the maximum of {held} {what}")]
     Full {
-        /// Of what.
+        /// The limited resource, as a plural noun.
         what: String,
-        /// How many.
+        /// The current count.
         held: usize,
     },
-    /// The keeper still looks after containers.
-    #[error("the keeper looks after {held} containers: delete them first")]
+    /// The keeper still has containers.
+    #[error("the keeper still has {held} containers; delete them first")]
     InUse {
-        /// How many.
+        /// The number of containers.
         held: usize,
     },
-    /// The host refused a system call outside a start.
+    /// A system call failed outside of a container start.
     #[error("{operation}: {}", errno_text(*.errno))]
     System {
-        /// What was being done, with the path.
+        /// The operation, including the path.
         operation: String,
-        /// The kernel's error number.
         errno: i32,
     },
 }
@@ -80,15 +66,14 @@ impl Failure {
     }
 }
 
-/// A start that failed: at which step, with which error, on what.
+/// A failed start: the stage, the errno and what it was working on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[error("{}", self.text())]
 pub struct StartFailure {
-    /// The step.
     pub stage: Stage,
-    /// The kernel's error number; 0 when no system call failed.
+    /// 0 if no system call failed.
     pub errno: i32,
-    /// What the step was working on, with the remedy when there is one.
+    /// What the stage was working on, and the fix if there is one.
     pub detail: String,
 }
 
@@ -112,10 +97,9 @@ impl StartFailure {
     }
 }
 
-/// The steps of a start, in order.
+/// The stages of a start, in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[expect(missing_docs, reason = "each is described by `Stage::name`")]
 pub enum Stage {
     Clone,
     Cgroup,
@@ -138,32 +122,32 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// What the step does, as a gerund.
+    /// Describes the stage as an -ing phrase.
     pub fn name(self) -> &'static str {
         match self {
-            Self::Clone => "making the process",
+            Self::Clone => "creating the process",
             Self::Cgroup => "entering the cgroup",
             Self::Namespace => "entering the namespaces",
             Self::Rootfs => "mounting the root file system",
             Self::Mount => "mounting",
-            Self::Device => "making the devices",
-            Self::Terminal => "making the terminal",
-            Self::Mask => "hiding a path",
+            Self::Device => "creating the devices",
+            Self::Terminal => "creating the terminal",
+            Self::Mask => "masking a path",
             Self::Sysctl => "setting a sysctl",
             Self::Hostname => "setting the host name",
-            Self::User => "becoming the user",
+            Self::User => "switching to the user",
             Self::Rlimit => "setting a resource limit",
             Self::Capability => "setting the capabilities",
             Self::Seccomp => "installing the seccomp filter",
             Self::WorkingDirectory => "entering the working directory",
             Self::CommandLookup => "looking up the command",
             Self::Execute => "executing the command",
-            Self::Protocol => "talking to the keeper",
+            Self::Protocol => "communicating with the keeper",
         }
     }
 }
 
-/// The kernel's words for an error number, as strerror(3) has them.
+/// Returns the strerror(3) text for an errno, in lowercase.
 fn errno_text(errno: i32) -> String {
     let text = std::io::Error::from_raw_os_error(errno).to_string();
     let bare = text.split(" (os error").next().unwrap_or(&text);
@@ -175,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_says_step_object_and_reason() {
+    fn failure_message_has_stage_detail_and_cause() {
         let failure =
             StartFailure { stage: Stage::Mount, errno: libc::ENOENT, detail: "bind of /nope on /data".into() };
         assert_eq!(failure.to_string(), "mounting: bind of /nope on /data: no such file or directory");
@@ -185,8 +169,8 @@ mod tests {
         let invalid = Failure::Invalid {
             field: "resources.memory".into(),
             value: "5".into(),
-            remedy: "give at least 6 MiB".into(),
+            remedy: "use at least 6 MiB".into(),
         };
-        assert_eq!(invalid.to_string(), "resources.memory \"5\" is not acceptable: give at least 6 MiB");
+        assert_eq!(invalid.to_string(), "invalid resources.memory \"5\": use at least 6 MiB");
     }
 }

@@ -1,16 +1,16 @@
-//! The OCI runtime of Shoal: what a container is (`spec`), how one is made (`plan`, then `executor`), and who looks
-//! after it while it lives (`keeper`, reached through `client`).
+//! Shoal's OCI runtime. `spec` defines a container, `plan` and then `init_process` create it, and the container
+//! supervisor (`keeper`, accessed through `client`) manages it while it runs.
 //!
-//! The library is linked by `shoald` for its types and its client; the binary `shoal-runtime` holds the keeper.
-//! Nothing here is asynchronous and nothing touches a network. All unsafe code lives in `sys`.
+//! `shoald` links this library for its types and client; the `shoal-runtime` binary contains the keeper. The crate has
+//! no async code and no network access. All unsafe code is in `sys`.
 
 pub mod capability;
 mod cgroup;
 pub mod client;
 pub mod clock;
 pub mod defaults;
-mod executor;
 pub mod failure;
+mod init_process;
 pub mod json_keys;
 pub mod keeper;
 pub mod limits;

@@ -9,38 +9,31 @@ use serde::{Deserialize, Serialize};
 #[serde(try_from = "i32", into = "i32")]
 pub struct Signal(i32);
 
-/// Text or a number that is no signal.
+/// An invalid signal name or number.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{value:?} is not a signal: give a name such as SIGTERM or a number from 1 to 64")]
+#[error("{value:?} is not a signal: use a name such as SIGTERM or a number from 1 to 64")]
 pub struct SignalError {
-    /// What was given, shortened to 64 characters.
+    /// The invalid input, truncated to 64 characters.
     pub value: String,
 }
 
 impl Signal {
-    /// Hang-up.
     pub const HUP: Self = Self(1);
-    /// Interrupt from the keyboard.
     pub const INT: Self = Self(2);
-    /// Cannot be caught or ignored.
     pub const KILL: Self = Self(9);
-    /// Asks to end.
     pub const TERM: Self = Self(15);
 
-    /// The signal of that number.
+    /// Returns the signal with this number.
     ///
     /// # Errors
-    /// When the number is not 1 to 64.
+    /// Fails unless the number is 1 to 64.
     pub fn from_number(number: i32) -> Result<Self, SignalError> {
         if (1..=64).contains(&number) { Ok(Self(number)) } else { Err(SignalError { value: number.to_string() }) }
     }
 
-    /// Reads a name, with or without `SIG`, in either case, or a number.
-    ///
-    /// # Errors
-    /// When there is no such signal.
+    /// Parses a signal number or a case-insensitive name, with or without the `SIG` prefix.
     pub fn parse(text: &str) -> Result<Self, SignalError> {
-        let refuse = || SignalError { value: text.chars().take(64).collect() };
+        let invalid = || SignalError { value: text.chars().take(64).collect() };
         if let Ok(number) = text.parse::<i32>() {
             return Self::from_number(number);
         }
@@ -57,10 +50,9 @@ impl Signal {
         } else {
             None
         };
-        number.filter(|n| (REALTIME_FIRST..=REALTIME_LAST).contains(n)).map(Self).ok_or_else(refuse)
+        number.filter(|n| (REALTIME_FIRST..=REALTIME_LAST).contains(n)).map(Self).ok_or_else(invalid)
     }
 
-    /// The kernel's number.
     pub fn number(self) -> i32 {
         self.0
     }
@@ -89,7 +81,7 @@ impl From<Signal> for i32 {
     }
 }
 
-// glibc keeps the first two real-time signals for itself, and Docker counts as glibc does.
+// glibc reserves the first two real-time signals, and Docker follows glibc's numbering.
 const REALTIME_FIRST: i32 = 34;
 const REALTIME_LAST: i32 = 64;
 
@@ -134,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_every_spelling() {
+    fn parses_every_spelling() {
         for (text, number) in [
             ("SIGTERM", 15),
             ("term", 15),
@@ -152,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn prints_what_it_reads() {
+    fn display_round_trips() {
         for number in 1..=64 {
             let signal = Signal::from_number(number).unwrap();
             assert_eq!(Signal::parse(&signal.to_string()).unwrap(), signal);

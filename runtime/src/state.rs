@@ -1,4 +1,5 @@
-//! What the keeper knows and tells about containers: their state, how they ended, what they use, and events.
+//! The container data that the keeper (the container supervisor) reports: state, exit status, resource usage and
+//! events.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -9,24 +10,24 @@ use serde::{Deserialize, Serialize};
 use crate::signal::Signal;
 use crate::spec::ContainerId;
 
-/// A moment: nanoseconds since 1970-01-01 UTC.
+/// Nanoseconds since the Unix epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Timestamp(pub i64);
 
 impl Timestamp {
-    /// The current time of the host.
+    /// Returns the host's current time.
     pub fn now() -> Self {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Self(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))
     }
 
-    /// Nanoseconds since 1970.
+    /// Returns the nanoseconds since the Unix epoch.
     pub fn as_nanos(self) -> i64 {
         self.0
     }
 }
 
-/// RFC 3339 with nanoseconds, trailing zeros dropped as Go does, in UTC.
+/// Formats as RFC 3339 in UTC with nanoseconds. Trailing zeros are dropped, as in Go.
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (seconds, nanos) = (self.0.div_euclid(1_000_000_000), self.0.rem_euclid(1_000_000_000));
@@ -41,9 +42,9 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// Year, month and day of a day counted from 1970-01-01, in the Gregorian calendar.
+/// Converts days since 1970-01-01 to a Gregorian year, month and day.
 fn civil_date(days: i64) -> (i64, i64, i64) {
-    // Counted in eras of 400 years that begin on 1 March, so that the leap day is the last of its year.
+    // Count in 400-year eras that start on 1 March, so that the leap day is the last day of its year.
     let shifted = days + 719_468;
     let (era, day_of_era) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
     let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
@@ -54,18 +55,15 @@ fn civil_date(days: i64) -> (i64, i64, i64) {
     (era * 400 + year_of_era + i64::from(month <= 2), month, day)
 }
 
-/// What is known of one container.
+/// The state of one container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerState {
-    /// Which one.
     pub id: ContainerId,
-    /// Process id of its first process on the host; absent once it ended.
+    /// The host PID of the container's init process, or `None` after it has exited.
     pub pid: Option<u32>,
-    /// How far it is.
     pub status: ContainerStatus,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// It has a terminal: its output is one raw stream.
+    /// Whether the container has a terminal, in which case its output is a single raw stream.
     pub terminal: bool,
 }
 
@@ -79,69 +77,68 @@ pub struct UnreadableRecord {
 }
 
 impl UnreadableRecord {
-    /// The container ID in the file's name.
+    /// Returns the container ID in the file's name.
     pub(crate) fn id(&self) -> Option<ContainerId> {
         ContainerId::new(self.path.file_stem()?.to_str()?).ok()
     }
 }
 
-/// How far a container is in its life.
+/// A container's lifecycle stage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ContainerStatus {
-    /// Made, and waiting for `start`.
+    /// Created and waiting for `start`.
     Created,
-    /// Its command runs.
     Running {
-        /// Since when.
         started_at: Timestamp,
     },
-    /// It ended; everything but this record and its log is gone.
+    /// Exited. Only this record and the log remain.
     Exited(ExitStatus),
 }
 
-/// How a container ended.
+/// How and when a container exited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitStatus {
-    /// What the kernel said of its first process.
-    pub ending: Ending,
-    /// The kernel killed a process of it because its memory limit was reached.
+    /// The wait status of the container's init process.
+    #[serde(rename = "ending")]
+    pub termination: Termination,
+    /// Whether the kernel killed one of its processes for exceeding the memory limit.
     pub oom_killed: bool,
-    /// When its command was executed; absent when it never was.
+    /// When its command was executed, or `None` if it never started.
     pub started_at: Option<Timestamp>,
-    /// When it ended.
     pub finished_at: Timestamp,
 }
 
 impl ExitStatus {
-    /// The exit code as Docker counts: 128 and the signal for a killed process, 255 when it is not known.
+    /// Returns Docker's exit code: 128 + the signal number for a killed process, or 255 if unknown.
     pub fn code(&self) -> i32 {
-        self.ending.code()
+        self.termination.code()
     }
 
-    /// The signal that killed it.
+    /// Returns the signal that killed the container, if any.
     pub fn signal(&self) -> Option<Signal> {
-        match self.ending {
-            Ending::Signal(signal) => Some(signal),
-            Ending::Code(_) | Ending::Unknown => None,
+        match self.termination {
+            Termination::Signal(signal) => Some(signal),
+            Termination::Code(_) | Termination::Unknown => None,
         }
     }
 }
 
-/// How a process ended.
+/// How a process terminated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Ending {
-    /// It exited by itself.
+pub enum Termination {
+    /// It exited with this code.
     Code(u8),
     /// A signal killed it.
     Signal(Signal),
-    /// It ended while no keeper was there to see it, on a kernel that does not remember (before 6.15).
+    /// It exited after its parent keeper was gone, and the kernel does not record exit statuses for pidfd holders
+    /// (before Linux 6.15).
     Unknown,
 }
 
-impl Ending {
-    /// The exit code as Docker counts: 128 and the signal for a killed process, 255 when it is not known.
+impl Termination {
+    /// Returns Docker's exit code: 128 + the signal number for a killed process, or 255 if unknown.
     pub fn code(self) -> i32 {
         match self {
             Self::Code(code) => i32::from(code),
@@ -151,45 +148,38 @@ impl Ending {
     }
 }
 
-/// What happened to a container. Whoever missed events learns the outcome from `list`.
+/// A container event. A client that missed events can get the current state from `list`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event {
-    /// Its command was executed.
+    /// The container's command was executed.
     Started {
-        /// Which container.
         id: ContainerId,
-        /// Process id on the host.
+        /// The PID on the host.
         pid: u32,
-        /// When.
         at: Timestamp,
     },
-    /// It ended.
     Exited {
-        /// Which container.
         id: ContainerId,
-        /// How.
         status: ExitStatus,
     },
-    /// A process started by `exec` ended.
+    /// A process started by `exec` exited.
     ExecExited {
-        /// In which container.
         id: ContainerId,
-        /// Which one.
         exec: ExecId,
-        /// How.
-        ending: Ending,
+        #[serde(rename = "ending")]
+        termination: Termination,
     },
-    /// The kernel killed a process of it because its memory limit was reached; the container may live on.
+    /// The kernel killed one of the container's processes for exceeding the memory limit. The container may still be
+    /// running.
     OomKilled {
-        /// Which container.
         id: ContainerId,
     },
-    /// Events were lost (the receiver was too slow, or the keeper was replaced): call `list`.
+    /// Events were lost because the receiver was too slow or the keeper was replaced. Call `list` to resynchronize.
     Lagged,
 }
 
-/// Names a process started by `exec`; unique on the host.
+/// Identifies a process started by `exec`. It is unique on the host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ExecId(pub String);
 
@@ -199,35 +189,35 @@ impl fmt::Display for ExecId {
     }
 }
 
-/// What a container uses now. A figure that the host's kernel does not keep is absent.
+/// A container's current resource usage. A value is `None` if the host's kernel does not track it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Stats {
-    /// Memory in use, page cache included, bytes.
+    /// Memory in use, including page cache, in bytes.
     pub memory_usage: Option<u64>,
-    /// The part of it that is page cache which could be dropped (`total_inactive_file`), bytes.
+    /// The reclaimable page cache in `memory_usage` (`total_inactive_file`), in bytes.
     pub memory_inactive_file: Option<u64>,
-    /// The limit in force, bytes; absent when there is none.
+    /// The effective memory limit in bytes, or `None` if unlimited.
     pub memory_limit: Option<u64>,
-    /// CPU time used since the start, nanoseconds.
+    /// CPU time since the container started, in nanoseconds.
     pub cpu_total: Option<u64>,
-    /// The part of it in the kernel, nanoseconds.
+    /// CPU time in the kernel, in nanoseconds.
     pub cpu_kernel: Option<u64>,
-    /// The part of it in user space, nanoseconds.
+    /// CPU time in user space, in nanoseconds.
     pub cpu_user: Option<u64>,
-    /// Periods of the CPU quota so far.
+    /// Number of elapsed CPU quota periods.
     pub cpu_periods: Option<u64>,
-    /// Periods in which the quota ran out.
+    /// Number of periods in which the quota was exhausted.
     pub cpu_throttled_periods: Option<u64>,
-    /// Time spent waiting for the next period, nanoseconds.
+    /// Time spent throttled, in nanoseconds.
     pub cpu_throttled: Option<u64>,
-    /// Processes and threads.
+    /// Number of processes and threads.
     pub pids: Option<u64>,
-    /// Their limit; absent when there is none.
+    /// The limit on `pids`, or `None` if unlimited.
     pub pids_limit: Option<u64>,
     /// Bytes read from block devices.
     pub bytes_read: Option<u64>,
-    /// Bytes written to them.
+    /// Bytes written to block devices.
     pub bytes_written: Option<u64>,
 }
 
@@ -236,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timestamp_prints_as_go_prints_it() {
+    fn timestamp_format_matches_go() {
         for (nanos, text) in [
             (0, "1970-01-01T00:00:00Z"),
             (1, "1970-01-01T00:00:00.000000001Z"),
@@ -250,9 +240,9 @@ mod tests {
     }
 
     #[test]
-    fn codes_count_as_docker_counts() {
-        assert_eq!(Ending::Code(7).code(), 7);
-        assert_eq!(Ending::Signal(Signal::KILL).code(), 137);
-        assert_eq!(Ending::Unknown.code(), 255);
+    fn exit_codes_match_docker() {
+        assert_eq!(Termination::Code(7).code(), 7);
+        assert_eq!(Termination::Signal(Signal::KILL).code(), 137);
+        assert_eq!(Termination::Unknown.code(), 255);
     }
 }

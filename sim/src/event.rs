@@ -1,92 +1,92 @@
-//! What can happen in a world.
+//! The events of a simulation.
 
 use bytes::Bytes;
 use shoal_manager_core::{Answer, SessionId, SnapshotOutcome};
 use shoal_proto::model::{Availability, ControlError, ControlRequest, NodeId, Role, TaskId, Timestamp};
 
-use crate::host::Asker;
+use crate::host::Requester;
 use crate::network::HostId;
 use crate::stream::Direction;
 
-/// One thing that happens.
+/// One simulation event.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// To a daemon, in the life that it was planned in.
-    Daemon { host: HostId, generation: u64, what: Daemon },
-    /// A message of the consensus arrives.
+    /// An event for a daemon. It is dropped if the daemon has restarted since `generation`.
+    Daemon { host: HostId, generation: u64, event: DaemonEvent },
+    /// A Raft message arrives.
     Message { from: HostId, to: HostId, message: Bytes, snapshot: Option<Bytes> },
-    /// A worker's wish for a stream arrives at a manager.
+    /// A worker's request to open a stream arrives at a manager.
     Opening { agent: HostId, generation: u64, attempt: u64, manager: HostId },
     /// Frames of a stream arrive.
     Frames { session: SessionId, direction: Direction },
-    /// The manager's end of a stream looks whether the other one lives.
+    /// The manager checks whether the other end of a stream is alive.
     KeepAlive { session: SessionId },
-    /// A container's process ends, unless it has already.
-    Ends { host: HostId, task: TaskId, start: u64, code: i32 },
-    /// The keeper looks whether the host's lease is over.
+    /// A container's process exits, unless it already has.
+    ContainerExits { host: HostId, task: TaskId, start: u64, code: i32 },
+    /// The container supervisor checks whether the host's lease has expired.
     LeaseEnd { host: HostId },
-    /// A question arrives at a manager.
-    Asked { at: HostId, question: Box<Question> },
-    /// An answer arrives.
-    Answered { asker: Asker, outcome: Outcome },
-    /// A client goes on, unless it is elsewhere by then.
+    /// A request arrives at a manager.
+    Request { at: HostId, request: Box<RoutedRequest> },
+    /// A response arrives.
+    Response { requester: Requester, outcome: Outcome },
+    /// A client takes its next step, unless it has moved past this attempt.
     Client { client: usize, attempt: u64 },
     /// A host's daemon starts.
     Boot { host: HostId },
-    /// A daemon is started anew, as by an upgrade.
+    /// A daemon restarts, as for an upgrade.
     Restart { host: HostId },
-    /// Something breaks.
+    /// A fault is injected.
     Fault,
-    /// A cut heals.
+    /// A partition heals.
     Heal { cut: u64 },
-    /// No faults from now on.
-    Calm,
-    /// No new wishes either.
-    Rest,
-    /// Somebody looks whether all is as wished.
-    Look,
+    /// Fault injection stops.
+    StopFaults,
+    /// Clients stop making changes.
+    StopClients,
+    /// The scenario checks whether the swarm has converged.
+    Check,
 }
 
-/// What happens to one daemon.
+/// An event for one daemon.
 #[derive(Debug)]
-pub(crate) enum Daemon {
-    /// The plane's time goes on.
+pub(crate) enum DaemonEvent {
+    /// The control plane ticks.
     Tick,
-    /// The plane takes what waits for it.
+    /// The control plane handles its queued inputs.
     Wake,
     /// The next output is performed.
     Perform,
-    /// The write under way is on disk.
+    /// The write in progress reaches the disk.
     Synced,
-    /// The sending of a snapshot has ended.
+    /// A snapshot transfer has ended.
     SnapshotSent { raft_id: u64, outcome: SnapshotOutcome },
-    /// The worker has found what is there.
+    /// The worker has finished discovering existing containers and networks.
     Adopt,
-    /// The worker's files are written.
+    /// The worker's state has been written to disk.
     Saved,
-    /// A worker's operation is done, or has failed.
+    /// A worker operation has completed or failed.
     Done { operation: u64 },
-    /// The health of a container is checked.
+    /// A container's health check runs.
     HealthCheck { task: TaskId, start: u64 },
-    /// The tick that a worker asked for.
+    /// A timer that the worker set fires.
     Timer { at: Timestamp },
-    /// The worker asks the next manager.
-    Seek { attempt: u64 },
-    /// That manager did not answer, or is none.
-    SeekFailed { attempt: u64 },
-    /// That manager does not lead.
+    /// The worker tries the next manager.
+    Connect { attempt: u64 },
+    /// That manager did not respond, or is no longer a manager.
+    ConnectFailed { attempt: u64 },
+    /// That manager is not the leader.
     Redirected { attempt: u64, leader: Option<String> },
-    /// The worker is alive.
-    Beat { session: SessionId },
-    /// The worker looks whether the leader is.
-    Silence { session: SessionId },
-    /// The node looks at its place in the swarm.
+    /// The worker sends a heartbeat.
+    Heartbeat { session: SessionId },
+    /// The worker checks whether the leader is still responding.
+    SessionTimeout { session: SessionId },
+    /// The node reconciles its membership and role.
     Node,
 }
 
-/// What is asked of a manager.
+/// The body of a request to a manager.
 #[derive(Debug, Clone)]
-pub(crate) enum Ask {
+pub(crate) enum RequestBody {
     Control(ControlRequest),
     Admit {
         node: NodeId,
@@ -97,24 +97,24 @@ pub(crate) enum Ask {
         node: NodeId,
         address: String,
     },
-    /// A new certificate.
+    /// Renews the node's certificate.
     Renew {
         node: NodeId,
     },
 }
 
-/// A question on its way.
+/// A request in transit.
 #[derive(Debug)]
-pub(crate) struct Question {
-    pub(crate) asker: Asker,
-    /// The manager that carries it to the leader.
+pub(crate) struct RoutedRequest {
+    pub(crate) requester: Requester,
+    /// The manager that forwards it to the leader.
     pub(crate) via: Option<HostId>,
-    pub(crate) ask: Ask,
+    pub(crate) body: RequestBody,
 }
 
-/// What was answered.
+/// A successful response.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Replied {
+pub(crate) enum Reply {
     Plane {
         answer: Answer,
         index: u64,
@@ -123,5 +123,5 @@ pub(crate) enum Replied {
     Certificate(Role),
 }
 
-/// An answer or why there is none.
-pub(crate) type Outcome = Result<Replied, ControlError>;
+/// A response or an error.
+pub(crate) type Outcome = Result<Reply, ControlError>;

@@ -1,23 +1,22 @@
-//! Whole swarms in one thread, each from one seed: planes, agents, network, disks and clock.
+//! A deterministic, single-threaded simulator of whole swarms: control planes, workers, network, disks and clock.
 //!
-//! The cores are the real ones; everything around them is modelled, and nothing that a core decides is. A world takes one
-//! event after another from its queue; time is the queue's, chance is the seed's, so that a seed is the same run each
-//! time, to the byte. What a world is for is its scene: a [`trial`] breaks everything and checks what must hold, a
-//! [`rehearsal`] plays a person's own stack. Of a program that has rehearsals alone no code of trials becomes part.
+//! The manager and worker cores are the real ones. Everything around them is modelled, but none of their decisions are.
+//! A world handles one event after another from its queue. Time comes from the queue and randomness from the seed, so a
+//! seed reproduces its run exactly. A scenario drives the world: [`fault_test`] injects faults and checks invariants,
+//! and [`stack_sim`] simulates a user's stack. A program that uses only `stack_sim` links no fault-test code.
 
 #![forbid(unsafe_code)]
-#![warn(missing_docs)]
 
-mod draw;
 mod event;
+pub mod fault_test;
 mod host;
 mod limits;
 mod network;
 mod queue;
-pub mod rehearsal;
-mod scene;
+mod rng;
+mod scenario;
+pub mod stack_sim;
 mod stream;
 mod text;
 mod trace;
-pub mod trial;
 mod world;

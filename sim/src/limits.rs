@@ -1,108 +1,115 @@
-//! Every bound and rate of a world, each with its reason.
+//! All limits and rates of the simulator, each with its reason.
 
 use std::time::Duration;
 
-/// Hosts of a world: as many as the project promises to hold steady. At most 64, which a [`crate::network::HostSet`] holds.
+/// The hosts in a fault test: as many as the project promises to support. A [`crate::network::HostSet`] holds at
+/// most 64.
 pub(crate) const HOSTS: usize = 50;
 
-/// Hosts of one rack: so few that services which are bound to it meet there, and none of them a manager from the start.
+/// The hosts of one rack. They are few enough that services constrained to it compete there, and none starts as a
+/// manager.
 pub(crate) const RACK: std::ops::Range<usize> = 3..8;
 
-/// Hosts that are managers from the start: the fewest that survive a loss.
+/// The initial managers: the fewest that survive the loss of one.
 pub(crate) const MANAGERS: usize = 3;
 
-/// Clients that make requests side by side: enough to meet each other at the leader.
+/// The concurrent clients. There are enough that their requests overlap at the leader.
 pub(crate) const CLIENTS: usize = 4;
 
-/// Clients that all write the same few objects, as often as they can: enough to come between each other's read and write.
-pub(crate) const SIGNERS: usize = 3;
+/// The compare-and-swap clients, which all write the same few objects as fast as they can. There are enough that they
+/// interleave between each other's read and write.
+pub(crate) const CAS_CLIENTS: usize = 3;
 
-/// Nodes that signers write, beside a service: managers from the start, which are changed by others too.
+/// The nodes that compare-and-swap clients write, in addition to one service. They are initial managers, which others
+/// also modify.
 pub(crate) const SHARED_NODES: usize = 2;
 
-/// Between a signer's answer and its next question. Short, so that many fall into the moments in which leaders change.
-pub(crate) const SIGNER_PAUSE_MILLIS: std::ops::Range<u64> = 5..400;
+/// The pause between a compare-and-swap client's requests. It is short so that many of them coincide with leader
+/// changes.
+pub(crate) const CAS_PAUSE_MILLIS: std::ops::Range<u64> = 5..400;
 
-/// Services of one client at most: the swarm then holds some two hundred tasks, several on each host.
-pub(crate) const SERVICES_A_CLIENT: usize = 4;
+/// The maximum services per client. The swarm then has about two hundred tasks, several on each host.
+pub(crate) const SERVICES_PER_CLIENT: usize = 4;
 
-/// Replicas of one service at most.
+/// The maximum replicas per service.
 pub(crate) const REPLICAS: u64 = 12;
 
-/// How long the swarm may take to form while nothing fails.
+/// How long the swarm may take to form without faults.
 pub(crate) const FORMATION_MAX: Duration = Duration::from_secs(30);
 
-/// How long faults go on: some tens of them, and several elections.
+/// How long faults are injected. It covers tens of faults and several elections.
 pub(crate) const CHAOS_MILLIS: std::ops::Range<u64> = 8_000..25_000;
 
-/// Between two faults: most meet what the one before did.
+/// The interval between faults. Most overlap with the effects of the previous one.
 pub(crate) const FAULT_MILLIS: std::ops::Range<u64> = 30..1_200;
 
-/// How long clients go on when faults have stopped: some changes each.
+/// How long clients continue after faults have stopped, which is a few changes each.
 pub(crate) const CALM_WORK_MILLIS: std::ops::Range<u64> = 1..8_000;
 
-/// How long the swarm may take to be as wished once faults have stopped: the longest pause of a worker (30 s), a stop's
-/// grace, the updates under way slot by slot, and as much again.
+/// How long the swarm may take to converge after faults have stopped. It is twice the sum of a worker's longest backoff
+/// (30 s), a stop grace period, and the rolling updates in progress.
 pub(crate) const CONVERGENCE_MAX: Duration = Duration::from_secs(150);
 
-/// Between two looks whether all is as wished.
-pub(crate) const LOOK_PERIOD: Duration = Duration::from_millis(500);
+/// The interval between convergence checks.
+pub(crate) const CHECK_PERIOD: Duration = Duration::from_millis(500);
 
-/// How long all must stay as wished before a world ends well: longer than any period in the cores that could disturb it,
-/// except the full pass.
+/// How long the swarm must stay converged for a run to pass. It exceeds every period in the cores that could disturb
+/// it, except the full resync.
 pub(crate) const STEADY: Duration = Duration::from_secs(4);
 
-/// Entries that the log may grow by while all is steady: nothing should be decided then.
+/// How many entries the log may grow by in the steady state, when nothing should be decided.
 pub(crate) const STEADY_ENTRIES: u64 = 2;
 
-/// Outputs that may wait for a manager host, and inputs for its plane. The swarm's hosts and tasks bound both.
+/// The maximum queued outputs of a manager, and the maximum queued inputs. The swarm's hosts and tasks bound both.
 pub(crate) const MANAGER_QUEUE: usize = 8192;
 
-/// Inputs that may wait for a worker: a few for each of its tasks.
+/// The maximum queued inputs of a worker: a few for each of its tasks.
 pub(crate) const AGENT_QUEUE: usize = 1024;
 
-/// Events planned at once. Two frames a host, some timers, and the consensus' messages are far fewer.
+/// The maximum scheduled events. Two frames per host, some timers and the Raft messages are far fewer.
 pub(crate) const EVENTS: usize = 100_000;
 
-/// Events in all: a world that passes this spins.
+/// The maximum events in a run. A run that exceeds it is livelocked.
 pub(crate) const STEPS: u64 = 3_000_000;
 
-/// Between a worker's heartbeats, as the swarm's default.
+/// The interval between a worker's heartbeats. It is the swarm's default.
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// Silence after which either side of a worker's stream gives it up, as the shells.
-pub(crate) const SILENCE: Duration = Duration::from_secs(3);
+/// How long either side of a worker's stream waits for a message before closing it, as in the real shells.
+pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a worker waits to be welcomed, as its shell.
+/// How long a worker waits for its session to be accepted, as in the real shell.
 pub(crate) const REGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The first and the longest pause of a worker between attempts, as its shell.
+/// A worker's initial and maximum pause between connection attempts, as in the real shell.
 pub(crate) const RECONNECT: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
-/// How long a manager is told that it is no member before it believes that, as its shell.
-pub(crate) const REMOVAL_PATIENCE: Duration = Duration::from_secs(3);
+/// How long a manager must be rejected as a non-member before it accepts that, as in the real shell.
+pub(crate) const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Redirects that a worker follows in a row, as its shell.
+/// The consecutive redirects that a worker follows, as in the real shell.
 pub(crate) const REDIRECTS: u32 = 3;
 
-/// How long a client waits for an answer: longer than an election, so that most answers come.
-pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a client waits for a response. It is longer than an election, so most responses arrive.
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How long a rehearsal goes on asking while there is no leader: several elections.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a stack simulation retries a request while there is no leader. It covers several elections.
+pub(crate) const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long nothing changes before a rehearsal takes its swarm to be at rest, beside the delays that its services name:
-/// longer than managers wait for anything by themselves, which is 60 s for a task to stop.
-pub(crate) const REST: Duration = Duration::from_secs(70);
+/// How long nothing must change before a stack simulation counts as settled, in addition to the delays that its
+/// services set. It exceeds the managers' longest built-in wait, which is 60 s for a task to stop.
+pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(70);
 
-/// The same while the leader has nothing to do: it looks at what changed at once.
-pub(crate) const REST_MIN: Duration = Duration::from_secs(3);
+/// The settle time while the leader has nothing pending, because it reacts to changes at once.
+pub(crate) const SETTLE_TIME_MIN: Duration = Duration::from_secs(3);
 
-/// How long one act of a rehearsal is followed: an update with long delays may take hours, and each costs seconds here.
-pub(crate) const REST_MAX: Duration = Duration::from_secs(6 * 3600);
+/// The longest that one phase of a stack simulation runs. An update with long delays may take hours, and each simulated
+/// hour costs seconds.
+pub(crate) const PHASE_MAX: Duration = Duration::from_secs(6 * 3600);
 
-/// Between a node's attempts to be admitted, to join, or to renew its certificate.
-pub(crate) const NODE_TURN: Duration = Duration::from_millis(500);
+/// The interval between a node's attempts to be admitted, to join, or to renew its certificate.
+pub(crate) const NODE_RETRY: Duration = Duration::from_millis(500);
 
-/// A node that was away within this time may come back with what it showed before: longer than a message is under way.
-pub(crate) const HEARD_LONG_AGO: Duration = Duration::from_secs(15);
+/// A node that was unreachable within this time may return with stale state. It is longer than any message is in
+/// transit.
+pub(crate) const RECENTLY_UNREACHABLE: Duration = Duration::from_secs(15);

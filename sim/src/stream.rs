@@ -1,24 +1,24 @@
-//! Streams between workers and managers: frames in order, none lost, until the stream breaks.
+//! Streams between workers and managers. Frames arrive in order and without loss until the stream breaks.
 //!
-//! Owns what is on its way and which ends are open. Over a cut frames wait, as TCP repeats them, until the cut heals or
-//! an end gives up.
+//! This module owns the frames in transit and tracks which ends are open. Across a partition frames wait, as with TCP
+//! retransmission, until it heals or one end gives up.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use shoal_manager_core::CloseReason;
 use shoal_proto::model::{
-    AssignmentDiff, GuestId, GuestWish, NodeId, PathFaults, Revision, TaskReport, Timestamp, Verification,
+    AssignmentDiff, AttachmentId, AttachmentSpec, NodeId, PathFaults, Revision, TaskReport, Timestamp, Verification,
 };
 
-use crate::host::News;
+use crate::host::SwarmInfo;
 use crate::network::HostId;
 
-/// One stream.
+/// One stream between a worker and a manager.
 #[derive(Debug)]
 pub(crate) struct Stream {
     pub(crate) agent: HostId,
     pub(crate) node: NodeId,
-    /// Which life of the worker's daemon.
+    /// The generation of the worker's daemon.
     pub(crate) agent_generation: u64,
     pub(crate) manager: HostId,
     /// From the worker.
@@ -27,8 +27,8 @@ pub(crate) struct Stream {
     pub(crate) down: Channel<Down>,
     pub(crate) agent_open: bool,
     pub(crate) manager_open: bool,
-    /// When the manager's end heard from the worker's host last: keep-alives are part of it.
-    pub(crate) manager_heard: Timestamp,
+    /// When the manager last received anything from the worker's host, including keep-alives.
+    pub(crate) manager_last_received: Timestamp,
 }
 
 /// The direction of a frame.
@@ -38,36 +38,36 @@ pub(crate) enum Direction {
     Down,
 }
 
-/// Said by a worker.
+/// A frame from a worker.
 #[derive(Debug)]
 pub(crate) enum Up {
     Heartbeat,
-    /// With the wish to renew the lease.
+    /// A heartbeat that also requests a lease renewal.
     Renew(u64),
     Reports(Vec<TaskReport>),
     Applied(Revision),
     PathFaults(PathFaults),
     Verified(Verification),
-    Guests(BTreeMap<GuestId, GuestWish>),
+    Attachments(BTreeMap<AttachmentId, AttachmentSpec>),
     Closed,
 }
 
-/// Said by a manager.
+/// A frame from a manager.
 #[derive(Debug)]
 pub(crate) enum Down {
     Welcome,
     Assign(Box<AssignmentDiff>),
-    News(News),
+    SwarmInfo(SwarmInfo),
     HeartbeatReply,
     Renewed(u64),
     Closed {
         reason: Option<CloseReason>,
-        /// host:port, when the reason is that another one leads.
+        /// The leader's host:port, if the reason is that another manager leads.
         leader: Option<String>,
     },
 }
 
-/// Frames on their way in one direction.
+/// The frames in transit in one direction.
 #[derive(Debug)]
 pub(crate) struct Channel<F> {
     frames: VecDeque<(Timestamp, F)>,
@@ -79,7 +79,7 @@ impl<F> Channel<F> {
         Self { frames: VecDeque::new(), last: Timestamp(0) }
     }
 
-    /// Sends a frame that would arrive at `at`, but not before those sent earlier. When it will.
+    /// Sends a frame that arrives at `at`, but not before earlier frames. Returns its arrival time.
     pub(crate) fn send(&mut self, at: Timestamp, frame: F) -> Timestamp {
         self.last = self.last.max(at);
         self.frames.push_back((self.last, frame));
@@ -91,14 +91,14 @@ impl<F> Channel<F> {
         self.frames.pop_front_if(|(at, _)| *at <= now).map(|(_, frame)| frame)
     }
 
-    /// Whether frames are on their way.
+    /// Returns whether no frames are in transit.
     pub(crate) fn is_empty(&self) -> bool {
         self.frames.is_empty()
     }
 }
 
 impl Stream {
-    /// Whether nobody will look at it again.
+    /// Returns whether both ends are closed.
     pub(crate) fn is_over(&self) -> bool {
         !self.agent_open && !self.manager_open
     }

@@ -1,28 +1,28 @@
-//! Inputs, outputs and requests in one line each, for traces.
+//! One-line descriptions of inputs, outputs and requests, for traces.
 
 use shoal_manager_core::{Answer, Input, Output};
 use shoal_proto::model::ControlRequest;
 
-use crate::trial::check::Head;
-use crate::trial::client::written_by;
+use crate::fault_test::check::MessageHeader;
+use crate::fault_test::client::written_by;
 
-/// What a plane is told.
+/// Describes a control plane input.
 pub(crate) fn input(input: &Input) -> String {
     match input {
-        Input::Request { id, request: asked } => format!("request {}: {}", id.0, request(asked)),
+        Input::Request { id, request: body } => format!("request {}: {}", id.0, request(body)),
         Input::SessionOpened { node, session, .. } => format!("session {:x} of {node} opened", session.0),
         Input::Reports { node, reports, .. } => format!("{} reports of {node}", reports.len()),
         other => format!("{other:?}").chars().take(LINE).collect(),
     }
 }
 
-/// What a plane wants done.
+/// Describes a control plane output.
 pub(crate) fn output(output: &Output) -> String {
     match output {
         Output::Send { to, message, snapshot } => {
-            let head =
-                Head::read(message).map_or("nothing".to_owned(), |head| format!("{} in {}", head.name(), head.term));
-            format!("send {to:x} {head}{}", if snapshot.is_some() { " with a snapshot" } else { "" })
+            let header = MessageHeader::read(message)
+                .map_or("nothing".to_owned(), |header| format!("{} in {}", header.name(), header.term));
+            format!("send {to:x} {header}{}", if snapshot.is_some() { " with a snapshot" } else { "" })
         }
         Output::Persist(persist) => {
             let first = persist.entries.first().map_or(0, |entry| entry.index);
@@ -37,7 +37,7 @@ pub(crate) fn output(output: &Output) -> String {
         Output::SaveSnapshot(snapshot) => format!("save snapshot {}", snapshot.index),
         Output::Reply { id, outcome, index } => {
             let text = match outcome {
-                Ok(Answer::Control(_)) => "yes".to_owned(),
+                Ok(Answer::Control(_)) => "ok".to_owned(),
                 Ok(answer) => format!("{answer:?}"),
                 Err(error) => error.message.clone(),
             };
@@ -51,7 +51,7 @@ pub(crate) fn output(output: &Output) -> String {
             format!(
                 "changed {}{}: {}",
                 changes.index,
-                if changes.resynced { " anew" } else { "" },
+                if changes.resynced { " (resync)" } else { "" },
                 each.collect::<Vec<_>>().join(", ")
             )
         }
@@ -59,7 +59,7 @@ pub(crate) fn output(output: &Output) -> String {
     }
 }
 
-/// What a client asks.
+/// Describes a client request.
 pub(crate) fn request(request: &ControlRequest) -> String {
     match request {
         ControlRequest::CreateService { spec } => format!("create {} {:?}", spec.name, spec.mode),
@@ -83,23 +83,23 @@ fn change(change: &shoal_manager_core::Change) -> String {
                 task.desired,
                 task.node.map(|node| format!(" on {node}")).unwrap_or_default()
             ),
-            (before, None) => format!("task {:?} gone", before.as_ref().map(|task| task.id)),
+            (before, None) => format!("task {:?} removed", before.as_ref().map(|task| task.id)),
         },
         Change::Service(difference) => match &difference.after {
             Some(service) => {
                 format!("service {} {:?} {:?}", service.spec.name, service.spec.mode, service.update_status)
             }
-            None => "service gone".to_owned(),
+            None => "service removed".to_owned(),
         },
         Change::Node(difference) => match &difference.after {
             Some(node) => format!(
                 "node {} {:?} {:?} {:?}/{:?}",
                 node.description.hostname, node.status.state, node.spec.availability, node.role, node.spec.role
             ),
-            None => "node gone".to_owned(),
+            None => "node removed".to_owned(),
         },
         Change::Network(_) => "network".to_owned(),
-        Change::Payload(_) => "payload".to_owned(),
+        Change::SecretOrConfig(_) => "secret or config".to_owned(),
         Change::Volume(_) => "volume".to_owned(),
         Change::Cluster(_) => "cluster".to_owned(),
     }

@@ -1,27 +1,26 @@
-//! What happened in a world: a digest of all of it, and text on demand.
+//! The trace of a run: a digest of all events, and optionally their text.
 //!
-//! The digest is what two runs of one seed are compared by. Texts are made only when they are printed, so that a world
-//! without them runs at full speed.
+//! The digest is used to compare two runs of the same seed. Text is formatted only when it is printed, so untraced runs
+//! stay fast.
 
 use shoal_proto::model::Timestamp;
 
-/// A running digest of words and bytes: fast, and good enough to tell two runs apart.
+/// A running hash of words and bytes. It is fast, and good enough to distinguish two runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Digest(u64);
 
 impl Digest {
-    /// Of nothing.
     #[must_use]
     pub(crate) fn new() -> Self {
         Self(0x9e37_79b9_7f4a_7c15)
     }
 
-    /// Takes in one word.
+    /// Hashes one word.
     pub(crate) fn word(&mut self, word: u64) {
         self.0 = (self.0.rotate_left(5) ^ word).wrapping_mul(0x517c_c1b7_2722_0a95);
     }
 
-    /// Takes in bytes and their number.
+    /// Hashes bytes and their length.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         self.word(bytes.len() as u64);
         let mut chunks = bytes.chunks_exact(8);
@@ -31,7 +30,7 @@ impl Digest {
         self.word(chunks.remainder().iter().fold(1, |word, byte| word << 8 | u64::from(*byte)));
     }
 
-    /// The digest so far, well mixed.
+    /// Returns the finalized digest so far.
     #[must_use]
     pub(crate) fn value(self) -> u64 {
         let mixed = (self.0 ^ self.0 >> 33).wrapping_mul(0xff51_afd7_ed55_8ccd);
@@ -53,14 +52,14 @@ pub(crate) struct Trace {
 }
 
 impl Trace {
-    /// An empty trace; with `print`, events go to standard output.
+    /// Creates an empty trace. With `print`, events are written to standard output.
     #[must_use]
     pub(crate) fn new(print: bool) -> Self {
         Self { digest: Digest::new(), print }
     }
 
-    /// Notes that something happened: `kind` and `value` go into the digest, `text` is for people.
-    pub(crate) fn note(&mut self, now: Timestamp, kind: &'static str, value: u64, text: impl FnOnce() -> String) {
+    /// Records an event. `kind` and `value` go into the digest; `text` is only printed.
+    pub(crate) fn record(&mut self, now: Timestamp, kind: &'static str, value: u64, text: impl FnOnce() -> String) {
         self.digest.word(u64::from_ne_bytes(now.0.to_ne_bytes()));
         self.digest.bytes(kind.as_bytes());
         self.digest.word(value);
@@ -69,13 +68,13 @@ impl Trace {
         }
     }
 
-    /// Whether texts are printed.
+    /// Returns whether events are printed.
     #[must_use]
     pub(crate) fn prints(&self) -> bool {
         self.print
     }
 
-    /// The digest so far.
+    /// Returns the digest so far.
     #[must_use]
     pub(crate) fn value(&self) -> u64 {
         self.digest.value()
@@ -87,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tells_bytes_apart() {
+    fn distinguishes_different_bytes() {
         let digest = |bytes: &[u8]| {
             let mut digest = Digest::new();
             digest.bytes(bytes);

@@ -1,13 +1,14 @@
-//! The world: owns hosts, streams, the network and the clock, and makes them happen, one event a step.
+//! The simulated cluster. It owns the hosts, streams, network and clock, and processes one event per step.
 //!
-//! Its parts are in files of their own: [`managers`] runs planes, [`agents`] and [`executors`] run workers, [`streams`]
-//! carries frames between them, [`doors`] carries questions to the leader, [`nodes`] has hosts admitted and follow their
-//! roles, [`climate`] says how hard it is on them. Who asks, what breaks and who looks is the [`Scene`]'s.
+//! [`managers`] runs the control planes, [`agents`] and [`executors`] run the workers, and [`streams`] carries frames
+//! between them. [`api`] routes requests to the leader, [`nodes`] admits hosts and applies role changes, and
+//! [`fault_rates`] sets how often things fail. The [`Scenario`] provides the clients, the injected faults and the
+//! checks.
 
 mod agents;
-pub(crate) mod climate;
-mod doors;
+mod api;
 mod executors;
+pub(crate) mod fault_rates;
 mod health;
 mod managers;
 mod nodes;
@@ -18,106 +19,106 @@ use std::collections::BTreeMap;
 use shoal_manager_core::SessionId;
 use shoal_proto::model::Timestamp;
 
-use crate::draw::Draw;
-use crate::event::{Daemon, Event};
+use crate::event::{DaemonEvent, Event};
 use crate::host::Host;
 use crate::network::{HostId, Network};
 use crate::queue::Queue;
-use crate::scene::{Pace, Scene};
+use crate::rng::SimRng;
+use crate::scenario::{Latencies, Scenario};
 use crate::stream::{Direction, Stream};
 use crate::trace::Trace;
-use climate::Climate;
+use fault_rates::FaultRates;
 
-/// A swarm and its surroundings.
+/// A simulated swarm and its environment.
 #[derive(Debug)]
 pub(crate) struct World<S> {
-    pub(crate) scene: S,
+    pub(crate) scenario: S,
     pub(crate) queue: Queue<Event>,
-    pub(crate) draw: Draw,
+    pub(crate) rng: SimRng,
     pub(crate) network: Network,
-    pub(crate) climate: Climate,
+    pub(crate) fault_rates: FaultRates,
     pub(crate) hosts: Vec<Host>,
     pub(crate) streams: BTreeMap<SessionId, Stream>,
     pub(crate) trace: Trace,
-    /// The first hosts, so many, are managers from the start.
-    managers: usize,
-    pace: Pace,
+    /// The number of initial managers. They are the first entries of `hosts`.
+    initial_managers: usize,
+    latencies: Latencies,
     steps: u64,
-    /// Managers take inputs while they perform outputs.
+    /// Whether managers accept inputs while they are still performing outputs.
     eager: bool,
 }
 
-/// What a world is made of.
+/// The arguments of [`World::new`].
 #[derive(Debug)]
-pub(crate) struct Parts<S> {
-    pub(crate) scene: S,
+pub(crate) struct WorldParts<S> {
+    pub(crate) scenario: S,
     pub(crate) hosts: Vec<Host>,
-    /// The first hosts, so many, are managers from the start.
-    pub(crate) managers: usize,
-    pub(crate) pace: Pace,
-    /// Managers take inputs while they perform outputs.
+    /// The number of initial managers. They are the first entries of `hosts`.
+    pub(crate) initial_managers: usize,
+    pub(crate) latencies: Latencies,
+    /// Whether managers accept inputs while they are still performing outputs.
     pub(crate) eager: bool,
-    pub(crate) draw: Draw,
+    pub(crate) rng: SimRng,
     pub(crate) trace: Trace,
 }
 
-impl<S: Scene> World<S> {
-    /// Hosts without a swarm; the first one is about to make it.
-    pub(crate) fn new(parts: Parts<S>) -> Self {
-        let Parts { scene, hosts, managers, pace, eager, draw, trace } = parts;
+impl<S: Scenario> World<S> {
+    /// Creates a world whose hosts are not in a swarm yet. The first host is about to bootstrap one.
+    pub(crate) fn new(parts: WorldParts<S>) -> Self {
+        let WorldParts { scenario, hosts, initial_managers, latencies, eager, rng, trace } = parts;
         let mut world = Self {
-            scene,
+            scenario,
             queue: Queue::new(Timestamp(1_000_000_000)),
-            draw,
+            rng,
             network: Network::new(),
-            climate: Climate::calm(),
+            fault_rates: FaultRates::none(),
             hosts,
             streams: BTreeMap::new(),
             trace,
-            managers,
-            pace,
+            initial_managers,
+            latencies,
             steps: 0,
             eager,
         };
-        world.form();
+        world.bootstrap_swarm();
         world
     }
 
-    /// Makes the next event happen.
+    /// Processes the next event.
     pub(crate) fn step(&mut self) {
         self.steps += 1;
         if let Some(event) = self.queue.take() {
-            self.happen(event);
+            self.dispatch_event(event);
         }
     }
 
-    /// The world's time.
+    /// Returns the simulated time.
     pub(crate) fn now(&self) -> Timestamp {
         self.queue.now()
     }
 
-    /// Events so far.
+    /// Returns the number of steps taken so far.
     pub(crate) fn steps(&self) -> u64 {
         self.steps
     }
 
-    /// A digest of all that happened.
+    /// Returns a digest of everything that has happened.
     pub(crate) fn trace_hash(&self) -> u64 {
         self.trace.value()
     }
 
-    /// The manager that leads, as it knows itself.
+    /// Returns the first manager that considers itself the leader.
     pub(crate) fn leader(&self) -> Option<HostId> {
-        self.hosts.iter().find(|host| host.manager.as_ref().is_some_and(|it| it.leads())).map(|host| host.id)
+        self.hosts.iter().find(|host| host.manager.as_ref().is_some_and(|it| it.is_leader())).map(|host| host.id)
     }
 
-    /// The daemon that an event needs, which may sleep.
-    fn awaited(&self, event: &Event) -> Option<HostId> {
+    /// Returns the host whose daemon has to handle `event`. The event is delayed while that daemon is suspended.
+    fn handling_host(&self, event: &Event) -> Option<HostId> {
         match event {
             Event::Daemon { host, .. } => Some(*host),
             Event::Message { to, .. } => Some(*to),
             Event::Opening { manager, .. } => Some(*manager),
-            Event::Asked { at, .. } => Some(*at),
+            Event::Request { at, .. } => Some(*at),
             Event::Frames { session, direction } => {
                 let stream = self.streams.get(session)?;
                 Some(if *direction == Direction::Up { stream.manager } else { stream.agent })
@@ -126,65 +127,66 @@ impl<S: Scene> World<S> {
         }
     }
 
-    fn happen(&mut self, event: Event) {
-        let asleep = self.awaited(&event).map(|host| self.hosts[host.0].asleep_until);
-        if let Some(wakes) = asleep.filter(|wakes| *wakes > self.queue.now()) {
-            return self.queue.plan_at(wakes, event);
+    fn dispatch_event(&mut self, event: Event) {
+        let suspended_until = self.handling_host(&event).map(|host| self.hosts[host.0].suspended_until);
+        if let Some(resumes_at) = suspended_until.filter(|resumes_at| *resumes_at > self.queue.now()) {
+            return self.queue.schedule_at(resumes_at, event);
         }
         match event {
-            Event::Daemon { host, generation, what } => {
-                let of = &self.hosts[host.0];
-                if of.up && of.generation == generation {
-                    self.happen_to(host, what);
+            Event::Daemon { host, generation, event: daemon_event } => {
+                let host_state = &self.hosts[host.0];
+                if host_state.up && host_state.generation == generation {
+                    self.dispatch_daemon_event(host, daemon_event);
                 }
             }
-            Event::Message { from, to, message, snapshot } => self.message_arrives((from, to), message, snapshot),
+            Event::Message { from, to, message, snapshot } => self.on_raft_message((from, to), message, snapshot),
             Event::Opening { agent, generation, attempt, manager } => {
-                self.opening_arrives(agent, generation, attempt, manager);
+                self.on_stream_requested(agent, generation, attempt, manager);
             }
-            Event::Frames { session, direction } => self.frames_arrive(session, direction),
+            Event::Frames { session, direction } => self.deliver_frames(session, direction),
             Event::KeepAlive { session } => self.keep_alive(session),
-            Event::Ends { host, task, start, code } => self.container_ends(host, task, start, code),
-            Event::LeaseEnd { host } => self.lease_ends(host),
-            Event::Asked { at, question } => self.asked(at, *question),
-            Event::Answered { asker, outcome } => self.answered(asker, outcome),
+            Event::ContainerExits { host, task, start, code } => self.on_container_exit(host, task, start, code),
+            Event::LeaseEnd { host } => self.check_lease_expiry(host),
+            Event::Request { at, request } => self.on_request_arrived(at, *request),
+            Event::Response { requester, outcome } => self.on_response_arrived(requester, outcome),
             Event::Boot { host } => self.boot(host),
             event @ (Event::Client { .. }
             | Event::Restart { .. }
             | Event::Fault
             | Event::Heal { .. }
-            | Event::Calm
-            | Event::Rest
-            | Event::Look) => S::happen(self, event),
+            | Event::StopFaults
+            | Event::StopClients
+            | Event::Check) => S::handle_event(self, event),
         }
     }
 
-    fn happen_to(&mut self, host: HostId, what: Daemon) {
-        match what {
-            Daemon::Tick => self.tick(host),
-            Daemon::Wake => self.wake(host),
-            Daemon::Perform => self.perform(host),
-            Daemon::Synced => self.synced(host),
-            Daemon::SnapshotSent { raft_id, outcome } => {
-                self.feed(host, shoal_manager_core::Input::SnapshotSent { raft_id, outcome });
+    fn dispatch_daemon_event(&mut self, host: HostId, daemon_event: DaemonEvent) {
+        match daemon_event {
+            DaemonEvent::Tick => self.tick(host),
+            DaemonEvent::Wake => self.wake(host),
+            DaemonEvent::Perform => self.perform_next_output(host),
+            DaemonEvent::Synced => self.on_synced(host),
+            DaemonEvent::SnapshotSent { raft_id, outcome } => {
+                self.feed_manager(host, shoal_manager_core::Input::SnapshotSent { raft_id, outcome });
             }
-            Daemon::Adopt => self.adopt(host),
-            Daemon::Saved => self.saved(host),
-            Daemon::Done { operation } => self.operation_done(host, operation),
-            Daemon::HealthCheck { task, start } => self.try_health(host, task, start),
-            Daemon::Timer { at } => self.agent_timer(host, at),
-            Daemon::Seek { attempt } => self.seek(host, attempt),
-            Daemon::SeekFailed { attempt } => self.seek_failed(host, attempt),
-            Daemon::Redirected { attempt, leader } => self.redirected(host, attempt, leader),
-            Daemon::Beat { session } => self.beat(host, session),
-            Daemon::Silence { session } => self.silence(host, session),
-            Daemon::Node => self.node_turn(host),
+            DaemonEvent::Adopt => self.adopt_existing(host),
+            DaemonEvent::Saved => self.on_saved(host),
+            DaemonEvent::Done { operation } => self.on_operation_done(host, operation),
+            DaemonEvent::HealthCheck { task, start } => self.run_health_check(host, task, start),
+            DaemonEvent::Timer { at } => self.on_agent_timer(host, at),
+            DaemonEvent::Connect { attempt } => self.connect_to_manager(host, attempt),
+            DaemonEvent::ConnectFailed { attempt } => self.on_connect_failed(host, attempt),
+            DaemonEvent::Redirected { attempt, leader } => self.on_redirected(host, attempt, leader),
+            DaemonEvent::Heartbeat { session } => self.send_heartbeat(host, session),
+            DaemonEvent::SessionTimeout { session } => self.check_session_timeout(host, session),
+            DaemonEvent::Node => self.reconcile_node(host),
         }
     }
 
-    /// Plans something for a daemon, in its present life.
-    fn plan(&mut self, after: std::time::Duration, host: HostId, what: Daemon) {
+    /// Schedules an event for the current generation of a host's daemon. The event is dropped if the daemon restarts
+    /// first.
+    fn schedule_daemon_event(&mut self, after: std::time::Duration, host: HostId, daemon_event: DaemonEvent) {
         let generation = self.hosts[host.0].generation;
-        self.queue.plan(after, Event::Daemon { host, generation, what });
+        self.queue.schedule(after, Event::Daemon { host, generation, event: daemon_event });
     }
 }

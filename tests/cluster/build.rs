@@ -1,4 +1,4 @@
-//! Compiles what a storage plugin serves.
+//! Generates the gRPC server code for the mock CSI plugin.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=../../proto/proto/csi.proto");

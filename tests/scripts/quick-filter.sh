@@ -18,7 +18,7 @@ shoal-api/*)
 shoal/client)
     # These create mount namespaces.
     filters=(--skip contexts:: --skip ssh:: --skip tls::)
-    needs_docker=(--skip beside_docker:: --skip recorded:: --skip refusals:: --skip stack::)
+    needs_docker=(--skip docker_comparison:: --skip recorded:: --skip usage_errors:: --skip stack::)
     ;;
 shoal/shoal | shoal-sim/shoal_sim) ;;
 shoal-sim/seeds)

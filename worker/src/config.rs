@@ -1,4 +1,4 @@
-//! What a worker is told once, by the daemon that assembles it.
+//! Static configuration that the daemon passes to the worker at startup.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,26 +10,26 @@ pub use shoal_runtime::spec::RlimitKind;
 use crate::csi::CsiPlugins;
 use shoal_network::{BridgeSettings, Mechanism, TUNNEL_KEY_AGE};
 
-/// What a worker is told once.
+/// Worker configuration, fixed at startup.
 #[derive(Debug, Clone)]
 pub struct WorkerConfig {
-    /// What must survive a restart of the host: images, containers, volumes, assignments.
+    /// Directory for state that survives a reboot: images, containers, volumes and assignments.
     pub data_root: PathBuf,
-    /// What ends with the host's uptime: the keeper's socket and state, network namespaces.
+    /// Directory for state that is lost on reboot: the keeper's socket and state, and network namespaces.
     pub exec_root: PathBuf,
-    /// What this node says of itself to the managers. Its host name is that of containers on the host's network.
+    /// The description that this node reports to the managers. Containers on the host network use its hostname.
     pub description: NodeDescription,
-    /// The program `shoal-runtime`.
+    /// Path to the `shoal-runtime` binary.
     pub runtime_binary: PathBuf,
     /// Registries without a valid certificate: host, host:port or CIDR.
     pub insecure_registries: Vec<String>,
-    /// Asked before docker.io.
+    /// Mirrors that are tried before docker.io.
     pub registry_mirrors: Vec<String>,
     /// Absolute cgroup path for containers.
     pub cgroup_parent: Option<String>,
-    /// How services' virtual addresses are translated.
+    /// Backend that translates service virtual IPs.
     pub vip_translation: Mechanism,
-    /// What leads packets for published ports.
+    /// Backend that forwards traffic to published ports (the routing mesh).
     pub mesh_forwarding: Mechanism,
     /// Resource limits of containers whose spec does not name them.
     pub default_ulimits: Vec<Ulimit>,
@@ -39,18 +39,18 @@ pub struct WorkerConfig {
     pub default_seccomp_profile: SeccompProfile,
     /// Subnets and filtering of the bridges on this host.
     pub bridges: BridgeSettings,
-    /// Who mounts cluster volumes.
+    /// CSI plugins that mount cluster volumes.
     pub csi_plugins: CsiPlugins,
-    /// Where output goes when the spec does not say; json-file without rotation when absent.
+    /// Log driver for containers whose spec sets none. `None` means json-file without rotation.
     pub default_log_driver: Option<LogDriver>,
-    /// Ask a local image before the registry (`DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1`).
+    /// Use a local image, if there is one, before contacting the registry (`DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1`).
     pub prefer_offline_image: bool,
-    /// Age at which the key of encrypted networks is replaced.
+    /// Age at which the key for encrypted networks is rotated.
     pub tunnel_key_age: Duration,
 }
 
 impl WorkerConfig {
-    /// The usual settings: Docker's defaults, the runtime as given.
+    /// Creates a configuration with Docker's defaults and the given paths.
     #[must_use]
     pub fn new(
         data_root: impl Into<PathBuf>,

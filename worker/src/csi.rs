@@ -1,10 +1,10 @@
-//! Cluster volumes: what this host asks of plugins of the Container Storage Interface.
+//! Cluster volumes, provided by Container Storage Interface (CSI) plugins.
 //!
-//! `plugins` speaks to them, `mounter` has them mount what the managers say and unmount the rest. Leaves to the managers
-//! which volume is where, and to whoever runs the host that plugins run.
+//! `plugins` is the gRPC client. `mounter` mounts the volumes assigned to this node and unmounts all others. The
+//! managers decide volume placement, and the operator runs the plugins.
 
 mod mounter;
 mod plugins;
 
-pub(crate) use mounter::{ClusterVolumes, Mounter, VOLUMES_FOLDER};
+pub(crate) use mounter::{ClusterVolumes, Mounter, VOLUMES_DIRECTORY};
 pub use plugins::CsiPlugins;

@@ -1,4 +1,4 @@
-//! Why the worker as a whole could not do what the node asked.
+//! Top-level error type of the worker.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,43 +9,33 @@ use shoal_network::{HostNetworkError, NetworkError};
 use shoal_proto::codec::CodecError;
 use shoal_runtime::client::KeeperError;
 
-/// Why the worker as a whole could not do what the node asked.
+/// Error from a worker-level operation.
 #[derive(Debug, thiserror::Error)]
 pub enum WorkerError {
-    /// A file or folder of the data-root or exec-root.
+    /// An I/O error in the data-root or exec-root.
     #[error("failed to {action} {}", path.display())]
     File {
-        /// What was being done.
+        /// The operation, as a verb phrase.
         action: &'static str,
-        /// With what.
         path: PathBuf,
-        /// Why not.
         source: io::Error,
     },
-    /// The saved assignments could not be written in our encoding.
     #[error("failed to encode the assignments")]
     Encode(#[source] CodecError),
-    /// The image store.
     #[error("failed to open the image store")]
     Images(#[source] ImageError),
-    /// The keeper of containers.
     #[error("failed to reach the keeper")]
     Keeper(#[source] KeeperError),
-    /// The containers that are there.
-    #[error("failed to take over the containers of this host")]
+    #[error("failed to restore this node's containers")]
     Containers(#[source] ContainerError),
     /// The stored local networks, or the default bridge.
     #[error("failed to restore this host's local networks")]
     LocalNetworks(#[source] HostNetworkError),
-    /// The data path.
     #[error("failed to set up the networks")]
     Networks(#[source] NetworkError),
-    /// Tasks or networks were not gone in time after the swarm was left.
-    #[error("tasks were still ending {seconds} s after the swarm was left: try again")]
-    LeaveTimeout {
-        /// How long was waited.
-        seconds: u64,
-    },
+    /// Tasks or networks were not removed in time after leaving the swarm.
+    #[error("tasks were still stopping {seconds} s after leaving the swarm; try again")]
+    LeaveTimeout { seconds: u64 },
     /// The worker is stopping.
     #[error("the worker has stopped")]
     Stopped,

@@ -1,7 +1,8 @@
-//! What the worker's core persists: two files below `<data-root>/worker`, each replaced whole.
+//! Persists the worker core's state in two files under `<data-root>/worker`. Each is replaced atomically.
 //!
-//! The same files are below `<exec-root>/worker`, written first and never synced: a daemon that was killed finds there what
-//! the disk did not have yet. After a loss of power they are gone, or older, or torn, and then the disk's are good.
+//! Unsynced copies are written first to `<exec-root>/worker`, so a daemon that was killed can recover changes that had
+//! not reached the disk. After a power loss those copies may be missing, stale or torn, and the data-root files are
+//! used.
 //!
 //! A file that cannot be parsed is left in place, and the daemon refuses to start.
 
@@ -13,71 +14,71 @@ use serde::de::DeserializeOwned;
 use shoal_fs::state_file::{self, Durability, unreadable};
 use shoal_network::check_tunnel_keys;
 use shoal_proto::codec;
-use shoal_worker_core::{Record, Saved};
+use shoal_worker_core::{PersistedState, StateUpdate};
 
 use crate::WorkerError;
 use crate::executor::chain;
 
-/// The files.
+/// The worker's state files.
 #[derive(Debug, Clone)]
 pub(crate) struct StateFiles {
     directory: PathBuf,
-    notes: PathBuf,
+    volatile_directory: PathBuf,
 }
 
 impl StateFiles {
-    /// Below the roots; the folders are made. Notes of before the host's last start are removed.
+    /// Creates the state directories and removes volatile copies from a previous boot.
     pub(crate) fn open(data_root: &Path, exec_root: &Path) -> Result<Self, WorkerError> {
-        let files = Self { directory: data_root.join("worker"), notes: exec_root.join("worker") };
-        for directory in [&files.directory, &files.notes] {
+        let files = Self { directory: data_root.join("worker"), volatile_directory: exec_root.join("worker") };
+        for directory in [&files.directory, &files.volatile_directory] {
             fs::create_dir_all(directory).map_err(|source| failed("create", directory, source))?;
         }
-        let (boot, noted) = (fs::read(BOOT_ID).unwrap_or_default(), files.notes.join(BOOT));
-        if fs::read(&noted).ok().as_ref() != Some(&boot) {
+        let (boot, boot_path) = (fs::read(BOOT_ID).unwrap_or_default(), files.volatile_directory.join(BOOT));
+        if fs::read(&boot_path).ok().as_ref() != Some(&boot) {
             for name in [ASSIGNMENTS, ENDED] {
-                remove(&files.notes.join(name))?;
+                remove(&files.volatile_directory.join(name))?;
             }
-            replace(&files.notes, BOOT, &boot, Durability::Unsynced)?;
+            replace(&files.volatile_directory, BOOT, &boot, Durability::Unsynced)?;
         }
         Ok(files)
     }
 
-    /// What was noted or saved last. What the disk lacks of it is saved.
-    pub(crate) fn load(&self) -> Result<Saved, WorkerError> {
-        Ok(Saved { assignments: self.read(ASSIGNMENTS)?, ended: self.read(ENDED)?.unwrap_or_default() })
+    /// Loads the latest state. A volatile copy that differs from the durable file is persisted.
+    pub(crate) fn load(&self) -> Result<PersistedState, WorkerError> {
+        Ok(PersistedState { assignments: self.read(ASSIGNMENTS)?, ended: self.read(ENDED)?.unwrap_or_default() })
     }
 
     /// Like [`Self::load`], but also checks the tunnel keys. Called at startup, before any container is touched.
-    pub(crate) fn verify(&self) -> Result<Saved, WorkerError> {
+    pub(crate) fn verify(&self) -> Result<PersistedState, WorkerError> {
         let keys = self.tunnel_keys();
         check_tunnel_keys(&keys).map_err(|source| failed("read", &keys, source))?;
         self.load()
     }
 
-    /// Writes what changed where a daemon that is killed finds it again.
-    pub(crate) fn note(&self, record: &Record) -> Result<(), WorkerError> {
+    /// Writes the changed files to the exec-root without syncing, so that they survive a daemon crash.
+    pub(crate) fn save_volatile(&self, record: &StateUpdate) -> Result<(), WorkerError> {
         for (name, bytes) in encoded(record)? {
-            if let Err(error) = replace(&self.notes, name, &bytes, Durability::Unsynced) {
-                // An older one would be taken for newer than what the disk has.
-                remove(&self.notes.join(name))?;
+            if let Err(error) = replace(&self.volatile_directory, name, &bytes, Durability::Unsynced) {
+                // A stale copy would be mistaken for being newer than the durable file.
+                remove(&self.volatile_directory.join(name))?;
                 return Err(error);
             }
         }
         Ok(())
     }
 
-    /// Writes what changed to disk.
-    pub(crate) fn save(&self, record: &Record) -> Result<(), WorkerError> {
+    /// Writes the changed files to the data-root and syncs them.
+    pub(crate) fn save(&self, record: &StateUpdate) -> Result<(), WorkerError> {
         for (name, bytes) in encoded(record)? {
             replace(&self.directory, name, &bytes, Durability::Synced)?;
         }
         Ok(())
     }
 
-    /// Forgets all: the swarm was left.
-    pub(crate) fn forget(&self) -> Result<(), WorkerError> {
+    /// Removes all state after the node leaves the swarm.
+    pub(crate) fn clear(&self) -> Result<(), WorkerError> {
         for name in [ASSIGNMENTS, ENDED] {
-            remove(&self.notes.join(name))?;
+            remove(&self.volatile_directory.join(name))?;
         }
         for name in [ASSIGNMENTS, ENDED, TUNNEL_KEYS] {
             remove(&self.directory.join(name))?;
@@ -85,27 +86,27 @@ impl StateFiles {
         sync(&self.directory)
     }
 
-    /// Where this node's private keys of the tunnel are kept.
+    /// Returns the path of this node's private tunnel keys.
     pub(crate) fn tunnel_keys(&self) -> PathBuf {
         self.directory.join(TUNNEL_KEYS)
     }
 
     fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, WorkerError> {
-        let (saved_path, noted_path) = (self.directory.join(name), self.notes.join(name));
+        let (saved_path, volatile_path) = (self.directory.join(name), self.volatile_directory.join(name));
         let saved = read_file(&saved_path)?;
         // Parsed even if the exec root has a newer copy, so that an unreadable file is never overwritten.
         let saved_value = saved.as_ref().map(|bytes| decode(&saved_path, bytes)).transpose()?;
-        let Some(noted) = read_file(&noted_path)?.filter(|noted| Some(noted) != saved.as_ref()) else {
+        let Some(volatile) = read_file(&volatile_path)?.filter(|volatile| Some(volatile) != saved.as_ref()) else {
             return Ok(saved_value);
         };
-        let value = decode(&noted_path, &noted)?;
-        replace(&self.directory, name, &noted, Durability::Synced)?;
+        let value = decode(&volatile_path, &volatile)?;
+        replace(&self.directory, name, &volatile, Durability::Synced)?;
         Ok(Some(value))
     }
 }
 
-/// The files that changed, in the order in which they must be written.
-fn encoded(record: &Record) -> Result<Vec<(&'static str, Vec<u8>)>, WorkerError> {
+/// Encodes the files that changed, in the order in which they must be written.
+fn encoded(record: &StateUpdate) -> Result<Vec<(&'static str, Vec<u8>)>, WorkerError> {
     let assignments = record.assignments.as_ref().map(|set| (ASSIGNMENTS, codec::encode(&**set)));
     let ended = record.ended.as_ref().map(|ended| (ENDED, codec::encode(&**ended)));
     let files = assignments.into_iter().chain(ended);
@@ -149,9 +150,9 @@ fn failed(action: &'static str, path: &Path, source: io::Error) -> WorkerError {
 const ASSIGNMENTS: &str = "assignments";
 const ENDED: &str = "ended";
 const TUNNEL_KEYS: &str = "tunnel.keys";
-/// Which start of the host the notes are of.
+/// File that records which boot the volatile copies belong to.
 const BOOT: &str = "boot";
-/// Changes with every start of the host.
+/// Changes on every boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 #[cfg(test)]
@@ -162,10 +163,10 @@ mod tests {
 
     use super::*;
 
-    fn record(drained: u128) -> Record {
+    fn record(drained: u128) -> StateUpdate {
         let mut set = AssignmentSet::default();
         set.drained.insert(crate::testing::task_id(drained), Drained { index: 1 });
-        Record { assignments: Some(Arc::new(set)), ended: None }
+        StateUpdate { assignments: Some(Arc::new(set)), ended: None }
     }
 
     #[test]
@@ -173,10 +174,10 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let (data, exec) = (root.path().join("data"), root.path().join("exec"));
         let files = StateFiles::open(&data, &exec).unwrap();
-        assert_eq!(files.load().unwrap(), Saved::default());
+        assert_eq!(files.load().unwrap(), PersistedState::default());
         files.save(&record(1)).unwrap();
         assert_eq!(files.load().unwrap().assignments.as_ref(), record(1).assignments.as_ref());
-        files.note(&record(2)).unwrap();
+        files.save_volatile(&record(2)).unwrap();
         let paths = [exec.join("worker/assignments"), data.join("worker/assignments"), data.join("worker/ended")];
         for path in paths.into_iter().chain([files.tunnel_keys()]) {
             fs::write(&path, b"damaged").unwrap();
@@ -185,23 +186,23 @@ mod tests {
             assert_eq!(fs::read(&path).unwrap(), b"damaged");
             fs::remove_file(&path).unwrap();
             files.verify().unwrap();
-            files.note(&record(2)).unwrap();
+            files.save_volatile(&record(2)).unwrap();
         }
-        files.save(&Record { assignments: None, ended: Some(Arc::default()) }).unwrap();
-        files.forget().unwrap();
+        files.save(&StateUpdate { assignments: None, ended: Some(Arc::default()) }).unwrap();
+        files.clear().unwrap();
         assert_eq!(fs::read_dir(data.join("worker")).unwrap().count(), 0);
     }
 
     #[test]
-    fn a_note_is_newer_than_the_disk_until_the_host_starts_anew() {
+    fn volatile_copy_takes_precedence_until_reboot() {
         let root = tempfile::tempdir().unwrap();
         let (data, exec) = (root.path().join("data"), root.path().join("exec"));
         let open = || StateFiles::open(&data, &exec).unwrap();
         let assigned = |files: &StateFiles| files.load().unwrap().assignments;
         open().save(&record(1)).unwrap();
-        open().note(&record(2)).unwrap();
+        open().save_volatile(&record(2)).unwrap();
         assert_eq!(assigned(&open()).as_ref(), record(2).assignments.as_ref());
-        open().note(&record(3)).unwrap();
+        open().save_volatile(&record(3)).unwrap();
         fs::write(exec.join("worker/boot"), "another").unwrap();
         assert_eq!(assigned(&open()).as_ref(), record(2).assignments.as_ref(), "it was saved when it was loaded");
         fs::write(exec.join("worker/assignments"), b"\xc1torn").unwrap();
@@ -210,13 +211,13 @@ mod tests {
     }
 
     #[test]
-    fn a_note_that_can_not_be_written_leaves_no_older_one() {
+    fn failed_volatile_write_removes_the_stale_copy() {
         let root = tempfile::tempdir().unwrap();
         let (data, exec) = (root.path().join("data"), root.path().join("exec"));
         let files = StateFiles::open(&data, &exec).unwrap();
-        files.note(&record(1)).unwrap();
+        files.save_volatile(&record(1)).unwrap();
         fs::create_dir(exec.join("worker/assignments.new")).unwrap();
-        files.note(&record(2)).unwrap_err();
+        files.save_volatile(&record(2)).unwrap_err();
         files.save(&record(2)).unwrap();
         assert_eq!(files.load().unwrap().assignments.as_ref(), record(2).assignments.as_ref());
     }

@@ -1,4 +1,4 @@
-//! How a worker takes part in a swarm: what it must be given for that, and what it hears there that is the node's matter.
+//! The worker's swarm interface: what it needs to open a session, and the events it passes to the node.
 
 use std::error::Error;
 use std::fmt::Debug;
@@ -8,53 +8,52 @@ use std::sync::Arc;
 use shoal_proto::model::{NodeCertificate, NodeId, Role};
 use tonic::transport::Channel;
 
-/// Makes connections to managers. The node implements it with its certificate; a test without one.
+/// Opens connections to managers. The node's implementation uses its certificate; tests use plaintext.
 #[async_trait::async_trait]
 pub trait Connect: Debug + Send + Sync {
-    /// A connection to the manager at `address` (host:port).
+    /// Connects to the manager at `address` (host:port).
     ///
     /// # Errors
-    /// When no connection can be made. Whether the manager is there may show only at the first call.
+    /// Fails if the connection cannot be established. An unreachable manager may not be detected until the first call.
     async fn connect(&self, address: &str) -> Result<Channel, Box<dyn Error + Send + Sync>>;
 }
 
-/// What a worker needs to take part in a swarm.
+/// What a worker needs to open a session with a swarm.
 #[derive(Debug, Clone)]
 pub struct SwarmSession {
-    /// This node.
     pub node: NodeId,
     /// host:port of the managers known so far; the session keeps its own list up to date.
     pub managers: Vec<String>,
-    /// Where the other hosts send overlay traffic for this one.
+    /// The address at which this node receives overlay traffic.
     pub data_path_address: IpAddr,
-    /// Makes connections.
     pub connect: Arc<dyn Connect>,
-    /// The certificate that these show: told to the managers.
+    /// The certificate that the connections present. It is reported to the managers.
     pub certificate: NodeCertificate,
 }
 
-/// Who signs certificates, as the managers say it.
+/// The swarm's certificate authority, as reported by the managers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Authority {
-    /// The root to trust, PEM.
+    /// The trusted root CA in PEM format.
     pub root_pem: String,
-    /// Fingerprint of the root that signs now; empty: a manager that does not tell.
+    /// Fingerprint of the root CA that currently signs. Empty if the manager does not report it.
     pub issuer: String,
 }
 
-/// What a worker hears from the managers that is the node's matter.
+/// Events from the session that the node must handle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WorkerEvent {
-    /// host:port of every manager, the leader first: to be kept for the next start.
+    /// host:port of every manager, leader first. The node persists them for the next start.
     Managers(Vec<String>),
-    /// What this node should be; a difference from its certificate asks for a renewal.
+    /// The node's desired role. If it differs from the certificate's role, the node renews the certificate.
     RoleWanted(Role),
-    /// A difference from this node's certificate, or from whom it trusts, asks for a renewal.
+    /// The current CA. If it differs from the certificate's issuer or the trusted root, the node renews the
+    /// certificate.
     Authority(Authority),
-    /// A manager takes this node's certificate for none, most likely because it has ended: asks for a renewal.
-    CertificateRefused,
-    /// The managers removed this node; its tasks were given up.
+    /// A manager rejected this node's certificate, most likely because it expired. The node renews it.
+    CertificateRejected,
+    /// The managers removed this node, and its tasks were stopped.
     Removed,
-    /// None of the managers that are known leads, or none answers: said again while it lasts, ever more rarely.
+    /// No known manager responds or is the leader. Repeated at growing intervals while this lasts.
     NoLeader,
 }

@@ -16,9 +16,9 @@ use shoal_worker_core::CoreConfig;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::csi::{ClusterVolumes, Mounter, VOLUMES_FOLDER};
+use crate::csi::{ClusterVolumes, Mounter, VOLUMES_DIRECTORY};
 use crate::executor::{ActionRunner, Driver, DriverHandle, DriverParts, StoreImages, SwarmEndpoints, key_of};
-use crate::limits::{EVENTS_WAITING, REQUESTS_WAITING};
+use crate::limits::{EVENT_QUEUE_CAPACITY, REQUEST_QUEUE_CAPACITY};
 use crate::state::StateFiles;
 use crate::{SwarmSession, WorkerConfig, WorkerError, WorkerEvent};
 
@@ -29,7 +29,7 @@ pub struct Worker {
     parts: Parts,
     requests: mpsc::Receiver<Request>,
     events: mpsc::Sender<WorkerEvent>,
-    swarm: Option<Serving>,
+    swarm: Option<SwarmParts>,
     driver: JoinSet<()>,
     supervisor: Supervisor,
 }
@@ -67,8 +67,8 @@ impl Worker {
         let opened = tokio::task::spawn_blocking(move || Parts::open(&settings)).await;
         let (parts, supervisor) = opened.map_err(|_| WorkerError::Stopped)??;
         parts.networks.apply_bridge_settings().await.map_err(WorkerError::LocalNetworks)?;
-        let (requests_in, requests) = mpsc::channel(REQUESTS_WAITING);
-        let (events, events_out) = mpsc::channel(EVENTS_WAITING);
+        let (requests_in, requests) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
+        let (events, events_out) = mpsc::channel(EVENT_QUEUE_CAPACITY);
         let handle = WorkerHandle { requests: requests_in, parts: parts.clone() };
         let worker = Self { config, parts, requests, events, swarm: None, driver: JoinSet::new(), supervisor };
         Ok((worker, handle, events_out))
@@ -78,7 +78,8 @@ impl Worker {
     pub async fn run(self) {
         let Self { config, parts, mut requests, events, swarm, driver, supervisor } = self;
         let (volumes, plugins) = (parts.cluster_volumes.clone(), config.csi_plugins.clone());
-        let mounter = Mounter::new(volumes, plugins, parts.containers.clone(), config.exec_root.join(VOLUMES_FOLDER));
+        let mounter =
+            Mounter::new(volumes, plugins, parts.containers.clone(), config.exec_root.join(VOLUMES_DIRECTORY));
         let mut membership = Membership { config, parts, events, swarm, driver };
         let serving = async {
             while let Some(request) = requests.recv().await {
@@ -99,13 +100,13 @@ struct Membership {
     config: WorkerConfig,
     parts: Parts,
     events: mpsc::Sender<WorkerEvent>,
-    swarm: Option<Serving>,
+    swarm: Option<SwarmParts>,
     driver: JoinSet<()>,
 }
 
 /// The parts that exist only while the node is in a swarm.
 #[derive(Debug)]
-struct Serving {
+struct SwarmParts {
     driver: DriverHandle,
     endpoints: SwarmEndpoints,
 }
@@ -124,8 +125,8 @@ impl Membership {
     }
 
     async fn join(&mut self, session: SwarmSession) -> Result<(), WorkerError> {
-        if let Some(Serving { driver, endpoints }) = &self.swarm {
-            endpoints.move_to(session.data_path_address).await.map_err(WorkerError::Networks)?;
+        if let Some(SwarmParts { driver, endpoints }) = &self.swarm {
+            endpoints.set_data_path_address(session.data_path_address).await.map_err(WorkerError::Networks)?;
             return driver.serve(session).await;
         }
         let state = StateFiles::open(&self.config.data_root, &self.config.exec_root)?;
@@ -144,8 +145,9 @@ impl Membership {
         };
         let scope = networks.actor().clone();
         let tunnel_keys = scope.tunnel_keys();
-        let attachments = saved.assignments.as_ref().map(|set| set.guests.clone()).unwrap_or_default();
-        let guests = self.parts.networks.request_attachments(&attachments, |id| self.parts.containers.should_run(id));
+        let attachments = saved.assignments.as_ref().map(|set| set.attachments.clone()).unwrap_or_default();
+        let attachment_requests =
+            self.parts.networks.request_attachments(&attachments, |id| self.parts.containers.should_run(id));
         let endpoints = SwarmEndpoints::new(networks);
         let runner = ActionRunner::new(
             Arc::new(images),
@@ -160,24 +162,24 @@ impl Membership {
             description: self.config.description.clone(),
             tunnel_keys,
             logs: Arc::new(self.parts.containers.clone()),
-            guests,
+            attachment_requests,
             assignments: self.parts.assignments.clone(),
             events: self.events.clone(),
         };
         let (actor, driver) = Driver::new(parts, saved);
         self.driver.spawn(actor.run());
         if let Err(error) = driver.serve(session).await {
-            // This fails only if the network thread has ended, and then the scope is closed already.
+            // This fails only if the network thread has exited, in which case the scope is already closed.
             let _stopped = scope.close().await;
             return Err(error);
         }
-        self.swarm = Some(Serving { driver, endpoints });
+        self.swarm = Some(SwarmParts { driver, endpoints });
         Ok(())
     }
 
     async fn leave(&mut self) -> Result<(), WorkerError> {
-        let Some(Serving { driver, .. }) = &self.swarm else {
-            return StateFiles::open(&self.config.data_root, &self.config.exec_root)?.forget();
+        let Some(SwarmParts { driver, .. }) = &self.swarm else {
+            return StateFiles::open(&self.config.data_root, &self.config.exec_root)?.clear();
         };
         self.parts.networks.begin_leave().await.map_err(WorkerError::Networks)?;
         driver.leave().await?;
@@ -192,7 +194,7 @@ impl Membership {
 impl Parts {
     fn open(config: &WorkerConfig) -> Result<(Self, Supervisor), WorkerError> {
         for root in [&config.data_root, &config.exec_root] {
-            make_root(root)?;
+            create_root(root)?;
         }
         let saved = StateFiles::open(&config.data_root, &config.exec_root)?.verify()?;
         let images = ImageStore::open(&StoreConfig {
@@ -203,7 +205,7 @@ impl Parts {
         let images = images.map_err(WorkerError::Images)?;
         let volumes = Volumes::open(&config.data_root).map_err(|error| WorkerError::Containers(error.into()))?;
         let keeper_directory = config.exec_root.join(KEEPER_DIRECTORY);
-        make_root(&keeper_directory)?;
+        create_root(&keeper_directory)?;
         let mut options = KeeperOptions::in_directory(&config.runtime_binary, keeper_directory);
         if let Some(parent) = &config.cgroup_parent {
             options.cgroup_parent.clone_from(parent);
@@ -262,30 +264,31 @@ fn open_networks(
 /// The keeper's socket and records, below the exec root.
 const KEEPER_DIRECTORY: &str = "keeper";
 
-/// Whether the keeper of an exec root has a record of any container. It reads the directory and starts nothing.
+/// Returns whether the keeper of an exec root has a record of any container. It only reads the directory and starts
+/// nothing.
 #[must_use]
 pub fn has_containers(exec_root: &Path) -> bool {
     let mut files = std::fs::read_dir(exec_root.join(KEEPER_DIRECTORY)).into_iter().flatten().flatten();
     files.any(|file| file.path().extension().is_some_and(|extension| extension == "state"))
 }
 
-/// Mode 0711 lets other users reach the sockets and volumes below, but not list the directory.
-fn make_root(path: &Path) -> Result<(), WorkerError> {
-    let made = DirBuilder::new().recursive(true).mode(0o711).create(path);
-    made.map_err(|source| WorkerError::File { action: "create", path: path.to_owned(), source })
+/// Creates a root directory. Mode 0711 lets other users reach the sockets and volumes below it, but not list it.
+fn create_root(path: &Path) -> Result<(), WorkerError> {
+    let created = DirBuilder::new().recursive(true).mode(0o711).create(path);
+    created.map_err(|source| WorkerError::File { action: "create", path: path.to_owned(), source })
 }
 
 impl WorkerHandle {
     /// Starts to run a swarm's tasks, beginning with the saved assignments. A later call updates the managers and the
     /// certificate.
     pub async fn join_swarm(&self, session: SwarmSession) -> Result<(), WorkerError> {
-        self.ask(|reply| Request::Join(session, reply)).await
+        self.send_request(|reply| Request::Join(session, reply)).await
     }
 
     /// Stops all tasks, removes their containers and networks, and deletes the assignments. Succeeds outside a swarm.
     /// Fails if tasks do not stop in time, and can then be called again.
     pub async fn leave_swarm(&self) -> Result<(), WorkerError> {
-        self.ask(Request::Leave).await
+        self.send_request(Request::Leave).await
     }
 
     /// The image store.
@@ -324,13 +327,13 @@ impl WorkerHandle {
         self.parts.events.subscribe()
     }
 
-    async fn ask(
+    async fn send_request(
         &self,
         request: impl FnOnce(oneshot::Sender<Result<(), WorkerError>>) -> Request,
     ) -> Result<(), WorkerError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.requests.send(request(reply)).await.map_err(|_| WorkerError::Stopped)?;
-        answer.await.map_err(|_| WorkerError::Stopped)?
+        response.await.map_err(|_| WorkerError::Stopped)?
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a stack file says of a service's containers, as the API's spec.
+//! Converts the container settings of a stack file's service to the API's container spec.
 
 use std::collections::BTreeMap;
 
@@ -12,26 +12,26 @@ use super::container_file::{
     CommandFile, ContainerFile, CredentialFile, HealthFile, HostsFile, LongReference, OneOrMore, ReferenceFile,
     UlimitFile,
 };
-use super::file::{Pairs, PayloadFile, Scalar};
+use super::file::{Pairs, Scalar, SecretOrConfigFile};
 use super::mounts::{self, mount};
 use super::scope::Scope;
 use crate::flags::capability;
 use crate::flags::duration::PositiveNanoseconds;
 use crate::flags::host_entry::HostEntry;
+use crate::flags::shell_split::ShellWords;
 use crate::flags::ulimit::UlimitFlag;
-use crate::flags::words::Words;
 
 impl ContainerFile {
     pub(super) fn into_spec(self, service: &str, scope: &Scope<'_>) -> Result<ContainerSpec, StackError> {
-        let wrong = |key: &str, source: Box<dyn std::error::Error + Send + Sync>| StackError::Value {
-            place: format!("services.{service}.{key}"),
+        let invalid = |key: &str, source: Box<dyn std::error::Error + Send + Sync>| StackError::Value {
+            location: format!("services.{service}.{key}"),
             source,
         };
         let (capability_add, capability_drop) = capability::effective(&self.cap_add, &self.cap_drop);
         let mut mounts =
             self.volumes.into_iter().map(|file| mount(file, service, scope)).collect::<Result<Vec<_>, _>>()?;
         for text in self.tmpfs.into_list() {
-            mounts.push(mounts::tmpfs(&text).map_err(|source| wrong("tmpfs", source.into()))?);
+            mounts.push(mounts::tmpfs(&text).map_err(|source| invalid("tmpfs", source.into()))?);
         }
         let mut env = variables(self.environment);
         env.sort_unstable();
@@ -41,7 +41,7 @@ impl ContainerFile {
                 .map(move |file| reference(file, service, section, declared, scope))
                 .collect::<Result<Vec<_>, _>>()
                 .map(|mut named| {
-                    // Docker's order, as for networks and ports.
+                    // Sort as Docker does, like networks and ports.
                     named.sort_by(|(left, _), (right, _)| left.cmp(right));
                     named
                 })
@@ -52,9 +52,9 @@ impl ContainerFile {
         let config = |(config_name, file)| ConfigReference { file: Some(file), config_name, ..Default::default() };
         Ok(ContainerSpec {
             image: self.image,
-            labels: scope.labelled(&self.labels),
-            command: words(self.entrypoint).map_err(|source| wrong("entrypoint", source.into()))?,
-            args: words(self.command).map_err(|source| wrong("command", source.into()))?,
+            labels: scope.with_stack_label(&self.labels),
+            command: command_args(self.entrypoint).map_err(|source| invalid("entrypoint", source.into()))?,
+            args: command_args(self.command).map_err(|source| invalid("command", source.into()))?,
             hostname: self.hostname.0,
             env,
             dir: self.working_dir,
@@ -68,7 +68,7 @@ impl ContainerFile {
             mounts,
             stop_grace_period: self.stop_grace_period.map(|period| period.0),
             healthcheck: self.healthcheck.map(health),
-            hosts: hosts(self.extra_hosts).map_err(|source| wrong("extra_hosts", source.into()))?,
+            hosts: hosts(self.extra_hosts).map_err(|source| invalid("extra_hosts", source.into()))?,
             dns_config: dns(self.dns, self.dns_search),
             secrets: secrets.into_iter().map(secret).collect(),
             configs: configs.into_iter().map(config).collect(),
@@ -81,21 +81,21 @@ impl ContainerFile {
                 .into_iter()
                 .map(ulimit)
                 .collect::<Result<_, _>>()
-                .map_err(|source| wrong("ulimits", source.into()))?,
+                .map_err(|source| invalid("ulimits", source.into()))?,
             oom_score_adj: self.oom_score_adj.unwrap_or_default(),
             ..ContainerSpec::default()
         })
     }
 }
 
-fn words(command: CommandFile) -> Result<Vec<String>, <Words as std::str::FromStr>::Err> {
+fn command_args(command: CommandFile) -> Result<Vec<String>, <ShellWords as std::str::FromStr>::Err> {
     match command {
         CommandFile::Words(words) => Ok(words.into_iter().map(|Scalar(word)| word).collect()),
-        CommandFile::Line(Scalar(line)) => line.parse::<Words>().map(|words| words.0),
+        CommandFile::Line(Scalar(line)) => line.parse::<ShellWords>().map(|words| words.0),
     }
 }
 
-/// Variables; a name alone takes its value from who deploys.
+/// Converts environment variables to a list. A name without a value takes it from the deploying user's environment.
 fn variables(variables: Pairs) -> Vec<String> {
     match variables {
         Pairs::List(list) => list,
@@ -147,19 +147,19 @@ fn ulimit((name, file): (String, UlimitFile)) -> Result<Ulimit, <UlimitFlag as s
     text.parse::<UlimitFlag>().map(|limit| Ulimit { name: limit.name, soft: limit.soft, hard: limit.hard })
 }
 
-/// The name that a secret or a config has in the swarm, and where containers find it.
+/// Returns the swarm name of a secret or config, and its file target in the container.
 fn reference(
     file: ReferenceFile,
     service: &str,
     section: &'static str,
-    declared: &BTreeMap<String, PayloadFile>,
+    declared: &BTreeMap<String, SecretOrConfigFile>,
     scope: &Scope<'_>,
 ) -> Result<(String, FileTarget), StackError> {
     let file = match file {
         ReferenceFile::Long(long) => long,
         ReferenceFile::Short(source) => LongReference { source, ..Default::default() },
     };
-    let Some(payload) = declared.get(&file.source) else {
+    let Some(declaration) = declared.get(&file.source) else {
         return Err(StackError::Undeclared { service: service.to_owned(), section, name: file.source });
     };
     let or = |text: String, other: &str| if text.is_empty() { other.to_owned() } else { text };
@@ -169,5 +169,5 @@ fn reference(
         gid: or(file.gid.0, "0"),
         mode: file.mode.unwrap_or(0o444),
     };
-    Ok((scope.name_of(&file.source, payload), target))
+    Ok((scope.name_of(&file.source, declaration), target))
 }

@@ -1,4 +1,4 @@
-//! The words of a service in a stack file that make its containers.
+//! The schema of the container settings in a stack file's service.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +49,7 @@ pub(super) struct ContainerFile {
     pub(super) credential_spec: Option<CredentialFile>,
 }
 
-/// A line that is taken apart as a shell would, or its words.
+/// A command as a list of arguments, or as a string that is split as a shell would.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 pub(super) enum CommandFile {
@@ -63,7 +63,7 @@ impl Default for CommandFile {
     }
 }
 
-/// A text, or a list of them.
+/// A string or a list of strings.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 pub(super) enum OneOrMore {
@@ -104,7 +104,7 @@ pub(super) struct HealthFile {
     pub(super) disable: Option<bool>,
 }
 
-/// `NAME:ADDRESS`, or addresses by name.
+/// A list of `NAME:ADDRESS`, or a map from name to address.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 pub(super) enum HostsFile {
@@ -118,7 +118,7 @@ impl Default for HostsFile {
     }
 }
 
-/// One number for both limits, or each.
+/// One value for both limits, or separate soft and hard limits.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 pub(super) enum UlimitFile {
@@ -126,7 +126,7 @@ pub(super) enum UlimitFile {
     Both(Scalar),
 }
 
-/// `data:/var/lib/data:ro`, or the same in fields.
+/// A mount in short syntax (`data:/var/lib/data:ro`) or long syntax.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 pub(super) enum MountFile {
@@ -176,7 +176,7 @@ pub(super) struct TmpfsFile {
     pub(super) size: Option<Bytes>,
 }
 
-/// A secret or a config by its name in the file, or with the place that it has in the container.
+/// A secret or config reference in short syntax (its key in the file) or long syntax (with a target).
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 pub(super) enum ReferenceFile {

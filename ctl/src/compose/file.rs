@@ -1,4 +1,5 @@
-//! The words of stack files but for those that make a container. Values may be numbers or texts, as variables make them.
+//! The stack file schema, except for container settings. Values may be numbers or strings, because interpolation
+//! produces strings.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -14,7 +15,7 @@ use crate::flags::quantity::{Bytes, NanoCpus};
 /// Top-level keys.
 pub(super) const STACK_KEYS: &[&str] = &["version", "name", "services", "networks", "volumes", "secrets", "configs"];
 
-/// Keys of a service that a deploy takes; [`ServiceFile`] has those that matter here.
+/// The service keys that a deploy accepts. [`ServiceFile`] decodes those that matter here.
 #[rustfmt::skip]
 pub(super) const SERVICE_KEYS: &[&str] = &[
     "build", "cap_add", "cap_drop", "cgroup_parent", "cgroupns_mode", "command", "configs", "container_name",
@@ -25,30 +26,30 @@ pub(super) const SERVICE_KEYS: &[&str] = &[
     "stop_signal", "sysctls", "tmpfs", "tty", "ulimits", "user", "userns_mode", "volumes", "working_dir",
 ];
 
-/// Keys that a deploy takes and that mean nothing to it: where tasks run, `deploy` says.
+/// Service keys that are accepted but have no effect in a swarm, where `deploy` controls how tasks run.
 #[rustfmt::skip]
 pub(super) const IGNORED_KEYS: &[&str] = &[
     "build", "cgroup_parent", "cgroupns_mode", "container_name", "devices", "domainname", "expose", "external_links", "ipc",
     "links", "mac_address", "network_mode", "pid", "privileged", "security_opt", "shm_size", "userns_mode",
 ];
 
-/// Keys that services have in other versions of the format, and what stands for them in a stack.
-pub(super) const OTHER_KEYS: &[(&str, &str)] = &[
-    ("mem_limit", "write deploy.resources.limits.memory"),
-    ("mem_reservation", "write deploy.resources.reservations.memory"),
-    ("memswap_limit", "write deploy.resources.limits.memory, which holds without swap"),
-    ("cpus", "write deploy.resources.limits.cpus"),
-    ("cpu_quota", "write deploy.resources.limits.cpus"),
-    ("cpu_shares", "write deploy.resources.reservations.cpus"),
-    ("cpuset", "write deploy.resources.limits.cpus"),
-    ("pids_limit", "write deploy.resources.limits.pids"),
-    ("scale", "write deploy.replicas"),
-    ("volumes_from", "name the same volumes under volumes"),
-    ("volume_driver", "write the driver under the volume's name in the section volumes"),
-    ("extends", "name both files with -c, or share keys with an anchor (x-base: &base) and <<: *base"),
+/// Service keys from other Compose file versions, with advice on what to use in a stack.
+pub(super) const OTHER_VERSION_KEYS: &[(&str, &str)] = &[
+    ("mem_limit", "use deploy.resources.limits.memory"),
+    ("mem_reservation", "use deploy.resources.reservations.memory"),
+    ("memswap_limit", "use deploy.resources.limits.memory, which allows no swap"),
+    ("cpus", "use deploy.resources.limits.cpus"),
+    ("cpu_quota", "use deploy.resources.limits.cpus"),
+    ("cpu_shares", "use deploy.resources.reservations.cpus"),
+    ("cpuset", "use deploy.resources.limits.cpus"),
+    ("pids_limit", "use deploy.resources.limits.pids"),
+    ("scale", "use deploy.replicas"),
+    ("volumes_from", "list the same volumes under volumes"),
+    ("volume_driver", "set the driver on the volume in the top-level volumes section"),
+    ("extends", "pass both files with -c, or share keys with an anchor (x-base: &base) and <<: *base"),
 ];
 
-/// What is not the containers' alone, which [`super::container_file`] has.
+/// A service's settings, except the container settings in [`super::container_file`].
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct ServiceFile {
@@ -56,7 +57,7 @@ pub(super) struct ServiceFile {
     pub(super) networks: Attachments,
     pub(super) ports: Vec<PortFile>,
     pub(super) logging: Logging,
-    /// What holds when `deploy` has no restart policy.
+    /// The restart policy to use if `deploy` has none.
     pub(super) restart: String,
 }
 
@@ -103,13 +104,13 @@ pub(super) struct UpdateFile {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct ResourcesFile {
-    pub(super) limits: Amounts,
-    pub(super) reservations: Amounts,
+    pub(super) limits: ResourceAmounts,
+    pub(super) reservations: ResourceAmounts,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Amounts {
+pub(super) struct ResourceAmounts {
     #[serde(deserialize_with = "parsed")]
     pub(super) cpus: Option<NanoCpus>,
     #[serde(deserialize_with = "parsed")]
@@ -167,7 +168,7 @@ pub(super) struct Logging {
     pub(super) options: Pairs,
 }
 
-/// `8080:80`, or the same in fields.
+/// A port in short syntax (`8080:80`) or long syntax.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 pub(super) enum PortFile {
@@ -180,7 +181,7 @@ pub(super) struct LongPort {
     pub(super) target: Scalar,
     #[serde(default)]
     pub(super) published: Scalar,
-    /// No word of a swarm's; to pass over it would publish more than is asked for.
+    /// Not a Docker Swarm setting, but ignoring it would publish the port more widely than requested.
     #[serde(default)]
     pub(super) host_ip: Scalar,
     #[serde(default)]
@@ -189,7 +190,7 @@ pub(super) struct LongPort {
     pub(super) mode: PublishMode,
 }
 
-/// Networks by their names, or with what they are to know of the service.
+/// A service's networks, as a list of names or a map with per-network options.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 pub(super) enum Attachments {
@@ -251,7 +252,7 @@ pub(super) struct VolumeFile {
 /// A secret or a config.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct PayloadFile {
+pub(super) struct SecretOrConfigFile {
     pub(super) name: String,
     pub(super) file: String,
     pub(super) external: External,
@@ -262,7 +263,7 @@ pub(super) struct PayloadFile {
     pub(super) template_driver: String,
 }
 
-/// `true`, or in the old form the name that it has outside.
+/// A boolean, or in the legacy syntax the external object's name.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(untagged)]
 pub(super) enum External {
@@ -279,7 +280,7 @@ impl Default for External {
     }
 }
 
-/// A map of texts, or a list of `KEY=VALUE`.
+/// A map of strings, or a list of `KEY=VALUE`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(untagged)]
 pub(super) enum Pairs {
@@ -306,7 +307,7 @@ impl Pairs {
     }
 }
 
-/// A text, a number or a truth value, as text.
+/// A string, number or boolean, stored as a string.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Scalar(pub(super) String);
 
@@ -315,25 +316,25 @@ impl<'de> Deserialize<'de> for Scalar {
         match Value::deserialize(deserializer)? {
             Value::String(text) => Ok(Self(text)),
             value @ (Value::Number(_) | Value::Bool(_)) => Ok(Self(value.to_string())),
-            _ => Err(de::Error::custom("one value is expected, and not several")),
+            _ => Err(de::Error::custom("expected a single value")),
         }
     }
 }
 
-/// Reads a value by the syntax that flags have.
+/// Deserializes a value with the same syntax as the corresponding flag.
 pub(super) fn parsed<'de, D: Deserializer<'de>, T: FromStr<Err: std::fmt::Display>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
     let Scalar(text) = Scalar::deserialize(deserializer)?;
-    text.parse().map(Some).map_err(|error| de::Error::custom(format!("{text:?} can't be used: {error}")))
+    text.parse().map(Some).map_err(|error| de::Error::custom(format!("invalid value {text:?}: {error}")))
 }
 
-/// Reads a truth value; one that comes from a variable, or that is no `true` and no `false`, is a text.
+/// Deserializes a boolean. It may be a string, if it comes from a variable or is not literally `true` or `false`.
 pub(super) fn truth<'de, D: Deserializer<'de>, T: From<bool>>(deserializer: D) -> Result<T, D::Error> {
     let Scalar(text) = Scalar::deserialize(deserializer)?;
     match text.to_lowercase().as_str() {
         "true" | "yes" | "y" | "on" | "1" => Ok(true.into()),
         "false" | "no" | "n" | "off" | "0" => Ok(false.into()),
-        _ => Err(de::Error::custom(format!("{text:?} can't be used: true or false is expected"))),
+        _ => Err(de::Error::custom(format!("invalid value {text:?}: expected true or false"))),
     }
 }

@@ -1,52 +1,58 @@
-//! One stack file over another: maps key by key, lists by what their entries are about, other values as they come later.
-//! Where a value has two forms, both files' are brought into one first.
+//! Merges stack files. Maps are merged by key, list entries are replaced by their identity (such as a mount's target),
+//! and other values are overridden. If a value has two syntaxes, both sides are normalized first.
 
 use serde_json::{Map, Value};
 
-/// What `under` becomes when `over` is laid on it.
-pub(super) fn lay_over(under: Value, over: Value) -> Value {
-    merged("", under, over)
+/// Returns `base` with `overlay` merged over it.
+pub(super) fn merge_documents(base: Value, overlay: Value) -> Value {
+    merge_value("", base, overlay)
 }
 
-fn merged(key: &str, under: Value, over: Value) -> Value {
-    match (under, over) {
-        (under, Value::Null) => under,
-        (under, over) if PAIRS.contains(&key) => by_subject(elements(listed(under)), elements(listed(over)), |pair| {
-            pair.split('=').next().map(str::to_owned)
-        }),
-        (under, over) if ONE_OR_MORE.contains(&key) => {
-            by_subject(one_or_more(under), one_or_more(over), |text| Some(text.to_owned()))
+fn merge_value(key: &str, base: Value, overlay: Value) -> Value {
+    match (base, overlay) {
+        (base, Value::Null) => base,
+        (base, overlay) if PAIRS.contains(&key) => {
+            merge_strings(elements(map_to_list(base)), elements(map_to_list(overlay)), |pair| {
+                pair.split('=').next().map(str::to_owned)
+            })
         }
-        (under @ Value::Array(_), over @ Value::Object(_)) if key == "networks" => merged(key, keyed(under), over),
-        (under @ Value::Object(_), over @ Value::Array(_)) if key == "networks" => merged(key, under, keyed(over)),
-        (Value::Object(under), Value::Object(over)) if key == "logging" && is_other_driver(&under, &over) => {
-            Value::Object(over)
+        (base, overlay) if ONE_OR_MORE.contains(&key) => {
+            merge_strings(one_or_more(base), one_or_more(overlay), |text| Some(text.to_owned()))
         }
-        (Value::Object(mut under), Value::Object(over)) => {
+        (base @ Value::Array(_), overlay @ Value::Object(_)) if key == "networks" => {
+            merge_value(key, list_to_map(base), overlay)
+        }
+        (base @ Value::Object(_), overlay @ Value::Array(_)) if key == "networks" => {
+            merge_value(key, base, list_to_map(overlay))
+        }
+        (Value::Object(base), Value::Object(overlay)) if key == "logging" && is_other_driver(&base, &overlay) => {
+            Value::Object(overlay)
+        }
+        (Value::Object(mut base), Value::Object(overlay)) => {
             let has_names = NAMED.contains(&key);
-            for (key, value) in over {
-                match under.get_mut(&key) {
+            for (key, value) in overlay {
+                match base.get_mut(&key) {
                     Some(before) => {
-                        *before = merged(if has_names { "" } else { &key }, std::mem::take(before), value);
+                        *before = merge_value(if has_names { "" } else { &key }, std::mem::take(before), value);
                     }
-                    None => drop(under.insert(key, value)),
+                    None => drop(base.insert(key, value)),
                 }
             }
-            Value::Object(under)
+            Value::Object(base)
         }
-        (Value::Array(under), Value::Array(over)) => match key {
-            "command" | "entrypoint" | "test" => Value::Array(over),
-            "ports" => by_entry(under, over, "published", |text| text.rsplit(':').nth(1)),
-            "volumes" => by_entry(under, over, "target", |text| text.split(':').nth(1).or(Some(text))),
-            "secrets" | "configs" => by_entry(under, over, "source", |text| Some(text)),
-            _ => by_subject(under, over, |text| Some(text.to_owned())),
+        (Value::Array(base), Value::Array(overlay)) => match key {
+            "command" | "entrypoint" | "test" => Value::Array(overlay),
+            "ports" => merge_entries(base, overlay, "published", |text| text.rsplit(':').nth(1)),
+            "volumes" => merge_entries(base, overlay, "target", |text| text.split(':').nth(1).or(Some(text))),
+            "secrets" | "configs" => merge_entries(base, overlay, "source", |text| Some(text)),
+            _ => merge_strings(base, overlay, |text| Some(text.to_owned())),
         },
-        (_, over) => over,
+        (_, overlay) => overlay,
     }
 }
 
-/// `{A: b, C: }` as `["A=b", "C"]`; what is a list stays one.
-pub(super) fn listed(value: Value) -> Value {
+/// Converts `{A: b, C: }` to `["A=b", "C"]`. A list is returned unchanged.
+pub(super) fn map_to_list(value: Value) -> Value {
     let Value::Object(map) = value else { return value };
     let pair = |(name, value): (String, Value)| match value {
         Value::Null => Value::String(name),
@@ -56,8 +62,8 @@ pub(super) fn listed(value: Value) -> Value {
     Value::Array(map.into_iter().map(pair).collect())
 }
 
-/// `[front, back]` as `{front: , back: }`.
-fn keyed(value: Value) -> Value {
+/// Converts `[front, back]` to `{front: , back: }`.
+fn list_to_map(value: Value) -> Value {
     let name = |element: Value| element.as_str().map(|name| (name.to_owned(), Value::Null));
     Value::Object(elements(value).into_iter().filter_map(name).collect())
 }
@@ -70,43 +76,44 @@ fn one_or_more(value: Value) -> Vec<Value> {
     }
 }
 
-/// Whether the options of one are none of the other's.
-fn is_other_driver(under: &Map<String, Value>, over: &Map<String, Value>) -> bool {
-    matches!((under.get("driver"), over.get("driver")), (Some(under), Some(over)) if under != over)
+/// Returns whether the two logging sections use different drivers, whose options must not be merged.
+fn is_other_driver(base: &Map<String, Value>, overlay: &Map<String, Value>) -> bool {
+    matches!((base.get("driver"), overlay.get("driver")), (Some(base), Some(overlay)) if base != overlay)
 }
 
 fn elements(value: Value) -> Vec<Value> {
     if let Value::Array(elements) = value { elements } else { Vec::new() }
 }
 
-/// Entries of the later list replace those about the same, which `of_text` finds in the short form and `field` in the long.
-fn by_entry(under: Vec<Value>, over: Vec<Value>, field: &str, of_text: fn(&str) -> Option<&str>) -> Value {
-    let subject = |entry: &Value| match entry {
+/// Merges two lists, replacing entries with the same identity. `of_text` extracts the identity from the short syntax,
+/// and `field` holds it in the long syntax.
+fn merge_entries(base: Vec<Value>, overlay: Vec<Value>, field: &str, of_text: fn(&str) -> Option<&str>) -> Value {
+    let identity = |entry: &Value| match entry {
         Value::Object(fields) => fields.get(field).map(|value| value.to_string().trim_matches('"').to_owned()),
         Value::String(text) => of_text(text).map(str::to_owned),
         _ => None,
     };
-    laid(under, over, subject)
+    merge_lists(base, overlay, identity)
 }
 
-fn by_subject(under: Vec<Value>, over: Vec<Value>, subject: fn(&str) -> Option<String>) -> Value {
-    laid(under, over, |entry| entry.as_str().and_then(subject))
+fn merge_strings(base: Vec<Value>, overlay: Vec<Value>, identity: fn(&str) -> Option<String>) -> Value {
+    merge_lists(base, overlay, |entry| entry.as_str().and_then(identity))
 }
 
-fn laid(mut under: Vec<Value>, over: Vec<Value>, subject: impl Fn(&Value) -> Option<String>) -> Value {
-    for entry in over {
-        let about = subject(&entry);
-        under.retain(|known| *known != entry && (about.is_none() || subject(known) != about));
-        under.push(entry);
+fn merge_lists(mut base: Vec<Value>, overlay: Vec<Value>, identity: impl Fn(&Value) -> Option<String>) -> Value {
+    for entry in overlay {
+        let key = identity(&entry);
+        base.retain(|known| *known != entry && (key.is_none() || identity(known) != key));
+        base.push(entry);
     }
-    Value::Array(under)
+    Value::Array(base)
 }
 
-/// Keys whose values are maps by names that people chose, and that say nothing of what is below.
+/// Keys whose values are maps with user-chosen names, which must not be interpreted as schema keys.
 const NAMED: &[&str] = &["services", "networks", "volumes", "secrets", "configs", "ulimits", "options", "driver_opts"];
 
-/// Keys whose values are maps or lists of `KEY=VALUE`, which one file may write so and the next otherwise.
+/// Keys whose values can be either a map or a list of `KEY=VALUE`, possibly differing between files.
 const PAIRS: &[&str] = &["environment", "labels", "sysctls", "extra_hosts"];
 
-/// Keys whose values are a text or a list of them.
+/// Keys whose values are a string or a list of strings.
 const ONE_OR_MORE: &[&str] = &["dns", "dns_search", "tmpfs", "env_file"];

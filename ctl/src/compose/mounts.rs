@@ -1,4 +1,4 @@
-//! What a stack file mounts into containers.
+//! Converts the mounts in a stack file.
 
 use shoal_api::types::{BindOptions, Driver, Empty, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
 
@@ -7,13 +7,13 @@ use super::container_file::{LongMount, MountFile};
 use super::scope::{Named, Scope};
 use crate::flags::mount::MountFlag;
 
-/// One entry of `volumes`.
+/// Converts one entry of `volumes`.
 pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result<Mount, StackError> {
     let file = match file {
         MountFile::Long(long) => *long,
-        MountFile::Short(text) => short(&text),
+        MountFile::Short(text) => parse_short_syntax(&text),
     };
-    let place = || format!("services.{service}.volumes");
+    let path = || format!("services.{service}.volumes");
     let kind = match file.kind.as_str() {
         "bind" => MountType::Bind,
         "volume" => MountType::Volume,
@@ -21,8 +21,8 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
         "image" => MountType::Image,
         "cluster" => MountType::Cluster,
         other => {
-            let source = format!("{other:?} is no type of mount: use volume, bind, tmpfs, image or cluster").into();
-            return Err(StackError::Value { place: place(), source });
+            let source = format!("invalid mount type {other:?}: use volume, bind, tmpfs, image or cluster").into();
+            return Err(StackError::Value { location: path(), source });
         }
     };
     let mut mount = Mount {
@@ -59,7 +59,7 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
     Ok(mount)
 }
 
-/// A volume's name in the swarm, and how hosts make it.
+/// Returns a volume's name in the swarm and the options with which nodes create it.
 fn volume(
     key: &str,
     options: VolumeOptions,
@@ -74,14 +74,14 @@ fn volume(
     if volume.is_external() {
         return Ok((name, (options != VolumeOptions::default()).then_some(options)));
     }
-    let options_of_driver = volume.driver_opts.clone().into_map();
-    let driver = Driver { name: volume.driver.clone(), options: options_of_driver };
+    let driver_options = volume.driver_opts.clone().into_map();
+    let driver = Driver { name: volume.driver.clone(), options: driver_options };
     let driver_config = (driver != Driver::default()).then_some(driver);
-    Ok((name, Some(VolumeOptions { labels: scope.labelled(&volume.labels), driver_config, ..options })))
+    Ok((name, Some(VolumeOptions { labels: scope.with_stack_label(&volume.labels), driver_config, ..options })))
 }
 
-/// `[SOURCE:]TARGET[:OPTION,...]`. A source that is a path is the host's, another a volume's name.
-fn short(text: &str) -> LongMount {
+/// Parses `[SOURCE:]TARGET[:OPTION,...]`. A source that looks like a path is a bind mount; any other is a volume name.
+fn parse_short_syntax(text: &str) -> LongMount {
     let mut parts = text.splitn(3, ':');
     let (first, second) = (parts.next().unwrap_or_default(), parts.next());
     let (source, target) = second.map_or(("", first), |target| (first, target));
@@ -100,14 +100,14 @@ fn short(text: &str) -> LongMount {
             "shared" | "rshared" | "slave" | "rslave" | "private" | "rprivate" => {
                 mount.bind.propagation = option.to_owned();
             }
-            // `rw` is so anyhow; `z` and `Z` are for hosts with SELinux, where services have no such word.
+            // `rw` is the default. `z` and `Z` are SELinux options, which services do not support.
             _ => {}
         }
     }
     mount
 }
 
-/// `TARGET[:size=64m,mode=1777]`.
+/// Parses a `tmpfs` entry: `TARGET[:size=64m,mode=1777]`.
 pub(super) fn tmpfs(text: &str) -> Result<Mount, <MountFlag as std::str::FromStr>::Err> {
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
     let mut flag = format!("type=tmpfs,target={target}");
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn programs_run_from_a_tmpfs_only_where_it_says_exec() {
+    fn tmpfs_is_executable_only_with_the_exec_option() {
         let options = |text| tmpfs(text).unwrap().tmpfs_options.unwrap();
         assert_eq!(options("/run:exec").options, [["exec"]]);
         assert_eq!(options("/run:exec,size=1k").size_bytes, 1024);

@@ -1,4 +1,4 @@
-//! Paths in a stack file, made absolute: so the file means the same wherever it lies.
+//! Makes the paths in a stack file absolute, so that the file means the same wherever it is stored.
 
 use std::path::Path;
 
@@ -6,30 +6,30 @@ use serde_json::Value;
 
 use super::scope::path;
 
-/// Makes the paths of `document` absolute that begin in `folder`: those of secrets, configs, files of variables and mounts.
-pub(crate) fn make_absolute(document: &mut Value, folder: &Path) {
+/// Resolves the paths of secrets, configs, environment files and bind mounts in `document` against `directory`.
+pub(crate) fn make_absolute(document: &mut Value, directory: &Path) {
     for section in ["secrets", "configs"] {
-        each(document.get_mut(section), |payload| rewrite(payload.get_mut("file"), folder));
+        each(document.get_mut(section), |declaration| rewrite(declaration.get_mut("file"), directory));
     }
     each(document.get_mut("services"), |service| {
         match service.get_mut("env_file") {
-            Some(Value::Array(files)) => files.iter_mut().for_each(|file| rewrite(Some(file), folder)),
-            file => rewrite(file, folder),
+            Some(Value::Array(files)) => files.iter_mut().for_each(|file| rewrite(Some(file), directory)),
+            file => rewrite(file, directory),
         }
         each(service.get_mut("volumes"), |mount| match mount {
             Value::String(text) if text.starts_with(['.', '~']) => {
                 let (source, rest) = text.split_once(':').unwrap_or((text, ""));
-                *text = format!("{}:{rest}", path(folder, source).display());
+                *text = format!("{}:{rest}", path(directory, source).display());
             }
             Value::Object(fields) if fields.get("type").is_some_and(|kind| kind == "bind") => {
-                rewrite(fields.get_mut("source"), folder);
+                rewrite(fields.get_mut("source"), directory);
             }
             _ => {}
         });
     });
 }
 
-/// Calls `change` for all that a map or a list holds.
+/// Calls `change` on each value of a map or list.
 fn each(value: Option<&mut Value>, change: impl FnMut(&mut Value)) {
     match value {
         Some(Value::Object(members)) => members.values_mut().for_each(change),
@@ -38,13 +38,13 @@ fn each(value: Option<&mut Value>, change: impl FnMut(&mut Value)) {
     }
 }
 
-fn rewrite(value: Option<&mut Value>, folder: &Path) {
-    // Where a variable leads that has no value yet, nobody knows.
+fn rewrite(value: Option<&mut Value>, directory: &Path) {
+    // A path that starts with an uninterpolated variable cannot be resolved yet.
     if let Some(Value::String(text)) = value
         && !text.is_empty()
         && !text.starts_with('$')
     {
-        *text = path(folder, text).display().to_string();
+        *text = path(directory, text).display().to_string();
     }
 }
 
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_begins_in_the_files_folder_is_absolute() {
+    fn relative_paths_are_resolved_against_the_file_directory() {
         let mut document = json!({
             "services": {"web": {
                 "image": "./x", "env_file": ["./a.env", "/b.env"],
@@ -65,7 +65,7 @@ mod tests {
             "configs": {"site": {"file": "/etc/site"}}
         });
         make_absolute(&mut document, Path::new("/stacks"));
-        let wanted = json!({
+        let expected = json!({
             "services": {"web": {
                 "image": "./x", "env_file": ["/stacks/a.env", "/b.env"],
                 "volumes": [
@@ -76,6 +76,6 @@ mod tests {
             "secrets": {"key": {"file": "/stacks/key"}, "outer": {"external": true}, "later": {"file": "${FOLDER}/key"}},
             "configs": {"site": {"file": "/etc/site"}}
         });
-        assert_eq!(document, wanted);
+        assert_eq!(document, expected);
     }
 }

@@ -1,30 +1,30 @@
-//! Where a stack is read, and the names that its parts have in the swarm: the stack's name stands before the file's.
+//! The context in which a stack is read, and the swarm names of its objects, which are prefixed with the stack name.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::{Driver, SecretSpec};
 
-use super::file::{External, NetworkFile, Pairs, PayloadFile, VolumeFile};
-use super::{StackError, StackPayload};
+use super::file::{External, NetworkFile, Pairs, SecretOrConfigFile, VolumeFile};
+use super::{StackError, StackSecretOrConfig};
 
-/// What a stack is called, and the folder that its files' paths begin in.
+/// A stack's name and the directory that its relative paths are resolved against.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Origin<'a> {
+pub(crate) struct StackContext<'a> {
     pub(crate) stack: &'a str,
-    pub(crate) folder: &'a Path,
+    pub(crate) directory: &'a Path,
 }
 
-/// What a file declares beside its services.
+/// A file's top-level declarations other than services.
 pub(super) struct Scope<'a> {
-    pub(super) origin: Origin<'a>,
+    pub(super) context: StackContext<'a>,
     pub(super) networks: BTreeMap<String, NetworkFile>,
     pub(super) volumes: BTreeMap<String, VolumeFile>,
-    pub(super) secrets: BTreeMap<String, PayloadFile>,
-    pub(super) configs: BTreeMap<String, PayloadFile>,
+    pub(super) secrets: BTreeMap<String, SecretOrConfigFile>,
+    pub(super) configs: BTreeMap<String, SecretOrConfigFile>,
 }
 
-/// A part of a file that may have a name of its own, or be there already.
+/// A declaration that may have an explicit name or be external.
 pub(super) trait Named {
     fn name(&self) -> &str;
     fn external(&self) -> &External;
@@ -48,75 +48,75 @@ macro_rules! named {
     )*};
 }
 
-named!(NetworkFile VolumeFile PayloadFile);
+named!(NetworkFile VolumeFile SecretOrConfigFile);
 
 impl Scope<'_> {
-    pub(super) fn name_of(&self, key: &str, part: &impl Named) -> String {
-        match part.external() {
+    pub(super) fn name_of(&self, key: &str, declaration: &impl Named) -> String {
+        match declaration.external() {
             External::Named { name } => name.clone(),
-            External::Is(true) if part.name().is_empty() => key.to_owned(),
-            External::Is(_) if part.name().is_empty() => self.prefixed(key),
-            External::Is(_) => part.name().to_owned(),
+            External::Is(true) if declaration.name().is_empty() => key.to_owned(),
+            External::Is(_) if declaration.name().is_empty() => self.prefixed(key),
+            External::Is(_) => declaration.name().to_owned(),
         }
     }
 
     pub(super) fn prefixed(&self, key: &str) -> String {
-        format!("{}_{key}", self.origin.stack)
+        format!("{}_{key}", self.context.stack)
     }
 
-    /// `host` and the like are there on every host, and are no networks of the swarm.
-    pub(super) fn is_of_every_host(&self, key: &str, network: &NetworkFile) -> bool {
+    /// Returns whether this is `host`, `bridge` or `none`, which exist on every node and are not swarm networks.
+    pub(super) fn is_predefined_network(&self, key: &str, network: &NetworkFile) -> bool {
         matches!(self.name_of(key, network).as_str(), "host" | "bridge" | "none")
     }
 
-    /// Labels, and the one by which all that belongs to a stack is found.
-    pub(super) fn labelled(&self, labels: &Pairs) -> BTreeMap<String, String> {
+    /// Returns the labels with the stack namespace label added.
+    pub(super) fn with_stack_label(&self, labels: &Pairs) -> BTreeMap<String, String> {
         let mut labels = labels.clone().into_map();
-        labels.insert(STACK_LABEL.to_owned(), self.origin.stack.to_owned());
+        labels.insert(STACK_LABEL.to_owned(), self.context.stack.to_owned());
         labels
     }
 
-    /// The secrets or configs that a deploy makes.
-    pub(super) fn payloads(
+    /// Returns the secrets or configs that a deploy creates.
+    pub(super) fn secrets_or_configs(
         &self,
         section: &'static str,
-        all: &BTreeMap<String, PayloadFile>,
-    ) -> Result<Vec<StackPayload>, StackError> {
-        let own = all.iter().filter(|(_, payload)| !payload.is_external());
-        own.map(|(key, payload)| {
-            if payload.file.is_empty() && payload.driver.is_empty() {
+        all: &BTreeMap<String, SecretOrConfigFile>,
+    ) -> Result<Vec<StackSecretOrConfig>, StackError> {
+        let own = all.iter().filter(|(_, declaration)| !declaration.is_external());
+        own.map(|(key, declaration)| {
+            if declaration.file.is_empty() && declaration.driver.is_empty() {
                 return Err(StackError::NoFile { section, name: key.clone() });
             }
             let driver = |name: &String| (!name.is_empty()).then(|| Driver { name: name.clone(), ..Driver::default() });
-            let options = payload.driver_opts.clone().into_map();
+            let options = declaration.driver_opts.clone().into_map();
             let spec = SecretSpec {
-                name: self.name_of(key, payload),
-                labels: self.labelled(&payload.labels),
-                driver: driver(&payload.driver).map(|driver| Driver { options, ..driver }),
-                templating: driver(&payload.template_driver),
+                name: self.name_of(key, declaration),
+                labels: self.with_stack_label(&declaration.labels),
+                driver: driver(&declaration.driver).map(|driver| Driver { options, ..driver }),
+                templating: driver(&declaration.template_driver),
                 ..SecretSpec::default()
             };
-            Ok(StackPayload { spec, file: (!payload.file.is_empty()).then(|| self.path(&payload.file)) })
+            Ok(StackSecretOrConfig { spec, file: (!declaration.file.is_empty()).then(|| self.path(&declaration.file)) })
         })
         .collect()
     }
 
-    /// A path of the file.
+    /// Resolves a path from the stack file.
     pub(super) fn path(&self, text: &str) -> PathBuf {
-        path(self.origin.folder, text)
+        path(self.context.directory, text)
     }
 }
 
-/// A path that begins in `folder`; `~` is the user's home.
-pub(super) fn path(folder: &Path, text: &str) -> PathBuf {
+/// Resolves a path against `directory`, expanding `~` to the user's home directory.
+pub(super) fn path(directory: &Path, text: &str) -> PathBuf {
     let home = text.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with('/'));
     match (home, std::env::var_os("HOME")) {
         (Some(rest), Some(home)) => Path::new(&home).join(rest.trim_start_matches('/')),
-        _ => folder.join(text.strip_prefix("./").unwrap_or(text)),
+        _ => directory.join(text.strip_prefix("./").unwrap_or(text)),
     }
 }
 
-/// The stack that something belongs to.
+/// The label that holds the name of an object's stack.
 pub(crate) const STACK_LABEL: &str = "com.docker.stack.namespace";
-/// A service's image as its file names it, without the digest that was found.
+/// The label that holds a service's image as written in the file, without the resolved digest.
 pub(crate) const IMAGE_LABEL: &str = "com.docker.stack.image";

@@ -1,4 +1,4 @@
-//! A service of a stack file as the API's spec.
+//! Converts a stack file's service to the API's service spec.
 
 use shoal_api::types::{
     DiscreteGenericResource, Driver, Empty, EndpointSpec, GenericResource, Limit, NetworkAttachmentConfig, Placement,
@@ -8,7 +8,7 @@ use shoal_api::types::{
 
 use super::container_file::ContainerFile;
 use super::file::{
-    Amounts, AttachmentFile, Attachments, Deploy, GenericFile, Mode, NetworkFile, PlacementFile, PortFile,
+    AttachmentFile, Attachments, Deploy, GenericFile, Mode, NetworkFile, PlacementFile, PortFile, ResourceAmounts,
     ResourcesFile, RestartFile, Scalar, ServiceFile, UpdateFile,
 };
 use super::scope::{IMAGE_LABEL, Scope};
@@ -26,7 +26,7 @@ impl Attachments {
         if names.is_empty() { vec![DEFAULT.to_owned()] } else { names }
     }
 
-    /// What is said of the service's place on a network.
+    /// Returns the service's options for one network.
     fn details(&self, key: &str) -> AttachmentFile {
         match self {
             Self::Names(_) => AttachmentFile::default(),
@@ -48,16 +48,17 @@ impl ServiceFile {
         let networks = self.networks.names().into_iter().map(|key| self.attachment(name, key, scope));
         let mut networks = networks.collect::<Result<Vec<_>, _>>()?;
         let ports = self.ports.into_iter().map(ports);
-        let ports = ports
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(|source| StackError::Value { place: format!("services.{name}.ports"), source: source.into() })?;
+        let ports = ports.collect::<Result<Vec<_>, _>>().map_err(|source| StackError::Value {
+            location: format!("services.{name}.ports"),
+            source: source.into(),
+        })?;
         let mut ports: Vec<PortConfig> = ports.into_iter().flatten().collect();
-        // In docker's order: another would replace every task when a file that did not change is deployed by the other client.
+        // Sort as Docker does. Otherwise, deploying an unchanged file with the other client would replace every task.
         networks.sort_by(|left, right| left.target.cmp(&right.target));
         ports.sort_by_key(|port| port.published_port);
         let log_driver = Driver { name: self.logging.driver, options: self.logging.options.into_map() };
         let deploy = self.deploy;
-        let mut labels = scope.labelled(&deploy.labels);
+        let mut labels = scope.with_stack_label(&deploy.labels);
         labels.insert(IMAGE_LABEL.to_owned(), container.image.clone());
         let env_files = std::mem::take(&mut container.env_file).into_list();
         let spec = ServiceSpec {
@@ -66,7 +67,7 @@ impl ServiceFile {
             task_template: TaskSpec {
                 container_spec: Some(container.into_spec(name, scope)?),
                 resources: Some(resources(deploy.resources)),
-                restart_policy: deploy.restart_policy.map(restart).or_else(|| old_restart(&self.restart)),
+                restart_policy: deploy.restart_policy.map(restart).or_else(|| legacy_restart(&self.restart)),
                 placement: Some(placement(deploy.placement)),
                 networks,
                 log_driver: (!log_driver.name.is_empty()).then_some(log_driver),
@@ -81,7 +82,7 @@ impl ServiceFile {
         Ok(StackService { spec, env_files: env_files.iter().map(|path| scope.path(path)).collect() })
     }
 
-    /// A place on a network, where the service has its name in the file too.
+    /// Builds a network attachment, with the service's name in the file as an alias.
     fn attachment(&self, service: &str, key: String, scope: &Scope<'_>) -> Result<NetworkAttachmentConfig, StackError> {
         let unnamed = NetworkFile::default();
         let Some(network) = scope.networks.get(&key).or((key == DEFAULT).then_some(&unnamed)) else {
@@ -89,7 +90,7 @@ impl ServiceFile {
         };
         let details = self.networks.details(&key);
         let mut aliases = details.aliases;
-        if !scope.is_of_every_host(&key, network) {
+        if !scope.is_predefined_network(&key, network) {
             aliases.push(service.to_owned());
         }
         let driver_opts = details.driver_opts.into_map();
@@ -116,7 +117,7 @@ fn mode(deploy: &Deploy) -> ServiceMode {
 
 fn update(file: UpdateFile) -> UpdateConfig {
     UpdateConfig {
-        // One at a time, unless the file says otherwise.
+        // Update one task at a time by default.
         parallelism: file.parallelism.unwrap_or(1),
         delay: nanoseconds(file.delay).unwrap_or_default(),
         failure_action: file.failure_action,
@@ -127,11 +128,11 @@ fn update(file: UpdateFile) -> UpdateConfig {
 }
 
 fn resources(file: ResourcesFile) -> ResourceRequirements {
-    let of = |amounts: &Amounts| {
+    let cpus_and_memory = |amounts: &ResourceAmounts| {
         let cpus = amounts.cpus.map_or(0, |cpus| cpus.0);
         (cpus, amounts.memory.map_or(0, |memory| memory.0))
     };
-    let (limits, reservations) = (of(&file.limits), of(&file.reservations));
+    let (limits, reservations) = (cpus_and_memory(&file.limits), cpus_and_memory(&file.reservations));
     let generic = |it: GenericFile| {
         let amount = it.discrete_resource_spec;
         let amount = DiscreteGenericResource { kind: amount.kind, value: amount.value.unwrap_or_default() };
@@ -157,11 +158,11 @@ fn restart(file: RestartFile) -> RestartPolicy {
     }
 }
 
-/// The word of single containers, which deploys understand too.
-fn old_restart(word: &str) -> Option<RestartPolicy> {
-    let (condition, attempts) = match word.split_once(':') {
-        Some((word, attempts)) => (word, attempts.parse().ok()),
-        None => (word, None),
+/// Converts the standalone container `restart` setting, which a deploy also accepts.
+fn legacy_restart(value: &str) -> Option<RestartPolicy> {
+    let (condition, attempts) = match value.split_once(':') {
+        Some((value, attempts)) => (value, attempts.parse().ok()),
+        None => (value, None),
     };
     let condition = match condition {
         "" => return None,
@@ -185,7 +186,7 @@ fn placement(file: PlacementFile) -> Placement {
 fn ports(file: PortFile) -> Result<Vec<PortConfig>, PublishError> {
     match file {
         PortFile::Short(Scalar(text)) => {
-            let ports = text.strip_prefix(EVERY_ADDRESS).and_then(|rest| rest.strip_prefix(':')).unwrap_or(&text);
+            let ports = text.strip_prefix(WILDCARD_ADDRESS).and_then(|rest| rest.strip_prefix(':')).unwrap_or(&text);
             ports.parse::<PublishedPorts>().map(|ports| ports.0)
         }
         PortFile::Long(port) => {
@@ -193,18 +194,18 @@ fn ports(file: PortFile) -> Result<Vec<PortConfig>, PublishError> {
                 if value.is_empty() { String::new() } else { format!(",{name}={value}") }
             };
             let mode = if port.mode == PublishMode::Host { ",mode=host" } else { "" };
-            let written = [
+            let fields = [
                 text("target", &port.target),
                 text("published", &port.published),
                 mode.to_owned(),
                 text("host_ip", &port.host_ip),
             ];
-            let mut ports = written.concat().trim_start_matches(',').parse::<PublishedPorts>()?.0;
+            let mut ports = fields.concat().trim_start_matches(',').parse::<PublishedPorts>()?.0;
             ports.iter_mut().for_each(|config| config.protocol = port.protocol);
             Ok(ports)
         }
     }
 }
 
-/// The one address that a port can be published on, which is all of them.
-const EVERY_ADDRESS: &str = "0.0.0.0";
+/// The wildcard address, which may prefix a port in short syntax.
+const WILDCARD_ADDRESS: &str = "0.0.0.0";

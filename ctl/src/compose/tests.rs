@@ -1,4 +1,4 @@
-//! Stack files and what becomes of them; refusals in full.
+//! Tests of stack file conversion, with the full text of errors.
 
 use std::path::Path;
 
@@ -7,17 +7,17 @@ use super::*;
 fn stack(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Stack, StackError> {
     let mut document = parse(text)?;
     expand(&mut document, variable)?;
-    read(document, Origin { stack: "shop", folder: Path::new("/stacks") })
+    read(document, StackContext { stack: "shop", directory: Path::new("/stacks") })
 }
 
-fn refusal(text: &str) -> String {
+fn error_text(text: &str) -> String {
     let error = stack(text, |_| None).unwrap_err();
     let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
     format!("{error}{cause}")
 }
 
 #[test]
-fn what_matters_is_taken_up() {
+fn converts_supported_keys() {
     let text = r#"
 x-common: &common
   logging: {driver: json-file, options: {max-size: 1m}}
@@ -68,20 +68,20 @@ configs: {site: {name: site_v1, file: /etc/site.conf, template_driver: golang}}
     let networks: Vec<_> =
         stack.networks.iter().map(|it| (it.name.as_str(), it.driver.as_str(), it.internal)).collect();
     assert_eq!(networks, [("shop_back", "overlay", true), ("shop_front", "overlay", false)]);
-    let payload = |it: &StackPayload| format!("{} {:?} {:?}", it.spec.name, it.spec.labels, it.file);
+    let describe = |it: &StackSecretOrConfig| format!("{} {:?} {:?}", it.spec.name, it.spec.labels, it.file);
     assert_eq!(
-        [payload(&stack.secrets[0]), payload(&stack.configs[0])],
+        [describe(&stack.secrets[0]), describe(&stack.configs[0])],
         [
             r#"shop_key {"a": "b", "com.docker.stack.namespace": "shop"} Some("/stacks/key")"#,
             r#"site_v1 {"com.docker.stack.namespace": "shop"} Some("/etc/site.conf")"#,
         ]
     );
-    assert_eq!((stack.secrets.len(), stack.configs.len()), (1, 1), "what is external is not made");
+    assert_eq!((stack.secrets.len(), stack.configs.len()), (1, 1), "external objects are not created");
     assert_eq!(stack.ignored.iter().collect::<Vec<_>>(), ["privileged"]);
 }
 
 #[test]
-fn words_and_numbers_mean_what_they_mean_to_docker() {
+fn scalars_are_parsed_as_docker_parses_them() {
     let text = r#"
 services:
   web:
@@ -106,15 +106,15 @@ secrets: {y: {file: ./y}}
 }
 
 #[test]
-fn refusals_name_the_place_the_value_and_what_helps() {
-    let service = |rest: &str| refusal(&format!("services:\n  web: {{image: x, {rest}}}"));
-    let told = [
-        refusal("services: [a"),
-        refusal("version: '3'"),
-        refusal("service: {}"),
-        refusal("services: {web: {deploy: {replicas: 1}}}"),
-        refusal("services: {web: {image: \"${TAG}\"}}"),
-        refusal("version: '2.4'\nservices: {web: {image: x}}"),
+fn errors_name_the_key_the_value_and_the_fix() {
+    let service = |rest: &str| error_text(&format!("services:\n  web: {{image: x, {rest}}}"));
+    let errors = [
+        error_text("services: [a"),
+        error_text("version: '3'"),
+        error_text("service: {}"),
+        error_text("services: {web: {deploy: {replicas: 1}}}"),
+        error_text("services: {web: {image: \"${TAG}\"}}"),
+        error_text("version: '2.4'\nservices: {web: {image: x}}"),
         service("mem_limit: 64M"),
         service("extends: {service: base}"),
         service("depoly: {}"),
@@ -133,14 +133,14 @@ fn refusals_name_the_place_the_value_and_what_helps() {
         service("secrets: [key]"),
         service("command: \"say 'yes\""),
         service("extra_hosts: [db]"),
-        refusal("services: {web: {image: x}}\nsecrets: {key: {}}"),
+        error_text("services: {web: {image: x}}\nsecrets: {key: {}}"),
     ];
-    insta::assert_snapshot!(told.join("\n"));
+    insta::assert_snapshot!(errors.join("\n"));
 }
 
 #[test]
-fn files_that_say_the_same_in_two_forms_are_one() {
-    let under = r#"
+fn merges_values_that_use_different_syntaxes() {
+    let base = r#"
 services:
   web:
     networks: [one]
@@ -151,7 +151,7 @@ services:
     extra_hosts: ["a:1.1.1.1"]
     logging: {driver: json-file, options: {max-size: 1m}}
 "#;
-    let over = r#"
+    let overlay = r#"
 services:
   web:
     networks: {one: {aliases: [j]}, two: {aliases: [k]}}
@@ -162,8 +162,8 @@ services:
     extra_hosts: {b: 2.2.2.2}
     logging: {driver: syslog}
 "#;
-    let of = |first, second| merged(vec![parse(first).unwrap(), parse(second).unwrap()])["services"]["web"].take();
-    let wanted = serde_json::json!({
+    let merge = |first, second| merged(vec![parse(first).unwrap(), parse(second).unwrap()])["services"]["web"].take();
+    let expected = serde_json::json!({
         "networks": {"one": {"aliases": ["j"]}, "two": {"aliases": ["k"]}},
         "dns": ["1.1.1.1", "2.2.2.2"],
         "dns_search": ["a.example", "b.example"],
@@ -172,14 +172,14 @@ services:
         "extra_hosts": ["a:1.1.1.1", "b=2.2.2.2"],
         "logging": {"driver": "syslog"},
     });
-    assert_eq!(of(under, over), wanted);
-    let networks = &of(over, under)["networks"];
-    assert_eq!(*networks, wanted["networks"], "in either order");
+    assert_eq!(merge(base, overlay), expected);
+    let networks = &merge(overlay, base)["networks"];
+    assert_eq!(*networks, expected["networks"], "in either order");
 }
 
 #[test]
-fn a_later_file_is_laid_over_those_before() {
-    let under = r#"
+fn later_files_override_earlier_ones() {
+    let base = r#"
 services:
   web:
     image: web:1
@@ -192,7 +192,7 @@ services:
     deploy: {replicas: 2, labels: {a: 1}}
   labels: {image: api, user: me}
 "#;
-    let over = r#"
+    let overlay = r#"
 services:
   web:
     image: web:2
@@ -205,12 +205,12 @@ services:
     deploy: {labels: [b=2]}
   labels: {image: more}
 "#;
-    let document = merged(vec![parse(under).unwrap(), parse(over).unwrap(), parse("services:").unwrap()]);
+    let document = merged(vec![parse(base).unwrap(), parse(overlay).unwrap(), parse("services:").unwrap()]);
     insta::assert_snapshot!(serde_saphyr::to_string(&document).unwrap());
 }
 
 #[test]
 fn a_port_with_an_empty_target_is_an_error() {
-    let error = refusal("services: {web: {image: web, ports: [{target: '${UNSET}'}]}}");
+    let error = error_text("services: {web: {image: web, ports: [{target: '${UNSET}'}]}}");
     assert!(error.contains("port"), "{error}");
 }

@@ -1,17 +1,17 @@
-//! Variables in stack files: `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME:?message}`, `${NAME:+other}`; `$$` is a
-//! dollar sign. Without the colon an empty value counts as one.
+//! Variable interpolation in stack files: `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME:?message}` and
+//! `${NAME:+other}`. `$$` is a literal dollar sign. Without the colon, an empty variable counts as set.
 
 use serde_json::Value;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum VariableError {
-    #[error("{0:?} is no variable: write ${{NAME}}, or $$ for a dollar sign")]
-    Form(String),
-    #[error("the variable {name} is needed: {message}")]
-    Needed { name: String, message: String },
+    #[error("invalid interpolation in {0:?}: use ${{NAME}}, or $$ for a dollar sign")]
+    Syntax(String),
+    #[error("required variable {name} is missing a value: {message}")]
+    Required { name: String, message: String },
 }
 
-/// Puts values in for variables, in every text below `value`. Answers those that have none.
+/// Interpolates variables in every string of `value`. Returns the names of those that are unset.
 pub(crate) fn expand(
     value: &mut Value,
     variable: impl Fn(&str) -> Option<String>,
@@ -54,54 +54,54 @@ fn expand_text(
             rest = after;
             continue;
         }
-        let wrong = || VariableError::Form(text.to_owned());
+        let invalid = || VariableError::Syntax(text.to_owned());
         let (inside, after) = match after.strip_prefix('{') {
-            Some(inside) => inside.split_once('}').ok_or_else(wrong)?,
+            Some(inside) => inside.split_once('}').ok_or_else(invalid)?,
             None => after.split_at(name_length(after)),
         };
-        let (name, otherwise) = inside.split_at(name_length(inside));
+        let (name, modifier) = inside.split_at(name_length(inside));
         if name.is_empty() {
-            return Err(wrong());
+            return Err(invalid());
         }
-        expanded.push_str(&value_of(name, otherwise, variable(name), unset)?.ok_or_else(wrong)?);
+        expanded.push_str(&value_of(name, modifier, variable(name), unset)?.ok_or_else(invalid)?);
         rest = after;
     }
     expanded.push_str(rest);
     Ok(expanded)
 }
 
-/// `None`: `otherwise` is nothing that can follow a name.
+/// Returns a variable's value after applying `modifier`, or `None` if the modifier is invalid.
 fn value_of(
     name: &str,
-    otherwise: &str,
+    modifier: &str,
     value: Option<String>,
     unset: &mut Vec<String>,
 ) -> Result<Option<String>, VariableError> {
-    let (value, otherwise) = match otherwise.strip_prefix(':') {
-        Some(otherwise) => (value.filter(|value| !value.is_empty()), otherwise),
-        None => (value, otherwise),
+    let (value, modifier) = match modifier.strip_prefix(':') {
+        Some(modifier) => (value.filter(|value| !value.is_empty()), modifier),
+        None => (value, modifier),
     };
-    if otherwise.is_empty() {
+    if modifier.is_empty() {
         if value.is_none() {
             unset.push(name.to_owned());
         }
         return Ok(Some(value.unwrap_or_default()));
     }
-    Ok(match otherwise.split_at(otherwise.chars().next().map_or(0, char::len_utf8)) {
+    Ok(match modifier.split_at(modifier.chars().next().map_or(0, char::len_utf8)) {
         ("-", default) => Some(value.unwrap_or_else(|| default.to_owned())),
         ("+", other) => Some(value.map_or_else(String::new, |_| other.to_owned())),
         ("?", message) => match value {
             Some(value) => Some(value),
-            None => return Err(VariableError::Needed { name: name.to_owned(), message: message.to_owned() }),
+            None => return Err(VariableError::Required { name: name.to_owned(), message: message.to_owned() }),
         },
         _ => None,
     })
 }
 
-/// How far a variable's name goes.
+/// Returns the length of the variable name at the start of `text`.
 fn name_length(text: &str) -> usize {
     let is_part =
-        |(place, byte): (usize, u8)| byte == b'_' || byte.is_ascii_alphabetic() || (place > 0 && byte.is_ascii_digit());
+        |(index, byte): (usize, u8)| byte == b'_' || byte.is_ascii_alphabetic() || (index > 0 && byte.is_ascii_digit());
     text.bytes().enumerate().take_while(|part| is_part(*part)).count()
 }
 
@@ -123,18 +123,18 @@ mod tests {
     }
 
     #[test]
-    fn variables_have_values_defaults_and_needs() {
-        for (text, told) in [
+    fn interpolates_values_defaults_and_required_variables() {
+        for (text, expected) in [
             ("a$SET-${SET}b$$c", "a1-1b$c "),
             ("${UNSET}|$UNSET", "| UNSET"),
             ("${EMPTY-x}${EMPTY:-y}${UNSET:-z:-}", "yz:- "),
             ("${SET:+s}${EMPTY:+e}${EMPTY+e}", "se "),
-            ("${UNSET:?say how many}", "the variable UNSET is needed: say how many"),
-            ("${SET", "\"${SET\" is no variable: write ${NAME}, or $$ for a dollar sign"),
-            ("${SET/x}", "\"${SET/x}\" is no variable: write ${NAME}, or $$ for a dollar sign"),
-            ("5$", "\"5$\" is no variable: write ${NAME}, or $$ for a dollar sign"),
+            ("${UNSET:?say how many}", "required variable UNSET is missing a value: say how many"),
+            ("${SET", "invalid interpolation in \"${SET\": use ${NAME}, or $$ for a dollar sign"),
+            ("${SET/x}", "invalid interpolation in \"${SET/x}\": use ${NAME}, or $$ for a dollar sign"),
+            ("5$", "invalid interpolation in \"5$\": use ${NAME}, or $$ for a dollar sign"),
         ] {
-            assert_eq!(expanded(text), told, "{text}");
+            assert_eq!(expanded(text), expected, "{text}");
         }
     }
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::exec::{ExecArgs, exec};
 use super::list::{ListArgs, list};
 use super::logs::{LogsArgs, logs};
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::Inspection;
 use crate::output::console::print_formatted;
 use crate::transport::Client;
@@ -56,5 +56,5 @@ async fn inspect(args: ContainerInspectArgs, client: &Client) -> Result<u8, Erro
         }
     }
     print_formatted(&inspection.render(&found)?)?;
-    Error::all(failures).map(|()| EXIT_DONE)
+    Error::all(failures).map(|()| EXIT_SUCCESS)
 }

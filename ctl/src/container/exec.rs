@@ -1,7 +1,7 @@
-//! `shoal exec`: a command in a running container, with its streams joined to ours and its exit code taken over.
+//! `shoal exec`: runs a command in a running container, attaches to its streams and exits with its exit code.
 //!
-//! The connection is taken over after the start call: raw bytes with a terminal, multiplexed frames without. Our end of
-//! input closes the sending half only, so the output still arrives to its end.
+//! The connection is hijacked after the start call. It carries raw bytes with a TTY and multiplexed frames without one.
+//! At the end of input only the sending half is closed, so the remaining output still arrives.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use shoal_api::types::{ExecCreateRequest, ExecInspect, ExecStartRequest, IdRespo
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::error::{EXEC, EXIT_DONE, Error};
+use crate::error::{EXEC, EXIT_SUCCESS, Error};
 use crate::flags::FlagError;
 use crate::flags::pair::{environment, variable};
 use crate::output::console::{print_bytes, print_error_bytes};
@@ -57,7 +57,7 @@ pub(crate) struct ExecArgs {
     container_and_command: Vec<String>,
 }
 
-/// Runs the command; the result is its exit code.
+/// Runs the command and returns its exit code.
 pub(crate) async fn exec(args: ExecArgs, client: &Client) -> Result<u8, Error> {
     if args.tty && args.interactive && !args.detach && !stdin_is_terminal() {
         return Err(FlagError::InputNoTerminal.into());
@@ -70,15 +70,15 @@ pub(crate) async fn exec(args: ExecArgs, client: &Client) -> Result<u8, Error> {
     let call = client.post(format!("/exec/{}/start", created.id), EXEC).json(&start);
     if args.detach {
         call.done().await?;
-        return Ok(EXIT_DONE);
+        return Ok(EXIT_SUCCESS);
     }
-    let (_, connection) = call.take_over().await?;
+    let (_, connection) = call.hijack().await?;
     attach(&args, client, &created.id, connection).await?;
     let state: ExecInspect = client.get(format!("/exec/{}/json", created.id), EXEC).fetch().await?;
     match state.exit_code {
         Some(code) if !state.running => Ok(u8::try_from(code & 0xff).unwrap_or(crate::error::EXIT_FAILED)),
-        // The user detached: the command goes on.
-        _ => Ok(EXIT_DONE),
+        // The user detached, and the command keeps running.
+        _ => Ok(EXIT_SUCCESS),
     }
 }
 
@@ -98,7 +98,7 @@ fn spec(args: &ExecArgs) -> Result<ExecCreateRequest, Error> {
     })
 }
 
-/// Joins our streams to the connection until the output ends.
+/// Attaches the standard streams to the connection until the output ends.
 async fn attach(args: &ExecArgs, client: &Client, id: &str, connection: TokioIo<Upgraded>) -> Result<(), Error> {
     let _raw = if args.tty && args.interactive { Some(TerminalMode::raw()?) } else { None };
     let (output, input) = split(connection);
@@ -109,7 +109,7 @@ async fn attach(args: &ExecArgs, client: &Client, id: &str, connection: TokioIo<
     let feed = async { tokio::try_join!(send, resize).map(drop) };
     tokio::select! {
         received = &mut receive => received,
-        // Our input ended, or could not be read: what the command still writes is the command's last word either way.
+        // The input ended or failed. Either way, receive the rest of the command's output.
         fed = feed => {
             receive.await?;
             fed
@@ -125,12 +125,12 @@ async fn send_input(mut input: WriteHalf<TokioIo<Upgraded>>) -> Result<(), Error
         if count == 0 {
             break;
         }
-        // A command that stopped reading is no error: its exit code says how it went.
+        // It is not an error if the command stops reading; its exit code gives the result.
         if input.write_all(&buffer[..count]).await.is_err() || input.flush().await.is_err() {
             return Ok(());
         }
     }
-    // The command may have ended already, and the connection with it.
+    // The command may already have exited and closed the connection.
     let _closed = input.shutdown().await;
     Ok(())
 }
@@ -138,7 +138,7 @@ async fn send_input(mut input: WriteHalf<TokioIo<Upgraded>>) -> Result<(), Error
 async fn receive_raw(mut output: ReadHalf<TokioIo<Upgraded>>) -> Result<(), Error> {
     let mut buffer = vec![0; CHUNK];
     loop {
-        match read_hijacked(&mut output, &mut buffer).await.map_err(broken)? {
+        match read_hijacked(&mut output, &mut buffer).await.map_err(read_error)? {
             0 => return Ok(()),
             count => print_bytes(&buffer[..count])?,
         }
@@ -149,7 +149,7 @@ async fn receive_frames(mut output: ReadHalf<TokioIo<Upgraded>>) -> Result<(), E
     let mut frames = Frames::default();
     let mut buffer = vec![0; CHUNK];
     loop {
-        let count = read_hijacked(&mut output, &mut buffer).await.map_err(broken)?;
+        let count = read_hijacked(&mut output, &mut buffer).await.map_err(read_error)?;
         if count == 0 {
             return Ok(());
         }
@@ -167,23 +167,23 @@ async fn receive_frames(mut output: ReadHalf<TokioIo<Upgraded>>) -> Result<(), E
     }
 }
 
-/// Tells the daemon the terminal's size, now and whenever it changes.
+/// Sends the terminal size to the daemon, initially and on every change.
 async fn follow_size(client: &Client, id: &str) -> Result<(), Error> {
     let mut changes = signal(SignalKind::window_change()).map_err(|source| Error::Signals { source })?;
     loop {
         if let Some((rows, columns)) = size() {
             let call = client.post(format!("/exec/{id}/resize"), EXEC);
-            let told = call.query("h", rows.to_string()).query("w", columns.to_string()).done().await;
-            // The command may have ended just now; a size that nobody needs is no failure.
-            drop(told);
+            let result = call.query("h", rows.to_string()).query("w", columns.to_string()).done().await;
+            // Ignore failures, because the command may have just exited.
+            drop(result);
         }
         changes.recv().await;
     }
 }
 
-fn broken(source: io::Error) -> Error {
+fn read_error(source: io::Error) -> Error {
     Error::Body { action: EXEC, source: source.into() }
 }
 
-/// Bytes moved at once.
+/// The I/O buffer size in bytes.
 const CHUNK: usize = 32 * 1024;

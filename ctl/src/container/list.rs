@@ -1,10 +1,10 @@
-//! `shoal ps`.
+//! `shoal ps`: lists containers.
 
 use clap::Args;
 use shoal_api::types::{ContainerSummary, PortSummary};
 use time::OffsetDateTime;
 
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
 use crate::output::console::print_formatted;
 use crate::output::{Listing, Row, human};
@@ -45,7 +45,7 @@ pub(crate) async fn list(args: ListArgs, client: &Client) -> Result<u8, Error> {
     }
     let containers: Vec<ContainerSummary> = call.fetch().await?;
     print_formatted(&listing(&containers, &args, OffsetDateTime::now_utc()).render(&args.list.style())?)?;
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn listing(containers: &[ContainerSummary], args: &ListArgs, now: OffsetDateTime) -> Listing {
@@ -58,20 +58,20 @@ fn listing(containers: &[ContainerSummary], args: &ListArgs, now: OffsetDateTime
         ("Ports", "PORTS"),
         ("Names", "NAMES"),
     ];
-    let mut further = vec![
+    let mut extra_columns = vec![
         ("CreatedAt", "CREATED AT"),
         ("State", "STATE"),
         ("Labels", "LABELS"),
         ("Mounts", "MOUNTS"),
         ("Networks", "NETWORKS"),
     ];
-    if args.size { &mut table } else { &mut further }.push(("Size", "SIZE"));
+    if args.size { &mut table } else { &mut extra_columns }.push(("Size", "SIZE"));
     let rows = containers.iter().map(|container| row(container, args.no_trunc, now)).collect();
-    Listing { table, further, identifier: "ID", rows }
+    Listing { table, extra_columns, identifier: "ID", rows }
 }
 
-fn row(container: &ContainerSummary, whole: bool, now: OffsetDateTime) -> Row {
-    let command = if whole { container.command.clone() } else { human::ellipsis(&container.command, COMMAND_WIDTH) };
+fn row(container: &ContainerSummary, no_trunc: bool, now: OffsetDateTime) -> Row {
+    let command = if no_trunc { container.command.clone() } else { human::ellipsis(&container.command, COMMAND_WIDTH) };
     let names: Vec<&str> = container.names.iter().map(|name| name.trim_start_matches('/')).collect();
     let labels: Vec<String> = container.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let mounts: Vec<&str> = container
@@ -83,11 +83,11 @@ fn row(container: &ContainerSummary, whole: bool, now: OffsetDateTime) -> Row {
     let networks: Vec<&str> = container.network_settings.networks.keys().map(String::as_str).collect();
     let size = format!("{} (virtual {})", human::size(container.size_rw, 3), human::size(container.size_root_fs, 3));
     Row::default()
-        .with("ID", if whole { &container.id } else { human::short_id(&container.id) })
+        .with("ID", if no_trunc { &container.id } else { human::short_id(&container.id) })
         .with("Image", if container.image.is_empty() { "<no image>" } else { image(&container.image) })
         .with("Command", format!("\"{command}\""))
         .with("RunningFor", format!("{} ago", human::age_unix(container.created, now)))
-        .with("CreatedAt", human::moment_unix(container.created))
+        .with("CreatedAt", human::timestamp_unix(container.created))
         .with("Status", &container.status)
         .with("State", &container.state)
         .with("Ports", ports(&container.ports))
@@ -98,7 +98,7 @@ fn row(container: &ContainerSummary, whole: bool, now: OffsetDateTime) -> Row {
         .with("Size", size)
 }
 
-/// The image without the digest that a service pins it to.
+/// Strips the digest that a service pins its image to.
 fn image(image: &str) -> &str {
     image.split_once('@').map_or(image, |(name, _)| name)
 }
@@ -114,7 +114,7 @@ fn ports(ports: &[PortSummary]) -> String {
     sorted.into_iter().map(show).collect::<Vec<_>>().join(", ")
 }
 
-/// Characters of a command in the list.
+/// The width of the COMMAND column in characters.
 const COMMAND_WIDTH: usize = 20;
 
 #[cfg(test)]

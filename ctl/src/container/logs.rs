@@ -1,12 +1,12 @@
-//! `shoal logs`: what a container wrote.
+//! `shoal logs`: shows a container's output.
 
 use clap::Args;
 use shoal_api::types::ContainerInspect;
 use time::OffsetDateTime;
 
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::LogFlags;
-use crate::flags::moment::seconds;
+use crate::flags::timestamp::unix_timestamp;
 use crate::output::console::{print_bytes, print_error_bytes};
 use crate::transport::Client;
 use crate::transport::stream::{Channel, Frames, next_chunk};
@@ -29,9 +29,9 @@ pub(crate) async fn logs(args: LogsArgs, client: &Client) -> Result<u8, Error> {
     let now = OffsetDateTime::now_utc();
     let mut call = args.log.apply(client.get(format!("/containers/{}/logs", container.id), ACTION), now)?;
     if let Some(until) = &args.until {
-        call = call.query("until", seconds("until", until, now)?);
+        call = call.query("until", unix_timestamp("until", until, now)?);
     }
-    let mut body = call.answer().await?.into_body();
+    let mut body = call.response().await?.into_body();
     let mut frames = Frames::default();
     while let Some(chunk) = next_chunk(&mut body, ACTION).await? {
         if container.config.tty {
@@ -50,7 +50,7 @@ pub(crate) async fn logs(args: LogsArgs, client: &Client) -> Result<u8, Error> {
             }
         }
     }
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
 const ACTION: &str = "read the logs of the container";

@@ -1,4 +1,4 @@
-//! Every error as a person sees it: exit code, text, causes and hint, in snapshots.
+//! Snapshot tests of every error as a user sees it: exit code, message, causes and hint.
 
 use std::io;
 
@@ -19,36 +19,36 @@ fn api(action: &'static str, status: u16, message: &str) -> Error {
     Error::Api { action, status, message: message.into() }
 }
 
-/// What a broken connection gives.
+/// Returns the error that a broken connection produces.
 fn transport_error() -> hyper::Error {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(async {
         let (ours, theirs) = tokio::io::duplex(64);
         drop(theirs);
         let (mut sender, connection) = handshake::<_, String>(TokioIo::new(ours)).await.unwrap();
-        let answer = sender.send_request(hyper::Request::new(String::new()));
-        tokio::join!(answer, connection).0.unwrap_err()
+        let response = sender.send_request(hyper::Request::new(String::new()));
+        tokio::join!(response, connection).0.unwrap_err()
     })
 }
 
-fn shown(errors: Vec<Error>) -> String {
+fn render(errors: Vec<Error>) -> String {
     errors.iter().map(|error| format!("[{}]\n{}\n", error.exit_code(), error.report())).collect()
 }
 
 #[test]
-fn reaching_the_daemon() {
+fn connection_errors() {
     let connect = |origin, kind| Error::Connect { host: "unix:///x.sock".into(), origin, source: io_error(kind) };
-    let text = shown(vec![
-        Error::Host { value: "ftp://x".into(), origin: Origin::Flag, source: HostError::Scheme("ftp".into()) },
-        connect(Origin::Default, io::ErrorKind::NotFound),
-        connect(Origin::DockerHost, io::ErrorKind::ConnectionRefused),
-        connect(Origin::ShoalHost, io::ErrorKind::ConnectionRefused),
-        connect(Origin::Default, io::ErrorKind::PermissionDenied),
+    let text = render(vec![
+        Error::Host { value: "ftp://x".into(), origin: AddressOrigin::Flag, source: HostError::Scheme("ftp".into()) },
+        connect(AddressOrigin::Default, io::ErrorKind::NotFound),
+        connect(AddressOrigin::DockerHost, io::ErrorKind::ConnectionRefused),
+        connect(AddressOrigin::ShoalHost, io::ErrorKind::ConnectionRefused),
+        connect(AddressOrigin::Default, io::ErrorKind::PermissionDenied),
         Error::VersionTooOld { server: "1.12".into() },
-        Error::NotTakenOver { action: EXEC, status: 200 },
+        Error::NotUpgraded { action: EXEC, status: 200 },
         Error::Transport { action: "list the nodes", source: transport_error() },
         Error::Body { action: "list the nodes", source: "cut off".into() },
-        Error::Answer { action: "list the nodes", source: "no JSON".into() },
+        Error::InvalidResponse { action: "list the nodes", source: "no JSON".into() },
         Error::Frames { action: "read the logs", source: FrameError::Channel(9) },
         Error::Encode { action: "create the service", source: json_error() },
         Error::Request {
@@ -60,8 +60,8 @@ fn reaching_the_daemon() {
 }
 
 #[test]
-fn what_the_daemon_refuses() {
-    let text = shown(vec![
+fn daemon_errors() {
+    let text = render(vec![
         api("update the service", 500, "rpc error: code = Unknown desc = update out of sequence"),
         api(
             "list the nodes",
@@ -101,14 +101,14 @@ fn what_the_daemon_refuses() {
 }
 
 #[test]
-fn what_services_come_to() {
-    let text = shown(vec![
+fn convergence_and_swarm_errors() {
+    let text = render(vec![
         Error::Paused { service: "web".into(), operation: "update", message: "task x failed".into() },
         Error::RolledBack { service: "web".into(), message: "rollback completed".into() },
         Error::NotConverged { service: "web".into(), reason: "1 of 2 tasks running".into() },
-        Error::Ended {
+        Error::TasksExited {
             service: "web".into(),
-            reason: "web.1 failed on h1: task: non-zero exit (4); no other takes its place".into(),
+            reason: "web.1 failed on h1: task: non-zero exit (4); it will not be replaced".into(),
             remedy: "service update --force web".into(),
         },
         Error::Interrupted { service: "web".into() },
@@ -122,8 +122,8 @@ fn what_services_come_to() {
 }
 
 #[test]
-fn what_is_wrong_on_this_side() {
-    let text = shown(vec![
+fn local_errors() {
+    let text = render(vec![
         Error::Flag(FlagError::NoComposeFile),
         Error::Template(TemplateError::Unclosed),
         Error::ReadFile { path: "/x.env".into(), source: io_error(io::ErrorKind::NotFound) },
@@ -148,8 +148,8 @@ fn what_is_wrong_on_this_side() {
 }
 
 #[test]
-fn every_refusal_of_flags() {
-    let refusals = vec![
+fn flag_errors() {
+    let errors = vec![
         FlagError::InputNoTerminal,
         FlagError::Replicas,
         FlagError::MaxPerNode,
@@ -171,6 +171,6 @@ fn every_refusal_of_flags() {
         FlagError::MoreLabels { label: "disk=ssd:9".into(), nodes: 3 },
         FlagError::NoArchive,
     ];
-    let text = shown(refusals.into_iter().map(Error::Flag).collect());
+    let text = render(errors.into_iter().map(Error::Flag).collect());
     insta::assert_snapshot!(text);
 }

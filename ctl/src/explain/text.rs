@@ -1,58 +1,58 @@
-//! Explanations as people read them: a heading, the reason, what helps, and a table of what every node says.
+//! Formats explanations for users: a heading, the reason, the fix, and a table of each node's filter result.
 
 use std::fmt::Write;
 
-use shoal_api::types::{NodeVerdict, ServiceExplanation, TaskExplanation};
+use shoal_api::types::{NodeFilterResult, ServiceExplanation, TaskExplanation};
 
 use crate::output::human;
 use crate::output::table::aligned;
 
-/// Where the tasks of a service stand.
-pub(super) fn service_text(told: &ServiceExplanation) -> String {
-    let mut text = format!("{}: {} of {} tasks run\n", told.name, told.running, told.wanted);
-    for note in &told.notes {
+/// Formats the explanation of a service and its tasks.
+pub(super) fn service_text(explanation: &ServiceExplanation) -> String {
+    let mut text = format!("{}: {} of {} tasks running\n", explanation.name, explanation.running, explanation.wanted);
+    for note in &explanation.notes {
         let _infallible = writeln!(text, "  {note}");
     }
-    push_nodes(&mut text, &told.nodes);
-    for task in &told.tasks {
+    push_nodes(&mut text, &explanation.nodes);
+    for task in &explanation.tasks {
         text.push('\n');
         text.push_str(&task_text(task));
     }
-    if told.left_out > 0 {
-        let _infallible = writeln!(text, "\nand {} more, told when these are settled", told.left_out);
+    if explanation.left_out > 0 {
+        let _infallible = writeln!(text, "\nand {} more, shown once these are resolved", explanation.left_out);
     }
     text
 }
 
-/// Where one task stands.
-pub(crate) fn task_text(told: &TaskExplanation) -> String {
-    let alike = match told.alike {
+/// Formats the explanation of one task.
+pub(crate) fn task_text(explanation: &TaskExplanation) -> String {
+    let similar = match explanation.alike {
         0 => String::new(),
-        1 => " and 1 task alike".to_owned(),
-        count => format!(" and {count} tasks alike"),
+        1 => " and 1 similar task".to_owned(),
+        count => format!(" and {count} similar tasks"),
     };
     let mut text = format!(
-        "{} ({}){alike}: {} since {}, {} wanted\n",
-        told.name,
-        human::short_id(&told.task_id),
-        told.state.as_str(),
-        human::moment(told.since.0),
-        told.desired_state.as_str()
+        "{} ({}){similar}: {} since {}, desired state {}\n",
+        explanation.name,
+        human::short_id(&explanation.task_id),
+        explanation.state.as_str(),
+        human::timestamp(explanation.since.0),
+        explanation.desired_state.as_str()
     );
     let mut line = |name: &str, value: &str| {
         if !value.is_empty() {
             let _infallible = writeln!(text, "  {name:<9}{value}");
         }
     };
-    line("stage:", &told.stage);
-    line("reason:", &told.reason);
-    line("until:", &told.until.map_or_else(String::new, |until| human::moment(until.0)));
-    line("remedy:", &told.remedy);
-    push_nodes(&mut text, &told.nodes);
+    line("stage:", &explanation.stage);
+    line("reason:", &explanation.reason);
+    line("until:", &explanation.until.map_or_else(String::new, |until| human::timestamp(until.0)));
+    line("remedy:", &explanation.remedy);
+    push_nodes(&mut text, &explanation.nodes);
     text
 }
 
-fn push_nodes(text: &mut String, nodes: &[NodeVerdict]) {
+fn push_nodes(text: &mut String, nodes: &[NodeFilterResult]) {
     if nodes.is_empty() {
         return;
     }
@@ -60,10 +60,10 @@ fn push_nodes(text: &mut String, nodes: &[NodeVerdict]) {
     let rows = nodes.iter().map(|node| match node.filter.as_str() {
         "" => vec![node.hostname.clone(), "-".to_owned()],
         filter => {
-            let further = if node.refusals > 1 { " (and more)" } else { "" };
+            let suffix = if node.refusals > 1 { " (and more)" } else { "" };
             vec![
                 node.hostname.clone(),
-                format!("{filter}{further}"),
+                format!("{filter}{suffix}"),
                 node.needed.clone(),
                 node.free.clone(),
                 node.remedy.clone(),
@@ -81,15 +81,20 @@ mod tests {
 
     use super::*;
 
-    fn verdict(hostname: &str, filter: &str, [needed, free, remedy]: [&str; 3], refusals: u64) -> NodeVerdict {
-        NodeVerdict {
+    fn filter_result(
+        hostname: &str,
+        filter: &str,
+        [needed, free, remedy]: [&str; 3],
+        rejections: u64,
+    ) -> NodeFilterResult {
+        NodeFilterResult {
             hostname: hostname.into(),
             filter: filter.into(),
             needed: needed.into(),
             free: free.into(),
             remedy: remedy.into(),
-            refusals,
-            ..NodeVerdict::default()
+            refusals: rejections,
+            ..NodeFilterResult::default()
         }
     }
 
@@ -104,9 +109,9 @@ mod tests {
             reason: "no suitable node (insufficient resources on 2 nodes): less than 5000 MiB free".into(),
             remedy: "free memory on host10, or reserve less".into(),
             nodes: vec![
-                verdict("host1", "ready", ["ready and active", "drained", "make host1 available"], 2),
-                verdict("host10", "resources", ["5000 MiB", "4096 MiB of 8192 MiB", "free memory on host10"], 1),
-                NodeVerdict { hostname: "host2".into(), ..NodeVerdict::default() },
+                filter_result("host1", "ready", ["ready and active", "drained", "make host1 available"], 2),
+                filter_result("host10", "resources", ["5000 MiB", "4096 MiB of 8192 MiB", "free memory on host10"], 1),
+                NodeFilterResult { hostname: "host2".into(), ..NodeFilterResult::default() },
             ],
             alike: 4,
             ..TaskExplanation::default()
@@ -114,9 +119,9 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_waits_comes_with_what_every_node_says() {
+    fn pending_task_shows_each_nodes_filter_result() {
         insta::assert_snapshot!(task_text(&pending()), @r"
-        web.3 (taskpendinga) and 4 tasks alike: pending since 2023-11-14 22:13:20 +0000 UTC, running wanted
+        web.3 (taskpendinga) and 4 similar tasks: pending since 2023-11-14 22:13:20 +0000 UTC, desired state running
           stage:   placement
           reason:  no suitable node (insufficient resources on 2 nodes): less than 5000 MiB free
           remedy:  free memory on host10, or reserve less
@@ -128,35 +133,35 @@ mod tests {
     }
 
     #[test]
-    fn a_service_tells_of_all_that_do_not_run() {
+    fn service_explains_every_task_that_is_not_running() {
         let held = TaskExplanation {
             nodes: Vec::new(),
             alike: 0,
             stage: "held".into(),
-            reason: "waits for the delay before a restart".into(),
+            reason: "waiting for the restart delay".into(),
             remedy: String::new(),
             until: Some(Timestamp::from_unix_nanos(1_700_000_005_500_000_000).unwrap()),
             ..pending()
         };
-        let told = ServiceExplanation {
+        let explanation = ServiceExplanation {
             name: "web".into(),
             wanted: 9,
             running: 4,
-            notes: vec!["update in progress: 4 of 9 tasks are as the spec wants them".into()],
+            notes: vec!["update in progress: 4 of 9 tasks are up to date".into()],
             tasks: vec![held],
             left_out: 2,
             ..ServiceExplanation::default()
         };
-        insta::assert_snapshot!(service_text(&told), @r"
-        web: 4 of 9 tasks run
-          update in progress: 4 of 9 tasks are as the spec wants them
+        insta::assert_snapshot!(service_text(&explanation), @r"
+        web: 4 of 9 tasks running
+          update in progress: 4 of 9 tasks are up to date
 
-        web.3 (taskpendinga): pending since 2023-11-14 22:13:20 +0000 UTC, running wanted
+        web.3 (taskpendinga): pending since 2023-11-14 22:13:20 +0000 UTC, desired state running
           stage:   held
-          reason:  waits for the delay before a restart
+          reason:  waiting for the restart delay
           until:   2023-11-14 22:13:25.5 +0000 UTC
 
-        and 2 more, told when these are settled
+        and 2 more, shown once these are resolved
         ");
     }
 }

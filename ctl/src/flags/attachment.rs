@@ -1,4 +1,4 @@
-//! What a service refers to by name: networks, secrets and configs, in short and long form.
+//! Parses a service's references to networks, secrets and configs, in short and long syntax.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -13,7 +13,7 @@ pub(crate) struct NetworkFlag {
     pub(crate) driver_options: BTreeMap<String, String>,
 }
 
-/// A secret or config and the file that it becomes.
+/// A secret or config reference and its file in the container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FileFlag {
     /// Its name in the swarm.
@@ -33,7 +33,7 @@ pub(crate) enum AttachmentError {
     NoSource,
     #[error("invalid field in {kind} request: {key}: use source, target, uid, gid or mode")]
     FileKey { kind: &'static str, key: String },
-    #[error("invalid mode specified: {0}: write an octal mode, as 0444")]
+    #[error("invalid mode specified: {0}: use an octal mode, such as 0444")]
     Mode(String),
     #[error("network name/id is not specified: add name=NETWORK")]
     NoName,
@@ -43,7 +43,7 @@ pub(crate) enum AttachmentError {
     Key(String),
     #[error("invalid key value pair format in driver options")]
     DriverOption,
-    #[error("{0:?} cannot be chosen for a service: its tasks get addresses of the network's own pool")]
+    #[error("{0:?} cannot be set for a service: its tasks get addresses from the network's pool")]
     Address(String),
 }
 
@@ -90,7 +90,7 @@ impl FileFlag {
             Self { source: String::new(), target: String::new(), uid: "0".into(), gid: "0".into(), mode: 0o444 };
         for field in fields(text)? {
             let (key, value) = key_value(&field);
-            // The short form is the name alone.
+            // The short syntax is just the name.
             if value.is_none() && !text.contains(',') {
                 file.source = field.clone();
                 continue;
@@ -115,7 +115,7 @@ impl FileFlag {
     }
 }
 
-/// A file mode in C's notation: `0444` is octal, `292` decimal.
+/// Parses a file mode in C notation: `0444` is octal and `292` is decimal.
 fn mode(text: &str) -> Result<u32, AttachmentError> {
     let digits = text.strip_prefix("0o").or_else(|| text.strip_prefix('0').filter(|rest| !rest.is_empty()));
     let parsed = match digits {

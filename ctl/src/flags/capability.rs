@@ -1,31 +1,32 @@
-//! `--cap-add` and `--cap-drop`: names of Linux capabilities, put into the one form that the API compares.
+//! `--cap-add` and `--cap-drop`: normalizes Linux capability names to the form that the API compares.
 
 use std::collections::BTreeSet;
 
-/// A set of capabilities, by their normal names.
+/// A set of normalized capability names.
 pub(crate) type Capabilities = BTreeSet<String>;
 
-/// Capabilities in upper case with `CAP_` in front; `ALL` and `RESET` stay words of their own.
-pub(crate) fn normal(names: &[String]) -> Capabilities {
-    let normal = |name: &String| {
+/// Converts names to upper case with a `CAP_` prefix. `ALL` and `RESET` get no prefix.
+pub(crate) fn normalize(names: &[String]) -> Capabilities {
+    let normalize_name = |name: &String| {
         let name = name.trim().to_ascii_uppercase();
         if name == ALL || name == RESET || name.starts_with("CAP_") { name } else { format!("CAP_{name}") }
     };
-    names.iter().map(normal).collect()
+    names.iter().map(normalize_name).collect()
 }
 
-/// What a fresh service gets: `ALL` swallows the rest of its list, and what is added is not dropped.
+/// Returns the add and drop lists for a new service. `ALL` replaces the rest of its list, and an added capability is
+/// never dropped.
 pub(crate) fn effective(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
-    let (add, mut drop) = (swallowed(normal(add)), swallowed(normal(drop)));
+    let (add, mut drop) = (collapse(normalize(add)), collapse(normalize(drop)));
     drop.retain(|name| !add.contains(name));
     (add, drop)
 }
 
-/// What a standing service has after an update. Adding what is dropped only ends the drop, and the other way round;
-/// `RESET` clears a list first.
-pub(crate) fn changed(current: (&[String], &[String]), add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
-    let (mut added, mut dropped) = (normal(current.0), normal(current.1));
-    let (to_add, mut to_drop) = (normal(add), normal(drop));
+/// Returns the add and drop lists after a service update. Adding a dropped capability only cancels the drop, and vice
+/// versa. `RESET` clears a list first.
+pub(crate) fn updated(current: (&[String], &[String]), add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
+    let (mut added, mut dropped) = (normalize(current.0), normalize(current.1));
+    let (to_add, mut to_drop) = (normalize(add), normalize(drop));
     if to_add.contains(RESET) {
         added.clear();
     }
@@ -43,10 +44,10 @@ pub(crate) fn changed(current: (&[String], &[String]), add: &[String], drop: &[S
             added.insert(name.clone());
         }
     }
-    (swallowed(added), swallowed(dropped))
+    (collapse(added), collapse(dropped))
 }
 
-fn swallowed(mut names: Capabilities) -> Vec<String> {
+fn collapse(mut names: Capabilities) -> Vec<String> {
     names.remove(RESET);
     if names.contains(ALL) { vec![ALL.to_owned()] } else { names.into_iter().collect() }
 }
@@ -63,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fresh_service_drops_nothing_that_it_adds() {
+    fn new_service_does_not_drop_added_capabilities() {
         let effective = |add, drop| effective(&names(add), &names(drop));
         assert_eq!(
             effective("net_admin chown", "CAP_CHOWN kill"),
@@ -74,9 +75,9 @@ mod tests {
     }
 
     #[test]
-    fn an_update_first_undoes_the_opposite() {
+    fn update_cancels_the_opposite_list_first() {
         let current = (names("CAP_KILL"), names("CAP_CHOWN"));
-        let changed = |add, drop| changed((&current.0, &current.1), &names(add), &names(drop));
+        let changed = |add, drop| updated((&current.0, &current.1), &names(add), &names(drop));
         assert_eq!(changed("chown", ""), (names("CAP_KILL"), names("")));
         assert_eq!(changed("", "kill"), (names(""), names("CAP_CHOWN")));
         assert_eq!(changed("net_raw", "net_raw"), (names("CAP_KILL CAP_NET_RAW"), names("CAP_CHOWN")));

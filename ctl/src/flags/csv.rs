@@ -1,19 +1,19 @@
-//! The long form of structured flags: `key=value,key=value`, where a quoted field may hold commas.
+//! The long syntax of structured flags: `key=value,key=value`, where a quoted field may contain commas.
 
-/// Why a long form cannot be read at all; each flag adds its own reasons.
+/// Errors common to all long-syntax flags. Each flag adds its own.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CsvError {
-    #[error("a quote is not closed")]
+    #[error("unclosed quote")]
     OpenQuote,
     #[error("invalid field '{0}' must be a key=value pair")]
     NoValue(String),
     #[error("unexpected key '{key}' in '{field}'")]
     Key { key: String, field: String },
-    #[error("invalid value for {key}: {value} ({wanted})")]
-    Value { key: String, value: String, wanted: &'static str },
+    #[error("invalid value for {key}: {value} ({expected})")]
+    Value { key: String, value: String, expected: &'static str },
 }
 
-/// Cuts a line into its fields by the rules of CSV.
+/// Splits a line into fields by CSV rules.
 pub(crate) fn fields(line: &str) -> Result<Vec<String>, CsvError> {
     let mut fields = Vec::new();
     let mut rest = line;
@@ -34,7 +34,7 @@ pub(crate) fn fields(line: &str) -> Result<Vec<String>, CsvError> {
     }
 }
 
-/// A field as its key, in lower case, and its value, if it has one.
+/// Splits a field into its lower-case key and optional value.
 pub(crate) fn key_value(field: &str) -> (String, Option<&str>) {
     match field.split_once('=') {
         Some((key, value)) => (key.trim().to_ascii_lowercase(), Some(value)),
@@ -42,22 +42,22 @@ pub(crate) fn key_value(field: &str) -> (String, Option<&str>) {
     }
 }
 
-/// The value of a key that cannot be without one.
+/// Returns the value of a key that requires one.
 pub(crate) fn required<'a>(field: &str, value: Option<&'a str>) -> Result<&'a str, CsvError> {
     value.ok_or_else(|| CsvError::NoValue(field.to_owned()))
 }
 
-/// Reads a value that is true or false; the key alone is true.
+/// Parses a boolean value. A key without a value is true.
 pub(crate) fn boolean(key: &str, value: Option<&str>) -> Result<bool, CsvError> {
     match value {
         None | Some("1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(true),
         Some("0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(false),
-        Some(other) => Err(wrong(key, other, "write true or false")),
+        Some(other) => Err(invalid_value(key, other, "write true or false")),
     }
 }
 
-pub(crate) fn wrong(key: &str, value: &str, wanted: &'static str) -> CsvError {
-    CsvError::Value { key: key.to_owned(), value: value.to_owned(), wanted }
+pub(crate) fn invalid_value(key: &str, value: &str, expected: &'static str) -> CsvError {
+    CsvError::Value { key: key.to_owned(), value: value.to_owned(), expected }
 }
 
 fn quoted_field(text: &str) -> Result<(String, &str), CsvError> {
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotes_hold_commas_together() {
+    fn quoted_fields_may_contain_commas() {
         assert_eq!(fields(r#"type=volume,"volume-opt=o=a,b",x"#).unwrap(), ["type=volume", "volume-opt=o=a,b", "x"]);
         assert_eq!(fields(r#""a""b""#).unwrap(), ["a\"b"]);
         assert!(matches!(fields("\"open"), Err(CsvError::OpenQuote)));

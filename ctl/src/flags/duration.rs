@@ -1,17 +1,16 @@
-//! Durations as Docker's flags write them (`1h30m`, `250ms`, `0`), held as nanoseconds, the API's unit.
-//!
-//! Owns parsing and printing; what a duration means is the caller's business.
+//! Parses and prints durations in Docker's flag syntax (`1h30m`, `250ms`, `0`). They are stored in nanoseconds, the
+//! API's unit.
 
 use std::fmt;
 use std::str::FromStr;
 
 use shoal_syntax::duration::{DurationError, parse_nanos};
 
-/// A signed length of time in nanoseconds.
+/// A signed duration in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Nanoseconds(pub(crate) i64);
 
-/// A length of time that a flag does not accept below zero.
+/// A non-negative duration in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PositiveNanoseconds(pub(crate) i64);
 
@@ -79,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_go_reads_and_prints_it_back() {
+    fn parses_and_prints_like_go() {
         for (text, nanoseconds, printed) in [
             ("0", 0, "0s"),
             ("5s", 5_000_000_000, "5s"),

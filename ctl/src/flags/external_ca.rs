@@ -1,4 +1,4 @@
-//! A certificate authority outside of the swarm: `protocol=cfssl,url=URL,cacert=FILE`.
+//! `--external-ca protocol=cfssl,url=URL,cacert=FILE`.
 
 use std::str::FromStr;
 
@@ -7,7 +7,7 @@ use shoal_api::types::ExternalCa;
 use super::csv::{CsvError, fields, key_value, required};
 use super::pem::{PemError, pem_file};
 
-/// As the API wants it, with what the file holds.
+/// An external CA in the API's form, with the contents of its certificate file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ExternalCaFlag(pub(crate) ExternalCa);
 
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_authority_has_a_protocol_and_a_url() {
+    fn parses_protocol_url_and_options() {
         let parsed: ExternalCaFlag = "protocol=CFSSL,url=https://ca:8888/sign?a=b,k=v".parse().unwrap();
         assert_eq!((&*parsed.0.protocol, &*parsed.0.url), ("cfssl", "https://ca:8888/sign?a=b"));
         assert_eq!(parsed.0.options["k"], "v");

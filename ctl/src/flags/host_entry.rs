@@ -1,4 +1,4 @@
-//! Names and addresses of the network: `--host name:address`, `--dns`, `--dns-search`.
+//! Parses host names and addresses: `--host name:address`, `--dns` and `--dns-search`.
 
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -23,7 +23,7 @@ pub(crate) enum HostEntryError {
 }
 
 impl HostEntry {
-    /// The line of the hosts file.
+    /// Formats the entry as a line of the hosts file.
     pub(crate) fn line(&self) -> String {
         format!("{} {}", self.address, self.name)
     }
@@ -35,15 +35,15 @@ impl FromStr for HostEntry {
     fn from_str(text: &str) -> Result<Self, HostEntryError> {
         let entry = text.split_once(['=', ':']).filter(|(name, _)| !name.is_empty());
         let (name, address) = entry.ok_or_else(|| HostEntryError::Form(text.to_owned()))?;
-        let wrong = |_| HostEntryError::HostAddress(address.to_owned());
-        // Docker replaces this word on the node by an address of the node.
+        let invalid = |_| HostEntryError::HostAddress(address.to_owned());
+        // Docker replaces this keyword on the node with one of the node's addresses.
         let address =
-            if address == "host-gateway" { address.to_owned() } else { ip_address(address).map_err(wrong)? };
+            if address == "host-gateway" { address.to_owned() } else { ip_address(address).map_err(invalid)? };
         Ok(Self { name: name.to_owned(), address })
     }
 }
 
-/// Reads an IP address, with or without the brackets of IPv6.
+/// Parses an IP address. An IPv6 address may be in brackets.
 pub(crate) fn ip_address(text: &str) -> Result<String, HostEntryError> {
     let bare = text.trim().trim_start_matches('[').trim_end_matches(']');
     match bare.parse::<IpAddr>() {
@@ -52,7 +52,7 @@ pub(crate) fn ip_address(text: &str) -> Result<String, HostEntryError> {
     }
 }
 
-/// Reads a search domain; a single dot means none.
+/// Parses a DNS search domain. A single dot means no search domain.
 pub(crate) fn search_domain(text: &str) -> Result<String, HostEntryError> {
     let text = text.trim();
     let label = |label: &str| {
@@ -61,8 +61,8 @@ pub(crate) fn search_domain(text: &str) -> Result<String, HostEntryError> {
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
     let domain = text.trim_end_matches('.');
-    let sound = text == "." || (domain.len() < 255 && domain.split('.').all(label));
-    if sound {
+    let is_valid = text == "." || (domain.len() < 255 && domain.split('.').all(label));
+    if is_valid {
         Ok(if text == "." { text } else { domain }.to_owned())
     } else {
         Err(HostEntryError::Domain(text.to_owned()))

@@ -1,4 +1,4 @@
-//! The flags that every list has.
+//! The flags shared by all list commands.
 
 use clap::Args;
 
@@ -29,7 +29,7 @@ impl ListFlags {
         to_filters(&self.filter)
     }
 
-    /// Those of the flags beside others.
+    /// Returns the filters from the flags combined with `others`.
     pub(crate) fn filters_with(&self, others: &Filters) -> Filters {
         let mut all = self.filters();
         for (key, values) in others {

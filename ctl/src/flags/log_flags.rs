@@ -1,10 +1,10 @@
-//! The flags that the logs of containers and of services share.
+//! The flags shared by `logs` and `service logs`.
 
 use clap::Args;
 use time::OffsetDateTime;
 
 use super::FlagError;
-use super::moment::seconds;
+use super::timestamp::unix_timestamp;
 use crate::transport::call::Call;
 
 #[derive(Args, Debug)]
@@ -27,7 +27,7 @@ pub(crate) struct LogFlags {
 }
 
 impl LogFlags {
-    /// Asks for both streams, as the flags say.
+    /// Adds the query parameters for these flags, requesting both stdout and stderr.
     pub(crate) fn apply<'a>(&self, call: Call<'a>, now: OffsetDateTime) -> Result<Call<'a>, FlagError> {
         let mut call = call.query("stdout", "1").query("stderr", "1").query("tail", &self.tail);
         if self.follow {
@@ -40,7 +40,7 @@ impl LogFlags {
             call = call.query("details", "1");
         }
         if let Some(since) = &self.since {
-            call = call.query("since", seconds("since", since, now)?);
+            call = call.query("since", unix_timestamp("since", since, now)?);
         }
         Ok(call)
     }

@@ -1,15 +1,15 @@
-//! `--mount type=bind,source=/a,target=/b,readonly`: a file system inside the container.
+//! `--mount type=bind,source=/a,target=/b,readonly`.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use shoal_api::types::{BindOptions, Driver, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
 
-use super::csv::{CsvError, boolean, fields, key_value, required, wrong};
+use super::csv::{CsvError, boolean, fields, invalid_value, key_value, required};
+use super::enum_value::parse_enum;
 use super::quantity::Bytes;
-use super::word::word;
 
-/// One mount, as the API wants it.
+/// One mount in the API's form.
 #[derive(Clone, Debug)]
 pub(crate) struct MountFlag(pub(crate) Mount);
 
@@ -29,18 +29,18 @@ impl FromStr for MountFlag {
     type Err = MountError;
 
     fn from_str(text: &str) -> Result<Self, MountError> {
-        let mut draft = Draft::default();
+        let mut builder = MountBuilder::default();
         for field in fields(text)? {
             let (key, value) = key_value(&field);
-            draft.set(&field, &key, value)?;
+            builder.set(&field, &key, value)?;
         }
-        draft.finish().map(MountFlag)
+        builder.finish().map(MountFlag)
     }
 }
 
-/// A mount whose options are still being gathered; each group is present once one of its options is.
+/// A mount that is being parsed. An option group is `Some` once any of its options has been set.
 #[derive(Default)]
-struct Draft {
+struct MountBuilder {
     mount: Mount,
     kind: Option<MountType>,
     bind: Option<BindOptions>,
@@ -49,7 +49,7 @@ struct Draft {
     tmpfs: Option<TmpfsOptions>,
 }
 
-impl Draft {
+impl MountBuilder {
     fn set(&mut self, field: &str, key: &str, value: Option<&str>) -> Result<(), CsvError> {
         match key {
             "readonly" | "ro" => self.mount.read_only = boolean(key, value)?,
@@ -75,12 +75,12 @@ impl Draft {
             "volume-opt" => add(&mut self.driver().options, value),
             "image-subpath" => self.image.get_or_insert_default().subpath = value.to_owned(),
             "tmpfs-size" => {
-                let bytes = value.parse::<Bytes>().map_err(|_| wrong(key, value, "write for example 64m"))?;
+                let bytes = value.parse::<Bytes>().map_err(|_| invalid_value(key, value, "write for example 64m"))?;
                 self.tmpfs().size_bytes = bytes.0;
             }
             "tmpfs-mode" => {
-                let mode =
-                    u32::from_str_radix(value, 8).map_err(|_| wrong(key, value, "write an octal mode, as 1777"))?;
+                let mode = u32::from_str_radix(value, 8)
+                    .map_err(|_| invalid_value(key, value, "use an octal mode, such as 1777"))?;
                 self.tmpfs().mode = mode;
             }
             _ => return Err(CsvError::Key { key: key.to_owned(), field: format!("{key}={value}") }),
@@ -90,13 +90,13 @@ impl Draft {
 
     fn set_recursive(&mut self, value: &str) -> Result<(), CsvError> {
         match value {
-            // The default: nothing to say.
+            // This is the default, so there is nothing to set.
             "enabled" => {}
             "disabled" => self.bind().non_recursive = true,
             "writable" => self.bind().read_only_non_recursive = true,
             "readonly" => self.bind().read_only_force_recursive = true,
             _ => {
-                return Err(wrong(
+                return Err(invalid_value(
                     "bind-recursive",
                     value,
                     r#"must be "enabled", "disabled", "writable", or "readonly""#,
@@ -159,7 +159,8 @@ impl Draft {
 }
 
 fn kind(value: &str) -> Result<MountType, CsvError> {
-    word(&value.to_ascii_lowercase()).map_err(|_| wrong("type", value, "use volume, bind, tmpfs, image or cluster"))
+    parse_enum(&value.to_ascii_lowercase())
+        .map_err(|_| invalid_value("type", value, "use volume, bind, tmpfs, image or cluster"))
 }
 
 fn add(map: &mut BTreeMap<String, String>, pair: &str) {

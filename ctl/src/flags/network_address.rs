@@ -1,4 +1,4 @@
-//! Addresses that a node listens on, and pools that networks are cut from.
+//! Parses a node's listen address and the address pools that subnets are allocated from.
 
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -26,7 +26,7 @@ impl FromStr for Pool {
     }
 }
 
-/// Reads `ADDRESS/LENGTH`.
+/// Parses `ADDRESS/LENGTH`.
 pub(super) fn cidr(text: &str) -> Option<(IpAddr, u32)> {
     let (address, length) = text.split_once('/')?;
     let (address, length): (IpAddr, u32) = (address.parse().ok()?, length.parse().ok()?);
@@ -34,7 +34,7 @@ pub(super) fn cidr(text: &str) -> Option<(IpAddr, u32)> {
     (length <= longest).then_some((address, length))
 }
 
-/// Reads a listen address and adds the swarm's port when there is none.
+/// Parses a listen address, adding the default swarm port if there is none.
 pub(crate) fn listen_address(text: &str) -> Result<String, AddressError> {
     let bare = text.strip_prefix("tcp://").unwrap_or(text);
     match bare.rsplit_once(':') {
@@ -49,7 +49,7 @@ pub(crate) fn listen_address(text: &str) -> Result<String, AddressError> {
     }
 }
 
-/// The port of managers.
+/// The default manager port.
 const SWARM_PORT: u16 = 2377;
 
 #[cfg(test)]
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_get_the_swarms_port() {
+    fn adds_the_default_swarm_port() {
         assert_eq!(listen_address("eth0").unwrap(), "eth0:2377");
         assert_eq!(listen_address("10.0.0.1:99").unwrap(), "10.0.0.1:99");
         assert_eq!(listen_address("fe80::1").unwrap(), "[fe80::1]:2377");

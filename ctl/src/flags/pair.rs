@@ -8,14 +8,14 @@ use std::str::FromStr;
 use crate::error::Error;
 use crate::transport::Filters;
 
-/// One `key=value`; the value is empty when there is no sign.
+/// One `key=value`. The value is empty if there is no `=`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pair {
     pub(crate) key: String,
     pub(crate) value: String,
 }
 
-/// A filter of a list: `key=value`, the key in lower case.
+/// A list filter: `key=value`, with the key in lower case.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Filter(Pair);
 
@@ -53,7 +53,7 @@ impl FromStr for Filter {
     }
 }
 
-/// Reads a label: any text, but with a name of one word.
+/// Parses a label, whose key must be non-empty and contain no whitespace.
 pub(crate) fn label(text: &str) -> Result<Pair, PairError> {
     let Ok(pair) = text.parse::<Pair>();
     match pair.key.trim_start() {
@@ -63,23 +63,23 @@ pub(crate) fn label(text: &str) -> Result<Pair, PairError> {
     }
 }
 
-/// Reads an option of a log driver, which to docker is a variable.
+/// Parses a log driver option. Like Docker, it treats the option as an environment variable.
 pub(crate) fn log_option(text: &str) -> Result<Pair, PairError> {
-    let Ok(pair) = completed(&variable(text)?).parse::<Pair>();
+    let Ok(pair) = with_inherited_value(&variable(text)?).parse::<Pair>();
     Ok(pair)
 }
 
-/// Reads an environment variable; one without a value takes the caller's, which happens in `completed`.
+/// Validates an environment variable. A missing value is filled in later by `with_inherited_value`.
 pub(crate) fn variable(text: &str) -> Result<String, PairError> {
     if variable_name(text).is_empty() { Err(PairError::Variable(text.to_owned())) } else { Ok(text.to_owned()) }
 }
 
-/// Pairs as a map, the last of a key winning.
+/// Converts pairs to a map. The last value of a key wins.
 pub(crate) fn to_map(pairs: &[Pair]) -> BTreeMap<String, String> {
     pairs.iter().map(|pair| (pair.key.clone(), pair.value.clone())).collect()
 }
 
-/// Filters as the API wants them.
+/// Converts filters to the API's form.
 pub(crate) fn to_filters(filters: &[Filter]) -> Filters {
     let mut all = Filters::new();
     for Filter(pair) in filters {
@@ -88,19 +88,20 @@ pub(crate) fn to_filters(filters: &[Filter]) -> Filters {
     all
 }
 
-/// The part of a variable before its sign.
+/// Returns the part of a variable before the `=`.
 pub(crate) fn variable_name(variable: &str) -> &str {
     variable.split_once('=').map_or(variable, |(name, _)| name)
 }
 
-/// The environment of `--env-file` and `--env`: files first, in the order given; of a name given twice the later one
-/// stands, at its later place. A name alone takes its value from this process, and is dropped from files when unset.
+/// Builds the environment from `--env-file` and `--env`, with files first and in the order given. If a name is
+/// repeated, the last occurrence wins and keeps its position. A name without a value takes it from this process; in a
+/// file, it is dropped if unset.
 pub(crate) fn environment(files: &[impl AsRef<Path>], variables: &[String]) -> Result<Vec<String>, Error> {
     let mut all = Vec::new();
     for path in files {
         all.extend(environment_file(path.as_ref())?);
     }
-    all.extend(variables.iter().map(|variable| completed(variable)));
+    all.extend(variables.iter().map(|variable| with_inherited_value(variable)));
     let mut kept: Vec<String> = Vec::new();
     for variable in all {
         let name = variable_name(&variable);
@@ -110,8 +111,8 @@ pub(crate) fn environment(files: &[impl AsRef<Path>], variables: &[String]) -> R
     Ok(kept)
 }
 
-/// A variable with a value: its own, or this process's. One that has neither stays a name.
-pub(crate) fn completed(variable: &str) -> String {
+/// Fills in a missing value from this process's environment. A variable that is unset there stays a bare name.
+pub(crate) fn with_inherited_value(variable: &str) -> String {
     let own = variable.contains('=').then(|| variable.to_owned());
     own.or_else(|| inherited(variable)).unwrap_or_else(|| variable.to_owned())
 }
@@ -126,12 +127,12 @@ fn environment_file(path: &Path) -> Result<Vec<String>, Error> {
             continue;
         }
         let name = variable_name(line);
-        let problem = if name.is_empty() {
+        let error = if name.is_empty() {
             Some(PairError::Line(line.to_owned()))
         } else {
             name.contains(char::is_whitespace).then(|| PairError::Blank(name.to_owned()))
         };
-        if let Some(source) = problem {
+        if let Some(source) = error {
             return Err(Error::EnvironmentFile { path: path.to_owned(), source });
         }
         variables.extend(if line.contains('=') { Some(line.to_owned()) } else { inherited(line) });
@@ -150,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_come_first_and_the_later_of_a_name_stands() {
+    fn files_come_first_and_the_last_value_wins() {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         writeln!(file, "# note\nA=file\n\n  B=two words \nSURELY_UNSET_NAME").unwrap();
         let variables = ["C=3", "A=flag"].map(str::to_owned);
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_gather_by_key() {
+    fn filters_are_grouped_by_key() {
         let filters: Vec<Filter> = ["Name=web", "name=db", "label=a=b"].map(|text| text.parse().unwrap()).into();
         let text = serde_json::to_string(&to_filters(&filters)).unwrap();
         assert_eq!(text, r#"{"label":{"a=b":true},"name":{"db":true,"web":true}}"#);

@@ -10,7 +10,7 @@ pub(crate) enum PemError {
     Form,
 }
 
-/// What the file holds; whether that is sound is for the daemon to say.
+/// Reads a PEM file. Validating its contents is left to the daemon.
 pub(crate) fn pem_file(path: &str) -> Result<String, PemError> {
     let bytes = std::fs::read(path).map_err(|error| PemError::File(path.to_owned(), error))?;
     String::from_utf8(bytes).ok().filter(|text| text.contains("-----BEGIN ")).ok_or(PemError::Form)

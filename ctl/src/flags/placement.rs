@@ -6,7 +6,7 @@ use std::str::FromStr;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SpreadFlag(pub(crate) String);
 
-/// An amount of a resource that the user defined.
+/// An amount of a user-defined resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GenericAmount {
     pub(crate) kind: String,

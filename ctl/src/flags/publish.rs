@@ -1,5 +1,5 @@
-//! `--publish`: `8080:80/tcp`, ranges `8000-8002:80-82`, or `published=8080,target=80,protocol=tcp,mode=host`, with
-//! `host_ip=127.0.0.1` or `host_ip=eth1` for some addresses of the task's host.
+//! `--publish`: `8080:80/tcp`, ranges such as `8000-8002:80-82`, or `published=8080,target=80,protocol=tcp,mode=host`.
+//! In host mode, `host_ip=127.0.0.1` or `host_ip=eth1` restricts the port to some addresses of the task's node.
 
 use std::num::IntErrorKind;
 use std::str::FromStr;
@@ -7,9 +7,9 @@ use std::str::FromStr;
 use shoal_api::types::{PortConfig, PortProtocol, PublishMode};
 
 use super::csv::{CsvError, fields, key_value};
-use super::word::word;
+use super::enum_value::parse_enum;
 
-/// The ports that one flag publishes: several for a range.
+/// The ports that one flag publishes. A range produces several.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PublishedPorts(pub(crate) Vec<PortConfig>);
 
@@ -38,8 +38,8 @@ pub(crate) enum PublishError {
     #[error("invalid ranges specified for container and host Ports: {target} and {published}")]
     Ranges { published: String, target: String },
     #[error(
-        "hostip is not supported for a port that every node answers ({0}): leave it out, or write \
-         published=PORT,target=PORT,mode=host,host_ip=ADDRESS for one address of the task's own node"
+        "hostip is not supported for an ingress port, which every node serves ({0}): omit it, or use \
+         published=PORT,target=PORT,mode=host,host_ip=ADDRESS to bind one address of the task's own node"
     )]
     HostAddress(String),
 }
@@ -48,11 +48,15 @@ impl FromStr for PublishedPorts {
     type Err = PublishError;
 
     fn from_str(text: &str) -> Result<Self, PublishError> {
-        if text.split(',').any(|field| field.contains('=')) { long(text) } else { short(text) }
+        if text.split(',').any(|field| field.contains('=')) {
+            parse_long_syntax(text)
+        } else {
+            parse_short_syntax(text)
+        }
     }
 }
 
-fn long(text: &str) -> Result<PublishedPorts, PublishError> {
+fn parse_long_syntax(text: &str) -> Result<PublishedPorts, PublishError> {
     let mut port = config(0, 0, PortProtocol::Tcp);
     for field in fields(text)? {
         let (key, value) = key_value(&field);
@@ -62,7 +66,7 @@ fn long(text: &str) -> Result<PublishedPorts, PublishError> {
             "published" => port.published_port = number(&key, value)?.into(),
             "protocol" => port.protocol = protocol(value).map_err(|_| PublishError::ProtocolField(value.to_owned()))?,
             "mode" => {
-                let mode = word::<PublishMode>(&value.to_ascii_lowercase());
+                let mode = parse_enum::<PublishMode>(&value.to_ascii_lowercase());
                 port.publish_mode = mode.map_err(|_| PublishError::Mode(value.to_owned()))?;
             }
             "host_ip" => value.trim_matches(['[', ']']).clone_into(&mut port.host_ip),
@@ -78,7 +82,7 @@ fn long(text: &str) -> Result<PublishedPorts, PublishError> {
     if port.target_port == 0 { Err(PublishError::NoTarget) } else { Ok(PublishedPorts(vec![port])) }
 }
 
-fn short(text: &str) -> Result<PublishedPorts, PublishError> {
+fn parse_short_syntax(text: &str) -> Result<PublishedPorts, PublishError> {
     let (ports, proto) = match text.rsplit_once('/') {
         Some((ports, proto)) => (ports, protocol(proto)?),
         None => (text, PortProtocol::Tcp),
@@ -94,7 +98,7 @@ fn short(text: &str) -> Result<PublishedPorts, PublishError> {
         return Err(PublishError::NoPort(text.to_owned()));
     }
     let targets = range("container", target)?;
-    // Port 0 asks the swarm to choose, as no port does.
+    // Port 0, like an omitted port, lets the swarm choose.
     if matches!(published, "" | "0") {
         return Ok(PublishedPorts(targets.map(|target| config(0, target, proto)).collect()));
     }
@@ -122,7 +126,7 @@ fn config(published: u16, target: u16, protocol: PortProtocol) -> PortConfig {
 }
 
 fn protocol(text: &str) -> Result<PortProtocol, PublishError> {
-    word(&text.to_ascii_lowercase()).map_err(|_| PublishError::Protocol(text.to_owned()))
+    parse_enum(&text.to_ascii_lowercase()).map_err(|_| PublishError::Protocol(text.to_owned()))
 }
 
 fn range(side: &'static str, text: &str) -> Result<std::ops::RangeInclusive<u16>, PublishError> {
@@ -144,7 +148,7 @@ fn number(key: &str, value: &str) -> Result<u16, PublishError> {
 mod tests {
     use super::*;
 
-    fn shown(text: &str) -> String {
+    fn describe(text: &str) -> String {
         match text.parse::<PublishedPorts>() {
             Err(error) => error.to_string(),
             Ok(PublishedPorts(ports)) => {
@@ -159,13 +163,13 @@ mod tests {
 
     #[test]
     fn short_and_long_forms_and_ranges() {
-        assert_eq!(shown("8080:80"), "8080:80/tcp/ingress");
-        assert_eq!(shown("80/UDP"), "0:80/udp/ingress");
-        assert_eq!(shown("0:80"), "0:80/tcp/ingress");
-        assert_eq!(shown("8000-8001:80-81"), "8000:80/tcp/ingress 8001:81/tcp/ingress");
-        assert_eq!(shown("8000-8001:80"), "8000:80/tcp/ingress 8001:80/tcp/ingress");
-        assert_eq!(shown("published=8080,target=80,mode=host,protocol=udp"), "8080:80/udp/host");
-        assert_eq!(shown("target=80,published=0"), "0:80/tcp/ingress");
+        assert_eq!(describe("8080:80"), "8080:80/tcp/ingress");
+        assert_eq!(describe("80/UDP"), "0:80/udp/ingress");
+        assert_eq!(describe("0:80"), "0:80/tcp/ingress");
+        assert_eq!(describe("8000-8001:80-81"), "8000:80/tcp/ingress 8001:81/tcp/ingress");
+        assert_eq!(describe("8000-8001:80"), "8000:80/tcp/ingress 8001:80/tcp/ingress");
+        assert_eq!(describe("published=8080,target=80,mode=host,protocol=udp"), "8080:80/udp/host");
+        assert_eq!(describe("target=80,published=0"), "0:80/tcp/ingress");
         let PublishedPorts(ports) = "target=80,published=80,mode=host,host_ip=[::1]".parse().unwrap();
         assert_eq!(ports[0].host_ip, "::1");
     }

@@ -1,4 +1,4 @@
-//! Amounts of memory (`64M`, `1.5GiB`: powers of 1024) and of CPU (`0.5`: billionths of a CPU) in the API's units.
+//! Parses amounts of memory (`64M`, `1.5GiB`; powers of 1024) and CPU (`0.5`; stored in billionths of a CPU).
 
 use std::str::FromStr;
 
@@ -22,7 +22,7 @@ pub(crate) enum QuantityError {
     Suffix(String),
     #[error("failed to parse {0} as a rational number: write for example 0.5 or 2")]
     Cpus(String),
-    #[error("value is too precise: the smallest part of a CPU is 0.000000001")]
+    #[error("value is too precise: the smallest CPU fraction is 0.000000001")]
     TooPrecise,
     #[error("too large")]
     TooLarge,
@@ -65,7 +65,7 @@ impl FromStr for SwapBytes {
 impl FromStr for NanoCpus {
     type Err = QuantityError;
 
-    /// Reads decimals exactly, without floating point, so that `0.1` is 100,000,000 and nothing else.
+    /// Parses the decimal without floating point, so that `0.1` is exactly 100,000,000.
     fn from_str(text: &str) -> Result<Self, QuantityError> {
         if text.starts_with('-') {
             return Err(QuantityError::Negative);

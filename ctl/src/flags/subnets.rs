@@ -1,4 +1,5 @@
-//! The addresses of a new network: each range, gateway and spared address goes to the subnet that holds it.
+//! The IPAM flags of a new network. Each range, gateway and auxiliary address is assigned to the subnet that contains
+//! it.
 
 use std::net::IpAddr;
 
@@ -16,10 +17,10 @@ pub(crate) struct SubnetFlags {
     /// IPv4 or IPv6 gateway for a subnet
     #[arg(long, value_name = "strings", value_delimiter = ',')]
     gateway: Vec<String>,
-    /// Allocate container addresses from a part of a subnet
+    /// Allocate container IP addresses from a sub-range
     #[arg(long, value_name = "strings", value_delimiter = ',')]
     ip_range: Vec<String>,
-    /// Addresses that containers do not get by themselves ("name=address")
+    /// Auxiliary addresses that are not allocated to containers ("name=address")
     #[arg(long, value_name = "map")]
     aux_address: Vec<Pair>,
 }
@@ -50,43 +51,46 @@ impl SubnetFlags {
             if cidr(&subnet).is_none() {
                 return Err(SubnetError::Form(subnet));
             }
-            if configs.iter().any(|other| holds(&other.subnet, &subnet) || holds(&subnet, &other.subnet)) {
+            if configs
+                .iter()
+                .any(|other| subnet_contains(&other.subnet, &subnet) || subnet_contains(&subnet, &other.subnet))
+            {
                 return Err(SubnetError::Overlap);
             }
             configs.push(IpamConfig { subnet, ..IpamConfig::default() });
         }
         for range in self.ip_range {
-            let IpamConfig { subnet, ip_range, .. } = holder(&mut configs, "range", &range)?;
+            let IpamConfig { subnet, ip_range, .. } = containing_subnet(&mut configs, "range", &range)?;
             if !ip_range.is_empty() {
                 return Err(SubnetError::Ranges { first: ip_range.clone(), second: range, subnet: subnet.clone() });
             }
             *ip_range = range;
         }
         for address in self.gateway {
-            let IpamConfig { subnet, gateway, .. } = holder(&mut configs, "gateway", &address)?;
+            let IpamConfig { subnet, gateway, .. } = containing_subnet(&mut configs, "gateway", &address)?;
             if !gateway.is_empty() {
                 return Err(SubnetError::Gateways { first: gateway.clone(), second: address, subnet: subnet.clone() });
             }
             *gateway = address;
         }
         for (name, address) in to_map(&self.aux_address) {
-            holder(&mut configs, "aux-address", &address)?.auxiliary_addresses.insert(name, address);
+            containing_subnet(&mut configs, "aux-address", &address)?.auxiliary_addresses.insert(name, address);
         }
         Ok(configs)
     }
 }
 
-fn holder<'a>(
+fn containing_subnet<'a>(
     configs: &'a mut [IpamConfig],
     kind: &'static str,
     part: &str,
 ) -> Result<&'a mut IpamConfig, SubnetError> {
-    let found = configs.iter_mut().find(|config| holds(&config.subnet, part));
+    let found = configs.iter_mut().find(|config| subnet_contains(&config.subnet, part));
     found.ok_or_else(|| SubnetError::Outside(kind, part.to_owned()))
 }
 
-/// Whether an address, or the first of a range, is in the subnet.
-fn holds(subnet: &str, part: &str) -> bool {
+/// Returns whether the subnet contains an address, or the first address of a range.
+fn subnet_contains(subnet: &str, part: &str) -> bool {
     let Some((base, length)) = cidr(subnet) else { return false };
     let shared_bits = match (base, part.split('/').next().unwrap_or(part).parse()) {
         (IpAddr::V4(base), Ok(IpAddr::V4(address))) => (base.to_bits() ^ address.to_bits()).leading_zeros(),

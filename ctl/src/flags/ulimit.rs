@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_limit_stands_for_both() {
+    fn single_limit_sets_both_soft_and_hard() {
         let parse =
             |text: &str| text.parse::<UlimitFlag>().map(|limit| (limit.soft, limit.hard)).map_err(|e| e.to_string());
         assert_eq!(parse("nofile=1024:2048"), Ok((1024, 2048)));

@@ -6,7 +6,7 @@ use shoal_api::types::ImageDeleteItem;
 
 use super::fetch::{LoadArgs, PullArgs, load, pull};
 use super::list::{ImageListArgs, list};
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::Inspection;
 use crate::output::console::{print_formatted, print_line};
 use crate::transport::Client;
@@ -73,7 +73,7 @@ async fn inspect(args: ImageInspectArgs, client: &Client) -> Result<u8, Error> {
         }
     }
     print_formatted(&inspection.render(&found)?)?;
-    Error::all(failures).map(|()| EXIT_DONE)
+    Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
 async fn remove(args: ImageRemoveArgs, client: &Client) -> Result<u8, Error> {
@@ -94,5 +94,5 @@ async fn remove(args: ImageRemoveArgs, client: &Client) -> Result<u8, Error> {
             Err(error) => failures.push(error),
         }
     }
-    Error::all(failures).map(|()| EXIT_DONE)
+    Error::all(failures).map(|()| EXIT_SUCCESS)
 }

@@ -1,4 +1,4 @@
-//! `shoal pull` and `shoal load`: images coming in, with their progress.
+//! `shoal pull` and `shoal load`, with progress output.
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use shoal_syntax::reference::Parts;
 use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::FlagError;
 use crate::output::console::print_line;
 use crate::output::human::size;
@@ -31,7 +31,7 @@ pub(crate) struct PullArgs {
     /// Suppress verbose output
     #[arg(short, long)]
     quiet: bool,
-    /// The image
+    /// Image to pull
     #[arg(value_name = "NAME[:TAG|@DIGEST]")]
     image: String,
 }
@@ -56,10 +56,10 @@ pub(crate) async fn pull(args: PullArgs, client: &Client) -> Result<u8, Error> {
     if !args.quiet && !args.image.contains('@') && with_tag(&args.image) != args.image {
         print_line(&format!("Using default tag: {tag}"))?;
     }
-    follow(call, PULL, args.quiet).await?;
+    show_progress(call, PULL, args.quiet).await?;
     let separator = if tag.contains(':') { '@' } else { ':' };
     print_line(&format!("{name}{separator}{tag}"))?;
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
 pub(crate) async fn load(args: LoadArgs, client: &Client) -> Result<u8, Error> {
@@ -72,16 +72,16 @@ pub(crate) async fn load(args: LoadArgs, client: &Client) -> Result<u8, Error> {
         None => streamed(stdin()?),
     };
     let call = client.post("/images/load", LOAD).query("quiet", if args.quiet { "1" } else { "0" });
-    // The daemon says what it loaded even when told to be quiet about how.
-    follow(call.header("content-type", "application/x-tar").stream(body), LOAD, false).await?;
-    Ok(EXIT_DONE)
+    // Even in quiet mode the daemon reports what it loaded, so show its output.
+    show_progress(call.header("content-type", "application/x-tar").stream(body), LOAD, false).await?;
+    Ok(EXIT_SUCCESS)
 }
 
 fn streamed(reader: impl AsyncRead + Send + Sync + 'static) -> RequestBody {
     BodyExt::boxed(StreamBody::new(ReaderStream::new(reader).map_ok(Frame::data)))
 }
 
-/// The full name of an image and its tag or digest, as the daemon is asked for them.
+/// Splits an image reference into the fully qualified name and the tag or digest to send to the daemon.
 fn split(image: &str) -> (String, String) {
     let (name, tag) = match image.split_once('@') {
         Some((name, digest)) => (name.to_owned(), digest.to_owned()),
@@ -99,9 +99,9 @@ fn split(image: &str) -> (String, String) {
     (name, tag)
 }
 
-/// Shows a progress stream to its end; an error in it is the call's.
-async fn follow(call: Call<'_>, action: &'static str, quiet: bool) -> Result<(), Error> {
-    let mut stream = JsonStream::new(call.answer().await?.into_body(), action);
+/// Displays a progress stream until it ends. An error in the stream fails the call.
+async fn show_progress(call: Call<'_>, action: &'static str, quiet: bool) -> Result<(), Error> {
+    let mut stream = JsonStream::new(call.response().await?.into_body(), action);
     let mut screen = Screen::new(quiet);
     while let Some(message) = stream.next::<ProgressMessage>().await? {
         if let Some(detail) = message.error_detail {
@@ -120,14 +120,14 @@ async fn follow(call: Call<'_>, action: &'static str, quiet: bool) -> Result<(),
 
 fn show(screen: &mut Screen, message: ProgressMessage) -> Result<(), Error> {
     if !message.stream.is_empty() {
-        return screen.say(message.stream.trim_end_matches('\n'));
+        return screen.print_line(message.stream.trim_end_matches('\n'));
     }
     if message.status.is_empty() {
         return Ok(());
     }
     if message.id.is_empty() || message.progress_detail.is_none() {
         let text = if message.id.is_empty() { message.status } else { format!("{}: {}", message.id, message.status) };
-        return screen.say(&text);
+        return screen.print_line(&text);
     }
     let detail = message.progress_detail.unwrap_or_default();
     let mut line = Line::new(message.id, message.status);
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_asked_for_in_full() {
+    fn references_are_fully_qualified() {
         let pair = |name: &str, tag: &str| (name.to_owned(), tag.to_owned());
         assert_eq!(split("alpine"), pair("docker.io/library/alpine", "latest"));
         assert_eq!(split("me/web:2"), pair("docker.io/me/web", "2"));

@@ -4,7 +4,7 @@ use clap::Args;
 use shoal_api::types::ImageSummary;
 use time::OffsetDateTime;
 
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
 use crate::output::console::print_formatted;
 use crate::output::reference::familiar;
@@ -24,7 +24,7 @@ pub(crate) struct ImageListArgs {
     /// Don't truncate output
     #[arg(long)]
     no_trunc: bool,
-    /// Only images of this name
+    /// Only show images with this name
     #[arg(value_name = "REPOSITORY[:TAG]")]
     reference: Option<String>,
 }
@@ -41,20 +41,20 @@ pub(crate) async fn list(args: ImageListArgs, client: &Client) -> Result<u8, Err
     let images: Vec<ImageSummary> = call.fetch().await?;
     let listing = listing(&images, &args, OffsetDateTime::now_utc());
     print_formatted(&listing.render(&args.list.style())?)?;
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn listing(images: &[ImageSummary], args: &ImageListArgs, now: OffsetDateTime) -> Listing {
     let mut table = vec![("Repository", "REPOSITORY"), ("Tag", "TAG")];
-    let mut further = vec![("CreatedAt", "CREATED AT")];
-    if args.digests { &mut table } else { &mut further }.push(("Digest", "DIGEST"));
+    let mut extra_columns = vec![("CreatedAt", "CREATED AT")];
+    if args.digests { &mut table } else { &mut extra_columns }.push(("Digest", "DIGEST"));
     table.extend([("ID", "IMAGE ID"), ("CreatedSince", "CREATED"), ("Size", "SIZE")]);
     let rows = images.iter().flat_map(|image| rows(image, args.no_trunc, now)).collect();
-    Listing { table, further, identifier: "ID", rows }
+    Listing { table, extra_columns, identifier: "ID", rows }
 }
 
-/// One row for each name of an image, and one for an image without any.
-fn rows(image: &ImageSummary, whole: bool, now: OffsetDateTime) -> Vec<Row> {
+/// Returns one row per tag of an image, or a single row if it is untagged.
+fn rows(image: &ImageSummary, no_trunc: bool, now: OffsetDateTime) -> Vec<Row> {
     let digest = |repository: &str| {
         let digests = image.repo_digests.iter().filter_map(|reference| reference.split_once('@'));
         digests.into_iter().find(|(name, _)| *name == repository).map_or(NONE, |(_, digest)| digest).to_owned()
@@ -75,15 +75,15 @@ fn rows(image: &ImageSummary, whole: bool, now: OffsetDateTime) -> Vec<Row> {
             .with("Repository", familiar(&repository))
             .with("Tag", tag)
             .with("Digest", digest)
-            .with("ID", if whole { &image.id } else { human::short_id(&image.id) })
+            .with("ID", if no_trunc { &image.id } else { human::short_id(&image.id) })
             .with("CreatedSince", format!("{} ago", human::age_unix(image.created, now)))
-            .with("CreatedAt", human::moment_unix(image.created))
+            .with("CreatedAt", human::timestamp_unix(image.created))
             .with("Size", human::size(image.size, 3))
     };
     names.into_iter().map(row).collect()
 }
 
-/// What stands for a name that an image has not.
+/// The placeholder for a missing repository, tag or digest.
 const NONE: &str = "<none>";
 
 #[cfg(test)]

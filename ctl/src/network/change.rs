@@ -3,7 +3,7 @@
 use clap::{ArgAction, Args};
 use shoal_api::types::{ConfigReferenceName, Ipam, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse};
 
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::FlagError;
 use crate::flags::pair::{Filter, Pair, label, to_filters, to_map};
 use crate::flags::subnets::SubnetFlags;
@@ -15,7 +15,7 @@ pub(crate) struct NetworkCreateArgs {
     /// Driver to manage the network
     #[arg(short, long, value_name = "string", default_value = "overlay", default_value_if("config_only", "true", ""))]
     driver: String,
-    /// The network's scope: "local" for this host alone, or "swarm"
+    /// Control the network's scope ("local" or "swarm")
     #[arg(long, value_name = "string")]
     scope: Option<String>,
     /// The network from which to copy the configuration
@@ -86,7 +86,7 @@ pub(super) async fn create(args: NetworkCreateArgs, client: &Client) -> Result<u
         crate::output::console::note(&created.warning);
     }
     print_line(&created.id)?;
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
 pub(super) async fn remove(args: NetworkRemoveArgs, client: &Client) -> Result<u8, Error> {
@@ -98,14 +98,14 @@ pub(super) async fn remove(args: NetworkRemoveArgs, client: &Client) -> Result<u
             Err(error) => failures.push(error),
         }
     }
-    Error::all(failures).map(|()| EXIT_DONE)
+    Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
-/// Removes what nobody uses, after a yes.
+/// Removes unused networks after confirmation.
 pub(super) async fn prune(args: NetworkPruneArgs, client: &Client) -> Result<u8, Error> {
-    let warning = "WARNING! This will remove all networks that nobody uses.";
+    let warning = "WARNING! This will remove all unused networks.";
     if !args.force && !confirmed(warning)? {
-        return Ok(EXIT_DONE);
+        return Ok(EXIT_SUCCESS);
     }
     let call = client.post("/networks/prune", "prune the networks").filters(&to_filters(&args.filter));
     let pruned: NetworkPruneResponse = call.fetch().await?;
@@ -114,7 +114,7 @@ pub(super) async fn prune(args: NetworkPruneArgs, client: &Client) -> Result<u8,
         print_line("Deleted Networks:")?;
     }
     deleted.iter().try_for_each(|name| print_line(name))?;
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
 impl NetworkCreateArgs {

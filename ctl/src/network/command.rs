@@ -7,7 +7,7 @@ use shoal_api::types::NetworkResource;
 use super::change::{NetworkCreateArgs, NetworkPruneArgs, NetworkRemoveArgs, create, prune, remove};
 use super::connection::{NetworkConnectArgs, NetworkDisconnectArgs, connect, disconnect};
 use super::verify::{NetworkVerifyArgs, verify};
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
 use crate::output::console::print_formatted;
 use crate::output::order::natural;
@@ -27,12 +27,12 @@ pub(crate) enum NetworkCommand {
     /// List networks
     #[command(visible_alias = "list")]
     Ls(NetworkListArgs),
-    /// Remove all networks that nobody uses
+    /// Remove all unused networks
     Prune(NetworkPruneArgs),
     /// Remove one or more networks
     #[command(visible_alias = "remove")]
     Rm(NetworkRemoveArgs),
-    /// Compare what every host's kernel shows with what the managers want
+    /// Compare each node's kernel network state with the desired state
     Verify(NetworkVerifyArgs),
 }
 
@@ -88,23 +88,23 @@ async fn inspect(args: NetworkInspectArgs, client: &Client) -> Result<u8, Error>
         }
     }
     print_formatted(&inspection.render_as::<NetworkResource>(&found)?)?;
-    Error::all(failures).map(|()| EXIT_DONE)
+    Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
 async fn list(args: NetworkListArgs, client: &Client) -> Result<u8, Error> {
     let call = client.get("/networks", "list the networks").filters(&args.list.filters());
     let networks: Vec<NetworkResource> = call.fetch().await?;
     print_formatted(&listing(networks, args.no_trunc).render(&args.list.style())?)?;
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
-fn listing(mut networks: Vec<NetworkResource>, whole: bool) -> Listing {
+fn listing(mut networks: Vec<NetworkResource>, no_trunc: bool) -> Listing {
     networks.sort_by(|left, right| natural(&left.name, &right.name));
     let flag = |value: bool| if value { "true" } else { "false" };
     let row = |network: &NetworkResource| {
         let labels: Vec<String> = network.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
         Row::default()
-            .with("ID", if whole { &network.id } else { human::short_id(&network.id) })
+            .with("ID", if no_trunc { &network.id } else { human::short_id(&network.id) })
             .with("Name", &network.name)
             .with("Driver", &network.driver)
             .with("Scope", &network.scope)
@@ -112,11 +112,11 @@ fn listing(mut networks: Vec<NetworkResource>, whole: bool) -> Listing {
             .with("IPv6", flag(network.enable_ipv6))
             .with("Internal", flag(network.internal))
             .with("Labels", labels.join(","))
-            .with("CreatedAt", human::moment(network.created.0))
+            .with("CreatedAt", human::timestamp(network.created.0))
     };
     Listing {
         table: vec![("ID", "NETWORK ID"), ("Name", "NAME"), ("Driver", "DRIVER"), ("Scope", "SCOPE")],
-        further: vec![
+        extra_columns: vec![
             ("IPv4", "IPV4"),
             ("IPv6", "IPV6"),
             ("Internal", "INTERNAL"),

@@ -1,11 +1,12 @@
-//! `shoal network connect` and `disconnect`: containers of this host on networks, while they run or from their next start.
+//! `shoal network connect` and `disconnect` for this node's containers. The change applies immediately to a running
+//! container, and otherwise at its next start.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use clap::Args;
 use shoal_api::types::{EndpointIpamConfig, EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest};
 
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::pair::{Pair, label, to_map};
 use crate::transport::Client;
 
@@ -70,11 +71,11 @@ pub(super) async fn connect(args: NetworkConnectArgs, client: &Client) -> Result
     };
     let request = NetworkConnectRequest { container: args.container, endpoint_config: Some(settings) };
     let call = client.post(format!("/networks/{}/connect", args.network), "connect the container");
-    call.json(&request).done().await.map(|()| EXIT_DONE)
+    call.json(&request).done().await.map(|()| EXIT_SUCCESS)
 }
 
 pub(super) async fn disconnect(args: NetworkDisconnectArgs, client: &Client) -> Result<u8, Error> {
     let request = NetworkDisconnectRequest { container: args.container, force: args.force };
     let call = client.post(format!("/networks/{}/disconnect", args.network), "disconnect the container");
-    call.json(&request).done().await.map(|()| EXIT_DONE)
+    call.json(&request).done().await.map(|()| EXIT_SUCCESS)
 }

@@ -1,9 +1,9 @@
-//! `shoal network verify`: whether every host leads connections where the managers want them.
+//! `shoal network verify`: checks that every node routes connections as the managers intend.
 
 use clap::Args;
 use shoal_api::types::HostVerification;
 
-use crate::error::{EXIT_DONE, EXIT_FAILED, Error};
+use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
 use crate::output::console::print_formatted;
 use crate::output::order::natural;
 use crate::output::{Listing, Row, Style};
@@ -14,18 +14,19 @@ pub(crate) struct NetworkVerifyArgs {
     /// Format output: 'table', 'json' or a Go template
     #[arg(long, value_name = "string")]
     format: Option<String>,
-    /// Only display the names of hosts that are not as they should be
+    /// Only display the names of nodes that fail verification
     #[arg(short, long)]
     quiet: bool,
 }
 
-/// Ends with code 1 when a host differs, failed or did not answer. Hosts that are down serve nobody.
+/// Returns exit code 1 if a node differs, failed or did not respond. Nodes that are down are ignored, because they
+/// serve no traffic.
 pub(super) async fn verify(args: NetworkVerifyArgs, client: &Client) -> Result<u8, Error> {
     let hosts: Vec<HostVerification> = client.get("/shoal/networks/verify", "verify the networks").fetch().await?;
-    let is_well = hosts.iter().all(|host| matches!(host.state.as_str(), "ok" | "down"));
+    let all_ok = hosts.iter().all(|host| matches!(host.state.as_str(), "ok" | "down"));
     let style = Style::new(args.format.as_deref(), args.quiet);
     print_formatted(&listing(hosts, args.quiet).render(&style)?)?;
-    Ok(if is_well { EXIT_DONE } else { EXIT_FAILED })
+    Ok(if all_ok { EXIT_SUCCESS } else { EXIT_FAILED })
 }
 
 fn listing(mut hosts: Vec<HostVerification>, faulty_only: bool) -> Listing {
@@ -33,13 +34,13 @@ fn listing(mut hosts: Vec<HostVerification>, faulty_only: bool) -> Listing {
     hosts.sort_by(|left, right| natural(&left.hostname, &right.hostname));
     Listing {
         table: vec![("Hostname", "HOST"), ("State", "STATE"), ("Difference", "DIFFERENCE")],
-        further: vec![("ID", "ID")],
+        extra_columns: vec![("ID", "ID")],
         identifier: "Hostname",
         rows: hosts.iter().flat_map(rows).collect(),
     }
 }
 
-/// A row for each difference; one for a host without any.
+/// Returns one row per difference, or a single row if the node has none.
 fn rows(host: &HostVerification) -> Vec<Row> {
     let row = |difference: &str| {
         Row::default()
@@ -49,14 +50,14 @@ fn rows(host: &HostVerification) -> Vec<Row> {
             .with("Difference", difference)
     };
     match host.differences.as_slice() {
-        [] => vec![row(remark(&host.state))],
+        [] => vec![row(state_note(&host.state))],
         differences => differences.iter().map(|difference| row(difference)).collect(),
     }
 }
 
-fn remark(state: &str) -> &'static str {
+fn state_note(state: &str) -> &'static str {
     match state {
-        "silent" => "did not answer in time: look whether its daemon runs",
+        "silent" => "did not respond in time: check that its daemon is running",
         "down" => "not compared",
         _ => "",
     }
@@ -72,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_for_each_difference() {
+    fn prints_a_row_per_difference() {
         let hosts = || {
             vec![
                 host("host2", "differs", &["one", "another"]),
@@ -87,7 +88,7 @@ mod tests {
             "host1     ok",
             "host2     differs   one",
             "host2     differs   another",
-            "host3     silent    did not answer in time: look whether its daemon runs",
+            "host3     silent    did not respond in time: check that its daemon is running",
             "host4     down      not compared",
         ];
         assert_eq!(table.lines().map(str::trim_end).collect::<Vec<_>>(), expected);

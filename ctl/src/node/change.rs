@@ -1,21 +1,21 @@
-//! `shoal node update`, `promote` and `demote`: the node's spec as it stands, with one thing changed.
+//! `shoal node update`, `promote` and `demote`. Each fetches the node's current spec, changes it and sends it back.
 
 use clap::Args;
 use shoal_api::types::{Node, NodeAvailability, NodeRole};
 
 use super::drain::wait_for_drain;
 use super::name::resolve;
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::FlagError;
+use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Pair, to_map};
-use crate::flags::word::word;
 use crate::output::console::{note, print_line};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct UpdateArgs {
     /// Availability of the node ("active", "pause", "drain")
-    #[arg(long, value_name = "string", value_parser = word::<NodeAvailability>)]
+    #[arg(long, value_name = "string", value_parser = parse_enum::<NodeAvailability>)]
     availability: Option<NodeAvailability>,
     /// Add or update a node label ("key=value")
     #[arg(long, value_name = "list")]
@@ -24,7 +24,7 @@ pub(crate) struct UpdateArgs {
     #[arg(long, value_name = "list")]
     label_rm: Vec<String>,
     /// Role of the node ("worker", "manager")
-    #[arg(long, value_name = "string", value_parser = word::<NodeRole>)]
+    #[arg(long, value_name = "string", value_parser = parse_enum::<NodeRole>)]
     role: Option<NodeRole>,
     /// Wait until a drained node has no tasks left
     #[arg(long)]
@@ -42,10 +42,10 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
     if args.wait && node.spec.availability == NodeAvailability::Drain {
         wait_for_drain(client, &node, &args.node).await?;
     }
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
-/// Gives nodes a role; one that has it already is told so and is no failure.
+/// Sets the role of nodes. A node that already has the role gets a message, not an error.
 pub(crate) async fn change_roles(client: &Client, names: &[String], role: NodeRole) -> Result<u8, Error> {
     for name in names {
         let mut node = fetch(client, name).await?;
@@ -61,12 +61,12 @@ pub(crate) async fn change_roles(client: &Client, names: &[String], role: NodeRo
             NodeRole::Worker => format!("Manager {name} demoted in the swarm."),
         })?;
     }
-    // The daemon that was asked may be no manager any more.
+    // Ignore errors, because this daemon may no longer be a manager.
     let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await.unwrap_or_default();
     if nodes.iter().filter(|node| node.spec.role == NodeRole::Manager).count() == 2 {
-        note("WARNING: the swarm has two managers: the loss of either stops all changes; promote a third");
+        note("WARNING: the swarm has two managers, so losing either one blocks all changes; promote a third");
     }
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
 async fn fetch(client: &Client, name: &str) -> Result<Node, Error> {

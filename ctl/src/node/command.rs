@@ -6,7 +6,7 @@ use shoal_api::types::NodeRole;
 use super::change::{UpdateArgs, change_roles, update};
 use super::list::list;
 use super::show::{InspectArgs, TasksArgs, inspect, tasks};
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
 use crate::output::console::print_line;
 use crate::transport::Client;
@@ -73,5 +73,5 @@ async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Error> {
             Err(error) => failures.push(error),
         }
     }
-    Error::all(failures).map(|()| EXIT_DONE)
+    Error::all(failures).map(|()| EXIT_SUCCESS)
 }

@@ -1,4 +1,4 @@
-//! Waits until a drained node has no tasks left, or until it is clear that no other node takes those that are.
+//! Waits until a drained node has no tasks left, or until it is clear that the remaining ones cannot move.
 
 use std::collections::BTreeMap;
 
@@ -6,106 +6,108 @@ use shoal_api::types::{Node, NodeState, Task, TaskState};
 use tokio::time::{Instant, sleep};
 
 use crate::error::Error;
-use crate::limits::{FAILURES_MAX, POLL_INTERVAL, STABLE_FOR, TROUBLE_MAX};
+use crate::limits::{FAILURES_MAX, POLL_INTERVAL, STABLE_FOR, TRANSIENT_ERROR_TIMEOUT};
 use crate::output::console::note;
-use crate::service::passes;
+use crate::service::is_transient;
 use crate::transport::{Client, Filters};
 
-/// What there is to see of a drain.
+/// The state of a drain at one poll.
 #[derive(Debug)]
-struct Look {
-    /// How far it is, in the managers' words.
+struct DrainStatus {
+    /// The managers' progress message.
     message: String,
     /// Tasks that are still on the node.
-    left: Vec<Task>,
+    remaining: Vec<Task>,
     /// All tasks of their services.
     all: Vec<Task>,
 }
 
-/// Follows the drain of a node to its end.
+/// Polls a node's drain until it completes or is stuck.
 pub(super) async fn wait_for_drain(client: &Client, node: &Node, name: &str) -> Result<(), Error> {
-    let (mut heard, mut told, mut stuck_since) = (Instant::now(), String::new(), None);
+    let (mut last_response, mut last_message, mut stuck_since) = (Instant::now(), String::new(), None);
     loop {
-        match look(client, &node.id).await {
-            Ok(look) => {
-                heard = Instant::now();
-                if look.message != told {
-                    note(&look.message);
-                    told.clone_from(&look.message);
+        match poll_drain(client, &node.id).await {
+            Ok(status) => {
+                last_response = Instant::now();
+                if status.message != last_message {
+                    note(&status.message);
+                    last_message.clone_from(&status.message);
                 }
-                if look.left.is_empty() {
+                if status.remaining.is_empty() {
                     return Ok(());
                 }
-                stuck_since = if look.is_stuck() { stuck_since.or(Some(heard)) } else { None };
-                // A node that fits may be on its way back.
+                stuck_since = if status.is_stuck() { stuck_since.or(Some(last_response)) } else { None };
+                // Wait a while before failing, because a suitable node may be about to return.
                 if stuck_since.is_some_and(|since| since.elapsed() >= STABLE_FOR) {
-                    return Err(Error::NotDrained { node: name.to_owned(), reason: look.message });
+                    return Err(Error::NotDrained { node: name.to_owned(), reason: status.message });
                 }
             }
-            Err(error) if passes(&error) && heard.elapsed() < TROUBLE_MAX => {}
+            Err(error) if is_transient(&error) && last_response.elapsed() < TRANSIENT_ERROR_TIMEOUT => {}
             Err(error) => return Err(error),
         }
         sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn look(client: &Client, id: &str) -> Result<Look, Error> {
+async fn poll_drain(client: &Client, id: &str) -> Result<DrainStatus, Error> {
     let node: Node = client.get(format!("/nodes/{id}"), "inspect the node").fetch().await?;
     let on_node = Filters::from([("node".to_owned(), [(id.to_owned(), true)].into())]);
     let tasks: Vec<Task> = client.get("/tasks", "list the tasks").filters(&on_node).fetch().await?;
-    // A node that is down never says that they have stopped.
-    let is_given_up = |task: &Task| node.status.state == NodeState::Down && task.desired_state > TaskState::Complete;
-    let is_left =
-        |task: &Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state) && !is_given_up(task);
-    let left: Vec<Task> = tasks.into_iter().filter(is_left).collect();
-    // Tasks of a service that was removed are about to stop, and the service is none to ask for.
-    let wanted = left.iter().filter(|task| task.desired_state <= TaskState::Running);
+    // A node that is down never reports that its tasks have stopped.
+    let is_abandoned = |task: &Task| node.status.state == NodeState::Down && task.desired_state > TaskState::Complete;
+    let is_remaining =
+        |task: &Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state) && !is_abandoned(task);
+    let remaining: Vec<Task> = tasks.into_iter().filter(is_remaining).collect();
+    // Tasks of a removed service are about to stop, and that service can no longer be queried.
+    let wanted = remaining.iter().filter(|task| task.desired_state <= TaskState::Running);
     let services: BTreeMap<String, bool> = wanted.map(|task| (task.service_id.clone(), true)).collect();
     let all = match services.is_empty() {
         true => Vec::new(),
         false => {
-            let of_services = Filters::from([("service".to_owned(), services)]);
-            client.get("/tasks", "list the tasks").filters(&of_services).fetch().await?
+            let service_filter = Filters::from([("service".to_owned(), services)]);
+            client.get("/tasks", "list the tasks").filters(&service_filter).fetch().await?
         }
     };
     let message = match node.status.state {
         NodeState::Down => {
-            "the node is down, so its tasks are given up at once: see `shoal service ls` for what runs elsewhere"
+            "the node is down, so its tasks are abandoned immediately: `shoal service ls` shows what is running elsewhere"
                 .to_owned()
         }
         _ => node.status.message,
     };
-    Ok(Look { message, left, all })
+    Ok(DrainStatus { message, remaining, all })
 }
 
-impl Look {
-    /// Does every task that is left belong to a service that finds no node for others, or whose others fail? Not all of
-    /// them are looked for at once.
+impl DrainStatus {
+    /// Returns whether every remaining task belongs to a service whose replacement tasks are unschedulable or failing.
+    /// The check is per service, because not all of its tasks are replaced at once.
     fn is_stuck(&self) -> bool {
-        let finds_none = |task: &Task| task.status.state < TaskState::Assigned && !task.status.err.is_empty();
-        let is_coming = |task: &Task| (TaskState::Assigned..TaskState::Running).contains(&task.status.state);
-        self.left.iter().all(|task| {
+        let is_unschedulable = |task: &Task| task.status.state < TaskState::Assigned && !task.status.err.is_empty();
+        let is_starting = |task: &Task| (TaskState::Assigned..TaskState::Running).contains(&task.status.state);
+        self.remaining.iter().all(|task| {
             let is_wanted =
                 |other: &&Task| other.service_id == task.service_id && other.desired_state <= TaskState::Running;
             let others = || self.all.iter().filter(is_wanted);
-            let fails = |left: &Task| left.service_id == task.service_id && self.successors_fail(left);
-            let is_held = self.left.iter().any(fails) || (others().any(finds_none) && !others().any(is_coming));
-            task.desired_state <= TaskState::Running && is_held
+            let fails = |remaining: &Task| remaining.service_id == task.service_id && self.replacements_fail(remaining);
+            let is_blocked =
+                self.remaining.iter().any(fails) || (others().any(is_unschedulable) && !others().any(is_starting));
+            task.desired_state <= TaskState::Running && is_blocked
         })
     }
 
-    /// Have the tasks that were to take its place ended again and again, or for good?
-    fn successors_fail(&self, task: &Task) -> bool {
-        let follows = |other: &&Task| {
+    /// Returns whether the task's replacements have failed repeatedly, or failed with no further retry.
+    fn replacements_fail(&self, task: &Task) -> bool {
+        let is_replacement = |other: &&Task| {
             (&other.service_id, other.slot) == (&task.service_id, task.slot) && other.created_at > task.created_at
         };
-        let later = || self.all.iter().filter(follows).filter(|_| task.slot != 0);
-        let has_ended =
+        let replacements = || self.all.iter().filter(is_replacement).filter(|_| task.slot != 0);
+        let has_exited =
             |task: &&Task| matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected);
-        // One that waits for its delay is only wanted ready.
-        let is_tried = |task: &Task| task.desired_state == TaskState::Running && !has_ended(&task);
-        let is_over = !later().any(|task| task.desired_state <= TaskState::Running);
-        !later().any(is_tried) && later().filter(has_ended).count() >= if is_over { 1 } else { FAILURES_MAX }
+        // A task that is waiting for its restart delay has the desired state Ready.
+        let is_in_progress = |task: &Task| task.desired_state == TaskState::Running && !has_exited(&task);
+        let no_retry_left = !replacements().any(|task| task.desired_state <= TaskState::Running);
+        !replacements().any(is_in_progress)
+            && replacements().filter(has_exited).count() >= if no_retry_left { 1 } else { FAILURES_MAX }
     }
 }
 
@@ -120,19 +122,25 @@ mod tests {
     }
 
     #[test]
-    fn a_drain_is_stuck_when_nothing_can_follow_anything() {
+    fn drain_is_stuck_when_no_task_can_be_replaced() {
         let (first, second) = (task("a", 1, TaskState::Running, ""), task("b", 2, TaskState::Running, ""));
-        let waits = task("c", 1, TaskState::Pending, "no suitable node");
-        let look = |left: &[&Task], all: &[&Task]| {
+        let unschedulable = task("c", 1, TaskState::Pending, "no suitable node");
+        let status = |remaining: &[&Task], all: &[&Task]| {
             let owned = |tasks: &[&Task]| tasks.iter().map(|task| (*task).clone()).collect();
-            Look { message: String::new(), left: owned(left), all: owned(all) }
+            DrainStatus { message: String::new(), remaining: owned(remaining), all: owned(all) }
         };
-        assert!(look(&[&first], &[&first, &waits]).is_stuck());
-        assert!(look(&[&first, &second], &[&first, &second, &waits]).is_stuck(), "the second waits for its turn");
+        assert!(status(&[&first], &[&first, &unschedulable]).is_stuck());
+        assert!(
+            status(&[&first, &second], &[&first, &second, &unschedulable]).is_stuck(),
+            "the second task is waiting for its turn"
+        );
         let other = Task { service_id: "other".to_owned(), ..second };
-        assert!(!look(&[&first, &other], &[&first, &other, &waits]).is_stuck(), "another service moves yet");
-        let placed = task("d", 1, TaskState::Preparing, "");
-        assert!(!look(&[&first], &[&first, &waits, &placed]).is_stuck());
+        assert!(
+            !status(&[&first, &other], &[&first, &other, &unschedulable]).is_stuck(),
+            "another service can still move"
+        );
+        let scheduled = task("d", 1, TaskState::Preparing, "");
+        assert!(!status(&[&first], &[&first, &unschedulable, &scheduled]).is_stuck());
         let later = |state, desired_state| Task {
             desired_state,
             created_at: "2026-01-01T00:00:00Z".parse().unwrap(),
@@ -140,8 +148,8 @@ mod tests {
         };
         let (failed, next) =
             (later(TaskState::Rejected, TaskState::Shutdown), later(TaskState::Ready, TaskState::Ready));
-        assert!(!look(&[&first], &[&first, &failed, &next]).is_stuck(), "once is bad luck");
-        assert!(look(&[&first], &[&first, &failed, &failed, &failed, &next]).is_stuck());
-        assert!(look(&[&first], &[&first, &failed]).is_stuck(), "nothing follows");
+        assert!(!status(&[&first], &[&first, &failed, &next]).is_stuck(), "one failure may be transient");
+        assert!(status(&[&first], &[&first, &failed, &failed, &failed, &next]).is_stuck());
+        assert!(status(&[&first], &[&first, &failed]).is_stuck(), "there is no further retry");
     }
 }

@@ -2,7 +2,7 @@
 
 use shoal_api::types::{Node, NodeAvailability, NodeState, Reachability, SystemInfo, TlsInfo};
 
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
 use crate::output::console::{note, print_formatted};
 use crate::output::order::natural;
@@ -13,14 +13,14 @@ pub(crate) async fn list(flags: ListFlags, client: &Client) -> Result<u8, Error>
     let call = client.get("/nodes", "list the nodes").filters(&flags.filters());
     let nodes: Vec<Node> = call.fetch().await?;
     let info: SystemInfo = client.get("/info", "find this node").fetch().await?;
-    let wanted = info.swarm.cluster.map(|cluster| cluster.tls_info).unwrap_or_default();
+    let swarm_tls = info.swarm.cluster.map(|cluster| cluster.tls_info).unwrap_or_default();
     let style = flags.style();
-    print_formatted(&listing(nodes, &info.swarm.node_id, &wanted, &style).render(&style)?)?;
+    print_formatted(&listing(nodes, &info.swarm.node_id, &swarm_tls, &style).render(&style)?)?;
     info.warnings.iter().flatten().for_each(|warning| note(warning));
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
-fn listing(mut nodes: Vec<Node>, own: &str, wanted: &TlsInfo, style: &Style) -> Listing {
+fn listing(mut nodes: Vec<Node>, own_id: &str, swarm_tls: &TlsInfo, style: &Style) -> Listing {
     nodes.sort_by(|left, right| natural(&left.description.hostname, &right.description.hostname));
     Listing {
         table: vec![
@@ -31,27 +31,27 @@ fn listing(mut nodes: Vec<Node>, own: &str, wanted: &TlsInfo, style: &Style) -> 
             ("ManagerStatus", "MANAGER STATUS"),
             ("EngineVersion", "ENGINE VERSION"),
         ],
-        further: vec![("Self", ""), ("TLSStatus", "TLS STATUS"), ("FormatVersion", "FORMAT VERSION")],
+        extra_columns: vec![("Self", ""), ("TLSStatus", "TLS STATUS"), ("FormatVersion", "FORMAT VERSION")],
         identifier: "ID",
-        rows: nodes.iter().map(|node| row(node, node.id == own, wanted, style)).collect(),
+        rows: nodes.iter().map(|node| row(node, node.id == own_id, swarm_tls, style)).collect(),
     }
 }
 
-fn row(node: &Node, own: bool, wanted: &TlsInfo, style: &Style) -> Row {
+fn row(node: &Node, is_self: bool, swarm_tls: &TlsInfo, style: &Style) -> Row {
     let mark = match style {
-        Style::Table if own => " *",
+        Style::Table if is_self => " *",
         Style::Table => "  ",
         _ => "",
     };
     let row = Row::default()
         .with("ID", format!("{}{mark}", node.id))
-        .with_flag("Self", own)
+        .with_flag("Self", is_self)
         .with("Hostname", &node.description.hostname)
         .with("Status", state(node.status.state))
         .with("Availability", availability(node.spec.availability))
         .with("ManagerStatus", manager(node))
         .with("EngineVersion", &node.description.engine.engine_version)
-        .with("TLSStatus", certificate(&node.description.tls_info, wanted));
+        .with("TLSStatus", tls_status(&node.description.tls_info, swarm_tls));
     match style {
         // Only on request, so that `--format json` and `{{json .}}` keep Docker's keys.
         Style::Template(template) | Style::TableTemplate(template) if template.contains("FormatVersion") => {
@@ -62,12 +62,12 @@ fn row(node: &Node, own: bool, wanted: &TlsInfo, style: &Style) -> Row {
     }
 }
 
-/// Whether a node's certificate is of the root that the swarm has now.
-fn certificate(tls: &TlsInfo, wanted: &TlsInfo) -> &'static str {
+/// Returns a node's TLS status, which says whether its certificate is from the swarm's current root CA.
+fn tls_status(tls: &TlsInfo, swarm_tls: &TlsInfo) -> &'static str {
     let unknown = TlsInfo::default();
     match tls {
-        _ if *tls == unknown || *wanted == unknown => "Unknown",
-        _ if tls == wanted => "Ready",
+        _ if *tls == unknown || *swarm_tls == unknown => "Unknown",
+        _ if tls == swarm_tls => "Ready",
         _ => "Needs Rotation",
     }
 }
@@ -91,7 +91,7 @@ pub(super) fn availability(availability: NodeAvailability) -> &'static str {
     }
 }
 
-/// A node's part in the managers' quorum; empty for workers.
+/// Returns a node's manager status, which is empty for workers.
 pub(super) fn manager(node: &Node) -> &'static str {
     match &node.manager_status {
         None => "",
@@ -130,22 +130,22 @@ mod tests {
 
     #[test]
     fn the_table_has_dockers_layout() {
-        let shown = |style| listing(nodes(), "aaaaaaaaaaaaaaaaaaaaaaaaa", &TlsInfo::default(), style).render(style);
-        insta::assert_snapshot!(shown(&Style::Table).unwrap(), @r"
+        let render = |style| listing(nodes(), "aaaaaaaaaaaaaaaaaaaaaaaaa", &TlsInfo::default(), style).render(style);
+        insta::assert_snapshot!(render(&Style::Table).unwrap(), @r"
         ID                            HOSTNAME   STATUS    AVAILABILITY   MANAGER STATUS   ENGINE VERSION
         aaaaaaaaaaaaaaaaaaaaaaaaa *   host2      Ready     Active         Leader           0.1.0
         bbbbbbbbbbbbbbbbbbbbbbbbb     host10     Ready     Active                          0.1.0
         ");
-        assert_eq!(shown(&Style::Quiet).unwrap(), "aaaaaaaaaaaaaaaaaaaaaaaaa\nbbbbbbbbbbbbbbbbbbbbbbbbb\n");
+        assert_eq!(render(&Style::Quiet).unwrap(), "aaaaaaaaaaaaaaaaaaaaaaaaa\nbbbbbbbbbbbbbbbbbbbbbbbbb\n");
     }
 
     #[test]
     fn the_format_version_is_shown_only_on_request() {
-        let shown = |format| {
+        let render = |format| {
             let style = Style::new(Some(format), false);
             listing(nodes(), "", &TlsInfo::default(), &style).render(&style).unwrap()
         };
-        assert_eq!(shown("{{.Hostname}} {{.FormatVersion}}"), "host2 2\nhost10 1\n");
-        assert!(!shown("json").contains("FormatVersion"));
+        assert_eq!(render("{{.Hostname}} {{.FormatVersion}}"), "host2 2\nhost10 1\n");
+        assert!(!render("json").contains("FormatVersion"));
     }
 }

@@ -11,11 +11,11 @@ use shoal_api::types::{EngineDescription, Node, NodeRole, TlsInfo};
 
 use super::list::{availability, manager, state};
 use super::name::resolve;
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::console::{print, print_formatted};
 use crate::output::escape::decode_for_display;
 use crate::output::{Inspection, human};
-use crate::service::{TaskListFlags, listed_tasks};
+use crate::service::{TaskListFlags, render_tasks};
 use crate::transport::{Client, Filters};
 
 #[derive(Args, Debug)]
@@ -26,7 +26,7 @@ pub(crate) struct InspectArgs {
     /// Print the information in a human friendly format
     #[arg(long)]
     pretty: bool,
-    /// Names or IDs; self is the node that answers
+    /// Names or IDs ("self" is the current node)
     #[arg(required = true, value_name = "self|NODE")]
     nodes: Vec<String>,
 }
@@ -35,7 +35,7 @@ pub(crate) struct InspectArgs {
 pub(crate) struct TasksArgs {
     #[command(flatten)]
     list: TaskListFlags,
-    /// Names or IDs; self is the node that answers
+    /// Names or IDs ("self" is the current node)
     #[arg(value_name = "NODE", default_value = "self")]
     nodes: Vec<String>,
 }
@@ -51,7 +51,7 @@ pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Er
     } else {
         print_formatted(&inspection.render_as::<Node>(&found)?)?;
     }
-    Error::all(failures).map(|()| EXIT_DONE)
+    Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
 pub(crate) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error> {
@@ -60,9 +60,9 @@ pub(crate) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error>
     if !ids.is_empty() {
         let wanted = ids.into_iter().map(|id| (id.to_owned(), true)).collect();
         let filters = Filters::from([("node".to_owned(), wanted)]);
-        print_formatted(&listed_tasks(client, &args.list, &filters).await?)?;
+        print_formatted(&render_tasks(client, &args.list, &filters).await?)?;
     }
-    Error::all(failures).map(|()| EXIT_DONE)
+    Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
 async fn fetch_all(client: &Client, names: &[String]) -> (Vec<Value>, Vec<Error>) {
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_engine_has_stands_under_headings() {
+    fn prints_plugins_engine_labels_and_tls_info() {
         let node = json!({
             "ID": "n1", "Description": {
                 "Engine": {

@@ -1,4 +1,4 @@
-//! Writing to the user's two streams. A reader that went away (`shoal ps | head`) ends the command without noise.
+//! Writes to standard output and standard error. A closed pipe (`shoal ps | head`) ends the command silently.
 //!
 //! Control characters are escaped here. The only exceptions are raw data (logs, `exec` output, backups) and
 //! [`print_formatted`].
@@ -37,11 +37,11 @@ pub(crate) fn print_error_bytes(bytes: &[u8]) -> Result<(), Error> {
 
 /// Writes one line to standard error: warnings and notes that are not the command's result.
 pub(crate) fn note(line: &str) {
-    // Nothing is left to tell the user with when standard error itself is gone.
-    let _gone = writeln!(io::stderr().lock(), "{}", escape::message(line));
+    // If standard error is closed, there is no way to report that.
+    let _ignored = writeln!(io::stderr().lock(), "{}", escape::message(line));
 }
 
-/// Asks whether to go on after a warning. Anything but a yes is a no, the end of the input too.
+/// Prints a warning and asks for confirmation. Anything other than yes, including end of input, means no.
 pub(crate) fn confirmed(warning: &str) -> Result<bool, Error> {
     note(warning);
     note("Are you sure you want to continue? [y/N]");
@@ -50,7 +50,7 @@ pub(crate) fn confirmed(warning: &str) -> Result<bool, Error> {
     Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
 }
 
-/// Is standard output a terminal?
+/// Returns whether standard output is a terminal.
 pub(crate) fn is_terminal() -> bool {
     io::stdout().is_terminal()
 }

@@ -38,7 +38,7 @@ pub(crate) fn strings(value: Value) -> Value {
 
 /// Decodes a response for human-readable output, with its strings escaped. Never send the result back to the daemon.
 pub(crate) fn decode_for_display<T: DeserializeOwned>(response: Value, action: &'static str) -> Result<T, Error> {
-    serde_json::from_value(strings(response)).map_err(|source| Error::Answer { action, source: source.into() })
+    serde_json::from_value(strings(response)).map_err(|source| Error::InvalidResponse { action, source: source.into() })
 }
 
 fn escape_except(text: &str, kept: &[char]) -> String {

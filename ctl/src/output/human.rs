@@ -1,32 +1,32 @@
-//! Sizes, ages and identifiers as people read them: the words and roundings that docker prints.
+//! Human-readable sizes, ages and IDs, with Docker's wording and rounding.
 
 use time::{OffsetDateTime, UtcOffset};
 
-/// How long ago a Unix time (seconds) was.
-pub(crate) fn age_unix(moment: i64, now: OffsetDateTime) -> String {
-    lasting(now.unix_timestamp() - moment)
+/// Formats the time elapsed since a Unix timestamp in seconds.
+pub(crate) fn age_unix(instant: i64, now: OffsetDateTime) -> String {
+    duration(now.unix_timestamp() - instant)
 }
 
-/// A moment as Go prints one.
-pub(crate) fn moment(moment: OffsetDateTime) -> String {
-    let moment = moment.to_offset(UtcOffset::UTC);
-    let (date, time) = (moment.date(), moment.time());
-    let fraction = match moment.nanosecond() {
+/// Formats a time as Go does.
+pub(crate) fn timestamp(instant: OffsetDateTime) -> String {
+    let instant = instant.to_offset(UtcOffset::UTC);
+    let (date, time) = (instant.date(), instant.time());
+    let fraction = match instant.nanosecond() {
         0 => String::new(),
         nanoseconds => format!(".{nanoseconds:09}").trim_end_matches('0').to_owned(),
     };
     format!("{date} {:02}:{:02}:{:02}{fraction} +0000 UTC", time.hour(), time.minute(), time.second())
 }
 
-/// A Unix time (seconds) as Go prints it; empty beyond the years that there are.
-pub(crate) fn moment_unix(seconds: i64) -> String {
-    OffsetDateTime::from_unix_timestamp(seconds).map(moment).unwrap_or_default()
+/// Formats a Unix timestamp in seconds as Go does. Returns an empty string if it is out of range.
+pub(crate) fn timestamp_unix(seconds: i64) -> String {
+    OffsetDateTime::from_unix_timestamp(seconds).map(timestamp).unwrap_or_default()
 }
 
-/// A length of time in seconds, in words.
-pub(crate) fn lasting(seconds: i64) -> String {
+/// Formats a duration in seconds, such as "About a minute".
+pub(crate) fn duration(seconds: i64) -> String {
     let minutes = seconds / 60;
-    // Hours round to the nearest, as docker's do.
+    // Round hours to the nearest, as Docker does.
     let hours = (seconds + 1800) / 3600;
     match seconds {
         ..1 => "Less than a second".into(),
@@ -43,23 +43,23 @@ pub(crate) fn lasting(seconds: i64) -> String {
     }
 }
 
-/// A size in powers of 1000 with `digits` significant digits: `7.8MB`.
+/// Formats a size in powers of 1000 with `digits` significant digits: `7.8MB`.
 pub(crate) fn size(bytes: i64, digits: usize) -> String {
     scaled(bytes, 1000.0, &["B", "kB", "MB", "GB", "TB", "PB", "EB"], digits)
 }
 
-/// A size in powers of 1024: `64MiB`.
+/// Formats a size in powers of 1024: `64MiB`.
 pub(crate) fn size_binary(bytes: i64) -> String {
     scaled(bytes, 1024.0, &["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"], 4)
 }
 
-/// The first twelve characters of an identifier, without its algorithm.
+/// Returns the first twelve characters of an ID, without the algorithm prefix.
 pub(crate) fn short_id(id: &str) -> &str {
     let id = id.strip_prefix("sha256:").unwrap_or(id);
     id.char_indices().nth(SHORT_ID).map_or(id, |(end, _)| &id[..end])
 }
 
-/// `text` cut to at most `width` characters, the last of them an ellipsis.
+/// Truncates `text` to at most `width` characters, ending in an ellipsis if it was shortened.
 pub(crate) fn ellipsis(text: &str, width: usize) -> String {
     if text.chars().count() <= width {
         return text.to_owned();
@@ -67,7 +67,7 @@ pub(crate) fn ellipsis(text: &str, width: usize) -> String {
     text.chars().take(width.saturating_sub(1)).chain(['…']).collect()
 }
 
-/// The first letter in upper case, the rest as it is.
+/// Converts the first letter to upper case and leaves the rest unchanged.
 pub(crate) fn capitalised(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().map(|first| first.to_uppercase().chain(letters).collect()).unwrap_or_default()
@@ -83,7 +83,7 @@ fn scaled(bytes: i64, base: f64, units: &[&str], digits: usize) -> String {
     format!("{}{}", significant(value, digits), units[unit])
 }
 
-/// `value` with so many significant digits and no trailing zeros, as C's `%g` prints it.
+/// Formats `value` with the given significant digits and no trailing zeros, like C's `%g`.
 fn significant(value: f64, digits: usize) -> String {
     if value == 0.0 {
         return "0".into();
@@ -94,7 +94,7 @@ fn significant(value: f64, digits: usize) -> String {
     if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text }
 }
 
-/// Characters of an identifier that lists show.
+/// The length of a truncated ID.
 const SHORT_ID: usize = 12;
 
 #[cfg(test)]
@@ -102,8 +102,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ages_use_dockers_words() {
-        for (seconds, words) in [
+    fn durations_use_dockers_wording() {
+        for (seconds, expected) in [
             (0, "Less than a second"),
             (1, "1 second"),
             (59, "59 seconds"),
@@ -117,7 +117,7 @@ mod tests {
             (70 * 86400, "2 months"),
             (800 * 86400, "2 years"),
         ] {
-            assert_eq!(lasting(seconds), words);
+            assert_eq!(duration(seconds), expected);
         }
     }
 
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn identifiers_and_errors_are_cut() {
+    fn ids_and_errors_are_truncated() {
         assert_eq!(short_id("sha256:0123456789abcdef"), "0123456789ab");
         assert_eq!(short_id("abc"), "abc");
         assert_eq!(ellipsis("abcdef", 4), "abc…");

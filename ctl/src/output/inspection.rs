@@ -1,4 +1,4 @@
-//! Whole objects, as `inspect` prints them: a JSON array, one JSON line each, or a template over each.
+//! The output of `inspect`: a JSON array, one JSON line per object, or a template applied to each object.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -8,7 +8,8 @@ use serde_json::ser::{PrettyFormatter, Serializer};
 use super::escape;
 use super::template::{Template, TemplateError};
 
-/// How objects are printed. A template is parsed before anything is asked of the API, so that a broken one costs nothing.
+/// The output format for inspected objects. A template is parsed before any API request, so that an invalid one fails
+/// early.
 #[derive(Debug)]
 pub(crate) enum Inspection {
     Pretty,
@@ -17,7 +18,7 @@ pub(crate) enum Inspection {
 }
 
 impl Inspection {
-    /// Reads `--format`.
+    /// Parses the value of `--format`.
     pub(crate) fn new(format: Option<&str>) -> Result<Self, TemplateError> {
         Ok(match format {
             None | Some("") => Self::Pretty,
@@ -26,7 +27,7 @@ impl Inspection {
         })
     }
 
-    /// As `render`, for objects of one type: a template that names a field which that has not is refused.
+    /// Like `render`, but a template field that type `T` does not have is an error.
     pub(crate) fn render_as<T: DeserializeOwned>(&self, objects: &[Value]) -> Result<String, TemplateError> {
         match self {
             Self::Template(template) => {
@@ -36,7 +37,7 @@ impl Inspection {
         }
     }
 
-    /// All objects as text, lines ended.
+    /// Renders all objects as newline-terminated text.
     pub(crate) fn render(&self, objects: &[Value]) -> Result<String, TemplateError> {
         match self {
             Self::Pretty => Ok(escape::text(&indented(&Value::Array(objects.to_vec())))),
@@ -46,13 +47,13 @@ impl Inspection {
     }
 }
 
-/// JSON indented by four blanks, as docker prints it.
+/// Formats JSON with a four-space indent, as Docker does.
 fn indented(value: &Value) -> String {
     let mut bytes = Vec::new();
     let mut serializer = Serializer::with_formatter(&mut bytes, PrettyFormatter::with_indent(b"    "));
     match value.serialize(&mut serializer) {
         Ok(()) => String::from_utf8_lossy(&bytes).into_owned() + "\n",
-        // A JSON value always serialises into memory; its compact form says the same.
+        // Serializing a JSON value to memory cannot fail. Fall back to the equivalent compact form.
         Err(_) => format!("{value}\n"),
     }
 }

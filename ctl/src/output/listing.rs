@@ -1,7 +1,7 @@
-//! A list of objects, ready to print in the way that the user asked for: table, JSON lines, template or identifiers.
+//! A list of objects that can be printed as a table, as JSON lines, with a template, or as IDs only.
 //!
-//! Owns the meaning of `--format` and `--quiet` for lists. A row maps docker's placeholder names (`ID`, `Name`, ...)
-//! to text, so that one set of rows serves all four ways.
+//! This module implements `--format` and `--quiet` for lists. A row maps Docker's placeholder names (`ID`, `Name`, ...)
+//! to text, so the same rows serve all four formats.
 
 use serde_json::{Map, Value};
 
@@ -12,13 +12,13 @@ use super::template::{Template, TemplateError};
 /// One column of a list: the placeholder and the header above it.
 pub(crate) type Column = (&'static str, &'static str);
 
-/// Rows, the columns of the default table, and the headers of every placeholder that a template may name.
+/// The rows of a list, the columns of its default table, and the headers of all other template placeholders.
 #[derive(Debug)]
 pub(crate) struct Listing {
     /// The columns of the default table, in order.
     pub(crate) table: Vec<Column>,
-    /// The other placeholders, known to templates.
-    pub(crate) further: Vec<Column>,
+    /// Placeholders that are available only in templates.
+    pub(crate) extra_columns: Vec<Column>,
     /// The placeholder that `--quiet` prints.
     pub(crate) identifier: &'static str,
     pub(crate) rows: Vec<Row>,
@@ -39,7 +39,7 @@ pub(crate) enum Style {
 }
 
 impl Style {
-    /// Reads `--format` and `--quiet`; as in docker, a given format wins.
+    /// Interprets `--format` and `--quiet`. As in Docker, an explicit format takes precedence.
     pub(crate) fn new(format: Option<&str>, quiet: bool) -> Self {
         match format {
             None | Some("") if quiet => Self::Quiet,
@@ -55,7 +55,7 @@ impl Style {
 }
 
 impl Style {
-    /// Are the rows set out in columns?
+    /// Returns whether the rows are laid out in columns.
     pub(crate) fn is_table(&self) -> bool {
         matches!(self, Self::Table | Self::TableTemplate(_))
     }
@@ -67,7 +67,7 @@ impl Row {
         self
     }
 
-    /// Something that is so or not; templates can ask for it.
+    /// Adds a boolean field, which templates can test.
     pub(crate) fn with_flag(mut self, placeholder: &str, value: bool) -> Self {
         self.0.insert(placeholder.to_owned(), Value::Bool(value));
         self
@@ -79,7 +79,7 @@ impl Row {
 }
 
 impl Listing {
-    /// The whole list as text, lines ended.
+    /// Renders the list as newline-terminated text.
     pub(crate) fn render(&self, style: &Style) -> Result<String, TemplateError> {
         match style {
             Style::Table => Ok(self.default_table()),
@@ -100,10 +100,11 @@ impl Listing {
         aligned(&std::iter::once(headers).chain(rows).collect::<Vec<_>>())
     }
 
-    /// A table whose columns are the tab-separated parts of a template; the header row is the template over the headers.
+    /// Renders a table whose columns are the tab-separated parts of a template. The header row is the template applied
+    /// to the headers.
     fn template_table(&self, template: &str) -> Result<String, TemplateError> {
         let template = Template::parse(template)?;
-        let headers: Map<String, Value> = (self.table.iter().chain(&self.further))
+        let headers: Map<String, Value> = (self.table.iter().chain(&self.extra_columns))
             .map(|(placeholder, header)| ((*placeholder).to_owned(), Value::String((*header).to_owned())))
             .collect();
         let mut lines = vec![template.render_strict(&Value::Object(headers))?];
@@ -115,14 +116,14 @@ impl Listing {
     }
 }
 
-/// A row as JSON with its keys in alphabetical order, as docker prints it.
+/// Converts a row to JSON with its keys in alphabetical order, as Docker prints it.
 fn sorted_json(row: &Row) -> Value {
     let mut pairs: Vec<_> = row.0.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
     pairs.sort_by(|left, right| left.0.cmp(&right.0));
     Value::Object(pairs.into_iter().collect())
 }
 
-/// Lets a shell's single-quoted template say `\t` and `\n`.
+/// Expands `\t` and `\n`, so that they work in a single-quoted shell argument.
 fn unescaped(template: &str) -> String {
     template.replace("\\t", "\t").replace("\\n", "\n")
 }
@@ -134,7 +135,7 @@ mod tests {
     fn listing() -> Listing {
         Listing {
             table: vec![("ID", "ID"), ("Name", "NAME")],
-            further: vec![("Mode", "MODE")],
+            extra_columns: vec![("Mode", "MODE")],
             identifier: "ID",
             rows: vec![Row::default().with("Name", "web").with("ID", "abc").with("Mode", "global")],
         }
@@ -154,8 +155,8 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_placeholder_is_named_with_those_that_exist() {
-        let refusal = listing().render(&Style::new(Some("{{.Nmae}}"), false)).unwrap_err().to_string();
-        assert_eq!(refusal, "there is no field .Nmae; the fields are Name, ID, Mode");
+    fn unknown_placeholder_error_lists_the_valid_ones() {
+        let message = listing().render(&Style::new(Some("{{.Nmae}}"), false)).unwrap_err().to_string();
+        assert_eq!(message, "unknown field .Nmae; the fields are Name, ID, Mode");
     }
 }

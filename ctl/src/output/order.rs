@@ -1,8 +1,8 @@
-//! The order of names in lists: numbers inside names compare by value, so that `web.2` stands before `web.10`.
+//! Natural sort order: numbers in names compare by value, so `web.2` sorts before `web.10`.
 
 use std::cmp::Ordering;
 
-/// Compares names as people number them.
+/// Compares two names in natural order.
 pub(crate) fn natural(left: &str, right: &str) -> Ordering {
     let (mut left, mut right) = (left, right);
     loop {
@@ -17,7 +17,7 @@ pub(crate) fn natural(left: &str, right: &str) -> Ordering {
     }
 }
 
-/// The digits, or the other characters, that a text begins with.
+/// Splits off the leading run of digits, or of non-digits.
 fn part(text: &str) -> (&str, &str) {
     let digits = text.starts_with(digit);
     text.split_at(text.find(|letter: char| digit(letter) != digits).unwrap_or(text.len()))

@@ -1,8 +1,8 @@
-//! Published ports as lists show them: `*:8080->80/tcp`, neighbours drawn together as `*:8000-8002->80-82/tcp`.
+//! Formats published ports for lists: `*:8080->80/tcp`, with consecutive ports collapsed to `*:8000-8002->80-82/tcp`.
 
 use shoal_api::types::{PortConfig, PortProtocol, PublishMode};
 
-/// The ports that every node answers.
+/// Formats the ingress ports, which every node serves.
 pub(crate) fn ingress(ports: &[PortConfig]) -> String {
     let mut ports: Vec<_> = ports
         .iter()
@@ -20,7 +20,7 @@ pub(crate) fn ingress(ports: &[PortConfig]) -> String {
     ranges.iter().map(Range::show).collect::<Vec<_>>().join(", ")
 }
 
-/// The ports that a task's own node answers.
+/// Formats the host-mode ports, which only the task's node serves.
 pub(crate) fn host(ports: &[PortConfig]) -> String {
     let show = |port: &PortConfig| {
         let address = match port.host_ip.as_str() {
@@ -33,7 +33,7 @@ pub(crate) fn host(ports: &[PortConfig]) -> String {
     ports.iter().map(show).collect::<Vec<_>>().join(",")
 }
 
-/// The word of a protocol.
+/// Returns a protocol's name.
 pub(crate) fn protocol(protocol: PortProtocol) -> &'static str {
     match protocol {
         PortProtocol::Tcp => "tcp",
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn neighbours_are_drawn_together() {
+    fn consecutive_ports_are_collapsed() {
         let port = |published_port, target_port, publish_mode| PortConfig {
             published_port,
             target_port,

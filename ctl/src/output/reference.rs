@@ -1,6 +1,7 @@
-//! Image references as people write them.
+//! Shortens image references for display.
 
-/// An image's name without what goes without saying: docker's own registry, and the digest beside a tag.
+/// Returns the familiar form of an image reference: without the Docker Hub prefix, and without the digest if there is a
+/// tag.
 pub(crate) fn familiar(image: &str) -> &str {
     let image = image.strip_prefix("docker.io/").unwrap_or(image);
     let image = image.strip_prefix("library/").unwrap_or(image);
@@ -15,7 +16,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_goes_without_saying_is_left_out() {
+    fn strips_the_default_registry_and_redundant_digest() {
         assert_eq!(familiar("docker.io/library/alpine:3@sha256:ab"), "alpine:3");
         assert_eq!(familiar("10.0.0.6:5000/web@sha256:ab"), "10.0.0.6:5000/web@sha256:ab");
         assert_eq!(familiar("10.0.0.6:5000/web:1@sha256:ab"), "10.0.0.6:5000/web:1");

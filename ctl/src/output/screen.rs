@@ -1,4 +1,4 @@
-//! Draws lines of progress: in place on a terminal, and otherwise one plain line for each change.
+//! Displays progress lines: updated in place on a terminal, and otherwise as one plain line per change.
 
 use std::collections::HashMap;
 
@@ -8,17 +8,17 @@ use super::console::{is_terminal, print_line};
 use super::escape;
 use crate::error::Error;
 
-/// A line of progress. The same line keeps its `id` from one moment to the next.
+/// A progress line, identified across updates by its `id`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Line {
     pub(crate) id: String,
     pub(crate) text: String,
-    /// How far, of how much.
+    /// The current and total amounts.
     pub(crate) bar: Option<(u64, u64)>,
 }
 
 impl Line {
-    /// A line without a bar.
+    /// Creates a line without a progress bar.
     pub(crate) fn new(id: impl Into<String>, text: impl Into<String>) -> Self {
         Self { id: id.into(), text: text.into(), bar: None }
     }
@@ -44,7 +44,7 @@ impl Screen {
         }
     }
 
-    /// Shows all lines that there are; those of an earlier moment that are not among them go.
+    /// Replaces the displayed lines with `shown`, removing any others.
     pub(crate) fn replace(&mut self, shown: &[Line]) -> Result<(), Error> {
         if let Self::Terminal { lines, bars } = self {
             bars.retain(|id, bar| {
@@ -58,14 +58,14 @@ impl Screen {
         shown.iter().try_for_each(|line| self.show(line))
     }
 
-    /// Shows one line; it takes the place of an earlier one with its id.
+    /// Shows one line, replacing an earlier one with the same ID.
     pub(crate) fn show(&mut self, line: &Line) -> Result<(), Error> {
         match self {
             Self::Quiet => {}
             Self::Plain { last } => {
-                // A countdown is for eyes that watch; in a log its first line says all.
-                let news = if line.text.starts_with(COUNTDOWN) { COUNTDOWN } else { &line.text };
-                if !news.is_empty() && last.insert(line.id.clone(), news.to_owned()).as_deref() != Some(news) {
+                // A countdown is useful only on a terminal, so print just its first line.
+                let key = if line.text.starts_with(COUNTDOWN) { COUNTDOWN } else { &line.text };
+                if !key.is_empty() && last.insert(line.id.clone(), key.to_owned()).as_deref() != Some(key) {
                     print_line(&format!("{}: {}", line.id, line.text))?;
                 }
             }
@@ -77,8 +77,8 @@ impl Screen {
         Ok(())
     }
 
-    /// Prints a line that is not drawn over.
-    pub(crate) fn say(&mut self, text: &str) -> Result<(), Error> {
+    /// Prints a permanent line that progress updates do not overwrite.
+    pub(crate) fn print_line(&mut self, text: &str) -> Result<(), Error> {
         match self {
             Self::Quiet => Ok(()),
             Self::Plain { .. } => print_line(text),
@@ -86,7 +86,7 @@ impl Screen {
         }
     }
 
-    /// Leaves the lines where they are, so that what is printed next stands below them.
+    /// Leaves the lines on screen, so that later output appears below them.
     pub(crate) fn close(&mut self) {
         if let Self::Terminal { bars, .. } = self {
             bars.values().for_each(ProgressBar::abandon);
@@ -96,7 +96,7 @@ impl Screen {
 
 fn draw(bar: &ProgressBar, line: &Line) {
     let template = if line.bar.is_some() { "{prefix}: {msg:10} [{bar:50}]" } else { "{prefix}: {msg}" };
-    // The templates are ours and sound; without one the default still shows the line.
+    // These templates are valid. If one were not, the default style would still show the line.
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_spinner());
     bar.set_style(style.progress_chars("=> "));
     bar.set_message(escape::line(&line.text));
@@ -107,5 +107,5 @@ fn draw(bar: &ProgressBar, line: &Line) {
     bar.tick();
 }
 
-/// How the countdown of a verification begins.
+/// The prefix of the convergence verification countdown.
 const COUNTDOWN: &str = "Waiting ";

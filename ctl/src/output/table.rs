@@ -1,4 +1,5 @@
-//! Lists as aligned columns: docker's layout (three blanks between columns, ten characters at least in each but the last).
+//! Aligned columns in Docker's layout: three spaces between columns, and a minimum width of ten characters for all but
+//! the last.
 
 use super::escape;
 
@@ -30,9 +31,9 @@ pub(super) fn aligned_verbatim(rows: &[Vec<String>]) -> String {
     text
 }
 
-/// Blanks after the widest cell of a column.
+/// The number of spaces after the widest cell of a column.
 const PADDING: usize = 3;
-/// The least width of a column, blanks included.
+/// The minimum column width, including padding.
 const WIDTH_MIN: usize = 10;
 
 #[cfg(test)]

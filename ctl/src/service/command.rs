@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use shoal_api::types::ServiceUpdateResponse;
 
-use super::api::{Sending, fetch, send};
+use super::api::{UpdateOptions, fetch, send};
 use super::create::{CreateArgs, create};
 use super::endpoints::{EndpointsArgs, endpoints};
 use super::flags::WaitFlags;
@@ -15,7 +15,7 @@ use super::scale::{ScaleArgs, scale};
 use super::tasks::{TasksArgs, tasks};
 use super::update::{UpdateArgs, update};
 use super::watch::watch_for;
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
 use crate::output::console::{note, print_line};
 use crate::transport::Client;
@@ -24,7 +24,7 @@ use crate::transport::Client;
 pub(crate) enum ServiceCommand {
     /// Create a new service
     Create(Box<CreateArgs>),
-    /// Show where new connections to a service go, and what came to each task
+    /// Show which tasks receive new connections to a service, and their traffic
     Endpoints(EndpointsArgs),
     /// Display detailed information on one or more services
     Inspect(InspectArgs),
@@ -84,24 +84,24 @@ async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Error> {
     for service in &args.services {
         let removed = client.delete(format!("/services/{service}"), "remove the service").fetch_if_any().await;
         match removed {
-            Ok(answer) => {
-                let answer: ServiceUpdateResponse = answer.unwrap_or_default();
-                answer.warnings.iter().for_each(|warning| note(warning));
+            Ok(response) => {
+                let response: ServiceUpdateResponse = response.unwrap_or_default();
+                response.warnings.iter().for_each(|warning| note(warning));
                 print_line(service)?;
             }
             Err(error) => failures.push(error),
         }
     }
-    Error::all(failures).map(|()| EXIT_DONE)
+    Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
 async fn rollback(args: RollbackArgs, client: &Client) -> Result<u8, Error> {
     let service = fetch(client, &args.service).await?;
-    let sending = Sending { rollback: true, ..Sending::default() };
-    send(client, &service, &service.spec, sending).await?;
+    let options = UpdateOptions { rollback: true, ..UpdateOptions::default() };
+    send(client, &service, &service.spec, options).await?;
     print_line(&args.service)?;
     if args.wait.detach {
-        return Ok(EXIT_DONE);
+        return Ok(EXIT_SUCCESS);
     }
     watch_for(client, &args.service, args.wait.quiet, Goal::Rollback).await
 }

@@ -1,4 +1,4 @@
-//! `shoal service create`: flags to a fresh spec, names to identifiers, and the wait for convergence.
+//! `shoal service create`: builds a spec from flags, resolves names to IDs, and waits for convergence.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use shoal_api::types::{
 use super::flags::{ScaleFlags, SharedFlags};
 use super::references;
 use super::watch::watch;
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::FlagError;
 use crate::flags::attachment::{FileFlag, NetworkFlag};
 use crate::flags::capability;
@@ -96,12 +96,12 @@ pub(crate) struct CreateArgs {
     /// Ulimit options
     #[arg(long, value_name = "ulimit")]
     ulimit: Vec<UlimitFlag>,
-    /// The image, then the command that replaces the image's own
+    /// The image, optionally followed by a command that overrides the image's default
     #[arg(required = true, trailing_var_arg = true, value_names = ["IMAGE", "COMMAND"], num_args = 1..)]
     image_and_command: Vec<String>,
 }
 
-/// How many tasks a service has, and whether they end.
+/// The service mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum Mode {
     #[default]
@@ -111,11 +111,11 @@ enum Mode {
     GlobalJob,
 }
 
-/// Creates the service and, unless told otherwise, waits until it converged.
+/// Creates the service and waits for it to converge, unless `--detach` is set.
 pub(crate) async fn create(args: CreateArgs, client: &Client) -> Result<u8, Error> {
-    let delivery = args.shared.delivery;
+    let registry = args.shared.registry;
     let mut call = client.post("/services/create", "create the service");
-    if delivery.with_registry_auth {
+    if registry.with_registry_auth {
         call = call.header(registry_auth::HEADER, registry_auth::for_image(client, &args.image_and_command[0])?);
     }
     let spec = args.resolved(client).await?;
@@ -123,38 +123,38 @@ pub(crate) async fn create(args: CreateArgs, client: &Client) -> Result<u8, Erro
     created.warnings.iter().for_each(|warning| note(warning));
     print_line(&created.id)?;
     let wait = args.shared.wait;
-    if wait.detach { Ok(EXIT_DONE) } else { watch(client, &created.id, wait.quiet).await }
+    if wait.detach { Ok(EXIT_SUCCESS) } else { watch(client, &created.id, wait.quiet).await }
 }
 
 impl CreateArgs {
-    /// The spec that the flags describe, as it is sent.
+    /// Returns the spec that the flags describe, with networks, secrets, configs and the image resolved.
     pub(crate) async fn resolved(&self, client: &Client) -> Result<ServiceSpec, Error> {
         let mut spec = self.spec()?;
         references::attach_networks(client, &self.network, &mut spec).await?;
         references::attach_files(client, &self.secret, &self.config, &mut spec).await?;
-        references::pin_image(client, self.shared.delivery, &mut spec).await?;
+        references::pin_image(client, self.shared.registry, &mut spec).await?;
         Ok(spec)
     }
 
-    /// Whether a service is described at all: nothing runs without an image.
+    /// Returns whether an image was given, without which there is no service.
     pub(crate) fn has_image(&self) -> bool {
         !self.image_and_command.is_empty()
     }
 
-    /// Whether a flag describes a service.
-    pub(crate) fn says_something(&self) -> Result<bool, Error> {
+    /// Returns whether any flag that describes a service was given.
+    pub(crate) fn has_service_flags(&self) -> Result<bool, Error> {
         let references = self.network.len() + self.secret.len() + self.config.len();
         Ok(references > 0 || self.spec()? != Self::default().spec()?)
     }
 
-    /// The spec that the flags describe, names not yet resolved.
+    /// Returns the spec that the flags describe, without resolving names.
     fn spec(&self) -> Result<ServiceSpec, Error> {
         let mode = self.mode.unwrap_or_default();
         let mut spec = ServiceSpec {
             name: self.name.clone().unwrap_or_default(),
             labels: to_map(&self.label),
             task_template: self.task()?,
-            mode: mode.with(&self.shared.scale)?,
+            mode: mode.to_service_mode(&self.shared.scale)?,
             endpoint_spec: Some(EndpointSpec {
                 mode: Some(EndpointMode::Vip),
                 ports: self.publish.iter().flat_map(|ports| ports.0.clone()).collect(),
@@ -189,7 +189,7 @@ impl CreateArgs {
         })
     }
 
-    /// One reservation a kind, in the order of kinds.
+    /// Returns one reservation per resource kind, sorted by kind.
     fn generic_resources(&self) -> Vec<GenericResource> {
         let by_kind: BTreeMap<&str, GenericResource> =
             self.generic_resource.iter().map(|amount| (amount.kind.as_str(), generic_resource(amount))).collect();
@@ -227,7 +227,7 @@ impl CreateArgs {
 }
 
 impl Mode {
-    fn with(self, scale: &ScaleFlags) -> Result<ServiceMode, FlagError> {
+    fn to_service_mode(self, scale: &ScaleFlags) -> Result<ServiceMode, FlagError> {
         let replicated = matches!(self, Self::Replicated | Self::ReplicatedJob);
         if !replicated && scale.replicas.is_some() {
             return Err(FlagError::Replicas);
@@ -263,7 +263,7 @@ pub(crate) fn ulimit(flag: &UlimitFlag) -> Ulimit {
     Ulimit { name: flag.name.clone(), hard: flag.hard, soft: flag.soft }
 }
 
-/// Reads `file://NAME`, `registry://NAME` or `config://NAME`; nothing takes a standing one away.
+/// Parses `file://NAME`, `registry://NAME` or `config://NAME`. An empty value removes an existing credential spec.
 pub(crate) fn credential_spec(text: &str) -> Result<CredentialSpec, CredentialSpecError> {
     let mut spec = CredentialSpec::default();
     match text.split_once("://") {

@@ -1,9 +1,9 @@
-//! `shoal service endpoints`: where new connections to a service go, and what came to each of its tasks.
+//! `shoal service endpoints`: shows which tasks receive new connections to a service, and their traffic counters.
 
 use clap::Args;
 use shoal_api::types::{Service, TaskEndpoint};
 
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::console::print_formatted;
 use crate::output::order::natural;
 use crate::output::{Listing, Row, Style, human};
@@ -14,7 +14,7 @@ pub(crate) struct EndpointsArgs {
     /// Format output: 'table', 'json' or a Go template
     #[arg(long, value_name = "string")]
     format: Option<String>,
-    /// Only display the addresses that get new connections
+    /// Only display the addresses that receive new connections
     #[arg(short, long)]
     quiet: bool,
     /// The service's name or ID
@@ -26,10 +26,10 @@ pub(crate) async fn endpoints(args: EndpointsArgs, client: &Client) -> Result<u8
     let found = fetch(client, &args.service).await?;
     let style = Style::new(args.format.as_deref(), args.quiet);
     print_formatted(&listing(found, args.quiet).render(&style)?)?;
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
-/// As a part of `service inspect --pretty`; nothing for a service that is on no network.
+/// Returns the endpoints section of `service inspect --pretty`, which is empty for a service without networks or ports.
 pub(super) async fn section(client: &Client, service: &Service) -> Result<String, Error> {
     if service.spec.task_template.networks.is_empty() && service.endpoint.ports.is_empty() {
         return Ok(String::new());
@@ -56,7 +56,7 @@ fn listing(mut endpoints: Vec<TaskEndpoint>, active_only: bool) -> Listing {
             ("Received", "RECEIVED"),
             ("Sent", "SENT"),
         ],
-        further: vec![("ID", "ID"), ("Opened", "OPENED"), ("ListensFor", "LISTENS FOR")],
+        extra_columns: vec![("ID", "ID"), ("Opened", "OPENED"), ("ListensFor", "LISTENS FOR")],
         identifier: "Addresses",
         rows: endpoints.iter().map(row).collect(),
     }
@@ -64,13 +64,13 @@ fn listing(mut endpoints: Vec<TaskEndpoint>, active_only: bool) -> Listing {
 
 fn row(endpoint: &TaskEndpoint) -> Row {
     let traffic = endpoint.traffic.as_ref();
-    let count = |of: Option<u64>| of.map_or_else(|| "-".to_owned(), |count| count.to_string());
-    let size = |of: Option<u64>| {
-        of.map_or_else(|| "-".to_owned(), |bytes| human::size(i64::try_from(bytes).unwrap_or(i64::MAX), 3))
+    let count = |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |count| count.to_string());
+    let size = |value: Option<u64>| {
+        value.map_or_else(|| "-".to_owned(), |bytes| human::size(i64::try_from(bytes).unwrap_or(i64::MAX), 3))
     };
     let state = match endpoint.listens_for.as_str() {
         "" => endpoint.state.clone(),
-        family => format!("{} ({family} alone)", endpoint.state),
+        family => format!("{} ({family} only)", endpoint.state),
     };
     Row::default()
         .with("ID", &endpoint.task_id)
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_not_counted_is_no_zero() {
+    fn missing_counters_are_not_shown_as_zero() {
         let endpoint = |name: &str, state: &str, traffic| TaskEndpoint {
             name: name.into(),
             hostname: "host1".into(),
@@ -111,8 +111,8 @@ mod tests {
             "web.10    host1     draining   10.255.0.5 10.0.1.3   -             -         -          -",
         ];
         assert_eq!(table.lines().map(str::trim_end).collect::<Vec<_>>(), expected);
-        let deaf = TaskEndpoint { listens_for: "IPv4".into(), ..endpoint("web.1", "active", None) };
-        assert!(listing(vec![deaf], true).render(&Style::Table).unwrap().contains("active (IPv4 alone)"));
+        let ipv4_only = TaskEndpoint { listens_for: "IPv4".into(), ..endpoint("web.1", "active", None) };
+        assert!(listing(vec![ipv4_only], true).render(&Style::Table).unwrap().contains("active (IPv4 only)"));
         assert_eq!(listing(found(), true).render(&Style::Quiet).unwrap(), "10.255.0.5 10.0.1.3\n");
     }
 }

@@ -1,14 +1,14 @@
-//! The flags that `service create` and `service update` share. Each is absent unless given: create applies them to a
-//! fresh spec, update to the one that stands, by the same functions (`apply`).
+//! The flags shared by `service create` and `service update`. Each is `None` unless given. The same `apply` functions
+//! apply them to a new spec on create and to the existing spec on update.
 
 use clap::Args;
 use shoal_api::types::{EndpointMode, FailureAction, RestartCondition, UpdateOrder};
 
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
+use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Pair, log_option};
 use crate::flags::quantity::{Bytes, NanoCpus, SwapBytes};
-use crate::flags::word::word;
-use crate::flags::words::Words;
+use crate::flags::shell_split::ShellWords;
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct SharedFlags {
@@ -29,7 +29,7 @@ pub(crate) struct SharedFlags {
     #[command(flatten)]
     pub(crate) scale: ScaleFlags,
     #[command(flatten)]
-    pub(crate) delivery: DeliveryFlags,
+    pub(crate) registry: RegistryFlags,
 }
 
 /// Waiting for convergence.
@@ -53,7 +53,7 @@ pub(crate) struct ContainerFlags {
     pub(crate) cap_drop: Vec<String>,
     /// Overwrite the default ENTRYPOINT of the image
     #[arg(long, value_name = "command")]
-    pub(crate) entrypoint: Option<Words>,
+    pub(crate) entrypoint: Option<ShellWords>,
     /// Container hostname
     #[arg(long, value_name = "string")]
     pub(crate) hostname: Option<String>,
@@ -128,10 +128,10 @@ pub(crate) struct ResourceFlags {
     /// Limit maximum number of processes (default 0 = unlimited)
     #[arg(long, value_name = "int")]
     pub(crate) limit_pids: Option<i64>,
-    /// Swap beside the memory limit (-1 = unlimited) (default as much as memory)
+    /// Swap in addition to the memory limit (-1 = unlimited) (default equal to the memory limit)
     #[arg(long, value_name = "bytes")]
     pub(crate) memory_swap: Option<SwapBytes>,
-    /// Tune memory swappiness (0 to 100, -1 = the node's own)
+    /// Tune memory swappiness (0 to 100, -1 = use the node's setting)
     #[arg(long, value_name = "int", value_parser = clap::value_parser!(i64).range(-1..=100))]
     pub(crate) memory_swappiness: Option<i64>,
     /// Reserve CPUs
@@ -145,9 +145,9 @@ pub(crate) struct ResourceFlags {
 #[derive(Args, Debug, Default)]
 pub(crate) struct RestartFlags {
     /// Restart when condition is met ("none", "on-failure", "any") (default "any")
-    #[arg(long, value_name = "string", value_parser = word::<RestartCondition>)]
+    #[arg(long, value_name = "string", value_parser = parse_enum::<RestartCondition>)]
     pub(crate) restart_condition: Option<RestartCondition>,
-    /// Delay between restart attempts (ns|us|ms|s|m|h) (default 5s, growing to 5m while tasks keep ending)
+    /// Delay between restart attempts (ns|us|ms|s|m|h) (default 5s, backing off to 5m while tasks keep exiting)
     #[arg(long, value_name = "duration")]
     pub(crate) restart_delay: Option<Nanoseconds>,
     /// Maximum number of restarts before giving up
@@ -164,7 +164,7 @@ pub(crate) struct UpdateFlags {
     #[arg(long, value_name = "duration")]
     pub(crate) update_delay: Option<Nanoseconds>,
     /// Action on update failure ("pause", "continue", "rollback") (default "pause")
-    #[arg(long, value_name = "string", value_parser = word::<FailureAction>)]
+    #[arg(long, value_name = "string", value_parser = parse_enum::<FailureAction>)]
     pub(crate) update_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate during an update (default 0)
     #[arg(long, value_name = "float")]
@@ -173,7 +173,7 @@ pub(crate) struct UpdateFlags {
     #[arg(long, value_name = "duration")]
     pub(crate) update_monitor: Option<Nanoseconds>,
     /// Update order ("start-first", "stop-first") (default "stop-first")
-    #[arg(long, value_name = "string", value_parser = word::<UpdateOrder>)]
+    #[arg(long, value_name = "string", value_parser = parse_enum::<UpdateOrder>)]
     pub(crate) update_order: Option<UpdateOrder>,
     /// Maximum number of tasks updated simultaneously (0 to update all at once) (default 1)
     #[arg(long, value_name = "uint")]
@@ -186,7 +186,7 @@ pub(crate) struct RollbackFlags {
     #[arg(long, value_name = "duration")]
     pub(crate) rollback_delay: Option<Nanoseconds>,
     /// Action on rollback failure ("pause", "continue") (default "pause")
-    #[arg(long, value_name = "string", value_parser = word::<FailureAction>)]
+    #[arg(long, value_name = "string", value_parser = parse_enum::<FailureAction>)]
     pub(crate) rollback_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate during a rollback (default 0)
     #[arg(long, value_name = "float")]
@@ -195,7 +195,7 @@ pub(crate) struct RollbackFlags {
     #[arg(long, value_name = "duration")]
     pub(crate) rollback_monitor: Option<Nanoseconds>,
     /// Rollback order ("start-first", "stop-first") (default "stop-first")
-    #[arg(long, value_name = "string", value_parser = word::<UpdateOrder>)]
+    #[arg(long, value_name = "string", value_parser = parse_enum::<UpdateOrder>)]
     pub(crate) rollback_order: Option<UpdateOrder>,
     /// Maximum number of tasks rolled back simultaneously (0 to roll back all at once) (default 1)
     #[arg(long, value_name = "uint")]
@@ -214,13 +214,13 @@ pub(crate) struct ScaleFlags {
     #[arg(long, value_name = "uint")]
     pub(crate) replicas_max_per_node: Option<u64>,
     /// Endpoint mode (vip or dnsrr) (default "vip")
-    #[arg(long, value_name = "string", value_parser = word::<EndpointMode>)]
+    #[arg(long, value_name = "string", value_parser = parse_enum::<EndpointMode>)]
     pub(crate) endpoint_mode: Option<EndpointMode>,
 }
 
-/// How the image's name travels.
+/// Image resolution and registry authentication.
 #[derive(Args, Clone, Copy, Debug, Default)]
-pub(crate) struct DeliveryFlags {
+pub(crate) struct RegistryFlags {
     /// Do not query the registry to resolve image digest and supported platforms
     #[arg(long)]
     pub(crate) no_resolve_image: bool,

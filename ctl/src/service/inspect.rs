@@ -1,4 +1,4 @@
-//! `shoal service inspect`.
+//! `shoal service inspect`: prints services as JSON, with a template, or in a human-readable layout.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 use shoal_api::types::{NetworkResource, Service};
 
 use super::pretty::pretty;
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::FlagError;
 use crate::output::Inspection;
 use crate::output::console::{print, print_formatted};
@@ -50,10 +50,10 @@ pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Er
     } else {
         print_formatted(&inspection.render_as::<Service>(&found)?)?;
     }
-    Error::all(failures).map(|()| EXIT_DONE)
+    Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
-/// The names of a service's networks, by identifier.
+/// Returns network names by ID, for displaying a service's networks.
 async fn networks(client: &Client, service: &Service) -> Result<BTreeMap<String, String>, Error> {
     if service.spec.task_template.networks.is_empty() {
         return Ok(BTreeMap::new());

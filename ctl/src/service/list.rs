@@ -2,7 +2,7 @@
 
 use shoal_api::types::{Service, ServiceMode};
 
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
 use crate::output::console::print_formatted;
 use crate::output::order::natural;
@@ -11,10 +11,10 @@ use crate::output::{Listing, Row, Style, human, port};
 use crate::transport::{Client, Filters};
 
 pub(super) async fn list(flags: ListFlags, client: &Client) -> Result<u8, Error> {
-    list_services(&flags, &Filters::new(), client).await.map(|_| EXIT_DONE)
+    list_services(&flags, &Filters::new(), client).await.map(|_| EXIT_SUCCESS)
 }
 
-/// Prints the services that meet the flags' filters and `filters`, and answers how many they are.
+/// Prints the services that match both the flags' filters and `filters`, and returns their number.
 pub(crate) async fn list_services(flags: &ListFlags, filters: &Filters, client: &Client) -> Result<usize, Error> {
     let style = flags.style();
     let mut call = client.get("/services", "list the services").filters(&flags.filters_with(filters));
@@ -38,7 +38,7 @@ fn listing(mut services: Vec<Service>) -> Listing {
             ("Image", "IMAGE"),
             ("Ports", "PORTS"),
         ],
-        further: Vec::new(),
+        extra_columns: Vec::new(),
         identifier: "ID",
         rows: services.iter().map(row).collect(),
     }
@@ -55,7 +55,7 @@ fn row(service: &Service) -> Row {
         .with("Ports", port::ingress(&service.endpoint.ports))
 }
 
-/// A mode in docker's words for lists.
+/// Returns a mode's name as Docker shows it in lists.
 pub(crate) fn mode(mode: &ServiceMode) -> &'static str {
     if mode.global.is_some() {
         "global"
@@ -81,7 +81,7 @@ fn replicas(service: &Service) -> String {
     } else {
         let placement = service.spec.task_template.placement.as_ref();
         match placement.map(|placement| placement.max_replicas) {
-            Some(most) if most > 0 && mode.replicated.is_some() => format!("{text} (max {most} per node)"),
+            Some(max) if max > 0 && mode.replicated.is_some() => format!("{text} (max {max} per node)"),
             _ => text,
         }
     }

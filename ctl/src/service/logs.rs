@@ -1,6 +1,6 @@
-//! `shoal service logs`: the lines of all tasks of a service, or of one task, each with the task that wrote it.
+//! `shoal service logs`: shows the logs of a service or a task, prefixing each line with its task.
 //!
-//! The daemon sends one line a frame and puts the identifiers of node, service and task before it as details.
+//! The daemon sends one line per frame, preceded by the node, service and task IDs as details.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use clap::Args;
 use shoal_api::types::{Node, Task};
 use time::OffsetDateTime;
 
-use super::tasks::place;
-use crate::error::{EXIT_DONE, Error};
+use super::tasks::slot_or_node;
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::{FlagError, LogFlags};
 use crate::output::console::{print_bytes, print_error_bytes};
 use crate::output::escape;
@@ -43,12 +43,12 @@ pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Erro
     if tty && !args.raw {
         return Err(FlagError::TtyLogs.into());
     }
-    let shown = args.log.details;
-    // Without the details nobody could tell whose line it is.
+    let show_details = args.log.details;
+    // The details are needed to identify each line's task.
     args.log.details |= !args.raw;
     let call = args.log.apply(client.get(path, ACTION), OffsetDateTime::now_utc())?;
-    let mut body = call.answer().await?.into_body();
-    let mut labels = Labels { client, args: &args, details: shown, tasks: BTreeMap::new() };
+    let mut body = call.response().await?.into_body();
+    let mut prefixer = LinePrefixer { client, args: &args, details: show_details, tasks: BTreeMap::new() };
     let mut frames = Frames::default();
     while let Some(chunk) = next_chunk(&mut body, ACTION).await? {
         if tty {
@@ -57,10 +57,10 @@ pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Erro
         }
         frames.push(&chunk);
         while let Some((channel, line)) = frames.next().map_err(|source| Error::Frames { action: ACTION, source })? {
-            let labelled = if args.raw { line.to_vec() } else { labels.label(&line).await? };
+            let prefixed = if args.raw { line.to_vec() } else { prefixer.with_prefix(&line).await? };
             match channel {
-                Channel::Stdout => print_bytes(&labelled)?,
-                Channel::Stderr => print_error_bytes(&labelled)?,
+                Channel::Stdout => print_bytes(&prefixed)?,
+                Channel::Stderr => print_error_bytes(&prefixed)?,
                 Channel::System => {
                     let message = String::from_utf8_lossy(&line).into_owned();
                     return Err(Error::Stream { action: ACTION, message });
@@ -68,10 +68,10 @@ pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Erro
             }
         }
     }
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
-/// Where the logs of a service, or else of a task, are, and whether they come from a terminal.
+/// Returns the logs path of the service, or else the task, with that name, and whether it has a TTY.
 async fn find(client: &Client, target: &str) -> Result<(String, bool), Error> {
     let has_tty =
         |task: &shoal_api::types::TaskSpec| task.container_spec.as_ref().is_some_and(|container| container.tty);
@@ -86,25 +86,25 @@ async fn find(client: &Client, target: &str) -> Result<(String, bool), Error> {
     }
 }
 
-struct Labels<'a> {
+struct LinePrefixer<'a> {
     client: &'a Client,
     args: &'a LogsArgs,
-    /// Did the user ask for details?
+    /// Whether the user asked for details.
     details: bool,
-    /// What stands before the lines of each task.
+    /// The cached line prefix of each task.
     tasks: BTreeMap<String, String>,
 }
 
-impl Labels<'_> {
-    async fn label(&mut self, line: &[u8]) -> Result<Vec<u8>, Error> {
+impl LinePrefixer<'_> {
+    async fn with_prefix(&mut self, line: &[u8]) -> Result<Vec<u8>, Error> {
         let parts = split(line, self.args.log.timestamps);
         let details: BTreeMap<&str, &str> =
             parts.details.split(',').filter_map(|detail| detail.split_once('=')).collect();
         let id = |kind: &str| details.get(format!("com.docker.swarm.{kind}.id").as_str()).copied().unwrap_or_default();
         let (task, service, node) = (id("task"), id("service"), id("node"));
         if !self.tasks.contains_key(task) {
-            let label = self.name(task, service, node).await?;
-            self.tasks.insert(task.to_owned(), label);
+            let prefix = self.build_prefix(task, service, node).await?;
+            self.tasks.insert(task.to_owned(), prefix);
         }
         let mut text = Vec::new();
         if !parts.timestamp.is_empty() {
@@ -123,18 +123,19 @@ impl Labels<'_> {
         Ok(text)
     }
 
-    /// `web.1.abcdefghijkl@host`; identifiers in place of names that are not asked for, or are not there any more.
-    async fn name(&self, task: &str, service: &str, node: &str) -> Result<String, Error> {
+    /// Builds a prefix such as `web.1.abcdefghijkl@host`. IDs replace names with `--no-resolve`, or if the object has
+    /// been removed.
+    async fn build_prefix(&self, task: &str, service: &str, node: &str) -> Result<String, Error> {
         let short = |id: &str| if self.args.no_trunc { id.to_owned() } else { short_id(id).to_owned() };
         let (mut name, mut host) = (short(service), short(node));
-        let spec = there(super::api::fetch(self.client, service).await)?.map(|found| found.spec);
+        let spec = unless_not_found(super::api::fetch(self.client, service).await)?.map(|found| found.spec);
         if !self.args.no_resolve {
             name = spec.as_ref().map_or(name, |spec| spec.name.clone());
-            let found = there(self.client.get(format!("/nodes/{node}"), ACTION).fetch::<Node>().await)?;
+            let found = unless_not_found(self.client.get(format!("/nodes/{node}"), ACTION).fetch::<Node>().await)?;
             host = found.map_or(host, |found| found.description.hostname);
         }
-        if let Some(task) = there(self.client.get(format!("/tasks/{task}"), ACTION).fetch::<Task>().await)? {
-            name += &format!(".{}", short(&place(&task, spec.as_ref().map(|spec| &spec.mode))));
+        if let Some(task) = unless_not_found(self.client.get(format!("/tasks/{task}"), ACTION).fetch::<Task>().await)? {
+            name += &format!(".{}", short(&slot_or_node(&task, spec.as_ref().map(|spec| &spec.mode))));
         }
         if !self.args.no_task_ids {
             name += &format!(".{}", short(task));
@@ -143,9 +144,9 @@ impl Labels<'_> {
     }
 }
 
-/// What was found; nothing when it was removed meanwhile.
-fn there<T>(answer: Result<T, Error>) -> Result<Option<T>, Error> {
-    match answer {
+/// Maps a 404 to `None`, for objects that may have been removed in the meantime.
+fn unless_not_found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
         Ok(found) => Ok(Some(found)),
         Err(Error::Api { status: 404, .. }) => Ok(None),
         Err(other) => Err(other),
@@ -158,7 +159,7 @@ struct Parts<'a> {
     message: &'a [u8],
 }
 
-/// Cuts a line into its timestamp, if there is one, its details, and the message.
+/// Splits a line into its optional timestamp, its details and the message.
 fn split(line: &[u8], timestamps: bool) -> Parts<'_> {
     let mut rest = line;
     let mut word = || {
@@ -179,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_cut_into_its_parts() {
+    fn splits_a_line_into_its_parts() {
         let parts = split(b"2026-01-01T00:00:00Z a=1,b=2 two words\n", true);
         assert_eq!(
             (parts.timestamp, parts.details, parts.message),

@@ -1,5 +1,5 @@
-//! The `-add` and `-rm` flags of `service update`, merged into the lists of a standing spec. Lists whose order means
-//! nothing come out sorted, so that the same set is the same spec and restarts no task.
+//! Merges the `-add` and `-rm` flags of `service update` into the lists of an existing spec. Lists whose order is
+//! irrelevant are sorted, so that the same set gives the same spec and restarts no tasks.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::flags::FlagError;
 use crate::flags::capability;
 use crate::flags::host_entry::{HostEntry, ip_address, search_domain};
 use crate::flags::mount::MountFlag;
-use crate::flags::pair::{Pair, completed, label, to_map, variable, variable_name};
+use crate::flags::pair::{Pair, label, to_map, variable, variable_name, with_inherited_value};
 use crate::flags::placement::{GenericAmount, SpreadFlag};
 use crate::flags::publish::PublishedPorts;
 use crate::flags::ulimit::UlimitFlag;
@@ -129,7 +129,7 @@ impl MergeFlags {
         if !shared.cap_add.is_empty() || !shared.cap_drop.is_empty() {
             let current = (container.capability_add.as_slice(), container.capability_drop.as_slice());
             (container.capability_add, container.capability_drop) =
-                capability::changed(current, &shared.cap_add, &shared.cap_drop);
+                capability::updated(current, &shared.cap_add, &shared.cap_drop);
         }
         Ok(())
     }
@@ -170,7 +170,7 @@ impl MergeFlags {
                 let spread = preference.spread.as_ref().map(|spread| spread.spread_descriptor.as_str());
                 !self.placement_pref_rm.iter().any(|flag| Some(flag.0.as_str()) == spread)
             });
-            // Their order is their rank: new ones come last.
+            // Their order is their priority, so new ones go last.
             preferences.extend(
                 self.placement_pref_add
                     .iter()
@@ -199,10 +199,10 @@ impl MergeFlags {
         Ok(())
     }
 
-    /// Variables keep their places; a changed one stays where it was, a new one comes last.
+    /// Updates the environment, preserving order: a changed variable keeps its position, and a new one is appended.
     fn apply_env(&self, env: &mut Vec<String>) {
         env.retain(|known| !self.env_rm.iter().any(|name| name == variable_name(known)));
-        for added in self.env_add.iter().map(|variable| completed(variable)) {
+        for added in self.env_add.iter().map(|variable| with_inherited_value(variable)) {
             match env.iter_mut().find(|known| variable_name(known) == variable_name(&added)) {
                 Some(known) => *known = added,
                 None => env.push(added),
@@ -234,11 +234,12 @@ impl MergeFlags {
         by_name.into_values().collect()
     }
 
-    /// Removes names from the lines they stand in (`name`, or `name:address` for that address only), then adds lines.
+    /// Removes host names from the existing lines (`name`, or `name:address` for that address only), then appends the
+    /// new lines.
     fn hosts(&self, current: &[String]) -> Vec<String> {
         let removed = |address: &str, name: &str| {
             self.host_rm.iter().any(|entry| match entry.split_once(':') {
-                Some((gone, only)) => gone == name && (only.is_empty() || only == address),
+                Some((removed_name, only)) => removed_name == name && (only.is_empty() || only == address),
                 None => entry == name,
             })
         };
@@ -262,13 +263,13 @@ impl MergeFlags {
         lines
     }
 
-    /// A port is removed by protocol, target port and mode, whatever port it is published on.
+    /// Updates the ports. Removal matches on protocol, target port and mode, regardless of the published port.
     fn ports(&self, mut current: Vec<PortConfig>) -> Vec<PortConfig> {
         let flat = |flags: &[PublishedPorts]| flags.iter().flat_map(|ports| ports.0.clone()).collect::<Vec<_>>();
         let removed = flat(&self.publish_rm);
         current.retain(|port| {
-            let same = |gone: &PortConfig| {
-                (gone.protocol, gone.target_port, gone.publish_mode)
+            let same = |removed_port: &PortConfig| {
+                (removed_port.protocol, removed_port.target_port, removed_port.publish_mode)
                     == (port.protocol, port.target_port, port.publish_mode)
             };
             !removed.iter().any(same)
@@ -285,7 +286,7 @@ impl MergeFlags {
     }
 }
 
-/// Adds to a list and removes from it; the result is sorted and holds nothing twice.
+/// Adds and removes list entries. The result is sorted and has no duplicates.
 fn merge_sorted(list: &mut Vec<String>, add: &[String], remove: &[String]) {
     if add.is_empty() && remove.is_empty() {
         return;

@@ -1,4 +1,4 @@
-//! A service as `inspect --pretty` shows it to people.
+//! Formats a service for `inspect --pretty`.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
@@ -10,7 +10,7 @@ use crate::flags::duration::Nanoseconds;
 use crate::output::human;
 use crate::output::port::protocol;
 
-/// All of a service in docker's layout; `networks` has names by identifier.
+/// Formats a service in Docker's layout. `networks` maps network IDs to names.
 pub(super) fn pretty(service: &Service, networks: &BTreeMap<String, String>) -> String {
     let mut text = String::new();
     // Writing into a string cannot fail.
@@ -71,11 +71,11 @@ fn write_endpoint(out: &mut String, service: &Service, networks: &BTreeMap<Strin
         writeln!(out, "Ports:")?;
     }
     for port in &service.endpoint.ports {
-        let how = if port.publish_mode == PublishMode::Host { "host" } else { "ingress" };
+        let publish_mode = if port.publish_mode == PublishMode::Host { "host" } else { "ingress" };
         writeln!(out, " PublishedPort = {}", port.published_port)?;
         writeln!(out, "  Protocol = {}", protocol(port.protocol))?;
         writeln!(out, "  TargetPort = {}", port.target_port)?;
-        writeln!(out, "  PublishMode = {how}")?;
+        writeln!(out, "  PublishMode = {publish_mode}")?;
     }
     Ok(())
 }
@@ -137,7 +137,7 @@ fn write_container(out: &mut String, service: &Service) -> fmt::Result {
     Ok(())
 }
 
-/// Secrets and configs, with their places in the container.
+/// Writes the secrets and configs with their targets in the container.
 fn write_files(out: &mut String, service: &Service) -> fmt::Result {
     let container = service.spec.task_template.container_spec.clone().unwrap_or_default();
     let secrets = container.secrets.into_iter().map(|secret| (secret.file, secret.secret_name)).collect::<Vec<_>>();
@@ -175,7 +175,7 @@ fn write_health(out: &mut String, service: &Service) -> fmt::Result {
     Ok(())
 }
 
-/// What the kernel lets the container do.
+/// Writes the capabilities, sysctls and ulimits.
 fn write_limits(out: &mut String, service: &Service) -> fmt::Result {
     let container = service.spec.task_template.container_spec.clone().unwrap_or_default();
     let (add, drop) = (container.capability_add, container.capability_drop);
@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_that_was_asked_for_is_left_out() {
+    fn shows_every_configured_field() {
         let service = json!({
             "ID": "abc",
             "Spec": {

@@ -1,5 +1,5 @@
-//! What a service spec refers to, looked up before it is sent: networks, secrets and configs by name, the image by the
-//! digest that its registry has for it now.
+//! Resolves a service spec's references before it is sent: networks, secrets and configs by name, and the image to its
+//! current digest in the registry.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use shoal_api::types::{
     OciPlatform, Placement, Platform, Secret, SecretReference, ServiceSpec,
 };
 
-use super::flags::DeliveryFlags;
+use super::flags::RegistryFlags;
 use super::spec::container;
 use crate::error::Error;
 use crate::flags::FlagError;
@@ -16,14 +16,14 @@ use crate::flags::attachment::{FileFlag, NetworkFlag};
 use crate::output::console::note;
 use crate::transport::{Client, Filters, registry_auth};
 
-/// The identifier of a network that services can use.
+/// Returns the ID of a swarm-scoped network.
 pub(crate) async fn network_id(client: &Client, name: &str) -> Result<String, Error> {
     let call = client.get(format!("/networks/{name}"), "find the network").query("scope", "swarm");
     let network: NetworkResource = call.fetch().await?;
     Ok(network.id)
 }
 
-/// Attaches the networks of `--network`, in the order of their identifiers.
+/// Attaches the networks of `--network`, sorted by ID.
 pub(crate) async fn attach_networks(
     client: &Client,
     flags: &[NetworkFlag],
@@ -41,7 +41,7 @@ pub(crate) fn attachment(flag: &NetworkFlag, id: String) -> NetworkAttachmentCon
     NetworkAttachmentConfig { target: id, aliases: flag.aliases.clone(), driver_opts: flag.driver_options.clone() }
 }
 
-/// Adds the secrets and configs of the flags after those that the spec has.
+/// Appends the secrets and configs from the flags to those in the spec.
 pub(crate) async fn attach_files(
     client: &Client,
     secrets: &[FileFlag],
@@ -100,9 +100,9 @@ fn not_found(kind: &'static str, flag: &FileFlag) -> Error {
     Error::Reference { kind, name: flag.source.clone() }
 }
 
-/// Writes the image with its tag and, when the registry answers, its digest and platforms, so that every task runs the
-/// same image. Without an answer the service is made all the same, and the user is told what that means.
-pub(crate) async fn pin_image(client: &Client, delivery: DeliveryFlags, spec: &mut ServiceSpec) -> Result<(), Error> {
+/// Adds the default tag to the image and, if the registry responds, its digest and platforms, so that every task runs
+/// the same image. If the registry does not respond, prints a warning and continues.
+pub(crate) async fn pin_image(client: &Client, registry: RegistryFlags, spec: &mut ServiceSpec) -> Result<(), Error> {
     let task = &mut spec.task_template;
     let image = container(task).image.clone();
     if image.is_empty() || image.contains('@') {
@@ -110,11 +110,11 @@ pub(crate) async fn pin_image(client: &Client, delivery: DeliveryFlags, spec: &m
     }
     let tagged = with_tag(&image);
     container(task).image.clone_from(&tagged);
-    if delivery.no_resolve_image {
+    if registry.no_resolve_image {
         return Ok(());
     }
     let mut call = client.get(format!("/distribution/{tagged}/json"), "find the image");
-    if delivery.with_registry_auth {
+    if registry.with_registry_auth {
         call = call.header(registry_auth::HEADER, registry_auth::for_image(client, &image)?);
     }
     match call.fetch::<DistributionInspect>().await {
@@ -131,13 +131,14 @@ pub(crate) async fn pin_image(client: &Client, delivery: DeliveryFlags, spec: &m
     Ok(())
 }
 
-/// The reference with `:latest` where it has no tag.
+/// Appends `:latest` to a reference that has no tag.
 pub(crate) fn with_tag(image: &str) -> String {
     let last = image.rsplit('/').next().unwrap_or(image);
     if last.contains(':') { image.to_owned() } else { format!("{image}:latest") }
 }
 
-/// A registry's platform as the scheduler compares it; ARM has variants there that nodes do not report.
+/// Converts a registry platform to the form that the scheduler compares. ARM is left unconstrained, because nodes do
+/// not report its variants.
 fn platform(platform: OciPlatform) -> Platform {
     let architecture = if platform.architecture == "arm" { String::new() } else { platform.architecture };
     Platform { architecture, os: platform.os }
@@ -148,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_is_no_tag() {
+    fn registry_port_is_not_a_tag() {
         assert_eq!(with_tag("alpine"), "alpine:latest");
         assert_eq!(with_tag("10.0.0.6:5000/web"), "10.0.0.6:5000/web:latest");
         assert_eq!(with_tag("10.0.0.6:5000/web:1"), "10.0.0.6:5000/web:1");

@@ -2,10 +2,10 @@
 
 use clap::Args;
 
-use super::api::{Sending, fetch, send};
+use super::api::{UpdateOptions, fetch, send};
 use super::update::set_replicas;
 use super::watch::watch;
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::FlagError;
 use crate::output::console::print_line;
 use crate::transport::Client;
@@ -15,12 +15,12 @@ pub(crate) struct ScaleArgs {
     /// Exit immediately instead of waiting for the service to converge
     #[arg(short, long)]
     detach: bool,
-    /// Services and how many tasks each should have
+    /// Services and their desired number of replicas
     #[arg(required = true, value_name = "SERVICE=REPLICAS")]
     targets: Vec<String>,
 }
 
-/// Scales all services, then waits for each in turn; one that cannot be scaled does not stop the others.
+/// Scales all services, then waits for each in turn. A failure of one does not stop the others.
 pub(crate) async fn scale(args: ScaleArgs, client: &Client) -> Result<u8, Error> {
     let targets = args.targets.iter().map(|target| parse(target)).collect::<Result<Vec<_>, _>>()?;
     let mut failures = Vec::new();
@@ -43,21 +43,21 @@ pub(crate) async fn scale(args: ScaleArgs, client: &Client) -> Result<u8, Error>
             }
         }
     }
-    Error::all(failures).map(|()| EXIT_DONE)
+    Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
 fn parse(target: &str) -> Result<(&str, u64), FlagError> {
-    let wrong = || FlagError::Scale(target.to_owned());
-    let (service, replicas) = target.split_once('=').ok_or_else(wrong)?;
+    let invalid = || FlagError::Scale(target.to_owned());
+    let (service, replicas) = target.split_once('=').ok_or_else(invalid)?;
     let replicas = replicas
         .parse()
         .map_err(|_| FlagError::ScaleValue { service: service.to_owned(), value: replicas.to_owned() })?;
-    if service.is_empty() { Err(wrong()) } else { Ok((service, replicas)) }
+    if service.is_empty() { Err(invalid()) } else { Ok((service, replicas)) }
 }
 
 async fn scale_one(client: &Client, name: &str, replicas: u64) -> Result<(), Error> {
     let service = fetch(client, name).await?;
     let mut spec = service.spec.clone();
     set_replicas(&mut spec.mode, name, replicas)?;
-    send(client, &service, &spec, Sending::default()).await
+    send(client, &service, &spec, UpdateOptions::default()).await
 }

@@ -1,5 +1,5 @@
-//! Puts the flags that create and update share into a service spec. A flag that was not given changes nothing; a part
-//! of the spec that a flag needs and that is absent is first filled with the swarm's defaults.
+//! Applies the flags shared by create and update to a service spec. A flag that was not given changes nothing. If a
+//! flag needs a part of the spec that is absent, that part is first filled with the swarm's defaults.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ use crate::flags::duration::Nanoseconds;
 use crate::flags::pair::to_map;
 
 impl SharedFlags {
-    /// Everything but the number of tasks, which depends on the mode, and capabilities, which create and update merge
-    /// differently.
+    /// Applies everything except the number of tasks, which depends on the mode, and capabilities, which create and
+    /// update merge differently.
     pub(crate) fn apply(&self, spec: &mut ServiceSpec) -> Result<(), FlagError> {
         let task = &mut spec.task_template;
         self.container.apply(container(task));
@@ -34,7 +34,7 @@ impl SharedFlags {
     }
 }
 
-/// The part of a task that describes its container; created when absent.
+/// Returns a task's container spec, creating it if absent.
 pub(crate) fn container(task: &mut TaskSpec) -> &mut ContainerSpec {
     task.container_spec.get_or_insert_default()
 }
@@ -77,7 +77,7 @@ impl HealthFlags {
             check.test.clear();
         }
         if let Some(command) = &self.health_cmd {
-            // An empty command gives the image's own back.
+            // An empty command restores the image's health check.
             check.test = if command.is_empty() { Vec::new() } else { vec!["CMD-SHELL".to_owned(), command.clone()] };
         }
         set(&mut check.interval, &self.health_interval.map(|time| time.0));
@@ -117,7 +117,7 @@ impl RestartFlags {
         if self.restart_condition.is_none() && self.restart_max_attempts.is_none() && !times {
             return;
         }
-        // A delay that was not given is the swarm's own, which grows.
+        // Leave the delay unset unless it was given, so that the swarm's default backoff applies.
         let policy = policy.get_or_insert_with(|| RestartPolicy { max_attempts: Some(0), ..RestartPolicy::default() });
         set(&mut policy.condition, &self.restart_condition);
         set(&mut policy.delay, &self.restart_delay.map(|delay| Some(delay.0)));
@@ -126,8 +126,8 @@ impl RestartFlags {
     }
 }
 
-/// One of the two policies by which tasks are replaced, as flags give it.
-struct Replacement {
+/// The flags of an update or rollback configuration.
+struct UpdateConfigFlags {
     parallelism: Option<u64>,
     delay: Option<Nanoseconds>,
     monitor: Option<Nanoseconds>,
@@ -138,7 +138,7 @@ struct Replacement {
 
 impl UpdateFlags {
     fn apply(&self, config: &mut Option<UpdateConfig>) {
-        let given = Replacement {
+        let given = UpdateConfigFlags {
             parallelism: self.update_parallelism,
             delay: self.update_delay,
             monitor: self.update_monitor,
@@ -152,7 +152,7 @@ impl UpdateFlags {
 
 impl RollbackFlags {
     fn apply(&self, config: &mut Option<UpdateConfig>) {
-        let given = Replacement {
+        let given = UpdateConfigFlags {
             parallelism: self.rollback_parallelism,
             delay: self.rollback_delay,
             monitor: self.rollback_monitor,
@@ -164,7 +164,7 @@ impl RollbackFlags {
     }
 }
 
-impl Replacement {
+impl UpdateConfigFlags {
     fn apply(&self, config: &mut Option<UpdateConfig>) {
         let times = self.delay.is_some() || self.monitor.is_some();
         let numbers = self.parallelism.is_some() || self.max_failure_ratio.is_some();
@@ -173,7 +173,7 @@ impl Replacement {
         }
         let config = config.get_or_insert_with(|| UpdateConfig {
             parallelism: 1,
-            monitor: FIVE_SECONDS,
+            monitor: DEFAULT_MONITOR_NANOS,
             ..UpdateConfig::default()
         });
         set(&mut config.parallelism, &self.parallelism);
@@ -198,7 +198,7 @@ pub(crate) fn merge(map: &mut BTreeMap<String, String>, add: BTreeMap<String, St
     map.extend(add);
 }
 
-/// The word that switches the image's health check off.
+/// The test value that disables the image's health check.
 const NO_CHECK: &str = "NONE";
 /// The swarm's default monitor period, in nanoseconds.
-const FIVE_SECONDS: i64 = 5_000_000_000;
+const DEFAULT_MONITOR_NANOS: i64 = 5_000_000_000;

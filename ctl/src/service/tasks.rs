@@ -1,4 +1,5 @@
-//! Tasks as `service ps` and `node ps` show them: grouped by place, the newest first and its forerunners below it.
+//! Lists tasks for `service ps` and `node ps`, grouped by slot or node, with the newest task first and earlier ones
+//! below it.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use shoal_api::types::{Node, Service, ServiceMode, Task};
 use time::OffsetDateTime;
 
 use super::progress::is_by_node;
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
 use crate::limits::LIST_ERROR_WIDTH;
 use crate::output::console::{note, print_formatted};
@@ -25,7 +26,7 @@ pub(crate) struct TasksArgs {
     services: Vec<String>,
 }
 
-/// The flags of both lists of tasks.
+/// The flags shared by the task lists.
 #[derive(Args, Debug)]
 pub(crate) struct TaskListFlags {
     #[command(flatten)]
@@ -45,30 +46,30 @@ pub(crate) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error>
     for name in &args.services {
         match super::api::fetch(client, name).await {
             Ok(service) => {
-                schedules.extend(schedule(&service));
+                schedules.extend(schedule_note(&service));
                 filters.entry("service".to_owned()).or_default().insert(service.id, true);
             }
             Err(error) => failures.push(error.or_no_such("service", name)),
         }
     }
     if failures.len() < args.services.len() {
-        print_formatted(&listed(client, &args.list, &filters).await?)?;
+        print_formatted(&render_tasks(client, &args.list, &filters).await?)?;
     }
     if args.list.list.style() == Style::Table {
         schedules.iter().for_each(|text| note(text));
     }
-    Error::all(failures).map(|()| EXIT_DONE)
+    Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
-/// What there is to say of a job that runs on a schedule: the next run has no tasks yet.
-fn schedule(service: &Service) -> Option<String> {
+/// Returns the status line of a cron job, whose next run has no tasks yet.
+fn schedule_note(service: &Service) -> Option<String> {
     let is_scheduled = service.job_status.as_ref().is_some_and(|job| job.next_execution.is_some());
     let status = service.update_status.as_ref().filter(|_| is_scheduled)?;
     Some(format!("{}: {}", service.spec.name, status.message))
 }
 
-/// The list of tasks that meet `filters`, and those of the flags, as text.
-pub(crate) async fn listed(client: &Client, flags: &TaskListFlags, filters: &Filters) -> Result<String, Error> {
+/// Renders the tasks that match both `filters` and the flags' filters.
+pub(crate) async fn render_tasks(client: &Client, flags: &TaskListFlags, filters: &Filters) -> Result<String, Error> {
     let mut all = flags.list.filters_with(filters);
     if let Some(nodes) = all.get_mut("node")
         && nodes.remove("self").is_some()
@@ -81,21 +82,21 @@ pub(crate) async fn listed(client: &Client, flags: &TaskListFlags, filters: &Fil
         names = Names { modes: names.modes, ..Names::default() };
     }
     let style = flags.list.style();
-    let look = Look {
-        whole: flags.no_trunc,
+    let options = DisplayOptions {
+        no_trunc: flags.no_trunc,
         tree: style.is_table(),
-        whole_ids: flags.no_trunc || style == Style::Quiet,
+        full_ids: flags.no_trunc || style == Style::Quiet,
         now: OffsetDateTime::now_utc(),
     };
-    Ok(listing(tasks, &names, &look).render(&style)?)
+    Ok(listing(tasks, &names, &options).render(&style)?)
 }
 
-/// Names of services and nodes by their identifiers; an unknown one is shown by its identifier.
+/// Service and node names by ID. An unknown object is shown by its ID.
 #[derive(Default)]
 struct Names {
     services: BTreeMap<String, String>,
     nodes: BTreeMap<String, String>,
-    /// Of the services.
+    /// Service modes by service ID.
     modes: BTreeMap<String, ServiceMode>,
 }
 
@@ -120,32 +121,32 @@ impl Names {
         self.nodes.get(id).map_or(id, String::as_str)
     }
 
-    /// `web.1`, or `agent.NODEID` in a global service.
+    /// Returns a task's name: `web.1`, or `agent.NODEID` in a global service.
     fn task(&self, task: &Task) -> String {
-        format!("{}.{}", self.service(&task.service_id), place(task, self.modes.get(&task.service_id)))
+        format!("{}.{}", self.service(&task.service_id), slot_or_node(task, self.modes.get(&task.service_id)))
     }
 }
 
-/// The slot of a task, or its node in a global service. Slots of jobs begin with 0, which tasks of global services have too:
-/// only the mode tells them apart.
-pub(super) fn place(task: &Task, mode: Option<&ServiceMode>) -> String {
-    // The mode of a service that was removed is unknown.
+/// Returns a task's slot, or its node in a global service. Job slots start at 0, which is also the slot of global
+/// tasks, so only the mode distinguishes them.
+pub(super) fn slot_or_node(task: &Task, mode: Option<&ServiceMode>) -> String {
+    // The mode of a removed service is unknown.
     let by_node = mode.map_or(task.slot == 0 && task.job_iteration.is_none(), is_by_node);
     if by_node { task.node_id.clone() } else { task.slot.to_string() }
 }
 
-/// How much of a task is shown.
+/// Display options for the task list.
 #[derive(Clone, Copy, Debug)]
-struct Look {
-    /// Images and errors in full.
-    whole: bool,
-    whole_ids: bool,
-    /// Forerunners set off from the newest task, which only a table needs.
+struct DisplayOptions {
+    /// Show images and errors in full.
+    no_trunc: bool,
+    full_ids: bool,
+    /// Indent earlier tasks below the newest one, which applies only to tables.
     tree: bool,
     now: OffsetDateTime,
 }
 
-fn listing(tasks: Vec<Task>, names: &Names, look: &Look) -> Listing {
+fn listing(tasks: Vec<Task>, names: &Names, options: &DisplayOptions) -> Listing {
     let mut named: Vec<(String, Task)> = tasks.into_iter().map(|task| (names.task(&task), task)).collect();
     named.sort_by(|(left_name, left), (right_name, right)| {
         natural(left_name, right_name).then_with(|| right.created_at.cmp(&left.created_at))
@@ -153,9 +154,9 @@ fn listing(tasks: Vec<Task>, names: &Names, look: &Look) -> Listing {
     let mut rows = Vec::new();
     let mut previous: Option<&str> = None;
     for (name, task) in &named {
-        let shown = if look.tree && previous == Some(name) { format!(" \\_ {name}") } else { name.clone() };
+        let shown = if options.tree && previous == Some(name) { format!(" \\_ {name}") } else { name.clone() };
         previous = Some(name);
-        rows.push(row(task, shown, names, look));
+        rows.push(row(task, shown, names, options));
     }
     Listing {
         table: vec![
@@ -168,24 +169,24 @@ fn listing(tasks: Vec<Task>, names: &Names, look: &Look) -> Listing {
             ("Error", "ERROR"),
             ("Ports", "PORTS"),
         ],
-        further: Vec::new(),
+        extra_columns: Vec::new(),
         identifier: "ID",
         rows,
     }
 }
 
-fn row(task: &Task, name: String, names: &Names, look: &Look) -> Row {
+fn row(task: &Task, name: String, names: &Names, options: &DisplayOptions) -> Row {
     let image = task.spec.container_spec.as_ref().map_or("", |container| container.image.as_str());
-    let age = human::lasting((look.now - task.status.timestamp.0).whole_seconds()).to_lowercase();
+    let age = human::duration((options.now - task.status.timestamp.0).whole_seconds()).to_lowercase();
     let error = match task.status.err.as_str() {
         "" => String::new(),
-        error if look.whole => format!("\"{error}\""),
+        error if options.no_trunc => format!("\"{error}\""),
         error => format!("\"{}\"", human::ellipsis(error, LIST_ERROR_WIDTH)),
     };
     Row::default()
-        .with("ID", if look.whole_ids { &task.id } else { human::short_id(&task.id) })
+        .with("ID", if options.full_ids { &task.id } else { human::short_id(&task.id) })
         .with("Name", name)
-        .with("Image", if look.whole { image } else { familiar(image) })
+        .with("Image", if options.no_trunc { image } else { familiar(image) })
         .with("Node", names.node(&task.node_id))
         .with("DesiredState", human::capitalised(task.desired_state.as_str()))
         .with("CurrentState", format!("{} {age} ago", human::capitalised(task.status.state.as_str())))
@@ -200,21 +201,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_a_node_in_global_services_and_jobs_and_else_a_slot() {
+    fn global_tasks_are_named_by_node_and_others_by_slot() {
         let (each_node, slots) = (Some(Empty {}), Some(ReplicatedJob::default()));
         let global_job = ServiceMode { global_job: each_node, ..ServiceMode::default() };
         let replicated_job = ServiceMode { replicated_job: slots, ..ServiceMode::default() };
         let run = Some(Version::default());
         let task = Task { node_id: "n1".into(), job_iteration: run, ..Task::default() };
-        assert_eq!([place(&task, Some(&global_job)), place(&task, Some(&replicated_job))], ["n1", "0"]);
+        assert_eq!([slot_or_node(&task, Some(&global_job)), slot_or_node(&task, Some(&replicated_job))], ["n1", "0"]);
         let pending = Task { node_id: String::new(), ..task.clone() };
-        assert_eq!(place(&pending, Some(&replicated_job)), "0");
-        let of_service = Task { job_iteration: None, ..task };
-        assert_eq!([place(&of_service, None), place(&Task { slot: 3, ..of_service }, None)], ["n1", "3"]);
+        assert_eq!(slot_or_node(&pending, Some(&replicated_job)), "0");
+        let service_task = Task { job_iteration: None, ..task };
+        assert_eq!(
+            [slot_or_node(&service_task, None), slot_or_node(&Task { slot: 3, ..service_task }, None)],
+            ["n1", "3"]
+        );
     }
 
     #[test]
-    fn forerunners_stand_below_the_newest_task_of_their_place() {
+    fn earlier_tasks_are_listed_below_the_newest_in_their_slot() {
         let at = |second: i128| Timestamp::from_unix_nanos(second * 1_000_000_000).unwrap();
         let task = |id: &str, slot, created, state, err: &str| {
             let mut task = Task { id: id.into(), slot, service_id: "s".into(), node_id: "n".into(), ..Task::default() };
@@ -234,8 +238,8 @@ mod tests {
             task("old", 2, 10, TaskState::Failed, "task: non-zero exit (1): and some more words"),
             task("new", 2, 60, TaskState::Running, ""),
         ];
-        let look = Look { whole: false, whole_ids: false, tree: true, now: at(120).0 };
-        insta::assert_snapshot!(listing(tasks, &names, &look).render(&Style::Table).unwrap(), @r#"
+        let options = DisplayOptions { no_trunc: false, full_ids: false, tree: true, now: at(120).0 };
+        insta::assert_snapshot!(listing(tasks, &names, &options).render(&Style::Table).unwrap(), @r#"
         ID             NAME        IMAGE     NODE      DESIRED STATE   CURRENT STATE                ERROR                              PORTS
         new            web.2       web:1     host1     Running         Running about a minute ago                                      
         old             \_ web.2   web:1     host1     Shutdown        Failed about a minute ago    "task: non-zero exit (1): and …"   

@@ -1,9 +1,9 @@
-//! `shoal service update`: the standing spec with the flags merged into it, by docker's rules of merging.
+//! `shoal service update`: merges the flags into the existing spec, following Docker's merge rules.
 
 use clap::Args;
 use shoal_api::types::{CredentialSpec, Privileges, ServiceMode, ServiceSpec};
 
-use super::api::{Credentials, Sending, fetch, send};
+use super::api::{Credentials, UpdateOptions, fetch, send};
 use super::create::credential_spec;
 use super::flags::SharedFlags;
 use super::merge::MergeFlags;
@@ -11,10 +11,10 @@ use super::progress::Goal;
 use super::references;
 use super::spec::container;
 use super::watch::watch_for;
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::FlagError;
 use crate::flags::attachment::{FileFlag, NetworkFlag};
-use crate::flags::words::Words;
+use crate::flags::shell_split::ShellWords;
 use crate::output::console::print_line;
 use crate::transport::Client;
 
@@ -28,7 +28,7 @@ pub(crate) struct UpdateArgs {
     references: ReferenceFlags,
     /// Service command args
     #[arg(long, value_name = "command")]
-    args: Option<Words>,
+    args: Option<ShellWords>,
     /// Credential spec for managed service account (Windows only)
     #[arg(long, value_name = "credential-spec", value_parser = credential_spec)]
     credential_spec: Option<CredentialSpec>,
@@ -46,7 +46,7 @@ pub(crate) struct UpdateArgs {
     service: String,
 }
 
-/// Flags whose names must be looked up in the swarm.
+/// Flags with names that must be resolved in the swarm.
 #[derive(Args, Debug, Default)]
 struct ReferenceFlags {
     /// Add or update a config file on a service
@@ -69,33 +69,33 @@ struct ReferenceFlags {
     secret_rm: Vec<String>,
 }
 
-/// Updates the service and, unless told otherwise, waits until it converged.
+/// Updates the service and waits for it to converge, unless `--detach` is set.
 pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Error> {
     let service = fetch(client, &args.service).await?;
     let mut spec = service.spec.clone();
     if args.rollback {
-        args.refuse_others(&spec)?;
+        args.check_rollback_only(&spec)?;
     }
     args.apply(&mut spec)?;
     args.references.apply(client, &mut spec).await?;
     if args.image.is_some() {
-        references::pin_image(client, args.shared.delivery, &mut spec).await?;
+        references::pin_image(client, args.shared.registry, &mut spec).await?;
     }
-    let sends = args.shared.delivery.with_registry_auth;
-    let credentials = if sends { Credentials::Sent } else { Credentials::Standing };
-    let sending = Sending { rollback: args.rollback, credentials };
-    send(client, &service, &spec, sending).await?;
+    let sends_auth = args.shared.registry.with_registry_auth;
+    let credentials = if sends_auth { Credentials::FromClient } else { Credentials::FromSpec };
+    let options = UpdateOptions { rollback: args.rollback, credentials };
+    send(client, &service, &spec, options).await?;
     print_line(&args.service)?;
     let wait = args.shared.wait;
     if wait.detach {
-        return Ok(EXIT_DONE);
+        return Ok(EXIT_SUCCESS);
     }
-    let goal = if args.rollback { Goal::Rollback } else { Goal::Forward };
+    let goal = if args.rollback { Goal::Rollback } else { Goal::Update };
     watch_for(client, &args.service, wait.quiet, goal).await
 }
 
 impl UpdateArgs {
-    /// All that needs no look into the swarm.
+    /// Applies all flags that need no name resolution.
     fn apply(&self, spec: &mut ServiceSpec) -> Result<(), FlagError> {
         self.shared.apply(spec)?;
         self.merge.apply(spec, &self.shared.container)?;
@@ -126,12 +126,12 @@ impl UpdateArgs {
         Ok(())
     }
 
-    /// A rollback goes back to what was: a flag that changes anything would be lost.
-    fn refuse_others(&self, spec: &ServiceSpec) -> Result<(), FlagError> {
+    /// Rejects other flags together with `--rollback`, because their changes would be lost.
+    fn check_rollback_only(&self, spec: &ServiceSpec) -> Result<(), FlagError> {
         let mut changed = spec.clone();
         self.apply(&mut changed)?;
-        let delivery = self.shared.delivery;
-        if changed != *spec || self.references.given() || delivery.no_resolve_image || delivery.with_registry_auth {
+        let registry = self.shared.registry;
+        if changed != *spec || self.references.given() || registry.no_resolve_image || registry.with_registry_auth {
             return Err(FlagError::RollbackAlone);
         }
         Ok(())
@@ -150,7 +150,7 @@ impl ReferenceFlags {
         }
         let container = container(&mut spec.task_template);
         container.secrets.retain(|secret| !self.secret_rm.contains(&secret.secret_name));
-        // A config that is no file belongs to the credential spec.
+        // A config without a file target belongs to the credential spec.
         container.configs.retain(|config| config.file.is_none() || !self.config_rm.contains(&config.config_name));
         references::attach_files(client, &self.secret_add, &self.config_add, spec).await
     }
@@ -160,7 +160,7 @@ impl ReferenceFlags {
         for name in &self.network_rm {
             removed.push(references::network_id(client, name).await?);
         }
-        // Old specs hold their networks beside the task; this is the moment to move them.
+        // Legacy specs have their networks outside the task template, so migrate them now.
         let old = std::mem::take(&mut spec.networks);
         let networks = &mut spec.task_template.networks;
         if networks.is_empty() {

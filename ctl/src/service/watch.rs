@@ -1,4 +1,4 @@
-//! Watches a service until it converged, failed, or the user has seen enough.
+//! Watches a service until it converges or fails, or the user interrupts.
 
 use std::collections::BTreeSet;
 
@@ -7,27 +7,27 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
 use super::api::fetch;
-use super::last_words;
-use super::progress::{Goal, Look, Progress, Verdict, ended, unplaceable};
-use crate::error::{EXIT_DONE, Error};
-use crate::limits::{POLL_INTERVAL, TROUBLE_MAX};
+use super::failure_logs;
+use super::progress::{Goal, Progress, ServicePoll, Verdict, ended_tasks, scheduling_error};
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::limits::{POLL_INTERVAL, TRANSIENT_ERROR_TIMEOUT};
 use crate::output::console::note;
 use crate::output::screen::{Line, Screen};
 use crate::transport::{Client, Filters};
 
 /// Watches a service that was created, changed or scaled.
 pub(crate) async fn watch(client: &Client, service: &str, quiet: bool) -> Result<u8, Error> {
-    watch_for(client, service, quiet, Goal::Forward).await
+    watch_for(client, service, quiet, Goal::Update).await
 }
 
-/// Watches a service on its way to a goal. Ctrl-C ends the watch, never the operation.
+/// Watches a service until it reaches `goal`. Ctrl-C stops the watch but not the operation.
 pub(crate) async fn watch_for(client: &Client, service: &str, quiet: bool, goal: Goal) -> Result<u8, Error> {
     Watch::new(client, service, quiet, goal).finish().await
 }
 
-/// Watches a service that is one of several, whose progress has no room on the screen; troubles are told.
-pub(crate) async fn watch_beside(client: &Client, service: &str, quiet: bool) -> Result<u8, Error> {
-    Watch { hinted: quiet, ..Watch::new(client, service, true, Goal::Forward) }.finish().await
+/// Watches one of several services without progress lines, for which there is no room. Problems are still reported.
+pub(crate) async fn watch_without_progress(client: &Client, service: &str, quiet: bool) -> Result<u8, Error> {
+    Watch { hinted: quiet, ..Watch::new(client, service, true, Goal::Update) }.finish().await
 }
 
 struct Watch<'a> {
@@ -36,9 +36,9 @@ struct Watch<'a> {
     screen: Screen,
     progress: Progress,
     started: Instant,
-    /// When the daemon last answered sensibly.
-    heard: Instant,
-    /// Has the user been told that a task finds no node?
+    /// The time of the daemon's last successful response.
+    last_response: Instant,
+    /// Whether the hint about an unschedulable task has been shown.
     hinted: bool,
 }
 
@@ -50,7 +50,7 @@ impl<'a> Watch<'a> {
             screen: Screen::new(quiet),
             progress: Progress::new(goal),
             started: Instant::now(),
-            heard: Instant::now(),
+            last_response: Instant::now(),
             hinted: quiet,
         }
     }
@@ -59,31 +59,32 @@ impl<'a> Watch<'a> {
         let mut interrupt = signal(SignalKind::interrupt()).map_err(|source| Error::Signals { source })?;
         let outcome = self.run(&mut interrupt).await;
         self.screen.close();
-        if let Err(Error::Paused { .. } | Error::RolledBack { .. } | Error::NotConverged { .. } | Error::Ended { .. }) =
-            outcome
+        if let Err(
+            Error::Paused { .. } | Error::RolledBack { .. } | Error::NotConverged { .. } | Error::TasksExited { .. },
+        ) = outcome
         {
-            last_words::tell(self.client, self.service).await;
+            failure_logs::print_tail(self.client, self.service).await;
         }
-        outcome.map(|()| EXIT_DONE)
+        outcome.map(|()| EXIT_SUCCESS)
     }
 
     async fn run(&mut self, interrupt: &mut Signal) -> Result<(), Error> {
         loop {
-            let look = tokio::select! {
-                look = look(self.client, self.service) => look,
+            let poll = tokio::select! {
+                poll = poll_service(self.client, self.service) => poll,
                 _ = interrupt.recv() => return self.interrupted(),
             };
-            match look {
-                Ok(look) => {
-                    self.heard = Instant::now();
-                    let taken = self.take(&look);
-                    // What has failed often may have done so for the last time.
-                    let may_end = matches!(taken, Ok(false) | Err(Error::NotConverged { .. }));
-                    if (may_end && self.has_ended(&look).await?) || taken? {
+            match poll {
+                Ok(poll) => {
+                    self.last_response = Instant::now();
+                    let outcome = self.process_poll(&poll);
+                    // A task that failed repeatedly may also have failed for the last time.
+                    let may_end = matches!(outcome, Ok(false) | Err(Error::NotConverged { .. }));
+                    if (may_end && self.has_ended(&poll).await?) || outcome? {
                         return Ok(());
                     }
                 }
-                Err(error) if passes(&error) && self.heard.elapsed() < TROUBLE_MAX => {}
+                Err(error) if is_transient(&error) && self.last_response.elapsed() < TRANSIENT_ERROR_TIMEOUT => {}
                 Err(error) => return Err(error),
             }
             tokio::select! {
@@ -93,14 +94,14 @@ impl<'a> Watch<'a> {
         }
     }
 
-    /// Shows one look; true when there is nothing more to wait for.
-    fn take(&mut self, look: &Look) -> Result<bool, Error> {
-        let (lines, verdict) = self.progress.observe(self.started.elapsed(), look);
+    /// Displays one poll. Returns true if there is nothing more to wait for.
+    fn process_poll(&mut self, poll: &ServicePoll) -> Result<bool, Error> {
+        let (lines, verdict) = self.progress.observe(self.started.elapsed(), poll);
         self.screen.replace(&lines)?;
         let service = || self.service.to_owned();
         match verdict {
             Verdict::Wait => {
-                self.hint(look);
+                self.hint(poll);
                 Ok(false)
             }
             Verdict::Converged => {
@@ -111,31 +112,31 @@ impl<'a> Watch<'a> {
             Verdict::Paused { operation, message } => Err(Error::Paused { service: service(), operation, message }),
             Verdict::RolledBack { message } => Err(Error::RolledBack { service: service(), message }),
             Verdict::Failed { reason } => Err(Error::NotConverged { service: service(), reason }),
-            Verdict::CutShort { reason } => {
+            Verdict::JobInterrupted { reason } => {
                 let remedy = format!("`shoal service update --force {}` runs it again on all nodes", self.service);
-                Err(Error::Ended { service: service(), reason, remedy })
+                Err(Error::TasksExited { service: service(), reason, remedy })
             }
         }
     }
 
-    /// Whether the service has ended well, and for good. It fails when a task ended otherwise and the managers say that no
-    /// other takes its place.
-    async fn has_ended(&mut self, look: &Look) -> Result<bool, Error> {
-        let Some(ended) = ended(look) else { return Ok(false) };
+    /// Returns whether the service's tasks have completed successfully and will not be restarted. Fails if a task ended
+    /// in another way and the managers report that it will not be replaced.
+    async fn has_ended(&mut self, poll: &ServicePoll) -> Result<bool, Error> {
+        let Some(ended) = ended_tasks(poll) else { return Ok(false) };
         let call = self.client.get(format!("/shoal/tasks/{}/explain", ended.task.id), "explain the task");
-        // Docker's daemon has no explanations; then the watch goes on, as docker's own does.
-        let Ok(told) = call.fetch::<TaskExplanation>().await else { return Ok(false) };
-        if !told.is_final {
+        // dockerd has no explain endpoint. In that case keep watching, as the Docker CLI does.
+        let Ok(explanation) = call.fetch::<TaskExplanation>().await else { return Ok(false) };
+        if !explanation.is_final {
             return Ok(false);
         }
-        let reason = format!("{} {}", told.name, told.reason);
+        let reason = format!("{} {}", explanation.name, explanation.reason);
         if ended.task.status.state != TaskState::Complete {
-            return Err(Error::Ended { service: self.service.to_owned(), reason, remedy: told.remedy });
+            return Err(Error::TasksExited { service: self.service.to_owned(), reason, remedy: explanation.remedy });
         }
-        if ended.is_all {
+        if ended.all_ended {
             self.screen.show(&Line::new("verify", reason))?;
         }
-        Ok(ended.is_all)
+        Ok(ended.all_ended)
     }
 
     fn last_line(&mut self, mut lines: Vec<Line>, last: Line) -> Result<bool, Error> {
@@ -143,15 +144,15 @@ impl<'a> Watch<'a> {
         self.screen.replace(&lines).map(|()| true)
     }
 
-    /// Says once why a task waits for a node and what would help; the watch goes on, since a node may come.
-    fn hint(&mut self, look: &Look) {
+    /// Prints a one-time hint on why a task is unschedulable. The watch continues, because a suitable node may join.
+    fn hint(&mut self, poll: &ServicePoll) {
         if !self.hinted
-            && let Some(reason) = unplaceable(look)
+            && let Some(reason) = scheduling_error(poll)
         {
             self.hinted = true;
-            let name = &look.service.spec.name;
+            let name = &poll.service.spec.name;
             note(&format!(
-                "hint: service {name}: {reason}: change the service or add a node that fits; Ctrl-C stops watching"
+                "hint: service {name}: {reason}: change the service or add a suitable node; Ctrl-C stops watching"
             ));
         }
     }
@@ -161,8 +162,8 @@ impl<'a> Watch<'a> {
     }
 }
 
-/// Does an error speak of the daemon's state of the moment, not of the service?
-pub(crate) fn passes(error: &Error) -> bool {
+/// Returns whether an error is a transient daemon or connection problem, and not about the service.
+pub(crate) fn is_transient(error: &Error) -> bool {
     match error {
         Error::Api { status, .. } => *status >= 500,
         Error::Transport { .. } | Error::Body { .. } | Error::Connect { .. } | Error::Handshake { .. } => true,
@@ -170,16 +171,16 @@ pub(crate) fn passes(error: &Error) -> bool {
     }
 }
 
-async fn look(client: &Client, name: &str) -> Result<Look, Error> {
+async fn poll_service(client: &Client, name: &str) -> Result<ServicePoll, Error> {
     let service = fetch(client, name).await?;
     let one = |value: &str| [(value.to_owned(), true)].into();
     let filters = Filters::from([
         ("service".to_owned(), one(&service.id)),
-        // The daemon's own word for tasks of the present spec.
+        // The daemon's filter for tasks of the current spec.
         ("_up-to-date".to_owned(), one("true")),
     ]);
     let tasks: Vec<Task> = client.get("/tasks", "list the tasks").filters(&filters).fetch().await?;
     let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
     let up = nodes.into_iter().filter(|node| node.status.state != NodeState::Down);
-    Ok(Look { service, tasks, nodes: up.map(|node| node.id).collect::<BTreeSet<_>>() })
+    Ok(ServicePoll { service, tasks, nodes: up.map(|node| node.id).collect::<BTreeSet<_>>() })
 }

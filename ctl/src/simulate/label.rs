@@ -1,4 +1,5 @@
-//! `--label rack=a,b,c`: a label whose values the nodes have in turn, or `disk=ssd:2`, which only the first two have.
+//! The `--label` flag. `rack=a,b,c` assigns the values to nodes round-robin, and `disk=ssd:2` labels only the first two
+//! nodes.
 
 use std::str::FromStr;
 
@@ -6,20 +7,20 @@ use shoal_api::types::SimulatedNode;
 
 use crate::flags::FlagError;
 
-/// A label of nodes.
+/// A label to assign to simulated nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NodeLabel {
     text: String,
     key: String,
-    /// How many nodes have it; `None`: they share what is left.
+    /// Each value with its number of nodes. Values with `None` share the remaining nodes.
     values: Vec<(String, Option<usize>)>,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NodeLabelError {
-    #[error("write KEY=VALUE, with several values in turn rack=a,b,c, or on the first two nodes disk=ssd:2")]
+    #[error("write KEY=VALUE; rack=a,b,c assigns values round-robin, and disk=ssd:2 labels the first two nodes")]
     Form,
-    #[error("{0:?} is no number of nodes: write for example disk=ssd:2")]
+    #[error("invalid node count {0:?}: write for example disk=ssd:2")]
     Count(String),
 }
 
@@ -41,8 +42,8 @@ impl FromStr for NodeLabel {
 }
 
 impl NodeLabel {
-    /// Gives it to the nodes: first those values that say how many have them.
-    pub(super) fn write_on(&self, nodes: &mut [SimulatedNode]) -> Result<(), FlagError> {
+    /// Assigns the label to the nodes, starting with the values that have a count.
+    pub(super) fn assign(&self, nodes: &mut [SimulatedNode]) -> Result<(), FlagError> {
         let counted = self.values.iter().filter_map(|(value, count)| Some((value, (*count)?)));
         let mut values: Vec<&String> = counted.flat_map(|(value, count)| std::iter::repeat_n(value, count)).collect();
         if values.len() > nodes.len() {
@@ -62,13 +63,13 @@ impl NodeLabel {
 mod tests {
     use super::*;
 
-    fn written(text: &str) -> String {
+    fn assigned(text: &str) -> String {
         let mut nodes = vec![SimulatedNode::default(); 5];
         let label = match text.parse::<NodeLabel>() {
             Ok(label) => label,
             Err(error) => return error.to_string(),
         };
-        if let Err(error) = label.write_on(&mut nodes) {
+        if let Err(error) = label.assign(&mut nodes) {
             return error.to_string();
         }
         let value = |node: &SimulatedNode| node.labels.get("k").cloned().unwrap_or_else(|| "-".to_owned());
@@ -76,13 +77,13 @@ mod tests {
     }
 
     #[test]
-    fn values_come_in_turn_or_by_number() {
-        assert_eq!(written("k=a"), "a a a a a");
-        assert_eq!(written("k=a,b"), "a b a b a");
-        assert_eq!(written("k=a:2"), "a a - - -");
-        assert_eq!(written("k=a,b:2,c"), "b b a c a");
-        assert_eq!(written("k=a:6"), "--label k=a:6 is for more nodes than there are (5)");
-        assert!(written("k").starts_with("write KEY=VALUE") && written("=a").starts_with("write KEY=VALUE"));
-        assert_eq!(written("k=a:b"), "\"b\" is no number of nodes: write for example disk=ssd:2");
+    fn values_are_assigned_round_robin_or_by_count() {
+        assert_eq!(assigned("k=a"), "a a a a a");
+        assert_eq!(assigned("k=a,b"), "a b a b a");
+        assert_eq!(assigned("k=a:2"), "a a - - -");
+        assert_eq!(assigned("k=a,b:2,c"), "b b a c a");
+        assert_eq!(assigned("k=a:6"), "--label k=a:6 applies to more nodes than exist (5)");
+        assert!(assigned("k").starts_with("write KEY=VALUE") && assigned("=a").starts_with("write KEY=VALUE"));
+        assert_eq!(assigned("k=a:b"), "invalid node count \"b\": write for example disk=ssd:2");
     }
 }

@@ -1,4 +1,5 @@
-//! `shoal stack deploy`: what a stack file wants and the swarm lacks is made, and what differs is changed.
+//! `shoal stack deploy`: creates the objects in a stack file that are missing from the swarm, and updates those that
+//! differ.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,22 +13,22 @@ use shoal_api::types::{
 };
 
 use super::load::load;
-use super::members::Members;
+use super::members::StackObjects;
 use super::name::name;
 use super::remove::remove_services;
-use crate::compose::{IMAGE_LABEL, StackPayload, StackService};
-use crate::error::{EXIT_DONE, Error};
+use crate::compose::{IMAGE_LABEL, StackSecretOrConfig, StackService};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::pair::environment;
 use crate::input;
-use crate::limits::{PAYLOAD_BYTES_MAX, WATCHED_AT_ONCE};
+use crate::limits::{CONCURRENT_WATCHES_MAX, SECRET_OR_CONFIG_BYTES_MAX};
 use crate::output::console::{note, print_line};
-use crate::payload::Kind;
-use crate::service::{Credentials, DeliveryFlags, Sending, WaitFlags, pin_image, send, watch_beside};
+use crate::secret_config::Kind;
+use crate::service::{Credentials, RegistryFlags, UpdateOptions, WaitFlags, pin_image, send, watch_without_progress};
 use crate::transport::{Client, registry_auth};
 
 #[derive(Args, Debug)]
 pub(crate) struct DeployArgs {
-    /// Path to a Compose file, or "-" to read from stdin; each is laid over those before it
+    /// Path to a Compose file, or "-" to read from stdin; later files override earlier ones
     #[arg(short, long, value_name = "strings", value_delimiter = ',')]
     compose_file: Vec<PathBuf>,
     /// Prune services that are no longer referenced
@@ -46,55 +47,55 @@ pub(crate) struct DeployArgs {
     stack: String,
 }
 
-/// When registries are asked which image a name stands for now.
+/// When to query registries for an image's current digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Resolve {
     Always,
-    /// When the file names another image than at the last deploy.
+    /// Only if the image name has changed since the last deploy.
     Changed,
     Never,
 }
 
-/// Deploys the stack and, unless told otherwise, waits until each service converged. What is wrong with the files, and with
-/// what they refer to, is found before anything is changed.
+/// Deploys the stack and waits for each service to converge, unless `--detach` is set. Errors in the files and in their
+/// references are detected before anything is changed.
 pub(super) async fn deploy(args: DeployArgs, client: &Client) -> Result<u8, Error> {
     let stack = load(&args.compose_file, &args.stack)?;
     check_networks(client, &stack.external_networks).await?;
-    let secrets = Payloads::find(client, Kind::Secret, &stack.secrets, &stack.services).await?;
-    let configs = Payloads::find(client, Kind::Config, &stack.configs, &stack.services).await?;
+    let secrets = SecretOrConfigSet::find(client, Kind::Secret, &stack.secrets, &stack.services).await?;
+    let configs = SecretOrConfigSet::find(client, Kind::Config, &stack.configs, &stack.services).await?;
     let services = stack.services.into_iter().map(with_environment).collect::<Result<Vec<_>, _>>()?;
 
-    let known = Members::of(client, &args.stack).await?;
+    let known = StackObjects::fetch(client, &args.stack).await?;
     if args.prune {
-        // First, so that the ports of what goes are free.
+        // Prune first, to free the ports of removed services.
         let is_wanted = |service: &&Service| services.iter().any(|spec| spec.name == service.spec.name);
         let mut failures = Vec::new();
         let unwanted = known.services.iter().filter(|service| !is_wanted(service));
         remove_services(client, unwanted, &mut failures).await?;
         Error::all(failures)?;
     }
-    make_networks(client, &stack.networks, &known.networks).await?;
-    let files = Files { secrets: secrets.make(client).await?, configs: configs.make(client).await? };
+    create_networks(client, &stack.networks, &known.networks).await?;
+    let ids = SecretAndConfigIds { secrets: secrets.apply(client).await?, configs: configs.apply(client).await? };
     let mut deployed = Vec::new();
     for spec in services {
-        let spec = files.completed(spec)?;
-        let standing = known.services.iter().find(|known| known.spec.name == spec.name);
+        let spec = ids.resolve_references(spec)?;
+        let existing = known.services.iter().find(|known| known.spec.name == spec.name);
         deployed.push(spec.name.clone());
-        match standing {
-            Some(standing) => args.change(client, standing, spec).await?,
+        match existing {
+            Some(existing) => args.update(client, existing, spec).await?,
             None => args.create(client, spec).await?,
         }
     }
     if !args.wait.detach {
         watch_all(client, &deployed, args.wait.quiet).await?;
     }
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
-/// Waits until each service converged, and says so of each. Ctrl-C ends the watch, never the operation.
+/// Waits for each service to converge and reports it. Ctrl-C stops the watch but not the operation.
 async fn watch_all(client: &Client, services: &[String], quiet: bool) -> Result<(), Error> {
-    let watches = services.iter().map(async |name| watch_beside(client, name, quiet).await.map(|_| name));
-    let mut watches = pin!(stream::iter(watches).buffer_unordered(WATCHED_AT_ONCE));
+    let watches = services.iter().map(async |name| watch_without_progress(client, name, quiet).await.map(|_| name));
+    let mut watches = pin!(stream::iter(watches).buffer_unordered(CONCURRENT_WATCHES_MAX));
     let mut failures = Vec::new();
     while let Some(outcome) = watches.next().await {
         match outcome {
@@ -119,7 +120,7 @@ async fn check_networks(client: &Client, external: &[String]) -> Result<(), Erro
     Ok(())
 }
 
-async fn make_networks(
+async fn create_networks(
     client: &Client,
     wanted: &[NetworkCreateRequest],
     known: &[NetworkResource],
@@ -131,7 +132,7 @@ async fn make_networks(
     Ok(())
 }
 
-/// A service's spec with the variables of its files and of who deploys.
+/// Returns a service's spec with variables from its environment files and from the user's environment.
 fn with_environment(service: StackService) -> Result<ServiceSpec, Error> {
     let mut spec = service.spec;
     let container = spec.task_template.container_spec.get_or_insert_default();
@@ -140,28 +141,28 @@ fn with_environment(service: StackService) -> Result<ServiceSpec, Error> {
     Ok(spec)
 }
 
-/// The secrets or the configs of a stack, and those that are there under their names.
-struct Payloads {
+/// A stack's secrets or configs, and the existing objects with the same names.
+struct SecretOrConfigSet {
     kind: Kind,
     wanted: Vec<SecretSpec>,
-    /// In the words of secrets, of which configs use a part.
+    /// Decoded as `Secret` for both kinds, because a config's fields are a subset.
     known: Vec<Secret>,
 }
 
-impl Payloads {
-    /// Reads what is to be made, and finds what there is.
+impl SecretOrConfigSet {
+    /// Reads the data files and looks up the existing objects.
     async fn find(
         client: &Client,
         kind: Kind,
-        payloads: &[StackPayload],
+        declared: &[StackSecretOrConfig],
         services: &[StackService],
     ) -> Result<Self, Error> {
-        let with_data = |payload: &StackPayload| {
-            let file = payload.file.as_ref();
-            let data = file.map_or(Ok(Vec::new()), |file| input::read(file, PAYLOAD_BYTES_MAX))?;
-            Ok(SecretSpec { data: data.into(), ..payload.spec.clone() })
+        let with_data = |item: &StackSecretOrConfig| {
+            let file = item.file.as_ref();
+            let data = file.map_or(Ok(Vec::new()), |file| input::read(file, SECRET_OR_CONFIG_BYTES_MAX))?;
+            Ok(SecretSpec { data: data.into(), ..item.spec.clone() })
         };
-        let wanted = payloads.iter().map(with_data).collect::<Result<Vec<_>, Error>>()?;
+        let wanted = declared.iter().map(with_data).collect::<Result<Vec<_>, Error>>()?;
         let referred = services.iter().flat_map(|service| kind.names_in(&service.spec));
         let names: BTreeMap<String, bool> =
             referred.chain(wanted.iter().map(|spec| spec.name.clone())).map(|name| (name, true)).collect();
@@ -170,18 +171,17 @@ impl Payloads {
         }
         let call = client.get(kind.path(), kind.choose("find the secrets", "find the configs"));
         let known: Vec<Secret> = call.filters(&[("name".to_owned(), names.clone())].into()).fetch().await?;
-        let is_there = |name: &String| {
+        let exists = |name: &String| {
             wanted.iter().any(|spec| spec.name == *name) || known.iter().any(|known| known.spec.name == *name)
         };
-        match names.into_keys().find(|name| !is_there(name)) {
+        match names.into_keys().find(|name| !exists(name)) {
             Some(name) => Err(Error::Reference { kind: kind.choose("secret", "config"), name }),
             None => Ok(Self { kind, wanted, known }),
         }
     }
 
-    /// Makes those that are not there, and hands the others over for the managers to compare. Answers the identifiers of
-    /// all by their names.
-    async fn make(self, client: &Client) -> Result<BTreeMap<String, String>, Error> {
+    /// Creates the missing objects, and sends the existing ones for the managers to compare. Returns all IDs by name.
+    async fn apply(self, client: &Client) -> Result<BTreeMap<String, String>, Error> {
         let Self { kind, wanted, known } = self;
         let mut identifiers: BTreeMap<String, String> =
             known.iter().map(|known| (known.spec.name.clone(), known.id.clone())).collect();
@@ -190,7 +190,7 @@ impl Payloads {
                 let path = format!("{}/{}/update", kind.path(), known.id);
                 let call = client.post(path, kind.choose("update the secret", "update the config"));
                 call.query("version", known.version.index.to_string()).json(&spec).done().await?;
-                // Other content is another one of the same name.
+                // Changed content creates a new object with the same name, so fetch the ID again.
                 let call = client
                     .get(format!("{}/{}", kind.path(), spec.name), kind.choose("find the secret", "find the config"));
                 identifiers.insert(spec.name, call.fetch::<Secret>().await?.id);
@@ -207,7 +207,7 @@ impl Payloads {
 }
 
 impl Kind {
-    /// The names of those that a service refers to.
+    /// Returns the names of the secrets or configs that a service refers to.
     fn names_in(self, spec: &ServiceSpec) -> Vec<String> {
         let Some(container) = &spec.task_template.container_spec else { return Vec::new() };
         match self {
@@ -217,15 +217,15 @@ impl Kind {
     }
 }
 
-/// Identifiers by name.
-struct Files {
+/// Secret and config IDs by name.
+struct SecretAndConfigIds {
     secrets: BTreeMap<String, String>,
     configs: BTreeMap<String, String>,
 }
 
-impl Files {
-    /// A service's spec with the identifiers of what it refers to.
-    fn completed(&self, mut spec: ServiceSpec) -> Result<ServiceSpec, Error> {
+impl SecretAndConfigIds {
+    /// Fills in the IDs of a service's secret and config references.
+    fn resolve_references(&self, mut spec: ServiceSpec) -> Result<ServiceSpec, Error> {
         let container = spec.task_template.container_spec.get_or_insert_default();
         let found = |all: &BTreeMap<String, String>, kind, name: &String| {
             all.get(name).cloned().ok_or_else(|| Error::Reference { kind, name: name.clone() })
@@ -241,13 +241,13 @@ impl Files {
 }
 
 impl DeployArgs {
-    fn delivery(&self, resolves: bool) -> DeliveryFlags {
-        DeliveryFlags { no_resolve_image: !resolves, with_registry_auth: self.with_registry_auth }
+    fn registry_flags(&self, resolves: bool) -> RegistryFlags {
+        RegistryFlags { no_resolve_image: !resolves, with_registry_auth: self.with_registry_auth }
     }
 
     async fn create(&self, client: &Client, mut spec: ServiceSpec) -> Result<(), Error> {
         print_line(&format!("Creating service {}", spec.name))?;
-        pin_image(client, self.delivery(self.resolve_image != Resolve::Never), &mut spec).await?;
+        pin_image(client, self.registry_flags(self.resolve_image != Resolve::Never), &mut spec).await?;
         let mut call = client.post("/services/create", "create the service");
         if self.with_registry_auth {
             call = call.header(registry_auth::HEADER, registry_auth::for_image(client, image(&spec))?);
@@ -257,22 +257,22 @@ impl DeployArgs {
         Ok(())
     }
 
-    async fn change(&self, client: &Client, standing: &Service, mut spec: ServiceSpec) -> Result<(), Error> {
-        print_line(&format!("Updating service {} (id: {})", spec.name, standing.id))?;
-        // What was forced before is no wish of the file's.
-        spec.task_template.force_update = standing.spec.task_template.force_update;
-        let is_same = standing.spec.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL);
+    async fn update(&self, client: &Client, existing: &Service, mut spec: ServiceSpec) -> Result<(), Error> {
+        print_line(&format!("Updating service {} (id: {})", spec.name, existing.id))?;
+        // The file does not specify the force-update counter, so keep the current one.
+        spec.task_template.force_update = existing.spec.task_template.force_update;
+        let is_same = existing.spec.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL);
         let resolves = match self.resolve_image {
             Resolve::Always => true,
             Resolve::Changed => !is_same,
             Resolve::Never => false,
         };
-        pin_image(client, self.delivery(resolves), &mut spec).await?;
+        pin_image(client, self.registry_flags(resolves), &mut spec).await?;
         if is_same && !image(&spec).contains('@') {
-            keep_image(&mut spec, &standing.spec);
+            keep_image(&mut spec, &existing.spec);
         }
-        let credentials = if self.with_registry_auth { Credentials::Sent } else { Credentials::Standing };
-        send(client, standing, &spec, Sending { credentials, ..Sending::default() }).await
+        let credentials = if self.with_registry_auth { Credentials::FromClient } else { Credentials::FromSpec };
+        send(client, existing, &spec, UpdateOptions { credentials, ..UpdateOptions::default() }).await
     }
 }
 
@@ -280,10 +280,11 @@ fn image(spec: &ServiceSpec) -> &str {
     spec.task_template.container_spec.as_ref().map_or("", |container| container.image.as_str())
 }
 
-/// The digest and the platforms that were found for the same name before: without them, every task would be replaced.
-fn keep_image(spec: &mut ServiceSpec, standing: &ServiceSpec) {
-    spec.task_template.container_spec.get_or_insert_default().image = image(standing).to_owned();
-    if let Some(placement) = &standing.task_template.placement {
+/// Keeps the digest and platforms previously resolved for the same image name. Without them, every task would be
+/// replaced.
+fn keep_image(spec: &mut ServiceSpec, existing: &ServiceSpec) {
+    spec.task_template.container_spec.get_or_insert_default().image = image(existing).to_owned();
+    if let Some(placement) = &existing.task_template.placement {
         spec.task_template.placement.get_or_insert_default().platforms.clone_from(&placement.platforms);
     }
 }

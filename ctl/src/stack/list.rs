@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use clap::Args;
 use shoal_api::types::{Service, Task};
 
-use super::members::of_stack;
+use super::members::stack_filters;
 use super::name::name;
 use crate::compose::STACK_LABEL;
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
 use crate::output::console::{note, print_formatted};
 use crate::output::order::natural;
 use crate::output::{Listing, Row, Style};
-use crate::service::{TaskListFlags, list_services, listed_tasks};
+use crate::service::{TaskListFlags, list_services, render_tasks};
 use crate::system::FormatArgs;
 use crate::transport::{Client, Filters};
 
@@ -39,7 +39,7 @@ pub(super) async fn list(flags: &FormatArgs, client: &Client) -> Result<u8, Erro
     let filters = Filters::from([("label".to_owned(), BTreeMap::from([(STACK_LABEL.to_owned(), true)]))]);
     let services: Vec<Service> = client.get("/services", "list the services").filters(&filters).fetch().await?;
     print_formatted(&listing(&services).render(&Style::new(flags.format.as_deref(), false))?)?;
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn listing(services: &[Service]) -> Listing {
@@ -52,28 +52,28 @@ fn listing(services: &[Service]) -> Listing {
     let row = |(stack, count): (&str, usize)| Row::default().with("Name", stack).with("Services", count.to_string());
     Listing {
         table: vec![("Name", "NAME"), ("Services", "SERVICES")],
-        further: Vec::new(),
+        extra_columns: Vec::new(),
         identifier: "Name",
         rows: stacks.into_iter().map(row).collect(),
     }
 }
 
 pub(super) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error> {
-    let filters = of_stack(&args.stack);
+    let filters = stack_filters(&args.stack);
     let all: Vec<Task> = client.get("/tasks", "list the tasks").filters(&filters).fetch().await?;
     if all.is_empty() {
         return Err(Error::EmptyStack { name: args.stack });
     }
-    print_formatted(&listed_tasks(client, &args.list, &filters).await?)?;
-    Ok(EXIT_DONE)
+    print_formatted(&render_tasks(client, &args.list, &filters).await?)?;
+    Ok(EXIT_SUCCESS)
 }
 
 pub(super) async fn services(args: ServicesArgs, client: &Client) -> Result<u8, Error> {
-    let found = list_services(&args.list, &of_stack(&args.stack), client).await?;
+    let found = list_services(&args.list, &stack_filters(&args.stack), client).await?;
     if found == 0 {
         note(&format!("Nothing found in stack: {}", args.stack));
     }
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
 #[cfg(test)]
@@ -82,12 +82,12 @@ mod tests {
 
     #[test]
     fn stacks_are_counted_by_their_label() {
-        let of = |stack: &str| {
+        let in_stack = |stack: &str| {
             let mut service = Service::default();
             service.spec.labels.insert(STACK_LABEL.to_owned(), stack.to_owned());
             service
         };
-        let all = [of("shop10"), of("shop9"), of("shop10"), Service::default()];
+        let all = [in_stack("shop10"), in_stack("shop9"), in_stack("shop10"), Service::default()];
         insta::assert_snapshot!(listing(&all).render(&Style::Table).unwrap(), @r"
         NAME      SERVICES
         shop9     1

@@ -1,4 +1,4 @@
-//! What belongs to a stack in the swarm, found by its label.
+//! Finds a stack's objects in the swarm by their label.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +9,17 @@ use crate::compose::STACK_LABEL;
 use crate::error::Error;
 use crate::transport::{Client, Filters};
 
-/// Everything of one stack.
-pub(super) struct Members {
+/// All objects of one stack.
+pub(super) struct StackObjects {
     pub(super) services: Vec<Service>,
     pub(super) secrets: Vec<Secret>,
-    /// In the words of secrets, of which they use a part.
+    /// Decoded as `Secret`, because a config's fields are a subset.
     pub(super) configs: Vec<Secret>,
     pub(super) networks: Vec<NetworkResource>,
 }
 
-impl Members {
-    pub(super) async fn of(client: &Client, stack: &str) -> Result<Self, Error> {
+impl StackObjects {
+    pub(super) async fn fetch(client: &Client, stack: &str) -> Result<Self, Error> {
         Ok(Self {
             services: labelled(client, "/services", "list the services", stack).await?,
             secrets: labelled(client, "/secrets", "list the secrets", stack).await?,
@@ -39,10 +39,10 @@ async fn labelled<T: DeserializeOwned>(
     action: &'static str,
     stack: &str,
 ) -> Result<Vec<T>, Error> {
-    client.get(path, action).filters(&of_stack(stack)).fetch().await
+    client.get(path, action).filters(&stack_filters(stack)).fetch().await
 }
 
-/// Filters that leave what belongs to a stack.
-pub(super) fn of_stack(stack: &str) -> Filters {
+/// Returns the filters that select a stack's objects.
+pub(super) fn stack_filters(stack: &str) -> Filters {
     Filters::from([("label".to_owned(), BTreeMap::from([(format!("{STACK_LABEL}={stack}"), true)]))])
 }

@@ -1,8 +1,8 @@
 //! Validates a stack name given on the command line.
 
-/// Reads a stack's name.
+/// Validates a stack name, which must contain more than whitespace and quotes.
 pub(super) fn name(text: &str) -> Result<String, NameError> {
-    if text.chars().all(|letter| letter.is_whitespace() || matches!(letter, '"' | '\'')) {
+    if text.chars().all(|character| character.is_whitespace() || matches!(character, '"' | '\'')) {
         Err(NameError)
     } else {
         Ok(text.to_owned())
@@ -10,5 +10,5 @@ pub(super) fn name(text: &str) -> Result<String, NameError> {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("a stack needs a name that is more than blanks and quotes")]
+#[error("a stack name must contain more than whitespace and quotes")]
 pub(super) struct NameError;

@@ -4,9 +4,9 @@ use clap::Args;
 use shoal_api::types::{Node, NodeState, Service, Task, TaskState};
 use tokio::time::sleep;
 
-use super::members::{Members, of_stack};
+use super::members::{StackObjects, stack_filters};
 use super::name::name;
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::limits::POLL_INTERVAL;
 use crate::output::console::{note, print_line};
 use crate::transport::Client;
@@ -21,11 +21,11 @@ pub(crate) struct RemoveArgs {
     stacks: Vec<String>,
 }
 
-/// Removes stacks, and waits until their containers are gone; what can't be removed does not keep the rest.
+/// Removes stacks and waits until their containers have stopped. A failure to remove one object does not stop the rest.
 pub(super) async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Error> {
     let mut failures = Vec::new();
     for stack in &args.stacks {
-        let members = Members::of(client, stack).await?;
+        let members = StackObjects::fetch(client, stack).await?;
         if members.is_empty() {
             note(&format!("Nothing found in stack: {stack}"));
             continue;
@@ -35,11 +35,11 @@ pub(super) async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Erro
             wait_for_tasks(client, stack).await?;
         }
     }
-    Error::all(failures).map(|()| EXIT_DONE)
+    Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
-/// Services first: what they use can't go before.
-async fn remove_members(client: &Client, members: &Members, failures: &mut Vec<Error>) -> Result<(), Error> {
+/// Removes the services first, because objects that they use cannot be removed before them.
+async fn remove_members(client: &Client, members: &StackObjects, failures: &mut Vec<Error>) -> Result<(), Error> {
     remove_services(client, members.services.iter(), failures).await?;
     let secrets = members.secrets.iter().map(|one| ("secret", "remove the secret", &one.id, &one.spec.name));
     let configs = members.configs.iter().map(|one| ("config", "remove the config", &one.id, &one.spec.name));
@@ -64,20 +64,21 @@ pub(super) async fn remove_services<'a>(
     Ok(())
 }
 
-/// Tasks outlive their service until their containers have stopped. Those of a node that is down end when it is back.
+/// Waits for the stack's tasks, which outlive their service until their containers stop. Tasks on a down node are
+/// skipped, because they stop only when it returns.
 async fn wait_for_tasks(client: &Client, stack: &str) -> Result<(), Error> {
-    let mut is_told = false;
+    let mut announced = false;
     loop {
         let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
         let is_down = |id: &str| nodes.iter().any(|node| node.id == id && node.status.state == NodeState::Down);
-        let tasks: Vec<Task> = client.get("/tasks", "list the tasks").filters(&of_stack(stack)).fetch().await?;
-        let stops = |task: &&Task| task.status.state <= TaskState::Running && !is_down(&task.node_id);
-        let stopping = tasks.iter().filter(stops).count();
+        let tasks: Vec<Task> = client.get("/tasks", "list the tasks").filters(&stack_filters(stack)).fetch().await?;
+        let is_stopping = |task: &&Task| task.status.state <= TaskState::Running && !is_down(&task.node_id);
+        let stopping = tasks.iter().filter(is_stopping).count();
         if stopping == 0 {
             return Ok(());
         }
-        if !std::mem::replace(&mut is_told, true) {
-            note(&format!("Waiting for {stopping} tasks to stop; Ctrl-C leaves them to it"));
+        if !std::mem::replace(&mut announced, true) {
+            note(&format!("Waiting for {stopping} tasks to stop; press Ctrl-C to stop waiting"));
         }
         sleep(POLL_INTERVAL).await;
     }

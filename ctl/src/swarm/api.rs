@@ -5,14 +5,14 @@ use shoal_api::types::{Swarm, UnlockRequest};
 use crate::error::Error;
 use crate::transport::Client;
 
-/// The swarm as it stands.
+/// Fetches the swarm's current state.
 pub(super) async fn fetch(client: &Client) -> Result<Swarm, Error> {
     client.get("/swarm", "inspect the swarm").fetch().await
 }
 
 pub(super) async fn fetch_unlock_key(client: &Client) -> Result<String, Error> {
-    let answer: UnlockRequest = client.get("/swarm/unlockkey", "read the unlock key").fetch().await?;
-    Ok(answer.unlock_key)
+    let response: UnlockRequest = client.get("/swarm/unlockkey", "read the unlock key").fetch().await?;
+    Ok(response.unlock_key)
 }
 
 pub(super) fn unlock_text(key: &str) -> String {

@@ -1,7 +1,7 @@
-//! `shoal swarm backup` and `shoal swarm restore`: the swarm's state into a file, and out of one.
+//! `shoal swarm backup` and `shoal swarm restore`: save the swarm's state to a file and restore it.
 //!
-//! The passphrase is read from standard input, or from a file that is named; it is never an argument, which others on the
-//! host could read.
+//! The passphrase is read from standard input or from a file. It is never an argument, because other users on the host
+//! could read that.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
@@ -31,10 +31,10 @@ pub(crate) struct BackupArgs {
     /// Where to write the backup, or "-" for STDOUT
     #[arg(short, long, value_name = "FILE", default_value = "shoal-swarm.backup")]
     output: PathBuf,
-    /// Read the passphrase that seals the backup from a file, instead of STDIN
+    /// Read the encryption passphrase from a file, instead of STDIN
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Write keys, tokens and secrets in the clear
+    /// Write keys, tokens and secrets without encryption
     #[arg(long, conflicts_with = "passphrase_file")]
     unencrypted: bool,
 }
@@ -47,7 +47,7 @@ pub(crate) struct RestoreArgs {
     /// Address or interface to use for data path traffic (format: "<ip|interface>")
     #[arg(long, value_name = "string", default_value = "", hide_default_value = true)]
     data_path_addr: String,
-    /// Only prove the file: read it whole, count what is in it, change nothing
+    /// Verify the backup and count its objects without changing anything
     #[arg(long)]
     dry_run: bool,
     /// Read the passphrase from a file, instead of STDIN
@@ -56,7 +56,7 @@ pub(crate) struct RestoreArgs {
     /// The backup was written with --unencrypted
     #[arg(long, conflicts_with = "passphrase_file")]
     unencrypted: bool,
-    /// The backup
+    /// Backup file
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }
@@ -64,8 +64,8 @@ pub(crate) struct RestoreArgs {
 pub(crate) async fn backup(args: BackupArgs, client: &Client) -> Result<(), Error> {
     let passphrase = passphrase(args.unencrypted, args.passphrase_file.as_deref())?;
     let request = BackupRequest { passphrase, unencrypted: args.unencrypted };
-    let answer = client.post("/shoal/swarm/backup", BACKUP).json(&request).answer().await?;
-    let mut body = answer.into_body();
+    let response = client.post("/shoal/swarm/backup", BACKUP).json(&request).response().await?;
+    let mut body = response.into_body();
     let mut output = Output::open(args.output)?;
     let mut progress = Progress::new();
     while let Some(chunk) = next_chunk(&mut body, BACKUP).await? {
@@ -75,7 +75,7 @@ pub(crate) async fn backup(args: BackupArgs, client: &Client) -> Result<(), Erro
     let size = size(i64::try_from(progress.bytes).unwrap_or(i64::MAX), 3);
     output.finish(&size)?;
     if args.unencrypted {
-        note("WARNING: the backup holds the swarm's keys, tokens and secrets in the clear: keep it as you keep those");
+        note("WARNING: the backup contains the swarm's keys, tokens and secrets unencrypted: protect it accordingly");
     }
     Ok(())
 }
@@ -93,21 +93,21 @@ pub(crate) async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Er
         .header("content-type", "application/octet-stream")
         .header("x-shoal-passphrase", STANDARD.encode(passphrase));
     let summary: BackupSummary = decode_for_display(call.stream(body).fetch().await?, "restore the swarm")?;
-    print(&(described(&summary) + "\n"))?;
+    print(&(summary_text(&summary) + "\n"))?;
     if args.dry_run {
-        return print_line("The file is sound. Nothing was changed.");
+        return print_line("The backup is valid. Nothing was changed.");
     }
     print(&format!(
-        "Swarm restored: current node ({}) is now its only manager. Services are placed again. Nodes of before come back\n\
-         by themselves if this is the address of a manager of theirs; else they leave and join it.\n",
+        "Swarm restored: current node ({}) is now its only manager. Services are being rescheduled. Existing nodes reconnect\n\
+         automatically if this node has the address of one of their managers; otherwise they must leave and join again.\n",
         summary.node_id
     ))
 }
 
-fn described(summary: &BackupSummary) -> String {
-    let sealed = if summary.sealed { "sealed" } else { "in the clear" };
+fn summary_text(summary: &BackupSummary) -> String {
+    let encryption = if summary.sealed { "encrypted" } else { "unencrypted" };
     format!(
-        "Swarm:    {}\nCreated:  {}, by shoald {}, at index {}, {sealed}\nNodes:    {}\nServices: {}\nTasks:    {}\n\
+        "Swarm:    {}\nCreated:  {}, by shoald {}, at index {}, {encryption}\nNodes:    {}\nServices: {}\nTasks:    {}\n\
          Networks: {}\nSecrets:  {}\nConfigs:  {}\n",
         summary.cluster_id,
         summary.created_at,
@@ -122,7 +122,7 @@ fn described(summary: &BackupSummary) -> String {
     )
 }
 
-/// The first line of the file, or of standard input; nothing for a backup in the clear.
+/// Reads the passphrase from the first line of the file or of standard input. It is empty for an unencrypted backup.
 fn passphrase(unencrypted: bool, file: Option<&Path>) -> Result<String, Error> {
     if unencrypted {
         return Ok(String::new());
@@ -135,14 +135,14 @@ fn passphrase(unencrypted: bool, file: Option<&Path>) -> Result<String, Error> {
     if line.is_empty() { Err(Error::NoPassphrase) } else { Ok(line.to_owned()) }
 }
 
-/// Where a backup goes.
+/// The destination of a backup.
 enum Output {
-    /// It gets its name once it is whole.
+    /// A regular file, which is written under a temporary name and renamed when complete.
     File {
         file: AtomicFile,
         path: PathBuf,
     },
-    /// A pipe or a device, which stays what it is.
+    /// A pipe or a device, which is written in place.
     Stream {
         file: File,
         path: PathBuf,
@@ -158,10 +158,10 @@ impl Output {
         let opened = if fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
             OpenOptions::new().write(true).open(&path).map(|file| Self::Stream { file, path: path.clone() })
         } else {
-            // A link stays, and leads to the new file.
+            // Preserve a symlink by replacing its target.
             let dangling = |_| fs::read_link(&path).map(|target| path.with_file_name("").join(target));
             let path = fs::canonicalize(&path).or_else(dangling).unwrap_or_else(|_| path.clone());
-            AtomicFile::create(&beside(&path), &path, 0o600).map(|file| Self::File { file, path })
+            AtomicFile::create(&partial_path(&path), &path, 0o600).map(|file| Self::File { file, path })
         };
         opened.map_err(|source| Error::WriteFile { path, source })
     }
@@ -175,7 +175,7 @@ impl Output {
         written.map_err(|source| Error::WriteFile { path: path.clone(), source })
     }
 
-    /// Says where the backup is and how large, but not into the backup itself.
+    /// Finishes the output and reports its location and size. For a stream, the report goes to standard error.
     fn finish(self, size: &str) -> Result<(), Error> {
         let Self::File { file, path } = self else {
             note(size);
@@ -188,27 +188,27 @@ impl Output {
     }
 }
 
-fn beside(path: &Path) -> PathBuf {
+fn partial_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".part");
     name.into()
 }
 
-/// Says how far it is once a second, from the first second on.
+/// Reports progress once per second, starting after the first second.
 struct Progress {
     bytes: u64,
-    told: Instant,
+    last_report: Instant,
 }
 
 impl Progress {
     fn new() -> Self {
-        Self { bytes: 0, told: Instant::now() }
+        Self { bytes: 0, last_report: Instant::now() }
     }
 
     fn add(&mut self, bytes: usize) {
         self.bytes += bytes as u64;
-        if self.told.elapsed() >= Duration::from_secs(1) {
-            self.told = Instant::now();
+        if self.last_report.elapsed() >= Duration::from_secs(1) {
+            self.last_report = Instant::now();
             note(&format!("{} ...", size(i64::try_from(self.bytes).unwrap_or(i64::MAX), 3)));
         }
     }
@@ -224,9 +224,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_and_devices_stay_what_they_are() {
-        let folder = tempfile::tempdir().unwrap();
-        let [file, to_file, to_device] = ["file", "link", "null"].map(|name| folder.path().join(name));
+    fn symlinks_and_devices_are_preserved() {
+        let directory = tempfile::tempdir().unwrap();
+        let [file, to_file, to_device] = ["file", "link", "null"].map(|name| directory.path().join(name));
         fs::write(&file, "old").unwrap();
         for (target, link) in [(file.as_path(), &to_file), (Path::new("/dev/null"), &to_device)] {
             symlink(target, link).unwrap();

@@ -1,4 +1,4 @@
-//! `shoal swarm ca`: the root certificate, and its replacement, watched until every node has followed.
+//! `shoal swarm ca`: shows the root CA certificate, or rotates it and waits until every node has switched.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +26,7 @@ pub(crate) struct CaArgs {
     /// Validity period for node certificates (ns|us|ms|s|m|h) (default 2160h0m0s)
     #[arg(long, value_name = "duration")]
     cert_expiry: Option<Nanoseconds>,
-    /// Specifications of one or more certificate signing endpoints, which sign with the key of --ca-cert
+    /// Specifications of one or more certificate signing endpoints that hold the key of --ca-cert
     #[arg(long, value_name = "external-ca")]
     external_ca: Vec<ExternalCaFlag>,
     /// Exit immediately instead of waiting for the root rotation to converge
@@ -59,8 +59,8 @@ pub(crate) async fn ca(args: CaArgs, client: &Client) -> Result<(), Error> {
     }
     if !args.external_ca.is_empty() {
         let root = &spec.ca_config.signing_ca_cert;
-        let of_root = |external: &ExternalCaFlag| ExternalCa { ca_cert: root.clone(), ..external.0.clone() };
-        spec.ca_config.external_cas = args.external_ca.iter().map(of_root).collect();
+        let with_root = |external: &ExternalCaFlag| ExternalCa { ca_cert: root.clone(), ..external.0.clone() };
+        spec.ca_config.external_cas = args.external_ca.iter().map(with_root).collect();
     }
     send(client, swarm.cluster.version.index, &spec, Rotation::default()).await?;
     if args.detach {
@@ -85,10 +85,10 @@ impl CaArgs {
     }
 }
 
-/// Waits until every node has a certificate of the new root and trusts it, and says how far it is, and what keeps it from
-/// going on.
+/// Waits until every node trusts the new root CA and has a certificate from it. Reports progress, and the daemon's
+/// warnings if the rotation stalls.
 async fn wait(client: &Client, quiet: bool) -> Result<Swarm, Error> {
-    let (mut told, mut stands_since) = (String::new(), Some(Instant::now()));
+    let (mut last_progress, mut unchanged_since) = (String::new(), Some(Instant::now()));
     loop {
         let swarm = fetch(client).await?;
         let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
@@ -96,16 +96,16 @@ async fn wait(client: &Client, quiet: bool) -> Result<Swarm, Error> {
         if !swarm.cluster.root_rotation_in_progress && done == nodes.len() {
             return Ok(swarm);
         }
-        let progress = format!("{done} of {} nodes have followed", nodes.len());
-        if !quiet && progress != told {
+        let progress = format!("{done} of {} nodes have rotated their certificates", nodes.len());
+        if !quiet && progress != last_progress {
             note(&progress);
-            (told, stands_since) = (progress, Some(Instant::now()));
+            (last_progress, unchanged_since) = (progress, Some(Instant::now()));
         }
-        if !quiet && stands_since.take_if(|since| since.elapsed() > STANDSTILL).is_some() {
-            let info: SystemInfo = client.get("/info", "see who has not followed").fetch().await?;
+        if !quiet && unchanged_since.take_if(|since| since.elapsed() > STALL_TIMEOUT).is_some() {
+            let info: SystemInfo = client.get("/info", "check which nodes have not rotated").fetch().await?;
             info.swarm.warnings.iter().for_each(|warning| note(&format!("WARNING: {warning}")));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(ROTATION_POLL_INTERVAL).await;
     }
 }
 
@@ -113,8 +113,8 @@ fn print_root(swarm: &Swarm) -> Result<(), Error> {
     print(&format!("{}\n", swarm.cluster.tls_info.trust_root.trim_end()))
 }
 
-/// Nodes that are there follow sooner.
-const STANDSTILL: Duration = Duration::from_secs(5);
+/// How long without progress counts as a stall. Reachable nodes rotate faster than this.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// As often as the stock client looks.
-const LOOK: Duration = Duration::from_millis(200);
+/// The same polling interval as the Docker CLI.
+const ROTATION_POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -6,18 +6,18 @@ use shoal_api::types::{LocalNodeState, SystemInfo, UnlockRequest};
 use super::api::{fetch, fetch_unlock_key, unlock_text};
 use super::backup::{BackupArgs, RestoreArgs, backup, restore};
 use super::ca::{CaArgs, ca};
-use super::form::{InitArgs, JoinArgs, init, join};
+use super::init_join::{InitArgs, JoinArgs, init, join};
 use super::recover::{RecoverArgs, recover};
 use super::settings::{Rotation, UpdateArgs, send, update};
 use super::tokens::{JoinTokenArgs, join_token};
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::input::read_hidden;
 use crate::output::console::{print, print_line};
 use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SwarmCommand {
-    /// Write the swarm's state into a file, to restore it from
+    /// Back up the swarm's state to a file
     Backup(BackupArgs),
     /// Display and rotate the root CA
     Ca(CaArgs),
@@ -29,9 +29,9 @@ pub(crate) enum SwarmCommand {
     JoinToken(JoinTokenArgs),
     /// Leave the swarm
     Leave(LeaveArgs),
-    /// Go on with this manager alone when the other managers are lost for good
+    /// Recover the swarm with only this manager after the other managers are permanently lost
     Recover(RecoverArgs),
-    /// Make this host, which is in no swarm, the manager of the swarm in a backup
+    /// Restore a swarm from a backup; this node must not be in a swarm
     Restore(RestoreArgs),
     /// Unlock swarm; the key is read from standard input
     Unlock,
@@ -73,7 +73,7 @@ impl SwarmCommand {
             Self::UnlockKey(args) => unlock_key(args, client).await?,
             Self::Update(args) => update(args, client).await?,
         }
-        Ok(EXIT_DONE)
+        Ok(EXIT_SUCCESS)
     }
 }
 

@@ -1,4 +1,4 @@
-//! `shoal swarm recover`: one manager goes on when the others are lost, as `swarm init --force-new-cluster` does.
+//! `shoal swarm recover`: continues with one manager after the others are lost, like `swarm init --force-new-cluster`.
 
 use clap::Args;
 use shoal_api::types::{InitRequest, SystemInfo};
@@ -11,16 +11,16 @@ use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct RecoverArgs {
-    /// Advertised address when this host has another one now (format: "<ip|interface>[:port]")
+    /// New advertised address, if it has changed (format: "<ip|interface>[:port]")
     #[arg(long, value_name = "string", default_value = "", hide_default_value = true)]
     advertise_addr: String,
-    /// Address or interface to use for data path traffic when it is another one now (format: "<ip|interface>")
+    /// New address or interface for data path traffic, if it has changed (format: "<ip|interface>")
     #[arg(long, value_name = "string", default_value = "", hide_default_value = true)]
     data_path_addr: String,
 }
 
 pub(crate) async fn recover(args: RecoverArgs, client: &Client) -> Result<(), Error> {
-    let info: SystemInfo = client.get("/info", "see what this node is").fetch().await?;
+    let info: SystemInfo = client.get("/info", "check this node's swarm state").fetch().await?;
     if info.swarm.node_id.is_empty() {
         return Err(Error::NothingToRecover);
     }
@@ -32,8 +32,8 @@ pub(crate) async fn recover(args: RecoverArgs, client: &Client) -> Result<(), Er
     };
     let node: String = client.post("/swarm/init", "recover the swarm").json(&request).fetch().await?;
     print(&format!(
-        "Swarm recovered: current node ({node}) is now its only manager. Services run on.\n\n\
-         Managers of before that come back become workers, and what they decided meanwhile is void;\n\
+        "Swarm recovered: current node ({node}) is now its only manager. Services keep running.\n\n\
+         Former managers that return become workers, and any changes they made in the meantime are discarded;\n\
          promote them with 'shoal node promote'.\n\n"
     ))?;
     let swarm = fetch(client).await?;

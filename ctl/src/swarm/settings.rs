@@ -1,4 +1,4 @@
-//! What holds for the whole swarm: the flags that `init` and `update` share, and `shoal swarm update`.
+//! Swarm-wide settings: the flags that `init` and `update` share, and `shoal swarm update`.
 
 use clap::Args;
 use shoal_api::types::SwarmSpec;
@@ -10,7 +10,7 @@ use crate::flags::external_ca::ExternalCaFlag;
 use crate::output::console::{print, print_line};
 use crate::transport::Client;
 
-/// Settings of the swarm, each absent unless given.
+/// Swarm settings, each `None` unless given.
 #[derive(Args, Debug, Default)]
 pub(crate) struct SettingsFlags {
     /// Validity period for node certificates (ns|us|ms|s|m|h) (default 2160h0m0s)
@@ -43,7 +43,7 @@ pub(crate) struct UpdateArgs {
 }
 
 impl SettingsFlags {
-    /// Changes what was given.
+    /// Applies the flags that were given.
     pub(super) fn apply(&self, spec: &mut SwarmSpec) {
         if let Some(expiry) = self.cert_expiry {
             spec.ca_config.node_cert_expiry = expiry.0;
@@ -66,7 +66,7 @@ impl SettingsFlags {
     }
 }
 
-/// `shoal swarm update`.
+/// Runs `shoal swarm update`.
 pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Error> {
     let swarm = fetch(client).await?;
     let mut spec = swarm.cluster.spec.clone();
@@ -92,7 +92,7 @@ impl SettingsFlags {
     }
 }
 
-/// Which secrets an update replaces.
+/// Which tokens and keys an update rotates.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Rotation {
     pub(super) worker: bool,
@@ -100,7 +100,7 @@ pub(super) struct Rotation {
     pub(super) unlock_key: bool,
 }
 
-/// Posts a spec for the version that was read.
+/// Posts a spec at the version that was read.
 pub(super) async fn send(client: &Client, version: u64, spec: &SwarmSpec, rotation: Rotation) -> Result<(), Error> {
     let call = client.post("/swarm/update", "update the swarm").query("version", version.to_string());
     let call = call.query("rotateWorkerToken", rotation.worker.to_string());

@@ -1,4 +1,4 @@
-//! `shoal swarm join-token`: how others enter the swarm.
+//! `shoal swarm join-token`: shows and rotates join tokens.
 
 use clap::{Args, ValueEnum};
 use shoal_api::types::{Node, Swarm, SystemInfo};
@@ -18,12 +18,12 @@ pub(crate) struct JoinTokenArgs {
     /// Rotate join token
     #[arg(long)]
     rotate: bool,
-    /// For whom the token is
+    /// Role that the token grants
     #[arg(value_name = "worker|manager")]
     role: JoinRole,
 }
 
-/// What a node will be that enters with a token.
+/// The role of a node that joins with a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum JoinRole {
     Worker,
@@ -31,7 +31,7 @@ pub(super) enum JoinRole {
 }
 
 impl JoinRole {
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Self::Worker => "worker",
             Self::Manager => "manager",
@@ -55,7 +55,7 @@ pub(crate) async fn join_token(args: JoinTokenArgs, client: &Client) -> Result<(
         send(client, swarm.cluster.version.index, &swarm.cluster.spec, rotation).await?;
         swarm = fetch(client).await?;
         if !args.quiet {
-            print(&format!("Successfully rotated {} join token.\n\n", role.word()))?;
+            print(&format!("Successfully rotated {} join token.\n\n", role.as_str()))?;
         }
     }
     if args.quiet {
@@ -65,12 +65,12 @@ pub(crate) async fn join_token(args: JoinTokenArgs, client: &Client) -> Result<(
     print(&join_text(client, &info.swarm.node_id, role, &swarm).await?)
 }
 
-/// The command to type on the host that shall enter, with the address of a manager.
+/// Returns the instructions for joining, with the token and a manager's address.
 pub(super) async fn join_text(client: &Client, node: &str, role: JoinRole, swarm: &Swarm) -> Result<String, Error> {
     let node: Node = client.get(format!("/nodes/{node}"), "find this node").fetch().await?;
     let address = escape::line(&node.manager_status.map(|status| status.addr).unwrap_or_default());
-    let (word, token) = (role.word(), role.token(swarm));
+    let (role_name, token) = (role.as_str(), role.token(swarm));
     Ok(format!(
-        "To add a {word} to this swarm, run the following command:\n\n    shoal swarm join --token {token} {address}\n\n"
+        "To add a {role_name} to this swarm, run the following command:\n\n    shoal swarm join --token {token} {address}\n\n"
     ))
 }

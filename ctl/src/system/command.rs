@@ -1,4 +1,4 @@
-//! The subcommands of `shoal system`, most of which have short forms at the top.
+//! The subcommands of `shoal system`, most of which also have top-level shortcuts.
 
 use clap::Subcommand;
 
@@ -22,7 +22,7 @@ pub(crate) enum SystemCommand {
     Info(FormatArgs),
     /// Return low-level information on objects of any kind
     Inspect(InspectArgs),
-    /// Show the version information of both sides
+    /// Show the client and server version information
     Version(FormatArgs),
 }
 

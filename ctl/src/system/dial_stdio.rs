@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 
 use tokio::io::{AsyncWriteExt, copy, split};
 
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::console::print_bytes;
 use crate::transport::Endpoint;
 use crate::transport::endpoint::read_hijacked;
@@ -22,10 +22,10 @@ pub(crate) async fn dial_stdio(endpoint: &Endpoint) -> Result<u8, Error> {
     let mut buffer = vec![0; 32 * 1024];
     loop {
         match read_hijacked(&mut from_daemon, &mut buffer).await {
-            Ok(0) => return Ok(EXIT_DONE),
+            Ok(0) => return Ok(EXIT_SUCCESS),
             Ok(count) => print_bytes(&buffer[..count])?,
             // A Unix socket reports a reset after its last byte if the daemon left input unread.
-            Err(error) if error.kind() == ErrorKind::ConnectionReset => return Ok(EXIT_DONE),
+            Err(error) if error.kind() == ErrorKind::ConnectionReset => return Ok(EXIT_SUCCESS),
             Err(error) => return Err(Error::Body { action: "relay the connection", source: error.into() }),
         }
     }

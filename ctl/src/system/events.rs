@@ -1,4 +1,4 @@
-//! `shoal events`: what happens, as it happens.
+//! `shoal events`: streams the daemon's events.
 
 use clap::Args;
 use serde_json::Value;
@@ -7,9 +7,9 @@ use time::OffsetDateTime;
 use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 
-use crate::error::{EXIT_DONE, Error};
-use crate::flags::moment::seconds;
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::pair::{Filter, to_filters};
+use crate::flags::timestamp::unix_timestamp;
 use crate::output::Inspection;
 use crate::output::console::{print_formatted, print_line};
 use crate::output::escape::decode_for_display;
@@ -37,12 +37,12 @@ pub(crate) async fn events(args: EventsArgs, client: &Client) -> Result<u8, Erro
     let now = OffsetDateTime::now_utc();
     let mut call = client.get("/events", ACTION).filters(&to_filters(&args.filter));
     if let Some(since) = &args.since {
-        call = call.query("since", seconds("since", since, now)?);
+        call = call.query("since", unix_timestamp("since", since, now)?);
     }
     if let Some(until) = &args.until {
-        call = call.query("until", seconds("until", until, now)?);
+        call = call.query("until", unix_timestamp("until", until, now)?);
     }
-    let mut stream = JsonStream::new(call.answer().await?.into_body(), ACTION);
+    let mut stream = JsonStream::new(call.response().await?.into_body(), ACTION);
     while let Some(event) = stream.next::<Value>().await? {
         if let Inspection::Pretty = inspection {
             let event = decode_for_display(event, ACTION)?;
@@ -51,13 +51,13 @@ pub(crate) async fn events(args: EventsArgs, client: &Client) -> Result<u8, Erro
             print_formatted(&inspection.render(&[event])?)?;
         }
     }
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
-/// `TIME TYPE ACTION ID (key=value, ...)`.
+/// Formats an event as `TIME TYPE ACTION ID (key=value, ...)`.
 fn line(event: &EventMessage) -> String {
-    let moment = OffsetDateTime::from_unix_timestamp_nanos(event.time_nano.into());
-    let time = moment.ok().and_then(|moment| moment.format(LAYOUT).ok()).unwrap_or_else(|| event.time.to_string());
+    let instant = OffsetDateTime::from_unix_timestamp_nanos(event.time_nano.into());
+    let time = instant.ok().and_then(|instant| instant.format(LAYOUT).ok()).unwrap_or_else(|| event.time.to_string());
     let mut text = format!("{time} {} {} {}", event.kind, event.action, event.actor.id);
     let attributes: Vec<String> = event.actor.attributes.iter().map(|(key, value)| format!("{key}={value}")).collect();
     if !attributes.is_empty() {
@@ -68,7 +68,7 @@ fn line(event: &EventMessage) -> String {
 
 const ACTION: &str = "read the events";
 
-/// RFC 3339 with all nine digits, so that the lines stand below each other.
+/// RFC 3339 with all nine fractional digits, so that the lines align.
 const LAYOUT: &[BorrowedFormatItem<'_>] =
     format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:9]Z");
 

@@ -6,7 +6,7 @@ use serde_json::Value;
 use shoal_api::types::{ClusterInfo, LocalNodeState, SwarmInfo, SystemInfo};
 
 use super::format::FormatArgs;
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::duration::Nanoseconds;
 use crate::output::console::{note, print, print_formatted};
 use crate::output::escape::decode_for_display;
@@ -15,15 +15,15 @@ use crate::transport::Client;
 
 pub(crate) async fn info(args: FormatArgs, client: &Client) -> Result<u8, Error> {
     let inspection = Inspection::new(args.format.as_deref()).map_err(Error::Format)?;
-    let answer: Value = client.get("/info", ACTION).fetch().await?;
+    let response: Value = client.get("/info", ACTION).fetch().await?;
     if let Inspection::Pretty = inspection {
-        let info: SystemInfo = decode_for_display(answer, ACTION)?;
+        let info: SystemInfo = decode_for_display(response, ACTION)?;
         print(&pretty(&info))?;
         info.warnings.iter().flatten().for_each(|warning| note(warning));
     } else {
-        print_formatted(&inspection.render(&[answer])?)?;
+        print_formatted(&inspection.render(&[response])?)?;
     }
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn pretty(info: &SystemInfo) -> String {

@@ -1,9 +1,9 @@
-//! `shoal inspect`: objects of any kind by name or identifier; the first kind that knows a name wins.
+//! `shoal inspect`: looks up objects of any kind by name or ID. The first kind that matches wins.
 
 use clap::Args;
 use serde_json::Value;
 
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::FlagError;
 use crate::output::Inspection;
 use crate::output::console::print_formatted;
@@ -22,13 +22,13 @@ pub(crate) struct InspectArgs {
     names: Vec<String>,
 }
 
-/// A kind of object: its name, and the path around the object's own.
-struct Kind {
+/// An object kind, with the API path prefix and suffix around the object's name.
+struct ObjectKind {
     name: &'static str,
-    before: &'static str,
-    after: &'static str,
-    /// Only managers know these; elsewhere the question itself is refused.
-    of_swarm: bool,
+    prefix: &'static str,
+    suffix: &'static str,
+    /// Only managers serve these; other nodes reject the request.
+    manager_only: bool,
 }
 
 pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Error> {
@@ -48,17 +48,17 @@ pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Er
         }
     }
     print_formatted(&inspection.render(&found)?)?;
-    Error::all(failures).map(|()| EXIT_DONE)
+    Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
 async fn find(client: &Client, name: &str, wanted: Option<&str>) -> Result<Value, Error> {
     for kind in KINDS.iter().filter(|kind| wanted.is_none_or(|wanted| wanted == kind.name)) {
-        let path = format!("{}{name}{}", kind.before, kind.after);
+        let path = format!("{}{name}{}", kind.prefix, kind.suffix);
         match client.get(path, "inspect the object").fetch().await {
             Ok(object) => return Ok(object),
             Err(Error::Api { status: 404, .. }) => {}
-            Err(Error::Api { status: 503, .. }) if kind.of_swarm => {}
-            // A name that no image can have may well be that of something else.
+            Err(Error::Api { status: 503, .. }) if kind.manager_only => {}
+            // A name that is invalid for an image may still belong to another kind.
             Err(Error::Api { status: 400, .. }) if kind.name == "image" => {}
             Err(other) => return Err(other),
         }
@@ -66,13 +66,13 @@ async fn find(client: &Client, name: &str, wanted: Option<&str>) -> Result<Value
     Err(Error::NotFound { kind: "object", name: name.to_owned() })
 }
 
-const KINDS: [Kind; 8] = [
-    Kind { name: "container", before: "/containers/", after: "/json", of_swarm: false },
-    Kind { name: "image", before: "/images/", after: "/json", of_swarm: false },
-    Kind { name: "network", before: "/networks/", after: "", of_swarm: false },
-    Kind { name: "service", before: "/services/", after: "", of_swarm: true },
-    Kind { name: "task", before: "/tasks/", after: "", of_swarm: true },
-    Kind { name: "node", before: "/nodes/", after: "", of_swarm: true },
-    Kind { name: "secret", before: "/secrets/", after: "", of_swarm: true },
-    Kind { name: "config", before: "/configs/", after: "", of_swarm: true },
+const KINDS: [ObjectKind; 8] = [
+    ObjectKind { name: "container", prefix: "/containers/", suffix: "/json", manager_only: false },
+    ObjectKind { name: "image", prefix: "/images/", suffix: "/json", manager_only: false },
+    ObjectKind { name: "network", prefix: "/networks/", suffix: "", manager_only: false },
+    ObjectKind { name: "service", prefix: "/services/", suffix: "", manager_only: true },
+    ObjectKind { name: "task", prefix: "/tasks/", suffix: "", manager_only: true },
+    ObjectKind { name: "node", prefix: "/nodes/", suffix: "", manager_only: true },
+    ObjectKind { name: "secret", prefix: "/secrets/", suffix: "", manager_only: true },
+    ObjectKind { name: "config", prefix: "/configs/", suffix: "", manager_only: true },
 ];

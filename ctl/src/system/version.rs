@@ -1,10 +1,10 @@
-//! `shoal version`: both sides, and the API version that they agreed on.
+//! `shoal version`: shows the client and server versions and the negotiated API version.
 
 use serde_json::{Value, json};
 use shoal_api::types::SystemVersion;
 
 use super::format::FormatArgs;
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::limits::{API_VERSION_MAX, API_VERSION_MIN};
 use crate::output::Inspection;
 use crate::output::console::{print, print_formatted};
@@ -27,14 +27,14 @@ pub(crate) async fn version(args: FormatArgs, client: &Client) -> Result<u8, Err
         });
         print_formatted(&inspection.render(&[json!({ "Client": client, "Server": server })])?)?;
     }
-    Ok(EXIT_DONE)
+    Ok(EXIT_SUCCESS)
 }
 
-/// This side; `agreed` is the API version in use.
-pub(crate) fn client_text(agreed: &str) -> String {
+/// Formats the client section. `negotiated` is the API version in use.
+pub(crate) fn client_text(negotiated: &str) -> String {
     let (oldest, newest) = (dotted(API_VERSION_MIN), dotted(API_VERSION_MAX));
     format!(
-        "Client: Shoal\n Version:           {}\n API version:       {agreed} (speaks {oldest} to {newest})\n OS/Arch:           {}/{}\n",
+        "Client: Shoal\n Version:           {}\n API version:       {negotiated} (supports {oldest} to {newest})\n OS/Arch:           {}/{}\n",
         env!("CARGO_PKG_VERSION"),
         std::env::consts::OS,
         arch(),
@@ -57,7 +57,7 @@ fn dotted(version: (u16, u16)) -> String {
     format!("{}.{}", version.0, version.1)
 }
 
-/// This machine as Go names it.
+/// Returns this machine's architecture under its Go name.
 fn arch() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",

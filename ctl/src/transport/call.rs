@@ -1,4 +1,4 @@
-//! One request to the API and the ways to read its answer: JSON, nothing, a stream of bytes, or the connection itself.
+//! Builds one API request and reads its response as JSON, as nothing, as a byte stream, or as a hijacked connection.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -17,12 +17,12 @@ use shoal_api::types::{ErrorResponse, decode};
 
 use super::client::{Client, Connection};
 use crate::error::Error;
-use crate::limits::ANSWER_BYTES_MAX;
+use crate::limits::RESPONSE_BYTES_MAX;
 
-/// The body of a request: bytes in memory, or a file as it is read.
+/// A request body: bytes in memory, or a streamed file.
 pub(crate) type RequestBody = BoxBody<Bytes, std::io::Error>;
 
-/// Filters of a list, by key.
+/// The `filters` parameter of a list request: the accepted values for each key.
 pub(crate) type Filters = BTreeMap<String, BTreeMap<String, bool>>;
 
 /// A request that is being built.
@@ -72,35 +72,35 @@ impl<'a> Call<'a> {
         self
     }
 
-    /// Sends a body as it comes.
+    /// Streams `body` as the request body.
     pub(crate) fn stream(mut self, body: RequestBody) -> Self {
         self.body = Ok(Some(body));
         self
     }
 
-    /// The answer's JSON.
+    /// Sends the request and decodes the JSON response.
     pub(crate) async fn fetch<T: DeserializeOwned>(self) -> Result<T, Error> {
         let action = self.action;
         let bytes = self.buffered().await?.into_body();
-        decode(&bytes).map_err(|source| Error::Answer { action, source: source.into() })
+        decode(&bytes).map_err(|source| Error::InvalidResponse { action, source: source.into() })
     }
 
-    /// The answer's JSON; `None` when it has no body.
+    /// Like `fetch`, but returns `None` for an empty body.
     pub(crate) async fn fetch_if_any<T: DeserializeOwned>(self) -> Result<Option<T>, Error> {
         let action = self.action;
         let bytes = self.buffered().await?.into_body();
         if bytes.is_empty() {
             return Ok(None);
         }
-        decode(&bytes).map(Some).map_err(|source| Error::Answer { action, source: source.into() })
+        decode(&bytes).map(Some).map_err(|source| Error::InvalidResponse { action, source: source.into() })
     }
 
-    /// Waits for success; the answer's text is of no interest.
+    /// Sends the request and checks for success, discarding the body.
     pub(crate) async fn done(self) -> Result<(), Error> {
         self.buffered().await.map(drop)
     }
 
-    /// Like `answer`, but reads the whole body, which frees the connection for another call.
+    /// Like `response`, but reads the whole body, which frees the connection for another call.
     pub(super) async fn buffered(self) -> Result<Response<Bytes>, Error> {
         let (client, action) = (self.client, self.action);
         let (response, connection) = self.send().await?;
@@ -109,26 +109,27 @@ impl<'a> Call<'a> {
         if response.status().is_success() { Ok(response) } else { Err(failure(&response, action)) }
     }
 
-    /// The answer, once its status says success; anything else becomes an error with the server's message.
-    pub(crate) async fn answer(self) -> Result<Response<Incoming>, Error> {
+    /// Sends the request and returns the streaming response. A failure status becomes an error with the server's
+    /// message.
+    pub(crate) async fn response(self) -> Result<Response<Incoming>, Error> {
         let action = self.action;
-        let (answer, _) = self.send().await?;
-        if answer.status().is_success() { Ok(answer) } else { Err(failure(&read(answer, action).await?, action)) }
+        let (response, _) = self.send().await?;
+        if response.status().is_success() { Ok(response) } else { Err(failure(&read(response, action).await?, action)) }
     }
 
-    /// Takes the connection over, for raw bytes in both directions; also tells the content type of what comes back.
-    pub(crate) async fn take_over(self) -> Result<(Option<String>, TokioIo<Upgraded>), Error> {
+    /// Hijacks the connection for raw bytes in both directions. Also returns the response's content type.
+    pub(crate) async fn hijack(self) -> Result<(Option<String>, TokioIo<Upgraded>), Error> {
         let call = self.header(CONNECTION.as_str(), "Upgrade").header(UPGRADE.as_str(), "tcp");
         let action = call.action;
-        let (answer, _) = call.send().await?;
-        if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-            return Err(match answer.status().is_success() {
-                true => Error::NotTakenOver { action, status: answer.status().as_u16() },
-                false => failure(&read(answer, action).await?, action),
+        let (response, _) = call.send().await?;
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            return Err(match response.status().is_success() {
+                true => Error::NotUpgraded { action, status: response.status().as_u16() },
+                false => failure(&read(response, action).await?, action),
             });
         }
-        let content = header_text(&answer, CONTENT_TYPE.as_str());
-        let upgraded = hyper::upgrade::on(answer).await.map_err(|source| Error::Transport { action, source })?;
+        let content = header_text(&response, CONTENT_TYPE.as_str());
+        let upgraded = hyper::upgrade::on(response).await.map_err(|source| Error::Transport { action, source })?;
         Ok((content, TokioIo::new(upgraded)))
     }
 
@@ -153,21 +154,21 @@ impl<'a> Call<'a> {
     }
 }
 
-/// A header of an answer, as text.
-pub(super) fn header_text<B>(answer: &Response<B>, name: &str) -> Option<String> {
-    answer.headers().get(name)?.to_str().ok().map(str::to_owned)
+/// Returns a response header as text.
+pub(super) fn header_text<B>(response: &Response<B>, name: &str) -> Option<String> {
+    response.headers().get(name)?.to_str().ok().map(str::to_owned)
 }
 
-async fn read(answer: Response<Incoming>, action: &'static str) -> Result<Response<Bytes>, Error> {
-    let (head, body) = answer.into_parts();
-    match Limited::new(body, ANSWER_BYTES_MAX).collect().await {
+async fn read(response: Response<Incoming>, action: &'static str) -> Result<Response<Bytes>, Error> {
+    let (head, body) = response.into_parts();
+    match Limited::new(body, RESPONSE_BYTES_MAX).collect().await {
         Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
         Err(source) => Err(Error::Body { action, source }),
     }
 }
 
-fn failure(answer: &Response<Bytes>, action: &'static str) -> Error {
-    let (status, bytes) = (answer.status(), answer.body());
+fn failure(response: &Response<Bytes>, action: &'static str) -> Error {
+    let (status, bytes) = (response.status(), response.body());
     let message =
         decode(bytes).map(|body: ErrorResponse| body.message).ok().filter(|text| !text.is_empty()).unwrap_or_else(
             || {

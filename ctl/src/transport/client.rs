@@ -1,7 +1,7 @@
-//! One daemon's API over HTTP/1.1.
+//! An HTTP/1.1 client for one daemon's API.
 //!
-//! Owns agreeing on the API version and building calls. Each call opens its own connection, so a stream or a hijacked
-//! connection never holds up the next call. Only ssh connections are reused, because each one costs a login.
+//! It negotiates the API version and builds calls. Each call opens its own connection, so a stream or a hijacked
+//! connection never blocks the next call. Only ssh connections are reused, because each one costs a login.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -19,7 +19,7 @@ use crate::limits::{API_VERSION_MAX, API_VERSION_MIN, SSH_IDLE_WAIT};
 /// The sending side of an HTTP connection.
 pub(super) type Connection = SendRequest<RequestBody>;
 
-/// A daemon whose API version is agreed.
+/// A client with a negotiated API version.
 #[derive(Debug)]
 pub(crate) struct Client {
     endpoint: Endpoint,
@@ -29,7 +29,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Asks the daemon for its version and settles on the newest that both speak.
+    /// Pings the daemon and negotiates the newest API version that both sides support.
     pub(crate) async fn connect(endpoint: Endpoint) -> Result<Self, Error> {
         let mut client = Self { endpoint, version: API_VERSION_MAX, idle: Mutex::default() };
         let ping = match Call::unversioned(&client, Method::HEAD, "/_ping", "reach the daemon").buffered().await {
@@ -50,12 +50,12 @@ impl Client {
         &self.endpoint
     }
 
-    /// The agreed API version.
+    /// Returns the negotiated API version.
     pub(crate) fn version(&self) -> String {
         format!("{}.{}", self.version.0, self.version.1)
     }
 
-    /// Begins a call. `action` completes "failed to ..." when the call fails; `path` has no version in front.
+    /// Starts a call. `action` completes "failed to ..." in error messages. `path` must not include the version prefix.
     pub(crate) fn call(&self, method: Method, path: impl AsRef<str>, action: &'static str) -> Call<'_> {
         Call::unversioned(self, method, &format!("/v{}{}", self.version(), path.as_ref()), action)
     }
@@ -78,15 +78,16 @@ impl Client {
         request: Request<RequestBody>,
         action: &'static str,
     ) -> Result<(Response<Incoming>, Connection), Error> {
-        let broken = |source| Error::Transport { action, source };
+        let transport_error = |source| Error::Transport { action, source };
         if let Some(mut connection) = self.take_idle() {
-            return Ok((connection.send_request(request).await.map_err(broken)?, connection));
+            return Ok((connection.send_request(request).await.map_err(transport_error)?, connection));
         }
-        let (mut connection, driver) = handshake(TokioIo::new(self.endpoint.dial().await?)).await.map_err(broken)?;
+        let (mut connection, driver) =
+            handshake(TokioIo::new(self.endpoint.dial().await?)).await.map_err(transport_error)?;
         // The request is queued before the driver starts, so that even an immediate failure reaches it with its cause.
         let response = connection.send_request(request);
         tokio::spawn(driver.with_upgrades());
-        Ok((response.await.map_err(broken)?, connection))
+        Ok((response.await.map_err(transport_error)?, connection))
     }
 
     /// Offers a connection for reuse after its response was read to the end.

@@ -37,7 +37,7 @@ impl ConfigDir {
         Ok(read_json(&self.0.join("config.json"))?.unwrap_or_default())
     }
 
-    /// The context that `docker context use` selected.
+    /// Returns the context that `docker context use` selected.
     pub(super) fn current_context(&self) -> Result<Option<String>, Error> {
         #[derive(Default, Deserialize)]
         struct Settings {

@@ -19,7 +19,7 @@ use crate::limits::CONNECT_TIMEOUT;
 #[derive(Debug)]
 pub(crate) struct Endpoint {
     pub(super) host: Host,
-    pub(super) origin: Origin,
+    pub(super) origin: AddressOrigin,
     /// Set only for a TCP address.
     pub(super) tls: Option<Arc<ClientConfig>>,
     pub(super) config: ConfigDir,
@@ -27,7 +27,7 @@ pub(crate) struct Endpoint {
 
 /// Where the address was found, for messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum AddressOrigin {
     Flag,
     ShoalHost,
     DockerHost,
@@ -42,12 +42,13 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 impl Endpoint {
     pub(crate) async fn dial(&self) -> Result<Box<dyn Stream>, Error> {
-        let refused = |source| Error::Connect { host: self.host.to_string(), origin: self.origin.clone(), source };
+        let connect_error =
+            |source| Error::Connect { host: self.host.to_string(), origin: self.origin.clone(), source };
         match &self.host {
-            Host::Unix(path) => Ok(Box::new(UnixStream::connect(path).await.map_err(refused)?)),
+            Host::Unix(path) => Ok(Box::new(UnixStream::connect(path).await.map_err(connect_error)?)),
             Host::Tcp(address, port) => {
-                let stream = TcpStream::connect((address.as_str(), *port)).await.map_err(refused)?;
-                stream.set_nodelay(true).map_err(refused)?;
+                let stream = TcpStream::connect((address.as_str(), *port)).await.map_err(connect_error)?;
+                stream.set_nodelay(true).map_err(connect_error)?;
                 let Some(config) = &self.tls else { return Ok(Box::new(stream)) };
                 let name = ServerName::try_from(address.clone()).map_err(|error| self.handshake_error(&error))?;
                 let handshake = TlsConnector::from(Arc::clone(config)).connect(name, stream);

@@ -27,7 +27,7 @@ pub(crate) enum HostError {
     Scheme(String),
     #[error("the path of the socket must be absolute, as in unix:///var/run/shoal.sock")]
     RelativePath,
-    #[error("no address stands before the port")]
+    #[error("the address before the port is missing")]
     NoAddress,
     #[error("{0:?} is not a port number")]
     Port(String),
@@ -58,7 +58,7 @@ impl Host {
         }
     }
 
-    /// The `Host` header of requests; a socket has no name, and any will do.
+    /// Returns the `Host` header for requests. A socket has no host name, so any value works.
     pub(crate) fn header(&self) -> String {
         match self {
             Self::Unix(_) | Self::Ssh(_) => "shoal".into(),
@@ -89,7 +89,7 @@ impl SshHost {
     }
 }
 
-/// Decodes a user or host name. `ssh` can substitute these into a `ProxyCommand`, so shell syntax is refused.
+/// Decodes a user or host name. `ssh` can substitute these into a `ProxyCommand`, so shell syntax is rejected.
 fn ssh_word(text: &str, part: &'static str) -> Result<String, HostError> {
     let is_safe = |character: char| character.is_alphanumeric() || "-_.+:@%".contains(character);
     let is_word = |word: &String| !word.is_empty() && !word.starts_with('-') && word.chars().all(is_safe);
@@ -109,7 +109,7 @@ fn percent_decode(text: &str) -> Option<String> {
 
 fn split_port(text: &str) -> Result<(&str, Option<u16>), HostError> {
     let (address, port) = match text.rsplit_once(':') {
-        // The colons of a bracketed IPv6 address are its own.
+        // A colon inside a bracketed IPv6 address is not a port separator.
         Some((address, port)) if !port.ends_with(']') => {
             (address, Some(port.parse().map_err(|_| HostError::Port(port.to_owned()))?))
         }
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_parse_or_say_why_not() {
+    fn parses_addresses_and_reports_errors() {
         assert_eq!(parse("tcp://[fe80::1]:77").unwrap(), Host::Tcp("fe80::1".into(), 77));
         assert_eq!(parse("tcp://[fe80::1]").unwrap().to_string(), "tcp://[fe80::1]:2375");
         assert_eq!(parse("10.0.0.1:99").unwrap(), Host::Tcp("10.0.0.1".into(), 99));

@@ -1,7 +1,7 @@
-//! Credentials for registries, from `config.json` in Docker's configuration directory.
+//! Registry credentials, from `config.json` in Docker's configuration directory.
 //!
-//! Owns finding the registry of an image and encoding its credentials as the `X-Registry-Auth` header wants them.
-//! Credentials kept by an outside credential helper are not read.
+//! This module finds an image's registry and encodes its credentials for the `X-Registry-Auth` header. External
+//! credential helpers are not supported.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +14,14 @@ use shoal_syntax::reference::Parts;
 use super::client::Client;
 use crate::error::Error;
 
-/// The header's value for an image; credentials are empty when there are none for its registry.
+/// Returns the header value for an image. The credentials are empty if there are none for its registry.
 pub(crate) fn for_image(client: &Client, image: &str) -> Result<String, Error> {
     let registry = registry_of(image);
     let entry = client.endpoint().config.settings::<Config>()?.auths.remove(registry);
     Ok(encoded(entry.unwrap_or_default(), registry))
 }
 
-/// The registry that an image reference names; docker's own when it names none.
+/// Returns the registry in an image reference, or Docker Hub if there is none.
 fn registry_of(image: &str) -> &str {
     Parts::split(image).registry.unwrap_or(DOCKER_HUB)
 }
@@ -48,7 +48,7 @@ struct Config {
 /// The header that carries credentials.
 pub(crate) const HEADER: &str = "x-registry-auth";
 
-/// The key of Docker Hub in docker's file.
+/// Docker Hub's key in `config.json`.
 const DOCKER_HUB: &str = "https://index.docker.io/v1/";
 
 #[cfg(test)]
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_are_decoded_and_sent_on() {
+    fn credentials_are_decoded_and_forwarded() {
         let entry = AuthConfig { auth: STANDARD.encode("me:se:cret"), ..AuthConfig::default() };
         let sent = AuthConfig::from_header(&encoded(entry, "r:5000"));
         assert_eq!((sent.username.as_str(), sent.password.as_str()), ("me", "se:cret"));

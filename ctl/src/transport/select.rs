@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::config::{ConfigDir, is_missing};
-use super::endpoint::{Endpoint, Origin};
+use super::endpoint::{AddressOrigin, Endpoint};
 use super::host::{DEFAULT_SOCKET, Host, HostError};
 use super::tls::{TlsSettings, identity_in};
 use crate::error::Error;
@@ -58,7 +58,7 @@ impl ConnectionFlags {
                 let context = config.context(&name)?;
                 let context = context.ok_or_else(|| Error::NoContext { name: name.clone(), selected_by })?;
                 if self.tls_flags != TlsFlags::default() {
-                    return Err(misused(
+                    return Err(usage_error(
                         format!("conflicting options: TLS flags do not apply to context {name:?}"),
                         "a context has its own TLS settings: remove the flags, or name the daemon with --host",
                     ));
@@ -66,13 +66,16 @@ impl ConnectionFlags {
                 let ca = Some(context.tls_dir.join("ca.pem")).filter(|path| !is_missing(path));
                 let tls = TlsSettings { verify: !context.skip_tls_verify, ca, identity: identity_in(&context.tls_dir) };
                 let uses_tls = !tls.verify || tls.ca.is_some() || tls.identity.is_some();
-                (Origin::Context { name, selected_by }, context.host, uses_tls.then_some(tls))
+                (AddressOrigin::Context { name, selected_by }, context.host, uses_tls.then_some(tls))
             }
             _ => {
                 let tls = self.tls_flags.settings()?;
                 let (origin, address) = self.given_address().unwrap_or_else(|| {
                     let tls_by_flag = tls.is_some() && self.tls_flags != TlsFlags::default();
-                    (Origin::Default, if tls_by_flag { "tcp://localhost:2376" } else { local_socket() }.to_owned())
+                    (
+                        AddressOrigin::Default,
+                        if tls_by_flag { "tcp://localhost:2376" } else { local_socket() }.to_owned(),
+                    )
                 });
                 (origin, address, tls)
             }
@@ -82,11 +85,11 @@ impl ConnectionFlags {
         Ok(Endpoint { host, origin, tls, config })
     }
 
-    /// The name of the context, and the setting that selected it.
+    /// Returns the name of the selected context, and the setting that selected it.
     fn selected_context(&self, config: &ConfigDir) -> Result<Option<(String, &'static str)>, Error> {
         if let Some(name) = self.context.clone().filter(|name| !name.is_empty()) {
             if self.host.is_some() {
-                return Err(misused(
+                return Err(usage_error(
                     "conflicting options: cannot specify both --host and --context",
                     "remove one of them",
                 ));
@@ -94,7 +97,7 @@ impl ConnectionFlags {
             return Ok(Some((name, "--context")));
         }
         match (self.given_address(), variable("DOCKER_CONTEXT")) {
-            (Some((Origin::DockerHost, _)), Some(name)) if name != DEFAULT_CONTEXT => {
+            (Some((AddressOrigin::DockerHost, _)), Some(name)) if name != DEFAULT_CONTEXT => {
                 note(&format!("WARNING: DOCKER_HOST overrides DOCKER_CONTEXT; not using context {name:?}"));
                 Ok(None)
             }
@@ -104,24 +107,24 @@ impl ConnectionFlags {
         }
     }
 
-    fn given_address(&self) -> Option<(Origin, String)> {
+    fn given_address(&self) -> Option<(AddressOrigin, String)> {
         let sources = [
-            (Origin::Flag, self.host.clone()),
-            (Origin::ShoalHost, variable("SHOAL_HOST")),
-            (Origin::DockerHost, variable("DOCKER_HOST")),
+            (AddressOrigin::Flag, self.host.clone()),
+            (AddressOrigin::ShoalHost, variable("SHOAL_HOST")),
+            (AddressOrigin::DockerHost, variable("DOCKER_HOST")),
         ];
         sources.into_iter().find_map(|(origin, address)| Some((origin, address?)))
     }
 }
 
-/// Shoal's own socket, or Docker's if that is where `shoald` listens instead. A dockerd is never selected this way.
+/// Returns Shoal's own socket, or Docker's if `shoald` listens there instead. A dockerd is never selected this way.
 fn local_socket() -> &'static str {
     const DOCKER_SOCKET: &str = "/var/run/docker.sock";
     let is_shoald = || server_name(DOCKER_SOCKET).is_some_and(|name| name.trim_end() == "shoald");
     if is_missing(Path::new(DEFAULT_SOCKET)) && is_shoald() { DOCKER_SOCKET } else { DEFAULT_SOCKET }
 }
 
-/// The name of the process that listens on a Unix socket. Sends no request.
+/// Returns the name of the process that listens on a Unix socket. Sends no request.
 fn server_name(socket: &str) -> Option<String> {
     let connection = std::os::unix::net::UnixStream::connect(socket).ok()?;
     let server = rustix::net::sockopt::socket_peercred(&connection).ok()?.pid;
@@ -137,7 +140,7 @@ impl TlsFlags {
         let has_identity = self.tlscert.is_some() || self.tlskey.is_some();
         if !enabled {
             if has_identity || self.tlscacert.is_some() {
-                return Err(misused("--tlscacert, --tlscert and --tlskey require TLS", "add --tlsverify"));
+                return Err(usage_error("--tlscacert, --tlscert and --tlskey require TLS", "add --tlsverify"));
             }
             return Ok(None);
         }
@@ -166,7 +169,7 @@ fn default_config_dir() -> PathBuf {
     variable("DOCKER_CONFIG").map_or_else(in_home, PathBuf::from)
 }
 
-fn invalid_address(address: &str, origin: &Origin, source: HostError) -> Error {
+fn invalid_address(address: &str, origin: &AddressOrigin, source: HostError) -> Error {
     let value = match (&source, address.rsplit_once('@')) {
         (HostError::SshPassword, Some((_, host))) => format!("ssh://***@{host}"),
         _ => address.to_owned(),
@@ -174,9 +177,9 @@ fn invalid_address(address: &str, origin: &Origin, source: HostError) -> Error {
     Error::Host { value, origin: origin.clone(), source }
 }
 
-fn misused(message: impl Into<String>, hint: &str) -> Error {
-    Error::Misused { message: message.into(), hint: hint.to_owned() }
+fn usage_error(message: impl Into<String>, hint: &str) -> Error {
+    Error::Usage { message: message.into(), hint: hint.to_owned() }
 }
 
-/// The built-in context, which stands for the flags, the environment and the default socket.
+/// The built-in context, which means using the flags, the environment and the default socket.
 const DEFAULT_CONTEXT: &str = "default";

@@ -83,9 +83,9 @@ async fn wait(mut child: Child, stderr: JoinHandle<Vec<u8>>) -> io::Result<()> {
 
 impl AsyncRead for SshStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let room = buffer.remaining();
+        let capacity = buffer.remaining();
         ready!(Pin::new(&mut self.stdout).poll_read(cx, buffer))?;
-        let at_end = room > 0 && buffer.remaining() == room;
+        let at_end = capacity > 0 && buffer.remaining() == capacity;
         let Some(exit) = self.exit.as_mut().filter(|_| at_end) else { return Poll::Ready(Ok(())) };
         let result = ready!(exit.as_mut().poll(cx));
         self.exit = None;

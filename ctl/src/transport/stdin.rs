@@ -7,7 +7,7 @@ use tokio::fs::File;
 
 use crate::error::Error;
 
-/// Standard input as a stream of bytes.
+/// Returns standard input as an async byte stream.
 pub(crate) fn stdin() -> Result<File, Error> {
     let descriptor = io::stdin().as_fd().try_clone_to_owned().map_err(|source| Error::Input { source })?;
     Ok(File::from_std(std::fs::File::from(descriptor)))

@@ -1,4 +1,4 @@
-//! Bodies that arrive bit by bit: JSON lines of pull, load and events, and the multiplexed frames of logs and exec.
+//! Streaming response bodies: the JSON lines of pull, load and events, and the multiplexed frames of logs and exec.
 
 use bytes::{Buf, Bytes, BytesMut};
 use http_body_util::BodyExt;
@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use crate::error::Error;
 use crate::limits::{FRAME_BYTES_MAX, STREAM_LINE_BYTES_MAX};
 
-/// Reads a body one JSON value at a time; blanks, line ends and record separators may stand between the values.
+/// Reads a body one JSON value at a time. Values may be separated by whitespace or record separators.
 #[derive(Debug)]
 pub(crate) struct JsonStream {
     body: Incoming,
@@ -21,7 +21,7 @@ impl JsonStream {
         Self { body, buffer: BytesMut::new(), action }
     }
 
-    /// The next value, or nothing at the end.
+    /// Returns the next value, or `None` at the end.
     pub(crate) async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Error> {
         loop {
             if let Some(value) = self.take()? {
@@ -31,7 +31,10 @@ impl JsonStream {
                 Some(chunk) => self.buffer.extend_from_slice(&chunk),
                 None if self.buffer.is_empty() => return Ok(None),
                 None => {
-                    return Err(Error::Answer { action: self.action, source: "the last message is cut off".into() });
+                    return Err(Error::InvalidResponse {
+                        action: self.action,
+                        source: "the last message is truncated".into(),
+                    });
                 }
             }
         }
@@ -51,12 +54,12 @@ impl JsonStream {
                 Ok(Some(value))
             }
             Some(Err(source)) if source.is_eof() && self.buffer.len() < STREAM_LINE_BYTES_MAX => Ok(None),
-            Some(Err(source)) => Err(Error::Answer { action: self.action, source: source.into() }),
+            Some(Err(source)) => Err(Error::InvalidResponse { action: self.action, source: source.into() }),
         }
     }
 }
 
-/// The next bytes of a body, or nothing at its end.
+/// Returns the next chunk of a body, or `None` at the end.
 pub(crate) async fn next_chunk(body: &mut Incoming, action: &'static str) -> Result<Option<Bytes>, Error> {
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|source| Error::Transport { action, source })?;
@@ -67,16 +70,17 @@ pub(crate) async fn next_chunk(body: &mut Incoming, action: &'static str) -> Res
     Ok(None)
 }
 
-/// Where a frame's bytes belong.
+/// The stream that a frame belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Channel {
     Stdout,
     Stderr,
-    /// A message of the server about the stream itself, which ends it.
+    /// An error message from the server, which ends the stream.
     System,
 }
 
-/// Cuts multiplexed bytes into frames: one byte channel, three zero, four length (big endian), then the bytes.
+/// Splits a multiplexed stream into frames. A frame is one channel byte, three zero bytes, a big-endian 32-bit length,
+/// and the data.
 #[derive(Debug, Default)]
 pub(crate) struct Frames {
     buffer: BytesMut,
@@ -86,7 +90,7 @@ pub(crate) struct Frames {
 pub(crate) enum FrameError {
     #[error("unknown channel {0} in a multiplexed stream")]
     Channel(u8),
-    #[error("a frame of {0} bytes, more than the {FRAME_BYTES_MAX} that one may have")]
+    #[error("a frame of {0} bytes exceeds the limit of {FRAME_BYTES_MAX}")]
     TooLong(usize),
 }
 
@@ -95,7 +99,7 @@ impl Frames {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next complete frame, if it has arrived.
+    /// Returns the next frame, or `None` if it has not arrived completely.
     pub(crate) fn next(&mut self) -> Result<Option<(Channel, Bytes)>, FrameError> {
         let Some(header) = self.buffer.first_chunk::<HEADER>() else { return Ok(None) };
         let channel = match header[0] {
@@ -116,7 +120,7 @@ impl Frames {
     }
 }
 
-/// Bytes before each frame's own.
+/// The size of a frame header in bytes.
 const HEADER: usize = 8;
 
 #[cfg(test)]
@@ -124,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_are_cut_wherever_the_bytes_break() {
+    fn frames_are_parsed_across_any_chunk_boundary() {
         let bytes = [b"\x01\0\0\0\0\0\0\x02hi".as_slice(), b"\x02\0\0\0\0\0\0\x00", b"\x03\0\0\0\0\0\0\x01x"].concat();
         for split in 0..bytes.len() {
             let mut frames = Frames::default();
@@ -142,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn rejects_invalid_frames() {
         let mut frames = Frames::default();
         frames.push(b"HTTP/1.1");
         assert_eq!(frames.next().unwrap_err().to_string(), "unknown channel 72 in a multiplexed stream");

@@ -25,7 +25,7 @@ pub(super) struct TlsSettings {
     pub(super) identity: Option<(PathBuf, PathBuf)>,
 }
 
-/// The paths of `cert.pem` and `key.pem` in `dir`, or `None` if neither exists.
+/// Returns the paths of `cert.pem` and `key.pem` in `dir`, or `None` if neither exists.
 pub(super) fn identity_in(dir: &Path) -> Option<(PathBuf, PathBuf)> {
     Some((dir.join("cert.pem"), dir.join("key.pem"))).filter(|(cert, key)| !is_missing(cert) || !is_missing(key))
 }
@@ -38,7 +38,7 @@ impl TlsSettings {
         let builder = if self.verify {
             builder.with_root_certificates(roots(self.ca.as_deref())?)
         } else {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyServer))
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(InsecureVerifier))
         };
         Ok(Arc::new(match &self.identity {
             Some((cert, key)) => {
@@ -87,9 +87,9 @@ fn invalid(path: &Path, reason: impl ToString) -> Error {
 /// Accepts every server, for `--tls` and `SkipTLSVerify`. A signature by an unverified key proves nothing, so
 /// handshake signatures are not checked either.
 #[derive(Debug)]
-struct AnyServer;
+struct InsecureVerifier;
 
-impl ServerCertVerifier for AnyServer {
+impl ServerCertVerifier for InsecureVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

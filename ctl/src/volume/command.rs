@@ -1,4 +1,4 @@
-//! The commands, and those of them that are one request a volume.
+//! The subcommands of `shoal volume`, and the implementations of the simple ones.
 
 use clap::Subcommand;
 use hyper::Method;
@@ -7,9 +7,9 @@ use shoal_api::types::{ClusterVolumeSpec, NodeAvailability, Volume, VolumeUpdate
 
 use super::create::{CreateArgs, create};
 use super::list::{ListArgs, list};
-use crate::error::{EXIT_DONE, Error};
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Filter, to_filters};
-use crate::flags::word::word;
 use crate::output::console::{confirmed, print_formatted, print_line};
 use crate::output::{Inspection, human};
 use crate::transport::Client;
@@ -23,7 +23,7 @@ pub(crate) enum VolumeCommand {
         /// Format output: 'json' or a Go template
         #[arg(short, long, value_name = "string")]
         format: Option<String>,
-        /// Names
+        /// Volume names
         #[arg(required = true, value_name = "VOLUME")]
         volumes: Vec<String>,
     },
@@ -45,19 +45,19 @@ pub(crate) enum VolumeCommand {
     /// Remove one or more volumes
     #[command(visible_alias = "remove")]
     Rm {
-        /// Pass over those that are not there; forget a cluster volume without telling its plugin
+        /// Ignore volumes that do not exist; remove a cluster volume without calling its plugin
         #[arg(short, long)]
         force: bool,
-        /// Names
+        /// Volume names
         #[arg(required = true, value_name = "VOLUME")]
         volumes: Vec<String>,
     },
     /// Update a cluster volume
     Update {
-        /// "active", "pause" or "drain"
-        #[arg(long, value_name = "string", value_parser = word::<NodeAvailability>)]
+        /// Cluster volume availability ("active", "pause", "drain")
+        #[arg(long, value_name = "string", value_parser = parse_enum::<NodeAvailability>)]
         availability: Option<NodeAvailability>,
-        /// Its name
+        /// Volume name
         volume: String,
     },
 }
@@ -68,14 +68,12 @@ impl VolumeCommand {
             Self::Create(args) => create(*args, client).await,
             Self::Inspect { format, volumes } => inspect(client, format.as_deref(), &volumes).await,
             Self::Ls(args) => list(args, client).await,
-            Self::Prune { force: false, .. } if !confirmed("WARNING! This will remove volumes that nobody uses.")? => {
-                Ok(())
-            }
+            Self::Prune { force: false, .. } if !confirmed("WARNING! This will remove unused volumes.")? => Ok(()),
             Self::Prune { all, filter, .. } => prune(client, all, filter).await,
             Self::Rm { force, volumes } => remove(client, force, &volumes).await,
             Self::Update { availability, volume } => update(client, &volume, availability).await,
         };
-        done.map(|()| EXIT_DONE)
+        done.map(|()| EXIT_SUCCESS)
     }
 }
 
@@ -83,8 +81,8 @@ async fn inspect(client: &Client, format: Option<&str>, names: &[String]) -> Res
     let inspection = Inspection::new(format)?;
     let (mut found, mut failures) = (Vec::<Value>::new(), Vec::new());
     for name in names {
-        let asked = client.get(format!("/volumes/{name}"), "inspect the volume").fetch().await;
-        found.extend(asked.map_err(|error| failures.push(error)));
+        let result = client.get(format!("/volumes/{name}"), "inspect the volume").fetch().await;
+        found.extend(result.map_err(|error| failures.push(error)));
     }
     print_formatted(&inspection.render_as::<Volume>(&found)?)?;
     Error::all(failures)
@@ -115,7 +113,7 @@ async fn remove(client: &Client, force: bool, names: &[String]) -> Result<(), Er
 async fn update(client: &Client, name: &str, availability: Option<NodeAvailability>) -> Result<(), Error> {
     let path = format!("/volumes/{name}");
     let found: Volume = client.get(&path, "inspect the volume").fetch().await?;
-    // One of the host's own is for the managers to refuse.
+    // For a local volume, send the request anyway and let the managers reject it.
     let volume = found.cluster_volume.unwrap_or_default();
     let availability = availability.unwrap_or(volume.spec.availability);
     let request = VolumeUpdateRequest { spec: Some(ClusterVolumeSpec { availability, ..volume.spec }) };

@@ -8,15 +8,15 @@ use shoal_api::types::{
 
 use crate::error::Error;
 use crate::flags::FlagError;
+use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Pair, PairError, label, to_map};
 use crate::flags::quantity::Bytes;
-use crate::flags::word::word;
 use crate::output::console::print_line;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct CreateArgs {
-    /// "local", or the CSI plugin of a cluster volume
+    /// Volume driver: "local", or the CSI plugin of a cluster volume
     #[arg(short, long, value_name = "string", default_value = "local")]
     driver: String,
     /// Set metadata for a volume
@@ -25,9 +25,9 @@ pub(crate) struct CreateArgs {
     /// Set driver specific options
     #[arg(short, long, value_name = "map")]
     opt: Vec<Pair>,
-    /// Its name; a local one without gets a random one
+    /// Volume name; a local volume gets a random name if omitted
     volume: Option<String>,
-    /// Its name, as scripts for older clients give it
+    /// Volume name; accepted for scripts written for older clients
     #[arg(long, hide = true)]
     name: Option<String>,
     #[command(flatten, next_help_heading = "Cluster volumes")]
@@ -36,10 +36,10 @@ pub(crate) struct CreateArgs {
 
 #[derive(Args, Debug, Default)]
 struct ClusterFlags {
-    /// "active" (default), "pause" or "drain"
-    #[arg(long, value_name = "string", value_parser = word::<NodeAvailability>)]
+    /// Cluster volume availability ("active", "pause", "drain") (default "active")
+    #[arg(long, value_name = "string", value_parser = parse_enum::<NodeAvailability>)]
     availability: Option<NodeAvailability>,
-    /// Mounts of "group:NAME" take any volume of a group
+    /// Cluster volume group; a mount of "group:NAME" uses any volume in the group
     #[arg(long, value_name = "string")]
     group: Option<String>,
     /// Maximum size
@@ -48,22 +48,22 @@ struct ClusterFlags {
     /// Minimum size
     #[arg(long, value_name = "bytes")]
     required_bytes: Option<Bytes>,
-    /// Nodes that may have it at once: "single" (default) or "multi"
-    #[arg(long, value_name = "string", value_parser = word::<VolumeScope>)]
+    /// Whether one or several nodes may use the volume at once ("single", "multi") (default "single")
+    #[arg(long, value_name = "string", value_parser = parse_enum::<VolumeScope>)]
     scope: Option<VolumeScope>,
-    /// A secret of the swarm for the plugin: KEY=SECRET
+    /// Swarm secret to pass to the plugin (KEY=SECRET)
     #[arg(long, value_name = "map")]
     secret: Vec<Pair>,
-    /// Tasks that may have it at once: "none" (default), "readonly", "onewriter" or "all"
-    #[arg(long, value_name = "string", value_parser = word::<VolumeSharing>)]
+    /// How tasks may share the volume ("none", "readonly", "onewriter", "all") (default "none")
+    #[arg(long, value_name = "string", value_parser = parse_enum::<VolumeSharing>)]
     sharing: Option<VolumeSharing>,
-    /// Where it had better be reached from: "region=a,zone=b"
+    /// Topology that the volume should preferably be accessible from ("region=a,zone=b")
     #[arg(long, value_name = "list", value_parser = topology)]
     topology_preferred: Vec<Topology>,
-    /// Where it must be reached from
+    /// Topology that the volume must be accessible from
     #[arg(long, value_name = "list", value_parser = topology)]
     topology_required: Vec<Topology>,
-    /// "mount" or "block" (default)
+    /// Cluster volume access type ("mount", "block") (default "block")
     #[arg(long = "type", value_name = "string", value_parser = ["mount", "block"])]
     kind: Option<String>,
 }

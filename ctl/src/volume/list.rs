@@ -12,7 +12,7 @@ use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {
-    /// Display only cluster volumes, with how they stand
+    /// Display only cluster volumes, with their status
     #[arg(long)]
     cluster: bool,
     #[command(flatten)]
@@ -26,15 +26,18 @@ pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {
     volumes.retain(|volume| !args.cluster || volume.cluster_volume.is_some());
     volumes.sort_by(|left, right| natural(&left.name, &right.name));
     let (name, driver) = (("Name", "VOLUME NAME"), ("Driver", "DRIVER"));
-    let of_cluster = vec![name, ("Group", "GROUP"), driver, ("Availability", "AVAILABILITY"), ("Status", "STATUS")];
-    let further = [&of_cluster[..], &[("Scope", "SCOPE"), ("Mountpoint", "MOUNTPOINT"), ("Labels", "LABELS")]].concat();
-    let table = if args.cluster { of_cluster } else { vec![driver, name] };
-    let listing = Listing { table, further, identifier: "Name", rows: volumes.iter().map(row).collect() };
+    let cluster_columns =
+        vec![name, ("Group", "GROUP"), driver, ("Availability", "AVAILABILITY"), ("Status", "STATUS")];
+    let extra_columns =
+        [&cluster_columns[..], &[("Scope", "SCOPE"), ("Mountpoint", "MOUNTPOINT"), ("Labels", "LABELS")]].concat();
+    let table = if args.cluster { cluster_columns } else { vec![driver, name] };
+    let listing = Listing { table, extra_columns, identifier: "Name", rows: volumes.iter().map(row).collect() };
     print_formatted(&listing.render(&args.flags.style())?)
 }
 
 fn row(volume: &Volume) -> Row {
-    let of_cluster = |text: fn(&ClusterVolume) -> String| volume.cluster_volume.as_ref().map_or("N/A".to_owned(), text);
+    let cluster_field =
+        |text: fn(&ClusterVolume) -> String| volume.cluster_volume.as_ref().map_or("N/A".to_owned(), text);
     let labels: Vec<String> = volume.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let error = volume.status.get("Error").map(|error| format!(": {error}")).unwrap_or_default();
     Row::default()
@@ -43,9 +46,9 @@ fn row(volume: &Volume) -> Row {
         .with("Scope", &volume.scope)
         .with("Mountpoint", &volume.mountpoint)
         .with("Labels", labels.join(","))
-        .with("Group", of_cluster(|it| it.spec.group.clone()))
-        .with("Availability", of_cluster(|it| format!("{:?}", it.spec.availability).to_lowercase()))
-        .with("Status", of_cluster(status) + &error)
+        .with("Group", cluster_field(|it| it.spec.group.clone()))
+        .with("Availability", cluster_field(|it| format!("{:?}", it.spec.availability).to_lowercase()))
+        .with("Status", cluster_field(status) + &error)
 }
 
 fn status(volume: &ClusterVolume) -> String {

@@ -1,4 +1,4 @@
-//! Which daemon `shoal` selects, compared with `docker`, using contexts that `docker` created.
+//! Tests that `shoal` selects the same daemon as `docker`, using contexts that `docker` created.
 
 use std::fs;
 use std::os::unix::fs::symlink;

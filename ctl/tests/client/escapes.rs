@@ -1,4 +1,4 @@
-//! Control characters in what a daemon returns must not reach the terminal, except in raw data.
+//! Tests that control characters from a daemon never reach the terminal, except in raw data.
 
 use std::path::Path;
 
@@ -6,14 +6,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::fake::{Answer, Fake, Request, SHOAL, ok, refuse, text};
+use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, error_response, ok, text};
 use crate::objects::{node, service};
 
 const VALUE: &str = "x\x1b[2J\u{9b}\x7f\r\nforged\tcell";
 /// How `VALUE` starts once it is escaped.
 const ESCAPED: &str = r"x\u001b[2J\u009b\u007f\r";
 
-fn answer(request: &Request) -> Answer {
+fn respond(request: &Request) -> FakeResponse {
     let labels = json!({ VALUE: VALUE });
     let mut service = service();
     service["Spec"]["Labels"] = labels.clone();
@@ -21,7 +21,7 @@ fn answer(request: &Request) -> Answer {
     node["Description"]["Hostname"] = json!(VALUE);
     node["Description"]["TLSInfo"]["TrustRoot"] = json!("BEGIN\nEND\n");
     let config = json!({"ID": "c", "Version": {}, "Spec": {"Labels": labels, "Data": STANDARD.encode("a\x1b\r\nb")}});
-    let line = |value: Value| Answer::Bytes(value.to_string().into_bytes());
+    let line = |value: Value| FakeResponse::Bytes(value.to_string().into_bytes());
     match request.path() {
         "/services/web" => ok(service),
         "/services" => ok(json!([service])),
@@ -40,8 +40,8 @@ fn answer(request: &Request) -> Answer {
         "/events" => line(json!({"Type": "container", "Action": VALUE, "Actor": {"Attributes": labels}})),
         "/images/create" => line(json!({"id": "layer", "status": VALUE, "progressDetail": {}})),
         "/containers/c/json" => ok(json!({"Id": "c", "Config": {"Tty": true}})),
-        "/containers/c/logs" => Answer::Bytes(VALUE.into()),
-        _ => refuse(500, VALUE),
+        "/containers/c/logs" => FakeResponse::Bytes(VALUE.into()),
+        _ => error_response(500, VALUE),
     }
 }
 
@@ -50,7 +50,7 @@ fn has_controls(text: &str) -> bool {
 }
 
 /// Runs `shoal` with a pseudo-terminal as its output. `arguments` is shell syntax.
-fn on_terminal(fake: &Fake, arguments: &str) -> String {
+fn on_terminal(fake: &FakeDaemon, arguments: &str) -> String {
     let mut script = fake.client(Path::new("script"));
     script.env("TERM", "xterm").args(["-qec", &format!("'{SHOAL}' {arguments}"), "/dev/null"]);
     let output = script.output().unwrap();
@@ -60,7 +60,7 @@ fn on_terminal(fake: &Fake, arguments: &str) -> String {
 
 #[test]
 fn human_readable_output_is_escaped_and_cannot_forge_a_row() {
-    let fake = Fake::start(answer);
+    let fake = FakeDaemon::start(respond);
     for command in [
         "service,ps,--no-trunc,web",
         "service,inspect,--pretty,web",
@@ -90,7 +90,7 @@ fn human_readable_output_is_escaped_and_cannot_forge_a_row() {
 
 #[test]
 fn json_keeps_its_values() {
-    let fake = Fake::start(answer);
+    let fake = FakeDaemon::start(respond);
     for (arguments, pointer) in [
         ("node inspect node1", "/0/Description/Hostname"),
         ("node inspect --format json node1", "/Description/Hostname"),
@@ -104,7 +104,7 @@ fn json_keeps_its_values() {
 
 #[test]
 fn templates_are_exact_in_a_pipe_and_escaped_on_a_terminal() {
-    let fake = Fake::start(answer);
+    let fake = FakeDaemon::start(respond);
     let piped = |arguments: &[&str]| text(&fake.shoal(arguments).stdout);
     assert_eq!(piped(&["config", "inspect", "-f", r#"{{printf "%s" .Spec.Data}}"#, "c"]), "a\x1b\r\nb\n");
     assert_eq!(piped(&["volume", "ls", "--format", "{{.Name}}"]), format!("{VALUE}\n"));
@@ -117,12 +117,12 @@ fn templates_are_exact_in_a_pipe_and_escaped_on_a_terminal() {
 
 #[test]
 fn container_logs_stay_raw() {
-    assert_eq!(text(&Fake::start(answer).shoal(&["logs", "c"]).stdout), VALUE);
+    assert_eq!(text(&FakeDaemon::start(respond).shoal(&["logs", "c"]).stdout), VALUE);
 }
 
 #[test]
 fn stack_config_prints_yaml_with_the_same_values() {
-    let fake = Fake::start(answer);
+    let fake = FakeDaemon::start(respond);
     let file = fake.socket().with_file_name("stack.yml");
     let labels = json!({"one": "a\x1bb", "many": "a\x1b\r\nb\n".repeat(40)});
     std::fs::write(&file, json!({"services": {"web": {"image": "web", "labels": labels}}}).to_string()).unwrap();

@@ -1,4 +1,4 @@
-//! `shoal exec` over a connection that it takes over.
+//! Tests of `shoal exec` over a hijacked connection.
 
 use std::io::{Read, Write};
 use std::net::Shutdown;
@@ -8,20 +8,20 @@ use std::process::{Output, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::fake::{Answer, Fake, Request, SHOAL, ok, refuse, text};
+use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, error_response, ok, text};
 
-/// A daemon with the container `c`, in which `play` acts the command, and the given exit code.
-pub(crate) fn daemon(play: impl Fn(UnixStream) + Send + Sync + Clone + 'static, state: Value) -> Fake {
-    Fake::start(move |request: &Request| match (request.method.as_str(), request.path()) {
-        ("POST", "/containers/c/exec") => Answer::Json(201, json!({"Id": "e1"})),
+/// Starts a daemon with the container `c`. `session` simulates the command, and `state` is the exec inspect response.
+pub(crate) fn daemon(session: impl Fn(UnixStream) + Send + Sync + Clone + 'static, state: Value) -> FakeDaemon {
+    FakeDaemon::start(move |request: &Request| match (request.method.as_str(), request.path()) {
+        ("POST", "/containers/c/exec") => FakeResponse::Json(201, json!({"Id": "e1"})),
         ("POST", "/exec/e1/start") if request.json()["Detach"] == json!(true) => ok(Value::Null),
         ("POST", "/exec/e1/start") => {
-            let play = play.clone();
-            Answer::TakenOver(Box::new(play))
+            let session = session.clone();
+            FakeResponse::Hijacked(Box::new(session))
         }
         ("GET", "/exec/e1/json") => ok(state.clone()),
         ("POST", "/exec/e1/resize") => ok(Value::Null),
-        _ => refuse(404, "No such container: other"),
+        _ => error_response(404, "No such container: other"),
     })
 }
 
@@ -30,14 +30,14 @@ fn frame(channel: u8, bytes: &[u8]) -> Vec<u8> {
     [&[channel, 0, 0, 0], &length[..], bytes].concat()
 }
 
-fn run(fake: &Fake, arguments: &[&str], input: &[u8]) -> Output {
+fn run(fake: &FakeDaemon, arguments: &[&str], input: &[u8]) -> Output {
     let mut command = fake.client(Path::new(SHOAL));
     command.arg("exec").args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
     let input = input.to_vec();
     let feeder = std::thread::spawn(move || {
-        // A command that does not read its input lets it break.
+        // The write fails if the command does not read its input.
         drop(stdin.write_all(&input));
     });
     let output = child.wait_with_output().unwrap();
@@ -45,19 +45,19 @@ fn run(fake: &Fake, arguments: &[&str], input: &[u8]) -> Output {
     output
 }
 
-/// Reads to the end of input, and only then answers: it hangs unless the client closes its half.
+/// Reads to the end of input before responding, so it hangs unless the client half-closes.
 pub(crate) fn echo(mut stream: UnixStream) {
     let mut input = Vec::new();
     stream.read_to_end(&mut input).unwrap();
-    let answer = [frame(1, &input), frame(2, b"done\n")].concat();
-    // In pieces that cut headers and contents anywhere.
-    for piece in answer.chunks(4093) {
+    let output = [frame(1, &input), frame(2, b"done\n")].concat();
+    // Write in chunks that split headers and data at arbitrary points.
+    for piece in output.chunks(4093) {
         stream.write_all(piece).unwrap();
     }
 }
 
 #[test]
-fn input_is_half_closed_and_the_exit_code_taken_over() {
+fn input_is_half_closed_and_the_exit_code_is_propagated() {
     let fake = daemon(echo, json!({"ExitCode": 7, "Running": false}));
     let input: Vec<u8> = (0..300_000u32).flat_map(u32::to_le_bytes).collect();
     let output =
@@ -73,17 +73,17 @@ fn input_is_half_closed_and_the_exit_code_taken_over() {
 }
 
 #[test]
-fn without_interactive_the_input_is_left_alone() {
-    let play = |mut stream: UnixStream| stream.write_all(&frame(1, b"out")).unwrap();
-    let fake = daemon(play, json!({"ExitCode": 0}));
+fn input_is_not_read_without_interactive() {
+    let session = |mut stream: UnixStream| stream.write_all(&frame(1, b"out")).unwrap();
+    let fake = daemon(session, json!({"ExitCode": 0}));
     let output = run(&fake, &["c", "ls"], b"never read");
     assert_eq!((output.status.code(), text(&output.stdout).as_str()), (Some(0), "out"));
 }
 
 #[test]
-fn a_terminal_is_raw_bytes() {
-    let play = |mut stream: UnixStream| stream.write_all(b"\x01raw\r\n").unwrap();
-    let fake = daemon(play, json!({"ExitCode": 130}));
+fn tty_output_is_raw_bytes() {
+    let session = |mut stream: UnixStream| stream.write_all(b"\x01raw\r\n").unwrap();
+    let fake = daemon(session, json!({"ExitCode": 130}));
     let output = run(&fake, &["-t", "c", "sh"], b"");
     assert_eq!((output.status.code(), output.stdout.as_slice()), (Some(130), &b"\x01raw\r\n"[..]));
     let output = run(&fake, &["-it", "c", "sh"], b"");
@@ -92,18 +92,18 @@ fn a_terminal_is_raw_bytes() {
 }
 
 #[test]
-fn a_command_that_ends_before_its_input_is_no_failure() {
-    let play = |mut stream: UnixStream| {
+fn command_exiting_before_its_input_ends_is_not_an_error() {
+    let session = |mut stream: UnixStream| {
         stream.write_all(&frame(1, b"enough\n")).unwrap();
         stream.shutdown(Shutdown::Both).unwrap();
     };
-    let fake = daemon(play, json!({"ExitCode": 3}));
+    let fake = daemon(session, json!({"ExitCode": 3}));
     let output = run(&fake, &["-i", "c", "head"], &vec![b'x'; 1 << 20]);
     assert_eq!((output.status.code(), text(&output.stdout).as_str()), (Some(3), "enough\n"));
 }
 
 #[test]
-fn detached_returns_at_once() {
+fn detached_returns_immediately() {
     let fake = daemon(echo, json!({"Running": true}));
     let output = run(&fake, &["-d", "c", "sleep", "9"], b"");
     assert_eq!((output.status.code(), output.stdout.len()), (Some(0), 0));

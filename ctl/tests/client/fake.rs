@@ -1,5 +1,5 @@
-//! A daemon's API made of a closure: an HTTP/1.1 server on a unix socket in a temporary folder, which keeps every
-//! request that it got. Also runs clients against it.
+//! A fake daemon whose API is a closure: an HTTP/1.1 server on a Unix socket in a temporary directory. It records every
+//! request, and can run clients against itself.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -11,11 +11,11 @@ use std::thread;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// One request as it came.
+/// A received request.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) method: String,
-    /// Without the version, with the query.
+    /// The path and query, without the version prefix.
     pub(crate) target: String,
     pub(crate) body: Vec<u8>,
 }
@@ -35,54 +35,57 @@ impl Request {
     }
 }
 
-/// What happens to a connection that was taken over.
-pub(crate) type TakeOver = Box<dyn FnOnce(UnixStream) + Send>;
+/// The handler for a hijacked connection.
+pub(crate) type HijackHandler = Box<dyn FnOnce(UnixStream) + Send>;
 
-pub(crate) enum Answer {
+pub(crate) enum FakeResponse {
     Json(u16, Value),
-    /// Raw bytes of a stream, and then its end.
+    /// A raw byte stream, after which the connection is closed.
     Bytes(Vec<u8>),
-    TakenOver(TakeOver),
+    Hijacked(HijackHandler),
 }
 
-pub(crate) fn ok(value: Value) -> Answer {
-    Answer::Json(200, value)
+pub(crate) fn ok(value: Value) -> FakeResponse {
+    FakeResponse::Json(200, value)
 }
 
-pub(crate) fn refuse(status: u16, message: &str) -> Answer {
-    Answer::Json(status, json!({ "message": message }))
+pub(crate) fn error_response(status: u16, message: &str) -> FakeResponse {
+    FakeResponse::Json(status, json!({ "message": message }))
 }
 
-/// The server; it ends with the test's process.
-pub(crate) struct Fake {
-    folder: TempDir,
+/// The server, which runs until the test process exits.
+pub(crate) struct FakeDaemon {
+    directory: TempDir,
     requests: Arc<Mutex<Vec<Request>>>,
 }
 
-impl Fake {
-    pub(crate) fn start(handler: impl Fn(&Request) -> Answer + Send + Sync + 'static) -> Self {
-        let folder = TempDir::new().unwrap();
-        let listener = UnixListener::bind(folder.path().join("api.sock")).unwrap();
+impl FakeDaemon {
+    pub(crate) fn start(handler: impl Fn(&Request) -> FakeResponse + Send + Sync + 'static) -> Self {
+        let directory = TempDir::new().unwrap();
+        let listener = UnixListener::bind(directory.path().join("api.sock")).unwrap();
         let requests = Arc::new(Mutex::new(Vec::new()));
-        let (handler, kept) = (Arc::new(handler), Arc::clone(&requests));
+        let (handler, recorded) = (Arc::new(handler), Arc::clone(&requests));
         thread::spawn(move || {
             for stream in listener.incoming() {
-                let (handler, kept) = (Arc::clone(&handler), Arc::clone(&kept));
-                thread::spawn(move || serve(stream.unwrap(), &*handler, &kept));
+                let (handler, recorded) = (Arc::clone(&handler), Arc::clone(&recorded));
+                thread::spawn(move || serve(stream.unwrap(), &*handler, &recorded));
             }
         });
-        Self { folder, requests }
+        Self { directory, requests }
     }
 
     pub(crate) fn socket(&self) -> PathBuf {
-        self.folder.path().join("api.sock")
+        self.directory.path().join("api.sock")
     }
 
-    /// A command that speaks to this server and reads no configuration of the machine.
+    /// Returns a command that connects to this server and reads none of the machine's configuration.
     pub(crate) fn client(&self, program: &Path) -> Command {
         let mut command = Command::new(program);
         command.env_clear().env("DOCKER_HOST", format!("unix://{}", self.socket().display()));
-        command.env("HOME", self.folder.path()).env("DOCKER_CONFIG", self.folder.path()).env("FROM_CALLER", "yes");
+        command
+            .env("HOME", self.directory.path())
+            .env("DOCKER_CONFIG", self.directory.path())
+            .env("FROM_CALLER", "yes");
         command
     }
 
@@ -90,7 +93,7 @@ impl Fake {
         self.client(Path::new(SHOAL)).args(arguments).output().unwrap()
     }
 
-    /// Forgets the requests so far and returns them.
+    /// Returns and clears the recorded requests.
     pub(crate) fn take(&self) -> Vec<Request> {
         std::mem::take(&mut self.requests.lock().unwrap())
     }
@@ -102,14 +105,14 @@ pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// The stock client; without one there is nothing to compare with.
+/// Returns the path of the Docker CLI. Panics if it is missing, because there would be nothing to compare with.
 pub(crate) fn docker() -> PathBuf {
-    let folders = std::env::var("PATH").unwrap();
-    let found = folders.split(':').map(|folder| Path::new(folder).join("docker")).find(|path| path.exists());
-    found.expect("the stock docker client is on the PATH (Debian: apt-get install docker.io)")
+    let directories = std::env::var("PATH").unwrap();
+    let found = directories.split(':').map(|directory| Path::new(directory).join("docker")).find(|path| path.exists());
+    found.expect("the Docker CLI must be on the PATH (Debian: apt-get install docker.io)")
 }
 
-fn serve(stream: UnixStream, handler: &dyn Fn(&Request) -> Answer, kept: &Mutex<Vec<Request>>) {
+fn serve(stream: UnixStream, handler: &dyn Fn(&Request) -> FakeResponse, recorded: &Mutex<Vec<Request>>) {
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     let mut writer = stream;
     while let Some(request) = read(&mut reader) {
@@ -118,27 +121,27 @@ fn serve(stream: UnixStream, handler: &dyn Fn(&Request) -> Answer, kept: &Mutex<
             writer.write_all(head.as_bytes()).unwrap();
             continue;
         }
-        kept.lock().unwrap().push(request.clone());
+        recorded.lock().unwrap().push(request.clone());
         let written = match handler(&request) {
-            Answer::Json(status, value) => {
+            FakeResponse::Json(status, value) => {
                 let body = if value.is_null() { String::new() } else { value.to_string() };
                 let head = format!("HTTP/1.1 {status} X\r\nContent-Type: application/json\r\n");
                 writer.write_all(format!("{head}Content-Length: {}\r\n\r\n{body}", body.len()).as_bytes())
             }
-            Answer::Bytes(bytes) => {
+            FakeResponse::Bytes(bytes) => {
                 let head = "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n".as_bytes();
                 let written = writer.write_all(&[head, &bytes].concat());
                 drop(writer.shutdown(std::net::Shutdown::Write));
                 written
             }
-            Answer::TakenOver(play) => {
+            FakeResponse::Hijacked(session) => {
                 let head = "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n";
                 writer.write_all(head.as_bytes()).unwrap();
-                play(writer);
+                session(writer);
                 return;
             }
         };
-        // A client that was stopped reads no further answer.
+        // A client that was stopped reads no further responses.
         if written.is_err() {
             return;
         }

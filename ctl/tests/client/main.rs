@@ -1,20 +1,20 @@
-//! `shoal`, the whole program, against a daemon that the tests play themselves.
+//! Tests that run the `shoal` binary against a fake daemon.
 
-#![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test's helpers fail the test")]
+#![expect(clippy::unwrap_used, clippy::expect_used, reason = "a panic in a helper is the right way to fail the test")]
 
-mod beside_docker;
 mod contexts;
 mod convergence;
+mod docker_comparison;
+mod dry_run;
 mod escapes;
 mod exec;
 mod fake;
-mod foresight;
 mod objects;
 mod output;
 mod recorded;
-mod refusals;
 mod sandbox;
 mod ssh;
 mod stack;
 mod tls;
 mod tls_proxy;
+mod usage_errors;

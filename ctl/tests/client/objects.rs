@@ -1,8 +1,8 @@
-//! Objects of a swarm as the API shows them, for clients to read and change.
+//! Swarm objects in API form, for clients to read and update.
 
 use serde_json::{Value, json};
 
-/// A service with something in every list that an update merges into.
+/// Returns a service with an entry in every list that an update merges into.
 pub(crate) fn service() -> Value {
     json!({
         "ID": "svc1", "Version": {"Index": 12},
@@ -41,7 +41,7 @@ pub(crate) fn service() -> Value {
     })
 }
 
-/// A swarm with the defaults.
+/// Returns a swarm with the default settings.
 pub(crate) fn swarm() -> Value {
     json!({
         "ID": "swarm1", "Version": {"Index": 5}, "CreatedAt": "2026-01-01T00:00:00Z", "UpdatedAt": "2026-01-01T00:00:00Z",
@@ -56,7 +56,7 @@ pub(crate) fn swarm() -> Value {
     })
 }
 
-/// A manager with a label.
+/// Returns a manager node with a label.
 pub(crate) fn node() -> Value {
     json!({
         "ID": "node1", "Version": {"Index": 9}, "CreatedAt": "2026-01-01T00:00:00Z", "UpdatedAt": "2026-01-01T00:00:00Z",

@@ -1,16 +1,16 @@
-//! The requests of `shoal` beside those that the stock docker client really sends for the same arguments, recorded in
+//! Compares the requests that `shoal` sends with those that the Docker CLI sends for the same arguments, recorded in
 //! the same run.
 
 use std::path::Path;
 
-use crate::fake::{Answer, Fake, Request, SHOAL, docker, ok, refuse, text};
+use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, docker, error_response, ok, text};
 use crate::objects::{node, service, swarm};
 use serde_json::{Value, json};
 
-pub(crate) fn answer(request: &Request) -> Answer {
+pub(crate) fn respond(request: &Request) -> FakeResponse {
     let path = request.path();
     match (request.method.as_str(), path) {
-        ("POST", "/services/create") => Answer::Json(201, json!({"ID": "svc1"})),
+        ("POST", "/services/create") => FakeResponse::Json(201, json!({"ID": "svc1"})),
         ("POST", "/services/svc1/update") => ok(json!({"Warnings": null})),
         ("GET", "/services/web") => ok(service()),
         ("GET", "/distribution/web:2/json") => ok(json!({
@@ -26,7 +26,7 @@ pub(crate) fn answer(request: &Request) -> Answer {
         ),
         ("GET", "/configs") => ok(json!([{"ID": "cid1", "Version": {}, "Spec": {"Name": "c1"}}])),
         ("GET", "/services" | "/networks") => ok(json!([])),
-        ("POST", "/networks/create") => Answer::Json(201, json!({"Id": "net1"})),
+        ("POST", "/networks/create") => FakeResponse::Json(201, json!({"Id": "net1"})),
         ("GET", "/swarm") => ok(swarm()),
         ("GET", "/swarm/unlockkey") => ok(json!({"UnlockKey": "SWMKEY-1-x"})),
         ("GET", "/info") => {
@@ -35,27 +35,28 @@ pub(crate) fn answer(request: &Request) -> Answer {
         ("GET", "/nodes/node1" | "/nodes/host1") => ok(node()),
         ("POST", "/swarm/init") => ok(json!("node1")),
         ("POST", "/swarm/join" | "/swarm/update" | "/swarm/leave" | "/nodes/node1/update") => ok(Value::Null),
-        _ => refuse(404, "not found"),
+        _ => error_response(404, "not found"),
     }
 }
 
-/// The requests that change something, in order, of one run of a client.
-pub(crate) fn recorded(fake: &Fake, program: &Path, arguments: &[&str]) -> Vec<Request> {
+/// Runs a client and returns its mutating requests in order.
+pub(crate) fn recorded(fake: &FakeDaemon, program: &Path, arguments: &[&str]) -> Vec<Request> {
     let output = fake.client(program).args(arguments).output().unwrap();
-    let told = format!("{}{}", text(&output.stdout), text(&output.stderr));
-    assert!(output.status.success(), "{} {arguments:?}: {told}", program.display());
+    let printed = format!("{}{}", text(&output.stdout), text(&output.stderr));
+    assert!(output.status.success(), "{} {arguments:?}: {printed}", program.display());
     fake.take().into_iter().filter(|request| request.method != "GET").collect()
 }
 
-/// JSON without the empty values that mean nothing, and with those lists and numbers in one form that docker writes in
-/// the order of its hash maps, or without a point.
-fn normal(value: &Value) -> Value {
+/// Normalizes JSON for comparison. It drops insignificant empty values, sorts the lists that Docker emits in hash map
+/// order, and writes zero without a decimal point.
+fn normalize(value: &Value) -> Value {
     match value {
         Value::Object(map) => {
-            let mut pairs: Vec<(String, Value)> = map.iter().map(|(key, value)| (key.clone(), normal(value))).collect();
+            let mut pairs: Vec<(String, Value)> =
+                map.iter().map(|(key, value)| (key.clone(), normalize(value))).collect();
             pairs.retain(|(key, value)| {
                 let empty = matches!(value, Value::Null) || [json!({}), json!([]), json!("")].contains(value);
-                (!empty || TELLING.contains(&key.as_str()))
+                (!empty || SIGNIFICANT_WHEN_EMPTY.contains(&key.as_str()))
                     && (key, value) != (&"NoNewPrivileges".to_owned(), &json!(false))
             });
             for (key, value) in &mut pairs {
@@ -68,22 +69,22 @@ fn normal(value: &Value) -> Value {
             pairs.sort_by(|left, right| left.0.cmp(&right.0));
             Value::Object(pairs.into_iter().collect())
         }
-        Value::Array(items) => items.iter().map(normal).collect(),
+        Value::Array(items) => items.iter().map(normalize).collect(),
         Value::Number(number) if number.as_f64() == Some(0.0) => json!(0),
         other => other.clone(),
     }
 }
 
-/// Fields whose presence says something even when they are empty.
-const TELLING: [&str; 8] =
+/// Fields whose presence is significant even when they are empty.
+const SIGNIFICANT_WHEN_EMPTY: [&str; 8] =
     ["Replicated", "Global", "GlobalJob", "ReplicatedJob", "Limits", "Reservations", "Placement", "DNSConfig"];
 
 fn comparable(request: &Request) -> Value {
     let (path, query) = request.target.split_once('?').unwrap_or((&request.target, ""));
     let mut query: Vec<&str> = query.split('&').filter(|pair| !pair.is_empty()).collect();
     query.sort_unstable();
-    let mut body = if request.body.is_empty() { Value::Null } else { normal(&request.json()) };
-    // Docker says "" for the availability that is the default anyway; shoal says it in full.
+    let mut body = if request.body.is_empty() { Value::Null } else { normalize(&request.json()) };
+    // Docker sends "" for the default availability, and shoal sends "active".
     if let Some(object) = body.as_object_mut()
         && object.get("Availability") == Some(&json!("active"))
         && path.starts_with("/swarm/")
@@ -93,9 +94,9 @@ fn comparable(request: &Request) -> Value {
     json!({ "request": format!("{} {path}?{}", request.method, query.join("&")), "body": body })
 }
 
-/// Runs both clients with each line of arguments and compares all that they sent.
-fn same(lines: &[&[&str]]) {
-    let fake = Fake::start(answer);
+/// Runs both clients with each argument list and compares their requests.
+fn assert_same_requests(lines: &[&[&str]]) {
+    let fake = FakeDaemon::start(respond);
     let docker = docker();
     let mut differences = String::new();
     for arguments in lines {
@@ -109,27 +110,27 @@ fn same(lines: &[&[&str]]) {
     assert!(differences.is_empty(), "\n{differences}");
 }
 
-/// `service create --detach`, the flags, and an image that the registry does not know.
-fn created(lines: &[&[&str]]) {
-    let whole: Vec<Vec<&str>> = lines
+/// Compares `service create --detach` with each set of flags and an unresolved image.
+fn assert_same_create(lines: &[&[&str]]) {
+    let commands: Vec<Vec<&str>> = lines
         .iter()
         .map(|flags| {
             [&["service", "create", "--detach", "--no-resolve-image"], *flags, &["web:2", "cmd", "-x", "--name"]]
                 .concat()
         })
         .collect();
-    same(&whole.iter().map(Vec::as_slice).collect::<Vec<_>>());
+    assert_same_requests(&commands.iter().map(Vec::as_slice).collect::<Vec<_>>());
 }
 
-fn updated(lines: &[&[&str]]) {
-    let whole: Vec<Vec<&str>> =
+fn assert_same_update(lines: &[&[&str]]) {
+    let commands: Vec<Vec<&str>> =
         lines.iter().map(|flags| [&["service", "update", "--detach"], *flags, &["web"]].concat()).collect();
-    same(&whole.iter().map(Vec::as_slice).collect::<Vec<_>>());
+    assert_same_requests(&commands.iter().map(Vec::as_slice).collect::<Vec<_>>());
 }
 
 #[test]
 fn create_simple_fields() {
-    created(&[
+    assert_same_create(&[
         &[],
         &["--name", "web", "--replicas", "3", "--limit-memory", "64M", "--env", "A=b", "-p", "8080:80"],
         &[
@@ -158,7 +159,7 @@ fn create_simple_fields() {
 
 #[test]
 fn create_modes() {
-    created(&[
+    assert_same_create(&[
         &["--mode", "global"],
         &["--mode", "replicated"],
         &["--mode", "replicated-job"],
@@ -171,7 +172,7 @@ fn create_modes() {
 
 #[test]
 fn create_resources_and_placement() {
-    created(&[
+    assert_same_create(&[
         &[
             "--limit-cpu",
             "0.5",
@@ -197,7 +198,7 @@ fn create_resources_and_placement() {
 
 #[test]
 fn create_policies() {
-    created(&[
+    assert_same_create(&[
         &["--restart-condition", "on-failure", "--restart-delay", "5s"],
         &["--restart-delay", "0s", "--restart-max-attempts", "3", "--restart-window", "2m"],
         &["--update-parallelism", "2", "--update-delay", "1s"],
@@ -229,7 +230,7 @@ fn create_policies() {
 
 #[test]
 fn create_ports_and_hosts() {
-    created(&[
+    assert_same_create(&[
         &["-p", "80"],
         &["-p", "0:80"],
         &["-p", "8080:80/udp", "--publish", "8000-8002:9000-9002"],
@@ -254,7 +255,7 @@ fn create_ports_and_hosts() {
 
 #[test]
 fn create_mounts() {
-    created(&[
+    assert_same_create(&[
         &["--mount", "type=volume,source=v1,target=/d"],
         &["--mount", "dst=/d"],
         &[
@@ -275,7 +276,7 @@ fn create_mounts() {
 
 #[test]
 fn create_references() {
-    created(&[
+    assert_same_create(&[
         &["--network", "netb", "--network", "name=neta,alias=one,alias=two,driver-opt=K=v"],
         &["--secret", "s1", "--secret", "source=s2,target=/run/x,uid=5,gid=6,mode=0440"],
         &["--config", "source=c1,target=/etc/c,mode=444"],
@@ -283,12 +284,12 @@ fn create_references() {
     ]);
     let resolved: &[&str] = &["service", "create", "--detach", "web:2"];
     let unknown: &[&str] = &["service", "create", "--detach", "nowhere/unknown"];
-    same(&[resolved, unknown]);
+    assert_same_requests(&[resolved, unknown]);
 }
 
 #[test]
 fn update_simple_fields() {
-    updated(&[
+    assert_same_update(&[
         &[],
         &["--force"],
         &["--image", "web:2"],
@@ -311,7 +312,7 @@ fn update_simple_fields() {
 
 #[test]
 fn update_lists() {
-    updated(&[
+    assert_same_update(&[
         &["--env-add", "A=2", "--env-add", "B=3"],
         &["--env-rm", "A", "--env-add", "FROM_CALLER"],
         &["--label-add", "b=3", "--label-add", "c=4", "--label-rm", "a"],
@@ -348,10 +349,10 @@ fn update_lists() {
     ]);
 }
 
-/// The stock client has these from the next version on.
+/// These flags are compared with fixed values, because the Docker CLI gains them only in its next version.
 #[test]
-fn swap_is_sent_beside_the_limits() {
-    let fake = Fake::start(answer);
+fn swap_flags_are_sent_in_resources() {
+    let fake = FakeDaemon::start(respond);
     let flags = ["--memory-swap", "-1", "--memory-swappiness", "0"];
     let create = [&["service", "create", "-d", "--no-resolve-image"], &flags[..], &["web:2"]].concat();
     let update = [&["service", "update", "-d"], &flags[..], &["web"]].concat();
@@ -363,7 +364,7 @@ fn swap_is_sent_beside_the_limits() {
 
 #[test]
 fn update_references() {
-    updated(&[
+    assert_same_update(&[
         &["--network-add", "neta"],
         &["--network-add", "name=neta,alias=x"],
         &["--secret-add", "s1", "--secret-rm", "s0"],
@@ -373,12 +374,12 @@ fn update_references() {
 
 #[test]
 fn scale_and_rollback() {
-    same(&[&["service", "scale", "--detach", "web=9"], &["service", "rollback", "--detach", "web"]]);
+    assert_same_requests(&[&["service", "scale", "--detach", "web=9"], &["service", "rollback", "--detach", "web"]]);
 }
 
 #[test]
-fn forming_a_swarm() {
-    same(&[
+fn swarm_init_and_join() {
+    assert_same_requests(&[
         &["swarm", "init"],
         &[
             "swarm",
@@ -436,7 +437,7 @@ fn forming_a_swarm() {
 
 #[test]
 fn changing_a_swarm_and_its_nodes() {
-    same(&[
+    assert_same_requests(&[
         &["swarm", "join-token", "--rotate", "worker"],
         &["swarm", "join-token", "-q", "--rotate", "manager"],
         &["swarm", "update", "--task-history-limit", "3", "--autolock=false"],
@@ -474,8 +475,8 @@ fn changing_a_swarm_and_its_nodes() {
 }
 
 #[test]
-fn a_gateway_goes_to_the_subnet_that_holds_it() {
+fn gateway_is_assigned_to_the_subnet_that_contains_it() {
     let arguments = ["network", "create", "--subnet", "10.1.0.0/16,fd00::/64", "--gateway", "fd00::2,10.1.0.2", "n"];
-    let body = recorded(&Fake::start(answer), Path::new(SHOAL), &arguments)[0].json();
-    assert_eq!([0, 1].map(|place| &body["IPAM"]["Config"][place]["Gateway"]), ["10.1.0.2", "fd00::2"]);
+    let body = recorded(&FakeDaemon::start(respond), Path::new(SHOAL), &arguments)[0].json();
+    assert_eq!([0, 1].map(|index| &body["IPAM"]["Config"][index]["Gateway"]), ["10.1.0.2", "fd00::2"]);
 }

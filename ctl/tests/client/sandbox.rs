@@ -12,7 +12,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::exec;
-use crate::fake::{Fake, SHOAL, docker, ok, text};
+use crate::fake::{FakeDaemon, SHOAL, docker, ok, text};
 
 pub(crate) struct Sandbox(TempDir);
 
@@ -55,7 +55,7 @@ impl Sandbox {
         stderr
     }
 
-    /// The name of the [`named_daemon`] that `client`, a command line without a subcommand, reaches.
+    /// Returns the name of the [`named_daemon`] that `client`, a command line without a subcommand, reaches.
     pub(crate) fn reached_by(&self, client: &str) -> String {
         self.stdout(&format!("{client} volume ls -q"))
     }
@@ -71,14 +71,14 @@ impl Sandbox {
 }
 
 /// A daemon whose only volume is called `name`.
-pub(crate) fn named_daemon(name: &'static str) -> Fake {
-    Fake::start(move |_| ok(json!({"Volumes": [{"Name": name}]})))
+pub(crate) fn named_daemon(name: &'static str) -> FakeDaemon {
+    FakeDaemon::start(move |_| ok(json!({"Volumes": [{"Name": name}]})))
 }
 
-pub(crate) fn echo_daemon() -> Fake {
+pub(crate) fn echo_daemon() -> FakeDaemon {
     exec::daemon(exec::echo, json!({"ExitCode": 7, "Running": false}))
 }
 
-pub(crate) fn address(daemon: &Fake) -> String {
+pub(crate) fn address(daemon: &FakeDaemon) -> String {
     format!("unix://{}", daemon.socket().display())
 }

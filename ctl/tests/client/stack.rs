@@ -1,15 +1,15 @@
-//! What a stack's deploy sends, beside what the stock docker client sends for the same file.
+//! Compares the requests of `stack deploy` with those of the Docker CLI for the same file.
 
 use std::path::Path;
 
 use serde_json::json;
 
-use crate::fake::{Fake, SHOAL, docker};
-use crate::recorded::{answer, recorded};
+use crate::fake::{FakeDaemon, SHOAL, docker};
+use crate::recorded::{recorded, respond};
 
-/// Managers compare lists by their order: where it differed, either client would replace the tasks that the other made.
+/// Managers compare lists in order. If the order differed, each client would replace the tasks that the other created.
 #[test]
-fn a_stack_has_its_lists_in_dockers_order() {
+fn stack_lists_are_in_dockers_order() {
     let stack = r#"
 services:
   web:
@@ -25,11 +25,11 @@ services:
 networks: {one: , two: }
 secrets: {s1: {external: true}, s2: {external: true}}
 "#;
-    let folder = tempfile::TempDir::new().unwrap();
-    let file = folder.path().join("stack.yml");
+    let directory = tempfile::TempDir::new().unwrap();
+    let file = directory.path().join("stack.yml");
     std::fs::write(&file, stack).unwrap();
     let arguments = ["stack", "deploy", "--detach", "--resolve-image", "never", "-c", file.to_str().unwrap(), "shop"];
-    let fake = Fake::start(answer);
+    let fake = FakeDaemon::start(respond);
     let [theirs, ours] = [docker().as_path(), Path::new(SHOAL)].map(|program| {
         let body = recorded(&fake, program, &arguments).last().unwrap().json();
         let task = &body["TaskTemplate"];
@@ -41,8 +41,8 @@ secrets: {s1: {external: true}, s2: {external: true}}
 }
 
 #[test]
-fn an_orchestrator_may_be_named_and_changes_nothing() {
-    let fake = Fake::start(answer);
+fn orchestrator_flag_is_accepted_and_ignored() {
+    let fake = FakeDaemon::start(respond);
     let plain = fake.shoal(&["stack", "ls"]);
     assert!(plain.status.success());
     assert_eq!(fake.shoal(&["stack", "--orchestrator", "swarm", "ls"]), plain);

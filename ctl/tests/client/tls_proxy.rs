@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, UnixStream};
 use tokio::runtime::Runtime;
 use tokio_rustls::TlsAcceptor;
 
-use crate::fake::Fake;
+use crate::fake::FakeDaemon;
 
 /// Creates RSA certificates in `dir` with the kind of commands that Docker's manual uses. The client certificate has no
 /// extensions, so OpenSSL before 3.2 makes it X.509 v1.
@@ -43,7 +43,7 @@ pub(crate) struct TlsProxy {
 
 impl TlsProxy {
     /// Serves `daemon` to the holder of `cert.pem`. Closes connections without `close_notify`, as some servers do.
-    pub(crate) fn start(daemon: &Fake, dir: &Path) -> Self {
+    pub(crate) fn start(daemon: &FakeDaemon, dir: &Path) -> Self {
         let client = PinnedClient {
             certificate: CertificateDer::from_pem_file(dir.join("cert.pem")).unwrap(),
             key: SubjectPublicKeyInfoDer::from_pem_file(dir.join("public.pem")).unwrap(),

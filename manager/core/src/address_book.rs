@@ -1,4 +1,5 @@
-//! Where the other managers are: what the log says, unless they were met elsewhere since.
+//! Tracks the addresses of the other managers. The Raft log is the source, unless a peer has since connected from a
+//! different address.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,65 +8,67 @@ use crate::Member;
 /// The managers and their addresses.
 #[derive(Debug)]
 pub struct AddressBook {
-    /// This manager, where it is now.
+    /// This manager, with its current address.
     pub own: Member,
-    /// As the log has them.
+    /// The members as recorded in the Raft log.
     members: Vec<Member>,
-    /// Who called that the log does not tell of yet, or not from there.
-    learned: BTreeMap<u64, Learned>,
+    /// Peers that have connected but are not in the log yet, or are logged with a different address.
+    learned: BTreeMap<u64, LearnedAddress>,
 }
 
 #[derive(Debug)]
-struct Learned {
+struct LearnedAddress {
     member: Member,
-    /// What the log said then: whatever it says next is newer, unless the member still answers here.
-    instead_of: Option<String>,
+    /// The logged address when this one was learned. A later logged address wins, unless the member is still reachable
+    /// at the learned one.
+    overrides: Option<String>,
 }
 
 impl AddressBook {
-    /// That of a manager who knows nobody yet.
+    /// Creates an address book with no peers.
     #[must_use]
     pub fn new(own: Member) -> Self {
         Self { own, members: Vec::new(), learned: BTreeMap::new() }
     }
 
-    /// The log has these now.
+    /// Replaces the logged members and drops learned addresses that the log supersedes.
     pub fn set_members(&mut self, members: &[Member], reachable: &BTreeSet<u64>) {
         self.members = members.to_vec();
         self.learned.retain(|id, learned| {
             let logged = address_of(members, *id);
-            // A new leader commits what the last one left, which may be an address of before.
+            // A new leader commits entries left by the previous one, which may contain a stale address.
             if reachable.contains(id) && logged.is_some_and(|logged| logged != learned.member.address) {
-                learned.instead_of = logged.map(str::to_owned);
+                learned.overrides = logged.map(str::to_owned);
             }
-            logged == learned.instead_of.as_deref()
+            logged == learned.overrides.as_deref()
         });
     }
 
-    /// Takes note of where a peer is. The log tells it too, but not to a member that has not caught up, and not before
-    /// there is a leader who knows it.
+    /// Records a peer's address. The log also carries it, but only after a leader has learned it, and only to members
+    /// that have caught up.
     pub fn learn(&mut self, sender: Member) {
         let known = self.members.iter().find(|member| member.raft_id == sender.raft_id);
-        let is_another_s = known.is_some_and(|known| known.node != sender.node);
-        if sender.raft_id == self.own.raft_id || is_another_s {
+        let belongs_to_other_node = known.is_some_and(|known| known.node != sender.node);
+        if sender.raft_id == self.own.raft_id || belongs_to_other_node {
             return;
         }
         if known.is_some_and(|known| known.address == sender.address) {
             self.learned.remove(&sender.raft_id);
         } else {
-            let instead_of = known.map(|known| known.address.clone());
-            self.learned.insert(sender.raft_id, Learned { member: sender, instead_of });
+            let overrides = known.map(|known| known.address.clone());
+            self.learned.insert(sender.raft_id, LearnedAddress { member: sender, overrides });
         }
     }
 
-    /// Members that are not where the log has them, perhaps this one: a leader puts it right.
+    /// Returns the members, possibly including this one, whose address differs from the logged one. The leader corrects
+    /// the log.
     pub fn moved(&self) -> impl Iterator<Item = &Member> {
         let own = address_of(&self.members, self.own.raft_id).is_some_and(|logged| logged != self.own.address);
-        let others = self.learned.values().filter(|learned| learned.instead_of.is_some());
+        let others = self.learned.values().filter(|learned| learned.overrides.is_some());
         others.map(|learned| &learned.member).chain(own.then_some(&self.own))
     }
 
-    /// Where each of the others is to be called, by its number.
+    /// Returns the other members with their best known addresses, by Raft ID.
     #[must_use]
     pub fn others(&self) -> BTreeMap<u64, &Member> {
         let logged = self.members.iter().filter(|member| member.raft_id != self.own.raft_id);
@@ -89,13 +92,13 @@ mod tests {
     }
 
     #[test]
-    fn the_log_is_believed_unless_the_member_answers_elsewhere() {
-        for (reachable, called) in [(BTreeSet::from([2]), "third"), (BTreeSet::new(), "second")] {
+    fn logged_address_wins_unless_member_is_reachable_at_learned_one() {
+        for (reachable, expected) in [(BTreeSet::from([2]), "third"), (BTreeSet::new(), "second")] {
             let mut book = AddressBook::new(member(1, "here"));
             book.set_members(&[member(2, "first")], &reachable);
             book.learn(member(2, "third"));
             book.set_members(&[member(2, "second")], &reachable);
-            assert_eq!(book.others()[&2].address, called);
+            assert_eq!(book.others()[&2].address, expected);
             assert_eq!(book.moved().count(), reachable.len());
             book.set_members(&[member(2, "third")], &reachable);
             assert_eq!(book.moved().count(), 0);

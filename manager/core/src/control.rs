@@ -1,15 +1,15 @@
-//! Requests of the doors: reads from the committed tables, writes to the leader's draft.
+//! Handles control API requests. Reads use the committed state; writes go to the leader's pending state.
 
-mod edits;
+mod conflict_diff;
+mod delete_retry;
 mod lookup;
 mod objects;
-mod payloads;
 mod read;
-mod removal;
+mod secrets;
 mod volumes;
 mod write;
 
-pub(crate) use lookup::{find_network, find_node, find_payload, find_service, find_task, find_task_in_slot};
+pub use delete_retry::{removal_reply, removal_target_exists};
+pub(crate) use lookup::{find_network, find_node, find_secret_or_config, find_service, find_task, find_task_in_slot};
 pub(crate) use read::{Reader, is_read, status};
-pub use removal::{has_to_remove, removed};
 pub(crate) use write::write;

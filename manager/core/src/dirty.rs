@@ -1,4 +1,5 @@
-//! What passes have to look at again: derived from changes, so that a pass costs what changed.
+//! Tracks what needs reconciling. It is derived from store changes, so that the cost of a round is proportional to what
+//! changed.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -6,34 +7,34 @@ use std::sync::Arc;
 
 use shoal_proto::model::{Node, NodeId, Service, ServiceId, Task, TaskState, VolumeId};
 
-use crate::deciders::condition::ended_by_itself;
-use crate::deciders::scheduler::wants_balance;
 use crate::limits::SWEEP_WORK;
 use crate::output::{Change, Difference};
+use crate::reconcile::predicates::exited_on_its_own;
+use crate::reconcile::scheduler::is_rebalance_enabled;
 use crate::store::{Slot, SlotKey, Tables};
 
-/// What may need a decision.
+/// The objects and reconcilers that may have work to do.
 #[derive(Debug, Default)]
 pub(crate) struct Dirty {
-    /// Orchestrate these.
+    /// Services to orchestrate.
     pub(crate) services: BTreeSet<ServiceId>,
-    /// The one that was taken last, when others were left for another pass.
+    /// The service taken last, so that the next round resumes after it.
     taken: Option<ServiceId>,
-    /// Trim the histories of these.
+    /// Slots whose task history may need trimming.
     pub(crate) slots: BTreeSet<SlotKey>,
-    /// See whether their tasks still fit.
+    /// Nodes whose tasks may no longer fit.
     pub(crate) nodes: BTreeSet<NodeId>,
-    /// See who has these cluster volumes, and where they should be.
+    /// Cluster volumes whose users or publications may need updating.
     pub(crate) volumes: BTreeSet<VolumeId>,
-    /// Give out ports and addresses.
+    /// Run the allocator.
     pub(crate) allocate: bool,
-    /// To all services, also to those that have not changed: the networks have.
-    pub(crate) serve_all: bool,
-    /// Place what waits.
-    pub(crate) place: bool,
-    /// Look for tasks that would stand better elsewhere.
-    pub(crate) balance: bool,
-    /// See who is silent.
+    /// Run the allocator for all services, even unchanged ones, because the networks changed.
+    pub(crate) allocate_all: bool,
+    /// Run the scheduler.
+    pub(crate) schedule: bool,
+    /// Run the rebalancer.
+    pub(crate) rebalance: bool,
+    /// Check for missed heartbeats.
     pub(crate) liveness: bool,
 }
 
@@ -44,36 +45,36 @@ impl Dirty {
             && self.nodes.is_empty()
             && self.volumes.is_empty()
             && !self.allocate
-            && !self.place
-            && !self.balance
+            && !self.schedule
+            && !self.rebalance
             && !self.liveness
     }
 
-    /// Takes the next service. Those that were left come before those that had their turn, however often these change.
+    /// Takes the next service in round-robin order, so that frequently changing services cannot starve the others.
     pub(crate) fn take_service(&mut self) -> Option<ServiceId> {
-        let behind = |last| self.services.range((Bound::Excluded(last), Bound::Unbounded)).next().copied();
-        self.taken = self.taken.and_then(behind).or_else(|| self.services.first().copied());
+        let next_after = |last| self.services.range((Bound::Excluded(last), Bound::Unbounded)).next().copied();
+        self.taken = self.taken.and_then(next_after).or_else(|| self.services.first().copied());
         if let Some(service) = self.taken {
             self.services.remove(&service);
         }
         self.taken
     }
 
-    /// Marks what a change makes worth a look.
+    /// Marks everything that a change may affect.
     pub(crate) fn mark(&mut self, change: &Change, tables: &Tables) {
         match change {
             Change::Task(task) => self.mark_task(task, tables),
             Change::Node(node) => self.mark_node(node, tables),
             Change::Service(service) => self.mark_service(service, tables),
-            Change::Network(_) => (self.allocate, self.serve_all) = (true, true),
+            Change::Network(_) => (self.allocate, self.allocate_all) = (true, true),
             Change::Volume(volume) => {
                 self.volumes.extend(volume.id(|volume| volume.id));
-                self.place = true;
+                self.schedule = true;
             }
-            // Nothing is decided by them.
-            Change::Payload(_) => {}
+            // No reconciler depends on secrets or configs.
+            Change::SecretOrConfig(_) => {}
             Change::Cluster(cluster) => {
-                self.balance = true;
+                self.rebalance = true;
                 let limit = |it: &shoal_proto::model::Cluster| it.spec.task_history_retention_limit;
                 if cluster.before.as_deref().map(limit) != cluster.after.as_deref().map(limit) {
                     self.slots.extend(tables.services().flat_map(|service| tables.slots_of(service.id)));
@@ -89,12 +90,12 @@ impl Dirty {
             && before.desired == after.desired
             && after.status.state < TaskState::Running
         {
-            // On its way: nothing to decide before it runs or ends, but where it goes.
+            // The task is starting. Until it runs or exits, only allocation and scheduling have work to do.
             self.allocate |= after.status.state == TaskState::New;
-            self.place |= after.status.state == TaskState::Pending;
-            // An update says what it lacks, which may be held by the task that it is to replace.
-            let lacks_other = before.status.error != after.status.error;
-            if lacks_other && tables.service(task.service).is_some_and(|service| service.is_updated()) {
+            self.schedule |= after.status.state == TaskState::Pending;
+            // An update reports why its new task is blocked, which may be a resource held by the task that it replaces.
+            let error_changed = before.status.error != after.status.error;
+            if error_changed && tables.service(task.service).is_some_and(|service| service.is_updating()) {
                 self.services.insert(task.service);
             }
             return;
@@ -104,30 +105,30 @@ impl Dirty {
         self.volumes.extend(tables.task_volumes(task).map(|volume| volume.id));
         let state = after.map(|task| task.status.state);
         self.allocate |= state == Some(TaskState::New);
-        // It waits for a node, or has made room for another.
-        self.place |= state.is_none_or(|state| state == TaskState::Pending || state.is_terminal());
+        // The task is waiting for a node, or has freed capacity for another.
+        self.schedule |= state.is_none_or(|state| state == TaskState::Pending || state.is_terminal());
         self.allocate |= state.is_none_or(TaskState::is_terminal);
-        // A move has come to its end, perhaps.
+        // A migration may have finished.
         let service = tables.service(task.service).filter(|_| state.is_some_and(TaskState::is_terminal));
-        self.balance |= service.is_some_and(|service| wants_balance(tables, service));
+        self.rebalance |= service.is_some_and(|service| is_rebalance_enabled(tables, service));
     }
 
     fn mark_node(&mut self, difference: &Difference<Node>, tables: &Tables) {
         let Some(id) = difference.id(|node| node.id) else { return };
-        let matters = |node: &Node| {
+        let relevant_fields = |node: &Node| {
             (node.spec.clone(), node.role, node.description.clone(), node.status.state, node.status.address.clone())
         };
         self.allocate |= difference.after.as_ref().is_none_or(|node| node.ingress_address.is_none());
-        // One wants an address, or has freed one.
-        let guests = |node: Option<&Node>| node.map(|node| node.guests.clone()).unwrap_or_default();
-        self.allocate |= guests(difference.before.as_deref()) != guests(difference.after.as_deref());
-        if difference.before.as_deref().map(matters) == difference.after.as_deref().map(matters) {
+        // A network attachment needs an address, or has released one.
+        let attachments = |node: Option<&Node>| node.map(|node| node.attachments.clone()).unwrap_or_default();
+        self.allocate |= attachments(difference.before.as_deref()) != attachments(difference.after.as_deref());
+        if difference.before.as_deref().map(relevant_fields) == difference.after.as_deref().map(relevant_fields) {
             return;
         }
         self.nodes.insert(id);
         self.volumes.extend(tables.node_volumes(id).map(|volume| volume.id));
-        self.place = true;
-        self.balance = true;
+        self.schedule = true;
+        self.rebalance = true;
         self.services.extend(tables.global_services());
         for task in tables.node_tasks(id) {
             self.services.insert(task.service);
@@ -138,34 +139,34 @@ impl Dirty {
     fn mark_service(&mut self, difference: &Difference<Service>, tables: &Tables) {
         let Some(id) = difference.id(|service| service.id) else { return };
         self.services.insert(id);
-        let is_updated = |service: &Option<Arc<Service>>| service.as_ref().is_some_and(|it| it.is_updated());
-        if is_updated(&difference.before) && !is_updated(&difference.after) {
-            // What it counted was kept beyond the history.
-            let counted = tables.service_tasks(id).filter(|task| ended_by_itself(task) || task.node.is_none());
+        let is_updating = |service: &Option<Arc<Service>>| service.as_ref().is_some_and(|it| it.is_updating());
+        if is_updating(&difference.before) && !is_updating(&difference.after) {
+            // The update kept these tasks beyond the history limit.
+            let counted = tables.service_tasks(id).filter(|task| exited_on_its_own(task) || task.node.is_none());
             self.slots.extend(counted.map(|task| (id, Slot::of(task))));
         }
-        // A service that is gone may have freed ports.
+        // A removed service may have freed ports.
         self.allocate = true;
-        self.place = true;
-        self.balance |= difference.after.as_ref().is_some_and(|service| wants_balance(tables, service));
+        self.schedule = true;
+        self.rebalance |= difference.after.as_ref().is_some_and(|service| is_rebalance_enabled(tables, service));
     }
 }
 
-/// A look at everything, in case a wake-up was lost: how far it has come.
+/// The position of a periodic full resync, which recovers from any missed change.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Sweep {
-    /// Behind this service.
+    /// Continue after this service.
     Services(Option<ServiceId>),
-    /// At this slot.
+    /// Continue at this slot.
     Slots(SlotKey),
-    /// Behind this node.
+    /// Continue after this node.
     Nodes(Option<NodeId>),
     Done,
 }
 
 impl Sweep {
-    /// Marks the next part, which is all where there is little.
-    pub(crate) fn go_on(&mut self, dirty: &mut Dirty, tables: &Tables) {
+    /// Marks the next batch as dirty. In a small swarm one batch covers everything.
+    pub(crate) fn advance(&mut self, dirty: &mut Dirty, tables: &Tables) {
         let mut work = 0;
         while work < SWEEP_WORK {
             work += 1;
@@ -173,11 +174,11 @@ impl Sweep {
                 Self::Services(last) => match tables.service_after(*last) {
                     Some(service) => {
                         dirty.services.insert(service);
-                        (dirty.allocate, dirty.place) = (true, true);
+                        (dirty.allocate, dirty.schedule) = (true, true);
                         Self::Slots((service, Slot::FIRST))
                     }
                     None => {
-                        dirty.balance = true;
+                        dirty.rebalance = true;
                         dirty.volumes.extend(tables.volumes().map(|volume| volume.id));
                         Self::Nodes(None)
                     }
@@ -208,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_was_left_comes_first() {
+    fn services_are_taken_round_robin() {
         let service = ServiceId::from_random;
         let mut dirty = Dirty { services: [1, 2, 3].map(service).into(), ..Dirty::default() };
         assert_eq!(dirty.take_service(), Some(service(1)));
@@ -218,6 +219,6 @@ mod tests {
             [Some(service(2)), Some(service(3)), Some(service(1)), None]
         );
         dirty.services.extend([service(1), service(2)]);
-        assert_eq!(dirty.take_service(), Some(service(1)), "in order again once nothing was left");
+        assert_eq!(dirty.take_service(), Some(service(1)), "the order restarts once the set has been emptied");
     }
 }

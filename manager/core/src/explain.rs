@@ -1,11 +1,12 @@
-//! Says where tasks stand, and why they do not run, to whoever asks.
+//! Explains the state of tasks, and why they are not running.
 //!
-//! Owns the words only. What is so is asked of the deciders that act upon it: the scheduler's filters, what holds a
-//! restart back, what an update and a job have left to do. Nothing is kept: the answer is that of the tables at hand.
+//! This module owns only the wording. The facts come from the reconcilers that act on them: the scheduler's filters,
+//! restart holds, and the progress of updates and jobs. It keeps no state; each result is computed from the given
+//! store.
 
 mod service;
 mod task;
 
 pub use service::service;
-pub(crate) use task::name;
 pub use task::task;
+pub(crate) use task::task_name;

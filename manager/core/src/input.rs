@@ -1,4 +1,4 @@
-//! What can happen to a control plane. Inputs serialise, so that any run can be replayed.
+//! The inputs of the control plane. They are serializable so that any run can be replayed.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,98 +7,77 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, GuestId, GuestWish, JoinTokens, NodeDescription,
-    NodeId, PathFaults, PayloadId, ReleasedVolumes, Revision, Role, RootCa, Sensitive, SensitiveBytes, Shortage,
-    TaskReport, Timestamp, Verification,
+    AttachmentId, AttachmentSpec, Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, JoinTokens,
+    NodeDescription, NodeId, NodePressure, PathFaults, ReleasedVolumes, Revision, Role, RootCa, SecretOrConfigId,
+    Sensitive, SensitiveBytes, TaskReport, Timestamp, Verification,
 };
 
 use crate::Member;
 
-/// Names a request within one plane's life, so that its answer can be told. Drawn by the shell, which does not use one
-/// twice while it waits.
+/// Matches a reply to its request within one control plane's lifetime. The shell chooses it, and does not reuse one
+/// that is still pending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RequestId(pub u64);
 
-/// Names one stream between a worker and the leader. Drawn at random by the shell: never used twice.
+/// Identifies one stream between a worker and the leader. The shell generates it randomly and never reuses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SessionId(pub u64);
 
-/// One thing that happened.
+/// An event for the control plane. In worker events, `node` comes from the worker's certificate and `session`
+/// identifies its stream.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Input {
     /// A tick has passed: see [`crate::PlaneConfig::tick`].
     Tick,
-    /// The wall clock was set: the time of inputs follows it slowly, and schedules go by it.
+    /// The wall clock was stepped. The time passed with inputs follows it only slowly, but job schedules use it
+    /// directly.
     WallClock {
-        /// What it says now.
+        /// The current wall-clock time.
         at: Timestamp,
     },
-    /// Another manager sent this.
+    /// A Raft message from another manager.
     RaftMessage {
-        /// An encoded `eraftpb.Message`, as [`crate::Output::Send`] gave it.
+        /// An encoded `eraftpb.Message`, as produced by [`crate::Output::Send`].
         message: Bytes,
-        /// The data of the snapshot that it names, when it names one.
+        /// The snapshot data, if the message refers to a snapshot.
         snapshot: Option<Bytes>,
     },
-    /// [`crate::Output::Persist`] with this number, and all before it, are durable.
-    Persisted {
-        /// As in the output.
-        number: u64,
-    },
+    /// The [`crate::Output::Persist`] with this number, and all earlier ones, are durable.
+    Persisted { number: u64 },
     /// [`crate::Output::SaveSnapshot`] is durable.
     SnapshotSaved {
-        /// As in the output.
         index: u64,
-        /// How long it is.
+        /// The size of the snapshot.
         bytes: usize,
     },
-    /// Messages to this manager are being lost.
-    PeerUnreachable {
-        /// Its number in the consensus.
-        raft_id: u64,
-    },
-    /// The sending of a snapshot has ended.
+    /// Messages to a peer are being lost.
+    PeerUnreachable { raft_id: u64 },
+    /// A snapshot transfer has ended.
     SnapshotSent {
-        /// To whom.
+        /// The recipient.
         raft_id: u64,
-        /// How.
         outcome: SnapshotOutcome,
     },
-    /// A door asks. Answered by [`crate::Answer::Control`].
-    Request {
-        /// For the answer.
-        id: RequestId,
-        /// What is asked.
-        request: ControlRequest,
-    },
-    /// Makes a new swarm of which this is the first node. Answered by [`crate::Answer::Bootstrapped`], which is refused
-    /// when this plane belongs to a swarm already.
-    Bootstrap {
-        /// For the answer.
-        id: RequestId,
-        /// What it is to be.
-        swarm: Box<NewSwarm>,
-    },
-    /// The certificate authority admits a node. Answered by [`crate::Answer::Admitted`]; the certificate may go out
-    /// after that.
+    /// A control API request. The reply is [`crate::Answer::Control`].
+    Request { id: RequestId, request: ControlRequest },
+    /// Creates a new swarm with this node as its first. The reply is [`crate::Answer::Bootstrapped`], or an error if
+    /// this node is already in a swarm.
+    Bootstrap { id: RequestId, swarm: Box<NewSwarm> },
+    /// The CA admits a node. It may issue the certificate after the reply, [`crate::Answer::Admitted`].
     AdmitNode {
-        /// For the answer.
         id: RequestId,
-        /// Its identity, drawn by the shell.
+        /// The new node's ID, generated by the shell.
         node: NodeId,
-        /// By its token.
+        /// The role that its join token grants.
         role: Role,
-        /// As it asked.
+        /// The availability that it requested.
         availability: Availability,
     },
-    /// A node whose certificate says manager wants to take part in the consensus. Answered by
-    /// [`crate::Answer::Joined`].
+    /// A node with a manager certificate requests to join Raft. The reply is [`crate::Answer::Joined`].
     JoinMember {
-        /// For the answer.
         id: RequestId,
-        /// Who.
         node: NodeId,
         /// host:port where the other managers reach it.
         address: String,
@@ -106,175 +85,117 @@ pub enum Input {
         #[serde(default)]
         format_version: FormatVersion,
     },
-    /// A manager is to leave the consensus. Answered by [`crate::Answer::Left`], also when it is no member.
-    LeaveMember {
-        /// For the answer.
-        id: RequestId,
-        /// Who.
-        node: NodeId,
-    },
-    /// A manager is reached here, whatever the log says.
+    /// Removes a manager from Raft. The reply is [`crate::Answer::Left`], even if it is not a member.
+    LeaveMember { id: RequestId, node: NodeId },
+    /// A manager's current address, which overrides the one in the log.
     MemberAddress(Member),
-    /// What a worker's host is short of.
+    /// A worker reports the resource pressure on its host.
     Shortage {
-        /// Which.
         node: NodeId,
-        /// On which session.
         session: SessionId,
-        /// All of it.
-        shortage: Shortage,
+        /// The complete current state.
+        shortage: NodePressure,
     },
     /// A worker has unmounted cluster volumes.
     VolumesReleased {
-        /// Which.
         node: NodeId,
-        /// On which session.
         session: SessionId,
-        /// All that it was told to, and has.
+        /// All volumes that it was told to unmount and has unmounted.
         volumes: ReleasedVolumes,
     },
-    /// The node got a certificate with this role.
-    CertificateRole {
-        /// Which.
-        node: NodeId,
-        /// What its certificate says now.
-        role: Role,
-    },
-    /// Leads no longer, if a member can take over; asked before an orderly stop.
+    /// A certificate with this role was issued to the node.
+    CertificateRole { node: NodeId, role: Role },
+    /// Transfers leadership if another member can take over. Sent before a graceful shutdown.
     TransferLeadership,
     /// A worker has opened its stream.
     SessionOpened {
-        /// By its certificate.
         node: NodeId,
-        /// The stream.
         session: SessionId,
-        /// What it says of itself.
         description: Box<NodeDescription>,
         /// Its address as this manager sees it.
         observed_address: IpAddr,
-        /// Where other hosts send overlay traffic for it, when it says so; else the observed address.
+        /// The address for overlay traffic, if the worker specifies one. Otherwise the observed address is used.
         data_path_address: Option<IpAddr>,
     },
-    /// A worker is alive.
-    Heartbeat {
-        /// By its certificate.
-        node: NodeId,
-        /// The stream.
-        session: SessionId,
-    },
-    /// A worker wants its lease renewed. Answered by [`crate::Output::Renewed`], or not.
+    /// A heartbeat from a worker.
+    Heartbeat { node: NodeId, session: SessionId },
+    /// A worker requests a lease renewal. If it is granted, the reply is [`crate::Output::Renewed`].
     Renew {
-        /// By its certificate.
         node: NodeId,
-        /// The stream.
         session: SessionId,
-        /// Names the renewal, for its answer.
+        /// Matches the reply to this request.
         number: u64,
     },
-    /// What a worker observed of its tasks.
+    /// Task status reports from a worker.
     Reports {
-        /// By its certificate.
         node: NodeId,
-        /// The stream.
         session: SessionId,
-        /// In the order of their observation.
+        /// In the order in which they were observed.
         reports: Vec<TaskReport>,
     },
-    /// A worker's kernel shows the assignments of this revision.
-    Applied {
-        /// By its certificate.
-        node: NodeId,
-        /// The stream.
-        session: SessionId,
-        /// Which.
-        revision: Revision,
-    },
-    /// What a worker's probes find wrong with the data path: all of it.
-    PathFaults {
-        /// By its certificate.
-        node: NodeId,
-        /// The stream.
-        session: SessionId,
-        /// With the ways to the others.
-        faults: PathFaults,
-    },
-    /// A worker's clock was read, and shows another difference than before.
+    /// A worker has applied the assignments of this revision in its kernel.
+    Applied { node: NodeId, session: SessionId, revision: Revision },
+    /// The complete set of data-path faults that a worker's probes have found.
+    PathFaults { node: NodeId, session: SessionId, faults: PathFaults },
+    /// The measured offset of a worker's clock has changed.
     Clock {
-        /// By its certificate.
         node: NodeId,
-        /// The stream.
         session: SessionId,
         /// How far it is ahead of this manager's, in milliseconds.
         ahead_ms: i64,
     },
-    /// The containers of persons on a worker that should be on networks of the swarm: all of them.
-    Guests {
-        /// By its certificate.
+    /// The complete set of overlay attachments that a worker's standalone containers request.
+    #[serde(rename = "Guests")]
+    Attachments {
         node: NodeId,
-        /// The stream.
         session: SessionId,
-        /// As the worker names them.
-        wishes: BTreeMap<GuestId, GuestWish>,
+        /// Keyed by IDs that the worker assigns.
+        #[serde(rename = "wishes")]
+        requests: BTreeMap<AttachmentId, AttachmentSpec>,
     },
-    /// A worker has compared its kernel with what it was told.
-    Verified {
-        /// By its certificate.
-        node: NodeId,
-        /// The stream.
-        session: SessionId,
-        /// What it found.
-        verification: Verification,
-    },
-    /// What came of [`crate::Output::AskDriver`].
+    /// A worker has compared its kernel state with its assignments.
+    Verified { node: NodeId, session: SessionId, verification: Verification },
+    /// The result of [`crate::Output::AskDriver`].
     DriverAnswered {
-        /// As in the question.
-        id: PayloadId,
-        /// The data, or why there is none, with the remedy.
+        /// The ID from the request.
+        id: SecretOrConfigId,
+        /// The data, or an error message with a suggested fix.
         answer: Result<SensitiveBytes, String>,
     },
     /// A worker's stream has ended.
-    SessionClosed {
-        /// By its certificate.
-        node: NodeId,
-        /// The stream.
-        session: SessionId,
-    },
+    SessionClosed { node: NodeId, session: SessionId },
 }
 
-/// How the sending of a snapshot ended.
+/// The result of a snapshot transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SnapshotOutcome {
-    /// The other side has it.
+    /// The peer received it.
     Delivered,
-    /// It was lost.
+    /// The transfer failed.
     Failed,
 }
 
-/// What a new swarm is to be, and its first node. Keys and tokens are drawn by the shell.
+/// The parameters of a new swarm and its first node. The shell generates the keys and tokens.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NewSwarm {
-    /// Its identity.
     pub cluster: ClusterId,
-    /// The settings.
     pub spec: ClusterSpec,
-    /// The certificate authority.
     pub root_ca: RootCa,
-    /// What joining hosts show.
     pub join_tokens: JoinTokens,
-    /// What opens managers after they restart: there exactly when the settings have them locked.
+    /// The key that unlocks managers after a restart. It is set if and only if autolock is enabled.
     pub unlock_key: Option<Sensitive>,
-    /// Where subnets come from.
+    /// The pools that subnets are allocated from.
     pub default_address_pool: Vec<Cidr>,
     /// Prefix length of a subnet from the pools.
     pub subnet_size: u8,
     /// UDP port of overlay traffic.
     pub data_path_port: u16,
-    /// What the first node says of itself.
+    /// The first node's description.
     pub description: NodeDescription,
-    /// Whether the first node gets tasks.
+    /// The first node's availability.
     pub availability: Availability,
     /// host:port where the other managers reach the first node.
     pub manager_address: String,
-    /// Where other hosts send overlay traffic for the first node: an IP address.
+    /// The IP address at which the first node receives overlay traffic.
     pub data_path_address: String,
 }

@@ -1,233 +1,239 @@
-//! What only a leader has and does, as one value: it begins with the leadership and is dropped with it.
+//! All leader-only state and behaviour, in one value that is created on election and dropped when leadership ends.
 //!
-//! A [`Reign`] owns the draft that runs ahead of the tables, the sessions of workers, the requests that wait for the
-//! majority, and what is remembered beyond the tables. Nothing of it outlives it: the next leader makes its own from the
-//! tables.
+//! A [`LeaderState`] owns the pending state that runs ahead of the committed store, the worker sessions, the requests
+//! that wait for a quorum, and the leader's caches. None of it outlives the term: the next leader builds its own from
+//! the store.
 
 mod barrier;
-mod claims;
 mod clock;
-mod foresight;
+mod dry_runs;
+mod heartbeats;
 mod leases;
-mod majority;
 mod membership;
-mod pace;
-mod passes;
 mod proposals;
+mod read_index;
+mod reconcile_loop;
 mod requests;
+mod sanitize;
 mod sessions;
-mod silences;
+mod throttle;
 mod verification;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::deciders::clocks::Clocks;
-use crate::deciders::paths::Complaints;
-use shoal_proto::model::{ControlError, ControlErrorKind, NodeId, PayloadId, ServiceId, Timestamp};
+use crate::reconcile::clock_skew::ClockOffsets;
+use crate::reconcile::network_faults::FaultReports;
+use shoal_proto::model::{ControlError, ControlErrorKind, NodeId, SecretOrConfigId, ServiceId, Timestamp};
 
-use crate::deciders::allocator::Cursor;
-use crate::deciders::condition::node_name;
-use crate::deciders::liveness::grace;
-use crate::deciders::membership::MembersView;
-use crate::deciders::memory::Memory;
 use crate::dirty::{Dirty, Sweep};
-use crate::dispatch::{Dispatcher, DriverAnswer};
-use crate::limits::{FULL_PASS_PERIOD, TOLD_TOGETHER};
+use crate::dispatch::{Dispatcher, DriverResponse};
+use crate::limits::{ASSIGNMENT_BATCH_DELAY, FULL_PASS_PERIOD};
+use crate::raft::{Committed, RaftNode};
 use crate::random::Random;
-use crate::replica::{Committed, Replica};
-use crate::store::{Draft, Sealed, Tables};
+use crate::reconcile::allocator::AllocatorCursor;
+use crate::reconcile::leader_cache::LeaderCache;
+use crate::reconcile::liveness::heartbeat_timeout;
+use crate::reconcile::membership::MembersView;
+use crate::reconcile::predicates::node_name;
+use crate::store::{PendingState, PreparedCommand, Tables};
 use crate::{Answer, CloseReason, Output, RequestId, RestoreError};
-use barrier::{Awaited, Barrier};
-use clock::Clock;
-use foresight::Looks;
+use barrier::{AwaitedChange, Barrier};
+use clock::SwarmClock;
+use dry_runs::DryRuns;
+use heartbeats::Heartbeats;
 use leases::Leases;
-use majority::Majority;
-use membership::MemberWish;
-use pace::Pace;
+use membership::PendingConfChange;
 use proposals::Inflight;
-use silences::Silences;
+use read_index::ReadIndex;
+use throttle::Throttle;
 
 pub(crate) use requests::new_node;
 pub(crate) use sessions::Hello;
-use verification::Verifying;
+use verification::PendingVerification;
 
-/// A leader's whole estate.
+/// The leader's state for one term.
 #[derive(Debug)]
-pub(crate) struct Reign {
+pub(crate) struct LeaderState {
     term: u64,
     now: Timestamp,
-    clock: Clock,
-    /// How far the wall clock is ahead of this manager's, in nanoseconds.
+    clock: SwarmClock,
+    /// How far the wall clock is ahead of this manager's clock, in nanoseconds.
     clock_ahead: i64,
-    draft: Draft,
+    pending_state: PendingState,
     random: Random,
-    /// Commands that are closed and not yet proposed, and the entries that they will be.
-    closed: VecDeque<(u64, Sealed)>,
-    /// Proposed and not yet committed, in the order of the log.
+    /// Commands that are prepared but not yet proposed, with the log indexes that they will get.
+    prepared: VecDeque<(u64, PreparedCommand)>,
+    /// Commands that are proposed but not yet committed, in log order.
     inflight: VecDeque<Inflight>,
-    /// Answers that wait for their entry.
-    pending: BTreeMap<u64, Vec<(RequestId, PendingAnswer)>>,
-    /// Committed, and shown by every host soon.
+    /// Replies that wait for their log entry to commit, by index.
+    pending: BTreeMap<u64, Vec<(RequestId, PendingReply)>>,
+    /// Replies to committed changes that wait for every node to apply them.
     barriers: Vec<Barrier>,
-    verifications: Vec<Verifying>,
-    looks: Looks,
-    wishes: VecDeque<MemberWish>,
+    verifications: Vec<PendingVerification>,
+    dry_runs: DryRuns,
+    conf_changes: VecDeque<PendingConfChange>,
     dirty: Dirty,
-    /// The look at everything, and whether its next part is due.
+    /// The position of the full resync.
     sweep: Sweep,
-    sweeps: bool,
-    /// What was looked at since the inputs of this call were taken.
+    sweep_due: bool,
+    /// The work done since this call's inputs were handled.
     effort: usize,
-    pace: Pace,
-    memory: Memory,
-    cursor: Cursor,
-    silences: Silences,
-    /// What is wrong with the ways from each worker to others.
-    complaints: Complaints,
-    /// How far workers' clocks are ahead of this manager's.
-    clocks: Clocks,
-    /// When time alone matters to a service.
+    throttle: Throttle,
+    cache: LeaderCache,
+    cursor: AllocatorCursor,
+    heartbeats: Heartbeats,
+    /// The data-path faults that each worker has reported.
+    fault_reports: FaultReports,
+    /// The offsets of the workers' clocks from this manager's.
+    clock_offsets: ClockOffsets,
+    /// When each service must next be reconciled even if nothing changes.
     timers: BTreeMap<ServiceId, Timestamp>,
     full_pass_at: Timestamp,
     dispatcher: Dispatcher,
     leases: Leases,
-    majority: Majority,
-    /// Ends of sessions that passes decided upon.
-    silenced: Vec<Output>,
-    /// Since when workers wait to be told of what is new.
-    silent_since: Option<Timestamp>,
+    read_index: ReadIndex,
+    /// Outputs that close the sessions of nodes that reconciliation has marked down.
+    closed_sessions: Vec<Output>,
+    /// Since when pending assignments have been held back for batching.
+    batching_since: Option<Timestamp>,
 }
 
-/// An answer whose entry is under way.
+/// A reply whose log entry has not been committed yet.
 #[derive(Debug)]
-enum PendingAnswer {
+enum PendingReply {
     Ready(Answer),
-    /// With the members as they are then.
+    /// Replies with the Raft members as of the commit.
     Joined {
         raft_id: u64,
     },
-    /// Once every host leads connections to the service as the tables say.
-    Shown {
+    /// Replies once every node has applied the service's new endpoints.
+    AfterBarrier {
         service: ServiceId,
-        change: Awaited,
+        change: AwaitedChange,
     },
 }
 
-/// The leadership was lost, or what was decided can't enter the log: the reign must end.
+/// Leadership was lost or a proposal was rejected, so the leader state must be dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Lost;
+pub(crate) struct LeadershipLost;
 
-/// What a reign begins with.
-pub(crate) struct Accession<'a> {
+/// The inputs for a new leader.
+pub(crate) struct LeaderInit<'a> {
     pub(crate) term: u64,
     pub(crate) tables: &'a Tables,
-    pub(crate) replica: &'a Replica,
+    pub(crate) raft: &'a RaftNode,
     pub(crate) random: Random,
     pub(crate) now: Timestamp,
 }
 
-impl Reign {
-    /// Takes up the leadership: ahead of the tables is what the log holds beyond them.
-    pub(crate) fn begin(accession: Accession<'_>) -> Result<Self, RestoreError> {
-        let Accession { term, tables, replica, random, now } = accession;
+impl LeaderState {
+    /// Creates the state of a newly elected leader. The pending state is the committed store plus the unapplied log
+    /// entries.
+    pub(crate) fn begin(init: LeaderInit<'_>) -> Result<Self, RestoreError> {
+        let LeaderInit { term, tables, raft: raft_node, random, now } = init;
         let mut ahead = tables.clone();
-        for entry in replica.unapplied() {
-            proposals::apply_entry(&mut ahead, &Committed::of(entry))?;
+        for entry in raft_node.unapplied() {
+            proposals::apply_entry(&mut ahead, &Committed::from_entry(entry))?;
         }
         let written = ahead.written_at();
-        let clock = Clock::new(now, written);
+        let clock = SwarmClock::new(now, written);
         let now = clock.now();
-        let mut silences = Silences::default();
-        let grace = grace(ahead.cluster().map(AsRef::as_ref));
-        ahead.nodes().for_each(|node| silences.expect(node.id, grace));
-        let mut reign = Self {
+        let mut heartbeats = Heartbeats::default();
+        let grace = heartbeat_timeout(ahead.cluster().map(AsRef::as_ref));
+        ahead.nodes().for_each(|node| heartbeats.expect(node.id, grace));
+        let mut leader = Self {
             term,
             now,
             clock,
             clock_ahead: 0,
-            silences,
+            heartbeats,
             dirty: Dirty::default(),
             sweep: Sweep::Done,
-            sweeps: false,
+            sweep_due: false,
             effort: 0,
-            pace: Pace::default(),
+            throttle: Throttle::default(),
             dispatcher: Dispatcher::new(tables),
             leases: Leases::new(now),
-            majority: Majority::default(),
-            draft: Draft::new(ahead, replica.next_index(), now),
+            read_index: ReadIndex::default(),
+            pending_state: PendingState::new(ahead, raft_node.next_index(), now),
             random,
-            closed: VecDeque::new(),
+            prepared: VecDeque::new(),
             inflight: VecDeque::new(),
             pending: BTreeMap::new(),
             barriers: Vec::new(),
             verifications: Vec::new(),
-            looks: Looks::default(),
-            wishes: VecDeque::new(),
-            memory: Memory::default(),
-            cursor: Cursor::default(),
-            complaints: Complaints::default(),
-            clocks: Clocks::default(),
+            dry_runs: DryRuns::default(),
+            conf_changes: VecDeque::new(),
+            cache: LeaderCache::default(),
+            cursor: AllocatorCursor::default(),
+            fault_reports: FaultReports::default(),
+            clock_offsets: ClockOffsets::default(),
             timers: BTreeMap::new(),
             full_pass_at: now + FULL_PASS_PERIOD,
-            silenced: Vec::new(),
-            silent_since: None,
+            closed_sessions: Vec::new(),
+            batching_since: None,
         };
-        reign.take_over_leases(written);
-        reign.begin_sweep();
-        Ok(reign)
+        leader.take_over_leases(written);
+        leader.begin_sweep();
+        Ok(leader)
     }
 
-    /// Of which term.
     pub(crate) fn term(&self) -> u64 {
         self.term
     }
 
-    /// Gives up: requests that wait may be made again at the next leader, workers look for it.
+    /// Steps down. Pending requests fail so that they can be retried at the next leader, and sessions are closed so
+    /// that workers look for it.
     pub(crate) fn end(mut self) -> Vec<Output> {
-        let index = self.draft.index().saturating_sub(1);
+        let index = self.pending_state.index().saturating_sub(1);
         let waiting = self.pending.into_values().flatten().map(|(id, _)| id);
-        let wishes = self.wishes.into_iter().map(|wish| wish.id);
-        let verifications = self.verifications.into_iter().map(|verifying| verifying.id);
-        let looks = self.looks.ids();
-        let others = self.majority.requests();
-        let replies = waiting.chain(wishes).chain(verifications).chain(looks).chain(others).map(|id| Output::Reply {
-            id,
-            outcome: Err(changed_leader()),
-            index,
-        });
+        let conf_changes = self.conf_changes.into_iter().map(|change| change.id);
+        let verifications = self.verifications.into_iter().map(|verification| verification.id);
+        let dry_runs = self.dry_runs.ids();
+        let reads = self.read_index.requests();
+        let replies = waiting
+            .chain(conf_changes)
+            .chain(verifications)
+            .chain(dry_runs)
+            .chain(reads)
+            .map(|id| Output::Reply { id, outcome: Err(leader_changed_error()), index });
         let mut outputs: Vec<Output> = replies.collect();
-        outputs.extend(self.barriers.into_iter().map(|barrier| barrier.answer(index, None)));
-        outputs.append(&mut self.silenced);
+        outputs.extend(self.barriers.into_iter().map(|barrier| barrier.into_reply(index, None)));
+        outputs.append(&mut self.closed_sessions);
         outputs.extend(self.dispatcher.close_all(CloseReason::NotLeader));
         outputs
     }
 
-    /// Decides what can be decided now, and proposes it.
+    /// Runs the reconcilers and proposes the resulting changes.
     ///
     /// # Errors
-    /// [`Lost`] when the log does not take it.
-    pub(crate) fn decide(&mut self, replica: &mut Replica, members: &MembersView) -> Result<Vec<Output>, Lost> {
-        self.majority.ask(replica);
-        self.run_passes(replica)?;
-        self.propose(replica)?;
-        let mut outputs = self.step_membership(replica, members)?;
-        self.propose(replica)?;
-        outputs.append(&mut self.silenced);
+    /// Returns [`LeadershipLost`] if Raft rejects a proposal.
+    pub(crate) fn decide(
+        &mut self,
+        raft_node: &mut RaftNode,
+        members: &MembersView,
+    ) -> Result<Vec<Output>, LeadershipLost> {
+        self.read_index.start_check(raft_node);
+        self.run_passes(raft_node)?;
+        self.propose(raft_node)?;
+        let mut outputs = self.step_membership(raft_node, members)?;
+        self.propose(raft_node)?;
+        outputs.append(&mut self.closed_sessions);
         Ok(outputs)
     }
 
-    /// Time goes on: this manager's clock says so.
+    /// Advances time to `own`, a reading of this manager's clock.
     pub(crate) fn set_now(&mut self, own: Timestamp) {
         let before = std::mem::replace(&mut self.now, self.clock.set(own));
-        self.silences.pass(self.now.since(before));
-        self.draft.set_now(self.now);
+        self.heartbeats.advance(self.now.since(before));
+        self.pending_state.set_now(self.now);
         self.effort = 0;
     }
 
-    /// The wall clock is so far ahead from now on: what was due later may be due now.
+    /// Sets the wall clock's offset, and re-evaluates scheduled jobs because a run may now be due.
     pub(crate) fn wall_clock_set(&mut self, ahead: i64) {
         if ahead != std::mem::replace(&mut self.clock_ahead, ahead) {
-            let scheduled = self.draft.tables().services().filter(|service| service.timetable.is_some());
+            let scheduled = self.pending_state.tables().services().filter(|service| service.cron_state.is_some());
             self.dirty.services.extend(scheduled.map(|service| service.id));
         }
     }
@@ -236,49 +242,52 @@ impl Reign {
         Timestamp(self.now.0.saturating_sub(self.clock.ahead()).saturating_add(self.clock_ahead))
     }
 
-    /// A tick has passed: nodes may have been silent for too long.
+    /// Handles a tick by scheduling the periodic work, including the heartbeat check.
     pub(crate) fn tick(&mut self) {
         self.dirty.liveness = true;
-        self.looks.are_due = true;
-        self.sweeps = true;
-        self.majority.tick();
+        self.dry_runs.are_due = true;
+        self.sweep_due = true;
+        self.read_index.tick();
     }
 
-    /// Tells workers what is new to them. While more is being decided, new tasks wait for others, for a bounded time.
-    pub(crate) fn tell_workers(&mut self, tables: &Tables) -> Vec<Output> {
-        let since = *self.silent_since.get_or_insert(self.now);
-        let can_wait = !self.dirty.is_empty() && !self.dispatcher.is_pressing();
-        if can_wait && self.now.since(since) < TOLD_TOGETHER {
+    /// Sends workers their pending assignments. While reconciliation is ongoing, new tasks are batched for a bounded
+    /// time.
+    pub(crate) fn flush_assignments(&mut self, tables: &Tables) -> Vec<Output> {
+        let since = *self.batching_since.get_or_insert(self.now);
+        let can_wait = !self.dirty.is_empty() && !self.dispatcher.is_urgent();
+        if can_wait && self.now.since(since) < ASSIGNMENT_BATCH_DELAY {
             return Vec::new();
         }
-        self.silent_since = None;
+        self.batching_since = None;
         self.dispatcher.flush(tables)
     }
 
-    /// What drivers of secrets are to be asked now.
-    pub(crate) fn ask_drivers(&mut self, tables: &Tables) -> impl Iterator<Item = Output> {
-        self.dispatcher.ask_drivers(tables, self.now)
+    /// Returns the secret driver requests that are due.
+    pub(crate) fn poll_driver_requests(&mut self, tables: &Tables) -> impl Iterator<Item = Output> {
+        self.dispatcher.poll_driver_requests(tables, self.now)
     }
 
-    /// A driver has answered this manager, or not.
-    pub(crate) fn driver_answered(&mut self, answer: (PayloadId, DriverAnswer), tables: &Tables, own: NodeId) {
+    /// Handles the result of a secret driver request.
+    pub(crate) fn on_driver_response(
+        &mut self,
+        response: (SecretOrConfigId, DriverResponse),
+        tables: &Tables,
+        own: NodeId,
+    ) {
         let manager = node_name(tables, own);
-        self.dispatcher.driver_answered(answer, &manager, (tables, self.now));
+        self.dispatcher.on_driver_response(response, &manager, (tables, self.now));
     }
 
-    /// The sessions.
     pub(crate) fn dispatcher(&mut self) -> &mut Dispatcher {
         &mut self.dispatcher
     }
 
-    /// The sessions, to look at.
     pub(crate) fn dispatcher_ref(&self) -> &Dispatcher {
         &self.dispatcher
     }
 }
 
-fn changed_leader() -> ControlError {
-    let text =
-        "the leader changed before the request was decided: it may or may not have taken effect; look, then try again";
+fn leader_changed_error() -> ControlError {
+    let text = "the leader changed before the request was committed: it may or may not have taken effect; check, then try again";
     ControlError::new(ControlErrorKind::Unavailable, text)
 }

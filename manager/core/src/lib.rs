@@ -1,49 +1,52 @@
-//! All that a manager decides: consensus, admission, reconciliation, scheduling, dispatch.
+//! The manager's decision logic: Raft, admission, reconciliation, scheduling and dispatch.
 //!
-//! Synchronous and deterministic: time comes with each call of [`ControlPlane::handle`], randomness with
-//! [`PlaneConfig::seed`]; nothing is read or written here. The shell (shoal-manager) and the simulator perform the
-//! [`Output`]s and feed the results back as [`Input`]s. The same inputs give the same outputs, to the byte.
+//! The crate is synchronous and deterministic and does no I/O. Time is passed to each call of [`ControlPlane::handle`],
+//! and randomness comes from [`PlaneConfig::seed`]. The shell (shoal-manager) and the simulator execute the [`Output`]s
+//! and feed the results back as [`Input`]s. The same inputs produce byte-identical outputs.
 //!
-//! How it is built: `plane` routes inputs and owns the parts; `replica` is the consensus and its log in memory; [`store`]
-//! holds the tables that the log describes, and the leader's draft that runs ahead of them; `leader` is all that a leader
-//! has, as one value; `control` and `admit` take requests; [`deciders`] say what should come next; [`schedule`] reads when jobs run; [`explain`] says why
-//! it does not come, [`foresight`] what would come of a change; `dispatch` tells workers.
+//! - `control_plane` owns the components and routes inputs to them.
+//! - `raft` wraps the Raft node and its in-memory log.
+//! - [`store`] holds the replicated state and the leader's pending state, which runs ahead of it.
+//! - `leader` holds all leader-only state in one value.
+//! - `control` and `admission` handle and validate control API requests.
+//! - [`reconcile`] contains the reconcilers, and [`cron`] parses job schedules.
+//! - [`explain`] diagnoses services that do not converge, and [`dry_run`] predicts the effect of a change.
+//! - `dispatch` sends assignments to workers.
 
 #![forbid(unsafe_code)]
-#![warn(missing_docs)]
 
 mod address_book;
-mod admit;
+mod admission;
 mod config;
 mod control;
-pub mod deciders;
+mod control_plane;
+pub mod cron;
 mod dirty;
 mod dispatch;
+pub mod dry_run;
 pub mod explain;
-pub mod foresight;
 mod input;
 mod leader;
 pub mod limits;
 mod output;
-mod pass;
-mod plane;
+mod raft;
 mod random;
+pub mod reconcile;
+mod reconcile_round;
 mod recovery;
-mod replica;
-pub mod schedule;
 pub mod store;
 mod versions;
 
 pub use address_book::AddressBook;
-pub use admit::{WATCH_IMAGE, check_node_description, watch_interval};
+pub use admission::{WATCH_IMAGE, check_node_description, watch_interval};
 pub use config::{PlaneConfig, RestoreError, Restored};
-pub use control::{has_to_remove, removed};
+pub use control::{removal_reply, removal_target_exists};
+pub use control_plane::ControlPlane;
 pub use dispatch::SessionView;
 pub use input::{Input, NewSwarm, RequestId, SessionId, SnapshotOutcome};
 pub use output::{
-    Answer, Change, ChangeSet, CloseReason, Difference, DriverQuestion, Leadership, LogEntry, Member, ObjectKey,
-    Output, Persist, Snapshot, SnapshotRecord,
+    Answer, Change, ChangeSet, CloseReason, Difference, DriverRequest, Leadership, LogEntry, Member, ObjectKey, Output,
+    Persist, Snapshot, SnapshotRecord,
 };
-pub use plane::ControlPlane;
-pub use recovery::{Founder, Recovery, RecoveryError, Survivor, recover, refound};
+pub use recovery::{Recovery, RecoveryError, RecoveryNode, RestoreNode, recover, restore_backup};
 pub use versions::version_skew;

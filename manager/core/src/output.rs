@@ -1,8 +1,8 @@
-//! What a control plane wants done.
+//! The outputs of the control plane: the actions that it asks the shell to perform.
 //!
-//! The order of outputs is part of their meaning: each is performed when those before it are done. A message that rests
-//! on something durable stands behind the [`Persist`] that makes it so; a shell that performs outputs in order, one by
-//! one, can't send too early.
+//! Order matters: each output is performed after those before it have completed. A message that depends on durable
+//! state comes after the [`Persist`] that makes it durable, so a shell that performs outputs one by one cannot send it
+//! too early.
 
 use std::sync::Arc;
 
@@ -10,272 +10,239 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use shoal_proto::codec::CodecError;
 use shoal_proto::model::{
-    AssignmentDiff, Cluster, ClusterId, ControlError, ControlReply, Network, NetworkId, Node, NodeId, Payload,
-    PayloadId, Role, Service, ServiceId, Task, TaskId, Volume, VolumeId,
+    AssignmentDiff, Cluster, ClusterId, ControlError, ControlReply, Network, NetworkId, Node, NodeId, Role,
+    SecretOrConfig, SecretOrConfigId, Service, ServiceId, Task, TaskId, Volume, VolumeId,
 };
 
-use crate::store::Image;
+use crate::store::StoreSnapshot;
 use crate::{RequestId, SessionId};
 
-/// One thing to do.
+/// One action for the shell.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Output {
     /// Write to the log, then feed [`crate::Input::Persisted`] back.
     Persist(Persist),
-    /// Write down a snapshot of this plane's own making, while other outputs are performed, then feed
-    /// [`crate::Input::SnapshotSaved`] back; older ones may go then.
+    /// Write this plane's own snapshot in the background, then feed [`crate::Input::SnapshotSaved`] back. Older
+    /// snapshots may then be deleted.
     SaveSnapshot(Snapshot),
-    /// Entries up to and with this index may be forgotten; a snapshot covers them.
-    Compact {
-        /// The last one that may go.
-        through: u64,
-    },
-    /// Send to another manager. May be lost, repeated or reordered.
+    /// Entries up to and including this index may be deleted, because a snapshot covers them.
+    Compact { through: u64 },
+    /// Send a message to another manager. It may be lost, duplicated or reordered.
     Send {
-        /// Its number in the consensus.
+        /// The recipient's Raft ID.
         to: u64,
         /// An encoded `eraftpb.Message`.
         message: Bytes,
-        /// The snapshot that the message names, to be sent beside it as [`Image::encode`] writes it. When it is there, the
-        /// shell feeds [`crate::Input::SnapshotSent`] back.
-        snapshot: Option<Image>,
+        /// The snapshot that the message refers to, to be sent with it as [`StoreSnapshot::encode`] encodes it. If
+        /// there is one, the shell feeds [`crate::Input::SnapshotSent`] back.
+        snapshot: Option<StoreSnapshot>,
     },
-    /// Answers a request.
+    /// Reply to a request.
     Reply {
-        /// Which.
         id: RequestId,
-        /// The answer, or why not.
         outcome: Result<Answer, ControlError>,
-        /// The log index that the answer reflects.
+        /// The log index that the reply reflects.
         index: u64,
     },
-    /// The worker's lease is renewed, from the moment on at which it asked.
+    /// Tell a worker that its lease is renewed, counting from when it sent the request.
     Renewed {
-        /// To whom.
         node: NodeId,
-        /// The stream.
         session: SessionId,
         /// As in [`crate::Input::Renew`].
         number: u64,
     },
-    /// Tell a worker what it should know and do.
+    /// Send an assignment diff to a worker.
     Assign {
-        /// Which.
         node: NodeId,
-        /// Its stream.
         session: SessionId,
-        /// From what it was told last.
+        /// The changes since the last diff.
         diff: AssignmentDiff,
     },
-    /// End a worker's stream. No [`crate::Input::SessionClosed`] is needed.
-    CloseSession {
-        /// Which.
-        node: NodeId,
-        /// Its stream.
-        session: SessionId,
-        /// Why.
-        reason: CloseReason,
-    },
-    /// Ask the driver of a secret, while other outputs are performed, then feed [`crate::Input::DriverAnswered`] back:
-    /// within a bounded time, whatever came of it.
-    AskDriver(DriverQuestion),
-    /// Who leads, whenever it changes.
+    /// Close a worker's stream. No [`crate::Input::SessionClosed`] is needed.
+    CloseSession { node: NodeId, session: SessionId, reason: CloseReason },
+    /// Call a secret driver in the background, then feed [`crate::Input::DriverAnswered`] back within a bounded time,
+    /// whatever the result.
+    AskDriver(DriverRequest),
+    /// The leader has changed.
     Leadership(Leadership),
-    /// The managers, whenever they or their addresses change: all of them, this one included.
+    /// The managers or their addresses have changed. Lists all of them, including this one.
     Members(Vec<Member>),
-    /// Objects changed. In the order of the log; none is left out, except when a snapshot takes the log's place
+    /// Objects have changed. These come in log order without gaps, except when a snapshot replaces the log
     /// ([`ChangeSet::resynced`]).
     Changed(ChangeSet),
 }
 
-/// Written durably, as one.
+/// Raft state to write durably and atomically.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Persist {
-    /// To be fed back.
+    /// The number to pass back in [`crate::Input::Persisted`].
     pub number: u64,
-    /// From the leader: the log begins anew after it.
+    /// A snapshot from the leader. The log restarts after it.
     pub snapshot: Option<SnapshotRecord>,
-    /// Consecutive; they take the place of all from the first one's index on.
+    /// Consecutive entries. They replace all entries from the first one's index onward.
     pub entries: Vec<LogEntry>,
     /// Term, vote and commit index.
     pub hard_state: Option<Bytes>,
-    /// Whether it must be on disk before what follows. A hard state of which only the commit index changed need not be.
+    /// Whether it must be synced to disk before later outputs. That is unnecessary if only the commit index changed.
     pub must_sync: bool,
 }
 
 /// One entry of the log. Opaque to the shell.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEntry {
-    /// Its place, from 1, without gaps.
+    /// The log index. Indexes start at 1 and have no gaps.
     pub index: u64,
-    /// The term of the leader that made it.
+    /// The term of the leader that created it.
     pub term: u64,
     /// An encoded `eraftpb.Entry`.
     pub bytes: Bytes,
 }
 
-/// The whole state at an index, not written down yet.
+/// The whole state at a log index, not yet encoded.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Snapshot {
     /// The last entry that it covers.
     pub index: u64,
     /// That entry's term.
     pub term: u64,
-    /// Tables and membership.
-    pub image: Image,
+    /// The store and the Raft membership.
+    pub state: StoreSnapshot,
 }
 
 impl Snapshot {
-    /// Writes it down, which takes seconds for a large swarm.
-    ///
-    /// # Errors
-    /// As [`Image::encode`].
+    /// Encodes the snapshot, which takes seconds for a large swarm.
     pub fn record(&self) -> Result<SnapshotRecord, CodecError> {
-        Ok(SnapshotRecord { index: self.index, term: self.term, bytes: self.image.encode()?.into() })
+        Ok(SnapshotRecord { index: self.index, term: self.term, bytes: self.state.encode()?.into() })
     }
 }
 
-/// The whole state at an index. Opaque to the shell.
+/// An encoded snapshot. Opaque to the shell.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotRecord {
     /// The last entry that it covers.
     pub index: u64,
     /// That entry's term.
     pub term: u64,
-    /// Tables and membership.
+    /// The encoded store and Raft membership.
     pub bytes: Bytes,
 }
 
-/// The answer to a request.
+/// The reply to a request.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer {
-    /// To [`crate::Input::Request`].
+    /// The reply to [`crate::Input::Request`].
     Control(ControlReply),
-    /// To [`crate::Input::Bootstrap`].
-    Bootstrapped {
-        /// The new swarm.
-        cluster: ClusterId,
-    },
-    /// To [`crate::Input::AdmitNode`].
+    /// The reply to [`crate::Input::Bootstrap`].
+    Bootstrapped { cluster: ClusterId },
+    /// The reply to [`crate::Input::AdmitNode`].
     Admitted {
-        /// The node.
         node: NodeId,
-        /// Its role; that of its first admission when it was admitted before.
+        /// The node's role. If it was admitted before, this is the stored role.
         role: Role,
     },
-    /// To [`crate::Input::JoinMember`].
+    /// The reply to [`crate::Input::JoinMember`].
     Joined {
-        /// Its number in the consensus.
         raft_id: u64,
-        /// All managers, itself included.
+        /// All managers, including the new one.
         members: Vec<Member>,
     },
-    /// To [`crate::Input::LeaveMember`].
+    /// The reply to [`crate::Input::LeaveMember`].
     Left,
 }
 
-/// A manager's place in the consensus.
+/// A Raft member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its number in the consensus.
     pub raft_id: u64,
-    /// Its node.
     pub node: NodeId,
     /// host:port.
     pub address: String,
 }
 
-/// Who leads.
+/// This manager's view of the leadership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Leadership {
-    /// This plane, and it has caught up with all that was decided before: it takes requests and sessions.
+    /// This manager is the leader and has caught up with all earlier entries. It accepts requests and sessions.
     Leader,
-    /// Another one, or nobody known. Sessions were closed and pending requests answered before this.
+    /// Another manager leads, or no leader is known. Sessions were closed and pending requests answered before this
+    /// output.
     Follower {
-        /// The leader, when it is known.
+        /// The leader, if known.
         leader: Option<Member>,
     },
 }
 
-/// What a task should see of a secret whose data a driver has.
+/// A request for the value of a driver-backed secret for one task.
 #[derive(Debug, Clone, PartialEq)]
-pub struct DriverQuestion {
-    /// For the answer.
-    pub id: PayloadId,
+pub struct DriverRequest {
+    /// Matches the response to this request.
+    pub id: SecretOrConfigId,
     /// The plugin's name.
     pub driver: String,
-    /// Which secret.
-    pub secret: Arc<Payload>,
-    /// For whom.
+    pub secret: Arc<SecretOrConfig>,
     pub task: Arc<Task>,
-    /// Its service; `None`: it was removed.
+    /// The task's service, or `None` if it was removed.
     pub service: Option<Arc<Service>>,
 }
 
-/// Why a worker's stream is ended.
+/// The reason why a worker's stream is closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CloseReason {
-    /// This manager does not lead: the worker should look for the leader.
+    /// This manager is not the leader, so the worker should look for the leader.
     NotLeader,
-    /// The node is not of the swarm, or no longer.
+    /// The node is not, or no longer, in the swarm.
     UnknownNode,
-    /// The node opened another one.
+    /// The node opened another session.
     Replaced,
-    /// This stream is not the node's: it should open another.
+    /// This is not the node's current session, so it should open a new one.
     UnknownSession,
-    /// It was silent for too long.
-    Silent,
+    /// The node missed its heartbeats.
+    HeartbeatTimeout,
 }
 
-/// What one entry of the log changed.
+/// The changes made by one log entry.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ChangeSet {
-    /// The entry.
+    /// The entry's index.
     pub index: u64,
-    /// A snapshot took the log's place: the changes are creations of all that exists now, and what is not among them is
-    /// gone.
+    /// A snapshot replaced the log. The changes then create every existing object, and any object not among them has
+    /// been removed.
     pub resynced: bool,
-    /// In order.
     pub changes: Vec<Change>,
 }
 
 /// One object's change.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Change {
-    /// The swarm.
     Cluster(Difference<Cluster>),
-    /// A node.
     Node(Difference<Node>),
-    /// A service.
     Service(Difference<Service>),
-    /// A network.
     Network(Difference<Network>),
     /// A secret or a config.
-    Payload(Difference<Payload>),
+    SecretOrConfig(Difference<SecretOrConfig>),
     /// A cluster volume.
     Volume(Difference<Volume>),
-    /// A task.
     Task(Difference<Task>),
 }
 
-/// An object before and after. At least one is there.
+/// An object before and after a change. At least one of the two is set.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Difference<T> {
-    /// `None`: it was made.
+    /// `None` if the object was created.
     pub before: Option<Arc<T>>,
-    /// `None`: it was removed.
+    /// `None` if the object was removed.
     pub after: Option<Arc<T>>,
 }
 
-/// Names an object of any kind.
+/// Identifies an object of any kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the names say it")]
 pub enum ObjectKey {
     Cluster,
     Node(NodeId),
     Network(NetworkId),
     Service(ServiceId),
     Task(TaskId),
-    Payload(PayloadId),
+    #[serde(rename = "Payload")]
+    SecretOrConfig(SecretOrConfigId),
     Volume(VolumeId),
 }

@@ -1,21 +1,20 @@
-//! Random numbers from a seed: xoshiro256**, by Blackman and Vigna.
+//! A seeded random number generator: xoshiro256**, by Blackman and Vigna.
 //!
-//! Good enough for identifiers and timeouts when the seed is; secrets are drawn in the shell.
+//! With a good seed it is adequate for IDs and timeouts. Secrets are generated in the shell.
 
 use shoal_proto::model::Id;
 
-/// A stream of numbers that its seed determines.
+/// A deterministic stream of random numbers.
 #[derive(Debug, Clone)]
 pub(crate) struct Random([u64; 4]);
 
 impl Random {
-    /// The stream of this seed.
     pub(crate) fn new(seed: [u64; 4]) -> Self {
-        // All zeros would stay zeros.
+        // An all-zero state would produce only zeros.
         Self(if seed == [0; 4] { [1, 2, 3, 4] } else { seed })
     }
 
-    /// The next 64 bits.
+    /// Returns the next 64 bits.
     pub(crate) fn next(&mut self) -> u64 {
         let state = &mut self.0;
         let result = state[1].wrapping_mul(5).rotate_left(7).wrapping_mul(9);
@@ -29,17 +28,17 @@ impl Random {
         result
     }
 
-    /// A stream of its own, for another part.
+    /// Creates an independent generator for another component.
     pub(crate) fn fork(&mut self) -> Self {
         Self::new([self.next(), self.next(), self.next(), self.next()])
     }
 
-    /// A number below `bound`, which is not zero.
+    /// Returns a number below `bound`, which must not be zero.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound.max(1)
     }
 
-    /// A fresh identifier.
+    /// Returns a random ID.
     pub(crate) fn id<T: Id>(&mut self) -> T {
         T::from_random((u128::from(self.next()) << 64) | u128::from(self.next()))
     }

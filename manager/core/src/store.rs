@@ -1,31 +1,31 @@
-//! The tables that the log describes: the only place where desired state lives.
+//! The replicated state store, the only place where desired state lives.
 //!
-//! Owns the objects, their indexes, and how a command changes them. Applying the same log gives the same tables on
-//! every manager. The leader's [`Draft`] runs ahead of them. What should be in the tables is decided elsewhere.
+//! It owns the objects, their indexes, and how a command changes them. Applying the same log produces the same state on
+//! every manager. The leader's [`PendingState`] runs ahead of it. Other modules decide what should be stored.
 
-mod columns;
 mod command;
-mod draft;
+mod cow_map;
 mod history;
-mod image;
 mod index;
-mod load;
 mod networks;
+mod node_usage;
 mod nodes;
-mod payloads;
+mod pending_state;
+mod secrets;
 mod services;
-mod shared;
 mod slot;
-mod standing;
+mod slot_status;
+mod snapshot;
 mod tables;
+mod task_snapshot;
 mod volumes;
 
 pub use command::{Command, TaskPatch, TaskRecord, Write};
-pub use draft::{Draft, Sealed};
 pub use history::History;
-pub use image::Image;
 pub use index::Addresses;
-pub use load::{NodeLoad, is_active, occupies};
-pub(crate) use payloads::label_bytes;
+pub use node_usage::{NodeLoad, is_active, occupies};
+pub use pending_state::{PendingState, PreparedCommand};
+pub(crate) use secrets::label_bytes;
 pub use slot::{Slot, SlotKey};
-pub use tables::{Tables, folded};
+pub use snapshot::StoreSnapshot;
+pub use tables::{Tables, fold_case};

@@ -12,11 +12,11 @@ pub(crate) mod required;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ControlError, ControlErrorKind, Node, NodeView};
 
-use crate::deciders::constraint::name_of;
 use crate::limits::OUTDATED_NODES_NAMED;
+use crate::reconcile::constraint::display_name;
 use crate::store::Tables;
 
-/// The version that every manager is already known to support.
+/// Returns the version that every manager is already known to support.
 pub(crate) fn in_use(tables: &Tables) -> FormatVersion {
     tables.cluster().map_or(FormatVersion::V1, |cluster| cluster.format_version)
 }
@@ -32,7 +32,7 @@ pub(crate) fn check_managers(
         return Ok(());
     }
     let outdated = tables.managers().filter(|node| node.description.format_version < required);
-    let names: Vec<String> = outdated.map(|node| name_of(node)).collect();
+    let names: Vec<String> = outdated.map(|node| display_name(node)).collect();
     if names.is_empty() {
         return Ok(());
     }
@@ -52,25 +52,25 @@ pub(crate) fn check_new_manager(tables: &Tables, node: &Node, supported: FormatV
     let message = format!(
         "node {} supports only format version {supported}, but the managers of this swarm need version {required}: \
          upgrade it before making it a manager",
-        name_of(node)
+        display_name(node)
     );
     Err(ControlError::new(ControlErrorKind::FailedPrecondition, message))
 }
 
-/// A warning that names the nodes whose format version is older than that of this build or of another node.
+/// Returns a warning that names the nodes whose format version is older than that of this build or of another node.
 #[must_use]
 pub fn version_skew(nodes: &[NodeView]) -> Option<String> {
     let version = |view: &NodeView| view.node.description.format_version;
     if let Some(leader) = nodes.iter().find(|view| view.leader && version(view) == FormatVersion::V1) {
         return Some(format!(
             "version skew: the leader {} supports only format version 1, so every node is shown as version 1: upgrade it",
-            name_of(&leader.node)
+            display_name(&leader.node)
         ));
     }
     let newest = nodes.iter().map(version).fold(FormatVersion::CURRENT, Ord::max);
     // A node that is still joining has not reported anything yet.
     let outdated = nodes.iter().filter(|view| version(view) < newest && !view.node.description.hostname.is_empty());
-    let names: Vec<String> = outdated.map(|view| name_of(&view.node)).collect();
+    let names: Vec<String> = outdated.map(|view| display_name(&view.node)).collect();
     (!names.is_empty())
         .then(|| format!("version skew: not all nodes support format version {newest}: upgrade {}", name_list(names)))
 }

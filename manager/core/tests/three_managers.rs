@@ -1,6 +1,6 @@
-//! Three managers on one table: what a change of the leader must not do.
+//! Tests of leader changes among three in-process managers.
 
-#![expect(clippy::unwrap_used, reason = "a test fails where it breaks")]
+#![expect(clippy::unwrap_used, reason = "tests may panic")]
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -15,14 +15,14 @@ use shoal_proto::model::{
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// Planes by their number in the consensus, and what is under way.
+/// The control planes by Raft ID, and the inputs in flight.
 struct Managers {
     planes: BTreeMap<u64, ControlPlane>,
     now: Timestamp,
-    /// How far clocks are ahead.
+    /// How far each manager's clock is ahead.
     ahead: BTreeMap<u64, Duration>,
-    /// Cut off from the others, and asleep.
-    away: BTreeSet<u64>,
+    /// The managers that are partitioned and suspended.
+    suspended: BTreeSet<u64>,
     /// Managers that receive service specs with an enum variant that they do not know.
     outdated: BTreeSet<u64>,
     inputs: VecDeque<(u64, Input)>,
@@ -36,7 +36,7 @@ impl Managers {
             planes: BTreeMap::new(),
             now: Timestamp(1_700_000_000_000_000_000),
             ahead: BTreeMap::new(),
-            away: BTreeSet::new(),
+            suspended: BTreeSet::new(),
             outdated: BTreeSet::new(),
             inputs: VecDeque::new(),
             replies: BTreeMap::new(),
@@ -57,10 +57,10 @@ impl Managers {
             manager_address: address(1),
             data_path_address: "10.0.0.1".to_owned(),
         };
-        managers.put(1, |id| Input::Bootstrap { id, swarm: Box::new(swarm) });
+        managers.send(1, |id| Input::Bootstrap { id, swarm: Box::new(swarm) });
         for number in [2, 3] {
             managers.join(number);
-            managers.pass_until(|managers| managers.planes[&1].voters().len() == number as usize);
+            managers.advance_until(|managers| managers.planes[&1].voters().len() == number as usize);
         }
         managers
     }
@@ -68,14 +68,14 @@ impl Managers {
     /// Adds a manager and returns its Raft ID.
     fn join(&mut self, number: u64) -> u64 {
         let (node, role) = (node(number), Role::Manager);
-        self.put(1, |id| Input::AdmitNode { id, node, role, availability: Availability::Active });
-        let joined = self.put(1, |id| Input::JoinMember {
+        self.send(1, |id| Input::AdmitNode { id, node, role, availability: Availability::Active });
+        let joined = self.send(1, |id| Input::JoinMember {
             id,
             node,
             address: address(number),
             format_version: FormatVersion::CURRENT,
         });
-        let Some(Ok(Answer::Joined { raft_id, .. })) = joined else { panic!("answered {joined:?}") };
+        let Some(Ok(Answer::Joined { raft_id, .. })) = joined else { panic!("unexpected reply {joined:?}") };
         self.start(raft_id, number);
         raft_id
     }
@@ -85,8 +85,8 @@ impl Managers {
         self.planes.insert(raft_id, ControlPlane::new(config, Restored::default()).unwrap());
     }
 
-    /// Asks one manager; what it answers before any time has passed.
-    fn put(&mut self, at: u64, input: impl FnOnce(RequestId) -> Input) -> Option<Result<Answer, ControlError>> {
+    /// Sends a request to one manager. Returns the reply if it arrives without time passing.
+    fn send(&mut self, at: u64, input: impl FnOnce(RequestId) -> Input) -> Option<Result<Answer, ControlError>> {
         self.requests += 1;
         let id = RequestId(self.requests);
         self.inputs.push_back((at, input(id)));
@@ -94,11 +94,11 @@ impl Managers {
         self.replies.get(&id).cloned()
     }
 
-    fn ask(&mut self, at: u64, request: ControlRequest) -> Option<Result<Answer, ControlError>> {
-        self.put(at, |id| Input::Request { id, request })
+    fn request(&mut self, at: u64, request: ControlRequest) -> Option<Result<Answer, ControlError>> {
+        self.send(at, |id| Input::Request { id, request })
     }
 
-    /// Takes all inputs. Disks and the network take no time.
+    /// Handles all queued inputs. Disks and the network have no latency.
     fn settle(&mut self) {
         while let Some((at, input)) = self.inputs.pop_front() {
             let now = self.clock(at);
@@ -113,12 +113,13 @@ impl Managers {
             Output::Persist(persist) => self.inputs.push_back((at, Input::Persisted { number: persist.number })),
             Output::Reply { id, outcome, .. } => drop(self.replies.insert(id, outcome)),
             Output::Send { to, message, snapshot } => {
-                let passes = !self.away.contains(&at) && !self.away.contains(&to) && self.planes.contains_key(&to);
+                let passes =
+                    !self.suspended.contains(&at) && !self.suspended.contains(&to) && self.planes.contains_key(&to);
                 if passes {
                     let deliver = |bytes: Vec<u8>| {
                         Bytes::from(if self.outdated.contains(&to) { with_unknown_variant(bytes) } else { bytes })
                     };
-                    let snapshot = snapshot.map(|image| deliver(image.encode().unwrap()));
+                    let snapshot = snapshot.map(|store_snapshot| deliver(store_snapshot.encode().unwrap()));
                     let message = deliver(message.to_vec());
                     self.inputs.push_back((to, Input::RaftMessage { message, snapshot }));
                 }
@@ -127,30 +128,30 @@ impl Managers {
         }
     }
 
-    /// What a manager's clock says.
+    /// Returns a manager's clock reading.
     fn clock(&self, at: u64) -> Timestamp {
         self.now + self.ahead.get(&at).copied().unwrap_or_default()
     }
 
-    fn pass_until(&mut self, is_so: impl Fn(&Self) -> bool) {
+    fn advance_until(&mut self, condition: impl Fn(&Self) -> bool) {
         for _ in 0..1_000 {
-            if is_so(self) {
+            if condition(self) {
                 return;
             }
             self.now = self.now + Duration::from_millis(50);
-            let awake = self.planes.keys().filter(|at| !self.away.contains(at));
+            let awake = self.planes.keys().filter(|at| !self.suspended.contains(at));
             self.inputs.extend(awake.map(|at| (*at, Input::Tick)));
             self.settle();
         }
-        panic!("it is not so after 50 s");
+        panic!("the condition was not met within 50 s");
     }
 
-    /// The first manager is cut off and sleeps: it hears of no successor. Who that is.
-    fn replace_the_first(&mut self) -> u64 {
-        self.away.insert(1);
+    /// Partitions and suspends the first manager, so that it does not learn of its replacement. Returns the new leader.
+    fn replace_first_leader(&mut self) -> u64 {
+        self.suspended.insert(1);
         let leader =
             |managers: &Self| managers.planes.iter().find(|(at, it)| **at != 1 && it.is_leader()).map(|it| *it.0);
-        self.pass_until(|managers| leader(managers).is_some());
+        self.advance_until(|managers| leader(managers).is_some());
         assert!(self.planes[&1].is_leader(), "it still believes that it leads");
         leader(self).unwrap()
     }
@@ -178,56 +179,56 @@ fn service(name: &str) -> ControlRequest {
 }
 
 #[test]
-fn a_leader_that_was_replaced_answers_no_reads() {
+fn replaced_leader_serves_no_reads() {
     let mut managers = Managers::swarm();
-    let leader = managers.replace_the_first();
-    assert!(matches!(managers.ask(leader, service("new")), Some(Ok(_))));
+    let leader = managers.replace_first_leader();
+    assert!(matches!(managers.request(leader, service("new")), Some(Ok(_))));
     let read = ControlRequest::GetService { reference: "new".to_owned() };
-    assert!(matches!(managers.ask(leader, read.clone()), Some(Ok(Answer::Control(ControlReply::Service(_))))));
-    assert_eq!(managers.ask(1, read), None, "what it has is old");
-    let asked = RequestId(managers.requests);
-    managers.away.clear();
-    managers.pass_until(|managers| managers.replies.contains_key(&asked));
-    let refusal = managers.replies[&asked].as_ref().unwrap_err();
-    assert_eq!(refusal.kind, ControlErrorKind::Unavailable);
+    assert!(matches!(managers.request(leader, read.clone()), Some(Ok(Answer::Control(ControlReply::Service(_))))));
+    assert_eq!(managers.request(1, read), None, "its state is stale");
+    let read_id = RequestId(managers.requests);
+    managers.suspended.clear();
+    managers.advance_until(|managers| managers.replies.contains_key(&read_id));
+    let error = managers.replies[&read_id].as_ref().unwrap_err();
+    assert_eq!(error.kind, ControlErrorKind::Unavailable);
 }
 
 #[test]
-fn time_goes_on_when_the_next_leader_has_a_slow_clock() {
+fn time_does_not_go_back_when_the_next_leader_has_a_slow_clock() {
     let mut managers = Managers::swarm();
     managers.ahead.insert(1, HOUR);
-    managers.ask(1, service("first"));
-    let leader = managers.replace_the_first();
-    managers.ask(leader, service("second"));
+    managers.request(1, service("first"));
+    let leader = managers.replace_first_leader();
+    managers.request(leader, service("second"));
     let tables = managers.planes[&leader].tables();
-    let made = |name| tables.service_named(name).unwrap().meta.created_at;
-    assert!(made("first") <= made("second"), "what waits for a time would wait for an hour");
+    let created_at = |name| tables.service_named(name).unwrap().meta.created_at;
+    assert!(created_at("first") <= created_at("second"), "timers would otherwise stall for an hour");
 }
 
 #[test]
-fn a_lease_is_not_over_because_the_next_leader_has_a_fast_clock() {
+fn lease_does_not_expire_early_when_the_next_leader_has_a_fast_clock() {
     let mut managers = Managers::swarm();
     managers.ahead.extend(managers.planes.keys().filter(|at| **at != 1).map(|at| (*at, HOUR)));
     let lost = node(9);
-    managers.put(1, |id| Input::AdmitNode { id, node: lost, role: Role::Worker, availability: Availability::Active });
+    managers.send(1, |id| Input::AdmitNode { id, node: lost, role: Role::Worker, availability: Availability::Active });
     let status = |managers: &Managers, at: u64| managers.planes[&at].tables().node(lost).unwrap().status.clone();
-    managers.pass_until(|managers| status(managers, 1).state == NodeState::Down);
-    let leader = managers.replace_the_first();
+    managers.advance_until(|managers| status(managers, 1).state == NodeState::Down);
+    let leader = managers.replace_first_leader();
     managers.settle();
-    assert!(status(&managers, leader).leased_until > managers.clock(leader), "its tasks may run still");
+    assert!(status(&managers, leader).leased_until > managers.clock(leader), "its tasks may still be running");
 }
 
 #[test]
-fn a_member_with_more_in_its_log_does_not_wait_for_its_turn() {
+fn member_with_a_longer_log_campaigns_early() {
     let mut managers = Managers::swarm();
     let others: Vec<u64> = managers.planes.keys().copied().filter(|at| *at != 1).collect();
-    managers.away.insert(others[0]);
-    assert!(matches!(managers.ask(1, service("new")), Some(Ok(_))), "the other has it");
-    managers.away = [1].into();
-    let fallen = managers.now;
-    managers.pass_until(|managers| managers.planes[&others[1]].is_leader());
-    let took = managers.now.since(fallen);
-    assert_eq!(took, Duration::from_millis(550), "the shortest timeout, the first one's question, and an election");
+    managers.suspended.insert(others[0]);
+    assert!(matches!(managers.request(1, service("new")), Some(Ok(_))), "the other follower completes the quorum");
+    managers.suspended = [1].into();
+    let failed_at = managers.now;
+    managers.advance_until(|managers| managers.planes[&others[1]].is_leader());
+    let took = managers.now.since(failed_at);
+    assert_eq!(took, Duration::from_millis(550), "the shortest timeout, the first member's pre-vote, and an election");
 }
 
 #[test]
@@ -237,30 +238,30 @@ fn a_follower_that_cannot_decode_an_entry_halts_and_never_leads() {
     let outdated = others[0];
     managers.outdated.insert(outdated);
     let applied = managers.planes[&1].tables().index();
-    assert!(matches!(managers.ask(1, service("first")), Some(Ok(_))));
-    managers.pass_until(|managers| managers.planes[&outdated].halted().is_some());
-    assert!(matches!(managers.ask(1, service("second")), Some(Ok(_))), "the other two are a quorum");
+    assert!(matches!(managers.request(1, service("first")), Some(Ok(_))));
+    managers.advance_until(|managers| managers.planes[&outdated].halted().is_some());
+    assert!(matches!(managers.request(1, service("second")), Some(Ok(_))), "the other two are a quorum");
 
     // It has the lowest Raft ID of the followers, so it would be the first to campaign.
-    managers.away.insert(1);
+    managers.suspended.insert(1);
     let end = managers.now + Duration::from_secs(10);
-    managers.pass_until(|managers| {
+    managers.advance_until(|managers| {
         assert!(!managers.planes[&outdated].is_leader());
         managers.now >= end
     });
     assert_eq!(managers.planes[&outdated].tables().index(), applied);
-    let error = managers.ask(outdated, ControlRequest::ListServices).unwrap().unwrap_err();
+    let error = managers.request(outdated, ControlRequest::ListServices).unwrap().unwrap_err();
     assert!(error.message.contains("needs an upgrade"), "{error}");
 }
 
 #[test]
 fn a_manager_that_cannot_decode_a_snapshot_halts_and_does_not_become_a_voter() {
     let mut managers = Managers::swarm();
-    managers.ask(1, service("web"));
+    managers.request(1, service("web"));
     let outdated = managers.join(4);
     managers.outdated.insert(outdated);
     let end = managers.now + Duration::from_secs(10);
-    managers.pass_until(|managers| managers.now >= end);
+    managers.advance_until(|managers| managers.now >= end);
     let reason = managers.planes[&outdated].halted().unwrap();
     assert!(reason.contains("Raft snapshot") && reason.contains("needs an upgrade"), "{reason}");
     assert_eq!(managers.planes[&1].voters().len(), 3);

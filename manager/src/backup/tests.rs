@@ -1,8 +1,8 @@
-//! What a backup keeps, hides and refuses.
+//! Tests of backup round trips, encryption and corruption detection.
 
-use shoal_manager_core::store::Draft;
+use shoal_manager_core::store::PendingState;
 use shoal_proto::model::{
-    Cluster, ClusterSpec, Id, JoinTokens, Meta, Payload, PayloadId, PayloadSpec, RootCa, Timestamp,
+    Cluster, ClusterSpec, Id, JoinTokens, Meta, RootCa, SecretOrConfig, SecretOrConfigId, SecretOrConfigSpec, Timestamp,
 };
 
 use super::*;
@@ -10,9 +10,9 @@ use super::*;
 const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
 const KEY: &str = "-----BEGIN PRIVATE KEY----- of the root";
 
-fn image() -> Image {
-    let mut draft = Draft::new(Tables::default(), 7, NOW);
-    draft.put_cluster(Cluster {
+fn snapshot() -> StoreSnapshot {
+    let mut pending_state = PendingState::new(Tables::default(), 7, NOW);
+    pending_state.put_cluster(Cluster {
         id: ClusterId::from_random(3),
         meta: Meta::default(),
         spec: ClusterSpec::default(),
@@ -24,8 +24,8 @@ fn image() -> Image {
         data_path_port: 4789,
         format_version: Default::default(),
     });
-    draft.seal();
-    Image::of(draft.tables(), Vec::new(), Vec::new())
+    pending_state.prepare();
+    StoreSnapshot::new(pending_state.tables(), Vec::new(), Vec::new())
 }
 
 fn passphrase(text: &str) -> Sensitive {
@@ -37,74 +37,74 @@ fn contains(file: &[u8], text: &str) -> bool {
 }
 
 #[test]
-fn a_sealed_backup_reads_whole_and_shows_no_key() {
-    let file = write(&image(), NOW, Some(&passphrase("right"))).unwrap();
+fn encrypted_backup_round_trips_and_hides_the_ca_key() {
+    let file = write(&snapshot(), NOW, Some(&passphrase("right"))).unwrap();
     assert!(!contains(&file, KEY));
     let backup = read(&file, Some(&passphrase("right"))).unwrap();
     assert_eq!(backup.header.index, 7);
     assert_eq!(backup.cluster().unwrap().root_ca.key_pem.0, KEY);
     assert_eq!(backup.counts(), BackupCounts::default());
-    assert!(matches!(read(&file, Some(&passphrase("wrong"))), Err(BackupError::Passphrase)));
-    assert!(matches!(read(&file, None), Err(BackupError::Sealed)));
-    assert!(matches!(write(&image(), NOW, Some(&passphrase(""))), Err(BackupError::Empty)));
+    assert!(matches!(read(&file, Some(&passphrase("wrong"))), Err(BackupError::WrongPassphrase)));
+    assert!(matches!(read(&file, None), Err(BackupError::PassphraseRequired)));
+    assert!(matches!(write(&snapshot(), NOW, Some(&passphrase(""))), Err(BackupError::EmptyPassphrase)));
 }
 
 #[test]
-fn a_backup_in_the_clear_is_one_only_when_that_was_said() {
-    let file = write(&image(), NOW, None).unwrap();
-    assert!(contains(&file, KEY), "it is in the clear");
-    assert_eq!(read(&file, None).unwrap().header.seal, None);
+fn backup_without_passphrase_is_plaintext() {
+    let file = write(&snapshot(), NOW, None).unwrap();
+    assert!(contains(&file, KEY), "the backup should be plaintext");
+    assert_eq!(read(&file, None).unwrap().header.encryption, None);
 }
 
 #[test]
-fn every_cut_and_every_flipped_byte_is_found() {
-    let file = write(&image(), NOW, None).unwrap();
+fn detects_every_truncation_and_flipped_byte() {
+    let file = write(&snapshot(), NOW, None).unwrap();
     for length in 0..file.len() {
-        assert!(read(&file[..length], None).is_err(), "cut at {length}");
+        assert!(read(&file[..length], None).is_err(), "truncated at {length}");
     }
-    for place in 0..file.len() {
+    for offset in 0..file.len() {
         let mut flipped = file.clone();
-        flipped[place] ^= 0x10;
-        assert!(read(&flipped, None).is_err(), "flipped at {place}");
+        flipped[offset] ^= 0x10;
+        assert!(read(&flipped, None).is_err(), "flipped at {offset}");
     }
 }
 
 #[test]
-fn damage_a_later_format_and_another_file_are_told_apart() {
-    let file = write(&image(), NOW, None).unwrap();
+fn distinguishes_corruption_newer_format_and_unrelated_files() {
+    let file = write(&snapshot(), NOW, None).unwrap();
     let mut damaged = file.clone();
     damaged[40] ^= 1;
     assert!(matches!(read(&damaged, None), Err(BackupError::Damaged { .. })));
     let mut newer = file;
     newer[8] = 2;
     assert!(matches!(read(&newer, None), Err(BackupError::Newer { found: 2 })));
-    assert!(matches!(read(b"PK\x03\x04 something else", None), Err(BackupError::Foreign)));
-    assert!(matches!(read(b"", None), Err(BackupError::Foreign)));
+    assert!(matches!(read(b"PK\x03\x04 something else", None), Err(BackupError::NotABackup)));
+    assert!(matches!(read(b"", None), Err(BackupError::NotABackup)));
 }
 
 #[test]
-fn a_header_that_was_changed_with_its_checksum_does_not_open() {
-    let file = write(&image(), NOW, Some(&passphrase("right"))).unwrap();
+fn modified_header_with_valid_checksum_fails_to_decrypt() {
+    let file = write(&snapshot(), NOW, Some(&passphrase("right"))).unwrap();
     let mut changed = file[..file.len() - CHECKSUM_BYTES].to_vec();
     let at = changed.windows(9).position(|window| window == b"\"index\":7").unwrap();
     changed[at + 8] = b'8';
     let checksum: [u8; CHECKSUM_BYTES] = Sha256::digest(&changed).into();
     changed.extend_from_slice(&checksum);
-    assert!(matches!(read(&changed, Some(&passphrase("right"))), Err(BackupError::Passphrase)));
+    assert!(matches!(read(&changed, Some(&passphrase("right"))), Err(BackupError::WrongPassphrase)));
 }
 
 #[test]
 fn objects_are_counted() {
-    let tables = image().into_tables();
-    let mut draft = Draft::new(tables, 8, NOW);
-    let secret = Payload {
-        id: PayloadId::from_random(1),
+    let tables = snapshot().into_tables();
+    let mut pending_state = PendingState::new(tables, 8, NOW);
+    let secret = SecretOrConfig {
+        id: SecretOrConfigId::from_random(1),
         meta: Meta::default(),
-        kind: PayloadKind::Secret,
-        spec: PayloadSpec::default(),
+        kind: SecretOrConfigKind::Secret,
+        spec: SecretOrConfigSpec::default(),
     };
-    draft.put_payload(secret);
-    draft.seal();
-    let file = write(&Image::of(draft.tables(), Vec::new(), Vec::new()), NOW, None).unwrap();
+    pending_state.put_secret_or_config(secret);
+    pending_state.prepare();
+    let file = write(&StoreSnapshot::new(pending_state.tables(), Vec::new(), Vec::new()), NOW, None).unwrap();
     assert_eq!(read(&file, None).unwrap().counts().secrets, 1);
 }

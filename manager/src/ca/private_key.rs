@@ -1,4 +1,4 @@
-//! Private keys as people have them: PKCS#8, or the older forms that openssl and cfssl write.
+//! Parses user-supplied private keys: PKCS#8, or the older formats that openssl and cfssl write.
 
 use rcgen::KeyPair;
 use rustls_pki_types::pem::PemObject;
@@ -6,10 +6,11 @@ use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use super::CaError;
 
-/// Reads the first private key in a PEM text: unencrypted, PKCS#8 (RFC 5958), SEC 1 (RFC 5915) or PKCS#1 (RFC 8017).
+/// Parses the first private key in a PEM text. It must be unencrypted PKCS#8 (RFC 5958), SEC 1 (RFC 5915) or PKCS#1
+/// (RFC 8017).
 ///
 /// # Errors
-/// [`CaError::Key`] when there is none, or it is of a kind that can't sign here.
+/// Fails if there is no key or its type is unsupported.
 pub(super) fn read_private_key(pem: &str) -> Result<KeyPair, CaError> {
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| CaError::Key)?;
     let der = match &key {
@@ -25,13 +26,13 @@ pub(super) fn read_private_key(pem: &str) -> Result<KeyPair, CaError> {
     KeyPair::try_from(&PrivatePkcs8KeyDer::from(der)).map_err(|_| CaError::Key)
 }
 
-/// PrivateKeyInfo: version 0, the algorithm, the key.
+/// Encodes a version 0 PrivateKeyInfo.
 fn pkcs8(algorithm: &[u8], key: &[u8]) -> Vec<u8> {
     let version = [0x02, 0x01, 0x00];
     der(SEQUENCE, &[&version, der(SEQUENCE, algorithm).as_slice(), &der(OCTET_STRING, key)].concat())
 }
 
-/// A value with its tag and length; keys are shorter than 64 KiB.
+/// Encodes a DER tag, length and value. The content must be shorter than 64 KiB, which holds for keys.
 fn der(tag: u8, content: &[u8]) -> Vec<u8> {
     let [.., high, low] = content.len().to_be_bytes();
     let head = match (high, low) {
@@ -59,18 +60,18 @@ mod tests {
 
     use super::*;
 
-    /// The same key as `openssl ecparam -genkey` writes it: the curve stands behind the secret.
+    /// Encodes the key as `openssl ecparam -genkey` does, with the curve after the private scalar.
     fn sec1(key: &KeyPair) -> String {
         let whole = key.serialize_der();
-        let place = whole.windows(5).position(|part| part == [0x02, 0x01, 0x01, 0x04, 0x20]).unwrap();
-        let (secret, public) = whole[place..].split_at(5 + 32);
+        let offset = whole.windows(5).position(|part| part == [0x02, 0x01, 0x01, 0x04, 0x20]).unwrap();
+        let (secret, public) = whole[offset..].split_at(5 + 32);
         let inner = [secret, &der(0xa0, CURVES[0]), public].concat();
         let text = STANDARD.encode(der(SEQUENCE, &inner));
         format!("-----BEGIN EC PRIVATE KEY-----\n{text}\n-----END EC PRIVATE KEY-----\n")
     }
 
     #[test]
-    fn both_forms_of_a_key_are_one_key() {
+    fn pkcs8_and_sec1_give_the_same_key() {
         let key = KeyPair::generate().unwrap();
         for pem in [key.serialize_pem(), sec1(&key)] {
             assert_eq!(read_private_key(&pem).unwrap().public_key_raw(), key.public_key_raw());

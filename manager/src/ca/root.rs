@@ -1,4 +1,4 @@
-//! The root: a self-signed P-256 certificate and its key, and the signing of nodes' requests.
+//! The root CA: a self-signed P-256 certificate and its key, used to sign nodes' CSRs.
 
 use std::time::Duration;
 
@@ -17,66 +17,63 @@ use super::certificate::{Issuer, first_certificate, role_name};
 use super::private_key::read_private_key;
 use crate::limits::{CERTIFICATE_BACKDATE, ROOT_LIFETIME};
 
-/// Common name of a swarm's root.
+/// The common name of a swarm's root CA.
 pub const SWARM_CA_NAME: &str = "swarm-ca";
 
-/// A swarm's root with its key, ready to sign.
-pub struct Root {
+/// A root CA with its private key loaded for signing.
+pub struct RootSigner {
     certificate_pem: String,
     key_pem: Sensitive,
-    /// Goes with every certificate that it signs.
+    /// Appended to every certificate that this root signs.
     cross_signed_pem: String,
     issuer: RcgenIssuer<'static, KeyPair>,
 }
 
-/// Who gets a certificate, and for how long.
+/// The subject and lifetime of a certificate to issue.
 #[derive(Debug, Clone, Copy)]
-pub struct Issuance {
+pub struct IssueParams {
     /// Becomes the common name.
     pub node: NodeId,
     /// Becomes the organisational unit and the name that clients verify.
     pub role: Role,
     /// Becomes the organisation.
     pub cluster: ClusterId,
-    /// Life from now, as `ClusterSpec::ca` says.
+    /// The lifetime from now, as configured in `ClusterSpec::ca`.
     pub expiry: Duration,
 }
 
-impl Root {
-    /// Makes a new root that holds for twenty years from `now`.
+impl RootSigner {
+    /// Generates a root CA that is valid for twenty years from `now`.
     ///
     /// # Errors
-    /// [`CaError::Make`] when the system has no randomness, [`CaError::Time`] when `now` is out of range.
+    /// Fails if the system random number generator fails or `now` is out of range.
     pub fn generate(now: Timestamp) -> Result<Self, CaError> {
-        let make = |source| CaError::Make { what: "the root certificate", source };
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(make)?;
+        let create_error = |source| CaError::Create { what: "the root certificate", source };
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(create_error)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
-        // As other authorities write it who vouch for this root.
-        let name = SWARM_CA_NAME.try_into().map_err(make)?;
+        // Use PrintableString, as external CAs do when they cross-sign this root.
+        let name = SWARM_CA_NAME.try_into().map_err(create_error)?;
         params.distinguished_name.push(DnType::CommonName, DnValue::PrintableString(name));
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.serial_number = Some(random_serial());
         (params.not_before, params.not_after) = lifetime(now, ROOT_LIFETIME)?;
-        let certificate_pem = params.self_signed(&key).map_err(make)?.pem();
+        let certificate_pem = params.self_signed(&key).map_err(create_error)?.pem();
         let key_pem = Sensitive(key.serialize_pem());
         Ok(Self { certificate_pem, key_pem, cross_signed_pem: String::new(), issuer: RcgenIssuer::new(params, key) })
     }
 
-    /// The root that signs now: the next one, as soon as there is one.
-    ///
-    /// # Errors
-    /// As [`Root::read`].
+    /// Loads the root CA that currently signs certificates. During a rotation, that is the new root.
     pub fn from_stored(stored: &RootCa) -> Result<Self, CaError> {
         let (certificate_pem, key_pem, cross_signed_pem) = stored.signing();
         Ok(Self { cross_signed_pem: cross_signed_pem.to_owned(), ..Self::read(certificate_pem, key_pem)? })
     }
 
-    /// Takes up a certificate and its key.
+    /// Loads a certificate and its private key.
     ///
     /// # Errors
-    /// [`CaError::Read`] when the certificate is no PEM, [`CaError::Key`] when the key can't sign here.
+    /// Fails if the certificate is not valid PEM or the key is unsupported.
     pub fn read(certificate_pem: &str, key_pem: &Sensitive) -> Result<Self, CaError> {
         let key = read_private_key(&key_pem.0)?;
         let key_pem = Sensitive(key.serialize_pem());
@@ -86,67 +83,67 @@ impl Root {
         Ok(Self { certificate_pem, key_pem, cross_signed_pem: String::new(), issuer })
     }
 
-    /// What the store keeps.
+    /// Converts the root CA to its form in the state store.
     #[must_use]
     pub fn to_stored(&self) -> RootCa {
         RootCa { certificate_pem: self.certificate_pem.clone(), key_pem: self.key_pem.clone(), ..RootCa::default() }
     }
 
-    /// Vouches for another root: whoever trusts this one, and is shown what comes out, trusts what the other signs. PEM.
+    /// Cross-signs another root CA and returns the PEM certificate. With it in the chain, a peer that trusts this root
+    /// also trusts certificates signed by the other.
     ///
     /// # Errors
-    /// [`CaError::Name`] when the other's name is written in a way that can't be repeated.
-    pub fn vouch_for(&self, other_pem: &str, now: Timestamp) -> Result<String, CaError> {
-        let make =
-            |source| CaError::Make { what: "the certificate by which the old root vouches for the new one", source };
+    /// Fails if the other root's subject cannot be re-encoded byte for byte.
+    pub fn cross_sign(&self, other_pem: &str, now: Timestamp) -> Result<String, CaError> {
+        let create_error =
+            |source| CaError::Create { what: "the cross-signed certificate for the new root CA", source };
         let der = first_certificate(other_pem)?;
         let (_, certificate) = x509_parser::parse_x509_certificate(&der).map_err(|_| CaError::Certificate)?;
         let mut params = CertificateParams::default();
-        params.distinguished_name = repeated(certificate.subject())?;
+        params.distinguished_name = copy_name(certificate.subject())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.use_authority_key_identifier_extension = true;
         params.serial_number = Some(random_serial());
         (params.not_before, params.not_after) = lifetime(now, ROOT_LIFETIME)?;
-        let key = SubjectPublicKeyInfo::from_der(certificate.public_key().raw).map_err(make)?;
-        let made = params.signed_by(&key, &self.issuer).map_err(make)?.pem();
-        // Chains are built by names, byte by byte.
-        let (theirs, ours) = (Issuer::from_pem(other_pem)?, Issuer::from_pem(&made)?);
-        if theirs == ours { Ok(made) } else { Err(CaError::Name) }
+        let key = SubjectPublicKeyInfo::from_der(certificate.public_key().raw).map_err(create_error)?;
+        let cross_signed = params.signed_by(&key, &self.issuer).map_err(create_error)?.pem();
+        // Chain building compares names byte for byte.
+        let (theirs, ours) = (Issuer::from_pem(other_pem)?, Issuer::from_pem(&cross_signed)?);
+        if theirs == ours { Ok(cross_signed) } else { Err(CaError::Name) }
     }
 
-    /// Asks another authority to vouch for this root: PKCS#10, PEM.
+    /// Creates a CSR (PKCS#10, PEM) that asks an external CA to cross-sign this root.
     ///
     /// # Errors
-    /// [`CaError::Name`] when this root's name is written in a way that can't be repeated.
-    pub(crate) fn request_voucher(&self) -> Result<String, CaError> {
+    /// Fails if this root's subject cannot be re-encoded.
+    pub(crate) fn cross_sign_request(&self) -> Result<String, CaError> {
         let der = first_certificate(&self.certificate_pem)?;
         let (_, certificate) = x509_parser::parse_x509_certificate(&der).map_err(|_| CaError::Certificate)?;
         let mut params = CertificateParams::default();
-        params.distinguished_name = repeated(certificate.subject())?;
+        params.distinguished_name = copy_name(certificate.subject())?;
         let request = params.serialize_request(self.key()).and_then(|request| request.pem());
-        request.map_err(|source| CaError::Make { what: "the request to vouch for the new root", source })
+        request.map_err(|source| CaError::Create { what: "the cross-signing request for the new root CA", source })
     }
 
-    /// The certificate, PEM: what every node trusts.
+    /// Returns the PEM certificate that every node trusts.
     #[must_use]
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
 
-    /// Its key.
     pub(super) fn key(&self) -> &KeyPair {
         self.issuer.key()
     }
 
-    /// Signs a node's request (PKCS#10, PEM) and returns the certificate, PEM. Only the request's public key is used.
+    /// Signs a node's CSR (PKCS#10, PEM) and returns the PEM certificate chain. Only the CSR's public key is used.
     ///
     /// # Errors
-    /// [`CaError::Read`] when the request is none or its own signature is wrong, [`CaError::Make`] when signing fails.
-    pub fn sign(&self, request_pem: &str, issuance: &Issuance, now: Timestamp) -> Result<String, CaError> {
+    /// Fails if the CSR is malformed, its own signature is invalid, or signing fails.
+    pub fn sign(&self, request_pem: &str, issuance: &IssueParams, now: Timestamp) -> Result<String, CaError> {
         let request = CertificateSigningRequestParams::from_pem(request_pem)
             .map_err(|source| CaError::Read { what: "certificate request", source })?;
-        let make = |source| CaError::Make { what: "a node's certificate", source };
+        let create_error = |source| CaError::Create { what: "a node certificate", source };
         let node = issuance.node.to_string();
         let role = role_name(issuance.role);
         let mut names = vec![node.clone(), role.to_owned()];
@@ -162,21 +159,21 @@ impl Root {
             .into_iter()
             .map(|name| name.try_into().map(SanType::DnsName))
             .collect::<Result<_, _>>()
-            .map_err(make)?;
+            .map_err(create_error)?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
         params.serial_number = Some(random_serial());
         (params.not_before, params.not_after) = lifetime(now, issuance.expiry)?;
-        let certificate = params.signed_by(&request.public_key, &self.issuer).map_err(make)?;
+        let certificate = params.signed_by(&request.public_key, &self.issuer).map_err(create_error)?;
         Ok(certificate.pem() + &self.cross_signed_pem)
     }
 }
 
-/// A name, to be written as it stands in a certificate.
-fn repeated(name: &X509Name<'_>) -> Result<DistinguishedName, CaError> {
-    let mut repeated = DistinguishedName::new();
+/// Copies a name, keeping each attribute's ASN.1 string type.
+fn copy_name(name: &X509Name<'_>) -> Result<DistinguishedName, CaError> {
+    let mut copy = DistinguishedName::new();
     for attribute in name.iter_attributes() {
         let text = attribute.as_str().map_err(|_| CaError::Name)?;
         let kind: Vec<u64> = attribute.attr_type().iter().ok_or(CaError::Name)?.collect();
@@ -185,18 +182,19 @@ fn repeated(name: &X509Name<'_>) -> Result<DistinguishedName, CaError> {
             Tag::Ia5String => DnValue::Ia5String(text.try_into().map_err(|_| CaError::Name)?),
             _ => DnValue::Utf8String(text.to_owned()),
         };
-        repeated.push(DnType::from_oid(&kind), value);
+        copy.push(DnType::from_oid(&kind), value);
     }
-    Ok(repeated)
+    Ok(copy)
 }
 
-impl std::fmt::Debug for Root {
+impl std::fmt::Debug for RootSigner {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.debug_struct("Root").field("certificate_pem", &self.certificate_pem).finish_non_exhaustive()
     }
 }
 
-/// From a little before `now`, so that a host whose clock lags accepts the certificate at once.
+/// Returns a validity period that starts before `now`, so that a node with a slow clock accepts the certificate
+/// immediately.
 fn lifetime(now: Timestamp, life: Duration) -> Result<(OffsetDateTime, OffsetDateTime), CaError> {
     let at = |nanos: i128| OffsetDateTime::from_unix_timestamp_nanos(nanos).map_err(|_| CaError::Time { nanos });
     let now = i128::from(now.0);
@@ -204,7 +202,7 @@ fn lifetime(now: Timestamp, life: Duration) -> Result<(OffsetDateTime, OffsetDat
     Ok((at(now - CERTIFICATE_BACKDATE.as_nanos() as i128)?, at(now + life)?))
 }
 
-/// 127 bits: positive in DER whatever they are, and never twice.
+/// Returns a random 127-bit serial number, which is always positive in DER and practically unique.
 fn random_serial() -> SerialNumber {
     let bits: u128 = rand::random::<u128>() >> 1;
     SerialNumber::from(bits.to_be_bytes().to_vec())
@@ -218,8 +216,8 @@ mod tests {
 
     const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
 
-    fn issuance(role: Role) -> Issuance {
-        Issuance {
+    fn issuance(role: Role) -> IssueParams {
+        IssueParams {
             node: NodeId::from_random(7),
             role,
             cluster: ClusterId::from_random(9),
@@ -228,8 +226,8 @@ mod tests {
     }
 
     #[test]
-    fn signs_with_our_names_and_times() {
-        let root = Root::from_stored(&Root::generate(NOW).unwrap().to_stored()).unwrap();
+    fn signs_with_the_given_identity_and_lifetime() {
+        let root = RootSigner::from_stored(&RootSigner::generate(NOW).unwrap().to_stored()).unwrap();
         let request = KeyAndRequest::generate().unwrap();
         let pem = root.sign(&request.request_pem, &issuance(Role::Manager), NOW).unwrap();
         let identity = Identity::from_pem(&pem).unwrap();
@@ -248,13 +246,13 @@ mod tests {
         assert_eq!(root_parsed.subject().to_string(), "CN=swarm-ca");
         let names = format!("{:?}", parsed.subject_alternative_name().unwrap().unwrap().value.general_names);
         for name in [&identity.node.to_string(), "swarm-manager", "swarm-ca"] {
-            assert!(names.contains(name), "{name} is missing in {names}");
+            assert!(names.contains(name), "{name} is missing from {names}");
         }
     }
 
     #[test]
-    fn believes_no_name_of_a_request() {
-        let root = Root::generate(NOW).unwrap();
+    fn ignores_names_in_the_csr() {
+        let root = RootSigner::generate(NOW).unwrap();
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(vec!["swarm-manager".to_owned()]).unwrap();
         params.distinguished_name.push(DnType::OrganizationalUnitName, "swarm-manager");
@@ -270,12 +268,12 @@ mod tests {
     }
 
     #[test]
-    fn refuses_a_broken_request() {
-        let root = Root::generate(NOW).unwrap();
+    fn rejects_a_malformed_csr() {
+        let root = RootSigner::generate(NOW).unwrap();
         assert!(matches!(root.sign("nonsense", &issuance(Role::Worker), NOW), Err(CaError::Read { .. })));
         let request = KeyAndRequest::generate().unwrap().request_pem;
-        let cut: String = request.lines().filter(|line| !line.starts_with('M')).collect::<Vec<_>>().join("\n");
-        assert!(matches!(root.sign(&cut, &issuance(Role::Worker), NOW), Err(CaError::Read { .. })));
+        let truncated: String = request.lines().filter(|line| !line.starts_with('M')).collect::<Vec<_>>().join("\n");
+        assert!(matches!(root.sign(&truncated, &issuance(Role::Worker), NOW), Err(CaError::Read { .. })));
     }
 
     fn pem_contents(pem: &str) -> Vec<u8> {

@@ -1,7 +1,7 @@
 //! Join tokens: `SWMTKN-1-<root digest>-<secret>`.
 //!
-//! The digest lets a joining host check the root that a manager hands it before it believes anything; the secret lets
-//! the managers check the host. Secrets are compared in constant time.
+//! The digest lets a joining node verify the root CA that a manager sends before trusting it. The secret lets the
+//! managers authenticate the node. Secrets are compared in constant time.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,7 +15,7 @@ const DIGEST_DIGITS: usize = 50;
 /// 16 bytes in base 36.
 const SECRET_DIGITS: usize = 25;
 
-/// A token, taken apart.
+/// A parsed join token.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
     digest: String,
@@ -26,39 +26,35 @@ pub struct JoinToken {
 #[derive(Clone, Copy)]
 pub struct TokenSecret(pub u128);
 
-/// A token is none, or not of the swarm that it is shown to.
+/// A token is malformed or belongs to a different swarm.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// The text has not the form of a token.
     #[error(
-        "invalid join token: SWMTKN-1- and then 50, - and 25 characters of 0-9 and a-z are expected; \
+        "invalid join token: expected SWMTKN-1-<50 characters>-<25 characters>, using 0-9 and a-z; \
          copy the whole token that 'swarm join-token' prints"
     )]
     Malformed,
-    /// The root that a manager showed is not the one that the token names.
+    /// The manager's root CA does not match the token's digest.
     #[error(
-        "remote CA does not match fingerprint: the manager's root has the digest {found}, the join token says \
+        "remote CA does not match fingerprint: the manager's root CA has digest {found}, but the join token expects \
          {expected}; check the address and the token"
     )]
     RootMismatch {
         /// The digest in the token.
         expected: String,
-        /// The digest of the root shown.
+        /// The digest of the manager's root CA.
         found: String,
     },
 }
 
 impl JoinToken {
-    /// The token that names `root_pem` and carries `secret`.
+    /// Creates a token from the digest of `root_pem` and `secret`.
     #[must_use]
     pub fn new(root_pem: &str, secret: TokenSecret) -> Self {
         Self { digest: root_digest(root_pem), secret: base36(&secret.0.to_be_bytes(), SECRET_DIGITS) }
     }
 
-    /// Checks the root that a manager showed against the digest. The root must be trusted exactly as shown.
-    ///
-    /// # Errors
-    /// [`TokenError::RootMismatch`].
+    /// Checks the root CA sent by a manager against the token's digest. The caller must then trust exactly that text.
     pub fn verify_root(&self, root_pem: &str) -> Result<(), TokenError> {
         let found = root_digest(root_pem);
         if found == self.digest {
@@ -68,16 +64,16 @@ impl JoinToken {
         }
     }
 
-    /// What the store keeps and people copy.
+    /// Formats the token as it is stored and shown to users.
     #[must_use]
     pub fn to_text(&self) -> Sensitive {
         Sensitive(format!("{PREFIX}{}-{}", self.digest, self.secret))
     }
 
-    /// Whether two tokens are one, in time that does not depend on where they differ.
+    /// Compares two tokens in constant time.
     #[must_use]
     pub fn matches(presented: &str, stored: &Sensitive) -> bool {
-        // A MAC under a key of the moment hides what is compared; ring compares MACs in constant time.
+        // A MAC under a one-time key hides the compared values, and ring compares MACs in constant time.
         let Ok(key) = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new()) else { return false };
         let tag = hmac::sign(&key, stored.0.as_bytes());
         hmac::verify(&key, presented.as_bytes(), tag.as_ref()).is_ok()
@@ -111,12 +107,12 @@ impl fmt::Debug for TokenSecret {
     }
 }
 
-/// Over the text as it travels, without the white space around it.
+/// Hashes the PEM text as transmitted, without surrounding whitespace.
 fn root_digest(root_pem: &str) -> String {
     base36(digest::digest(&digest::SHA256, root_pem.trim().as_bytes()).as_ref(), DIGEST_DIGITS)
 }
 
-/// A big-endian number in base 36, padded with zeros on the left.
+/// Formats a big-endian number in base 36, left-padded with zeros.
 fn base36(number: &[u8], digits: usize) -> String {
     let mut number = number.to_vec();
     let mut text = vec![b'0'; digits];
@@ -138,7 +134,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn verifies_the_root_it_names() {
+    fn verifies_the_root_digest() {
         let token = JoinToken::new("root\n", TokenSecret(5));
         let parsed: JoinToken = token.to_text().0.parse().unwrap();
         assert_eq!(parsed, token);
@@ -147,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_token() {
+    fn rejects_malformed_tokens() {
         let good = JoinToken::new("root", TokenSecret(5)).to_text().0;
         for bad in ["", "SWMTKN-1-", "SWMTKN-2-x-y", &good[1..], &good[..good.len() - 1], &good.to_uppercase()] {
             assert_eq!(bad.parse::<JoinToken>(), Err(TokenError::Malformed), "{bad}");
@@ -164,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_base_36_of_the_largest_numbers() {
+    fn formats_extreme_values_in_base_36() {
         assert_eq!(base36(&[0xff; 16], 25), "f5lxx1zz5pnorynqglhzmsp33");
         assert_eq!(base36(&[0; 16], 25), "0".repeat(25));
     }

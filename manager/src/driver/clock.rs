@@ -1,55 +1,56 @@
-//! The time that enters the plane: the wall clock's, made steady.
+//! The control plane's clock: monotonic time that slews toward the wall clock.
 //!
-//! The plane measures silences with it, so a wall clock that is set forward must not make every worker look silent, and
-//! one that is set back must not stop time. It runs with the monotonic clock and follows the wall clock slowly.
+//! The control plane measures heartbeat timeouts with it. A forward step of the wall clock must not make every worker
+//! time out, and a backward step must not stop time.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use shoal_proto::model::Timestamp;
 
-/// How much of the time that passes is spent on following the wall clock: as little as no deadline notices.
+/// The clock slews by at most 1/100 of the elapsed time, which is too little to affect any deadline.
 const SLEW_DIVISOR: i64 = 100;
 
-/// By how much the two clocks may differ before schedules are told: less than anybody notices of a job's start.
-const APART: Duration = Duration::from_millis(250);
+/// How much the wall clock's offset must change before it is reported for cron schedules. Less than this is not
+/// noticeable in a job's start time.
+const OFFSET_REPORT_THRESHOLD: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(super) struct Clock {
     now: Timestamp,
     read_at: Instant,
-    /// How far the wall clock was ahead when that was told, in nanoseconds.
-    told: i64,
+    /// The last reported offset of the wall clock from this clock, in nanoseconds.
+    reported_offset: i64,
 }
 
 impl Default for Clock {
     fn default() -> Self {
-        Self { now: wall(), read_at: Instant::now(), told: 0 }
+        Self { now: wall(), read_at: Instant::now(), reported_offset: 0 }
     }
 }
 
 impl Clock {
     pub(super) fn now(&mut self) -> Timestamp {
         let read_at = Instant::now();
-        let passed = read_at.saturating_duration_since(self.read_at);
+        let elapsed = read_at.saturating_duration_since(self.read_at);
         self.read_at = read_at;
-        self.now = advance(self.now, passed, wall());
+        self.now = advance(self.now, elapsed, wall());
         self.now
     }
 
-    /// What the wall clock says, when that is further from this one than it was.
-    pub(super) fn news(&mut self) -> Option<Timestamp> {
+    /// Returns the wall clock time if its offset from this clock has changed noticeably since the last report.
+    pub(super) fn wall_clock_change(&mut self) -> Option<Timestamp> {
         let ahead = wall().0.saturating_sub(self.now().0);
-        if ahead.abs_diff(self.told) < APART.as_nanos() as u64 {
+        if ahead.abs_diff(self.reported_offset) < OFFSET_REPORT_THRESHOLD.as_nanos() as u64 {
             return None;
         }
-        self.told = ahead;
+        self.reported_offset = ahead;
         Some(Timestamp(self.now.0.saturating_add(ahead)))
     }
 }
 
-fn advance(now: Timestamp, passed: Duration, wall: Timestamp) -> Timestamp {
-    let steady = now + passed;
-    let bound = i64::try_from(passed.as_nanos()).unwrap_or(i64::MAX) / SLEW_DIVISOR;
+fn advance(now: Timestamp, elapsed: Duration, wall: Timestamp) -> Timestamp {
+    let steady = now + elapsed;
+    let bound = i64::try_from(elapsed.as_nanos()).unwrap_or(i64::MAX) / SLEW_DIVISOR;
     Timestamp(steady.0 + wall.0.saturating_sub(steady.0).clamp(-bound, bound))
 }
 

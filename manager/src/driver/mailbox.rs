@@ -1,9 +1,9 @@
-//! How others speak to the driver.
+//! The messages that other tasks send to the driver, and the channels that carry them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_manager_core::store::Image;
+use shoal_manager_core::store::StoreSnapshot;
 use shoal_manager_core::{Answer, CloseReason, Input, Member, NewSwarm, RequestId};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::grpc::LogsWanted;
@@ -13,48 +13,48 @@ use shoal_proto::model::{
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::bulk::BulkLane;
+use super::write_throttle::WriteThrottle;
+use crate::encryption::DataKey;
 use crate::limits::{INBOX, REQUEST_TIMEOUT};
-use crate::log::LogError;
-use crate::seal::DataKey;
+use crate::wal::LogError;
 
-/// The answer to an [`Ask`], with the log index that it reflects.
-pub(crate) type Replied = Result<(Answer, u64), ControlError>;
+/// The reply to a [`PlaneRequest`], with the log index that it reflects.
+pub(crate) type RequestResult = Result<(Answer, u64), ControlError>;
 
-/// Said to the driver.
+/// A message to the driver.
 #[derive(Debug)]
 pub(crate) enum Message {
-    /// Things that happened, which need no answer.
+    /// Control plane inputs that need no reply.
     Inputs(Vec<Input>),
-    /// A question to the plane.
-    Ask { ask: Ask, reply: oneshot::Sender<Replied> },
-    /// A worker's stream has opened.
+    /// A request to the control plane.
+    Request { request: PlaneRequest, reply: oneshot::Sender<RequestResult> },
+    /// A worker has opened a session stream.
     OpenSession {
         /// Always [`Input::SessionOpened`].
         opened: Box<Input>,
         events: mpsc::Sender<SessionEvent>,
     },
-    /// A peer has called.
+    /// A peer has connected; records its address.
     Sender(Member),
-    /// What is held of a node; `None` for one that is not of the swarm.
-    Standing { node: NodeId, reply: oneshot::Sender<Option<Standing>> },
-    /// A node, as far as this manager knows.
+    /// Looks up a node's authorization state; `None` if the node is not in the swarm.
+    NodeAuth { node: NodeId, reply: oneshot::Sender<Option<NodeAuth>> },
+    /// Looks up a node in this manager's copy of the store.
     Node { node: NodeId, reply: oneshot::Sender<Option<Arc<Node>>> },
-    /// Whether a request removes something that is there, as far as this manager knows.
-    HasToRemove { request: ControlRequest, reply: oneshot::Sender<bool> },
-    /// Logs of a node are wanted: its session is to say so. False when it has none that takes it now.
-    WantLogs { node: NodeId, wanted: LogsWanted, reply: oneshot::Sender<bool> },
-    /// The tables as a whole, once they reflect this entry; `None` before.
-    Image { at_least: u64, reply: oneshot::Sender<Option<Image>> },
-    /// The log lies under this key from now on.
+    /// Checks whether a request deletes an object that exists in this manager's copy of the store.
+    DeletesExisting { request: ControlRequest, reply: oneshot::Sender<bool> },
+    /// Sends a log request to a node's session. Replies false if no session can accept it now.
+    RequestLogs { node: NodeId, wanted: LogsWanted, reply: oneshot::Sender<bool> },
+    /// Takes a snapshot of the store. Replies `None` if the store has not reached index `at_least`.
+    Snapshot { at_least: u64, reply: oneshot::Sender<Option<StoreSnapshot>> },
+    /// Switches the write-ahead log to this encryption key.
     Rekey { key: DataKey, reply: oneshot::Sender<Result<(), LogError>> },
-    /// Hand over leadership, then end.
+    /// Transfers leadership, then exits.
     Stop,
 }
 
-/// A question to the plane.
+/// A request to the control plane.
 #[derive(Debug)]
-pub(crate) enum Ask {
+pub(crate) enum PlaneRequest {
     Control(ControlRequest),
     Bootstrap(Box<NewSwarm>),
     Admit { node: NodeId, role: Role, availability: Availability },
@@ -62,154 +62,157 @@ pub(crate) enum Ask {
     Leave { node: NodeId },
 }
 
-/// Said to a worker's session.
+/// An event for a worker's session.
 #[derive(Debug, Clone)]
 pub(crate) enum SessionEvent {
     Assign(Box<AssignmentDiff>),
-    News(SessionNews),
-    /// The lease, by the number of its renewal.
+    SwarmInfo(SwarmInfo),
+    /// The lease was renewed; holds the renewal's sequence number.
     Renewed(u64),
     Logs(LogsWanted),
     Close(CloseReason),
 }
 
-/// What the managers hold of a node, for those who judge its certificate.
+/// The stored state of a node that is needed to authorize its certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Standing {
-    /// What its certificate should say now.
+pub(crate) struct NodeAuth {
+    /// The role that its certificate should currently have.
     pub(crate) role: Role,
-    /// When the certificate began that it showed last.
+    /// The `not_before` time of the certificate that it presented most recently.
     pub(crate) certificate_since: Timestamp,
 }
 
-/// What a worker should know of the swarm.
+/// The swarm state that a worker needs to know.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SessionNews {
-    /// host:port, the leader first.
+pub(crate) struct SwarmInfo {
+    /// The managers' host:port addresses, leader first.
     pub(crate) managers: Arc<[String]>,
-    /// What its certificate should say.
+    /// The role that the worker's certificate should have.
     pub(crate) role: Role,
     pub(crate) root_pem: String,
-    /// Fingerprint of the root that signs now.
+    /// The fingerprint of the root CA that currently signs certificates.
     pub(crate) issuer: String,
-    /// Between heartbeats.
+    /// The heartbeat interval.
     pub(crate) heartbeat: Duration,
 }
 
-/// The driver's letter box, with a lane for what managers say to each other: a thousand workers that speak at once must not
-/// make a leader deaf.
+/// Sends messages to the driver. Raft peers have a separate priority channel, so that a burst from a thousand workers
+/// cannot delay Raft messages.
 #[derive(Debug, Clone)]
 pub(crate) struct Mailbox {
-    lane: mpsc::Sender<Message>,
-    of_members: mpsc::Sender<Message>,
-    bulk: BulkLane,
+    normal: mpsc::Sender<Message>,
+    priority: mpsc::Sender<Message>,
+    throttle: WriteThrottle,
 }
 
 /// The driver's end of a [`Mailbox`].
 #[derive(Debug)]
 pub(crate) struct Inbox {
-    pub(super) lane: mpsc::Receiver<Message>,
-    pub(super) of_members: mpsc::Receiver<Message>,
+    pub(super) normal: mpsc::Receiver<Message>,
+    pub(super) priority: mpsc::Receiver<Message>,
 }
 
-/// The driver has ended.
+/// The driver has exited.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error("this manager has stopped")]
 pub(crate) struct Stopped;
 
 impl Mailbox {
     pub(crate) fn new() -> (Self, Inbox) {
-        let ((sender, lane), (member, of_members)) = (mpsc::channel(INBOX), mpsc::channel(INBOX));
-        (Self { lane: sender, of_members: member, bulk: BulkLane::new() }, Inbox { lane, of_members })
+        let ((normal, normal_receiver), (priority, priority_receiver)) = (mpsc::channel(INBOX), mpsc::channel(INBOX));
+        (
+            Self { normal, priority, throttle: WriteThrottle::new() },
+            Inbox { normal: normal_receiver, priority: priority_receiver },
+        )
     }
 
-    /// Waits for room, which is what slows down those who say too much.
+    /// Sends a message, waiting for channel capacity. This applies backpressure to senders.
     pub(crate) async fn send(&self, message: Message) -> Result<(), Stopped> {
-        self.lane.send(message).await.map_err(|_| Stopped)
+        self.normal.send(message).await.map_err(|_| Stopped)
     }
 
-    /// The same for what another member of the consensus says: it is heard before the rest.
-    pub(crate) async fn send_of_member(&self, message: Message) -> Result<(), Stopped> {
-        self.of_members.send(message).await.map_err(|_| Stopped)
+    /// Sends a message from a Raft peer, which is handled before other messages.
+    pub(crate) async fn send_priority(&self, message: Message) -> Result<(), Stopped> {
+        self.priority.send(message).await.map_err(|_| Stopped)
     }
 
-    /// Asks the plane of this manager and waits for its answer, for a bounded time.
-    pub(crate) async fn ask(&self, ask: Ask) -> Replied {
+    /// Sends a request to the local control plane and waits for the reply, with a timeout.
+    pub(crate) async fn request(&self, plane_request: PlaneRequest) -> RequestResult {
         let (reply, answer) = oneshot::channel();
-        let is_bulk = matches!(&ask, Ask::Control(request) if BulkLane::is_for(request));
+        let is_bulk = matches!(&plane_request, PlaneRequest::Control(request) if WriteThrottle::applies_to(request));
         let exchange = async {
-            self.send(Message::Ask { ask, reply }).await?;
+            self.send(Message::Request { request: plane_request, reply }).await?;
             answer.await.map_err(|_| Stopped)
         };
-        let in_turn = async { if is_bulk { self.bulk.pass(exchange).await } else { exchange.await } };
-        match timeout(REQUEST_TIMEOUT, in_turn).await {
-            Ok(Ok(replied)) => replied,
-            // For good, so that it is no use to ask again.
+        let throttled = async { if is_bulk { self.throttle.run(exchange).await } else { exchange.await } };
+        match timeout(REQUEST_TIMEOUT, throttled).await {
+            Ok(Ok(result)) => result,
+            // This is permanent, so the error kind must not invite a retry.
             Ok(Err(Stopped)) => Err(ControlError::new(ControlErrorKind::Internal, Stopped.to_string())),
             Err(_) => Err(ControlError::new(
                 ControlErrorKind::Unavailable,
-                "the managers did not agree in time, and the request may still take effect: look before making it \
-                 again; make sure that more than half of the managers are online",
+                "timed out waiting for a quorum, and the request may still take effect: check before \
+                 retrying; make sure that more than half of the managers are online",
             )),
         }
     }
 
-    /// Whether nobody will answer any more.
+    /// Returns whether the driver has exited.
     pub(crate) fn has_stopped(&self) -> bool {
-        self.lane.is_closed()
+        self.normal.is_closed()
     }
 
-    /// Has a node's session say that logs are wanted. False when it has none that takes it now.
-    pub(crate) async fn want_logs(&self, node: NodeId, wanted: LogsWanted) -> Result<bool, Stopped> {
+    /// Sends a log request to a node's session. Returns false if no session can accept it now.
+    pub(crate) async fn request_logs(&self, node: NodeId, wanted: LogsWanted) -> Result<bool, Stopped> {
         let (reply, answer) = oneshot::channel();
-        self.send(Message::WantLogs { node, wanted, reply }).await?;
+        self.send(Message::RequestLogs { node, wanted, reply }).await?;
         answer.await.map_err(|_| Stopped)
     }
 
-    /// Whether a request removes something that is there, as far as this manager knows.
-    pub(crate) async fn has_to_remove(&self, request: ControlRequest) -> Result<bool, Stopped> {
+    /// Returns whether a request deletes an object that exists in this manager's copy of the store.
+    pub(crate) async fn deletes_existing(&self, request: ControlRequest) -> Result<bool, Stopped> {
         let (reply, answer) = oneshot::channel();
-        self.send(Message::HasToRemove { request, reply }).await?;
+        self.send(Message::DeletesExisting { request, reply }).await?;
         answer.await.map_err(|_| Stopped)
     }
 
-    /// The tables as a whole, once they reflect this entry; `None` before.
-    pub(crate) async fn image(&self, at_least: u64) -> Result<Option<Image>, Stopped> {
+    /// Returns a snapshot of the store, or `None` if the store has not reached index `at_least`.
+    pub(crate) async fn snapshot(&self, at_least: u64) -> Result<Option<StoreSnapshot>, Stopped> {
         let (reply, answer) = oneshot::channel();
-        self.send(Message::Image { at_least, reply }).await?;
+        self.send(Message::Snapshot { at_least, reply }).await?;
         answer.await.map_err(|_| Stopped)
     }
 
-    /// Has the log lie under this key.
+    /// Switches the write-ahead log to this encryption key.
     pub(crate) async fn rekey(&self, key: DataKey) -> Result<Result<(), LogError>, Stopped> {
         let (reply, answer) = oneshot::channel();
         self.send(Message::Rekey { key, reply }).await?;
         answer.await.map_err(|_| Stopped)
     }
 
-    /// A node, as far as this manager knows.
+    /// Looks up a node in this manager's copy of the store.
     pub(crate) async fn node(&self, node: NodeId) -> Result<Option<Arc<Node>>, Stopped> {
         let (reply, answer) = oneshot::channel();
         self.send(Message::Node { node, reply }).await?;
         answer.await.map_err(|_| Stopped)
     }
 
-    /// What is held of a node; `None` for one that is not of the swarm.
-    pub(crate) async fn standing(&self, node: NodeId) -> Result<Option<Standing>, Stopped> {
+    /// Returns a node's authorization state, or `None` if the node is not in the swarm.
+    pub(crate) async fn node_auth(&self, node: NodeId) -> Result<Option<NodeAuth>, Stopped> {
         let (reply, answer) = oneshot::channel();
-        self.send(Message::Standing { node, reply }).await?;
+        self.send(Message::NodeAuth { node, reply }).await?;
         answer.await.map_err(|_| Stopped)
     }
 }
 
 impl Inbox {
-    /// What waits, if anything does.
+    /// Returns the next queued message, if any, taking Raft peers' messages first.
     pub(super) fn try_next(&mut self) -> Option<Message> {
-        self.of_members.try_recv().or_else(|_| self.lane.try_recv()).ok()
+        self.priority.try_recv().or_else(|_| self.normal.try_recv()).ok()
     }
 }
 
-impl Ask {
+impl PlaneRequest {
     pub(super) fn into_input(self, id: RequestId) -> Input {
         match self {
             Self::Control(request) => Input::Request { id, request },

@@ -1,6 +1,6 @@
-//! The workers' sessions as the driver sees them: one bounded queue each.
+//! The driver's side of worker sessions: one bounded queue per session.
 //!
-//! A session whose queue is full belongs to a worker that does not read; it is ended, and nobody else waits for it.
+//! A full queue means that the worker is not reading. The session is closed, so that it cannot block others.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use shoal_manager_core::{CloseReason, SessionId};
 use shoal_proto::model::NodeId;
 use tokio::sync::mpsc;
 
-use super::mailbox::{SessionEvent, SessionNews};
+use super::mailbox::{SessionEvent, SwarmInfo};
 use crate::limits::SESSION_QUEUE;
 
 #[derive(Debug, Default)]
@@ -18,14 +18,14 @@ pub(super) struct Sessions(BTreeMap<SessionId, Session>);
 struct Session {
     node: NodeId,
     events: mpsc::Sender<SessionEvent>,
-    told: Option<SessionNews>,
+    last_sent: Option<SwarmInfo>,
 }
 
-/// What a session is to tell its worker, in order.
+/// The ordered queue of events that a session sends to its worker.
 #[derive(Debug)]
 pub(crate) struct SessionEvents {
     queue: mpsc::Receiver<SessionEvent>,
-    /// Taken from the queue, and not given out yet.
+    /// An event that was dequeued but not yet returned.
     next: Option<SessionEvent>,
 }
 
@@ -35,8 +35,8 @@ impl SessionEvents {
         (sender, Self { queue, next: None })
     }
 
-    /// Waits for an event; `None`: the driver has dropped the session. Differences that wait behind each other come as one, so that a
-    /// worker who is told much is told it in few frames. To wait in vain loses nothing.
+    /// Waits for an event. Returns `None` if the driver has dropped the session. Consecutive assignment diffs are
+    /// merged to reduce the number of frames. Cancel safe.
     pub(crate) async fn recv(&mut self) -> Option<SessionEvent> {
         let mut event = match self.next.take() {
             Some(event) => event,
@@ -47,8 +47,8 @@ impl SessionEvents {
                 && let Ok(next) = self.queue.try_recv()
             {
                 match next {
-                    // Those with secrets or configs are as large as a frame may be.
-                    SessionEvent::Assign(next) if next.payloads.is_empty() => diff.extend(*next),
+                    // Diffs with secrets or configs may already fill a frame, so they are not merged.
+                    SessionEvent::Assign(next) if next.secrets_and_configs.is_empty() => diff.extend(*next),
                     next => self.next = Some(next),
                 }
             }
@@ -57,37 +57,38 @@ impl SessionEvents {
     }
 }
 
-/// The session is gone: its worker did not read, or left.
+/// The session is closed, because its worker stopped reading or disconnected.
 #[derive(Debug)]
-pub(super) struct Gone;
+pub(super) struct SessionGone;
 
 impl Sessions {
     pub(super) fn open(&mut self, session: SessionId, node: NodeId, events: mpsc::Sender<SessionEvent>) {
-        self.0.insert(session, Session { node, events, told: None });
+        self.0.insert(session, Session { node, events, last_sent: None });
     }
 
-    /// Queues an event; a session that does not take it is dropped, which ends its stream.
-    pub(super) fn send(&mut self, session: SessionId, event: SessionEvent) -> Result<(), Gone> {
-        let Some(open) = self.0.get(&session) else { return Err(Gone) };
+    /// Queues an event. If the queue is full or closed, drops the session, which ends its stream.
+    pub(super) fn send(&mut self, session: SessionId, event: SessionEvent) -> Result<(), SessionGone> {
+        let Some(open) = self.0.get(&session) else { return Err(SessionGone) };
         let Err(error) = open.events.try_send(event) else { return Ok(()) };
         if let mpsc::error::TrySendError::Full(_) = error {
-            tracing::warn!(node = %open.node, "ended the session of a node that does not read");
+            tracing::warn!(node = %open.node, "closed the session of a node that is not reading its stream");
         }
         self.0.remove(&session);
-        Err(Gone)
+        Err(SessionGone)
     }
 
-    /// Queues an event that may be lost: one that finds no room costs no session. Whether it was taken.
+    /// Queues a best-effort event and returns whether it was accepted. A full queue does not close the session.
     pub(super) fn offer(&self, node: NodeId, event: &SessionEvent) -> bool {
-        let of_node = self.0.values().filter(|session| session.node == node);
-        // Room stays for what must not be lost.
-        let roomy = of_node.filter(|session| session.events.capacity() > session.events.max_capacity() / 2);
-        roomy.filter(|session| session.events.try_send(event.clone()).is_ok()).count() > 0
+        let node_sessions = self.0.values().filter(|session| session.node == node);
+        // Reserve half of the queue for events that must not be lost.
+        let with_capacity =
+            node_sessions.filter(|session| session.events.capacity() > session.events.max_capacity() / 2);
+        with_capacity.filter(|session| session.events.try_send(event.clone()).is_ok()).count() > 0
     }
 
     pub(super) fn close(&mut self, session: SessionId, reason: CloseReason) {
         if let Some(open) = self.0.remove(&session) {
-            // A queue that is full ends without the reason.
+            // If the queue is full, the session closes without receiving the reason.
             let _ = open.events.try_send(SessionEvent::Close(reason));
         }
     }
@@ -96,19 +97,20 @@ impl Sessions {
         self.0.remove(&session);
     }
 
-    /// Tells every session what it does not know yet, and returns those that did not take it.
-    pub(super) fn tell(&mut self, news: impl Fn(NodeId) -> SessionNews) -> Vec<(SessionId, NodeId)> {
-        let mut untold = Vec::new();
+    /// Sends the current swarm info to every session for which it has changed. Returns the sessions that were dropped
+    /// as a result.
+    pub(super) fn send_swarm_info(&mut self, info: impl Fn(NodeId) -> SwarmInfo) -> Vec<(SessionId, NodeId)> {
+        let mut outdated = Vec::new();
         for (id, session) in &mut self.0 {
-            let news = news(session.node);
-            if session.told.as_ref() != Some(&news) {
-                session.told = Some(news.clone());
-                untold.push((*id, session.node, news));
+            let info = info(session.node);
+            if session.last_sent.as_ref() != Some(&info) {
+                session.last_sent = Some(info.clone());
+                outdated.push((*id, session.node, info));
             }
         }
         let mut gone = Vec::new();
-        for (id, node, news) in untold {
-            if self.send(id, SessionEvent::News(news)).is_err() {
+        for (id, node, info) in outdated {
+            if self.send(id, SessionEvent::SwarmInfo(info)).is_err() {
                 gone.push((id, node));
             }
         }
@@ -122,8 +124,8 @@ mod tests {
     use shoal_proto::model::{AssignmentDiff, Id, Revision, Role};
     use std::time::Duration;
 
-    fn news(role: Role) -> SessionNews {
-        SessionNews {
+    fn swarm_info(role: Role) -> SwarmInfo {
+        SwarmInfo {
             managers: [].into(),
             role,
             root_pem: String::new(),
@@ -133,7 +135,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_waits_is_told_at_once() {
+    async fn merges_consecutive_assignment_diffs() {
         let (events, mut queue) = SessionEvents::channel();
         let assign = |base| {
             let (base, result) = (Revision(base), Revision(base + 1));
@@ -143,39 +145,39 @@ mod tests {
             events.try_send(event).unwrap();
         }
         drop(events);
-        let Some(SessionEvent::Assign(first)) = queue.recv().await else { panic!("a difference came first") };
+        let Some(SessionEvent::Assign(first)) = queue.recv().await else { panic!("expected a diff first") };
         assert_eq!((first.base, first.result), (Revision(0), Revision(2)));
         assert!(matches!(queue.recv().await, Some(SessionEvent::Renewed(7))));
-        let Some(SessionEvent::Assign(last)) = queue.recv().await else { panic!("a difference came last") };
+        let Some(SessionEvent::Assign(last)) = queue.recv().await else { panic!("expected a diff last") };
         assert_eq!((last.base, last.result), (Revision(2), Revision(3)));
         assert!(queue.recv().await.is_none());
     }
 
     #[test]
-    fn an_offer_costs_no_session() {
+    fn best_effort_event_never_closes_a_session() {
         let mut sessions = Sessions::default();
         let (events, mut queue) = mpsc::channel(2);
         sessions.open(SessionId(1), NodeId::from_random(1), events);
-        let offer = SessionEvent::Close(CloseReason::Silent);
-        assert!(!sessions.offer(NodeId::from_random(2), &offer), "no session of that node");
+        let offer = SessionEvent::Close(CloseReason::HeartbeatTimeout);
+        assert!(!sessions.offer(NodeId::from_random(2), &offer), "that node has no session");
         assert!(sessions.offer(NodeId::from_random(1), &offer));
-        assert!(!sessions.offer(NodeId::from_random(1), &offer), "the rest is for what must not be lost");
-        assert!(sessions.tell(|_| news(Role::Worker)).is_empty());
+        assert!(!sessions.offer(NodeId::from_random(1), &offer), "the remaining capacity is reserved");
+        assert!(sessions.send_swarm_info(|_| swarm_info(Role::Worker)).is_empty());
         assert!(queue.try_recv().is_ok() && queue.try_recv().is_ok());
     }
 
     #[test]
-    fn tells_news_once_and_drops_who_does_not_read() {
+    fn sends_swarm_info_once_and_drops_slow_readers() {
         let mut sessions = Sessions::default();
         let (events, mut queue) = mpsc::channel(1);
         sessions.open(SessionId(1), NodeId::from_random(1), events);
-        assert!(sessions.tell(|_| news(Role::Worker)).is_empty());
-        assert!(sessions.tell(|_| news(Role::Worker)).is_empty());
-        assert!(matches!(queue.try_recv(), Ok(SessionEvent::News(_))));
+        assert!(sessions.send_swarm_info(|_| swarm_info(Role::Worker)).is_empty());
+        assert!(sessions.send_swarm_info(|_| swarm_info(Role::Worker)).is_empty());
+        assert!(matches!(queue.try_recv(), Ok(SessionEvent::SwarmInfo(_))));
         assert!(queue.try_recv().is_err());
-        assert!(sessions.tell(|_| news(Role::Manager)).is_empty());
-        assert_eq!(sessions.tell(|_| news(Role::Worker)), [(SessionId(1), NodeId::from_random(1))]);
-        assert!(matches!(queue.try_recv(), Ok(SessionEvent::News(_))));
+        assert!(sessions.send_swarm_info(|_| swarm_info(Role::Manager)).is_empty());
+        assert_eq!(sessions.send_swarm_info(|_| swarm_info(Role::Worker)), [(SessionId(1), NodeId::from_random(1))]);
+        assert!(matches!(queue.try_recv(), Ok(SessionEvent::SwarmInfo(_))));
         assert!(matches!(queue.try_recv(), Err(mpsc::error::TryRecvError::Disconnected)));
     }
 }

@@ -1,4 +1,4 @@
-//! What others may know of the swarm without asking the driver.
+//! The driver state that other tasks can read without sending a request.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use shoal_proto::model::Cluster;
 #[derive(Debug, Clone)]
 pub(crate) struct View {
     pub(crate) leadership: Leadership,
-    /// The swarm's settings; `None` until the log brings them.
+    /// The cluster object; `None` until it has been replicated.
     pub(crate) cluster: Option<Arc<Cluster>>,
     /// All managers, this one included.
     pub(crate) members: Vec<Member>,
-    /// Those of them that vote; the others still catch up.
+    /// The Raft IDs of the voting members. The others are learners that are still catching up.
     pub(crate) voters: Vec<u64>,
-    /// The others to whom a connection stands.
+    /// The Raft IDs of the connected peers.
     pub(crate) reachable: BTreeSet<u64>,
     /// Set if this manager has halted on Raft data that it cannot decode: the error message for users.
     pub(crate) halted: Option<String>,
@@ -40,8 +40,8 @@ impl View {
         matches!(self.leadership, Leadership::Leader)
     }
 
-    /// Whether this manager leads, or has a connection to the one that does.
-    pub(crate) fn has_leader_in_reach(&self) -> bool {
+    /// Returns whether this manager is the leader or is connected to it.
+    pub(crate) fn is_leader_reachable(&self) -> bool {
         match &self.leadership {
             Leadership::Leader => true,
             Leadership::Follower { leader } => {
@@ -50,7 +50,7 @@ impl View {
         }
     }
 
-    /// host:port of the leader, when it is another and known.
+    /// Returns the leader's host:port if the leader is known and is another manager.
     pub(crate) fn leader_address(&self) -> Option<&str> {
         match &self.leadership {
             Leadership::Follower { leader: Some(leader) } => Some(&leader.address),

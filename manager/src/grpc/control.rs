@@ -1,10 +1,10 @@
-//! `Control`: what the doors of one manager ask of the leader.
+//! The `Control` service, which handles API requests that other managers forward to the leader.
 
 use prost::Message as _;
 use shoal_proto::codec::{CodecError, decode, encode};
-use shoal_proto::grpc::control_answer::Outcome;
+use shoal_proto::grpc::control_response::Outcome;
 use shoal_proto::grpc::control_server::Control;
-use shoal_proto::grpc::{ControlAnswer, ControlCall};
+use shoal_proto::grpc::{ControlCall, ControlResponse};
 use shoal_proto::model::{ControlError, ControlErrorKind, ControlReply, ControlRequest};
 use tonic::{Request, Response, Status, async_trait};
 
@@ -13,39 +13,42 @@ use crate::limits::MESSAGE_BYTES;
 
 #[async_trait]
 impl Control for Services {
-    async fn call(&self, request: Request<ControlCall>) -> Result<Response<ControlAnswer>, Status> {
-        self.standing_manager(&request).await?;
+    async fn call(&self, request: Request<ControlCall>) -> Result<Response<ControlResponse>, Status> {
+        self.authorize_manager(&request).await?;
         let call = request.into_inner();
-        let asked: ControlRequest = decode(&call.request)
-            .map_err(|error| Status::invalid_argument(format!("the request is of another version: {error}")))?;
+        let control_request: ControlRequest = decode(&call.request).map_err(|error| {
+            Status::invalid_argument(format!(
+                "cannot decode the request, which may be from a different Shoal version: {error}"
+            ))
+        })?;
         let outcome = if call.forwarded {
             let view = self.manager.view();
             if !view.is_leader() {
                 return Err(not_leader(view.leader_address()));
             }
-            let outcome = self.manager.call_here(asked).await;
+            let outcome = self.manager.call_locally(control_request).await;
             if outcome.is_err() && self.manager.mailbox().has_stopped() {
-                // Another leads soon, and may be asked.
+                // Another manager will soon be the leader, so the caller can retry.
                 return Err(Status::unavailable("this manager has stopped"));
             }
             outcome
         } else {
-            self.manager.call(asked).await
+            self.manager.call(control_request).await
         };
-        let answer = written(outcome).map_err(|_| Status::internal("the answer could not be written"))?;
+        let answer = encode_reply(outcome).map_err(|_| Status::internal("failed to encode the reply"))?;
         Ok(Response::new(answer))
     }
 }
 
-fn written(outcome: Result<(ControlReply, u64), ControlError>) -> Result<ControlAnswer, CodecError> {
+fn encode_reply(outcome: Result<(ControlReply, u64), ControlError>) -> Result<ControlResponse, CodecError> {
     let answer = match outcome {
-        Ok((reply, index)) => ControlAnswer { outcome: Some(Outcome::Reply(encode(&reply)?.into())), index },
-        Err(refusal) => ControlAnswer { outcome: Some(Outcome::Refusal(encode(&refusal)?.into())), index: 0 },
+        Ok((reply, index)) => ControlResponse { outcome: Some(Outcome::Reply(encode(&reply)?.into())), index },
+        Err(error) => ControlResponse { outcome: Some(Outcome::Refusal(encode(&error)?.into())), index: 0 },
     };
     if answer.encoded_len() <= MESSAGE_BYTES {
         return Ok(answer);
     }
-    // Refused by the transport, it would count as lost and be asked for again and again.
-    let text = "the answer is too large to be carried between managers: ask the leader, or narrow it with --filter";
-    written(Err(ControlError::new(ControlErrorKind::Invalid, text)))
+    // The transport would reject this reply, and the caller would treat it as lost and retry repeatedly.
+    let text = "the reply is too large to forward between managers: send the request to the leader, or narrow it with --filter";
+    encode_reply(Err(ControlError::new(ControlErrorKind::Invalid, text)))
 }

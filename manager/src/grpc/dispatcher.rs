@@ -1,4 +1,4 @@
-//! `Dispatcher`: opens workers' sessions on the leader.
+//! The `Dispatcher` service, which opens worker sessions on the leader.
 
 use shoal_manager_core::SessionId;
 use shoal_proto::grpc::dispatcher_server::Dispatcher;
@@ -17,15 +17,15 @@ impl Dispatcher for Services {
     type SessionStream = ReceiverStream<Result<ManagerFrame, Status>>;
 
     async fn session(&self, request: Request<Streaming<WorkerFrame>>) -> Result<Response<Self::SessionStream>, Status> {
-        // First, because a node that was removed while it was off must hear of that.
-        let (shown, caller) = self.returning(&request).await?;
-        let (identity, _) = self.node(&request)?;
+        // Check this first, so that a node that was removed while offline learns of its removal.
+        let (cert, caller) = self.authenticate_allow_expired(&request).await?;
+        let (identity, _) = self.authenticate_node(&request)?;
         self.await_leader().await?;
         let (frames, stream) = mpsc::channel(SESSION_FRAMES);
         let session = Session {
             node: identity.node,
             role: identity.role,
-            certificate_since: shown.since,
+            certificate_since: cert.not_before,
             id: SessionId(rand::random()),
             observed: caller.remote.ip().to_canonical(),
             manager: self.manager.clone(),
@@ -38,13 +38,13 @@ impl Dispatcher for Services {
 }
 
 impl Services {
-    /// Refuses when another leads, and names it. While nobody does, or nobody who is in reach, the worker is kept waiting: a
-    /// thousand that ask again and again would hold up the election that they wait for.
+    /// Rejects the call with the leader's address if another manager is the leader. While there is no reachable leader,
+    /// the worker is kept waiting, because a thousand workers retrying would delay the election.
     async fn await_leader(&self) -> Result<(), Status> {
-        let settled = self.manager.wait_for_leader_in_reach();
+        let settled = self.manager.wait_for_reachable_leader();
         tokio::select! {
-            () = self.stop.cancelled() => return Err(Status::unavailable("this manager stops")),
-            // Late or not, what is known then is told.
+            () = self.stop.cancelled() => return Err(Status::unavailable("this manager is stopping")),
+            // On timeout, answer with what is known at that point.
             _ = timeout(SESSION_LEADER_WAIT, settled) => {}
         }
         let view = self.manager.view();

@@ -1,8 +1,8 @@
-//! The door: accepts TCP, makes TLS of it, and says who called.
+//! Accepts TCP connections, performs the TLS handshake and identifies the caller.
 //!
-//! A handshake runs in a task of its own under a deadline, and only so many run at once, so that no caller can keep
-//! others waiting. Who called is read from the certificate once for a connection; whether the certificate is of this
-//! swarm's root was settled by the handshake.
+//! Each handshake runs in its own task with a timeout, and concurrency is limited, so no caller can block others. The
+//! handshake verifies the certificate against the swarm's root CA. The caller's identity is read from it once per
+//! connection.
 
 use std::future::poll_fn;
 use std::io;
@@ -24,8 +24,8 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::sync::{CancellationToken, PollSemaphore};
 use tonic::transport::server::Connected;
 
-use super::caller::Caller;
-use super::refusals::Refusals;
+use super::auth::Caller;
+use super::log_dedup::RejectionLog;
 use crate::limits::{ACCEPT_QUEUE, ACCEPT_RETRY, HANDSHAKE_TIMEOUT, HANDSHAKES_COMPUTED, HANDSHAKES_MAX};
 use crate::tls::{NodeTls, SwarmClock};
 
@@ -35,71 +35,71 @@ pub(crate) struct Listener {
     listener: TcpListener,
     tls: Arc<ServerConfig>,
     clock: SwarmClock,
-    refusals: Arc<Refusals>,
-    /// Where managers are served.
+    rejections: Arc<RejectionLog>,
+    /// The runtime that serves connections from managers.
     peers: Handle,
     accepted: Queues,
     stop: CancellationToken,
 }
 
-/// Connections as they come.
+/// A queue of accepted connections.
 pub(super) type Accepted = mpsc::Receiver<io::Result<Connection>>;
 
-/// Connections by who made them.
+/// Accepted connections, split by the caller's role.
 #[derive(Debug)]
 pub(super) struct Connections {
-    /// Holders of a manager's certificate.
+    /// Callers with a manager certificate.
     pub(super) managers: Accepted,
-    /// Workers, and who has none yet.
+    /// Workers, and callers that have no certificate yet.
     pub(super) others: Accepted,
 }
 
-/// The other ends of [`Connections`].
+/// The sending ends of [`Connections`].
 #[derive(Debug, Clone)]
 struct Queues {
     managers: mpsc::Sender<io::Result<Connection>>,
     others: mpsc::Sender<io::Result<Connection>>,
 }
 
-/// A connection with its caller.
+/// A TLS connection and its caller.
 pub(crate) struct Connection {
     stream: TlsStream<TcpStream>,
     caller: Caller,
 }
 
 impl Listener {
-    /// A listener on a bound socket, and the connections that come of it until `stop`.
+    /// Creates a listener on a bound socket, and the queues that receive its connections until `stop` is cancelled.
     pub(crate) fn new(
         listener: TcpListener,
         node: &NodeTls,
-        (refusals, peers): (Arc<Refusals>, Handle),
+        (rejections, peers): (Arc<RejectionLog>, Handle),
         stop: CancellationToken,
     ) -> (Self, Connections) {
         let mut tls = ServerConfig::clone(&node.server);
         tls.alpn_protocols = vec![b"h2".to_vec()];
-        // A resumed session would show the certificate of its beginning, with the role of that time.
+        // Disable resumption: a resumed session would keep its original certificate, whose role may be stale.
         tls.session_storage = Arc::new(NoServerSessionStorage {});
         tls.send_tls13_tickets = 0;
-        let (managers, of_managers) = mpsc::channel(ACCEPT_QUEUE);
-        let (others, of_others) = mpsc::channel(ACCEPT_QUEUE);
+        let (managers, manager_queue) = mpsc::channel(ACCEPT_QUEUE);
+        let (others, other_queue) = mpsc::channel(ACCEPT_QUEUE);
         let (accepted, connections) =
-            (Queues { managers, others }, Connections { managers: of_managers, others: of_others });
+            (Queues { managers, others }, Connections { managers: manager_queue, others: other_queue });
         let (tls, clock) = (Arc::new(tls), node.clock.clone());
-        (Self { listener, tls, clock, refusals, peers, accepted, stop }, connections)
+        (Self { listener, tls, clock, rejections, peers, accepted, stop }, connections)
     }
 
     pub(crate) async fn run(self) {
         let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
-        let turns = Arc::new(Semaphore::new(HANDSHAKES_COMPUTED));
+        let cpu_permits = Arc::new(Semaphore::new(HANDSHAKES_COMPUTED));
         let stop = self.stop.clone();
         let accept = async {
             loop {
-                // Never closed, so that there always is a permit in the end.
+                // The semaphore is never closed, so this cannot fail.
                 let Ok(permit) = Arc::clone(&handshakes).acquire_owned().await else { return };
                 let (stream, remote) = match self.listener.accept().await {
                     Ok(accepted) => accepted,
                     Err(error) => {
-                        // The caller gave up, or descriptors ran out: both pass.
+                        // The client disconnected or file descriptors ran out; both are transient.
                         tracing::warn!(error = &error as &dyn std::error::Error, "failed to accept a connection");
                         tokio::time::sleep(ACCEPT_RETRY).await;
                         continue;
@@ -108,9 +108,9 @@ impl Listener {
                 let handshake = Handshake {
                     acceptor: TlsAcceptor::from(Arc::clone(&self.tls)),
                     clock: self.clock.clone(),
-                    turns: Arc::clone(&turns),
+                    cpu_permits: Arc::clone(&cpu_permits),
                     remote,
-                    refusals: Arc::clone(&self.refusals),
+                    rejections: Arc::clone(&self.rejections),
                     peers: self.peers.clone(),
                     accepted: self.accepted.clone(),
                 };
@@ -130,9 +130,9 @@ impl Listener {
 struct Handshake {
     acceptor: TlsAcceptor,
     clock: SwarmClock,
-    turns: Arc<Semaphore>,
+    cpu_permits: Arc<Semaphore>,
     remote: SocketAddr,
-    refusals: Arc<Refusals>,
+    rejections: Arc<RejectionLog>,
     peers: Handle,
     accepted: Queues,
 }
@@ -140,25 +140,25 @@ struct Handshake {
 impl Handshake {
     async fn run(self, stream: TcpStream) {
         let ip = self.remote.ip();
-        match timeout(HANDSHAKE_TIMEOUT, self.shake(stream)).await {
+        match timeout(HANDSHAKE_TIMEOUT, self.accept_tls(stream)).await {
             Ok(Ok(connection)) => {
                 let Queues { managers, others } = &self.accepted;
                 let queue = if connection.caller.is_manager() { managers } else { others };
-                // Fails only when the server has stopped, and with it the need for the connection.
+                // Fails only if the server has stopped, and then the connection is not needed.
                 let _ = queue.send(Ok(connection)).await;
             }
-            Ok(Err(error)) => self.refuse(ip, &error.to_string()),
-            Err(_) => self.refuse(ip, "the TLS handshake took too long"),
+            Ok(Err(error)) => self.reject(ip, &error.to_string()),
+            Err(_) => self.reject(ip, "the TLS handshake timed out"),
         }
     }
 
-    async fn shake(&self, stream: TcpStream) -> io::Result<Connection> {
+    async fn accept_tls(&self, stream: TcpStream) -> io::Result<Connection> {
         stream.set_nodelay(true)?;
         let mut accepting = std::pin::pin!(self.acceptor.accept(stream));
-        let mut turns = PollSemaphore::new(Arc::clone(&self.turns));
-        // A turn is for computing, and ends where the caller is waited for.
+        let mut cpu_permits = PollSemaphore::new(Arc::clone(&self.cpu_permits));
+        // Hold a permit only while computing, not while waiting for the client.
         let stream = poll_fn(|context| {
-            let _turn = ready!(turns.poll_acquire(context));
+            let _permit = ready!(cpu_permits.poll_acquire(context));
             accepting.as_mut().poll(context)
         });
         let stream = stream.await?;
@@ -171,13 +171,13 @@ impl Handshake {
         Ok(connection)
     }
 
-    fn refuse(&self, ip: IpAddr, reason: &str) {
-        self.refusals.log(ip, reason, "refused a connection");
+    fn reject(&self, ip: IpAddr, reason: &str) {
+        self.rejections.log(ip, reason, "rejected a connection");
     }
 }
 
 impl Connection {
-    /// Has another runtime tell when there is something to read: this one's threads may be busy with workers.
+    /// Registers the socket with another runtime's I/O driver, because this runtime's threads may be busy with workers.
     fn move_to(&mut self, runtime: &Handle) -> io::Result<()> {
         let (stream, _) = self.stream.get_mut();
         let socket = std::net::TcpStream::from(stream.as_fd().try_clone_to_owned()?);

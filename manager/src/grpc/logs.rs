@@ -1,51 +1,56 @@
-//! `Logs`: managers have the leader tell nodes that logs are wanted; nodes publish them to the manager that asked.
+//! The `Logs` service. A manager asks the leader to send a log request to a node, and the node publishes its logs to
+//! the requesting manager.
 
 use shoal_proto::codec::decode;
 use shoal_proto::grpc::logs_server::Logs;
-use shoal_proto::grpc::{LogBatch, LogsPublished, LogsWantedOfNode, LogsWantedTold};
+use shoal_proto::grpc::{LogBatch, LogsPublished, LogsWantedOfNode, LogsWantedReply};
 use shoal_proto::model::{LogRequest, LogRequestId, NodeId, ServiceId, TaskId, Timestamp};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::{Services, not_leader};
 use crate::limits::REGISTER_TIMEOUT;
-use crate::logs::{LogLine, LogStream, Refusal};
+use crate::log_broker::{LogLine, LogStream, PublishError};
 
 #[async_trait]
 impl Logs for Services {
-    async fn want(&self, request: Request<LogsWantedOfNode>) -> Result<Response<LogsWantedTold>, Status> {
-        self.standing_manager(&request).await?;
+    async fn want(&self, request: Request<LogsWantedOfNode>) -> Result<Response<LogsWantedReply>, Status> {
+        self.authorize_manager(&request).await?;
         {
             let view = self.manager.view();
             if !view.is_leader() {
                 return Err(not_leader(view.leader_address()));
             }
         }
-        let asked = request.into_inner();
-        let node: NodeId = asked.node_id.parse().map_err(|error| Status::invalid_argument(format!("{error}")))?;
-        let wanted = asked.wanted.ok_or_else(|| Status::invalid_argument("the request itself is missing"))?;
-        // Read here, so that no worker is sent what it can't read.
-        decode::<LogRequest>(&wanted.request)
-            .map_err(|error| Status::invalid_argument(format!("the request is of another version: {error}")))?;
-        self.manager.want_logs_here(node, wanted).await?;
-        Ok(Response::new(LogsWantedTold {}))
+        let body = request.into_inner();
+        let node: NodeId = body.node_id.parse().map_err(|error| Status::invalid_argument(format!("{error}")))?;
+        let wanted = body.wanted.ok_or_else(|| Status::invalid_argument("the log request is missing"))?;
+        // Validate it here, so that no worker receives a request that it cannot decode.
+        decode::<LogRequest>(&wanted.request).map_err(|error| {
+            Status::invalid_argument(format!(
+                "cannot decode the request, which may be from a different Shoal version: {error}"
+            ))
+        })?;
+        self.manager.request_logs_locally(node, wanted).await?;
+        Ok(Response::new(LogsWantedReply {}))
     }
 
     async fn publish(&self, request: Request<Streaming<LogBatch>>) -> Result<Response<LogsPublished>, Status> {
-        let (identity, _) = self.node(&request)?;
+        let (identity, _) = self.authenticate_node(&request)?;
         let mut batches = request.into_inner();
         let first = timeout(REGISTER_TIMEOUT, batches.message()).await;
-        let first = first.map_err(|_| Status::deadline_exceeded("the first batch did not come in time"))??;
+        let first = first.map_err(|_| Status::deadline_exceeded("timed out waiting for the first batch"))??;
         let mut batch = first.ok_or_else(|| Status::invalid_argument("the first batch is missing"))?;
-        let publication = self.manager.logs_desk().publication(LogRequestId(batch.request_id), identity.node);
-        let publication = publication.map_err(|refusal| match refusal {
-            Refusal::Unknown | Refusal::Unasked => Status::not_found(refusal.to_string()),
+        let publication =
+            self.manager.log_subscriptions().accept_publication(LogRequestId(batch.request_id), identity.node);
+        let publication = publication.map_err(|error| match error {
+            PublishError::Unknown | PublishError::NotRequested => Status::not_found(error.to_string()),
         })?;
         let service = publication.service();
         loop {
             let last = batch.last;
             let lines = lines(batch, publication.node(), service)?;
-            if publication.hand_on(lines).await.is_err() {
+            if publication.send(lines).await.is_err() {
                 break;
             }
             if last {
@@ -54,19 +59,20 @@ impl Logs for Services {
             }
             batch = tokio::select! {
                 next = batches.message() => next?.ok_or_else(|| Status::invalid_argument("the last batch is missing"))?,
-                () = publication.unwanted() => break,
-                () = self.stop.cancelled() => return Err(Status::unavailable("this manager stops")),
+                () = publication.closed() => break,
+                () = self.stop.cancelled() => return Err(Status::unavailable("this manager is stopping")),
             };
         }
         Ok(Response::new(LogsPublished {}))
     }
 }
 
-/// The lines of a batch, and one for each gap in them. Who publishes says whose task a line is; where it was written
-/// says the certificate.
+/// Converts a batch to log lines, adding a warning line for each gap. The task ID comes from the publisher; the node ID
+/// comes from its certificate.
 fn lines(batch: LogBatch, node: NodeId, service: ServiceId) -> Result<Vec<LogLine>, Status> {
     let task = |text: &str| {
-        text.parse::<TaskId>().map_err(|error| Status::invalid_argument(format!("a line's task: {error}")))
+        text.parse::<TaskId>()
+            .map_err(|error| Status::invalid_argument(format!("invalid task ID in a log line: {error}")))
     };
     let mut lines = Vec::with_capacity(batch.lines.len() + batch.gaps.len());
     for line in batch.lines {
@@ -85,7 +91,7 @@ fn lines(batch: LogBatch, node: NodeId, service: ServiceId) -> Result<Vec<LogLin
             node,
             service,
             task: task(&gap.task_id)?,
-            time: crate::logs::now(),
+            time: crate::log_broker::now(),
             stream: LogStream::Stderr,
             details: Default::default(),
             text: format!("warning: logs of this task are missing: {}\n", gap.reason).into(),

@@ -3,8 +3,8 @@
 use shoal_proto::model::{ControlError, ControlErrorKind, NodeId};
 use tonic::Status;
 
-/// An error with its sources, for a message that crosses to another host.
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
+/// Formats an error with its sources, for a message that is sent to another node.
+pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(error) = source {
@@ -18,8 +18,8 @@ pub(super) fn parse_node(text: &str) -> Result<NodeId, Status> {
     text.parse().map_err(|error| Status::invalid_argument(format!("node id: {error}")))
 }
 
-/// A refusal of the plane, in gRPC's words.
-pub(super) fn refusal(error: ControlError) -> Status {
+/// Converts a control plane error to a gRPC status.
+pub(super) fn to_status(error: ControlError) -> Status {
     match error.kind {
         ControlErrorKind::Invalid => Status::invalid_argument(error.message),
         ControlErrorKind::NotFound | ControlErrorKind::Ambiguous => Status::not_found(error.message),

@@ -1,4 +1,4 @@
-//! Asking a swarm's managers to be let into the consensus.
+//! Requests admission to a swarm's Raft group.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -15,8 +15,8 @@ use crate::error::ManagerError;
 use crate::limits::{JOIN_RETRY, JOIN_TIMEOUT, REQUEST_TIMEOUT};
 use crate::tls::ManagerConnector;
 
-/// Asks each of `remotes` in turn, and again for a while, and returns this manager's number.
-pub(super) async fn ask_to_join(
+/// Tries each of `remotes` in turn, retrying for a while, and returns this manager's Raft ID.
+pub(super) async fn request_join(
     config: &ManagerConfig,
     advertise: &str,
     remotes: &[String],
@@ -24,17 +24,17 @@ pub(super) async fn ask_to_join(
     let connector = ManagerConnector::new(&config.tls.client);
     let until = Instant::now() + JOIN_TIMEOUT;
     loop {
-        let mut last = Status::unavailable("no manager's address is known");
+        let mut last = Status::unavailable("no manager address is known");
         for remote in remotes {
             match try_to_join(&connector, remote, config, advertise).await {
                 Ok(raft_id) => return Ok(raft_id),
                 Err(status) => last = status,
             }
         }
-        let passes =
+        let is_transient =
             matches!(last.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Unknown | Code::Cancelled);
-        if !passes || Instant::now() >= until {
-            let kind = if passes { ControlErrorKind::Unavailable } else { ControlErrorKind::FailedPrecondition };
+        if !is_transient || Instant::now() >= until {
+            let kind = if is_transient { ControlErrorKind::Unavailable } else { ControlErrorKind::FailedPrecondition };
             return Err(ManagerError::Join {
                 remotes: remotes.join(", "),
                 source: ControlError::new(kind, last.message()),

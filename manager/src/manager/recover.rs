@@ -1,76 +1,78 @@
-//! A manager that lost the others for good makes the swarm its own: its log stays, with all that it holds; the other
-//! managers are members no longer.
+//! Recovery from a permanent loss of quorum (`--force-new-cluster`), and restore from a backup. In a recovery, this
+//! manager keeps its entire log and removes all other Raft members.
 //!
-//! The order is what makes it safe to be cut off anywhere. What is to come of the log is worked out before anything is
-//! written, so that a refusal changes nothing. The member file is written first, with a new number and a mark; then
-//! the log, whose snapshot takes effect whole or not at all; then the mark goes. A start that finds the mark does the
-//! same again, over either log.
+//! The order of steps makes recovery crash safe. The new log contents are computed before anything is written, so a
+//! rejection changes nothing. The member file is written first, with a new Raft ID and the `recovering` flag. Then the
+//! log is written, whose snapshot takes effect atomically. Then the flag is cleared. A start that finds the flag
+//! repeats the recovery, which works on either the old or the new log.
 
 use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use shoal_manager_core::{Founder, Recovery, Restored, Survivor, check_node_description, recover, refound};
+use shoal_manager_core::{
+    Recovery, RecoveryNode, RestoreNode, Restored, check_node_description, recover, restore_backup,
+};
 use shoal_proto::model::Timestamp;
 
 use super::launch::{Parts, launch};
-use super::{Manager, advertised, log_directory, new_raft_id, open_door, own_member, vacant};
+use super::{Manager, advertised, bind_server, log_directory, new_raft_id, open_empty_log, own_member};
 use crate::backup::Backup;
 use crate::config::{ManagerConfig, RestoreParameters};
 use crate::error::ManagerError;
-use crate::log::{FileLog, LogStore};
-use crate::member::MemberFile;
+use crate::member_file::MemberFile;
+use crate::wal::{FileLog, LogStore};
 
 impl Manager {
-    /// Goes on alone from what the data directory holds: what is in the log is kept, also what was not committed. To be
-    /// called when the other managers are lost for good; those that come back find that they are no members.
+    /// Starts this manager as the only Raft member, keeping everything in its log, including uncommitted entries. Use
+    /// this only if the other managers are permanently lost. Any that return find that they are no longer members.
     ///
     /// # Errors
-    /// [`ManagerError`]; either nothing was changed, or the next [`Manager::start`] makes it complete.
+    /// After a failure, either nothing has changed or the next [`Manager::start`] completes the recovery.
     pub async fn recover(config: ManagerConfig) -> Result<Self, ManagerError> {
         let member = own_member(&config)?;
         let (mut log, restored) = FileLog::open(&log_directory(&config), config.data_keys.clone())?;
-        let (door, address, stop) = open_door(&config).await?;
-        let survivor = survivor(&config, address);
-        let member = MemberFile { raft_id: survivor.raft_id, ..member };
-        let recovery = recover(&restored, &survivor, now())?;
-        let restored = settle(&config, &mut log, member, &recovery)?;
-        tracing::warn!(dismissed = ?recovery.dismissed, "this manager goes on alone: the others are members no longer");
-        launch(&config, Parts { log, restored, member, door, address, stop })
+        let (server, address, stop) = bind_server(&config).await?;
+        let recovery_node = new_recovery_node(&config, address);
+        let member = MemberFile { raft_id: recovery_node.raft_id, ..member };
+        let recovery = recover(&restored, &recovery_node, now())?;
+        let restored = persist_recovery(&config, &mut log, member, &recovery)?;
+        tracing::warn!(demoted = ?recovery.demoted, "forced a new cluster: this manager is now the only Raft member");
+        launch(&config, Parts { log, restored, member, server, address, stop })
     }
 }
 
 impl Manager {
-    /// Makes the swarm of a backup anew, with this node, which was never in it, as its only member. Other nodes are down
-    /// until they are heard.
+    /// Restores a swarm from a backup, with this node, which was not in that swarm, as its only Raft member. Other
+    /// nodes are down until they connect.
     ///
     /// # Errors
-    /// [`ManagerError`]; the caller takes back what was written.
+    /// After a failure, the caller must remove whatever was written.
     pub async fn restore(
         config: ManagerConfig,
         backup: &Backup,
-        place: RestoreParameters,
+        parameters: RestoreParameters,
     ) -> Result<Self, ManagerError> {
-        check_node_description(&place.description)?;
-        let (mut log, _) = vacant(&config)?;
-        let (door, address, stop) = open_door(&config).await?;
-        let RestoreParameters { description, availability, data_path_address } = place;
-        let manager = survivor(&config, address);
+        check_node_description(&parameters.description)?;
+        let (mut log, _) = open_empty_log(&config)?;
+        let (server, address, stop) = bind_server(&config).await?;
+        let RestoreParameters { description, availability, data_path_address } = parameters;
+        let manager = new_recovery_node(&config, address);
         let member =
             MemberFile { raft_id: manager.raft_id, node: config.node, cluster: config.cluster, recovering: false };
-        let founder = Founder { manager, description, availability, data_path_address };
-        let recovery = refound(&backup.image, &founder, now())?;
+        let restore_node = RestoreNode { manager, description, availability, data_path_address };
+        let recovery = restore_backup(&backup.snapshot, &restore_node, now())?;
         member.save(&config.data_dir)?;
         log.append(recovery.persist.clone())?;
-        launch(&config, Parts { log, restored: recovery.restored(), member, door, address, stop })
+        launch(&config, Parts { log, restored: recovery.restored(), member, server, address, stop })
     }
 }
 
-fn survivor(config: &ManagerConfig, bound: SocketAddr) -> Survivor {
-    Survivor { raft_id: new_raft_id(), node: config.node, address: advertised(config, bound) }
+fn new_recovery_node(config: &ManagerConfig, bound: SocketAddr) -> RecoveryNode {
+    RecoveryNode { raft_id: new_raft_id(), node: config.node, address: advertised(config, bound) }
 }
 
-/// Makes a recovery durable; gives what the log holds then.
-fn settle(
+/// Persists a recovery and returns the resulting log contents.
+fn persist_recovery(
     config: &ManagerConfig,
     log: &mut FileLog,
     member: MemberFile,
@@ -82,7 +84,7 @@ fn settle(
     Ok(recovery.restored())
 }
 
-/// The host's clock.
+/// Returns the wall clock time.
 fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))

@@ -1,4 +1,4 @@
-//! Questions to a plugin behind a socket, and what comes of those that fail.
+//! Tests of requests to a plugin on a Unix socket, including failures.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -11,14 +11,14 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use shoal_proto::model::{
-    GenericResources, Id, Labels, Meta, NodeId, Payload, PayloadId, PayloadKind, PayloadSpec, ServiceId, Task, TaskId,
-    TaskSpec, TaskState, TaskStatus, Timestamp, Version,
+    GenericResources, Id, Labels, Meta, NodeId, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind,
+    SecretOrConfigSpec, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
 use tokio::net::UnixListener;
 
 use super::*;
 
-fn question(driver: &str) -> DriverQuestion {
+fn driver_request(driver: &str) -> DriverRequest {
     let mut spec = TaskSpec::default();
     spec.container.image = "web:1".to_owned();
     let status = TaskStatus::new(TaskState::Assigned, "", Timestamp::default());
@@ -40,25 +40,26 @@ fn question(driver: &str) -> DriverQuestion {
         failures: 0,
         generic: GenericResources::default(),
     };
-    let spec = PayloadSpec { name: "key".to_owned(), ..PayloadSpec::default() };
-    let (id, kind) = (PayloadId::from_random(1), PayloadKind::Secret);
-    let secret = Arc::new(Payload { id, meta: Meta::default(), kind, spec });
-    DriverQuestion { id, driver: driver.to_owned(), secret, task: Arc::new(task), service: None }
+    let spec = SecretOrConfigSpec { name: "key".to_owned(), ..SecretOrConfigSpec::default() };
+    let (id, kind) = (SecretOrConfigId::from_random(1), SecretOrConfigKind::Secret);
+    let secret = Arc::new(SecretOrConfig { id, meta: Meta::default(), kind, spec });
+    DriverRequest { id, driver: driver.to_owned(), secret, task: Arc::new(task), service: None }
 }
 
-/// A plugin that answers `GetSecret` with this status and text, and sends what it was asked.
-fn serve(path: &Path, implements: &'static str, answer: (u16, String)) -> mpsc::Receiver<Value> {
-    let (asked, questions) = mpsc::channel(8);
+/// Starts a plugin that responds to `GetSecret` with this status and body. Returns a channel of the requests that it
+/// receives.
+fn serve(path: &Path, implements: &'static str, reply: (u16, String)) -> mpsc::Receiver<Value> {
+    let (received, requests) = mpsc::channel(8);
     let listener = UnixListener::bind(path).unwrap();
     let plugin = service_fn(move |request: Request<Incoming>| {
-        let (asked, answer) = (asked.clone(), answer.clone());
+        let (received, reply) = (received.clone(), reply.clone());
         async move {
             let (status, text) = match request.uri().path() {
                 "/Plugin.Activate" => (200, json!({ "Implements": [implements] }).to_string()),
                 _ => {
                     let body = request.into_body().collect().await.unwrap().to_bytes();
-                    asked.send(serde_json::from_slice(&body).unwrap()).await.unwrap();
-                    answer
+                    received.send(serde_json::from_slice(&body).unwrap()).await.unwrap();
+                    reply
                 }
             };
             let response = Response::builder().status(status).body(Full::new(Bytes::from(text))).unwrap();
@@ -67,69 +68,72 @@ fn serve(path: &Path, implements: &'static str, answer: (u16, String)) -> mpsc::
     });
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            // A client that leaves is no fault of the plugin's.
+            // A client that disconnects is not a plugin error.
             let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), &plugin).await;
         }
     });
-    questions
+    requests
 }
 
-fn folders(root: &Path) -> PluginFolders {
-    PluginFolders { sockets: root.to_owned(), specs: Vec::new() }
+fn directories(root: &Path) -> PluginDirectories {
+    PluginDirectories { sockets: root.to_owned(), specs: Vec::new() }
 }
 
 #[tokio::test]
-async fn a_plugin_is_told_who_needs_the_secret() {
+async fn request_identifies_the_secret_and_task() {
     let root = tempfile::tempdir().unwrap();
-    let answer = json!({ "Value": "cHc=", "Err": "", "DoNotReuse": true }).to_string();
-    let mut asked = serve(&root.path().join("vault.sock"), "secretprovider", (200, answer));
-    let value = ask(&folders(root.path()), &question("vault"), PLUGIN_TIMEOUT).await.unwrap();
+    let reply = json!({ "Value": "cHc=", "Err": "", "DoNotReuse": true }).to_string();
+    let mut received = serve(&root.path().join("vault.sock"), "secretprovider", (200, reply));
+    let value = fetch_secret(&directories(root.path()), &driver_request("vault"), PLUGIN_TIMEOUT).await.unwrap();
     assert_eq!(value.reveal(), b"pw");
-    let task = question("vault").task;
+    let task = driver_request("vault").task;
     let wanted = json!({
         "SecretName": "key", "ServiceID": task.service.to_string(), "ServiceName": "web",
         "ServiceLabels": {"tier": "front"}, "TaskID": task.id.to_string(), "TaskName": task.name(),
         "TaskImage": "web:1", "NodeID": NodeId::from_random(9).to_string(),
     });
-    assert_eq!(asked.recv().await.unwrap(), wanted);
+    assert_eq!(received.recv().await.unwrap(), wanted);
 }
 
 #[tokio::test]
-async fn failures_name_the_remedy_and_no_value() {
+async fn errors_name_the_fix_and_never_contain_the_secret() {
     let root = tempfile::tempdir().unwrap();
-    let folders = folders(root.path());
-    let large = json!({ "Value": "A".repeat(PLUGIN_ANSWER_BYTES) }).to_string();
+    let directories = directories(root.path());
+    let large = json!({ "Value": "A".repeat(PLUGIN_RESPONSE_BYTES) }).to_string();
     let plugins = [
-        ("refuses", "secretprovider", (200, json!({ "Err": "no such path" }).to_string()), "says: no such path"),
-        ("breaks", "secretprovider", (500, json!({ "Err": "sealed" }).to_string()), "answered 500: sealed"),
-        ("leaks", "secretprovider", (500, json!({ "Value": "hidden" }).to_string()), "it gives no reason"),
         (
-            "numbers",
+            "refuses",
             "secretprovider",
-            (200, json!({ "Value": 718_281_828 }).to_string()),
-            "GetSecret is not understood",
+            (200, json!({ "Err": "no such path" }).to_string()),
+            "returned an error: no such path",
         ),
-        ("garbles", "secretprovider", (200, json!({ "Value": "hidden" }).to_string() + "}"), "is not understood"),
-        ("encodes", "secretprovider", (200, json!({ "Value": "hidden!" }).to_string()), "no base64"),
-        ("floods", "secretprovider", (200, large), "broke off: see its log"),
-        ("volumes", "VolumeDriver", (200, String::new()), "it must implement secretprovider, and says that it"),
+        ("breaks", "secretprovider", (500, json!({ "Err": "sealed" }).to_string()), "status 500: sealed"),
+        ("leaks", "secretprovider", (500, json!({ "Value": "hidden" }).to_string()), "no reason given"),
+        ("numbers", "secretprovider", (200, json!({ "Value": 718_281_828 }).to_string()), "GetSecret is invalid"),
+        ("garbles", "secretprovider", (200, json!({ "Value": "hidden" }).to_string() + "}"), "is invalid"),
+        ("encodes", "secretprovider", (200, json!({ "Value": "hidden!" }).to_string()), "not valid base64"),
+        ("floods", "secretprovider", (200, large), "failed: check its log"),
+        ("volumes", "VolumeDriver", (200, String::new()), "it must implement secretprovider, but it"),
     ];
-    for (name, implements, answer, words) in plugins {
-        let _asked = serve(&root.path().join(format!("{name}.sock")), implements, answer);
-        let error = chain(&ask(&folders, &question(name), PLUGIN_TIMEOUT).await.unwrap_err());
-        assert!(error.contains(words) && !error.contains("hidden") && !error.contains("718281828"), "{name}: {error}");
+    for (name, implements, reply, expected) in plugins {
+        let _received = serve(&root.path().join(format!("{name}.sock")), implements, reply);
+        let error = error_chain(&fetch_secret(&directories, &driver_request(name), PLUGIN_TIMEOUT).await.unwrap_err());
+        assert!(
+            error.contains(expected) && !error.contains("hidden") && !error.contains("718281828"),
+            "{name}: {error}"
+        );
     }
-    let error = ask(&folders, &question("none"), PLUGIN_TIMEOUT).await.unwrap_err().to_string();
+    let error = fetch_secret(&directories, &driver_request("none"), PLUGIN_TIMEOUT).await.unwrap_err().to_string();
     assert!(error.contains("start it on every manager") && error.ends_with("none.sock"), "{error}");
     drop(std::os::unix::net::UnixListener::bind(root.path().join("dead.sock")).unwrap());
-    let error = ask(&folders, &question("dead"), PLUGIN_TIMEOUT).await.unwrap_err().to_string();
-    assert!(error.contains("dead.sock: see that it runs"), "{error}");
+    let error = fetch_secret(&directories, &driver_request("dead"), PLUGIN_TIMEOUT).await.unwrap_err().to_string();
+    assert!(error.contains("dead.sock: check that it is running"), "{error}");
 }
 
 #[tokio::test]
-async fn one_that_hangs_is_waited_for_no_longer_than_that() {
+async fn hanging_plugin_times_out() {
     let root = tempfile::tempdir().unwrap();
     let _silent = UnixListener::bind(root.path().join("vault.sock")).unwrap();
-    let error = ask(&folders(root.path()), &question("vault"), Duration::ZERO).await.unwrap_err();
+    let error = fetch_secret(&directories(root.path()), &driver_request("vault"), Duration::ZERO).await.unwrap_err();
     assert!(matches!(error, PluginError::TimedOut(_)), "{error}");
 }

@@ -1,4 +1,4 @@
-//! The protocol of CFSSL's `sign`: one JSON document there and one back, over HTTPS.
+//! A client for CFSSL's `sign` endpoint: one JSON request and response over HTTPS.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,71 +17,60 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::http::Post;
-use crate::limits::{EXTERNAL_CA_ANSWER_BYTES, EXTERNAL_CA_TIMEOUT};
+use crate::limits::{EXTERNAL_CA_RESPONSE_BYTES, EXTERNAL_CA_TIMEOUT};
 
-/// An external certificate authority did not sign.
+/// An external CA request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CfsslError {
-    /// Its address is none.
-    #[error("invalid URL '{0}' of the external CA: one like https://ca.example:8888/api/v1/cfssl/sign is expected")]
+    #[error("invalid external CA URL '{0}': expected one like https://ca.example:8888/api/v1/cfssl/sign")]
     Url(String),
-    /// Its certificate is none.
-    #[error("invalid CACert of the external CA at {0}: the PEM of its root certificate is expected (cacert=FILE)")]
+    #[error("invalid CACert of the external CA at {0}: expected its root certificate in PEM format (cacert=FILE)")]
     Root(String),
-    /// It does not answer, or not as the one whose certificate was named.
+    /// The connection failed, or the server's certificate is not from the configured root.
     #[error(
-        "failed to reach the external CA at {url}: see that it runs and that cacert is the root of its certificate"
+        "failed to reach the external CA at {url}: check that it is running and that cacert is the root of its certificate"
     )]
     Unreachable {
-        /// Where.
         url: String,
-        /// What the network or TLS said.
         #[source]
         source: std::io::Error,
     },
-    /// It does not speak the protocol.
+    /// The response is not a CFSSL response.
     #[error(
-        "the external CA at {url} answered {status} and no certificate: the URL must end in the path of CFSSL's sign"
+        "the external CA at {url} responded with status {status} and no certificate: the URL must end in CFSSL's sign path"
     )]
-    Answer {
-        /// Where.
+    InvalidResponse {
         url: String,
-        /// Of HTTP.
+        /// The HTTP status code.
         status: u16,
     },
-    /// It broke off.
-    #[error("the external CA at {url} broke off its answer")]
+    #[error("the HTTP request to the external CA at {url} failed")]
     Http {
-        /// Where.
         url: String,
-        /// What the connection said.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// It does not want to.
     #[error("the external CA at {url} refused to sign: {reason}")]
     Refused {
-        /// Where.
         url: String,
-        /// In its words.
+        /// The CA's error messages.
         reason: String,
     },
-    /// It took too long.
-    #[error("the external CA at {0} did not answer within {EXTERNAL_CA_TIMEOUT:?}")]
+    #[error("the external CA at {0} did not respond within {EXTERNAL_CA_TIMEOUT:?}")]
     TimedOut(String),
 }
 
-/// What is to be signed.
+/// The body of a CFSSL `sign` request.
 #[derive(Debug, Serialize)]
 pub(super) struct SignRequest {
     /// PKCS#10, PEM.
     pub(super) certificate_request: String,
-    /// Names by which others verify the holder.
+    /// The subject alternative names.
     pub(super) hosts: Vec<String>,
-    /// Absent: the request's.
+    /// If absent, the CSR's subject is used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) subject: Option<Subject>,
-    /// Which of the authority's rules; empty: the usual ones.
+    /// The CA's signing profile; empty for the default.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(super) profile: &'static str,
 }
@@ -103,23 +92,23 @@ pub(super) struct Name {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Answer {
+struct SignResponse {
     success: bool,
-    result: Option<Signed>,
-    errors: Vec<Complaint>,
+    result: Option<SignResult>,
+    errors: Vec<ResponseError>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Signed {
+struct SignResult {
     certificate: String,
 }
 
 #[derive(Debug, Deserialize)]
-struct Complaint {
+struct ResponseError {
     message: String,
 }
 
-/// One external certificate authority.
+/// A client for one external CA.
 pub(super) struct Cfssl {
     url: String,
     uri: Uri,
@@ -133,47 +122,50 @@ impl fmt::Debug for Cfssl {
 }
 
 impl Cfssl {
-    /// The authority, to which a manager shows its certificate when it is asked for one.
-    pub(super) fn new(named: &ExternalCa, shown: Option<Arc<dyn ResolvesClientCert>>) -> Result<Self, CfsslError> {
-        let url = named.url.clone();
+    /// Creates a client that presents `client_cert` if the CA requests one.
+    pub(super) fn new(
+        external_ca: &ExternalCa,
+        client_cert: Option<Arc<dyn ResolvesClientCert>>,
+    ) -> Result<Self, CfsslError> {
+        let url = external_ca.url.clone();
         let uri: Uri = url.parse().map_err(|_| CfsslError::Url(url.clone()))?;
         if uri.scheme_str() != Some("https") || uri.host().is_none() {
             return Err(CfsslError::Url(url));
         }
         let no_root = || CfsslError::Root(url.clone());
         let mut roots = RootCertStore::empty();
-        let root = CertificateDer::from_pem_slice(named.root_pem.as_bytes()).map_err(|_| no_root())?;
+        let root = CertificateDer::from_pem_slice(external_ca.root_pem.as_bytes()).map_err(|_| no_root())?;
         roots.add(root).map_err(|_| no_root())?;
         let builder = ClientConfig::builder().with_root_certificates(roots);
-        let tls = match shown {
-            Some(shown) => builder.with_client_cert_resolver(shown),
+        let tls = match client_cert {
+            Some(client_cert) => builder.with_client_cert_resolver(client_cert),
             None => builder.with_no_client_auth(),
         };
         Ok(Self { url, uri, tls: Arc::new(tls) })
     }
 
-    /// Whether it is there, and has a certificate of its root.
-    pub(super) async fn reach(&self) -> Result<(), CfsslError> {
-        self.in_time(self.connect()).await.map(|_| ())
+    /// Checks that the CA is reachable and presents a certificate from its root.
+    pub(super) async fn check_reachable(&self) -> Result<(), CfsslError> {
+        self.with_timeout(self.connect()).await.map(|_| ())
     }
 
-    /// The certificate, PEM.
+    /// Sends a signing request and returns the PEM certificate.
     pub(super) async fn sign(&self, request: &SignRequest) -> Result<String, CfsslError> {
-        let (status, body) = self.in_time(self.post(request)).await?;
+        let (status, body) = self.with_timeout(self.post(request)).await?;
         let url = self.url.clone();
-        let Ok(answer) = serde_json::from_slice::<Answer>(&body) else {
-            return Err(CfsslError::Answer { url, status });
+        let Ok(response) = serde_json::from_slice::<SignResponse>(&body) else {
+            return Err(CfsslError::InvalidResponse { url, status });
         };
-        match answer.result {
-            Some(signed) if answer.success => Ok(signed.certificate),
+        match response.result {
+            Some(signed) if response.success => Ok(signed.certificate),
             _ => {
-                let reasons: Vec<String> = answer.errors.into_iter().map(|complaint| complaint.message).collect();
+                let reasons: Vec<String> = response.errors.into_iter().map(|error| error.message).collect();
                 Err(CfsslError::Refused { url, reason: reasons.join("; ") })
             }
         }
     }
 
-    async fn in_time<T>(&self, work: impl Future<Output = Result<T, CfsslError>>) -> Result<T, CfsslError> {
+    async fn with_timeout<T>(&self, work: impl Future<Output = Result<T, CfsslError>>) -> Result<T, CfsslError> {
         timeout(EXTERNAL_CA_TIMEOUT, work).await.map_err(|_| CfsslError::TimedOut(self.url.clone()))?
     }
 
@@ -194,7 +186,7 @@ impl Cfssl {
             path: self.uri.path_and_query().map_or("/", |path| path.as_str()),
             accept: "application/json",
             body,
-            answer_max: EXTERNAL_CA_ANSWER_BYTES,
+            response_max: EXTERNAL_CA_RESPONSE_BYTES,
         };
         post.send(stream).await.map_err(broken)
     }

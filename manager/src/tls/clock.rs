@@ -1,32 +1,33 @@
-//! The time by which certificates are judged: it does not follow a host's clock that is ahead.
+//! The clock for certificate expiry checks. It does not follow a host clock that is ahead.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use shoal_proto::model::Timestamp;
 
-/// The swarm's time, as far as this host can tell.
+/// This node's estimate of the swarm's time.
 #[derive(Debug, Clone, Default)]
 pub struct SwarmClock {
-    /// What the managers said last, and when that was by a clock that nobody sets.
-    told: Arc<Mutex<Option<(Timestamp, Instant)>>>,
+    /// The time last reported by the managers, and the monotonic instant at which it was received.
+    reported: Arc<Mutex<Option<(Timestamp, Instant)>>>,
 }
 
 impl SwarmClock {
-    /// The managers said that it is `at`, and proved by a certificate that was signed for this that they are the managers.
+    /// Records the time reported by the managers. They must have proved their identity by signing a certificate for
+    /// this request.
     pub fn set(&self, at: Timestamp) {
-        *self.told.lock().unwrap_or_else(PoisonError::into_inner) = Some((at, Instant::now()));
+        *self.reported.lock().unwrap_or_else(PoisonError::into_inner) = Some((at, Instant::now()));
     }
 
-    /// The host's clock, or the managers' time when that is earlier: a certificate has ended when it has by both.
+    /// Returns the earlier of the host's and the managers' time, so a certificate counts as expired only if both agree.
     #[must_use]
     pub fn now(&self) -> Timestamp {
-        let told = *self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        told.map_or_else(wall_clock, |(at, read)| wall_clock().min(at + read.elapsed()))
+        let reported = *self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        reported.map_or_else(wall_clock, |(at, read)| wall_clock().min(at + read.elapsed()))
     }
 }
 
-/// The host's clock.
+/// Returns the host's wall clock time.
 #[must_use]
 pub fn wall_clock() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);

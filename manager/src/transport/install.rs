@@ -1,5 +1,5 @@
-//! Snapshots to one peer: one `Install` call each, in chunks, over a connection of its own so that heartbeats do not
-//! stand behind it.
+//! Sends snapshots to one peer. Each is one chunked `Install` call on its own connection, so it does not delay
+//! heartbeats.
 
 use bytes::Bytes;
 use shoal_manager_core::{Member, SnapshotOutcome};
@@ -24,7 +24,7 @@ pub(super) struct InstallJob {
 impl InstallJob {
     pub(super) async fn run(mut self) {
         while let Some(snapshot) = self.snapshots.recv().await {
-            let index = snapshot.image.index();
+            let index = snapshot.store.index();
             let outcome = match timeout(SNAPSHOT_TIMEOUT, self.install(snapshot)).await {
                 Ok(Ok(())) => SnapshotOutcome::Delivered,
                 Ok(Err(error)) => {
@@ -33,34 +33,34 @@ impl InstallJob {
                     SnapshotOutcome::Failed
                 }
                 Err(_) => {
-                    tracing::warn!(peer = ?self.member, index, "sending a snapshot took too long");
+                    tracing::warn!(peer = ?self.member, index, "timed out sending a snapshot");
                     SnapshotOutcome::Failed
                 }
             };
-            // Fails only when the driver has ended, which ends this actor as well.
+            // Fails only if the driver has exited, which also stops this actor.
             let _ = self.events.send(PeerEvent::SnapshotSent { to: self.member.raft_id, outcome }).await;
         }
     }
 
     async fn install(&self, snapshot: OutgoingSnapshot) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        let OutgoingSnapshot { message, image } = snapshot;
-        // Seconds for a large swarm, on a thread where nobody waits.
-        let data = tokio::task::spawn_blocking(move || image.encode()).await??;
-        let certificate = self.certificates.of(self.member.node);
-        let channel = self.connector.connect_member(&self.member.address, certificate).await?;
+        let OutgoingSnapshot { message, store } = snapshot;
+        // Encoding takes seconds for a large swarm, so use a blocking thread.
+        let data = tokio::task::spawn_blocking(move || store.encode()).await??;
+        let expected_peer = self.certificates.expected_peer(self.member.node);
+        let channel = self.connector.connect_member(&self.member.address, expected_peer).await?;
         RaftClient::new(channel).install(tokio_stream::iter(chunks(message, data.into()))).await?;
         Ok(())
     }
 }
 
-/// The message goes with the first chunk.
+/// Splits a snapshot into chunks. The first chunk carries the Raft message.
 fn chunks(message: Bytes, data: Bytes) -> impl Iterator<Item = SnapshotChunk> + Send + 'static {
     let count = data.len().div_ceil(SNAPSHOT_CHUNK_BYTES).max(1);
-    (0..count).map(move |place| {
-        let from = place * SNAPSHOT_CHUNK_BYTES;
+    (0..count).map(move |index| {
+        let from = index * SNAPSHOT_CHUNK_BYTES;
         let to = (from + SNAPSHOT_CHUNK_BYTES).min(data.len());
-        let message = if place == 0 { message.clone() } else { Bytes::new() };
-        SnapshotChunk { message, data: data.slice(from..to), last: place + 1 == count }
+        let message = if index == 0 { message.clone() } else { Bytes::new() };
+        SnapshotChunk { message, data: data.slice(from..to), last: index + 1 == count }
     })
 }
 
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cuts_into_chunks() {
+    fn splits_into_chunks() {
         for (length, expected) in [(0, 1), (1, 1), (SNAPSHOT_CHUNK_BYTES, 1), (SNAPSHOT_CHUNK_BYTES + 1, 2)] {
             let data = Bytes::from(vec![3; length]);
             let all: Vec<_> = chunks(Bytes::from_static(b"m"), data).collect();
@@ -77,7 +77,7 @@ mod tests {
             assert_eq!(all.iter().map(|chunk| chunk.data.len()).sum::<usize>(), length);
             assert_eq!(all.iter().filter(|chunk| chunk.last).count(), 1);
             assert!(all.last().unwrap().last);
-            assert!(all.iter().enumerate().all(|(place, chunk)| chunk.message.is_empty() == (place > 0)));
+            assert!(all.iter().enumerate().all(|(index, chunk)| chunk.message.is_empty() == (index > 0)));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One peer: a connection, one `Deliver` call over it, and again after a pause when it breaks.
+//! The actor for one peer. It keeps one `Deliver` call open and reconnects with backoff.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::grpc::REMOVED;
 use crate::limits::{BATCH_BYTES, BATCHES_IN_FLIGHT, RECONNECT_FIRST, RECONNECT_LAST};
 use crate::tls::ManagerConnector;
 
-/// Sends what is queued for one peer for as long as it is a member.
+/// Sends queued messages to one peer for as long as it is a member.
 pub(super) struct Peer {
     pub(super) member: Member,
     /// This manager.
@@ -30,10 +30,14 @@ impl Peer {
     pub(super) async fn run(mut self) {
         let mut pause = RECONNECT_FIRST;
         loop {
-            match self.connector.connect_member(&self.member.address, self.certificates.of(self.member.node)).await {
+            match self
+                .connector
+                .connect_member(&self.member.address, self.certificates.expected_peer(self.member.node))
+                .await
+            {
                 Ok(channel) => {
                     pause = RECONNECT_FIRST;
-                    self.tell(PeerEvent::Reachable(self.member.raft_id)).await;
+                    self.report(PeerEvent::Reachable(self.member.raft_id)).await;
                     self.deliver(RaftClient::new(channel)).await;
                 }
                 Err(error) => {
@@ -44,9 +48,9 @@ impl Peer {
             if self.messages.is_closed() {
                 return;
             }
-            // What was queued is old news by the time the peer is back.
+            // Queued messages will be stale by the time the peer is back.
             while self.messages.try_recv().is_ok() {}
-            self.tell(PeerEvent::Unreachable(self.member.raft_id)).await;
+            self.report(PeerEvent::Unreachable(self.member.raft_id)).await;
             sleep(jittered(pause)).await;
             pause = (pause * 2).min(RECONNECT_LAST);
         }
@@ -77,19 +81,19 @@ impl Peer {
         };
         if let Some(status) = broken {
             if status.metadata().contains_key(REMOVED) {
-                self.tell(PeerEvent::Removed).await;
+                self.report(PeerEvent::Removed).await;
             }
-            tracing::debug!(peer = ?self.member, %status, "lost a manager");
+            tracing::debug!(peer = ?self.member, %status, "lost the connection to a manager");
         }
     }
 
-    async fn tell(&self, event: PeerEvent) {
-        // Fails only when the driver has ended, which ends this actor as well.
+    async fn report(&self, event: PeerEvent) {
+        // Fails only if the driver has exited, which also stops this actor.
         let _ = self.events.send(event).await;
     }
 }
 
-/// What is queued, up to a bound: one frame on the wire for many messages.
+/// Batches queued messages into one frame, up to a size limit.
 async fn next_batch(queue: &mut mpsc::Receiver<Bytes>) -> Option<RaftBatch> {
     let first = queue.recv().await?;
     let mut bytes = first.len();
@@ -103,7 +107,7 @@ async fn next_batch(queue: &mut mpsc::Receiver<Bytes>) -> Option<RaftBatch> {
     Some(RaftBatch { messages, sender: None })
 }
 
-/// Between half and all of `pause`, so that the managers do not all call a returning one at once.
+/// Returns between half and all of `pause`, so that the managers do not all reconnect to a returning peer at once.
 fn jittered(pause: Duration) -> Duration {
     pause.mul_f64(rand::random_range(0.5..=1.0))
 }

@@ -1,5 +1,5 @@
-//! A thread for what managers say to each other: a heartbeat that stands behind what a thousand workers are told comes too late,
-//! and costs the leader its place.
+//! A dedicated thread for traffic between managers. A heartbeat queued behind the traffic of a thousand workers would
+//! arrive late and cost the leader its leadership.
 
 use std::io;
 
@@ -15,20 +15,20 @@ impl PeerRuntime {
     pub(crate) fn start() -> io::Result<Self> {
         let mut builder = Builder::new_multi_thread();
         builder.worker_threads(1).thread_name("shoal-peers").on_thread_start(priority::raise);
-        let threads = builder.enable_all().build()?;
-        Ok(Self(Some(threads)))
+        let runtime = builder.enable_all().build()?;
+        Ok(Self(Some(runtime)))
     }
 
-    /// Where to have tasks run. What runs there may not compute for long, nor wait for a disk.
+    /// Returns the runtime's handle. Tasks on it must not compute for long or block on disk I/O.
     pub(crate) fn handle(&self) -> Handle {
-        // It is there until it is dropped.
+        // The runtime is `None` only during drop.
         self.0.as_ref().map_or_else(Handle::current, |runtime| runtime.handle().clone())
     }
 }
 
 impl Drop for PeerRuntime {
     fn drop(&mut self) {
-        // Waits for nobody, so that it may be dropped by a task.
+        // Do not block, so that this can be dropped from an async task.
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
         }

@@ -1,4 +1,4 @@
-//! Who may call what.
+//! Tests of authentication and authorization.
 
 use std::sync::Arc;
 
@@ -14,29 +14,29 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
 use crate::credentials::Authority;
-use crate::host::{Swarm, leader_of, soon};
+use crate::host::{Swarm, leader_of, with_deadline};
 use crate::worker::Worker;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bad_token_is_refused_with_its_remedy() {
+async fn invalid_token_is_rejected_with_a_fix() {
     let swarm = Swarm::new();
     let host = swarm.bootstrap().await;
     let foreign = JoinToken::new(swarm.authority.root.certificate_pem(), TokenSecret(1)).to_text();
-    let refused = swarm.admit(&host.address, &foreign).await.unwrap_err();
-    assert_eq!(refused.code(), Code::PermissionDenied);
-    assert!(refused.message().contains("a valid join token is necessary"), "{refused}");
-    let refused = swarm.admit(&host.address, &Sensitive("nonsense".to_owned())).await.unwrap_err();
-    assert_eq!(refused.code(), Code::InvalidArgument);
-    let refused = swarm.issue(&host.address, "nonsense", &swarm.tokens.worker.0).await.unwrap_err();
-    assert_eq!(refused.code(), Code::InvalidArgument);
-    let refused = swarm.issue(&host.address, "nonsense", "").await.unwrap_err();
-    assert_eq!(refused.code(), Code::Unauthenticated);
+    let error = swarm.admit(&host.address, &foreign).await.unwrap_err();
+    assert_eq!(error.code(), Code::PermissionDenied);
+    assert!(error.message().contains("a valid join token is necessary"), "{error}");
+    let error = swarm.admit(&host.address, &Sensitive("nonsense".to_owned())).await.unwrap_err();
+    assert_eq!(error.code(), Code::InvalidArgument);
+    let error = swarm.issue(&host.address, "nonsense", &swarm.tokens.worker.0).await.unwrap_err();
+    assert_eq!(error.code(), Code::InvalidArgument);
+    let error = swarm.issue(&host.address, "nonsense", "").await.unwrap_err();
+    assert_eq!(error.code(), Code::Unauthenticated);
     let (reply, _) = host.handle().call(ControlRequest::ListNodes).await.unwrap();
-    assert!(matches!(reply, ControlReply::Nodes(nodes) if nodes.len() == 1), "a refusal made a node");
+    assert!(matches!(reply, ControlReply::Nodes(nodes) if nodes.len() == 1), "a rejected request created a node");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rotated_token_is_refused() {
+async fn rotated_token_is_rejected() {
     let swarm = Swarm::new();
     let host = swarm.bootstrap().await;
     let handle = host.handle();
@@ -52,9 +52,9 @@ async fn a_rotated_token_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_manager_shows_the_root_and_admits() {
+async fn any_manager_serves_the_root_ca_and_admits_nodes() {
     let swarm = Swarm::new();
-    let hosts = swarm.three().await;
+    let hosts = swarm.three_managers().await;
     for host in &hosts {
         let channel = ManagerConnector::new(&swarm.authority.anonymous()).connect(&host.address).await.unwrap();
         let root = CertificateAuthorityClient::new(channel).root(RootRequest {}).await.unwrap().into_inner();
@@ -67,40 +67,40 @@ async fn any_manager_shows_the_root_and_admits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_is_renewed_for_its_holder_alone() {
+async fn node_can_renew_only_its_own_certificate() {
     let swarm = Swarm::new();
-    let hosts = swarm.three().await;
+    let hosts = swarm.three_managers().await;
     let (worker, tls) = swarm.admit(&hosts[0].address, &swarm.tokens.worker).await.unwrap();
     for host in &hosts {
         let reply = renew(&tls, &host.address, "").await.unwrap();
         let identity = Identity::from_pem(&reply).unwrap();
         assert_eq!((identity.node, identity.role), (worker, Role::Worker));
-        let refused = renew(&tls, &host.address, &hosts[0].node.to_string()).await.unwrap_err();
-        assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
+        let error = renew(&tls, &host.address, &hosts[0].node.to_string()).await.unwrap_err();
+        assert_eq!(error.code(), Code::PermissionDenied, "{error}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_foreign_certificate_is_refused() {
+async fn certificate_of_another_swarm_is_rejected() {
     let swarm = Swarm::new();
     let host = swarm.bootstrap().await;
-    // Of another root: the handshake fails, at the latest at the first call.
-    let stranger = NodeId::from_random(5);
-    let foreign = Authority::new().tls(stranger, Role::Manager);
+    // With another root CA, the handshake fails, at the latest on the first call.
+    let other_node = NodeId::from_random(5);
+    let foreign = Authority::new().tls(other_node, Role::Manager);
     let trusting = NodeTls { client: with_trust(&swarm, &foreign), ..foreign.clone() };
     assert!(control(&trusting, &host.address).await.is_err());
-    // Of our root, but another swarm's: the handshake succeeds and every call is refused.
+    // With the same root CA but another swarm ID, the handshake succeeds and every call is rejected.
     let mut other = Authority::new();
-    other.root = shoal_manager::ca::Root::from_stored(&swarm.authority.root.to_stored()).unwrap();
-    let refused = control(&other.tls(stranger, Role::Manager), &host.address).await.unwrap_err();
-    assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
-    assert!(refused.message().contains("this is swarm"), "{refused}");
-    let refused = Worker::open(&other.tls(stranger, Role::Worker), &host.address).await.err().unwrap();
-    assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
+    other.root = shoal_manager::ca::RootSigner::from_stored(&swarm.authority.root.to_stored()).unwrap();
+    let error = control(&other.tls(other_node, Role::Manager), &host.address).await.unwrap_err();
+    assert_eq!(error.code(), Code::PermissionDenied, "{error}");
+    assert!(error.message().contains("this is swarm"), "{error}");
+    let error = Worker::open(&other.tls(other_node, Role::Worker), &host.address).await.err().unwrap();
+    assert_eq!(error.code(), Code::PermissionDenied, "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_worker_is_refused_where_managers_speak() {
+async fn worker_cannot_call_manager_only_methods() {
     let swarm = Swarm::new();
     let host = swarm.bootstrap().await;
     let (worker, tls) = swarm.admit(&host.address, &swarm.tokens.worker).await.unwrap();
@@ -108,48 +108,48 @@ async fn a_worker_is_refused_where_managers_speak() {
     let mut raft = RaftClient::new(channel);
     let node_id = worker.to_string();
     let join = JoinRequest { node_id: node_id.clone(), address: "127.0.0.1:1".to_owned(), ..JoinRequest::default() };
-    let refusals = [
+    let errors = [
         control(&tls, &host.address).await.err(),
         raft.join(join).await.err(),
         raft.leave(LeaveRequest { node_id }).await.err(),
         raft.deliver(tokio_stream::iter([RaftBatch::default()])).await.err(),
         raft.install(tokio_stream::iter([])).await.err(),
     ];
-    for refused in refusals {
-        let refused = refused.unwrap();
-        assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
-        assert!(refused.message().contains("is a worker, and this call is for managers"), "{refused}");
+    for error in errors {
+        let error = error.unwrap();
+        assert_eq!(error.code(), Code::PermissionDenied, "{error}");
+        assert!(error.message().contains("is a worker, but this call requires a manager"), "{error}");
     }
     let anonymous = NodeTls { client: swarm.authority.anonymous(), ..tls.clone() };
-    let refused = control(&anonymous, &host.address).await.unwrap_err();
-    assert_eq!(refused.code(), Code::Unauthenticated, "{refused}");
+    let error = control(&anonymous, &host.address).await.unwrap_err();
+    assert_eq!(error.code(), Code::Unauthenticated, "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_carried_request_is_carried_once() {
+async fn forwarded_request_is_not_forwarded_again() {
     let swarm = Swarm::new();
-    let hosts = swarm.three().await;
+    let hosts = swarm.three_managers().await;
     let (leader, followers) = leader_of(&hosts);
     let channel = ManagerConnector::new(&hosts[leader].tls.client).connect(&hosts[followers[0]].address).await.unwrap();
     let call = |forwarded| ControlCall { request: encode(&ControlRequest::GetCluster).unwrap().into(), forwarded };
     let mut client = ControlClient::new(channel);
-    let refused = client.call(call(true)).await.unwrap_err();
-    assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
-    assert_eq!(refused.metadata().get("shoal-leader").unwrap().to_str().unwrap(), hosts[leader].address);
+    let error = client.call(call(true)).await.unwrap_err();
+    assert_eq!(error.code(), Code::FailedPrecondition, "{error}");
+    assert_eq!(error.metadata().get("shoal-leader").unwrap().to_str().unwrap(), hosts[leader].address);
     client.call(call(false)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_manager_that_can_t_be_reached_back_is_refused() {
+async fn join_is_rejected_if_the_dial_back_fails() {
     let swarm = Swarm::new();
     let host = swarm.bootstrap().await;
     let (node, tls) = swarm.admit(&host.address, &swarm.tokens.manager).await.unwrap();
     let channel = ManagerConnector::new(&tls.client).connect(&host.address).await.unwrap();
     // The address of another node.
     let request = JoinRequest { node_id: node.to_string(), address: host.address.clone(), ..JoinRequest::default() };
-    let refused = soon("an answer", RaftClient::new(channel).join(request)).await.unwrap_err();
-    assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
-    assert!(refused.message().contains("could not reach node"), "{refused}");
+    let error = with_deadline("a reply", RaftClient::new(channel).join(request)).await.unwrap_err();
+    assert_eq!(error.code(), Code::FailedPrecondition, "{error}");
+    assert!(error.message().contains("could not connect back to node"), "{error}");
     assert_eq!(host.handle().local_status().members.len(), 1);
 }
 
@@ -159,11 +159,11 @@ pub(crate) async fn control(tls: &NodeTls, address: &str) -> Result<(), Status> 
         .await
         .map_err(|error| Status::unavailable(error.to_string()))?;
     let call = ControlCall { request: encode(&ControlRequest::GetCluster).unwrap().into(), forwarded: false };
-    soon("an answer", ControlClient::new(channel).call(call)).await.map(|_| ())
+    with_deadline("a reply", ControlClient::new(channel).call(call)).await.map(|_| ())
 }
 
-/// A renewal for `node`, as a manager carries it.
-pub(crate) async fn carried_renewal(tls: &NodeTls, address: &str, node: NodeId) -> Result<String, Status> {
+/// Sends a renewal for `node`, marked as forwarded by a manager.
+pub(crate) async fn forwarded_renewal(tls: &NodeTls, address: &str, node: NodeId) -> Result<String, Status> {
     let mut request = Request::new(renewal(&node.to_string()));
     request.metadata_mut().insert("shoal-forwarded", MetadataValue::from_static("1"));
     issue(tls, address, request).await
@@ -183,12 +183,13 @@ fn renewal(node_id: &str) -> IssueRequest {
 }
 
 async fn issue(tls: &NodeTls, address: &str, request: Request<IssueRequest>) -> Result<String, Status> {
-    let channel = ManagerConnector::new(&tls.returning).connect(address).await.unwrap();
-    let reply = soon("a certificate", CertificateAuthorityClient::new(channel).issue(request)).await?;
+    let channel = ManagerConnector::new(&tls.client_allow_expired).connect(address).await.unwrap();
+    let reply = with_deadline("a certificate", CertificateAuthorityClient::new(channel).issue(request)).await?;
     Ok(reply.into_inner().certificate_pem)
 }
 
-/// A client that shows `foreign`'s certificate and trusts the swarm's root, so that only the server can refuse.
+/// Returns a client configuration that presents `foreign`'s certificate but trusts the swarm's root CA, so that only
+/// the server can reject the connection.
 fn with_trust(swarm: &Swarm, foreign: &NodeTls) -> Arc<rustls::ClientConfig> {
     let mut config = rustls::ClientConfig::clone(&swarm.authority.anonymous());
     config.client_auth_cert_resolver = Arc::clone(&foreign.client.client_auth_cert_resolver);

@@ -1,13 +1,13 @@
-//! A disk that fills up: the manager steps down and says why; nothing is lost.
+//! Tests that a manager with a full disk stops with a clear error and loses no data.
 
 use std::process::Command;
 
-use shoal_manager::log::LogError;
-use shoal_manager::{ManagerEnd, ManagerError};
+use shoal_manager::wal::LogError;
+use shoal_manager::{ManagerError, ManagerExit};
 
-use crate::host::{Swarm, create, leader_of, service_names, soon};
+use crate::host::{Swarm, create, leader_of, service_names, with_deadline};
 
-/// A small file system, gone with the value.
+/// A small tmpfs that is unmounted on drop.
 struct SmallDisk(std::path::PathBuf);
 
 impl SmallDisk {
@@ -38,7 +38,7 @@ impl Drop for SmallDisk {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manager_whose_disk_is_full_steps_down() {
     let swarm = Swarm::new();
-    let mut hosts = swarm.three().await;
+    let mut hosts = swarm.three_managers().await;
     let (leader, followers) = leader_of(&hosts);
     let full = followers[0];
     hosts[full].kill().await;
@@ -50,12 +50,12 @@ async fn a_manager_whose_disk_is_full_steps_down() {
     hosts[full].start(&swarm).await;
     create(&hosts[full].handle(), "before").await.unwrap();
     disk.fill();
-    // What is grown ahead takes some writes yet.
+    // The preallocated space still accepts some writes.
     let mut written = 0;
     let mut manager = hosts[full].manager.take().unwrap();
     let writer = hosts[leader].handle();
     let end = {
-        let ended = manager.ended();
+        let ended = manager.wait();
         tokio::pin!(ended);
         loop {
             let name = format!("service-{written}");
@@ -68,12 +68,12 @@ async fn a_manager_whose_disk_is_full_steps_down() {
             }
         }
     };
-    assert!(matches!(end, ManagerEnd::Failed(ManagerError::Log(LogError::Full { .. }))), "{end:?}");
+    assert!(matches!(end, ManagerExit::Failed(ManagerError::Log(LogError::Full { .. }))), "{end:?}");
     drop(manager);
     create(&writer, "during").await.unwrap();
     disk.empty();
     hosts[full].start(&swarm).await;
-    let names = soon("the names", service_names(&hosts[full].handle())).await;
+    let names = with_deadline("the names", service_names(&hosts[full].handle())).await;
     assert!(names.contains(&"before".to_owned()) && names.contains(&"during".to_owned()));
     hosts[full].kill().await;
 }

@@ -1,4 +1,4 @@
-//! Hosts of a test's swarm: a directory, a certificate, and a manager while it runs.
+//! The hosts of a test swarm. Each has a directory, a certificate and possibly a running manager.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,14 +19,14 @@ use tonic::Status;
 
 use crate::credentials::{Authority, node_tls};
 
-/// Much longer than anything here takes, even on a machine that is busy with other things.
+/// Far longer than any step takes, even on a busy machine.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
-pub(crate) async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
-    timeout(DEADLINE, work).await.unwrap_or_else(|_| panic!("waited in vain for {what}"))
+pub(crate) async fn with_deadline<T>(what: &str, work: impl Future<Output = T>) -> T {
+    timeout(DEADLINE, work).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"))
 }
 
-/// A swarm's secrets and a directory for each host.
+/// A test swarm's CA, join tokens and settings.
 #[derive(Debug)]
 pub(crate) struct Swarm {
     pub(crate) authority: Authority,
@@ -50,7 +50,7 @@ impl Swarm {
     }
 
     pub(crate) fn with(spec: ClusterSpec) -> Arc<Self> {
-        // Shown with a test that fails, as RUST_LOG says. Fails in all tests but the first.
+        // Logs are filtered by RUST_LOG and shown for failing tests. Only the first test's initialization succeeds.
         let _ = tracing_subscriber::fmt()
             .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
             .with_test_writer()
@@ -61,7 +61,7 @@ impl Swarm {
         Arc::new(Self { authority, tokens, spec })
     }
 
-    /// The first manager.
+    /// Starts the first manager.
     pub(crate) async fn bootstrap(&self) -> Host {
         let node = NodeId::from_random(rand::random());
         let tls = self.authority.tls(node, Role::Manager);
@@ -72,7 +72,7 @@ impl Swarm {
         host
     }
 
-    /// Another manager, by token.
+    /// Adds a manager using the join token.
     pub(crate) async fn join(&self, through: &str) -> Host {
         let (node, tls) = self.admit(through, &self.tokens.manager).await.unwrap();
         let mut host = Host::new(node, tls);
@@ -80,8 +80,8 @@ impl Swarm {
         host
     }
 
-    /// Three managers that know each other.
-    pub(crate) async fn three(&self) -> [Host; 3] {
+    /// Starts three managers and waits until they are connected voters with a leader.
+    pub(crate) async fn three_managers(&self) -> [Host; 3] {
         let first = self.bootstrap().await;
         let second = self.join(&first.address).await;
         let third = self.join(&second.address).await;
@@ -93,16 +93,16 @@ impl Swarm {
                     && status.members.iter().all(|m| m.reachability == shoal_proto::model::Reachability::Reachable)
                     && status.members.iter().any(|m| m.is_leader)
             };
-            soon("three managers", host.handle().wait_for_status(all_reach)).await.unwrap();
+            with_deadline("three managers", host.handle().wait_for_status(all_reach)).await.unwrap();
         }
         hosts
     }
 
-    /// A certificate by token.
+    /// Obtains a node certificate with a join token.
     pub(crate) async fn admit(&self, through: &str, token: &Sensitive) -> Result<(NodeId, NodeTls), Status> {
-        let made = KeyAndRequest::generate().unwrap();
-        let reply = self.issue(through, &made.request_pem, &token.0).await?;
-        let tls = node_tls(&reply.root_pem, &reply.certificate_pem, &made.key_pem.0);
+        let key_and_request = KeyAndRequest::generate().unwrap();
+        let reply = self.issue(through, &key_and_request.request_pem, &token.0).await?;
+        let tls = node_tls(&reply.root_pem, &reply.certificate_pem, &key_and_request.key_pem.0);
         Ok((reply.node_id.parse().unwrap(), tls))
     }
 
@@ -114,7 +114,7 @@ impl Swarm {
             availability: String::new(),
             node_id: String::new(),
         };
-        let issued = soon("a certificate", CertificateAuthorityClient::new(channel).issue(request)).await?;
+        let issued = with_deadline("a certificate", CertificateAuthorityClient::new(channel).issue(request)).await?;
         Ok(issued.into_inner())
     }
 
@@ -152,11 +152,11 @@ impl Host {
         Self { node, tls, directory, address: "127.0.0.1:0".to_owned(), manager: None }
     }
 
-    /// Joins the consensus with what this host holds.
+    /// Joins the Raft group with this host's credentials.
     pub(crate) async fn join(&mut self, swarm: &Swarm, through: &str) {
         let remotes = [through.to_owned()];
         let joined = Manager::join(swarm.config(self), &remotes);
-        let manager = soon("a manager to join", joined).await.unwrap();
+        let manager = with_deadline("a manager to join", joined).await.unwrap();
         self.address = manager.listen_address().to_string();
         self.manager = Some(manager);
     }
@@ -166,27 +166,27 @@ impl Host {
         self.manager = Some(Manager::start(swarm.config(self)).await.unwrap());
     }
 
-    /// As a crash would.
+    /// Stops the manager as a crash would.
     pub(crate) async fn kill(&mut self) {
-        soon("a manager to end", self.manager.take().unwrap().abort()).await;
+        with_deadline("a manager to exit", self.manager.take().unwrap().abort()).await;
     }
 
     pub(crate) fn handle(&self) -> ManagerHandle {
         self.manager.as_ref().unwrap().handle()
     }
 
-    pub(crate) async fn leads(&self) {
+    pub(crate) async fn wait_until_leader(&self) {
         let mut leadership = self.handle().leadership();
         let leads = leadership.wait_for(|leadership| matches!(leadership, Leadership::Leader));
-        soon("leadership", leads).await.unwrap();
+        with_deadline("leadership", leads).await.unwrap();
     }
 }
 
-/// The places of the leader and of the others.
+/// Returns the indexes of the leader and of the other hosts.
 pub(crate) fn leader_of(hosts: &[Host]) -> (usize, Vec<usize>) {
-    let leads = |host: &&Host| host.manager.is_some() && host.handle().local_status().is_leader;
-    let leader = hosts.iter().position(|host| leads(&host)).unwrap();
-    (leader, (0..hosts.len()).filter(|place| *place != leader).collect())
+    let is_leader = |host: &&Host| host.manager.is_some() && host.handle().local_status().is_leader;
+    let leader = hosts.iter().position(|host| is_leader(&host)).unwrap();
+    (leader, (0..hosts.len()).filter(|index| *index != leader).collect())
 }
 
 pub(crate) fn service(name: &str) -> ServiceSpec {
@@ -197,19 +197,19 @@ pub(crate) fn service(name: &str) -> ServiceSpec {
 
 pub(crate) async fn create(handle: &ManagerHandle, name: &str) -> Result<ServiceId, ControlError> {
     let request = ControlRequest::CreateService { spec: Box::new(service(name)) };
-    match soon("an answer", handle.call(request)).await? {
+    match with_deadline("a reply", handle.call(request)).await? {
         (ControlReply::ServiceCreated { service, .. }, _) => Ok(service),
-        other => panic!("an answer to another question: {other:?}"),
+        other => panic!("unexpected reply: {other:?}"),
     }
 }
 
 pub(crate) async fn service_names(handle: &ManagerHandle) -> Vec<String> {
-    match soon("an answer", handle.call(ControlRequest::ListServices)).await.unwrap() {
+    match with_deadline("a reply", handle.call(ControlRequest::ListServices)).await.unwrap() {
         (ControlReply::Services(services), _) => {
             let mut names: Vec<String> = services.into_iter().map(|view| view.service.spec.name).collect();
             names.sort();
             names
         }
-        other => panic!("an answer to another question: {other:?}"),
+        other => panic!("unexpected reply: {other:?}"),
     }
 }

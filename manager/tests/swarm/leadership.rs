@@ -1,17 +1,17 @@
-//! The leader goes; another takes over.
+//! Tests of leader failover.
 
 use std::time::Instant;
 
-use shoal_manager::ManagerEnd;
+use shoal_manager::ManagerExit;
 use shoal_proto::model::{ControlErrorKind, ControlRequest};
 use tokio::task::JoinSet;
 
-use crate::host::{DEADLINE, Swarm, create, leader_of, service_names, soon};
+use crate::host::{DEADLINE, Swarm, create, leader_of, service_names, with_deadline};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_is_accepted_soon_after_the_leader_is_gone() {
     let swarm = Swarm::new();
-    let mut hosts = swarm.three().await;
+    let mut hosts = swarm.three_managers().await;
     create(&hosts[0].handle(), "before").await.unwrap();
     let (leader, followers) = leader_of(&hosts);
     hosts[leader].kill().await;
@@ -25,49 +25,49 @@ async fn a_write_is_accepted_soon_after_the_leader_is_gone() {
     assert_eq!(service_names(&hosts[leader].handle()).await, ["after", "before"]);
 }
 
-/// Some answers are lost with the leader, of removals that it had made.
+/// The leader fails after committing some deletes but before replying to them.
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_removes_something_hears_that_it_is_gone() {
+async fn delete_succeeds_even_if_its_reply_is_lost() {
     let swarm = Swarm::new();
-    let mut hosts = swarm.three().await;
+    let mut hosts = swarm.three_managers().await;
     let (leader, followers) = leader_of(&hosts);
-    let asked = hosts[followers[0]].handle();
+    let follower = hosts[followers[0]].handle();
     let names: Vec<String> = (0..50).map(|number| format!("web{number}")).collect();
     for name in &names {
-        create(&asked, name).await.unwrap();
+        create(&follower, name).await.unwrap();
     }
-    asked.image(DEADLINE).await.unwrap();
+    follower.snapshot(DEADLINE).await.unwrap();
     let mut removals = JoinSet::new();
     for reference in names {
-        let asked = asked.clone();
-        removals.spawn(async move { asked.call(ControlRequest::RemoveService { reference }).await });
+        let follower = follower.clone();
+        removals.spawn(async move { follower.call(ControlRequest::RemoveService { reference }).await });
     }
-    soon("an answer", removals.join_next()).await.unwrap().unwrap().unwrap();
+    with_deadline("a reply", removals.join_next()).await.unwrap().unwrap().unwrap();
     hosts[leader].kill().await;
-    while let Some(answer) = soon("an answer", removals.join_next()).await {
-        answer.unwrap().unwrap();
+    while let Some(result) = with_deadline("a reply", removals.join_next()).await {
+        result.unwrap().unwrap();
     }
-    assert_eq!(service_names(&asked).await, [""; 0]);
-    let refused = asked.call(ControlRequest::RemoveService { reference: "web1".to_owned() }).await.unwrap_err();
-    assert_eq!(refused.kind, ControlErrorKind::NotFound);
+    assert_eq!(service_names(&follower).await, [""; 0]);
+    let error = follower.call(ControlRequest::RemoveService { reference: "web1".to_owned() }).await.unwrap_err();
+    assert_eq!(error.kind, ControlErrorKind::NotFound);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_orderly_stop_hands_over() {
+async fn graceful_stop_transfers_leadership() {
     let swarm = Swarm::new();
-    let mut hosts = swarm.three().await;
+    let mut hosts = swarm.three_managers().await;
     let (leader, followers) = leader_of(&hosts);
     let stopped = Instant::now();
-    let end = soon("the stop", hosts[leader].manager.take().unwrap().shutdown()).await;
-    assert!(matches!(end, ManagerEnd::Stopped), "{end:?}");
+    let end = with_deadline("the stop", hosts[leader].manager.take().unwrap().shutdown()).await;
+    assert!(matches!(end, ManagerExit::Stopped), "{end:?}");
     create(&hosts[followers[0]].handle(), "after").await.unwrap();
-    println!("leader stopped in order -> next write accepted: {:?}", stopped.elapsed());
+    println!("leader stopped gracefully -> next write accepted: {:?}", stopped.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_quorum_requests_are_refused_with_docker_s_words() {
+async fn requests_without_quorum_fail_with_dockers_message() {
     let swarm = Swarm::new();
-    let mut hosts = swarm.three().await;
+    let mut hosts = swarm.three_managers().await;
     let (leader, followers) = leader_of(&hosts);
     hosts[leader].kill().await;
     hosts[followers[0]].kill().await;

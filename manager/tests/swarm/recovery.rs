@@ -1,27 +1,27 @@
-//! A manager that goes on when the others are lost, and the others when they come back.
+//! Tests of recovery from a lost quorum, and of lost managers that return afterwards.
 
 use std::fs;
 
-use shoal_manager::{Manager, ManagerEnd, ManagerError};
+use shoal_manager::{Manager, ManagerError, ManagerExit};
 use shoal_proto::model::{ControlErrorKind, ControlReply, ControlRequest, Id, NodeId, Role};
 
-use crate::host::{Host, Swarm, create, leader_of, service_names, soon};
+use crate::host::{Host, Swarm, create, leader_of, service_names, with_deadline};
 
 async fn recover(host: &mut Host, swarm: &Swarm) {
     host.kill().await;
-    host.manager = Some(soon("recovery", Manager::recover(swarm.config(host))).await.unwrap());
-    host.leads().await;
+    host.manager = Some(with_deadline("recovery", Manager::recover(swarm.config(host))).await.unwrap());
+    host.wait_until_leader().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_of_three_goes_on_and_the_others_are_told() {
+async fn one_of_three_recovers_and_returning_managers_are_demoted() {
     let swarm = Swarm::new();
-    let mut hosts = swarm.three().await;
+    let mut hosts = swarm.three_managers().await;
     let (leader, followers) = leader_of(&hosts);
     for number in 0..20 {
         create(&hosts[leader].handle(), &format!("before-{number}")).await.unwrap();
     }
-    // What the survivor was told of: its log alone is what is gone on from.
+    // Recovery uses only the survivor's log, so check that it has these services.
     assert_eq!(service_names(&hosts[followers[0]].handle()).await.len(), 20);
     hosts[leader].kill().await;
     hosts[followers[1]].kill().await;
@@ -33,16 +33,19 @@ async fn one_of_three_goes_on_and_the_others_are_told() {
     assert_eq!(service_names(&handle).await.iter().filter(|name| name.starts_with("before-")).count(), 20);
     create(&handle, "after").await.unwrap();
     assert_eq!(role(&handle, hosts[leader].node).await, (Role::Worker, false));
-    // One of the lost ones is back: it is told that it takes no part, and disturbs nobody.
+    // A lost manager returns. It learns that it is no longer a member and does not disrupt the swarm.
     hosts[leader].start(&swarm).await;
-    let end = soon("the old manager's end", hosts[leader].manager.as_mut().unwrap().ended()).await;
-    assert!(matches!(end, ManagerEnd::Demoted), "{end:?}");
+    let end = with_deadline("the old manager to exit", hosts[leader].manager.as_mut().unwrap().wait()).await;
+    assert!(matches!(end, ManagerExit::Demoted), "{end:?}");
     create(&handle, "undisturbed").await.unwrap();
-    // Others join, and it starts from disk like any other.
+    // New managers can join, and the recovered manager restarts from disk normally.
     let mut joined = swarm.join(&hosts[survivor].address).await;
-    soon("two voters", handle.wait_for_status(|status| status.members.iter().filter(|m| m.is_voter).count() == 2))
-        .await
-        .unwrap();
+    with_deadline(
+        "two voters",
+        handle.wait_for_status(|status| status.members.iter().filter(|m| m.is_voter).count() == 2),
+    )
+    .await
+    .unwrap();
     assert_eq!(service_names(&joined.handle()).await, service_names(&handle).await);
     hosts[survivor].kill().await;
     joined.kill().await;
@@ -52,16 +55,16 @@ async fn one_of_three_goes_on_and_the_others_are_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_recovery_that_was_cut_off_is_completed_by_the_next_start() {
+async fn interrupted_recovery_is_completed_by_the_next_start() {
     let swarm = Swarm::new();
-    let mut hosts = swarm.three().await;
+    let mut hosts = swarm.three_managers().await;
     let (leader, followers) = leader_of(&hosts);
     create(&hosts[leader].handle(), "web").await.unwrap();
     assert_eq!(service_names(&hosts[followers[0]].handle()).await, ["web"]);
     for host in &mut hosts {
         host.kill().await;
     }
-    // The mark is there, the log is as it was: what a crash between the two leaves.
+    // Set the flag and leave the log unchanged, as a crash between the two writes would.
     let survivor = &mut hosts[followers[0]];
     let path = survivor.directory.path().join("swarm/member.json");
     let mut member: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
@@ -69,7 +72,7 @@ async fn a_recovery_that_was_cut_off_is_completed_by_the_next_start() {
     member["recovering"] = true.into();
     fs::write(&path, member.to_string()).unwrap();
     survivor.start(&swarm).await;
-    survivor.leads().await;
+    survivor.wait_until_leader().await;
     assert_eq!(service_names(&survivor.handle()).await, ["web"]);
     assert_eq!(survivor.handle().local_status().members.len(), 1);
     let member: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
@@ -77,18 +80,18 @@ async fn a_recovery_that_was_cut_off_is_completed_by_the_next_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_of_no_member_is_refused_and_left_alone() {
+async fn recovery_rejects_a_non_member_directory_without_changing_it() {
     let swarm = Swarm::new();
     let node = NodeId::from_random(rand::random());
     let host = Host::new(node, swarm.authority.tls(node, Role::Manager));
-    let refused = Manager::recover(swarm.config(&host)).await;
-    assert!(matches!(refused, Err(ManagerError::Vacant { .. })), "{refused:?}");
+    let result = Manager::recover(swarm.config(&host)).await;
+    assert!(matches!(result, Err(ManagerError::Vacant { .. })), "{result:?}");
     assert!(fs::read_dir(host.directory.path()).unwrap().next().is_none());
 }
 
-/// The role that a node should have, and whether it is a member.
+/// Returns a node's desired role and whether it is a Raft member.
 async fn role(handle: &shoal_manager::ManagerHandle, node: NodeId) -> (Role, bool) {
     let reply = handle.call(ControlRequest::GetNode { reference: node.to_string() }).await.unwrap().0;
-    let ControlReply::Node(view) = reply else { unreachable!("a node was asked for") };
+    let ControlReply::Node(view) = reply else { unreachable!("the request was for a node") };
     (view.node.spec.role, view.node.manager.is_some())
 }

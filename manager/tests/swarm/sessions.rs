@@ -1,4 +1,5 @@
-//! Workers' sessions: the whole set, then differences; one a node; none for who does not read.
+//! Tests of worker sessions: the full assignment set followed by diffs, one session per node, and disconnection of
+//! workers that stop reading.
 
 use std::time::Duration;
 
@@ -13,16 +14,16 @@ use shoal_proto::model::{
 };
 use tonic::Code;
 
-use crate::host::{Host, Swarm, leader_of, service, soon};
+use crate::host::{Host, Swarm, leader_of, service, with_deadline};
 use crate::worker::Worker;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_worker_gets_the_whole_set_then_differences() {
+async fn worker_receives_the_full_set_then_diffs() {
     let swarm = Swarm::new();
     let host = swarm.bootstrap().await;
     let (_, tls) = swarm.admit(&host.address, &swarm.tokens.worker).await.unwrap();
     let mut worker = Worker::open(&tls, &host.address).await.unwrap();
-    worker.until("the swarm's news", |worker| worker.cluster.is_some()).await;
+    worker.until("the swarm info", |worker| worker.cluster.is_some()).await;
     let cluster = worker.cluster.clone().unwrap();
     assert_eq!(cluster.managers, std::slice::from_ref(&host.address));
     assert_eq!(cluster.role, "worker");
@@ -30,7 +31,7 @@ async fn a_worker_gets_the_whole_set_then_differences() {
     worker.until("the first set", |worker| worker.revision > Revision(0)).await;
     let spec = Box::new(ServiceSpec { mode: ServiceMode::Global, ..service("web") });
     let (reply, _) = host.handle().call(ControlRequest::CreateService { spec }).await.unwrap();
-    let ControlReply::ServiceCreated { service, .. } = reply else { panic!("an answer to another question") };
+    let ControlReply::ServiceCreated { service, .. } = reply else { panic!("unexpected reply type") };
     worker.until("a task", |worker| !worker.assignments.tasks.is_empty()).await;
     assert_eq!(worker.bases[0], Revision(0));
     assert!(worker.bases[1..].iter().all(|base| *base != Revision(0)), "{:?}", worker.bases);
@@ -38,11 +39,11 @@ async fn a_worker_gets_the_whole_set_then_differences() {
     assert_eq!(task.service, service);
     let mut changes = host.handle().subscribe_changes();
     worker.report(&[TaskReport { task: task.id, status: running() }]).await.unwrap();
-    soon("the task to be seen running", async {
+    with_deadline("the task to be seen running", async {
         loop {
             let filter = TaskFilter { services: vec!["web".to_owned()], ..TaskFilter::default() };
             let (reply, _) = host.handle().call(ControlRequest::ListTasks { filter }).await.unwrap();
-            let ControlReply::Tasks(tasks) = reply else { panic!("an answer to another question") };
+            let ControlReply::Tasks(tasks) = reply else { panic!("unexpected reply type") };
             if tasks.iter().any(|seen| seen.id == task.id && seen.status.state == TaskState::Running) {
                 return;
             }
@@ -61,22 +62,22 @@ async fn a_new_session_replaces_the_old() {
     old.until("the first set", |worker| worker.revision > Revision(0)).await;
     let mut new = Worker::open(&tls, &host.address).await.unwrap();
     new.until("the first set", |worker| worker.revision > Revision(0)).await;
-    let ended = ends(&mut old).await;
-    assert_eq!(ended.code(), Code::Aborted, "{ended}");
+    let status = read_until_closed(&mut old).await;
+    assert_eq!(status.code(), Code::Aborted, "{status}");
     new.heartbeat().await;
     while !matches!(new.frame().await.unwrap(), Kind::Heartbeat(_)) {}
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_refuses_and_names_the_leader() {
+async fn follower_rejects_a_session_and_names_the_leader() {
     let swarm = Swarm::new();
-    let hosts = swarm.three().await;
+    let hosts = swarm.three_managers().await;
     let (leader, followers) = leader_of(&hosts);
     let (_, tls) = swarm.admit(&hosts[leader].address, &swarm.tokens.worker).await.unwrap();
     for follower in followers {
-        let refused = Worker::open(&tls, &hosts[follower].address).await.err().unwrap();
-        assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
-        assert_eq!(refused.metadata().get("shoal-leader").unwrap().to_str().unwrap(), hosts[leader].address);
+        let error = Worker::open(&tls, &hosts[follower].address).await.err().unwrap();
+        assert_eq!(error.code(), Code::FailedPrecondition, "{error}");
+        assert_eq!(error.metadata().get("shoal-leader").unwrap().to_str().unwrap(), hosts[leader].address);
     }
     let mut worker = Worker::open(&tls, &hosts[leader].address).await.unwrap();
     worker.until("all managers", |worker| worker.cluster.as_ref().is_some_and(|c| c.managers.len() == 3)).await;
@@ -84,36 +85,36 @@ async fn a_follower_refuses_and_names_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_clock_is_wrong_says_so_in_its_status() {
+async fn clock_skew_appears_in_the_node_status() {
     let swarm = Swarm::new();
     let host = swarm.bootstrap().await;
     let (node, tls) = swarm.admit(&host.address, &swarm.tokens.worker).await.unwrap();
     let mut worker = Worker::open(&tls, &host.address).await.unwrap();
-    for (ahead, said) in
+    for (ahead, expected) in
         [(9, "this host's clock is 9 seconds ahead"), (0, ""), (-9, "this host's clock is 9 seconds b")]
     {
-        let message = soon("the remark", async {
+        let message = with_deadline("the status message", async {
             loop {
-                // An answer took half a second, which must not count.
+                // Simulate a reply that took half a second, which must not count as skew.
                 let ahead_ns_max = Some(ahead * 1_000_000_000 + 500_000_000);
                 let time_ns = wall_clock().0 + ahead * 1_000_000_000;
                 let beat = Heartbeat { time_ns, ahead_ns_max, ..Heartbeat::default() };
-                worker.say(WorkerKind::Heartbeat(beat)).await.unwrap();
+                worker.send(WorkerKind::Heartbeat(beat)).await.unwrap();
                 while !matches!(worker.frame().await.unwrap(), Kind::Heartbeat(_)) {}
                 let request = ControlRequest::GetNode { reference: node.to_string() };
                 let (ControlReply::Node(view), _) = host.handle().call(request).await.unwrap() else { panic!() };
                 let message = view.node.status.message.clone();
-                if message.is_empty() == said.is_empty() && message.starts_with(said) {
+                if message.is_empty() == expected.is_empty() && message.starts_with(expected) {
                     return message;
                 }
             }
         });
-        assert!(message.await.starts_with(said));
+        assert!(message.await.starts_with(expected));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_was_removed_is_told() {
+async fn removed_node_is_notified() {
     let swarm = Swarm::new();
     let host = swarm.bootstrap().await;
     let (node, tls) = swarm.admit(&host.address, &swarm.tokens.worker).await.unwrap();
@@ -121,34 +122,34 @@ async fn a_node_that_was_removed_is_told() {
     worker.until("the first set", |worker| worker.revision > Revision(0)).await;
     let request = ControlRequest::RemoveNode { reference: node.to_string(), force: true };
     host.handle().call(request).await.unwrap();
-    let ended = ends(&mut worker).await;
-    assert_eq!(ended.code(), Code::NotFound, "{ended}");
+    let status = read_until_closed(&mut worker).await;
+    assert_eq!(status.code(), Code::NotFound, "{status}");
     let mut again = Worker::open(&tls, &host.address).await.unwrap();
-    let ended = ends(&mut again).await;
-    assert_eq!(ended.code(), Code::NotFound, "{ended}");
+    let status = read_until_closed(&mut again).await;
+    assert_eq!(status.code(), Code::NotFound, "{status}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_no_frame_ends_the_session_and_nothing_else() {
+async fn invalid_frame_closes_only_that_session() {
     let swarm = Swarm::new();
     let host = swarm.bootstrap().await;
     let (_, tls) = swarm.admit(&host.address, &swarm.tokens.worker).await.unwrap();
     let mut worker = Worker::open(&tls, &host.address).await.unwrap();
     let broken = TaskStatuses { reports: encode("no reports").unwrap().into() };
     worker.frames.send(WorkerFrame { kind: Some(WorkerKind::Statuses(broken)) }).await.unwrap();
-    let ended = ends(&mut worker).await;
-    assert_eq!(ended.code(), Code::InvalidArgument, "{ended}");
+    let status = read_until_closed(&mut worker).await;
+    assert_eq!(status.code(), Code::InvalidArgument, "{status}");
     Worker::open(&tls, &host.address).await.unwrap();
 }
 
-/// Its frames are taken in by nobody, so that all room between fills; it says that it lives, and is believed no longer.
-/// The others see nothing of it.
+/// One worker never reads, so all buffers on the way fill up. It loses its session even though it keeps sending
+/// heartbeats. Other workers are unaffected.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_that_does_not_read_loses_its_session() {
     let swarm = Swarm::new();
     let host = swarm.bootstrap().await;
-    let (deaf_node, deaf_tls) = swarm.admit(&host.address, &swarm.tokens.worker).await.unwrap();
-    let deaf = Worker::open(&deaf_tls, &host.address).await.unwrap();
+    let (stalled_node, stalled_tls) = swarm.admit(&host.address, &swarm.tokens.worker).await.unwrap();
+    let stalled = Worker::open(&stalled_tls, &host.address).await.unwrap();
     let (_, tls) = swarm.admit(&host.address, &swarm.tokens.worker).await.unwrap();
     let mut reader = Worker::open(&tls, &host.address).await.unwrap();
     reader.until("the first set", |worker| worker.revision > Revision(0)).await;
@@ -157,14 +158,14 @@ async fn a_worker_that_does_not_read_loses_its_session() {
         spec.mode = ServiceMode::Global;
         spec.task.container.env = vec![format!("LARGE={}", "x".repeat(LARGE_BYTES))];
         host.handle().call(ControlRequest::CreateService { spec: Box::new(spec) }).await.unwrap();
-        deaf.heartbeat_if_there_is_room();
+        stalled.try_heartbeat();
         reader.until("its task", |worker| worker.assignments.tasks.len() > number).await;
     }
     let mut beat = tokio::time::interval(Duration::from_millis(200));
-    soon("the deaf node to be seen down", async {
-        while state_of(&host, deaf_node).await != NodeState::Down {
+    with_deadline("the stalled node to be marked down", async {
+        while state_of(&host, stalled_node).await != NodeState::Down {
             beat.tick().await;
-            deaf.heartbeat_if_there_is_room();
+            stalled.try_heartbeat();
             reader.heartbeat().await;
             while !matches!(reader.frame().await.unwrap(), Kind::Heartbeat(_)) {}
         }
@@ -178,17 +179,17 @@ async fn a_worker_that_does_not_read_loses_its_session() {
 async fn state_of(host: &Host, node: NodeId) -> NodeState {
     let request = ControlRequest::GetNode { reference: node.to_string() };
     let (ControlReply::Node(view), _) = host.handle().call(request).await.unwrap() else {
-        panic!("an answer to another question");
+        panic!("unexpected reply type");
     };
     view.node.status.state
 }
 
-/// Together more than all buffers on the way hold.
+/// Together, these services exceed all buffers between manager and worker.
 const SERVICES: usize = 64;
 const LARGE_BYTES: usize = 100_000;
 
 /// Reads until the manager ends the stream.
-async fn ends(worker: &mut Worker) -> tonic::Status {
+async fn read_until_closed(worker: &mut Worker) -> tonic::Status {
     loop {
         if let Err(status) = worker.frame().await {
             return status;

@@ -1,11 +1,11 @@
-//! A manager with a Raft entry that it cannot decode tells API clients that it needs an upgrade, and refuses recovery.
+//! Tests that a manager with a Raft entry that it cannot decode reports that it needs an upgrade, and rejects recovery.
 
-use shoal_manager::log::{FileLog, LogStore};
+use shoal_manager::wal::{FileLog, LogStore};
 use shoal_manager::{Manager, ManagerError};
 use shoal_manager_core::{Persist, RecoveryError, RestoreError};
 use shoal_proto::model::{ControlErrorKind, ControlRequest};
 
-use crate::host::{Host, Swarm, create, service_names, soon};
+use crate::host::{Host, Swarm, create, service_names, with_deadline};
 
 /// Renames an enum variant in every entry of a stopped manager's log.
 fn rename_variant(swarm: &Swarm, host: &Host, from: &[u8], to: &[u8]) {
@@ -33,7 +33,7 @@ async fn requests_and_recovery_fail_until_the_entry_is_readable() {
     host.start(&swarm).await;
     let handle = host.handle();
     // On a busy machine the first request can time out before the manager has reached the entry.
-    soon("an error that asks for an upgrade", async {
+    with_deadline("an error that asks for an upgrade", async {
         loop {
             let error = handle.call(ControlRequest::ListServices).await.unwrap_err();
             assert_eq!(error.kind, ControlErrorKind::Unavailable);
@@ -52,6 +52,6 @@ async fn requests_and_recovery_fail_until_the_entry_is_readable() {
     // The refused recovery may not have released the port yet.
     host.address = "127.0.0.1:0".to_owned();
     host.start(&swarm).await;
-    host.leads().await;
+    host.wait_until_leader().await;
     assert_eq!(service_names(&host.handle()).await, ["web"]);
 }

@@ -1,4 +1,5 @@
-//! A worker that only speaks: it opens a session, applies what it is told, and says what a test wants it to say.
+//! A fake worker that opens a session, applies the assignments that it receives, and sends the frames that a test
+//! specifies.
 
 use std::time::Duration;
 
@@ -13,14 +14,14 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::host::soon;
+use crate::host::with_deadline;
 
 pub(crate) struct Worker {
     pub(crate) frames: mpsc::Sender<WorkerFrame>,
     pub(crate) stream: Streaming<ManagerFrame>,
     pub(crate) assignments: AssignmentSet,
     pub(crate) revision: Revision,
-    /// The bases of all differences so far.
+    /// The base revision of each diff received so far.
     pub(crate) bases: Vec<Revision>,
     pub(crate) cluster: Option<Cluster>,
 }
@@ -38,7 +39,7 @@ impl Worker {
         let register = Register { description: encode(&description).unwrap().into(), data_path_address: String::new() };
         frames.try_send(WorkerFrame { kind: Some(WorkerKind::Register(register)) }).unwrap();
         let mut client = DispatcherClient::new(channel);
-        let stream = soon("a session", client.session(ReceiverStream::new(outgoing))).await?.into_inner();
+        let stream = with_deadline("a session", client.session(ReceiverStream::new(outgoing))).await?.into_inner();
         let mut worker = Self {
             frames,
             stream,
@@ -54,14 +55,17 @@ impl Worker {
         Ok(worker)
     }
 
-    /// The next frame, applied.
+    /// Receives and applies the next frame.
     pub(crate) async fn frame(&mut self) -> Result<Kind, Status> {
-        let frame = soon("a frame", self.stream.message()).await?;
+        let frame = with_deadline("a frame", self.stream.message()).await?;
         let Some(kind) = frame.and_then(|frame| frame.kind) else { return Err(Status::cancelled("the stream ended")) };
         match &kind {
             Kind::Assignments(assignments) => {
                 let diff: AssignmentDiff = decode(&assignments.diff).unwrap();
-                assert!(diff.base == Revision(0) || diff.base == self.revision, "a difference from what is not held");
+                assert!(
+                    diff.base == Revision(0) || diff.base == self.revision,
+                    "the diff's base is not the current revision"
+                );
                 self.bases.push(diff.base);
                 self.revision = diff.result;
                 self.assignments.apply(diff);
@@ -72,21 +76,21 @@ impl Worker {
         Ok(kind)
     }
 
-    /// Reads, and says that it lives, until what it holds fits.
-    pub(crate) async fn until(&mut self, what: &str, mut fits: impl FnMut(&Self) -> bool) {
+    /// Reads frames and sends heartbeats until `predicate` holds.
+    pub(crate) async fn until(&mut self, what: &str, mut predicate: impl FnMut(&Self) -> bool) {
         let mut beat = tokio::time::interval(Duration::from_millis(500));
-        soon(what, async {
-            while !fits(self) {
+        with_deadline(what, async {
+            while !predicate(self) {
                 tokio::select! {
                     frame = self.frame() => drop(frame.unwrap()),
-                    _ = beat.tick() => self.heartbeat_if_there_is_room(),
+                    _ = beat.tick() => self.try_heartbeat(),
                 }
             }
         })
         .await;
     }
 
-    pub(crate) fn heartbeat_if_there_is_room(&self) {
+    pub(crate) fn try_heartbeat(&self) {
         let _ = self.frames.try_send(WorkerFrame { kind: Some(WorkerKind::Heartbeat(Heartbeat::default())) });
     }
 
@@ -95,16 +99,16 @@ impl Worker {
         self.frames.send(frame).await.unwrap();
     }
 
-    /// Says that its host shows what it was told last.
+    /// Acknowledges the latest assignments as applied.
     pub(crate) async fn applied(&self) -> Result<(), Status> {
-        self.say(WorkerKind::Applied(Applied { revision: self.revision.0 })).await
+        self.send(WorkerKind::Applied(Applied { revision: self.revision.0 })).await
     }
 
     pub(crate) async fn report(&self, reports: &[TaskReport]) -> Result<(), Status> {
-        self.say(WorkerKind::Statuses(TaskStatuses { reports: encode(reports).unwrap().into() })).await
+        self.send(WorkerKind::Statuses(TaskStatuses { reports: encode(reports).unwrap().into() })).await
     }
 
-    pub(crate) async fn say(&self, kind: WorkerKind) -> Result<(), Status> {
+    pub(crate) async fn send(&self, kind: WorkerKind) -> Result<(), Status> {
         let frame = WorkerFrame { kind: Some(kind) };
         self.frames.send(frame).await.map_err(|_| Status::cancelled("the stream ended"))
     }

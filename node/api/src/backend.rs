@@ -1,8 +1,8 @@
-//! What the API asks of the daemon behind it: traits by area, declared here and implemented by whoever runs the
-//! server. Objects are named as the client named them: full id, exact name, or an unambiguous prefix of the id.
+//! The traits through which the API server calls the daemon, one per area. Objects are identified as the client gave
+//! them: by full ID, exact name, or an unambiguous ID prefix.
 //!
-//! A backend judges values (admission) and filters its own lists; the server has already refused unknown filter
-//! keys, malformed JSON and bad queries.
+//! A backend validates values (admission) and filters its own lists. The server has already rejected unknown filter
+//! keys, malformed JSON and invalid queries.
 
 use std::fmt;
 
@@ -29,7 +29,7 @@ use crate::types::{
 };
 use crate::usage::{PruneQuery, UsageBackend};
 
-/// Everything that the server needs.
+/// All backend traits that the server needs.
 pub trait Backend:
     SystemBackend
     + SwarmBackend
@@ -56,13 +56,13 @@ impl<T> Backend for T where
 {
 }
 
-/// The daemon itself.
+/// Daemon-wide information and events.
 #[async_trait]
 pub trait SystemBackend: Send + Sync + 'static {
-    /// The daemon's version, for the `Server` header.
+    /// Returns the daemon's version, for the `Server` header.
     fn server_version(&self) -> String;
 
-    /// This host's place in the swarm, for the header of `_ping`. Must not block.
+    /// Returns this node's swarm membership, for the `_ping` response header. Must not block.
     fn swarm_membership(&self) -> SwarmMembership;
 
     /// The server fills in the API versions.
@@ -75,18 +75,19 @@ pub trait SystemBackend: Send + Sync + 'static {
     /// Checks credentials against their registry.
     async fn authenticate(&self, auth: AuthConfig) -> Result<AuthStatus, ApiError>;
 
-    /// Events to come and, when `since` is a time, those since then. The server applies filters and `until`.
+    /// Returns a feed of future events and, if `since` is set, the past events since then. The server applies filters
+    /// and `until`.
     async fn events(&self, since: Option<Timestamp>) -> Result<EventFeed, ApiError>;
 }
 
-/// This host's place in the swarm.
+/// This node's swarm state and role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SwarmMembership {
     pub state: LocalNodeState,
     pub manager: bool,
 }
 
-/// Events before and after a moment, without gap or repetition.
+/// Past and live events, with no gap or overlap between them.
 pub struct EventFeed {
     /// Oldest first.
     pub past: Vec<EventMessage>,
@@ -98,25 +99,25 @@ pub struct EventFeed {
 pub trait SwarmBackend: Send + Sync + 'static {
     async fn inspect_swarm(&self) -> Result<Swarm, ApiError>;
 
-    /// Answers this node's id.
+    /// Returns this node's ID.
     async fn init_swarm(&self, request: InitRequest) -> Result<String, ApiError>;
 
     async fn join_swarm(&self, request: JoinRequest) -> Result<(), ApiError>;
 
-    /// A manager leaves only by `force`.
+    /// A manager can leave only with `force`.
     async fn leave_swarm(&self, force: bool) -> Result<(), ApiError>;
 
     async fn update_swarm(&self, query: SwarmUpdateQuery, spec: SwarmSpec) -> Result<(), ApiError>;
 
-    /// Empty when managers are not locked.
+    /// Returns an empty string if autolock is off.
     async fn unlock_key(&self) -> Result<String, ApiError>;
 
     async fn unlock_swarm(&self, key: String) -> Result<(), ApiError>;
 
-    /// The file: the swarm as it is now.
+    /// Returns a backup file of the swarm's current state.
     async fn backup_swarm(&self, request: BackupRequest) -> Result<Bytes, ApiError>;
 
-    /// Proves a backup, and makes this host its swarm's only manager unless the query is for a dry run.
+    /// Verifies a backup and, unless this is a dry run, restores the swarm with this node as its only manager.
     async fn restore_swarm(&self, query: RestoreQuery, file: Bytes) -> Result<BackupSummary, ApiError>;
 
     /// Filter keys: id, name, label, node.label, role, membership.
@@ -124,7 +125,7 @@ pub trait SwarmBackend: Send + Sync + 'static {
 
     async fn inspect_node(&self, id: &str) -> Result<Node, ApiError>;
 
-    /// `version` is the one that the client saw.
+    /// `version` is the object version that the client last read.
     async fn update_node(&self, id: &str, version: u64, spec: NodeSpec) -> Result<(), ApiError>;
 
     async fn remove_node(&self, id: &str, force: bool) -> Result<(), ApiError>;
@@ -141,10 +142,10 @@ pub trait ServiceBackend: Send + Sync + 'static {
         query: ServiceCreateQuery,
     ) -> Result<ServiceCreateResponse, ApiError>;
 
-    /// Why a service could not be so, as far as that is known. Changes nothing.
+    /// Returns the validation errors that can be determined for `spec`, without changing anything.
     async fn service_problems(&self, spec: ServiceSpec) -> Vec<String>;
 
-    /// `insert_defaults` fills what the user left to the orchestrator.
+    /// `insert_defaults` fills in defaults for the fields that the user left unset.
     async fn inspect_service(&self, id: &str, insert_defaults: bool) -> Result<Service, ApiError>;
 
     async fn update_service(
@@ -154,7 +155,7 @@ pub trait ServiceBackend: Send + Sync + 'static {
         query: ServiceUpdateQuery,
     ) -> Result<ServiceUpdateResponse, ApiError>;
 
-    /// Answers warnings: which hosts may still lead connections to it.
+    /// Returns warnings that name the nodes that may still route connections to the service.
     async fn remove_service(&self, id: &str) -> Result<Vec<String>, ApiError>;
 
     async fn service_logs(&self, id: &str, query: LogsQuery) -> Result<LogFeed, ApiError>;
@@ -164,20 +165,20 @@ pub trait ServiceBackend: Send + Sync + 'static {
 
     async fn inspect_task(&self, id: &str) -> Result<Task, ApiError>;
 
-    /// Where a task stands, and why it does not run.
+    /// Explains a task's current stage and why it is not running.
     async fn explain_task(&self, id: &str) -> Result<TaskExplanation, ApiError>;
 
-    /// The same of all tasks of a service.
+    /// Explains all tasks of a service.
     async fn explain_service(&self, id: &str) -> Result<ServiceExplanation, ApiError>;
 
-    /// How the tasks of a service stand in balancing, and what came to them, as their hosts say now.
+    /// Returns the load-balancing state and traffic counters of a service's tasks, as their nodes report them now.
     async fn service_endpoints(&self, id: &str) -> Result<Vec<TaskEndpoint>, ApiError>;
 
-    /// What would come of a change; nothing is changed.
+    /// Predicts the effect of a change without applying it.
     async fn plan(&self, request: PlanRequest) -> Result<Forecast, ApiError>;
 
-    /// What can be lost without a service losing tasks for good. `by`: the label by which hosts fail together; empty:
-    /// each for itself.
+    /// Analyzes which failures the services can survive without permanently losing tasks. `by` is the label that
+    /// defines failure domains; if it is empty, each node is its own domain.
     async fn survive(&self, by: &str) -> Result<Survival, ApiError>;
 
     async fn task_logs(&self, id: &str, query: LogsQuery) -> Result<LogFeed, ApiError>;
@@ -186,16 +187,16 @@ pub trait ServiceBackend: Send + Sync + 'static {
 /// Secrets and configs.
 #[async_trait]
 pub trait SecretBackend: Send + Sync + 'static {
-    /// Without their data. Filter keys: id, name, names, label.
+    /// Omits the secrets' data. Filter keys: id, name, names, label.
     async fn list_secrets(&self, filters: Filters) -> Result<Vec<Secret>, ApiError>;
 
-    /// Without its data.
+    /// Omits the secret's data.
     async fn inspect_secret(&self, id: &str) -> Result<Secret, ApiError>;
 
-    /// Answers its id.
+    /// Returns the new secret's ID.
     async fn create_secret(&self, spec: SecretSpec) -> Result<String, ApiError>;
 
-    /// `version` is the one that the client saw. Only labels may differ.
+    /// `version` is the object version that the client last read. Only the labels may change.
     async fn update_secret(&self, id: &str, version: u64, spec: SecretSpec) -> Result<(), ApiError>;
 
     async fn remove_secret(&self, id: &str) -> Result<(), ApiError>;
@@ -205,25 +206,25 @@ pub trait SecretBackend: Send + Sync + 'static {
 
     async fn inspect_config(&self, id: &str) -> Result<Config, ApiError>;
 
-    /// Answers its id.
+    /// Returns the new config's ID.
     async fn create_config(&self, spec: ConfigSpec) -> Result<String, ApiError>;
 
-    /// `version` is the one that the client saw. Only labels may differ.
+    /// `version` is the object version that the client last read. Only the labels may change.
     async fn update_config(&self, id: &str, version: u64, spec: ConfigSpec) -> Result<(), ApiError>;
 
     async fn remove_config(&self, id: &str) -> Result<(), ApiError>;
 }
 
-/// Images of this host, and registries.
+/// Local images and registry lookups.
 #[async_trait]
 pub trait ImageBackend: Send + Sync + 'static {
-    /// An error before the first message becomes the request's status, a later one the stream's last message.
+    /// An error before the first message sets the HTTP status. A later error becomes the last message of the stream.
     async fn pull_image(
         &self,
         request: PullRequest,
     ) -> Result<BoxStream<'static, Result<ProgressMessage, ApiError>>, ApiError>;
 
-    /// Reads an archive of docker's or OCI's form. `quiet` leaves progress out.
+    /// Loads a Docker or OCI image archive. `quiet` suppresses progress messages.
     async fn load_image(
         &self,
         archive: BoxStream<'static, std::io::Result<Bytes>>,
@@ -236,17 +237,17 @@ pub trait ImageBackend: Send + Sync + 'static {
 
     async fn remove_image(&self, name: &str, query: ImageRemoveQuery) -> Result<Vec<ImageDeleteItem>, ApiError>;
 
-    /// Gives an image another name; without a tag, `latest`.
+    /// Adds a name to an image. An empty tag means `latest`.
     async fn tag_image(&self, name: &str, repository: &str, tag: &str) -> Result<(), ApiError>;
 
-    /// How it was built, the newest step first.
+    /// Returns the image's build steps, newest first.
     async fn image_history(&self, name: &str) -> Result<Vec<ImageHistoryItem>, ApiError>;
 
-    /// Asks the registry what it has under a name.
+    /// Queries the registry for an image's descriptor and platforms.
     async fn inspect_distribution(&self, name: &str, auth: AuthConfig) -> Result<DistributionInspect, ApiError>;
 }
 
-/// Containers of this host, and commands run in them.
+/// Containers on this node, and exec sessions in them.
 #[async_trait]
 pub trait ContainerBackend: Send + Sync + 'static {
     async fn list_containers(&self, query: ContainerListQuery) -> Result<Vec<ContainerSummary>, ApiError>;
@@ -256,10 +257,10 @@ pub trait ContainerBackend: Send + Sync + 'static {
 
     async fn container_logs(&self, id: &str, query: LogsQuery) -> Result<LogFeed, ApiError>;
 
-    /// Answers the exec's id; nothing runs yet.
+    /// Returns the exec ID. The command does not start yet.
     async fn create_exec(&self, container: &str, request: ExecCreateRequest) -> Result<String, ApiError>;
 
-    /// Starts it, attached unless `request.detach`. The terminal is the one of `request.tty`.
+    /// Starts an exec, attached unless `request.detach` is set. `request.tty` decides whether it gets a terminal.
     async fn start_exec(&self, id: &str, request: ExecStartRequest) -> Result<ExecStarted, ApiError>;
 
     async fn resize_exec(&self, id: &str, size: TerminalSize) -> Result<(), ApiError>;
@@ -279,19 +280,19 @@ pub trait NetworkBackend: Send + Sync + 'static {
 
     async fn remove_network(&self, id: &str) -> Result<(), ApiError>;
 
-    /// Has every host compare what its kernel shows with what the managers want; all hosts of the swarm.
+    /// Asks every node in the swarm to compare its kernel network state with the desired state.
     async fn verify_networks(&self) -> Result<Vec<HostVerification>, ApiError>;
 
-    /// Removes networks that nobody uses.
+    /// Removes unused networks.
     async fn prune_networks(&self, query: PruneQuery) -> Result<NetworkPruneResponse, ApiError>;
 
-    /// One that is there already is the answer.
+    /// Returns the existing volume if there is one with this name.
     async fn create_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError>;
 
-    /// Of a cluster volume that was read at `version`.
+    /// Updates a cluster volume. `version` is the object version that the client last read.
     async fn update_volume(&self, name: &str, version: u64, availability: NodeAvailability) -> Result<(), ApiError>;
 
-    /// With `force`, one that is not there is no error.
+    /// With `force`, a missing volume is not an error.
     async fn remove_volume(&self, name: &str, force: bool) -> Result<(), ApiError>;
 
     /// Filter keys: dangling, driver, label, name.
@@ -300,7 +301,7 @@ pub trait NetworkBackend: Send + Sync + 'static {
 
 /// Log lines of a container, a task or a service.
 pub struct LogFeed {
-    /// Whether the container has a terminal: its lines are sent as they are, without frames.
+    /// Whether the container has a terminal, in which case lines are sent raw, without stdcopy frames.
     pub tty: bool,
     pub records: BoxStream<'static, Result<LogRecord, ApiError>>,
 }
@@ -312,11 +313,11 @@ pub struct LogRecord {
     pub time: Timestamp,
     /// For services `com.docker.swarm.node.id`, `com.docker.swarm.service.id` and `com.docker.swarm.task.id`.
     pub details: StringMap,
-    /// With its newline, if it had one.
+    /// Includes the trailing newline, if there was one.
     pub line: Bytes,
 }
 
-/// Which of a process's two outputs.
+/// A process's output stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OutputStream {
     Stdout,

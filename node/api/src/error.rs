@@ -1,40 +1,40 @@
-//! What a backend may answer instead of a result, and which HTTP status that is. The only place that knows both.
+//! Backend errors and their HTTP status codes. This is the only place that maps one to the other.
 
-/// A refusal or failure, told to the client as `{"message": ...}`.
+/// An error, sent to the client as `{"message": ...}`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
-    /// By cause; decides the status.
+    /// Determines the HTTP status.
     pub kind: ErrorKind,
-    /// Names the field or object, its value, and the remedy.
+    /// Names the field or object, its value, and the fix.
     pub message: String,
 }
 
-/// Who is at fault.
+/// The category of an [`ApiError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// The request is wrong: 400.
+    /// The request is invalid: 400.
     InvalidParameter,
     /// Credentials are missing or wrong: 401.
     Unauthorized,
-    /// Not allowed, whoever asks: 403.
+    /// Not allowed for any caller: 403.
     Forbidden,
     /// No such object: 404.
     NotFound,
-    /// The object's state does not allow it, or its name is taken: 409.
+    /// The object's state does not allow the request, or its name is in use: 409.
     Conflict,
-    /// Already so: 304, without a body.
+    /// The object is already in the requested state: 304, without a body.
     NotModified,
-    /// Shoal does not have this: 501.
+    /// Shoal does not support this: 501.
     NotImplemented,
-    /// Cannot be done now; not a manager, no quorum, locked: 503.
+    /// Not possible now, for example because the node is not a manager, has no quorum or is locked: 503.
     Unavailable,
     /// The daemon failed: 500.
     System,
 }
 
 impl ErrorKind {
-    /// The HTTP status.
+    /// Returns the HTTP status code.
     #[must_use]
     pub fn status(self) -> u16 {
         match self {
@@ -52,7 +52,6 @@ impl ErrorKind {
 }
 
 impl ApiError {
-    /// An error of any kind.
     #[must_use]
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into() }
@@ -103,7 +102,7 @@ impl ApiError {
         Self::new(ErrorKind::System, message)
     }
 
-    /// The daemon's own failure, with the whole chain of causes in the message.
+    /// Creates a system error whose message includes the whole chain of causes.
     #[must_use]
     pub fn from_source(error: &(dyn std::error::Error + 'static)) -> Self {
         let mut message = error.to_string();
@@ -128,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_chain_is_told() {
+    fn message_includes_the_cause_chain() {
         let broken = crate::types::decode::<crate::types::ServiceSpec>(b"{").unwrap_err();
         let error = ApiError::from_source(&broken);
         assert_eq!(error.kind.status(), 500);

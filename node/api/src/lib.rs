@@ -1,8 +1,9 @@
-//! The Docker Engine API: its JSON as Rust types, and (feature `server`) an HTTP server that speaks it in front of a
-//! `Backend` that this crate declares and the daemon implements.
+//! The Docker Engine API: Rust types for its JSON and, with the `server` feature, an HTTP server. The server calls a
+//! `Backend`, which this crate declares and the daemon implements.
 //!
-//! Owns what travels over the socket: paths, queries, bodies, versions, statuses, streams. Knows no store, no
-//! runtime and no other crate of Shoal. A client takes the types alone: `default-features = false`.
+//! This crate owns everything on the wire: paths, queries, bodies, API versions, status codes and streams. It does not
+//! depend on the store, the runtime or any other Shoal crate. Clients that need only the types use `default-features =
+//! false`.
 
 pub mod types;
 

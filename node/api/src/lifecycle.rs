@@ -1,5 +1,5 @@
-//! What the API asks of the daemon about containers of persons, outside of services: their life, and their networks while
-//! they run. Objects are named as the client named them; a task's container is refused.
+//! The backend trait for standalone containers: their lifecycle, and connecting them to networks. Objects are
+//! identified as the client gave them. Requests for a task's container are rejected.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use crate::process::ExecStreams;
 use crate::query::TerminalSize;
 use crate::types::{ContainerCreateRequest, NetworkConnectRequest, NetworkDisconnectRequest};
 
-/// Containers of persons.
+/// Operations on standalone containers.
 #[async_trait]
 pub trait LifecycleBackend: Send + Sync + 'static {
-    /// Answers its id. An empty name is the daemon's to choose.
-    /// If `platform` is not empty, the image must match it.
+    /// Returns the container's ID. If `name` is empty, the daemon generates one. If `platform` is not empty, the image
+    /// must match it.
     async fn create_container(
         &self,
         name: &str,
@@ -25,7 +25,7 @@ pub trait LifecycleBackend: Send + Sync + 'static {
 
     async fn start_container(&self, id: &str) -> Result<(), ApiError>;
 
-    /// Returns when it ended; a signal or grace period that is not given is its own.
+    /// Returns once the container has exited. An unset signal or grace period defaults to the container's own.
     async fn stop_container(&self, id: &str, stop: StopQuery) -> Result<(), ApiError>;
 
     async fn restart_container(&self, id: &str, stop: StopQuery) -> Result<(), ApiError>;
@@ -37,10 +37,10 @@ pub trait LifecycleBackend: Send + Sync + 'static {
 
     async fn remove_container(&self, id: &str, query: ContainerRemoveQuery) -> Result<(), ApiError>;
 
-    /// Waits from now on; the future answers the exit code.
+    /// Starts waiting immediately. The returned future resolves to the exit code.
     async fn wait_container(&self, id: &str, condition: WaitCondition) -> Result<BoxFuture<'static, i64>, ApiError>;
 
-    /// Its streams from now on, also before its start.
+    /// Attaches to the container's streams from now on. Works before the container starts.
     async fn attach_container(&self, id: &str, query: AttachQuery) -> Result<AttachedContainer, ApiError>;
 
     async fn resize_container(&self, id: &str, size: TerminalSize) -> Result<(), ApiError>;
@@ -54,20 +54,20 @@ pub trait LifecycleBackend: Send + Sync + 'static {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StopQuery {
     pub signal: Option<String>,
-    /// A very long one is "never".
+    /// A very long period means that the container is never killed.
     pub grace: Option<Duration>,
 }
 
 /// `DELETE /containers/{id}`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ContainerRemoveQuery {
-    /// Even when it runs.
+    /// Remove the container even if it is running.
     pub force: bool,
-    /// Its volumes without a name, too.
+    /// Also remove its anonymous volumes.
     pub volumes: bool,
 }
 
-/// What a wait is for.
+/// The condition that `POST /containers/{id}/wait` waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WaitCondition {
     #[default]
@@ -84,10 +84,10 @@ pub struct AttachQuery {
     pub stderr: bool,
 }
 
-/// A container's ends.
+/// The streams of an attached container.
 #[derive(Debug)]
 pub struct AttachedContainer {
-    /// It has a terminal: its output is sent without frames.
+    /// The container has a terminal, so its output is sent without stdcopy frames.
     pub tty: bool,
     /// False if the client attached before starting it.
     pub running: bool,

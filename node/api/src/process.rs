@@ -6,36 +6,37 @@ use std::pin::Pin;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// What came of starting an exec.
+/// The result of starting an exec.
 pub enum ExecStarted {
-    /// It runs, and nobody listens.
+    /// The command is running with no client attached.
     Detached,
-    /// It runs; the server connects these ends to the client.
+    /// The command is running. The server connects these streams to the client.
     Attached(ExecStreams),
-    /// The command could not be run; the text is shown to the user. The exit code (126 or 127) must already be what
-    /// [`ContainerBackend::inspect_exec`] answers.
+    /// The command could not be run; the text is shown to the user. [`ContainerBackend::inspect_exec`] must already
+    /// return the exit code (126 or 127).
     ///
     /// [`ContainerBackend::inspect_exec`]: crate::ContainerBackend::inspect_exec
     Failed(String),
 }
 
-/// A process's ends, as pipes or as a terminal.
+/// A process's standard streams, as pipes or as a terminal.
 pub struct ExecStreams {
-    /// Dropped when the client closes its side: the process must then see the end of its input. `None` when the exec
-    /// was created without stdin.
+    /// Dropped when the client closes its side, at which point the process must see EOF. `None` if the exec was created
+    /// without stdin.
     pub stdin: Option<ByteWriter>,
     pub output: ExecOutput,
-    /// Ends once [`ContainerBackend::inspect_exec`] answers the exit code; the client is cut off only then.
+    /// Resolves once [`ContainerBackend::inspect_exec`] returns the exit code. The client's connection is closed only
+    /// then.
     ///
     /// [`ContainerBackend::inspect_exec`]: crate::ContainerBackend::inspect_exec
     pub finished: BoxFuture<'static, ()>,
 }
 
-/// Where a process writes to.
+/// A process's output.
 pub enum ExecOutput {
-    /// A terminal: one stream, sent as it is.
+    /// A terminal: one raw stream.
     Terminal(ByteReader),
-    /// Two pipes, sent in frames; one that was not asked for is `None`.
+    /// Two pipes, multiplexed in stdcopy frames. A stream that was not requested is `None`.
     Pipes { stdout: Option<ByteReader>, stderr: Option<ByteReader> },
 }
 

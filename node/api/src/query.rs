@@ -1,16 +1,16 @@
-//! What requests ask for besides their body, as typed values: the server fills them, backends read them.
+//! Typed request parameters other than the body. The server parses them, and backends read them.
 
 use crate::types::{AuthConfig, Filters, Timestamp};
 
 /// `POST /swarm/update`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SwarmUpdateQuery {
-    /// Version of the swarm that the client saw.
+    /// The swarm version that the client last read.
     pub version: u64,
     pub rotate: TokenRotation,
 }
 
-/// Which secrets of the swarm to replace.
+/// Which of the swarm's credentials to rotate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TokenRotation {
     pub worker_token: bool,
@@ -30,27 +30,27 @@ pub struct ServiceListQuery {
 /// `POST /services/create`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceCreateQuery {
-    /// For the registry that has the image; kept with the service, so that every worker can pull.
+    /// Credentials for the image's registry. Stored with the service, so that every worker can pull.
     pub registry_auth: Option<AuthConfig>,
-    /// The client is old and leaves pinning the image's digest to the daemon.
+    /// The client is an old one that expects the daemon to pin the image digest.
     pub resolve_image: bool,
 }
 
 /// `POST /services/{id}/update`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceUpdateQuery {
-    /// Version of the service that the client saw.
+    /// The service version that the client last read.
     pub version: u64,
-    /// New credentials; without any, those of `registry_auth_from` stay.
+    /// New credentials. If `None`, those selected by `registry_auth_from` are kept.
     pub registry_auth: Option<AuthConfig>,
     pub registry_auth_from: RegistryAuthFrom,
-    /// Go back to the previous specification; the one sent is checked only.
+    /// Roll back to the previous spec. The spec in the request is only validated.
     pub rollback: bool,
-    /// The client is old and leaves pinning the image's digest to the daemon.
+    /// The client is an old one that expects the daemon to pin the image digest.
     pub resolve_image: bool,
 }
 
-/// Where a service's registry credentials come from when an update brings none.
+/// Where a service's registry credentials come from if an update has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RegistryAuthFrom {
     #[default]
@@ -58,23 +58,23 @@ pub enum RegistryAuthFrom {
     PreviousSpec,
 }
 
-/// Logs of a container, a task or a service. The server writes times and details before the lines.
+/// Logs of a container, a task or a service. The server adds the timestamp and details prefixes to the lines.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogsQuery {
-    /// Stay and send what comes.
+    /// Keep streaming new lines.
     pub follow: bool,
     pub streams: LogStreams,
-    /// Not before.
+    /// Exclude lines before this time.
     pub since: Option<Timestamp>,
-    /// Not after.
+    /// Exclude lines after this time.
     pub until: Option<Timestamp>,
-    /// The last lines only; `None` is all.
+    /// Return only this many of the last lines. `None` returns all.
     pub tail: Option<u64>,
     /// Fill [`LogRecord::details`](crate::LogRecord::details).
     pub details: bool,
 }
 
-/// Which of the two streams; at least one.
+/// The streams to include. At least one is set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogStreams {
     pub stdout: bool,
@@ -86,15 +86,15 @@ pub struct LogStreams {
 pub struct PullRequest {
     /// Name, with or without a tag or digest.
     pub image: String,
-    /// Tag or digest; wins over one in the name.
+    /// Tag or digest. Overrides one in `image`.
     pub tag: String,
-    /// `OS[/ARCHITECTURE[/VARIANT]]`; empty is this host's.
+    /// `OS[/ARCHITECTURE[/VARIANT]]`. Empty means this host's platform.
     pub platform: String,
     pub auth: AuthConfig,
 }
 
 impl PullRequest {
-    /// Name and tag (or digest) as one reference.
+    /// Combines the name and the tag or digest into one reference.
     #[must_use]
     pub fn reference(&self) -> String {
         if self.tag.is_empty() {
@@ -105,7 +105,7 @@ impl PullRequest {
     }
 }
 
-/// Cuts off `:TAG` and `@DIGEST`; a colon before the last slash belongs to a registry's port.
+/// Strips `:TAG` and `@DIGEST`. A colon before the last slash is part of the registry's port.
 fn name_without_tag(reference: &str) -> &str {
     let name = reference.split_once('@').map_or(reference, |(name, _)| name);
     let last_part = name.rfind('/').map_or(0, |slash| slash + 1);
@@ -115,7 +115,7 @@ fn name_without_tag(reference: &str) -> &str {
 /// `GET /images/json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImageListQuery {
-    /// Images without a name, too.
+    /// Include untagged images.
     pub all: bool,
     /// Keys: before, dangling, label, reference, since, until.
     pub filters: Filters,
@@ -126,18 +126,18 @@ pub struct ImageListQuery {
 /// `DELETE /images/{name}`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ImageRemoveQuery {
-    /// Even when it has several names or stopped containers use it.
+    /// Remove the image even if it has several tags or stopped containers use it.
     pub force: bool,
-    /// Keep parents without a name.
+    /// Keep untagged parent images.
     pub keep_parents: bool,
 }
 
 /// `GET /containers/json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContainerListQuery {
-    /// Those that do not run, too.
+    /// Include containers that are not running.
     pub all: bool,
-    /// The newest only, whether they run or not.
+    /// Return only this many of the newest containers, running or not.
     pub limit: Option<u64>,
     /// Fill `SizeRw` and `SizeRootFs`.
     pub size: bool,
@@ -156,9 +156,9 @@ pub struct TerminalSize {
 /// `GET /networks/{id}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NetworkInspectQuery {
-    /// Services and their tasks, too.
+    /// Include services and their tasks.
     pub verbose: bool,
-    /// `local`, `swarm`, `global`; empty is any.
+    /// `local`, `swarm` or `global`. Empty matches any scope.
     pub scope: String,
 }
 
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn references_are_put_together() {
+    fn builds_reference_from_name_and_tag() {
         let reference = |image: &str, tag: &str| {
             PullRequest { image: image.into(), tag: tag.into(), ..PullRequest::default() }.reference()
         };

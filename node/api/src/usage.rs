@@ -1,4 +1,4 @@
-//! What the API asks of the daemon about the use of this host: by containers, and by what nobody needs any more.
+//! The backend trait for resource usage and pruning on this node.
 
 use async_trait::async_trait;
 
@@ -7,30 +7,31 @@ use crate::types::{
     ContainerStats, ContainersPruneResponse, Filters, ImagesPruneResponse, ProcessList, Timestamp, VolumesPruneResponse,
 };
 
-/// Use of this host.
+/// Container stats, process lists and pruning.
 #[async_trait]
 pub trait UsageBackend: Send + Sync + 'static {
-    /// What a container uses now; of one that does not run, its names alone. The server fills in the moment before.
+    /// Returns a container's current stats, or only its ID and name if it is not running. The server adds the previous
+    /// sample.
     async fn container_stats(&self, id: &str) -> Result<ContainerStats, ApiError>;
 
-    /// What runs in a container, in the columns that arguments of `ps` choose.
+    /// Lists a container's processes, with the columns that `ps_arguments` selects.
     async fn list_processes(&self, id: &str, ps_arguments: &str) -> Result<ProcessList, ApiError>;
 
-    /// Removes containers of persons that do not run.
+    /// Removes stopped standalone containers.
     async fn prune_containers(&self, query: PruneQuery) -> Result<ContainersPruneResponse, ApiError>;
 
-    /// Removes images that no container uses. A further filter key: `dangling`, true unless said otherwise, spares those
-    /// that have a tag.
+    /// Removes images that no container uses. The extra filter key `dangling`, which defaults to true, keeps tagged
+    /// images.
     async fn prune_images(&self, query: PruneQuery) -> Result<ImagesPruneResponse, ApiError>;
 
-    /// Removes volumes that no container uses: those without a name of their own, or all.
+    /// Removes volumes that no container uses: only anonymous ones, unless `all` is set.
     async fn prune_volumes(&self, query: PruneQuery, all: bool) -> Result<VolumesPruneResponse, ApiError>;
 }
 
-/// Which of the things that nobody uses to remove.
+/// Selects which unused objects to prune.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PruneQuery {
-    /// Those that were made before.
+    /// Only objects created before this time.
     pub until: Option<Timestamp>,
     /// Keys: label, `label!`.
     pub filters: Filters,

@@ -1,4 +1,4 @@
-//! Backups of the swarm through the API: made of what this manager holds, proved, restored from.
+//! API backend for swarm backups: creates one from this manager's state, verifies one, or restores from one.
 
 use std::time::Duration;
 
@@ -10,33 +10,33 @@ use shoal_proto::model::Sensitive;
 use tokio::task::spawn_blocking;
 
 use super::Daemon;
-use super::control::refusal as control_error;
+use super::control::to_api_error as control_error;
 use super::swarm::membership_error;
 use crate::swarm::address::AddressFlags;
 use crate::swarm::{RestoreParameters, now};
 
 impl Daemon {
-    /// The file. Sealing takes its time, and is nobody's who waits on the runtime.
-    pub(super) async fn make_backup(&self, request: BackupRequest) -> Result<Bytes, ApiError> {
+    /// Creates a backup file. Encryption is slow, so it runs on a blocking thread.
+    pub(super) async fn create_backup(&self, request: BackupRequest) -> Result<Bytes, ApiError> {
         let passphrase = match (request.passphrase.is_empty(), request.unencrypted) {
             (false, false) => Some(Sensitive(request.passphrase)),
             (true, true) => None,
-            (true, false) => return Err(ApiError::invalid_parameter(UNSAID)),
+            (true, false) => return Err(ApiError::invalid_parameter(PASSPHRASE_REQUIRED)),
             (false, true) => {
-                return Err(ApiError::invalid_parameter("a passphrase and Unencrypted exclude each other"));
+                return Err(ApiError::invalid_parameter("a passphrase and Unencrypted are mutually exclusive"));
             }
         };
-        let image = self.control()?.manager().image(IMAGE_PATIENCE).await.map_err(control_error)?;
-        let written = spawn_blocking(move || backup::write(&image, now(), passphrase.as_ref())).await;
-        let file = written.map_err(|error| ApiError::from_source(&error))?.map_err(|error| refusal(&error))?;
+        let snapshot = self.control()?.manager().snapshot(SNAPSHOT_TIMEOUT).await.map_err(control_error)?;
+        let written = spawn_blocking(move || backup::write(&snapshot, now(), passphrase.as_ref())).await;
+        let file = written.map_err(|error| ApiError::from_source(&error))?.map_err(|error| backup_error(&error))?;
         Ok(file.into())
     }
 
-    /// Proves a backup, and makes a swarm of it unless that is all that was asked for.
-    pub(super) async fn use_backup(&self, query: RestoreQuery, file: Bytes) -> Result<BackupSummary, ApiError> {
+    /// Verifies a backup and, unless this is a dry run, restores the swarm from it.
+    pub(super) async fn restore_backup(&self, query: RestoreQuery, file: Bytes) -> Result<BackupSummary, ApiError> {
         let passphrase = (!query.passphrase.is_empty()).then_some(Sensitive(query.passphrase));
         let read = spawn_blocking(move || backup::read(&file, passphrase.as_ref())).await;
-        let backup = read.map_err(|error| ApiError::from_source(&error))?.map_err(|error| refusal(&error))?;
+        let backup = read.map_err(|error| ApiError::from_source(&error))?.map_err(|error| backup_error(&error))?;
         let summary = summary(&backup);
         if query.dry_run {
             return Ok(summary);
@@ -53,10 +53,10 @@ fn summary(backup: &Backup) -> BackupSummary {
     BackupSummary {
         node_id: String::new(),
         cluster_id: backup.header.cluster.to_string(),
-        created_at: crate::docker::timestamp(backup.header.created_at),
+        created_at: crate::convert::timestamp(backup.header.created_at),
         index: backup.header.index,
         engine_version: backup.header.engine_version.clone(),
-        sealed: backup.header.seal.is_some(),
+        sealed: backup.header.encryption.is_some(),
         nodes: counts.nodes,
         services: counts.services,
         tasks: counts.tasks,
@@ -66,8 +66,8 @@ fn summary(backup: &Backup) -> BackupSummary {
     }
 }
 
-/// What is wrong with a file is the client's to mend.
-fn refusal(error: &BackupError) -> ApiError {
+/// Converts a backup error. A problem with the uploaded file is a client error.
+fn backup_error(error: &BackupError) -> ApiError {
     let text = ApiError::from_source(error).message;
     match error {
         BackupError::Write(_) | BackupError::NoSwarm => ApiError::from_source(error),
@@ -75,8 +75,9 @@ fn refusal(error: &BackupError) -> ApiError {
     }
 }
 
-/// How long this manager may take to apply what the leader has: as long as an answer of the leader's.
-const IMAGE_PATIENCE: Duration = Duration::from_secs(10);
+/// How long this manager may take to catch up with the leader's log. The same as the timeout for a request to the
+/// leader.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
-const UNSAID: &str = "a backup holds the key of the swarm's certificate authority, its tokens and its secrets: name a \
-                      passphrase that seals it, or say Unencrypted";
+const PASSPHRASE_REQUIRED: &str =
+    "a backup contains the swarm's CA key, join tokens and secrets: set a passphrase to encrypt it, or set Unencrypted";

@@ -1,4 +1,4 @@
-//! Containers of this host, and commands run in them.
+//! API backend for this node's containers and exec sessions.
 
 use async_trait::async_trait;
 use futures_util::StreamExt;
@@ -17,7 +17,7 @@ use super::Daemon;
 use super::images::image_error;
 use super::logs::nanoseconds;
 use super::networks::network_error;
-use crate::docker::{self, container_inspect, container_summary};
+use crate::convert::{self, container_inspect, container_summary};
 
 #[async_trait]
 impl ContainerBackend for Daemon {
@@ -25,47 +25,48 @@ impl ContainerBackend for Daemon {
         let now = crate::swarm::now();
         let mut views = self.worker.containers().list();
         views.sort_by_key(|view| std::cmp::Reverse(view.record.created_at));
-        // As docker: who asks for a state or a neighbour in time wants those that ended, too.
-        let asks_for_ended = ["status", "exited", "before", "since"].iter().any(|key| query.filters.contains(key));
-        let shown_anyway = query.all || query.limit.is_some() || asks_for_ended;
-        let (before, since) = (self.made(&query.filters, "before")?, self.made(&query.filters, "since")?);
+        // As in Docker, filtering by status, exit code or relative age includes stopped containers.
+        let filters_imply_all = ["status", "exited", "before", "since"].iter().any(|key| query.filters.contains(key));
+        let include_stopped = query.all || query.limit.is_some() || filters_imply_all;
+        let (before, since) =
+            (self.filter_created_at(&query.filters, "before")?, self.filter_created_at(&query.filters, "since")?);
         views.retain(|view| {
-            let made = view.record.created_at;
-            (shown_anyway || view.state.is_running())
-                && before.is_none_or(|before| made < before)
-                && since.is_none_or(|since| made > since)
+            let created_at = view.record.created_at;
+            (include_stopped || view.state.is_running())
+                && before.is_none_or(|before| created_at < before)
+                && since.is_none_or(|since| created_at > since)
                 && matches(view, &query.filters)
-                && query.filters.matches_exact("health", docker::health_status(&self.health(view)))
+                && query.filters.matches_exact("health", convert::health_status(&self.health(view)))
         });
         let limit = query.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
         views.truncate(limit);
-        let mut shown: Vec<_> = views.iter().map(|view| container_summary(view, &self.health(view), now)).collect();
+        let mut summaries: Vec<_> = views.iter().map(|view| container_summary(view, &self.health(view), now)).collect();
         if query.size {
-            for container in &mut shown {
+            for container in &mut summaries {
                 (container.size_rw, container.size_root_fs) =
                     self.container_sizes(&container.id, &container.image_id).await;
             }
         }
-        Ok(shown)
+        Ok(summaries)
     }
 
     async fn inspect_container(&self, id: &str, size: bool) -> Result<ContainerInspect, ApiError> {
         let containers = self.worker.containers();
         let view = containers.inspect(id).map_err(container_error)?;
         let execs = containers.execs_of(&view.record.id);
-        let mut shown = container_inspect(&view, execs, self.health(&view));
+        let mut inspect = container_inspect(&view, execs, self.health(&view));
         if let Some(spec) = containers.spec(&view.record.id) {
-            docker::fill_person(&mut shown, &spec);
+            convert::add_standalone_spec(&mut inspect, &spec);
         }
         if size {
-            let (written, all) = self.container_sizes(&shown.id, &shown.image).await;
-            (shown.size_rw, shown.size_root_fs) = (Some(written), Some(all));
+            let (written, all) = self.container_sizes(&inspect.id, &inspect.image).await;
+            (inspect.size_rw, inspect.size_root_fs) = (Some(written), Some(all));
         }
-        Ok(shown)
+        Ok(inspect)
     }
 
     async fn container_logs(&self, id: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
-        let wanted = LogQuery {
+        let log_query = LogQuery {
             follow: query.follow,
             stdout: query.streams.stdout,
             stderr: query.streams.stderr,
@@ -73,21 +74,21 @@ impl ContainerBackend for Daemon {
             until: query.until.map(nanoseconds),
             tail: query.tail,
         };
-        let (tty, records) = self.worker.containers().logs(id, wanted).await.map_err(container_error)?;
+        let (tty, records) = self.worker.containers().logs(id, log_query).await.map_err(container_error)?;
         let records = records.map(|record| record.map(log_record).map_err(container_error)).boxed();
         Ok(LogFeed { tty, records })
     }
 
     async fn create_exec(&self, container: &str, request: ExecCreateRequest) -> Result<String, ApiError> {
         if request.privileged {
-            return Err(ApiError::not_implemented("exec --privileged is not there in this release: leave it out"));
+            return Err(ApiError::not_implemented("exec --privileged is not supported in this release"));
         }
-        let said = |text: String| if text.is_empty() { None } else { Some(text) };
+        let non_empty = |text: String| if text.is_empty() { None } else { Some(text) };
         let request = ExecRequest {
             args: request.cmd,
             env: request.env,
-            cwd: said(request.working_dir),
-            user: said(request.user),
+            cwd: non_empty(request.working_dir),
+            user: non_empty(request.user),
             tty: request.tty,
             size: request.console_size.and_then(size),
             stdin: request.attach_stdin,
@@ -122,15 +123,15 @@ impl ContainerBackend for Daemon {
 
     async fn inspect_exec(&self, id: &str) -> Result<ExecInspect, ApiError> {
         let view = self.worker.containers().inspect_exec(id).map_err(container_error)?;
-        let mut words = view.request.args.into_iter();
+        let mut args = view.request.args.into_iter();
         Ok(ExecInspect {
             id: view.id,
             running: view.running,
             exit_code: view.exit_code.map(i64::from),
             process_config: ExecProcessConfig {
                 tty: view.request.tty,
-                entrypoint: words.next().unwrap_or_default(),
-                arguments: words.collect(),
+                entrypoint: args.next().unwrap_or_default(),
+                arguments: args.collect(),
                 privileged: false,
                 user: view.request.user.unwrap_or_default(),
             },
@@ -146,13 +147,13 @@ impl ContainerBackend for Daemon {
 }
 
 impl Daemon {
-    /// What its checks say; of one that has just been removed, nothing.
+    /// Returns the container's health, or the default if it has just been removed.
     fn health(&self, view: &ContainerView) -> container::Health {
         self.worker.containers().health(&view.record.id).unwrap_or_default()
     }
 
-    /// When the container that a filter names was made.
-    fn made(&self, filters: &Filters, key: &str) -> Result<Option<Timestamp>, ApiError> {
+    /// Returns the creation time of the container that the filter `key` names.
+    fn filter_created_at(&self, filters: &Filters, key: &str) -> Result<Option<Timestamp>, ApiError> {
         let Some(named) = filters.values(key).next() else { return Ok(None) };
         Ok(Some(self.worker.containers().inspect(named).map_err(container_error)?.record.created_at))
     }
@@ -161,34 +162,35 @@ impl Daemon {
 fn matches(view: &ContainerView, filters: &Filters) -> bool {
     let record = &view.record;
     let labels: StringMap = record.config.labels.clone().into_iter().collect();
-    let image = |wanted: &str| {
+    let image = |value: &str| {
         let repository = record.image.split('@').next().unwrap_or_default();
-        record.image == wanted || repository == wanted || record.image_id == wanted || record.image_id.contains(wanted)
+        record.image == value || repository == value || record.image_id == value || record.image_id.contains(value)
     };
     filters.matches_prefix("id", &record.id)
         && filters.matches_name("name", &record.name)
         && filters.matches_labels("label", &labels)
-        && filters.matches_exact("status", docker::container_status(&view.state))
+        && filters.matches_exact("status", convert::container_status(&view.state))
         && filters.matches("ancestor", image)
         && filters
-            .matches("is-task", |wanted| matches!(wanted, "true" | "1") == (record.owner == container::Owner::Client))
-        && filters.matches("network", |wanted| docker::is_on_network(view, wanted))
-        && filters.matches("exited", |wanted| ended_with(view).is_some_and(|code| wanted.parse() == Ok(code)))
-        && filters.matches("volume", |wanted| {
-            let is_it = |mount: &container::MountPoint| mount.name.as_deref() == Some(wanted) || mount.target == wanted;
-            record.mounts.iter().any(is_it)
+            .matches("is-task", |value| matches!(value, "true" | "1") == (record.owner == container::Owner::Client))
+        && filters.matches("network", |value| convert::is_on_network(view, value))
+        && filters.matches("exited", |value| exit_code(view).is_some_and(|code| value.parse() == Ok(code)))
+        && filters.matches("volume", |value| {
+            let is_match =
+                |mount: &container::MountPoint| mount.name.as_deref() == Some(value) || mount.target == value;
+            record.mounts.iter().any(is_match)
         })
-        && filters.matches("publish", |wanted| {
-            let number = wanted.split('/').next().unwrap_or_default();
+        && filters.matches("publish", |value| {
+            let number = value.split('/').next().unwrap_or_default();
             let tasks = record.network.ports.iter().map(|port| port.published_port);
-            let persons = record.network.bindings.iter().map(|port| port.published);
-            tasks.chain(persons).any(|published| number.parse() == Ok(published))
+            let standalone = record.network.bindings.iter().map(|port| port.published);
+            tasks.chain(standalone).any(|published| number.parse() == Ok(published))
         })
 }
 
-fn ended_with(view: &ContainerView) -> Option<i32> {
+fn exit_code(view: &ContainerView) -> Option<i32> {
     match &view.state {
-        container::RunState::Exited(end) => Some(end.code),
+        container::RunState::Exited(exit) => Some(exit.code),
         _ => None,
     }
 }
@@ -199,7 +201,7 @@ fn log_record(record: container::LogRecord) -> LogRecord {
             container::OutputStream::Stdout => OutputStream::Stdout,
             container::OutputStream::Stderr => OutputStream::Stderr,
         },
-        time: docker::timestamp(record.time),
+        time: convert::timestamp(record.time),
         details: record.details.into_iter().collect(),
         line: record.line,
     }
@@ -216,7 +218,7 @@ pub(super) fn exec_streams(streams: container::ExecStreams) -> ExecStreams {
     }
 }
 
-/// Rows and columns; zero means that the client does not know.
+/// Converts a terminal size. Zero rows and columns mean that the client does not know it.
 fn size([rows, columns]: [u32; 2]) -> Option<(u16, u16)> {
     let pair = (u16::try_from(rows).ok()?, u16::try_from(columns).ok()?);
     (pair != (0, 0)).then_some(pair)

@@ -1,4 +1,4 @@
-//! What happened: on this host from the worker, in the swarm from the managers.
+//! The API's event feed, which merges local events from the worker with swarm events from the managers.
 
 use std::collections::BTreeMap;
 
@@ -14,16 +14,16 @@ use super::Daemon;
 
 impl Daemon {
     pub(super) async fn event_feed(&self, since: Option<Timestamp>) -> Result<EventFeed, ApiError> {
-        let unread =
-            |error: &dyn std::error::Error| ApiError::system(format!("the events before now can't be read: {error}"));
+        let read_error =
+            |error: &dyn std::error::Error| ApiError::system(format!("failed to read past events: {error}"));
         let local = self.worker.events();
-        let swarm = self.events.subscribe().map_err(|error| unread(&error))?;
+        let swarm = self.events.subscribe().map_err(|error| read_error(&error))?;
         let (mut past, swarm) = match since {
             None => (Vec::new(), swarm.live),
             Some(since) => {
-                let moment = i64::try_from(since.unix_nanos()).unwrap_or(i64::MIN);
-                let read = tokio::task::spawn_blocking(move || swarm.since(moment)).await;
-                read.map_err(|error| unread(&error))?
+                let since_nanos = i64::try_from(since.unix_nanos()).unwrap_or(i64::MIN);
+                let read = tokio::task::spawn_blocking(move || swarm.since(since_nanos)).await;
+                read.map_err(|error| read_error(&error))?
             }
         };
         past.extend(local.past.into_iter().map(local_message));
@@ -33,7 +33,8 @@ impl Daemon {
     }
 }
 
-/// A broadcast as the server takes it; one that is too slow is told and ends, so that it can ask again with `since`.
+/// Converts a broadcast channel to an event stream. A client that lags gets an error and the stream ends, so that it
+/// can resume with `since`.
 fn messages<T: Clone + Send + 'static>(
     live: broadcast::Receiver<T>,
     message: impl Fn(T) -> EventMessage + Send + Copy + 'static,
@@ -43,7 +44,9 @@ fn messages<T: Clone + Send + 'static>(
         match live.recv().await {
             Ok(event) => Some((Ok(message(event)), Some(live))),
             Err(RecvError::Lagged(missed)) => {
-                let text = format!("{missed} events were missed: the client reads too slowly; ask again with since");
+                let text = format!(
+                    "{missed} events were dropped because the client is reading too slowly; reconnect with `since`"
+                );
                 Some((Err(ApiError::system(text)), None))
             }
             Err(RecvError::Closed) => None,

@@ -1,7 +1,8 @@
-//! Services that follow the tag of their image: what is pushed under it is rolled out as their update says.
+//! Automatic image updates: when a new image is pushed under a watched service's tag, the service is updated according
+//! to its update config.
 //!
-//! The leader's host asks the registry, with the credentials that the service has. All tasks of one roll-out have one digest.
-//! What an update was rolled back from is not tried again: the digest must change first.
+//! The leader's node polls the registry with the service's credentials. All tasks of one rollout use the same digest. A
+//! digest that was rolled back is not retried until the tag points to a different one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,25 +17,25 @@ use shoal_proto::model::{ControlRequest, PullCredentials, Rollback, Service, Ser
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::Daemon;
-use super::control::Control;
-use crate::limits::{IMAGE_ANSWER, IMAGE_ROUND, IMAGES_ASKED};
+use super::control::ControlClient;
+use crate::limits::{IMAGE_LOOKUP_TIMEOUT, IMAGE_LOOKUPS_MAX, IMAGE_WATCH_INTERVAL};
 
 impl Daemon {
-    /// Looks for new images until it is cancelled.
+    /// Polls for new images until cancelled.
     pub async fn watch_images(self: Arc<Self>) {
-        let mut looked: BTreeMap<ServiceId, Instant> = BTreeMap::new();
-        let mut round = interval(IMAGE_ROUND);
+        let mut last_checked: BTreeMap<ServiceId, Instant> = BTreeMap::new();
+        let mut round = interval(IMAGE_WATCH_INTERVAL);
         round.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             round.tick().await;
-            let Some(control) = self.leading() else {
-                looked.clear();
+            let Some(control) = self.leader_control() else {
+                last_checked.clear();
                 continue;
             };
             let services = match control.services().await {
                 Ok(services) => services,
                 Err(error) => {
-                    tracing::debug!(%error, "services that follow their image's tag are not known");
+                    tracing::debug!(%error, "failed to list services for the image watch");
                     continue;
                 }
             };
@@ -45,48 +46,52 @@ impl Daemon {
                     Some((view.service.id, (view.service, interval)))
                 })
                 .collect();
-            looked.retain(|id, _| watched.contains_key(id));
+            last_checked.retain(|id, _| watched.contains_key(id));
             let due = watched.into_values().filter(|(service, interval)| {
-                let is_due = looked.get(&service.id).is_none_or(|at| at.elapsed() >= *interval);
-                is_due && !service.is_updated()
+                let is_due = last_checked.get(&service.id).is_none_or(|at| at.elapsed() >= *interval);
+                is_due && !service.is_updating()
             });
             let due: Vec<Service> = due.map(|(service, _)| service).collect();
-            looked.extend(due.iter().map(|service| (service.id, Instant::now())));
+            last_checked.extend(due.iter().map(|service| (service.id, Instant::now())));
             let follow = |service: Service| {
                 let (daemon, control) = (&self, &control);
                 async move {
                     let name = service.spec.name.clone();
                     if let Err(error) = daemon.follow_tag(control, service).await {
-                        tracing::warn!(service = name, %error, "the tag of its image could not be followed");
+                        tracing::warn!(service = name, %error, "failed to check the service's image tag for updates");
                     }
                 }
             };
-            futures_util::stream::iter(due).for_each_concurrent(IMAGES_ASKED, follow).await;
+            futures_util::stream::iter(due).for_each_concurrent(IMAGE_LOOKUPS_MAX, follow).await;
         }
     }
 
-    /// Updates a service where its tag has another digest than its tasks.
-    async fn follow_tag(&self, control: &Control, service: Service) -> Result<(), ApiError> {
+    /// Updates a service if its tag now resolves to a different digest.
+    async fn follow_tag(&self, control: &ControlClient, service: Service) -> Result<(), ApiError> {
         let container = &service.spec.task.container;
         let auth = container.pull_credentials.as_ref().map(credentials).unwrap_or_default();
         let mut spec = service.spec.clone();
-        let asked = timeout(IMAGE_ANSWER, self.resolve_image(&mut spec.task, auth));
-        asked.await.map_err(|_| ApiError::system(format!("the registry of {} does not answer", container.image)))??;
+        let resolved = timeout(IMAGE_LOOKUP_TIMEOUT, self.resolve_image(&mut spec.task, auth));
+        resolved
+            .await
+            .map_err(|_| ApiError::system(format!("timed out waiting for the registry of {}", container.image)))??;
         let image = &spec.task.container.image;
         if *image == container.image {
             return Ok(());
         }
         if service.update_status.as_ref().is_some_and(|status| status.abandoned_image == *image) {
-            tracing::debug!(service = spec.name, image, "an image that was taken back is passed over");
+            tracing::debug!(service = spec.name, image, "skipping an image that was rolled back");
             return Ok(());
         }
-        tracing::info!(service = spec.name, image, "a new image is rolled out");
+        tracing::info!(service = spec.name, image, "rolling out a new image");
         let (version, spec) = (service.meta.version, Box::new(spec));
-        control.done(ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No }).await
+        control
+            .execute(ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No })
+            .await
     }
 }
 
-fn credentials(known: &PullCredentials) -> AuthConfig {
-    let json = base64::engine::general_purpose::URL_SAFE.decode(&known.registry_auth.0);
+fn credentials(stored: &PullCredentials) -> AuthConfig {
+    let json = base64::engine::general_purpose::URL_SAFE.decode(&stored.registry_auth.0);
     json.ok().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Images of this host, and registries.
+//! API backend for local images and registries.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -31,14 +31,14 @@ impl ImageBackend for Daemon {
         };
         let options = PullOptions { auth: registry_auth(request.auth), platform };
         let (out, messages) = mpsc::channel(PROGRESS_MESSAGES);
-        let (progress, mut told) = mpsc::channel(PROGRESS_MESSAGES);
+        let (progress, mut progress_rx) = mpsc::channel(PROGRESS_MESSAGES);
         let images = self.images().clone();
-        // The first message decides: an error before it is the request's own.
+        // Wait for the first progress message. An error before it becomes the HTTP status of the request.
         let pull = async move { images.pull(&reference, options, Some(progress)).await };
         let mut pull = Box::pin(pull);
         let first = tokio::select! {
             biased;
-            Some(message) = told.recv() => Some(message),
+            Some(message) = progress_rx.recv() => Some(message),
             outcome = &mut pull => match outcome {
                 Ok(_) => None,
                 Err(error) => return Err(image_error(&error)),
@@ -53,12 +53,12 @@ impl ImageBackend for Daemon {
                 {
                     return;
                 }
-                if ended && told.is_empty() {
+                if ended && progress_rx.is_empty() {
                     return;
                 }
                 tokio::select! {
                     biased;
-                    message = told.recv() => waiting = message,
+                    message = progress_rx.recv() => waiting = message,
                     outcome = &mut pull, if !ended => {
                         ended = true;
                         if let Err(error) = outcome {
@@ -70,7 +70,7 @@ impl ImageBackend for Daemon {
                 }
             }
         };
-        Ok(super::driven(ReceiverStream::new(messages), relay))
+        Ok(super::with_producer(ReceiverStream::new(messages), relay))
     }
 
     async fn load_image(
@@ -102,12 +102,12 @@ impl ImageBackend for Daemon {
 
     async fn remove_image(&self, name: &str, query: ImageRemoveQuery) -> Result<Vec<ImageDeleteItem>, ApiError> {
         let removed = self.images().remove(name, query.force).await.map_err(|error| image_error(&error))?;
-        Ok(removed.into_iter().map(shown_removed).collect())
+        Ok(removed.into_iter().map(delete_item).collect())
     }
 
     async fn tag_image(&self, name: &str, repository: &str, tag: &str) -> Result<(), ApiError> {
-        let wanted = PullRequest { image: repository.to_owned(), tag: tag.to_owned(), ..PullRequest::default() };
-        let reference = parse(&wanted.reference())?;
+        let target = PullRequest { image: repository.to_owned(), tag: tag.to_owned(), ..PullRequest::default() };
+        let reference = parse(&target.reference())?;
         self.images().tag(name, &reference).await.map_err(|error| image_error(&error))
     }
 
@@ -127,17 +127,18 @@ impl ImageBackend for Daemon {
 }
 
 impl Daemon {
-    /// Has a registry check credentials. Clients name it as a host or by a URL; none: the usual one.
+    /// Checks credentials against a registry. Clients give the registry as a host or a URL; empty means the default
+    /// registry.
     pub(super) async fn log_in(&self, auth: AuthConfig) -> Result<(), ApiError> {
         let host = auth.server_address.rsplit("://").next().and_then(|rest| rest.split('/').next()).unwrap_or_default();
-        // Before a repository, a name without a dot or a port would count as a part of it.
+        // In an image reference, a host without a dot or a port would be parsed as part of the repository name.
         if !host.is_empty() && !host.contains(['.', ':']) && host != "localhost" {
             return Err(ApiError::invalid_parameter(format!(
-                "{host} is no registry's name: add its domain or its port"
+                "{host} is not a valid registry name: add its domain or port"
             )));
         }
-        let there = parse(format!("{host}/any").trim_start_matches('/'))?;
-        self.images().log_in(&there, registry_auth(auth)).await.map_err(|error| image_error(&error))
+        let reference = parse(format!("{host}/any").trim_start_matches('/'))?;
+        self.images().log_in(&reference, registry_auth(auth)).await.map_err(|error| image_error(&error))
     }
 }
 
@@ -146,16 +147,16 @@ fn parse(text: &str) -> Result<Reference, ApiError> {
 }
 
 fn registry_auth(auth: AuthConfig) -> Option<RegistryAuth> {
-    let taken = RegistryAuth {
+    let credentials = RegistryAuth {
         username: auth.username,
         password: auth.password,
         identity_token: auth.identity_token,
         registry_token: auth.registry_token,
     };
-    (!taken.is_empty()).then_some(taken)
+    (!credentials.is_empty()).then_some(credentials)
 }
 
-/// A failure of the store or a registry with the status that Docker gives it.
+/// Converts an image store or registry error to an API error with the status that Docker uses.
 pub(super) fn image_error(error: &ImageError) -> ApiError {
     let kind = match error.kind() {
         image::ErrorKind::InvalidArgument => ErrorKind::InvalidParameter,
@@ -188,14 +189,14 @@ fn image_filters(filters: &Filters) -> Result<ImageFilters, ApiError> {
         Some("true" | "1") => Some(true),
         Some("false" | "0") => Some(false),
         Some(other) => {
-            let text = format!("invalid filter 'dangling={other}': true or false is expected");
+            let text = format!("invalid filter 'dangling={other}': expected true or false");
             return Err(ApiError::invalid_parameter(text));
         }
     };
     let until = match filters.values("until").next() {
         None => None,
         Some(text) => Some(text.parse().map_err(|_| {
-            ApiError::invalid_parameter(format!("invalid filter 'until={text}': seconds since 1970 are expected"))
+            ApiError::invalid_parameter(format!("invalid filter 'until={text}': expected a Unix timestamp"))
         })?),
     };
     Ok(ImageFilters {
@@ -208,15 +209,15 @@ fn image_filters(filters: &Filters) -> Result<ImageFilters, ApiError> {
     })
 }
 
-/// What became of a name or an image that was removed.
-pub(super) fn shown_removed(removed: Removed) -> ImageDeleteItem {
+/// Converts an untagged name or a deleted image to its API form.
+pub(super) fn delete_item(removed: Removed) -> ImageDeleteItem {
     match removed {
         Removed::Untagged(name) => ImageDeleteItem { untagged: name, ..ImageDeleteItem::default() },
         Removed::Deleted(id) => ImageDeleteItem { deleted: id.to_string(), ..ImageDeleteItem::default() },
     }
 }
 
-/// The steps of its build, the newest first; only some made a layer.
+/// Returns the image's build steps, newest first. Only some steps create a layer.
 fn history(image: &ImageRecord) -> Vec<ImageHistoryItem> {
     let mut sizes = image.layer_sizes.iter();
     let mut steps: Vec<ImageHistoryItem> = image

@@ -1,4 +1,4 @@
-//! Containers of persons: what the API asks of the worker, with networks by name.
+//! API backend for standalone containers. Resolves network names and passes the requests to the worker.
 
 use async_trait::async_trait;
 use futures_util::FutureExt;
@@ -15,9 +15,9 @@ use shoal_proto::model::NetworkId;
 
 use super::Daemon;
 use super::containers::{container_error, exec_streams};
-use super::control::bad_word;
+use super::control::bad_request;
 use super::networks::network_error;
-use crate::docker;
+use crate::convert;
 use crate::host::HostFacts;
 
 #[async_trait]
@@ -29,18 +29,18 @@ impl LifecycleBackend for Daemon {
         mut request: ContainerCreateRequest,
     ) -> Result<String, ApiError> {
         let name = match name {
-            "" => docker::drawn_name(rand::random()),
+            "" => convert::generate_name(rand::random()),
             name => name.to_owned(),
         };
-        docker::check_cgroup_support(&request.host_config, HostFacts::gather().cgroup_version).map_err(bad_word)?;
-        docker::normalize_networking(&mut request).map_err(bad_word)?;
-        let networks = self.wished_networks(&request).await?;
+        convert::check_cgroup_support(&request.host_config, HostFacts::gather().cgroup_version).map_err(bad_request)?;
+        convert::normalize_networking(&mut request).map_err(bad_request)?;
+        let networks = self.requested_networks(&request).await?;
         let image = self.images().inspect(&request.config.image).ok();
         if let Some(image) = image.as_ref().filter(|_| !platform.is_empty()) {
             check_platform(&request.config.image, &image.platform, platform)?;
         }
         let exposed = image.map(|image| image.config.exposed_ports).unwrap_or_default();
-        let mut spec = docker::person_spec(name, request, &exposed).map_err(bad_word)?;
+        let mut spec = convert::standalone_spec(name, request, &exposed).map_err(bad_request)?;
         spec.networks = networks;
         self.worker.containers().create(spec).await.map_err(container_error)
     }
@@ -81,12 +81,12 @@ impl LifecycleBackend for Daemon {
     }
 
     async fn wait_container(&self, id: &str, condition: WaitCondition) -> Result<BoxFuture<'static, i64>, ApiError> {
-        let what = match condition {
+        let wait_for = match condition {
             WaitCondition::NotRunning => WaitFor::NotRunning,
             WaitCondition::NextExit => WaitFor::NextExit,
             WaitCondition::Removed => WaitFor::Removed,
         };
-        let wait = self.worker.containers().wait(id, what).map_err(container_error)?;
+        let wait = self.worker.containers().wait(id, wait_for).map_err(container_error)?;
         Ok(wait.map(i64::from).boxed())
     }
 
@@ -103,8 +103,8 @@ impl LifecycleBackend for Daemon {
     async fn connect_network(&self, network: &str, request: NetworkConnectRequest) -> Result<(), ApiError> {
         let network = self.attachment_network(network).await?;
         let settings = request.endpoint_config.unwrap_or_default();
-        let wish = docker::network_wish(network, &settings).map_err(bad_word)?;
-        self.engine_for(&request.container)?.connect(&request.container, wish).await.map_err(container_error)
+        let spec = convert::standalone_endpoint_spec(network, &settings).map_err(bad_request)?;
+        self.engine_for(&request.container)?.connect(&request.container, spec).await.map_err(container_error)
     }
 
     async fn disconnect_network(&self, network: &str, request: NetworkDisconnectRequest) -> Result<(), ApiError> {
@@ -117,7 +117,8 @@ impl LifecycleBackend for Daemon {
 }
 
 impl Daemon {
-    /// The engine, for a request that changes a container. Fails for a task's container, which only its service changes.
+    /// Returns the engine for a request that changes a container. Fails for a task's container, which only its service
+    /// may change.
     fn engine_for(&self, reference: &str) -> Result<&Engine, ApiError> {
         let engine = self.worker.containers();
         match engine.inspect(reference) {
@@ -130,8 +131,8 @@ impl Daemon {
         }
     }
 
-    /// The networks that a container should be made with: that of its mode, then the others.
-    async fn wished_networks(&self, request: &ContainerCreateRequest) -> Result<Vec<EndpointConfig>, ApiError> {
+    /// Returns the networks for a new container: the one named by the network mode first, then the others.
+    async fn requested_networks(&self, request: &ContainerCreateRequest) -> Result<Vec<EndpointConfig>, ApiError> {
         let mode = request.host_config.network_mode.as_str();
         let endpoints = &request.networking_config.endpoints_config;
         if matches!(mode, "host" | "none") {
@@ -139,38 +140,39 @@ impl Daemon {
             return match other {
                 None => Ok(Vec::new()),
                 Some(other) => Err(ApiError::invalid_parameter(format!(
-                    "conflicting options: a container of network mode {mode} can't be on network {other}"
+                    "conflicting options: a container with network mode {mode} cannot be connected to network {other}"
                 ))),
             };
         }
         let mode = if matches!(mode, "" | "default") { "bridge" } else { mode };
-        let mut wishes: Vec<EndpointConfig> = Vec::new();
-        let unsaid = EndpointSettings::default();
-        // Clients name the network of the mode again, with what they wish there.
+        let mut configs: Vec<EndpointConfig> = Vec::new();
+        let default_settings = EndpointSettings::default();
+        // Clients repeat the network mode's network in the endpoint list, along with its settings.
         for name in [mode].into_iter().chain(endpoints.keys().map(String::as_str).filter(|name| *name != mode)) {
             let network = self.attachment_network(if name == "default" { "bridge" } else { name }).await;
-            // What is not found here is no image: clients would go and pull that.
+            // Do not return 404 for a missing network, because clients would take it for a missing image and pull.
             let network = network.map_err(|error| match error.kind {
                 ErrorKind::NotFound => ApiError::invalid_parameter(error.message),
                 _ => error,
             })?;
-            let wish = docker::network_wish(network, endpoints.get(name).unwrap_or(&unsaid)).map_err(bad_word)?;
-            match wishes.iter_mut().find(|known| known.network == network) {
+            let spec = convert::standalone_endpoint_spec(network, endpoints.get(name).unwrap_or(&default_settings))
+                .map_err(bad_request)?;
+            match configs.iter_mut().find(|known| known.network == network) {
                 Some(known) => {
-                    known.aliases.extend(wish.aliases);
-                    known.address = known.address.or(wish.address);
-                    known.address6 = known.address6.or(wish.address6);
-                    known.mac = known.mac.or(wish.mac);
-                    known.link_local.extend(wish.link_local);
-                    known.options.extend(wish.options);
+                    known.aliases.extend(spec.aliases);
+                    known.address = known.address.or(spec.address);
+                    known.address6 = known.address6.or(spec.address6);
+                    known.mac = known.mac.or(spec.mac);
+                    known.link_local.extend(spec.link_local);
+                    known.options.extend(spec.options);
                 }
-                None => wishes.push(wish),
+                None => configs.push(spec),
             }
         }
-        Ok(wishes)
+        Ok(configs)
     }
 
-    /// The network of that name or id that a container of a person may be on.
+    /// Resolves a network name or ID to a network that a standalone container may join.
     async fn attachment_network(&self, reference: &str) -> Result<AttachmentNetwork, ApiError> {
         match reference {
             "bridge" => return Ok(AttachmentNetwork::Bridge),
@@ -193,9 +195,9 @@ impl Daemon {
         }
     }
 
-    /// The network of the swarm of that name or id, when containers of persons may join it.
+    /// Resolves a name or ID to an attachable swarm network.
     async fn attachable(&self, reference: &str) -> Result<AttachmentNetwork, ApiError> {
-        let closed = || {
+        let not_attachable = || {
             ApiError::forbidden(format!(
                 "Could not attach to network {reference}: rpc error: code = PermissionDenied desc = network {reference} \
                  not manually attachable: create it with --attachable"
@@ -203,21 +205,22 @@ impl Daemon {
         };
         if let Ok(control) = self.control() {
             let network = control.network(reference).await?;
-            let is_open = network.spec.attachable && !network.spec.ingress;
-            return if is_open { Ok(AttachmentNetwork::Overlay(network.id)) } else { Err(closed()) };
+            let is_attachable = network.spec.attachable && !network.spec.ingress;
+            return if is_attachable { Ok(AttachmentNetwork::Overlay(network.id)) } else { Err(not_attachable()) };
         }
-        // A host that manages nothing was told which there are.
-        let told = self.worker.assignments();
-        let is_it = |id: &NetworkId, name: &str| name == reference || id.to_string() == reference;
-        if let Some((id, _)) = told.attachable.iter().find(|(id, name)| is_it(id, name)) {
+        // A worker knows the attachable networks from its assignments.
+        let assignments = self.worker.assignments();
+        let is_match = |id: &NetworkId, name: &str| name == reference || id.to_string() == reference;
+        if let Some((id, _)) = assignments.attachable.iter().find(|(id, name)| is_match(id, name)) {
             return Ok(AttachmentNetwork::Overlay(*id));
         }
-        let stands = told.networks.iter().any(|(id, network)| is_it(id, &network.name));
-        Err(if stands { closed() } else { ApiError::not_found(format!("network {reference} not found")) })
+        let exists = assignments.networks.iter().any(|(id, network)| is_match(id, &network.name));
+        Err(if exists { not_attachable() } else { ApiError::not_found(format!("network {reference} not found")) })
     }
 }
 
-/// A mismatch is "not found", so that the client pulls the image for the requested platform and tries again.
+/// Checks that an image matches the requested platform. A mismatch returns 404, so that the client pulls the image for
+/// that platform and retries.
 fn check_platform(image: &str, actual: &Platform, requested: &str) -> Result<(), ApiError> {
     let requested = requested.parse::<Platform>().map_err(|error| ApiError::invalid_parameter(error.to_string()))?;
     match requested.rank(actual) {

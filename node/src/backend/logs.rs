@@ -1,4 +1,4 @@
-//! Logs of services and tasks, gathered by the manager on this host from all nodes.
+//! Service and task logs, which this node's manager collects from all nodes.
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, unfold};
@@ -7,20 +7,20 @@ use shoal_manager::{LogLine, LogStream};
 use shoal_proto::model::{LogOptions, LogTarget, ServiceId, TaskSpec, Timestamp};
 
 use super::Daemon;
-use crate::docker;
+use crate::convert;
 
 impl Daemon {
     pub(super) async fn logs_of_service(&self, reference: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
         let service = self.control()?.service(reference).await?.service;
-        self.gathered(LogTarget::Service(service.id), service.id, &service.spec.task, query).await
+        self.collect_logs(LogTarget::Service(service.id), service.id, &service.spec.task, query).await
     }
 
     pub(super) async fn logs_of_task(&self, reference: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
         let task = self.control()?.task(reference).await?;
-        self.gathered(LogTarget::Task(task.id), task.service, &task.spec, query).await
+        self.collect_logs(LogTarget::Task(task.id), task.service, &task.spec, query).await
     }
 
-    async fn gathered(
+    async fn collect_logs(
         &self,
         target: LogTarget,
         service: ServiceId,
@@ -29,14 +29,13 @@ impl Daemon {
     ) -> Result<LogFeed, ApiError> {
         if let Some(driver) = spec.log_driver.as_ref().filter(|driver| driver.name == "none") {
             return Err(ApiError::not_implemented(format!(
-                "configured logging driver does not support reading: the tasks' is '{}'; give the service --log-driver \
-                 json-file",
+                "configured logging driver does not support reading: the tasks use '{}'; update the service with --log-driver json-file",
                 driver.name
             )));
         }
         let lines = self.control()?.logs(target, service, log_options(query)).await?;
-        let sets = unfold(lines, |mut lines| async move { lines.recv().await.map(|set| (set, lines)) });
-        let records = sets.flat_map(|set| stream::iter(set.into_iter().map(|line| Ok(record(line))))).boxed();
+        let batches = unfold(lines, |mut lines| async move { lines.recv().await.map(|set| (set, lines)) });
+        let records = batches.flat_map(|set| stream::iter(set.into_iter().map(|line| Ok(record(line))))).boxed();
         Ok(LogFeed { tty: spec.container.tty, records })
     }
 }
@@ -52,13 +51,13 @@ fn log_options(query: LogsQuery) -> LogOptions {
     }
 }
 
-/// A time that a client gave; one that is out of range counts as the nearest that is in it.
+/// Converts a client's timestamp, clamping it to the representable range.
 pub(super) fn nanoseconds(time: shoal_api::types::Timestamp) -> Timestamp {
     let nanoseconds = time.unix_nanos();
     Timestamp(i64::try_from(nanoseconds).unwrap_or(if nanoseconds < 0 { i64::MIN } else { i64::MAX }))
 }
 
-/// A line with where it is from, which clients show before it.
+/// Converts a log line, adding the node, service and task IDs that clients print before it.
 fn record(line: LogLine) -> LogRecord {
     let context = [
         ("com.docker.swarm.node.id", line.node.to_string()),
@@ -72,7 +71,7 @@ fn record(line: LogLine) -> LogRecord {
             LogStream::Stdout => OutputStream::Stdout,
             LogStream::Stderr => OutputStream::Stderr,
         },
-        time: docker::timestamp(line.time),
+        time: convert::timestamp(line.time),
         details,
         line: line.text,
     }

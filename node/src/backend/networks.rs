@@ -1,4 +1,4 @@
-//! Networks: the swarm's, and the three that every host has.
+//! API backend for networks: swarm networks, local networks, and the three predefined ones.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -14,18 +14,18 @@ use shoal_proto::model::{
 };
 
 use super::Daemon;
-use super::control::{Control, bad_word};
-use crate::docker;
+use super::control::{ControlClient, bad_request};
+use crate::convert;
 
-/// Every host has these, in a swarm or not.
-const LOCAL: [(&str, &str); 3] = [("bridge", "bridge"), ("host", "host"), ("none", "null")];
+/// The name and driver of the predefined networks, which exist whether or not the node is in a swarm.
+const PREDEFINED: [(&str, &str); 3] = [("bridge", "bridge"), ("host", "host"), ("none", "null")];
 
 #[async_trait]
 impl NetworkBackend for Daemon {
     async fn list_networks(&self, filters: Filters) -> Result<Vec<NetworkResource>, ApiError> {
-        check(&filters)?;
+        check_filters(&filters)?;
         let mut networks: Vec<NetworkResource> =
-            LOCAL.iter().map(|(name, driver)| self.usual_network(name, driver, false)).collect();
+            PREDEFINED.iter().map(|(name, driver)| self.predefined_network(name, driver, false)).collect();
         let dangling = filters.values("dangling").next().map(|value| matches!(value, "true" | "1"));
         match self.control() {
             Ok(control) => {
@@ -36,13 +36,14 @@ impl NetworkBackend for Daemon {
                 };
                 let wanted =
                     |network: &Network| dangling.is_none_or(|dangling| unused.contains(&network.id) == dangling);
-                networks.extend(overlays.into_iter().filter(wanted).map(docker::network_resource));
+                networks.extend(overlays.into_iter().filter(wanted).map(convert::network_resource));
             }
-            // A network is on a host that is no manager because a task there uses it.
+            // A worker knows a swarm network only because one of its tasks uses it, so none is dangling.
             Err(_) if dangling == Some(true) => {}
             Err(_) => {
-                let told = self.worker.assignments();
-                networks.extend(told.networks.iter().map(|(id, network)| docker::standing_network(*id, network)));
+                let assignments = self.worker.assignments();
+                networks
+                    .extend(assignments.networks.iter().map(|(id, network)| convert::assigned_network(*id, network)));
             }
         }
         if dangling == Some(true) {
@@ -50,19 +51,19 @@ impl NetworkBackend for Daemon {
         }
         let own = self.worker.networks().list().into_iter();
         let own = own.filter(|view| dangling.is_none_or(|dangling| view.members.is_empty() == dangling));
-        networks.extend(own.map(|view| docker::local_network_resource(view, false)));
-        networks.retain(|network| is_wanted(network, &filters));
+        networks.extend(own.map(|view| convert::local_network_resource(view, false)));
+        networks.retain(|network| matches_filters(network, &filters));
         Ok(networks)
     }
 
     async fn inspect_network(&self, id: &str, query: NetworkInspectQuery) -> Result<NetworkResource, ApiError> {
-        let local = LOCAL.iter().find(|(name, _)| *name == id);
+        let local = PREDEFINED.iter().find(|(name, _)| *name == id);
         if let Some((name, driver)) = local.filter(|_| query.scope != "swarm") {
-            return Ok(self.usual_network(name, driver, true));
+            return Ok(self.predefined_network(name, driver, true));
         }
         if query.scope != "swarm" {
             match self.worker.networks().find(id) {
-                Ok(view) => return Ok(docker::local_network_resource(view, true)),
+                Ok(view) => return Ok(convert::local_network_resource(view, true)),
                 Err(HostNetworkError::NotFound(_)) => {}
                 Err(error) => return Err(network_error(&error)),
             }
@@ -70,48 +71,48 @@ impl NetworkBackend for Daemon {
         let control = match self.control() {
             Ok(control) if query.scope != "local" => control,
             Ok(_) => return Err(not_found(id)),
-            Err(_) => return self.inspect_standing(id),
+            Err(_) => return self.inspect_assigned(id),
         };
         let network = control.network(id).await?;
-        let mut shown = docker::network_resource(network.clone());
+        let mut resource = convert::network_resource(network.clone());
         if query.verbose {
             let (services, nodes) = (control.services().await?, control.nodes().await?);
             let tasks = control.tasks(TaskFilter::default()).await?;
-            shown.services = docker::network_services(&network, &services, &tasks, &nodes);
+            resource.services = convert::network_services(&network, &services, &tasks, &nodes);
         }
-        self.add_this_host(network.id, &mut shown);
-        Ok(shown)
+        self.add_local_details(network.id, &mut resource);
+        Ok(resource)
     }
 
     async fn create_network(&self, request: NetworkCreateRequest) -> Result<NetworkCreateResponse, ApiError> {
         let driver = request.driver.as_str();
-        let is_hosts_own = driver.is_empty() || LocalDriver::named(driver).is_some();
-        let is_unknown = !is_hosts_own && !matches!(driver, "host" | "overlay");
-        if request.config_only || is_unknown || (is_hosts_own && request.scope != "swarm") {
+        let is_local_driver = driver.is_empty() || LocalDriver::from_name(driver).is_some();
+        let is_unknown = !is_local_driver && !matches!(driver, "host" | "overlay");
+        if request.config_only || is_unknown || (is_local_driver && request.scope != "swarm") {
             return self.create_local(request).await;
         }
-        refuse_twice(&request.name, self.worker.networks().list().iter().map(|view| &view.record.spec.name))?;
-        let spec = docker::network_spec(request).map_err(bad_word)?;
+        check_name_unused(&request.name, self.worker.networks().list().iter().map(|view| &view.record.spec.name))?;
+        let spec = convert::network_spec(request).map_err(bad_request)?;
         let request = ControlRequest::CreateNetwork { spec: Box::new(spec) };
-        // As docker has it: a network of the swarm is not this host's to make.
+        // As in Docker, creating a swarm network on a node that is not a manager is forbidden.
         let control = self.control().map_err(|error| ApiError::forbidden(error.message))?;
         let id = control.create_network(request).await?;
         Ok(NetworkCreateResponse { id: id.to_string(), ..NetworkCreateResponse::default() })
     }
 
     async fn remove_network(&self, id: &str) -> Result<(), ApiError> {
-        if LOCAL.iter().any(|(name, _)| *name == id) {
+        if PREDEFINED.iter().any(|(name, _)| *name == id) {
             return Err(ApiError::forbidden(format!("{id} is a pre-defined network and cannot be removed")));
         }
-        self.refuse_used_configuration(id)?;
+        self.check_config_network_unused(id)?;
         match self.worker.networks().remove(id).await {
             Ok(_) => return Ok(()),
             Err(HostNetworkError::NotFound(_)) => {}
             Err(error) => return Err(network_error(&error)),
         }
         match self.control() {
-            Ok(control) => control.done(ControlRequest::RemoveNetwork { reference: id.to_owned() }).await,
-            // Outside of a swarm there is no other.
+            Ok(control) => control.execute(ControlRequest::RemoveNetwork { reference: id.to_owned() }).await,
+            // Outside a swarm there are no other networks to try.
             Err(_) if self.swarm.view().node.is_none() => Err(not_found(id)),
             Err(error) => Err(error),
         }
@@ -119,25 +120,25 @@ impl NetworkBackend for Daemon {
 
     async fn verify_networks(&self) -> Result<Vec<HostVerification>, ApiError> {
         let hosts = self.control()?.verify_networks().await?;
-        Ok(hosts.into_iter().map(docker::host_verification).collect())
+        Ok(hosts.into_iter().map(convert::host_verification).collect())
     }
 
     async fn prune_networks(&self, query: PruneQuery) -> Result<NetworkPruneResponse, ApiError> {
         let mut deleted = self.prune_local(&query).await?;
-        // Who manages nothing has no other network that it could remove.
+        // Only a manager can remove swarm networks.
         let Ok(control) = self.control() else {
             return Ok(NetworkPruneResponse { networks_deleted: Some(deleted) });
         };
         let overlays = overlays(&control).await?;
         let unused = self.unused(&control, &overlays).await?;
         for network in overlays.into_iter().filter(|network| unused.contains(&network.id)) {
-            let shown = docker::network_resource(network);
-            if !is_to_prune(&shown, &query) {
+            let resource = convert::network_resource(network);
+            if !matches_prune_query(&resource, &query) {
                 continue;
             }
-            match control.done(ControlRequest::RemoveNetwork { reference: shown.id }).await {
-                Ok(()) => deleted.push(shown.name),
-                // Somebody uses it, or removed it, since it was looked at.
+            match control.execute(ControlRequest::RemoveNetwork { reference: resource.id }).await {
+                Ok(()) => deleted.push(resource.name),
+                // The network came into use, or was removed, since it was listed.
                 Err(error) if matches!(error.kind, ErrorKind::InvalidParameter | ErrorKind::NotFound) => {}
                 Err(error) => return Err(error),
             }
@@ -149,20 +150,20 @@ impl NetworkBackend for Daemon {
         if request.cluster_volume_spec.is_none() {
             return self.create_local_volume(request);
         }
-        let spec = docker::volume_spec(request).map_err(bad_word)?;
-        self.control()?.create_volume(spec).await.map(docker::cluster_volume)
+        let spec = convert::volume_spec(request).map_err(bad_request)?;
+        self.control()?.create_volume(spec).await.map(convert::cluster_volume)
     }
 
     async fn update_volume(&self, name: &str, version: u64, availability: NodeAvailability) -> Result<(), ApiError> {
         let (reference, version, availability) =
-            (name.to_owned(), Version(version), docker::availability(availability));
-        self.control()?.done(ControlRequest::UpdateVolume { reference, version, availability }).await
+            (name.to_owned(), Version(version), convert::availability(availability));
+        self.control()?.execute(ControlRequest::UpdateVolume { reference, version, availability }).await
     }
 
     async fn remove_volume(&self, name: &str, force: bool) -> Result<(), ApiError> {
         let removed = match (self.remove_local_volume(name).await, self.control()) {
             (Err(error), Ok(control)) if error.kind == ErrorKind::NotFound => {
-                control.done(ControlRequest::RemoveVolume { reference: name.to_owned(), force }).await
+                control.execute(ControlRequest::RemoveVolume { reference: name.to_owned(), force }).await
             }
             (removed, _) => removed,
         };
@@ -175,53 +176,54 @@ impl NetworkBackend for Daemon {
 }
 
 impl Daemon {
-    /// One of those that every host has.
-    fn usual_network(&self, name: &str, driver: &str, whole: bool) -> NetworkResource {
-        let mut shown = local_network(name, driver);
+    /// Describes a predefined network. `with_containers` includes the attached containers.
+    fn predefined_network(&self, name: &str, driver: &str, with_containers: bool) -> NetworkResource {
+        let mut resource = local_network(name, driver);
         let networks = self.worker.networks();
         if name != "bridge" {
-            return shown;
+            return resource;
         }
         if let Some((bridge, subnet, gateway)) = networks.bridge() {
             let (subnet, gateway) = (subnet.to_string(), gateway.address.to_string());
-            shown.ipam.driver = "default".to_owned();
-            shown.ipam.config = vec![IpamConfig { subnet, gateway, ..IpamConfig::default() }];
-            shown.options.insert("com.docker.network.bridge.name".to_owned(), bridge);
+            resource.ipam.driver = "default".to_owned();
+            resource.ipam.config = vec![IpamConfig { subnet, gateway, ..IpamConfig::default() }];
+            resource.options.insert("com.docker.network.bridge.name".to_owned(), bridge);
         }
-        if whole {
-            shown.containers = networks.bridge_members().into_iter().map(docker::member).collect();
+        if with_containers {
+            resource.containers = networks.bridge_members().into_iter().map(convert::member).collect();
         }
-        shown
+        resource
     }
 
     async fn create_local(&self, request: NetworkCreateRequest) -> Result<NetworkCreateResponse, ApiError> {
-        if LOCAL.iter().any(|(name, _)| *name == request.name) {
+        if PREDEFINED.iter().any(|(name, _)| *name == request.name) {
             let message = format!("operation is not permitted on predefined {} network ", request.name);
             return Err(ApiError::forbidden(message));
         }
-        let spec = docker::local_network_spec(request).map_err(bad_word)?;
+        let spec = convert::local_network_spec(request).map_err(bad_request)?;
         let mut taken: Vec<Cidr> =
             self.worker.assignments().networks.values().flat_map(NetworkAssignment::subnets).collect();
-        refuse_twice(&spec.name, self.worker.assignments().networks.values().map(|network| &network.name))?;
+        check_name_unused(&spec.name, self.worker.assignments().networks.values().map(|network| &network.name))?;
         if let Ok(control) = self.control() {
             let overlays = overlays(&control).await?;
-            refuse_twice(&spec.name, overlays.iter().map(|network| &network.spec.name))?;
+            check_name_unused(&spec.name, overlays.iter().map(|network| &network.spec.name))?;
             taken.extend(overlays.iter().flat_map(Network::subnets));
         }
         let record = self.worker.networks().create(spec, taken).await.map_err(|error| network_error(&error))?;
         Ok(NetworkCreateResponse { id: record.id.to_string(), ..NetworkCreateResponse::default() })
     }
 
-    /// Tasks of this host may be on networks that were made by it.
-    fn refuse_used_configuration(&self, reference: &str) -> Result<(), ApiError> {
+    /// Rejects removing a config-only network while tasks on this node use networks that were created from it.
+    fn check_config_network_unused(&self, reference: &str) -> Result<(), ApiError> {
         let Ok(view) = self.worker.networks().find(reference) else { return Ok(()) };
         let spec = &view.record.spec;
-        let told = self.worker.assignments();
-        let mut uses = told.tasks.values().filter(|_| spec.config_only);
-        let user = uses.find(|task| task.per_host.iter().any(|own| own.made.configuration == spec.name));
+        let assignments = self.worker.assignments();
+        let mut uses = assignments.tasks.values().filter(|_| spec.config_only);
+        let user = uses.find(|task| task.per_host.iter().any(|own| own.config.configuration == spec.name));
         user.map_or(Ok(()), |user| {
             let (name, service) = (&spec.name, &user.task.service_name);
-            let text = format!("configuration network {name:?} is in use by service {service}: remove that first");
+            let text =
+                format!("configuration network {name:?} is in use by service {service}: remove the service first");
             Err(ApiError::forbidden(text))
         })
     }
@@ -230,13 +232,13 @@ impl Daemon {
         let mut deleted = Vec::new();
         let unused = self.worker.networks().list().into_iter().filter(|view| view.members.is_empty());
         for view in unused.filter(|view| !view.record.spec.config_only) {
-            let shown = docker::local_network_resource(view, false);
-            if !is_to_prune(&shown, query) {
+            let resource = convert::local_network_resource(view, false);
+            if !matches_prune_query(&resource, query) {
                 continue;
             }
-            match self.worker.networks().remove(&shown.id).await {
-                Ok(_) => deleted.push(shown.name),
-                // Somebody uses it, or removed it, since it was looked at.
+            match self.worker.networks().remove(&resource.id).await {
+                Ok(_) => deleted.push(resource.name),
+                // The network came into use, or was removed, since it was listed.
                 Err(HostNetworkError::InUse { .. } | HostNetworkError::NotFound(_)) => {}
                 Err(error) => return Err(network_error(&error)),
             }
@@ -244,70 +246,70 @@ impl Daemon {
         Ok(deleted)
     }
 
-    /// A network that stands on this host, which manages nothing: what it was told of it.
-    fn inspect_standing(&self, reference: &str) -> Result<NetworkResource, ApiError> {
-        let told = self.worker.assignments();
-        let is_it = |(id, network): &(&NetworkId, &NetworkAssignment)| {
+    /// Inspects a swarm network on a worker, using its assignments.
+    fn inspect_assigned(&self, reference: &str) -> Result<NetworkResource, ApiError> {
+        let assignments = self.worker.assignments();
+        let is_match = |(id, network): &(&NetworkId, &NetworkAssignment)| {
             network.name == reference || id.to_string().starts_with(reference)
         };
-        let mut found = told.networks.iter().filter(is_it);
+        let mut found = assignments.networks.iter().filter(is_match);
         match (found.next(), found.next()) {
             (Some((id, network)), None) => {
-                let mut shown = docker::standing_network(*id, network);
-                self.add_this_host(*id, &mut shown);
-                Ok(shown)
+                let mut resource = convert::assigned_network(*id, network);
+                self.add_local_details(*id, &mut resource);
+                Ok(resource)
             }
             (Some(_), Some(_)) => Err(ApiError::invalid_parameter(format!(
-                "network {reference} is ambiguous: several begin so, give more characters"
+                "network {reference} is ambiguous: several IDs have this prefix, use a longer one"
             ))),
             (None, _) => Err(not_found(reference)),
         }
     }
 
-    /// What only this host knows: its containers on the network, and with whom it shares it.
-    fn add_this_host(&self, id: NetworkId, shown: &mut NetworkResource) {
-        shown.containers = docker::network_containers(id, &self.worker.containers().list());
+    /// Adds what only this node knows: its containers on the network, and its peers.
+    fn add_local_details(&self, id: NetworkId, resource: &mut NetworkResource) {
+        resource.containers = convert::network_containers(id, &self.worker.containers().list());
         let view = self.swarm.view();
         if let Some(node) = view.node {
             let address = view.address.parse().unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-            shown.peers = docker::network_peers(id, (node, address), &self.worker.assignments());
+            resource.peers = convert::network_peers(id, (node, address), &self.worker.assignments());
         }
     }
 
-    /// Those that nobody uses; the routing mesh's is not among them.
-    async fn unused(&self, control: &Control, networks: &[Network]) -> Result<Vec<NetworkId>, ApiError> {
+    /// Returns the networks that are not in use, excluding the ingress network.
+    async fn unused(&self, control: &ControlClient, networks: &[Network]) -> Result<Vec<NetworkId>, ApiError> {
         let (services, nodes) = (control.services().await?, control.nodes().await?);
         let tasks = control.tasks(TaskFilter::default()).await?;
-        let is_used = |network: &Network| docker::is_used(network, &services, &tasks, &nodes);
+        let is_used = |network: &Network| convert::is_used(network, &services, &tasks, &nodes);
         let unused = networks.iter().filter(|network| !network.spec.ingress && !is_used(network));
         Ok(unused.map(|network| network.id).collect())
     }
 }
 
-async fn overlays(control: &Control) -> Result<Vec<Network>, ApiError> {
+async fn overlays(control: &ControlClient) -> Result<Vec<Network>, ApiError> {
     let networks = control.networks().await?.into_values();
-    Ok(networks.filter(|network| network.is_users() || network.spec.ingress).collect())
+    Ok(networks.filter(|network| network.is_user_defined() || network.spec.ingress).collect())
 }
 
-fn is_to_prune(network: &NetworkResource, query: &PruneQuery) -> bool {
+fn matches_prune_query(network: &NetworkResource, query: &PruneQuery) -> bool {
     query.until.is_none_or(|until| network.created.0 < until.0)
         && query.filters.matches_labels("label", &network.labels)
         && query.filters.matches_no_label("label!", &network.labels)
 }
 
-/// Refuses words that these filters do not have.
-fn check(filters: &Filters) -> Result<(), ApiError> {
+/// Rejects invalid values of the `type` and `dangling` filters.
+fn check_filters(filters: &Filters) -> Result<(), ApiError> {
     for (key, known) in [("type", &["custom", "builtin"][..]), ("dangling", &["true", "false", "1", "0"])] {
         if let Some(other) = filters.values(key).find(|value| !known.contains(value)) {
-            let words = known.join(" or ");
-            return Err(ApiError::invalid_parameter(format!("invalid filter '{key}={other}': {words} is expected")));
+            let expected = known.join(" or ");
+            return Err(ApiError::invalid_parameter(format!("invalid filter '{key}={other}': expected {expected}")));
         }
     }
     Ok(())
 }
 
-fn is_wanted(network: &NetworkResource, filters: &Filters) -> bool {
-    let is_builtin = network.ingress || LOCAL.iter().any(|(name, _)| *name == network.name);
+fn matches_filters(network: &NetworkResource, filters: &Filters) -> bool {
+    let is_builtin = network.ingress || PREDEFINED.iter().any(|(name, _)| *name == network.name);
     let kind = if is_builtin { "builtin" } else { "custom" };
     filters.matches_name("name", &network.name)
         && filters.matches_prefix("id", &network.id)
@@ -317,8 +319,8 @@ fn is_wanted(network: &NetworkResource, filters: &Filters) -> bool {
         && filters.matches_labels("label", &network.labels)
 }
 
-/// A name means one network on a host, be it the host's own or the swarm's.
-fn refuse_twice<'a>(name: &str, mut others: impl Iterator<Item = &'a String>) -> Result<(), ApiError> {
+/// Rejects a duplicate name. A name must be unique on a node across local and swarm networks.
+fn check_name_unused<'a>(name: &str, mut others: impl Iterator<Item = &'a String>) -> Result<(), ApiError> {
     if others.any(|other| other == name) {
         return Err(ApiError::conflict(format!("network with name {name} already exists: choose another name")));
     }
@@ -340,7 +342,7 @@ fn local_network(name: &str, driver: &str) -> NetworkResource {
     }
 }
 
-/// Converts an error to the status that Docker gives it.
+/// Converts a network error to an API error with the status that Docker uses.
 pub(super) fn network_error(error: &HostNetworkError) -> ApiError {
     use HostNetworkError as E;
     let kind = match error {
@@ -367,12 +369,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_choose_networks() {
+    fn filters_select_networks() {
         let ingress = NetworkResource { name: "ingress".into(), ingress: true, ..local_network("a1", "overlay") };
         let mut net = NetworkResource { scope: "swarm".into(), ..local_network("net", "overlay") };
         net.labels.insert("tier".into(), "front".into());
         let all = [local_network("host", "host"), ingress, net];
-        for (text, wanted) in [
+        for (text, expected) in [
             (r#"{}"#, vec!["host", "ingress", "net"]),
             (r#"{"type":["custom"]}"#, vec!["net"]),
             (r#"{"type":["builtin"]}"#, vec!["host", "ingress"]),
@@ -383,11 +385,11 @@ mod tests {
         ] {
             let filters = Filters::parse(text).unwrap();
             let chosen: Vec<&str> =
-                all.iter().filter(|one| is_wanted(one, &filters)).map(|one| one.name.as_str()).collect();
-            assert_eq!(chosen, wanted, "{text}");
+                all.iter().filter(|one| matches_filters(one, &filters)).map(|one| one.name.as_str()).collect();
+            assert_eq!(chosen, expected, "{text}");
         }
-        let refused = check(&Filters::parse(r#"{"type":["odd"]}"#).unwrap()).unwrap_err();
-        assert_eq!(refused.message, "invalid filter 'type=odd': custom or builtin is expected");
-        assert!(check(&Filters::parse(r#"{"dangling":["maybe"]}"#).unwrap()).is_err());
+        let error = check_filters(&Filters::parse(r#"{"type":["odd"]}"#).unwrap()).unwrap_err();
+        assert_eq!(error.message, "invalid filter 'type=odd': expected custom or builtin");
+        assert!(check_filters(&Filters::parse(r#"{"dangling":["maybe"]}"#).unwrap()).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Services and their tasks.
+//! API backend for services and their tasks.
 
 use std::collections::BTreeSet;
 
@@ -18,16 +18,16 @@ use shoal_proto::model::{
 };
 
 use super::Daemon;
-use super::control::{Control, bad_word};
-use crate::docker;
+use super::control::{ControlClient, bad_request};
+use crate::convert;
 
 #[async_trait]
 impl ServiceBackend for Daemon {
     async fn list_services(&self, query: ServiceListQuery) -> Result<Vec<Service>, ApiError> {
         let control = self.control()?;
         let (services, networks) = (control.services().await?, control.networks().await?);
-        let wanted = services.into_iter().filter(|view| matches(view, &query.filters));
-        Ok(wanted.map(|view| docker::service(view, query.status, &networks)).collect())
+        let matching = services.into_iter().filter(|view| matches(view, &query.filters));
+        Ok(matching.map(|view| convert::service(view, query.status, &networks)).collect())
     }
 
     async fn create_service(
@@ -36,8 +36,8 @@ impl ServiceBackend for Daemon {
         query: ServiceCreateQuery,
     ) -> Result<ServiceCreateResponse, ApiError> {
         let control = self.control()?;
-        let mut spec = self.wished_service(spec).await?;
-        name_if_nameless(&mut spec);
+        let mut spec = self.convert_service_spec(spec).await?;
+        generate_name_if_empty(&mut spec);
         spec.task.container.pull_credentials = query.registry_auth.as_ref().map(credentials);
         if query.resolve_image {
             self.pin_image(&mut spec.task, query.registry_auth.unwrap_or_default()).await;
@@ -47,20 +47,20 @@ impl ServiceBackend for Daemon {
     }
 
     async fn service_problems(&self, spec: ServiceSpec) -> Vec<String> {
-        let (mut spec, refusal) = docker::service_spec_in_part(spec);
-        name_if_nameless(&mut spec);
-        let of_rest = match self.control() {
-            Ok(control) => control.done(ControlRequest::CheckService { spec: Box::new(spec) }).await.err(),
+        let (mut spec, conversion_error) = convert::service_spec_lenient(spec);
+        generate_name_if_empty(&mut spec);
+        let admission_error = match self.control() {
+            Ok(control) => control.execute(ControlRequest::CheckService { spec: Box::new(spec) }).await.err(),
             Err(error) => Some(error),
         };
-        refusal.iter().map(ToString::to_string).chain(of_rest.map(|error| error.to_string())).collect()
+        conversion_error.iter().map(ToString::to_string).chain(admission_error.map(|error| error.to_string())).collect()
     }
 
     async fn inspect_service(&self, id: &str, insert_defaults: bool) -> Result<Service, ApiError> {
         let control = self.control()?;
-        let mut service = docker::service(control.service(id).await?, false, &control.networks().await?);
+        let mut service = convert::service(control.service(id).await?, false, &control.networks().await?);
         if insert_defaults {
-            docker::insert_defaults(&mut service);
+            convert::insert_defaults(&mut service);
         }
         Ok(service)
     }
@@ -72,16 +72,20 @@ impl ServiceBackend for Daemon {
         query: ServiceUpdateQuery,
     ) -> Result<ServiceUpdateResponse, ApiError> {
         let control = self.control()?;
-        let present = control.service(id).await?.service;
-        docker::keep_bindings(&mut spec, &present.spec.endpoint);
-        // What is gone back from may be what an earlier release took.
-        let mut spec =
-            if query.rollback { docker::service_spec_in_part(spec).0 } else { self.wished_service(spec).await? };
+        let current = control.service(id).await?.service;
+        convert::keep_bindings(&mut spec, &current.spec.endpoint);
+        // Convert a rollback's spec leniently, because an earlier release may have accepted values that this one
+        // rejects.
+        let mut spec = if query.rollback {
+            convert::service_spec_lenient(spec).0
+        } else {
+            self.convert_service_spec(spec).await?
+        };
         spec.task.container.pull_credentials = match (&query.registry_auth, query.registry_auth_from) {
             (Some(auth), _) => Some(credentials(auth)),
-            (None, RegistryAuthFrom::Spec) => present.spec.task.container.pull_credentials,
+            (None, RegistryAuthFrom::Spec) => current.spec.task.container.pull_credentials,
             (None, RegistryAuthFrom::PreviousSpec) => {
-                present.previous_spec.and_then(|previous| previous.task.container.pull_credentials)
+                current.previous_spec.and_then(|previous| previous.task.container.pull_credentials)
             }
         };
         if query.resolve_image {
@@ -89,7 +93,7 @@ impl ServiceBackend for Daemon {
         }
         let rollback = if query.rollback { Rollback::Previous } else { Rollback::No };
         let request = ControlRequest::UpdateService {
-            service: present.id,
+            service: current.id,
             version: Version(query.version),
             spec: Box::new(spec),
             rollback,
@@ -109,39 +113,39 @@ impl ServiceBackend for Daemon {
         let control = self.control()?;
         let filter = task_filter(&filters)?;
         let mut tasks = control.tasks(filter).await?;
-        // Tasks have no labels but their service's: `stack ps` finds its tasks by those.
+        // Filter by the service's labels, because tasks have none of their own. `stack ps` relies on this.
         tasks.retain(|task| {
             let labels = task.service_labels.clone().into_iter().collect();
             filters.matches_labels("label", &labels) && filters.matches_exact("runtime", "container")
         });
-        shown_tasks(&control, tasks).await
+        api_tasks(&control, tasks).await
     }
 
     async fn inspect_task(&self, id: &str) -> Result<Task, ApiError> {
         let control = self.control()?;
         let task = control.task(id).await?;
-        Ok(shown_tasks(&control, vec![task]).await?.remove(0))
+        Ok(api_tasks(&control, vec![task]).await?.remove(0))
     }
 
     async fn explain_task(&self, id: &str) -> Result<TaskExplanation, ApiError> {
-        Ok(docker::task_explanation(self.control()?.explain_task(id).await?))
+        Ok(convert::task_explanation(self.control()?.explain_task(id).await?))
     }
 
     async fn explain_service(&self, id: &str) -> Result<ServiceExplanation, ApiError> {
-        Ok(docker::service_explanation(self.control()?.explain_service(id).await?))
+        Ok(convert::service_explanation(self.control()?.explain_service(id).await?))
     }
 
     async fn service_endpoints(&self, id: &str) -> Result<Vec<TaskEndpoint>, ApiError> {
-        Ok(self.control()?.endpoints(id).await?.into_iter().map(docker::task_endpoint).collect())
+        Ok(self.control()?.endpoints(id).await?.into_iter().map(convert::task_endpoint).collect())
     }
 
     async fn plan(&self, request: PlanRequest) -> Result<Forecast, ApiError> {
-        let what_if = docker::what_if(request).map_err(bad_word)?;
-        Ok(docker::forecast(self.control()?.plan(what_if).await?))
+        let what_if = convert::what_if(request).map_err(bad_request)?;
+        Ok(convert::forecast(self.control()?.plan(what_if).await?))
     }
 
     async fn survive(&self, by: &str) -> Result<Survival, ApiError> {
-        Ok(docker::survival(self.control()?.survive(by).await?))
+        Ok(convert::survival(self.control()?.survive(by).await?))
     }
 
     async fn task_logs(&self, id: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
@@ -150,18 +154,18 @@ impl ServiceBackend for Daemon {
 }
 
 impl Daemon {
-    /// What a client wants; a refusal has the managers' reasons beside those of this door.
-    async fn wished_service(&self, spec: ServiceSpec) -> Result<model::ServiceSpec, ApiError> {
-        match docker::service_spec(spec.clone()) {
-            Ok(wished) => Ok(wished),
+    /// Converts a client's spec. If that fails, the error also includes the managers' validation errors.
+    async fn convert_service_spec(&self, spec: ServiceSpec) -> Result<model::ServiceSpec, ApiError> {
+        match convert::service_spec(spec.clone()) {
+            Ok(converted) => Ok(converted),
             Err(_) => Err(ApiError::invalid_parameter(self.service_problems(spec).await.join("; "))),
         }
     }
 }
 
-fn name_if_nameless(spec: &mut model::ServiceSpec) {
+fn generate_name_if_empty(spec: &mut model::ServiceSpec) {
     if spec.name.is_empty() {
-        spec.name = docker::drawn_name(rand::random());
+        spec.name = convert::generate_name(rand::random());
     }
 }
 
@@ -194,7 +198,7 @@ fn task_filter(filters: &Filters) -> Result<TaskFilter, ApiError> {
     })
 }
 
-fn desired_state(word: &str) -> Result<TaskState, ApiError> {
+fn desired_state(value: &str) -> Result<TaskState, ApiError> {
     const STATES: [(&str, TaskState); 14] = [
         ("new", TaskState::New),
         ("pending", TaskState::Pending),
@@ -211,23 +215,23 @@ fn desired_state(word: &str) -> Result<TaskState, ApiError> {
         ("remove", TaskState::Remove),
         ("orphaned", TaskState::Orphaned),
     ];
-    let known = STATES.iter().find(|(name, _)| name.eq_ignore_ascii_case(word));
+    let known = STATES.iter().find(|(name, _)| name.eq_ignore_ascii_case(value));
     known.map(|(_, state)| *state).ok_or_else(|| {
         ApiError::invalid_parameter(format!(
-            "invalid filter 'desired-state={word}': running, shutdown or ready is expected"
+            "invalid filter 'desired-state={value}': expected running, shutdown or ready"
         ))
     })
 }
 
-async fn shown_tasks(control: &Control, tasks: Vec<model::Task>) -> Result<Vec<Task>, ApiError> {
+async fn api_tasks(control: &ControlClient, tasks: Vec<model::Task>) -> Result<Vec<Task>, ApiError> {
     let networks = control.networks().await?;
     let volumes =
         if tasks.iter().any(model::Task::has_cluster_volumes) { control.volumes().await? } else { Vec::new() };
-    let shown = |task| Task { volumes: docker::task_volumes(&task, &volumes), ..docker::task(task, &networks) };
-    Ok(tasks.into_iter().map(shown).collect())
+    let convert = |task| Task { volumes: convert::task_volumes(&task, &volumes), ..convert::task(task, &networks) };
+    Ok(tasks.into_iter().map(convert).collect())
 }
 
-/// Credentials as the workers will show them to the registry.
+/// Encodes credentials in the form in which workers use them for pulls.
 fn credentials(auth: &AuthConfig) -> PullCredentials {
     let json = serde_json::to_vec(auth).unwrap_or_default();
     let encoded = base64::engine::general_purpose::URL_SAFE.encode(json);
@@ -235,23 +239,24 @@ fn credentials(auth: &AuthConfig) -> PullCredentials {
 }
 
 impl Daemon {
-    /// Adds the digest that the registry has now, as old clients expect of the daemon. Without an answer the tag stays,
-    /// and each worker finds out for itself.
+    /// Pins the image to its current digest, which old clients expect the daemon to do. If the lookup fails, the tag is
+    /// kept and each worker resolves it.
     async fn pin_image(&self, task: &mut model::TaskSpec, auth: AuthConfig) {
         if !task.container.image.contains('@')
             && let Err(error) = self.resolve_image(task, auth).await
         {
             let image = &task.container.image;
-            tracing::warn!(%image, %error, "the image's digest could not be found; its tag is used");
+            tracing::warn!(%image, %error, "failed to resolve the image digest; using the tag");
         }
     }
 
-    /// Has tasks run what their image's tag names now, on the platforms that it is made for.
+    /// Sets the task's image to the digest that its tag currently points to, and its platforms to those that the image
+    /// supports.
     pub(super) async fn resolve_image(&self, task: &mut model::TaskSpec, auth: AuthConfig) -> Result<(), ApiError> {
         let tag = task.container.image.split('@').next().unwrap_or_default();
         let found = shoal_api::ImageBackend::inspect_distribution(self, tag, auth).await?;
         task.container.image = format!("{tag}@{}", found.descriptor.digest);
-        // As Docker's client has it: hosts call ARM's 32 bits by many names.
+        // As in the Docker CLI, leave out the architecture for 32-bit ARM, because hosts report it under many names.
         let named = |architecture: String| if architecture == "arm" { String::new() } else { architecture };
         let platforms = found.platforms.into_iter();
         task.placement.platforms =
@@ -265,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn desired_states_are_named() {
+    fn parses_desired_states() {
         assert_eq!(desired_state("Running").unwrap(), TaskState::Running);
         assert!(desired_state("walking").unwrap_err().message.contains("walking"));
     }
@@ -273,9 +278,9 @@ mod tests {
     #[test]
     fn credentials_are_hidden() {
         let auth = AuthConfig { username: "u".into(), password: "geheim".into(), ..AuthConfig::default() };
-        let made = credentials(&auth);
-        assert!(!format!("{made:?}").contains("geheim"));
-        let json = base64::engine::general_purpose::URL_SAFE.decode(made.registry_auth.0).unwrap();
+        let encoded = credentials(&auth);
+        assert!(!format!("{encoded:?}").contains("geheim"));
+        let json = base64::engine::general_purpose::URL_SAFE.decode(encoded.registry_auth.0).unwrap();
         let back: AuthConfig = shoal_api::types::decode(&json).unwrap();
         assert_eq!(back.password, "geheim");
     }

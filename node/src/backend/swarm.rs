@@ -1,4 +1,4 @@
-//! The swarm, and this host's place in it.
+//! API backend for the swarm, its nodes and this node's membership.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -14,8 +14,8 @@ use shoal_manager::signing::Signer;
 use shoal_proto::model::{ClusterSpec, ControlRequest, NodeView, Reachability, Role, Rotation, Version};
 
 use super::Daemon;
-use super::control::bad_word;
-use crate::docker;
+use super::control::bad_request;
+use crate::convert;
 use crate::swarm::address::{self, AddressFlags};
 use crate::swarm::{InitParameters, JoinParameters, Membership, SwarmError, now};
 
@@ -25,16 +25,16 @@ impl SwarmBackend for Daemon {
         let control = self.control()?;
         let (cluster, roots) = control.cluster_and_roots().await?;
         Ok(Swarm {
-            cluster: docker::cluster_info(&cluster, roots.wanted()),
-            join_tokens: docker::join_tokens(&cluster),
+            cluster: convert::cluster_info(&cluster, roots.desired()),
+            join_tokens: convert::join_tokens(&cluster),
         })
     }
 
     async fn init_swarm(&self, mut request: InitRequest) -> Result<String, ApiError> {
         let forced = request.force_new_cluster && self.swarm.view().membership != Membership::Inactive;
-        if docker::root_wish(&request.spec.ca_config, 0).map_err(bad_word)?.is_some() {
+        if convert::rotation_target(&request.spec.ca_config, 0).map_err(bad_request)?.is_some() {
             let text =
-                "a new swarm makes its own root certificate: replace it afterwards with 'docker swarm ca --rotate'";
+                "a new swarm generates its own root certificate: replace it afterwards with 'docker swarm ca --rotate'";
             return Err(ApiError::invalid_parameter(text));
         }
         request.spec.encryption_config.auto_lock_managers |= request.auto_lock_managers;
@@ -45,15 +45,18 @@ impl SwarmBackend for Daemon {
                 data_path: request.data_path_addr,
             },
             data_path_port: request.data_path_port,
-            spec: docker::cluster_spec(request.spec.clone(), &ClusterSpec::default()).map_err(bad_word)?,
-            availability: docker::availability(request.availability),
+            spec: convert::cluster_spec(request.spec.clone(), &ClusterSpec::default()).map_err(bad_request)?,
+            availability: convert::availability(request.availability),
             default_address_pool: request.default_addr_pool,
             subnet_size: request.subnet_size,
         };
-        let made = if forced { self.swarm.recover(parameters).await } else { self.swarm.init(parameters).await };
-        let node = made.map_err(membership_error)?;
+        let result = if forced { self.swarm.recover(parameters).await } else { self.swarm.init(parameters).await };
+        let node = result.map_err(membership_error)?;
         if forced && let Err(mut error) = self.amend_settings(request.spec).await {
-            error.message.insert_str(0, "the swarm is recovered, but keeps its settings; see 'docker swarm update': ");
+            error.message.insert_str(
+                0,
+                "the swarm was recovered, but its settings were not changed (see 'docker swarm update'): ",
+            );
             return Err(error);
         }
         Ok(node.to_string())
@@ -68,14 +71,14 @@ impl SwarmBackend for Daemon {
             },
             remotes: request.remote_addrs.iter().map(|remote| address::remote(remote)).collect(),
             token: request.join_token,
-            availability: docker::availability(request.availability),
+            availability: convert::availability(request.availability),
         };
         self.swarm.join(parameters).await.map_err(membership_error)
     }
 
     async fn leave_swarm(&self, force: bool) -> Result<(), ApiError> {
         if !force && self.swarm.view().membership == Membership::Locked {
-            return Err(ApiError::unavailable(LEAVES_LOCKED));
+            return Err(ApiError::unavailable(LEAVE_WHILE_LOCKED));
         }
         if !force {
             self.check_swarm_state_is_loaded()?;
@@ -100,42 +103,42 @@ impl SwarmBackend for Daemon {
     }
 
     async fn backup_swarm(&self, request: BackupRequest) -> Result<Bytes, ApiError> {
-        self.make_backup(request).await
+        self.create_backup(request).await
     }
 
     async fn restore_swarm(&self, query: RestoreQuery, file: Bytes) -> Result<BackupSummary, ApiError> {
-        self.use_backup(query, file).await
+        self.restore_backup(query, file).await
     }
 
     async fn list_nodes(&self, filters: Filters) -> Result<Vec<Node>, ApiError> {
         let control = self.control()?;
         let (_, roots) = control.cluster_and_roots().await?;
-        let wanted = control.nodes().await?.into_iter().filter(|view| matches(view, &filters));
-        Ok(wanted.map(|view| docker::node(view, &roots)).collect())
+        let matching = control.nodes().await?.into_iter().filter(|view| matches(view, &filters));
+        Ok(matching.map(|view| convert::node(view, &roots)).collect())
     }
 
     async fn inspect_node(&self, id: &str) -> Result<Node, ApiError> {
         let control = self.control()?;
-        let own = self.swarm.view().node.map(|node| node.to_string());
-        let reference = if id == "self" { own.unwrap_or_else(|| id.to_owned()) } else { id.to_owned() };
+        let own_id = self.swarm.view().node.map(|node| node.to_string());
+        let reference = if id == "self" { own_id.unwrap_or_else(|| id.to_owned()) } else { id.to_owned() };
         let (_, roots) = control.cluster_and_roots().await?;
-        Ok(docker::node(control.node(&reference).await?, &roots))
+        Ok(convert::node(control.node(&reference).await?, &roots))
     }
 
     async fn update_node(&self, id: &str, version: u64, spec: NodeSpec) -> Result<(), ApiError> {
         let control = self.control()?;
         let node = control.node(id).await?.node.id;
-        let request = ControlRequest::UpdateNode { node, version: Version(version), spec: docker::node_spec(spec) };
-        control.done(request).await
+        let request = ControlRequest::UpdateNode { node, version: Version(version), spec: convert::node_spec(spec) };
+        control.execute(request).await
     }
 
     async fn remove_node(&self, id: &str, force: bool) -> Result<(), ApiError> {
-        self.control()?.done(ControlRequest::RemoveNode { reference: id.to_owned(), force }).await
+        self.control()?.execute(ControlRequest::RemoveNode { reference: id.to_owned(), force }).await
     }
 }
 
 impl Daemon {
-    /// What the spec leaves out is as in `base`.
+    /// Updates the swarm settings. Fields that `spec` leaves unset come from `base`.
     async fn change_settings(
         &self,
         query: SwarmUpdateQuery,
@@ -145,14 +148,14 @@ impl Daemon {
         let control = self.control()?;
         let before = control.cluster().await?;
         let root = &before.root_ca.certificate_pem;
-        let fresh = |wanted: bool| wanted.then(|| JoinToken::new(root, TokenSecret(rand::rng().random())).to_text());
-        let wish = docker::root_wish(&spec.ca_config, before.spec.ca.force_rotate).map_err(bad_word)?;
+        let fresh = |rotate: bool| rotate.then(|| JoinToken::new(root, TokenSecret(rand::rng().random())).to_text());
+        let target = convert::rotation_target(&spec.ca_config, before.spec.ca.force_rotate).map_err(bad_request)?;
         for external in spec.ca_config.external_cas.iter_mut().filter(|external| external.ca_cert.is_empty()) {
             external.ca_cert.clone_from(root);
         }
-        let spec = docker::cluster_spec(spec, base).map_err(bad_word)?;
-        let signer = Signer::new(&before.root_ca, &spec, Some(control.manager().shown_certificate()));
-        let change = signer.change(&before.spec, wish, now()).await;
+        let spec = convert::cluster_spec(spec, base).map_err(bad_request)?;
+        let signer = Signer::new(&before.root_ca, &spec, Some(control.manager().client_cert_resolver()));
+        let change = signer.plan_change(&before.spec, target, now()).await;
         let locks = spec.autolock_managers;
         let unlock_key = (locks && (query.rotate.unlock_key || before.unlock_key.is_none())).then(UnlockKey::generate);
         let rotation = Rotation {
@@ -162,22 +165,22 @@ impl Daemon {
             root: change.map_err(|error| ApiError::invalid_parameter(ApiError::from_source(&error).message))?,
         };
         let request = ControlRequest::UpdateCluster { version: Version(query.version), spec: Box::new(spec), rotation };
-        control.done(request).await?;
+        control.execute(request).await?;
         if unlock_key.is_some() || !locks {
-            self.swarm.locked_with(unlock_key.as_ref()).await;
+            self.swarm.wait_for_unlock_key(unlock_key.as_ref()).await;
         }
         Ok(())
     }
 
-    /// Gives a swarm that was recovered the settings that were named with `--force-new-cluster`.
+    /// Applies the settings given with `--force-new-cluster` to the recovered swarm.
     async fn amend_settings(&self, mut spec: SwarmSpec) -> Result<(), ApiError> {
-        let present = self.control()?.cluster().await?;
-        spec.ca_config.force_rotate = present.spec.ca.force_rotate;
-        if docker::cluster_spec(spec.clone(), &present.spec).map_err(bad_word)? == present.spec {
+        let current = self.control()?.cluster().await?;
+        spec.ca_config.force_rotate = current.spec.ca.force_rotate;
+        if convert::cluster_spec(spec.clone(), &current.spec).map_err(bad_request)? == current.spec {
             return Ok(());
         }
-        let query = SwarmUpdateQuery { version: present.meta.version.0, rotate: Default::default() };
-        self.change_settings(query, spec, &present.spec).await
+        let query = SwarmUpdateQuery { version: current.meta.version.0, rotate: Default::default() };
+        self.change_settings(query, spec, &current.spec).await
     }
 }
 
@@ -197,7 +200,7 @@ fn matches(view: &NodeView, filters: &Filters) -> bool {
         && filters.matches_labels("node.label", &labels)
 }
 
-/// What a manager hears that would leave without force, in Docker's words.
+/// Returns Docker's error message for a manager that tries to leave without `--force`.
 fn leave_warning(members: &[MemberStatus]) -> String {
     let managers = members.len();
     let mut text = "You are attempting to leave the swarm on a node that is participating as a manager. ".to_owned();
@@ -221,7 +224,7 @@ fn leave_warning(members: &[MemberStatus]) -> String {
     text
 }
 
-/// A refusal with the status that Docker gives it.
+/// Converts a membership error to an API error with the status that Docker uses.
 pub(super) fn membership_error(error: SwarmError) -> ApiError {
     match error {
         SwarmError::UnlockKey(_) => return ApiError::unauthorized(error.to_string()),
@@ -229,9 +232,9 @@ pub(super) fn membership_error(error: SwarmError) -> ApiError {
         _ => {}
     }
     let chain = ApiError::from_source(&error).message;
-    if error.is_request() { ApiError::invalid_parameter(chain) } else { ApiError::unavailable(chain) }
+    if error.is_invalid_request() { ApiError::invalid_parameter(chain) } else { ApiError::unavailable(chain) }
 }
 
-/// Docker's words.
-const LEAVES_LOCKED: &str =
+/// Docker's error message for leaving a locked swarm without `--force`.
+const LEAVE_WHILE_LOCKED: &str =
     "Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message.";

@@ -1,4 +1,4 @@
-//! The daemon itself: version, information, membership.
+//! API backend for system requests: version, info, disk usage, registry login and events.
 
 use std::fs;
 
@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 
 use super::Daemon;
 use super::images::bytes;
-use crate::docker;
+use crate::convert;
 use crate::host::HostFacts;
 use crate::swarm::Membership;
 
@@ -90,7 +90,7 @@ impl SystemBackend for Daemon {
             ipv4_forwarding: true,
             debug: self.settings.log_level == "debug",
             n_fd: u64::try_from(fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)).unwrap_or(u64::MAX),
-            // Tasks of the runtime are what goroutines are there.
+            // Tokio tasks are the equivalent of goroutines.
             n_goroutines: u64::try_from(Handle::current().metrics().num_alive_tasks()).unwrap_or(u64::MAX),
             n_events_listener: u64::try_from(self.events.listeners()).unwrap_or(u64::MAX),
             logging_driver: self.settings.log_driver.name.clone(),
@@ -100,7 +100,8 @@ impl SystemBackend for Daemon {
             operating_system: facts.operating_system,
             os_type: "linux".to_owned(),
             architecture: facts.machine,
-            generic_resources: Some(docker::shown_generic(&self.settings.generic)).filter(|all| !all.is_empty()),
+            generic_resources: Some(convert::api_generic_resources(&self.settings.generic))
+                .filter(|all| !all.is_empty()),
             n_cpu: facts.cpus,
             mem_total: i64::try_from(facts.memory).unwrap_or(i64::MAX),
             index_server_address: "https://index.docker.io/v1/".to_owned(),
@@ -123,7 +124,7 @@ impl SystemBackend for Daemon {
             swarm,
             live_restore_enabled: true,
             security_options: self.settings.protection.security_options(),
-            system_time: docker::timestamp(crate::swarm::now()).to_string(),
+            system_time: convert::timestamp(crate::swarm::now()).to_string(),
             ..SystemInfo::default()
         })
     }
@@ -188,14 +189,14 @@ impl Daemon {
         info.remote_managers =
             Some(view.managers.iter().map(|addr| Peer { node_id: String::new(), addr: addr.clone() }).collect());
         let Ok(control) = self.control() else { return info };
-        // Information must not hang on an election: what the managers do not say now stays empty.
-        let asked = async { Ok::<_, ApiError>((control.cluster_and_roots().await?, control.nodes().await?)) };
-        match asked.await {
+        // `GET /info` must work during an election, so fields that the managers cannot provide now stay empty.
+        let request = async { Ok::<_, ApiError>((control.cluster_and_roots().await?, control.nodes().await?)) };
+        match request.await {
             Ok(((cluster, roots), nodes)) => {
-                info.cluster = Some(docker::cluster_info(&cluster, roots.wanted()));
+                info.cluster = Some(convert::cluster_info(&cluster, roots.desired()));
                 info.warnings.extend(shoal_manager::version_skew(&nodes));
-                info.warnings.extend(rotation_waits(&cluster, &nodes));
-                info.warnings.extend(nodes.iter().filter_map(remark).take(HOSTS_NAMED));
+                info.warnings.extend(rotation_warning(&cluster, &nodes));
+                info.warnings.extend(nodes.iter().filter_map(node_warning).take(WARNING_NODES_MAX));
                 info.nodes = nodes.len() as u64;
                 info.managers = nodes.iter().filter(|node| node.node.manager.is_some()).count() as u64;
                 let peer = |node: &NodeView| {
@@ -205,7 +206,8 @@ impl Daemon {
                 info.remote_managers = Some(nodes.iter().filter_map(peer).collect());
                 if info.managers == 2 {
                     info.warnings.push(
-                        "the swarm has two managers: the loss of either stops all changes; promote a third".to_owned(),
+                        "the swarm has two managers, so losing either one blocks all changes; promote a third"
+                            .to_owned(),
                     );
                 }
             }
@@ -215,26 +217,26 @@ impl Daemon {
     }
 }
 
-/// What is amiss with a node that is ready: its clock, or its ways to others.
-fn remark(NodeView { node, .. }: &NodeView) -> Option<String> {
-    let is_amiss = node.status.state == NodeState::Ready && !matches!(node.status.message.as_str(), "" | "drained");
-    is_amiss.then(|| format!("{}: {}", node.description.hostname, node.status.message))
+/// Returns a warning for a ready node that reports a problem, such as clock skew or a data-path fault.
+fn node_warning(NodeView { node, .. }: &NodeView) -> Option<String> {
+    let has_problem = node.status.state == NodeState::Ready && !matches!(node.status.message.as_str(), "" | "drained");
+    has_problem.then(|| format!("{}: {}", node.description.hostname, node.status.message))
 }
 
-/// Who keeps the rotation of the root from its end.
-fn rotation_waits(cluster: &Cluster, nodes: &[NodeView]) -> Option<String> {
-    let next = cluster.root_ca.successor.as_ref()?;
-    let waits = nodes.iter().filter(|view| view.node.description.certificate.issuer != next.fingerprint);
-    let names: Vec<&str> = waits.map(|view| view.node.description.hostname.as_str()).take(HOSTS_NAMED).collect();
+/// Returns a warning that names the nodes that a root CA rotation is waiting for.
+fn rotation_warning(cluster: &Cluster, nodes: &[NodeView]) -> Option<String> {
+    let next = cluster.root_ca.next_root.as_ref()?;
+    let pending = nodes.iter().filter(|view| view.node.description.certificate.issuer != next.fingerprint);
+    let names: Vec<&str> =
+        pending.map(|view| view.node.description.hostname.as_str()).take(WARNING_NODES_MAX).collect();
     Some(format!(
-        "the root certificate is being replaced; no certificate of the new one yet: {}; bring these nodes back, or remove \
-         them with 'docker node rm --force'",
+        "root CA rotation is in progress; these nodes have no certificate from the new root yet: {}; bring them back online, or remove them with 'docker node rm --force'",
         names.join(", ")
     ))
 }
 
-/// Enough to begin with; `node ls` shows all.
-const HOSTS_NAMED: usize = 10;
+/// Maximum number of nodes listed in warnings. `node ls` shows all of them.
+const WARNING_NODES_MAX: usize = 10;
 
 fn local_state(membership: Membership) -> LocalNodeState {
     match membership {

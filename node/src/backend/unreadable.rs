@@ -7,7 +7,7 @@ use super::Daemon;
 use crate::swarm::Membership;
 
 impl Daemon {
-    /// One warning for each unreadable container, image and volume.
+    /// Returns one warning for each unreadable container, image and volume.
     pub(super) fn unreadable_objects(&self) -> Vec<String> {
         [self.worker.containers().unreadable(), self.images().unreadable(), self.worker.volumes().unreadable()].concat()
     }

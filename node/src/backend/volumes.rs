@@ -1,4 +1,4 @@
-//! Volumes of this host.
+//! API backend for this node's volumes.
 
 use std::collections::BTreeSet;
 
@@ -10,33 +10,35 @@ use tokio::task::spawn_blocking;
 use super::Daemon;
 use super::containers::container_error;
 use super::images::bytes;
-use crate::docker;
+use crate::convert;
 
 impl Daemon {
-    /// On a manager the swarm's too, as far as the leader says them.
+    /// Lists local volumes and, on a manager, cluster volumes. If the leader is unavailable, the response has a warning
+    /// instead.
     pub(super) async fn all_volumes(&self, filters: &Filters) -> Result<VolumeListResponse, ApiError> {
         let volumes = self.worker.volumes().list().map_err(|error| container_error(error.into()))?;
-        let of_swarm = match self.control() {
+        let cluster_volumes = match self.control() {
             Ok(control) if filters.matches("driver", |driver| driver != "local") => control.volumes().await,
             _ => Ok(Vec::new()),
         };
         let mut warnings = self.worker.volumes().unreadable();
-        warnings.extend(of_swarm.as_ref().err().map(|error| format!("cluster volumes are left out: {error}")));
+        warnings.extend(cluster_volumes.as_ref().err().map(|error| format!("cluster volumes are not listed: {error}")));
         let warnings = Some(warnings).filter(|warnings| !warnings.is_empty());
-        let of_swarm = of_swarm.unwrap_or_default();
-        let taken = of_swarm.iter().filter(|volume| !volume.users.is_empty()).map(|volume| volume.spec.name.clone());
+        let cluster_volumes = cluster_volumes.unwrap_or_default();
+        let taken =
+            cluster_volumes.iter().filter(|volume| !volume.users.is_empty()).map(|volume| volume.spec.name.clone());
         let used: BTreeSet<String> = self.used_volumes().map(|(name, _)| name).chain(taken).collect();
-        let shown = volumes.into_iter().map(shown).chain(of_swarm.into_iter().map(docker::cluster_volume));
-        let wanted = |volume: &Volume| {
+        let all = volumes.into_iter().map(api_volume).chain(cluster_volumes.into_iter().map(convert::cluster_volume));
+        let is_match = |volume: &Volume| {
             filters.matches_name("name", &volume.name)
                 && filters.matches_exact("driver", &volume.driver)
                 && filters.matches_labels("label", &volume.labels)
-                && filters.matches("dangling", |word| matches!(word, "true" | "1") != used.contains(&volume.name))
+                && filters.matches("dangling", |value| matches!(value, "true" | "1") != used.contains(&volume.name))
         };
-        Ok(VolumeListResponse { volumes: shown.filter(wanted).collect(), warnings })
+        Ok(VolumeListResponse { volumes: all.filter(is_match).collect(), warnings })
     }
 
-    /// All, with how many containers use them and how large they are.
+    /// Lists all local volumes with their reference counts and sizes.
     pub(super) async fn measured_volumes(&self) -> Result<Vec<Volume>, ApiError> {
         let used: Vec<String> = self.used_volumes().map(|(name, _)| name).collect();
         let volumes = self.worker.volumes().clone();
@@ -45,7 +47,7 @@ impl Daemon {
                 let ref_count = used.iter().filter(|name| **name == volume.name).count();
                 let ref_count = i64::try_from(ref_count).unwrap_or(i64::MAX);
                 let size = volumes.size(&volume).map_or(-1, bytes);
-                Volume { usage_data: Some(VolumeUsage { ref_count, size }), ..shown(volume) }
+                Volume { usage_data: Some(VolumeUsage { ref_count, size }), ..api_volume(volume) }
             };
             Ok(volumes.list().map_err(volume_error)?.into_iter().map(measured).collect())
         };
@@ -58,7 +60,7 @@ impl Daemon {
         }
         let options = DriverOptions::new(request.driver_opts.into_iter().collect()).map_err(volume_error)?;
         let labels = request.labels.into_iter().collect();
-        self.worker.volumes().create(&request.name, &labels, options).map(shown).map_err(volume_error)
+        self.worker.volumes().create(&request.name, &labels, options).map(api_volume).map_err(volume_error)
     }
 
     pub(super) async fn remove_local_volume(&self, name: &str) -> Result<(), ApiError> {
@@ -75,9 +77,9 @@ impl Daemon {
     }
 }
 
-fn shown(volume: volumes::Volume) -> Volume {
+fn api_volume(volume: volumes::Volume) -> Volume {
     Volume {
-        created_at: docker::timestamp(volume.created_at).to_string(),
+        created_at: convert::timestamp(volume.created_at).to_string(),
         driver: "local".to_owned(),
         labels: volume.labels.into_iter().collect(),
         mountpoint: volume.mountpoint.display().to_string(),

@@ -1,6 +1,7 @@
-//! Events in a file and the one before it, one event a line, so that the past is there after a restart and has an end.
+//! The event history: one JSON event per line, in a current file and one rotated file. It survives a daemon restart and
+//! is bounded in size.
 //!
-//! They lie below the exec-root, and go with a boot: the disk of a locked manager must not tell them.
+//! The files are under the exec root and disappear on reboot, because a locked manager's disk must not reveal them.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
@@ -10,56 +11,56 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use shoal_api::types::EventMessage;
 
-/// An event and the entry of the managers' log that it is of.
+/// An event and the index of the Raft log entry that caused it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) index: u64,
     pub(super) event: EventMessage,
 }
 
-/// The files, the last of which grows.
+/// A pair of history files. Events are appended to the current one.
 #[derive(Debug)]
 pub(super) struct Archive {
     path: PathBuf,
     file: File,
     bytes: u64,
-    /// Bytes of one file, about.
-    most: u64,
+    /// The size at which the current file is rotated.
+    rotate_bytes: u64,
 }
 
-/// What the files held at a moment.
+/// The content of the files at one point in time.
 #[derive(Debug, Default)]
-pub(super) struct Past(Vec<(PathBuf, io::Take<File>)>);
+pub(super) struct History(Vec<(PathBuf, io::Take<File>)>);
 
 impl Archive {
-    /// Goes on with the files of this name.
-    pub(super) fn open(path: &Path, most: u64) -> io::Result<Self> {
+    /// Opens the archive at `path` for appending.
+    pub(super) fn open(path: &Path, rotate_bytes: u64) -> io::Result<Self> {
         let mut file = OpenOptions::new().create(true).append(true).mode(0o600).open(path)?;
-        // Ends a line that was cut off.
+        // Terminate a line that a crash may have truncated.
         file.write_all(b"\n")?;
         let bytes = file.metadata()?.len();
-        Ok(Self { path: path.to_owned(), file, bytes, most })
+        Ok(Self { path: path.to_owned(), file, bytes, rotate_bytes })
     }
 
-    /// Adds events, all of them or, where the disk fails, none that anybody reads.
+    /// Appends events in one write. If the disk fails, readers skip the partial line.
     pub(super) fn append(&mut self, records: &[Record]) -> io::Result<()> {
         let mut lines = Vec::new();
         for record in records {
             serde_json::to_writer(&mut lines, record)?;
             lines.push(b'\n');
         }
-        if self.bytes >= self.most {
-            fs::rename(&self.path, before(&self.path))?;
-            *self = Self::open(&self.path, self.most)?;
+        if self.bytes >= self.rotate_bytes {
+            fs::rename(&self.path, rotated_path(&self.path))?;
+            *self = Self::open(&self.path, self.rotate_bytes)?;
         }
         self.bytes += lines.len() as u64;
         self.file.write_all(&lines)
     }
 
-    /// All that is there now.
-    pub(super) fn past(&self) -> io::Result<Past> {
+    /// Returns the events stored so far.
+    pub(super) fn history(&self) -> io::Result<History> {
         let mut files = Vec::new();
-        for path in [before(&self.path), self.path.clone()] {
+        for path in [rotated_path(&self.path), self.path.clone()] {
             match File::open(&path) {
                 Ok(file) => {
                     let length = file.metadata()?.len();
@@ -69,12 +70,12 @@ impl Archive {
                 Err(error) => return Err(error),
             }
         }
-        Ok(Past(files))
+        Ok(History(files))
     }
 }
 
-impl Past {
-    /// The events, oldest first. Lines that cannot be parsed stay in the file and cause one warning per file.
+impl History {
+    /// Returns the events, oldest first. Lines that cannot be parsed stay in the file and cause one warning per file.
     pub(super) fn records(self) -> impl Iterator<Item = Record> {
         self.0.into_iter().flat_map(|(path, file)| {
             let lines = BufReader::new(file).split(b'\n').map_while(Result::ok).filter(|line| !line.is_empty());
@@ -92,7 +93,7 @@ impl Past {
     }
 }
 
-fn before(path: &Path) -> PathBuf {
+fn rotated_path(path: &Path) -> PathBuf {
     path.with_added_extension("before")
 }
 
@@ -105,13 +106,13 @@ mod tests {
     }
 
     fn indices(archive: &Archive) -> Vec<u64> {
-        archive.past().unwrap().records().map(|record| record.index).collect()
+        archive.history().unwrap().records().map(|record| record.index).collect()
     }
 
     #[test]
-    fn the_latest_are_kept_and_found_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("node");
+    fn keeps_the_latest_events_and_recovers_from_a_truncated_line() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("node");
         let mut archive = Archive::open(&path, 1000).unwrap();
         for index in 0..100 {
             archive.append(&[record(index)]).unwrap();

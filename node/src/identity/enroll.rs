@@ -1,4 +1,4 @@
-//! Getting a certificate: the first by join token, each further one by the one before.
+//! Obtains node certificates: the first with a join token, and each later one with the previous certificate.
 
 use std::sync::Arc;
 
@@ -9,7 +9,9 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use shoal_manager::ca::{CaError, JoinToken, KeyAndRequest, TokenError};
 use shoal_manager::keys::KeyError;
-use shoal_manager::tls::{AddressError, Ended, ManagerConnector, NodeTls, SwarmClock, Trust, wall_clock};
+use shoal_manager::tls::{
+    AddressError, ExpiredPolicy, ManagerConnector, NodeTls, SwarmClock, SwarmVerifier, wall_clock,
+};
 use shoal_proto::grpc::certificate_authority_client::CertificateAuthorityClient;
 use shoal_proto::grpc::{IssueReply, IssueRequest, RootRequest};
 use shoal_proto::model::{Availability, Sensitive, Timestamp};
@@ -18,154 +20,157 @@ use super::tls::{TlsError, certified_key, roots};
 use super::{Credentials, Enrolled};
 use crate::limits::ENROLL_TIMEOUT;
 
-/// No certificate could be had.
+/// Enrollment or renewal failed.
 #[derive(Debug, thiserror::Error)]
 pub enum EnrollError {
-    /// The token has no token's form, or names another swarm's root.
+    /// The token is malformed, or its digest is that of another swarm's root.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// The manager's address is none.
+    /// The manager's address is invalid.
     #[error(transparent)]
     Address(#[from] AddressError),
-    /// The key could not be made, or what came back is no certificate of a swarm's.
+    /// Key generation failed, or the response is not a swarm node certificate.
     #[error(transparent)]
     Certificate(#[from] CaError),
-    /// What came back as the managers' unlock key is none.
+    /// The unlock key in the response is malformed.
     #[error(transparent)]
     UnlockKey(#[from] KeyError),
-    /// The root that came back can't be trusted.
+    /// The root certificate in the response is unusable.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The manager refused.
+    /// The manager rejected the request.
     #[error("{0}")]
-    Refused(String),
-    /// The manager could not be reached, or broke off.
+    Rejected(String),
+    /// The manager could not be reached, or the connection failed.
     #[error(
         "could not reach the manager at {address}: check that the address is right, that shoald runs there and that this TCP port is open"
     )]
     Unreachable {
-        /// Where.
         address: String,
-        /// Why.
         #[source]
-        source: Breakdown,
+        source: TransportError,
     },
-    /// The manager's certificate has ended, or this host's clock is ahead.
+    /// The manager's certificate has expired, or this host's clock is ahead.
     #[error(
-        "by this host's clock the certificate of the manager at {0} has expired: set the clock, with a time server if there is one; if it is right, see why the manager's shoald got no new certificate"
+        "the certificate of the manager at {0} has expired according to this host's clock: check the clock (use NTP if possible); if it is correct, check why shoald on the manager did not renew its certificate"
     )]
-    Ended(String),
-    /// Who answered is no certificate authority.
-    #[error("the manager at {0} answered with a certificate that is not of this swarm's root: another one is asked")]
-    Foreign(String),
-    /// It took too long.
+    Expired(String),
+    /// The responder is not this swarm's CA.
     #[error(
-        "timed out: the manager at {0} did not answer; check that the address is right and that this TCP port is open"
+        "the manager at {0} returned a certificate that was not issued by this swarm's root CA; trying another manager"
+    )]
+    UntrustedIssuer(String),
+    #[error(
+        "timed out: the manager at {0} did not respond; check that the address is right and that this TCP port is open"
     )]
     TimedOut(String),
 }
 
-/// Why a call broke off, in the words of the lowest layer: what the layers above say is of use to nobody who joins.
+/// A failed gRPC call. Displays only the root cause, because the outer layers' messages do not help a user who is
+/// joining.
 #[derive(Debug, thiserror::Error)]
-#[error("{}", deepest(.0))]
-pub struct Breakdown(Box<tonic::Status>);
+#[error("{}", root_cause(.0))]
+pub struct TransportError(Box<tonic::Status>);
 
-fn deepest(status: &tonic::Status) -> String {
+fn root_cause(status: &tonic::Status) -> String {
     let causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
     causes.last().map_or_else(|| status.message().to_owned(), ToString::to_string)
 }
 
-/// Joins by token: fetches the root, checks it against the token's digest, and asks for a certificate over a connection
-/// that trusts that root alone.
+/// Enrolls with a join token. Fetches the root CA, checks it against the token's digest, and requests a certificate
+/// over a connection that trusts only that root.
 ///
 /// # Errors
-/// [`EnrollError`]; nothing is kept.
+/// Nothing is stored on failure.
 pub async fn enroll(remote: &str, token: &str, availability: Availability) -> Result<Enrolled, EnrollError> {
     let parsed: JoinToken = token.parse()?;
     let attempt = async {
-        let mut stranger = CertificateAuthorityClient::new(ManagerConnector::new(&trusting_anyone()).channel(remote)?);
-        let root = stranger.root(RootRequest {}).await.map_err(|status| refused(remote, status))?.into_inner().root_pem;
+        let mut unverified =
+            CertificateAuthorityClient::new(ManagerConnector::new(&insecure_config()).channel(remote)?);
+        let root =
+            unverified.root(RootRequest {}).await.map_err(|status| enroll_error(remote, status))?.into_inner().root_pem;
         parsed.verify_root(&root)?;
-        let trust = trust(roots(&root)?, Ended::Refused);
+        let trust = trust(roots(&root)?, ExpiredPolicy::Reject);
         let config = ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(trust));
         let config = config.with_no_client_auth();
-        let mut known = CertificateAuthorityClient::new(ManagerConnector::new(&Arc::new(config)).channel(remote)?);
-        let made = KeyAndRequest::generate()?;
+        let mut verified = CertificateAuthorityClient::new(ManagerConnector::new(&Arc::new(config)).channel(remote)?);
+        let key_and_csr = KeyAndRequest::generate()?;
         let request = IssueRequest {
-            request_pem: made.request_pem,
+            request_pem: key_and_csr.request_pem,
             token: token.trim().to_owned(),
             availability: availability_name(availability).to_owned(),
             node_id: String::new(),
         };
-        let reply = known.issue(request).await.map_err(|status| refused(remote, status))?.into_inner();
-        enrolled(reply, made.key_pem)
+        let reply = verified.issue(request).await.map_err(|status| enroll_error(remote, status))?.into_inner();
+        enrolled(reply, key_and_csr.key_pem)
     };
     tokio::time::timeout(ENROLL_TIMEOUT, attempt).await.map_err(|_| EnrollError::TimedOut(remote.to_owned()))?
 }
 
-/// Asks for the next certificate, with a key of its own, by the present one, which may have ended. So may have that of the
-/// manager that is asked; what it answers counts only if it comes of the swarm's root.
+/// Requests a new certificate for a new key, authenticating with the current certificate. Both that and the manager's
+/// certificate may have expired, so the response is accepted only if it chains to the swarm's root.
 ///
 /// # Errors
-/// [`EnrollError`]; the present certificate stays.
-pub async fn renew(remote: &str, tls: &NodeTls, present: &Credentials) -> Result<Enrolled, EnrollError> {
+/// On failure, the current certificate stays in use.
+pub async fn renew(remote: &str, tls: &NodeTls, current: &Credentials) -> Result<Enrolled, EnrollError> {
     let attempt = async {
-        let mut client = CertificateAuthorityClient::new(ManagerConnector::new(&tls.returning).channel(remote)?);
-        let made = KeyAndRequest::generate()?;
+        let mut client =
+            CertificateAuthorityClient::new(ManagerConnector::new(&tls.client_allow_expired).channel(remote)?);
+        let key_and_csr = KeyAndRequest::generate()?;
         let request = IssueRequest {
-            request_pem: made.request_pem,
+            request_pem: key_and_csr.request_pem,
             token: String::new(),
             availability: String::new(),
-            node_id: present.holder.node.to_string(),
+            node_id: current.holder.node.to_string(),
         };
-        let reply = client.issue(request).await.map_err(|status| refused(remote, status))?.into_inner();
-        let enrolled = enrolled(reply, made.key_pem)?;
-        if succeeds(&enrolled.credentials, present)? {
+        let reply = client.issue(request).await.map_err(|status| enroll_error(remote, status))?.into_inner();
+        let enrolled = enrolled(reply, key_and_csr.key_pem)?;
+        if is_trusted_renewal(&enrolled.credentials, current)? {
             Ok(enrolled)
         } else {
-            Err(EnrollError::Foreign(remote.to_owned()))
+            Err(EnrollError::UntrustedIssuer(remote.to_owned()))
         }
     };
     tokio::time::timeout(ENROLL_TIMEOUT, attempt).await.map_err(|_| EnrollError::TimedOut(remote.to_owned()))?
 }
 
-/// Whether the root that a node trusts vouches for its next certificate, which is of the node's own new key. Nobody can
-/// have that who does not speak to the certificate authority: so the rest of the answer is true as well.
-fn succeeds(next: &Credentials, present: &Credentials) -> Result<bool, EnrollError> {
+/// Returns whether the new certificate is for this node's new key and chains to the root that the node already trusts.
+/// Only the real CA can produce such a certificate, so the rest of the response can be trusted too.
+fn is_trusted_renewal(next: &Credentials, current: &Credentials) -> Result<bool, EnrollError> {
     let key = certified_key(next)?;
-    let Some((certificate, behind)) = key.cert.split_first() else { return Ok(false) };
-    let trust = trust(roots(&present.root_pem)?, Ended::LetIn);
-    let is_of_root = trust.verify_client_cert(certificate, behind, UnixTime::now()).is_ok();
-    let (next, present) = (next.holder, present.holder);
-    Ok(is_of_root && next.node == present.node && next.cluster == present.cluster)
+    let Some((certificate, intermediates)) = key.cert.split_first() else { return Ok(false) };
+    let trust = trust(roots(&current.root_pem)?, ExpiredPolicy::Allow);
+    let chains_to_root = trust.verify_client_cert(certificate, intermediates, UnixTime::now()).is_ok();
+    let (next, current) = (next.holder, current.holder);
+    Ok(chains_to_root && next.node == current.node && next.cluster == current.cluster)
 }
 
-fn trust(roots: RootCertStore, ended: Ended) -> Trust {
-    Trust::new(move || Ok(roots.clone()), &SwarmClock::default(), ended)
+fn trust(roots: RootCertStore, expired: ExpiredPolicy) -> SwarmVerifier {
+    SwarmVerifier::new(move || Ok(roots.clone()), &SwarmClock::default(), expired)
 }
 
 fn enrolled(reply: IssueReply, key: Sensitive) -> Result<Enrolled, EnrollError> {
     let unlock_key = if reply.unlock_key.is_empty() { None } else { Some(reply.unlock_key.parse()?) };
     let credentials = Credentials::new(reply.certificate_pem, key, reply.root_pem)?;
-    // A release that does not tell.
+    // Older releases do not send their time.
     let time = if reply.time_ns == 0 { wall_clock() } else { Timestamp(reply.time_ns) };
     Ok(Enrolled { credentials, unlock_key, time })
 }
 
-fn refused(remote: &str, status: tonic::Status) -> EnrollError {
+fn enroll_error(remote: &str, status: tonic::Status) -> EnrollError {
     match status.code() {
-        _ if has_ended(&status) => EnrollError::Ended(remote.to_owned()),
+        _ if is_expired_certificate(&status) => EnrollError::Expired(remote.to_owned()),
         tonic::Code::Unavailable | tonic::Code::Unknown | tonic::Code::Cancelled
             if status.message().is_empty() || std::error::Error::source(&status).is_some() =>
         {
-            EnrollError::Unreachable { address: remote.to_owned(), source: Breakdown(Box::new(status)) }
+            EnrollError::Unreachable { address: remote.to_owned(), source: TransportError(Box::new(status)) }
         }
-        _ => EnrollError::Refused(status.message().to_owned()),
+        _ => EnrollError::Rejected(status.message().to_owned()),
     }
 }
 
-/// Whether the handshake failed because the manager's certificate has ended.
-fn has_ended(status: &tonic::Status) -> bool {
+/// Returns whether the handshake failed because the manager's certificate has expired.
+fn is_expired_certificate(status: &tonic::Status) -> bool {
     let mut causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
     causes.any(|cause| {
         let within = cause.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
@@ -182,23 +187,24 @@ fn availability_name(availability: Availability) -> &'static str {
     }
 }
 
-/// For the one call that fetches the root, before there is anything to verify it with but the token's digest.
-fn trusting_anyone() -> Arc<ClientConfig> {
+/// Returns a configuration that accepts any server. Used only to fetch the root, which is then checked against the
+/// token's digest.
+fn insecure_config() -> Arc<ClientConfig> {
     let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
     let config = ClientConfig::builder()
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Anyone { algorithms }))
+        .with_custom_certificate_verifier(Arc::new(InsecureVerifier { algorithms }))
         .with_no_client_auth();
     Arc::new(config)
 }
 
-/// Takes any certificate; the root is checked by its digest instead.
+/// Accepts any server certificate. The fetched root is verified by its digest instead.
 #[derive(Debug)]
-struct Anyone {
+struct InsecureVerifier {
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for Anyone {
+impl ServerCertVerifier for InsecureVerifier {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,

@@ -1,9 +1,9 @@
-//! The node's credentials on disk, laid as Docker lays them: `swarm-node.crt`, `swarm-node.key`, `swarm-root-ca.crt`
-//! under `<data-root>/swarm/certificates/`.
+//! The node's credentials on disk, in Docker's layout: `swarm-node.crt`, `swarm-node.key` and `swarm-root-ca.crt` under
+//! `<data-root>/swarm/certificates/`.
 //!
-//! A renewal writes key and certificate. A crash between the two must not leave a pair that does not match, so the new
-//! key lies in the certificate's own temporary directory until all three are there, and the directory is swapped whole.
-//! The key of a manager that is locked is sealed; its certificate and the root can be read by anybody.
+//! A renewal replaces both the key and the certificate, and a crash must not leave a mismatched pair. All three files
+//! are therefore written to a temporary directory, which is then swapped in. A locked manager's key is encrypted. The
+//! certificate and the root are not secret.
 
 use std::fs;
 use std::io::{self, Write};
@@ -11,7 +11,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use shoal_manager::ca::Identity;
-use shoal_manager::keys::{DataKeys, KeyError, is_sealed_pem};
+use shoal_manager::keys::{DataKeys, KeyError, is_encrypted_pem};
 use shoal_proto::model::Sensitive;
 
 use super::Credentials;
@@ -21,23 +21,21 @@ const CERTIFICATE: &str = "swarm-node.crt";
 const KEY: &str = "swarm-node.key";
 const ROOT: &str = "swarm-root-ca.crt";
 
-/// Where the credentials lie.
+/// The directory that holds the credentials.
 #[derive(Debug, Clone)]
 pub struct CertificateFiles {
     directory: PathBuf,
 }
 
-/// The credentials can't be read or written.
+/// The credentials cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("failed to {action} {path}")]
     Io {
-        /// What was being done.
+        /// The operation, as a verb.
         action: &'static str,
-        /// With what.
         path: PathBuf,
-        /// Why not.
         #[source]
         source: io::Error,
     },
@@ -50,22 +48,22 @@ pub enum FilesError {
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The private key is sealed, or the keys that open it can't be had.
+    /// The private key is encrypted, or the keys that decrypt it are unavailable.
     #[error(transparent)]
     Key(#[from] KeyError),
 }
 
 impl CertificateFiles {
-    /// Below the daemon's swarm directory.
+    /// Uses `certificates/` under the daemon's swarm directory.
     #[must_use]
     pub fn new(swarm_directory: &Path) -> Self {
         Self { directory: swarm_directory.join("certificates") }
     }
 
-    /// Whose certificate is on disk; `None` when there is none. Needs no key.
+    /// Returns the identity in the stored certificate, or `None` if there is none. Does not need the private key.
     ///
     /// # Errors
-    /// [`FilesError`] when a file is there and can't be read, or is none of a swarm's.
+    /// Fails if the certificate exists but is unreadable or is not a swarm node certificate.
     pub fn holder(&self) -> Result<Option<Identity>, FilesError> {
         self.finish_swap()?;
         if !self.directory.exists() {
@@ -75,10 +73,10 @@ impl CertificateFiles {
         Identity::from_pem(&read(&path)?).map(Some).map_err(invalid(&path))
     }
 
-    /// What is on disk; `None` when this node has none. `keys` open a private key that is sealed.
+    /// Loads the credentials, or returns `None` if the node has none. `keys` decrypts an encrypted private key.
     ///
     /// # Errors
-    /// [`FilesError`] when a file is there and can't be read, or is none of a swarm's.
+    /// Fails if a file is unreadable or invalid, or if the key is encrypted and `keys` is `None`.
     pub fn load(&self, keys: Option<&DataKeys>) -> Result<Option<Credentials>, FilesError> {
         if self.holder()?.is_none() {
             return Ok(None);
@@ -86,8 +84,8 @@ impl CertificateFiles {
         let [certificate_path, key_path, root_path] = [CERTIFICATE, KEY, ROOT].map(|name| self.directory.join(name));
         let (key, root) = (read(&key_path)?, read(&root_path)?);
         let key = match keys {
-            _ if !is_sealed_pem(&key) => Sensitive(key),
-            Some(keys) => keys.open_pem(&key).map_err(invalid(&key_path))?,
+            _ if !is_encrypted_pem(&key) => Sensitive(key),
+            Some(keys) => keys.decrypt_pem(&key).map_err(invalid(&key_path))?,
             None => return Err(KeyError::Locked.into()),
         };
         roots(&root).map_err(invalid(&root_path))?;
@@ -96,16 +94,16 @@ impl CertificateFiles {
         Ok(Some(credentials))
     }
 
-    /// Replaces what is on disk, as one. With `seal`, the private key is sealed.
+    /// Atomically replaces the stored credentials. If `encryption` is set, the private key is encrypted with it.
     ///
     /// # Errors
-    /// [`FilesError::Io`]; what was there before still is.
-    pub fn store(&self, credentials: &Credentials, seal: Option<&DataKeys>) -> Result<(), FilesError> {
-        let key = match seal {
-            Some(keys) => keys.seal_pem(&credentials.key_pem)?,
+    /// On failure, the previous credentials remain on disk.
+    pub fn store(&self, credentials: &Credentials, encryption: Option<&DataKeys>) -> Result<(), FilesError> {
+        let key = match encryption {
+            Some(keys) => keys.encrypt_pem(&credentials.key_pem)?,
             None => credentials.key_pem.0.clone(),
         };
-        let fresh = self.beside("new");
+        let fresh = self.sibling("new");
         if fresh.exists() {
             fs::remove_dir_all(&fresh).map_err(|source| failed("remove", &fresh, source))?;
         }
@@ -118,7 +116,7 @@ impl CertificateFiles {
         write(&fresh.join(ROOT), &credentials.root_pem, 0o644)?;
         write(&fresh.join(CERTIFICATE), &credentials.certificate_pem, 0o644)?;
         sync_directory(&fresh)?;
-        let old = self.beside("old");
+        let old = self.sibling("old");
         if self.directory.exists() {
             fs::rename(&self.directory, &old).map_err(|source| failed("rename", &self.directory, source))?;
         }
@@ -132,22 +130,23 @@ impl CertificateFiles {
         Ok(())
     }
 
-    /// A crash between the two renames of `store` left `.old` in place of the directory; the complete `.new` goes on.
+    /// Recovers from a crash between the two renames in `store`, which leaves `.old` but no live directory. Prefers
+    /// `.new` if it is complete.
     fn finish_swap(&self) -> Result<(), FilesError> {
-        let (fresh, old) = (self.beside("new"), self.beside("old"));
+        let (fresh, old) = (self.sibling("new"), self.sibling("old"));
         if !self.directory.exists() && old.exists() {
             let from = if fresh.join(CERTIFICATE).exists() { &fresh } else { &old };
             fs::rename(from, &self.directory).map_err(|source| failed("rename", from, source))?;
         }
-        for left in [fresh, old] {
-            if left.exists() {
-                fs::remove_dir_all(&left).map_err(|source| failed("remove", &left, source))?;
+        for leftover in [fresh, old] {
+            if leftover.exists() {
+                fs::remove_dir_all(&leftover).map_err(|source| failed("remove", &leftover, source))?;
             }
         }
         Ok(())
     }
 
-    fn beside(&self, suffix: &str) -> PathBuf {
+    fn sibling(&self, suffix: &str) -> PathBuf {
         self.directory.with_extension(suffix)
     }
 }

@@ -1,4 +1,4 @@
-//! TLS settings that follow the node's credentials: each handshake uses those of its moment.
+//! TLS configurations that track the node's credentials: each handshake uses the current ones.
 
 use std::sync::Arc;
 
@@ -7,60 +7,60 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig, SignatureScheme};
-use shoal_manager::tls::{Ended, NodeTls, Trust};
+use shoal_manager::tls::{ExpiredPolicy, NodeTls, SwarmVerifier};
 
 use super::{Credentials, NodeIdentity};
 
-/// The credentials can't be used for TLS.
+/// The credentials cannot be used for TLS.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// Root, certificate or key is no PEM of its kind.
-    #[error("failed to read the node's {0}: it is no PEM of its kind")]
+    /// The root, certificate or key is not valid PEM of the expected type.
+    #[error("failed to read the node's {0}: not valid PEM of the expected type")]
     Pem(&'static str),
-    /// They do not fit together.
+    /// The certificate and key do not match.
     #[error("failed to use the node's certificate and key for TLS")]
     Rustls(#[from] rustls::Error),
 }
 
-/// Both halves of mutual TLS.
+/// Builds the client and server configurations for mutual TLS.
 ///
 /// # Errors
-/// [`TlsError`] when the present credentials can't be used.
+/// Fails if the current credentials are unusable.
 pub fn node_tls(identity: &NodeIdentity) -> Result<NodeTls, TlsError> {
     Ok(NodeTls {
-        client: client_config(identity, Ended::Refused)?,
-        returning: client_config(identity, Ended::LetIn)?,
+        client: client_config(identity, ExpiredPolicy::Reject)?,
+        client_allow_expired: client_config(identity, ExpiredPolicy::Allow)?,
         server: server_config(identity)?,
         clock: identity.clock().clone(),
     })
 }
 
-/// For the manager's listener: shows this node's certificate, takes callers with one of the swarm's and, for joining
-/// hosts, callers with none. Who shows one that has ended is let in, for the manager to tell what it may do.
+/// Builds the configuration for the manager's listener. It accepts clients with a swarm certificate and, for joining
+/// nodes, clients without one. Expired certificates pass the handshake, and the manager decides what they may do.
 fn server_config(identity: &NodeIdentity) -> Result<Arc<ServerConfig>, TlsError> {
     certified_key(&identity.current())?;
     let mut config = ServerConfig::builder()
-        .with_client_cert_verifier(trust(identity, Ended::LetIn)?)
-        .with_cert_resolver(Arc::new(Shown { identity: identity.clone() }));
+        .with_client_cert_verifier(trust(identity, ExpiredPolicy::Allow)?)
+        .with_cert_resolver(Arc::new(CertResolver { identity: identity.clone() }));
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(Arc::new(config))
 }
 
-/// For calls to managers: trusts the swarm's root, shows this node's certificate.
-fn client_config(identity: &NodeIdentity, ended: Ended) -> Result<Arc<ClientConfig>, TlsError> {
+/// Builds the configuration for calls to managers. It trusts the swarm's root and presents this node's certificate.
+fn client_config(identity: &NodeIdentity, expired: ExpiredPolicy) -> Result<Arc<ClientConfig>, TlsError> {
     certified_key(&identity.current())?;
     let mut config = ClientConfig::builder()
         .dangerous()
-        .with_custom_certificate_verifier(trust(identity, ended)?)
-        .with_client_cert_resolver(Arc::new(Shown { identity: identity.clone() }));
+        .with_custom_certificate_verifier(trust(identity, expired)?)
+        .with_client_cert_resolver(Arc::new(CertResolver { identity: identity.clone() }));
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(Arc::new(config))
 }
 
-/// The trust store of a PEM with one or more certificates.
+/// Builds a trust store from one or more PEM certificates.
 ///
 /// # Errors
-/// [`TlsError::Pem`] when it holds none.
+/// Returns [`TlsError::Pem`] if there are none.
 pub(super) fn roots(pem: &str) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
@@ -77,43 +77,47 @@ pub(super) fn certified_key(credentials: &Credentials) -> Result<CertifiedKey, T
     Ok(CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider())?)
 }
 
-/// Verifies others by the root of the moment. A root that can't be used is refused here, not at the first handshake.
-fn trust(identity: &NodeIdentity, ended: Ended) -> Result<Arc<Trust>, TlsError> {
+/// Builds a verifier that uses the current root for each handshake. An unusable root fails here, not at the first
+/// handshake.
+fn trust(identity: &NodeIdentity, expired: ExpiredPolicy) -> Result<Arc<SwarmVerifier>, TlsError> {
     roots(&identity.current().root_pem)?;
     let clock = identity.clock().clone();
     let identity = identity.clone();
-    let present =
+    let current_roots =
         move || roots(&identity.current().root_pem).map_err(|error| rustls::Error::General(error.to_string()));
-    Ok(Arc::new(Trust::new(present, &clock, ended)))
+    Ok(Arc::new(SwarmVerifier::new(current_roots, &clock, expired)))
 }
 
-/// Shows the certificate of the moment.
+/// Presents the node's current certificate.
 #[derive(Debug)]
-struct Shown {
+struct CertResolver {
     identity: NodeIdentity,
 }
 
-impl Shown {
-    fn now(&self) -> Option<Arc<CertifiedKey>> {
+impl CertResolver {
+    fn current(&self) -> Option<Arc<CertifiedKey>> {
         match certified_key(&self.identity.current()) {
             Ok(key) => Some(Arc::new(key)),
             Err(error) => {
-                tracing::error!(error = &error as &dyn std::error::Error, "the node's certificate can't be shown");
+                tracing::error!(
+                    error = &error as &dyn std::error::Error,
+                    "failed to load the node's certificate for a TLS handshake"
+                );
                 None
             }
         }
     }
 }
 
-impl ResolvesServerCert for Shown {
+impl ResolvesServerCert for CertResolver {
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.now()
+        self.current()
     }
 }
 
-impl ResolvesClientCert for Shown {
+impl ResolvesClientCert for CertResolver {
     fn resolve(&self, _hints: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.now()
+        self.current()
     }
 
     fn has_certs(&self) -> bool {

@@ -30,7 +30,7 @@ impl ApiSettings {
     pub(super) fn parse(values: &Values) -> Result<Self, SettingsError> {
         let tls = tls_files(values)?;
         let parse_host = |host: &String| {
-            let remedy = "unix:///path/to.sock or tcp://ADDRESS:PORT is expected";
+            let remedy = "expected unix:///path/to.sock or tcp://ADDRESS:PORT";
             host.parse().map_err(|_| SettingsError::invalid("host", host, remedy))
         };
         let mut hosts = values.all("host").iter().map(parse_host).collect::<Result<Vec<_>, _>>()?;
@@ -48,7 +48,7 @@ impl ApiSettings {
         Ok(Self { hosts, tls, socket_group: socket_group(values)? })
     }
 
-    /// One warning for each listener that other hosts can use without authentication.
+    /// Returns one warning for each listener that other hosts can use without authentication.
     #[must_use]
     pub fn exposure_warnings(&self) -> Vec<String> {
         let (scheme, missing) = match &self.tls {
@@ -83,14 +83,14 @@ fn tls_files(values: &Values) -> Result<Option<TlsFiles>, SettingsError> {
     }))
 }
 
-/// Where dockerd looks for the TLS files that are not named.
+/// Returns the directory in which dockerd looks for TLS files that no flag specifies.
 fn certificate_directory() -> PathBuf {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let home = || variable("HOME").unwrap_or_else(|| "/root".into()).join(".docker");
     variable("DOCKER_CERT_PATH").or_else(|| variable("DOCKER_CONFIG")).unwrap_or_else(home)
 }
 
-/// Only the default group may be missing.
+/// Resolves `--group` to a group ID. Only the default group may be missing.
 fn socket_group(values: &Values) -> Result<Option<u32>, SettingsError> {
     let name = values.last("group").unwrap_or(DEFAULT_GROUP);
     match (Group::from_name(name).ok().flatten(), name.parse()) {

@@ -28,7 +28,7 @@ pub(super) fn parse(values: &Values) -> Result<BridgeSettings, SettingsError> {
 }
 
 fn parse_host_ip(text: &str) -> Result<IpAddr, SettingsError> {
-    text.parse().map_err(|_| SettingsError::invalid("ip", text, "an IP address is expected, such as 127.0.0.1"))
+    text.parse().map_err(|_| SettingsError::invalid("ip", text, "expected an IP address, such as 127.0.0.1"))
 }
 
 fn parse_bridge_address(text: &str) -> Result<Cidr, SettingsError> {
@@ -36,12 +36,12 @@ fn parse_bridge_address(text: &str) -> Result<Cidr, SettingsError> {
         let ((network, broadcast), (address, _)) = (cidr.bounds(), Cidr::host(cidr.address).bounds());
         cidr.address.is_ipv4() && network < address && address < broadcast
     };
-    let remedy = "the bridge's own IPv4 address and prefix length are expected, such as 172.26.0.1/16";
+    let remedy = "expected the bridge's own IPv4 address and prefix length, such as 172.26.0.1/16";
     text.parse().ok().filter(is_host_address).ok_or_else(|| SettingsError::invalid("bip", text, remedy))
 }
 
 fn parse_pool(text: &str) -> Result<AddressPool, SettingsError> {
-    let remedy = "base=ADDRESS/PREFIX,size=PREFIX is expected, such as base=172.30.0.0/16,size=24";
+    let remedy = "expected base=ADDRESS/PREFIX,size=PREFIX, such as base=172.30.0.0/16,size=24";
     let invalid = || SettingsError::invalid("default-address-pool", text, remedy);
     let (mut base, mut size) = (None, None);
     for part in text.to_ascii_lowercase().split(',') {

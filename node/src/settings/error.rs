@@ -1,4 +1,4 @@
-//! Why the daemon's settings cannot be used.
+//! Errors from loading the daemon's settings.
 
 use std::io;
 use std::path::PathBuf;
@@ -27,51 +27,38 @@ pub enum SettingsError {
 }
 
 impl SettingsError {
-    /// `flag` is the long name, without dashes.
+    /// Creates an invalid-value error. `flag` is the long name, without dashes.
     pub(super) fn invalid(flag: &str, value: &str, remedy: impl Into<String>) -> Self {
         Self::Value { name: format!("--{flag}"), value: value.to_owned(), remedy: remedy.into() }
     }
 }
 
-/// The configuration file can't be used.
+/// The configuration file is unreadable or invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// It can't be read.
     #[error("failed to read the configuration file {path}")]
     Read {
-        /// Which.
         path: PathBuf,
-        /// Why.
         #[source]
         source: io::Error,
     },
-    /// It is no JSON object.
-    #[error("failed to parse the configuration file {path}: a JSON object is expected")]
+    /// The file is not a JSON object.
+    #[error("failed to parse the configuration file {path}: expected a JSON object")]
     Parse {
-        /// Which.
         path: PathBuf,
-        /// Where and why.
         #[source]
         source: serde_json::Error,
     },
-    /// A key is unknown.
-    #[error("the configuration file {path} has the key '{key}', which no setting has: mend or remove it")]
-    UnknownKey {
-        /// Which file.
-        path: PathBuf,
-        /// Which key.
-        key: String,
-    },
-    /// A value has a type that its setting cannot have.
+    #[error("unknown key '{key}' in configuration file {path}")]
+    UnknownKey { path: PathBuf, key: String },
+    /// A value has an unsupported JSON type.
     #[error(
-        "the configuration file {path} has for '{key}' the value {value}: a text, number, true, false or list is expected"
+        "invalid value {value} for '{key}' in configuration file {path}: expected a string, number, boolean or list"
     )]
     Type {
-        /// Which file.
         path: PathBuf,
-        /// Which key.
         key: String,
-        /// What was there.
+        /// The value, as JSON text.
         value: String,
     },
 }

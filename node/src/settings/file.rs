@@ -1,4 +1,4 @@
-//! The configuration file: JSON with dockerd's keys. An empty file, as /dev/null is, sets nothing.
+//! Reads the configuration file, which is JSON with dockerd's keys. An empty file, such as /dev/null, sets nothing.
 
 use std::io;
 use std::path::Path;
@@ -9,7 +9,7 @@ use super::error::FileError;
 use super::flags::FLAGS;
 use super::value::Values;
 
-/// Reads the file; one that is not there sets nothing unless it was asked for by name.
+/// Reads the file. A missing file sets nothing, unless the user named it explicitly (`named`).
 pub(super) fn read(path: &Path, named: bool) -> Result<Values, FileError> {
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
@@ -27,7 +27,7 @@ pub(super) fn read(path: &Path, named: bool) -> Result<Values, FileError> {
             .iter()
             .find(|flag| flag.key == key)
             .ok_or_else(|| FileError::UnknownKey { path: path.to_owned(), key: key.clone() })?;
-        let items = texts(value).ok_or_else(|| FileError::Type {
+        let items = flag_values(value).ok_or_else(|| FileError::Type {
             path: path.to_owned(),
             key: key.clone(),
             value: value.to_string(),
@@ -39,13 +39,14 @@ pub(super) fn read(path: &Path, named: bool) -> Result<Values, FileError> {
     Ok(values)
 }
 
-/// A JSON value as what the command line would say: lists repeat, objects are `key=value` (joined by commas inside a list).
-fn texts(value: &Value) -> Option<Vec<String>> {
+/// Converts a JSON value to command-line values. A list gives one value per element. An object gives `key=value` pairs,
+/// which are joined by commas if the object is inside a list.
+fn flag_values(value: &Value) -> Option<Vec<String>> {
     match value {
         Value::Array(items) => items
             .iter()
             .map(|item| match item {
-                Value::Object(_) => texts(item).map(|pairs| pairs.join(",")),
+                Value::Object(_) => flag_values(item).map(|pairs| pairs.join(",")),
                 other => scalar(other),
             })
             .collect(),
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_it_does_not_know() {
+    fn rejects_unknown_keys_and_invalid_files() {
         assert!(matches!(read_text(r#"{"data-rot": "/x"}"#), Err(FileError::UnknownKey { .. })));
         assert!(matches!(read_text(r#"{"data-root": "/x""#), Err(FileError::Parse { .. })));
         assert!(matches!(read_text(r#"{"data-root": null}"#), Err(FileError::Type { .. })));

@@ -1,49 +1,44 @@
-//! The daemon's flags: dockerd's, of releases 20.10 to 29, in one table.
+//! The table of the daemon's flags, which covers those of dockerd 20.10 to 29.
 //!
-//! A flag that Shoal has a meaning for is `Meant`; any other is accepted, so that a dockerd unit file keeps working, and
-//! warned about once. The exception is a value that asks for protection: `protection` refuses it.
+//! A flag that Shoal implements is `Implemented`. Any other is accepted with one warning, so that a dockerd unit file
+//! keeps working. The exception is a value that asks for a security feature, which `protection` rejects.
 
-/// One flag.
+/// A command-line flag.
 #[derive(Debug)]
 pub(super) struct Flag {
-    /// `--long`.
+    /// The long name, without dashes.
     pub(super) long: &'static str,
-    /// `-s`.
     pub(super) short: Option<char>,
-    /// What follows it.
     pub(super) kind: Kind,
-    /// Its key in the configuration file; empty: it has none.
+    /// The key in the configuration file. Empty if there is none.
     pub(super) key: &'static str,
-    /// Whether Shoal has a meaning for it.
-    pub(super) used: Use,
-    /// For people.
+    pub(super) support: Support,
     pub(super) help: &'static str,
 }
 
-/// What follows a flag.
+/// The values that a flag takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Nothing, or `=true`, `=false`.
+    /// No value, or `=true` or `=false`.
     Switch,
-    /// A value; the last one counts.
+    /// One value. If repeated, the last one wins.
     One,
-    /// A value, as often as wished.
+    /// One value per occurrence; may be repeated.
     Many,
 }
 
-/// Whether Shoal has a meaning for a flag.
+/// Whether Shoal implements a flag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Use {
-    /// It has.
-    Meant,
-    /// It has none.
+pub(super) enum Support {
+    Implemented,
+    /// Accepted for compatibility, but has no effect.
     Accepted,
 }
 
-/// The one thing to do beside being the daemon.
+/// The name of shoald's only subcommand.
 pub const SIMULATE: &str = "simulate";
 
-/// The command line that the table describes.
+/// Builds the command-line parser from the flag table.
 #[must_use]
 pub fn command() -> clap::Command {
     let command = clap::Command::new("shoald")
@@ -55,10 +50,10 @@ pub fn command() -> clap::Command {
                 .long("version")
                 .short('v')
                 .action(clap::ArgAction::Version)
-                .help("Print the version and quit"),
+                .help("Print version information and quit"),
         );
     let simulate = clap::Command::new(SIMULATE)
-        .about("Play a stack on a swarm that is not there: what `shoal simulate` asks, from the standard input");
+        .about("Simulate a stack deployment from a request on stdin (used by `shoal simulate`)");
     FLAGS.iter().fold(command, |command, flag| command.arg(argument(flag))).subcommand(simulate)
 }
 
@@ -67,7 +62,7 @@ fn argument(flag: &'static Flag) -> clap::Arg {
         .long(flag.long)
         .help(flag.help)
         .action(clap::ArgAction::Append)
-        .hide(flag.used == Use::Accepted);
+        .hide(flag.support == Support::Accepted);
     let argument = match flag.short {
         Some(short) => argument.short(short),
         None => argument,
@@ -78,107 +73,173 @@ fn argument(flag: &'static Flag) -> clap::Arg {
     }
 }
 
-const fn meant(long: &'static str, short: Option<char>, kind: Kind, key: &'static str, help: &'static str) -> Flag {
-    Flag { long, short, kind, key, used: Use::Meant, help }
+const fn implemented(
+    long: &'static str,
+    short: Option<char>,
+    kind: Kind,
+    key: &'static str,
+    help: &'static str,
+) -> Flag {
+    Flag { long, short, kind, key, support: Support::Implemented, help }
 }
 
 const fn accepted(long: &'static str, short: Option<char>, kind: Kind, key: &'static str) -> Flag {
-    Flag { long, short, kind, key, used: Use::Accepted, help: "Accepted for dockerd's sake; has no effect" }
+    Flag {
+        long,
+        short,
+        kind,
+        key,
+        support: Support::Accepted,
+        help: "Accepted for dockerd compatibility; has no effect",
+    }
 }
 
-/// All flags.
 pub(super) const FLAGS: &[Flag] = &[
-    meant("host", Some('H'), Kind::Many, "hosts", "Where the API is served: unix://PATH or tcp://ADDRESS:PORT"),
-    meant("data-root", None, Kind::One, "data-root", "Persistent state"),
-    meant("exec-root", None, Kind::One, "exec-root", "State of a run: sockets, namespaces"),
-    meant("pidfile", Some('p'), Kind::One, "pidfile", "Holds the process id while the daemon runs"),
-    meant("config-file", None, Kind::One, "", "The configuration file (JSON)"),
-    meant("debug", Some('D'), Kind::Switch, "debug", "Log at level debug"),
-    meant("log-level", Some('l'), Kind::One, "log-level", "debug, info, warn, error or fatal"),
-    meant("log-format", None, Kind::One, "log-format", "text or json"),
-    meant("insecure-registry", None, Kind::Many, "insecure-registries", "Registry spoken to without verified TLS"),
-    meant("registry-mirror", None, Kind::Many, "registry-mirrors", "Registry asked before docker.io"),
-    meant("cgroup-parent", None, Kind::One, "cgroup-parent", "Parent of all containers' cgroups"),
-    meant(
+    implemented(
+        "host",
+        Some('H'),
+        Kind::Many,
+        "hosts",
+        "Daemon socket(s) to listen on: unix://PATH or tcp://ADDRESS:PORT",
+    ),
+    implemented("data-root", None, Kind::One, "data-root", "Root directory of persistent state"),
+    implemented(
+        "exec-root",
+        None,
+        Kind::One,
+        "exec-root",
+        "Root directory for runtime state, such as sockets and namespaces",
+    ),
+    implemented("pidfile", Some('p'), Kind::One, "pidfile", "Path to use for the daemon PID file"),
+    implemented("config-file", None, Kind::One, "", "Daemon configuration file (JSON)"),
+    implemented("debug", Some('D'), Kind::Switch, "debug", "Enable debug logging"),
+    implemented(
+        "log-level",
+        Some('l'),
+        Kind::One,
+        "log-level",
+        "Set the logging level: debug, info, warn, error or fatal",
+    ),
+    implemented("log-format", None, Kind::One, "log-format", "Set the logging format: text or json"),
+    implemented("insecure-registry", None, Kind::Many, "insecure-registries", "Allow a registry without verified TLS"),
+    implemented("registry-mirror", None, Kind::Many, "registry-mirrors", "Registry mirror to try before docker.io"),
+    implemented("cgroup-parent", None, Kind::One, "cgroup-parent", "Set the parent cgroup for all containers"),
+    implemented(
         "vip-translation",
         None,
         Kind::One,
         "vip-translation",
-        "Translator of service addresses: auto, ebpf, nftables",
+        "Backend for translating service virtual IPs: auto, ebpf or nftables",
     ),
-    meant(
+    implemented(
         "mesh-forwarding",
         None,
         Kind::One,
         "mesh-forwarding",
-        "What leads packets for published ports to tasks: auto, ebpf, nftables",
+        "Backend for forwarding published ports to tasks: auto, ebpf or nftables",
     ),
-    meant(
+    implemented(
         "default-address-pool",
         None,
         Kind::Many,
         "default-address-pools",
-        "Pool of node-local subnets: base=CIDR,size=PREFIX",
+        "Default address pool for node-local networks: base=CIDR,size=PREFIX",
     ),
-    meant(
+    implemented(
         "swarm-default-advertise-addr",
         None,
         Kind::One,
         "swarm-default-advertise-addr",
-        "Address or interface advertised to the swarm",
+        "Default address or interface to advertise to the swarm",
     ),
-    meant("label", None, Kind::Many, "labels", "Label of this node's engine: KEY=VALUE"),
-    meant(
+    implemented("label", None, Kind::Many, "labels", "Set an engine label: KEY=VALUE"),
+    implemented(
         "node-generic-resource",
         None,
         Kind::Many,
         "node-generic-resources",
-        "What this host has for tasks that reserve it: gpu=2, or each by its name: gpu=GPU-1a",
+        "Advertise a user-defined resource, by count (gpu=2) or by name (gpu=GPU-1a)",
     ),
-    meant("csi-plugin", None, Kind::Many, "csi-plugins", "A plugin for cluster volumes on this host: NAME=SOCKET"),
-    meant("storage-driver", Some('s'), Kind::One, "storage-driver", "overlay2"),
-    meant("tunnel-key-age", None, Kind::One, "tunnel-key-age", "Age at which encrypted networks get a new key: 12h"),
-    meant("log-driver", None, Kind::One, "log-driver", "Default driver of container logs"),
-    meant("log-opt", None, Kind::Many, "log-opts", "Default option of container logs: KEY=VALUE"),
-    meant("group", Some('G'), Kind::One, "group", "Group that may use the Unix socket (default: docker, if it exists)"),
-    meant("tls", None, Kind::Switch, "tls", "Serve TCP listeners over TLS; verifies clients unless --tlsverify=false"),
-    meant(
+    implemented("csi-plugin", None, Kind::Many, "csi-plugins", "CSI plugin for cluster volumes: NAME=SOCKET"),
+    implemented("storage-driver", Some('s'), Kind::One, "storage-driver", "Storage driver to use (only overlay2)"),
+    implemented(
+        "tunnel-key-age",
+        None,
+        Kind::One,
+        "tunnel-key-age",
+        "Key rotation interval for encrypted networks, such as 12h",
+    ),
+    implemented("log-driver", None, Kind::One, "log-driver", "Default driver for container logs"),
+    implemented("log-opt", None, Kind::Many, "log-opts", "Default log driver option for containers: KEY=VALUE"),
+    implemented(
+        "group",
+        Some('G'),
+        Kind::One,
+        "group",
+        "Group that may use the Unix socket (default: docker, if it exists)",
+    ),
+    implemented(
+        "tls",
+        None,
+        Kind::Switch,
+        "tls",
+        "Serve TCP listeners over TLS; verifies clients unless --tlsverify=false",
+    ),
+    implemented(
         "tlsverify",
         None,
         Kind::Switch,
         "tlsverify",
         "Serve TCP listeners over TLS and require a client certificate",
     ),
-    meant("tlscacert", None, Kind::One, "tlscacert", "CA that signs client certificates (default: ~/.docker/ca.pem)"),
-    meant("tlscert", None, Kind::One, "tlscert", "The daemon's certificate (default: ~/.docker/cert.pem)"),
-    meant("tlskey", None, Kind::One, "tlskey", "The daemon's private key (default: ~/.docker/key.pem)"),
-    meant(
+    implemented(
+        "tlscacert",
+        None,
+        Kind::One,
+        "tlscacert",
+        "CA that signs client certificates (default: ~/.docker/ca.pem)",
+    ),
+    implemented("tlscert", None, Kind::One, "tlscert", "The daemon's certificate (default: ~/.docker/cert.pem)"),
+    implemented("tlskey", None, Kind::One, "tlskey", "The daemon's private key (default: ~/.docker/key.pem)"),
+    implemented(
         "no-new-privileges",
         None,
         Kind::Switch,
         "no-new-privileges",
         "Set no-new-privileges on containers by default",
     ),
-    meant(
+    implemented(
         "seccomp-profile",
         None,
         Kind::One,
         "seccomp-profile",
         "Default seccomp profile: a path, builtin or unconfined",
     ),
-    meant("default-ulimit", None, Kind::Many, "default-ulimits", "Default ulimit of containers: NAME=SOFT[:HARD]"),
-    meant("bip", None, Kind::One, "bip", "Address and prefix length of the default bridge"),
-    meant("ip", None, Kind::One, "ip", "Default host address of ports published on the default bridge"),
-    meant("icc", None, Kind::Switch, "icc", "Allow traffic between containers on the default bridge (default: true)"),
-    meant("ip-forward", None, Kind::Switch, "ip-forward", "Enable IP forwarding on the host (default: true)"),
-    meant(
+    implemented(
+        "default-ulimit",
+        None,
+        Kind::Many,
+        "default-ulimits",
+        "Default ulimit of containers: NAME=SOFT[:HARD]",
+    ),
+    implemented("bip", None, Kind::One, "bip", "Address and prefix length of the default bridge"),
+    implemented("ip", None, Kind::One, "ip", "Default host address of ports published on the default bridge"),
+    implemented(
+        "icc",
+        None,
+        Kind::Switch,
+        "icc",
+        "Allow traffic between containers on the default bridge (default: true)",
+    ),
+    implemented("ip-forward", None, Kind::Switch, "ip-forward", "Enable IP forwarding on the host (default: true)"),
+    implemented(
         "ip-forward-no-drop",
         None,
         Kind::Switch,
         "ip-forward-no-drop",
         "Do not drop other forwarded traffic after enabling IP forwarding",
     ),
-    meant("validate", None, Kind::Switch, "validate", "Check the settings and the configuration file, then exit"),
+    implemented("validate", None, Kind::Switch, "validate", "Check the settings and the configuration file, then exit"),
     accepted("dns", None, Kind::Many, "dns"),
     accepted("cri-containerd", None, Kind::Switch, "cri-containerd"),
     accepted("debug-http", None, Kind::Switch, "debug-http"),

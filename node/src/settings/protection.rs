@@ -10,7 +10,7 @@ use super::error::SettingsError;
 use super::flags::{FLAGS, Kind};
 use super::value::Values;
 
-/// The restrictions of containers that do not set their own.
+/// Default restrictions for containers that do not set their own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerProtection {
     pub no_new_privileges: bool,
@@ -55,12 +55,12 @@ const UNSUPPORTED: &[Unsupported] = &[
 ];
 
 impl ContainerProtection {
-    /// Also refuses every setting that asks for unsupported protection.
+    /// Parses the settings, and rejects any that ask for unsupported protection.
     pub(super) fn parse(values: &Values) -> Result<Self, SettingsError> {
-        refuse_unsupported(values)?;
+        reject_unsupported(values)?;
         let mut ulimits: Vec<Ulimit> = Vec::new();
         for text in values.all("default-ulimit") {
-            let remedy = "NAME=SOFT[:HARD] is expected, such as nofile=1024:4096; SOFT may not exceed HARD";
+            let remedy = "expected NAME=SOFT[:HARD], such as nofile=1024:4096; SOFT may not exceed HARD";
             let ulimit = parse_ulimit(&text).ok_or_else(|| SettingsError::invalid("default-ulimit", &text, remedy))?;
             ulimits.retain(|earlier| earlier.name != ulimit.name);
             ulimits.push(ulimit);
@@ -72,7 +72,7 @@ impl ContainerProtection {
         })
     }
 
-    /// The `SecurityOptions` of `docker info`.
+    /// Returns the `SecurityOptions` of `docker info`.
     #[must_use]
     pub fn security_options(&self) -> Vec<String> {
         let profile = match self.seccomp_profile {
@@ -86,7 +86,7 @@ impl ContainerProtection {
     }
 }
 
-fn refuse_unsupported(values: &Values) -> Result<(), SettingsError> {
+fn reject_unsupported(values: &Values) -> Result<(), SettingsError> {
     for flag in FLAGS {
         let Some(setting) = UNSUPPORTED.iter().find(|setting| setting.flag == flag.long) else { continue };
         let given = match flag.kind {
@@ -103,8 +103,7 @@ fn refuse_unsupported(values: &Values) -> Result<(), SettingsError> {
 
 fn read_seccomp_profile(path: &str) -> Result<SeccompProfile, SettingsError> {
     let invalid = |cause: &dyn std::error::Error| {
-        let remedy =
-            format!("builtin, unconfined or the path of a profile in Docker's JSON format is expected ({cause})");
+        let remedy = format!("expected builtin, unconfined or the path of a profile in Docker's JSON format ({cause})");
         SettingsError::invalid("seccomp-profile", path, remedy)
     };
     match path {

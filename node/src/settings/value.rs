@@ -1,22 +1,22 @@
-//! Values by flag name, before they mean anything: as the command line and the configuration file gave them.
+//! Raw setting values by flag name, as given on the command line or in the configuration file.
 
 use std::collections::BTreeMap;
 
 use super::error::SettingsError;
 use super::flags::FLAGS;
 
-/// What was said for each flag, in order.
+/// The values given for each flag, in order.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct Values(BTreeMap<&'static str, Vec<String>>);
 
 impl Values {
-    /// What the command line says.
+    /// Collects the values from the command line.
     pub(super) fn from_matches(matches: &clap::ArgMatches) -> Self {
-        let said = |long: &'static str| {
+        let values_of = |long: &'static str| {
             let values = matches.get_many::<String>(long)?;
             Some((long, values.cloned().collect()))
         };
-        Self(FLAGS.iter().filter_map(|flag| said(flag.long)).collect())
+        Self(FLAGS.iter().filter_map(|flag| values_of(flag.long)).collect())
     }
 
     /// Adds a value for a flag.
@@ -24,8 +24,8 @@ impl Values {
         self.0.entry(long).or_default().push(value);
     }
 
-    /// These, and for flags that these do not set, the others.
-    pub(super) fn over(self, mut others: Values) -> Values {
+    /// Merges two sets. For a flag that both set, the values in `self` win.
+    pub(super) fn merged_over(self, mut others: Values) -> Values {
         others.0.extend(self.0);
         others
     }
@@ -38,7 +38,7 @@ impl Values {
         self.0.get(long).and_then(|values| values.last()).map(String::as_str)
     }
 
-    /// The last value, unless it is empty: dockerd reads an empty string as "not set".
+    /// Returns the last value, unless it is empty: dockerd reads an empty string as "not set".
     pub(super) fn text(&self, long: &str) -> Option<&str> {
         self.last(long).filter(|value| !value.is_empty())
     }
@@ -47,18 +47,18 @@ impl Values {
         self.0.get(long).cloned().unwrap_or_default()
     }
 
-    /// The value of a switch that is off by default.
+    /// Returns the value of a switch that is off by default.
     pub(super) fn flag(&self, long: &str) -> Result<bool, SettingsError> {
         self.flag_or(long, false)
     }
 
-    /// A switch's value, in Go's spellings.
+    /// Returns a switch's value, accepting the spellings of Go's `ParseBool`.
     pub(super) fn flag_or(&self, long: &str, default: bool) -> Result<bool, SettingsError> {
         match self.last(long) {
             None => Ok(default),
             Some("0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(false),
             Some("1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(true),
-            Some(other) => Err(SettingsError::invalid(long, other, "true or false is expected")),
+            Some(other) => Err(SettingsError::invalid(long, other, "expected true or false")),
         }
     }
 

@@ -1,4 +1,4 @@
-//! The actor that owns membership: one request or event at a time.
+//! The actor that owns this node's swarm membership. It handles one request or event at a time.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -6,25 +6,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::Rng;
-use shoal_manager::ManagerEnd;
+use shoal_manager::ManagerExit;
 use shoal_manager::tls::ManagerConnector;
 use shoal_proto::model::{NodeDescription, NodeId, Role};
 use shoal_worker::{SwarmSession, WorkerEvent, WorkerHandle};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use super::address::{AddressError, AddressFlags, host_addresses, towards};
+use super::address::{AddressError, AddressFlags, host_addresses, source_address_for};
 use super::dial::Connector;
 use super::handle::Request;
 use super::join;
-use super::member::{ManagerEvent, Member, Start};
+use super::member::{ManagerEvent, Member, StartMode};
 use super::state::{StateFile, SwarmState};
 use super::watch::AddressWatch;
 use super::{InitParameters, JoinParameters, LOCKED, Membership, SwarmError, SwarmHandle, SwarmView};
-use crate::identity::{EnrollError, Enrolled, Vault, enroll};
-use crate::limits::{LEAVE_TIMEOUT, RENEW_RETRY, RENEWAL_LOOK, SWARM_REQUESTS};
+use crate::identity::{EnrollError, Enrolled, Keystore, enroll};
+use crate::limits::{LEAVE_TIMEOUT, RENEW_RETRY, RENEWAL_CHECK_INTERVAL, SWARM_REQUESTS};
 
-/// Owns membership.
+/// The membership actor.
 #[derive(Debug)]
 pub struct SwarmNode {
     pub(super) directory: PathBuf,
@@ -36,34 +36,35 @@ pub struct SwarmNode {
     requests: mpsc::Receiver<Request>,
     view: watch::Sender<Arc<SwarmView>>,
     pub(super) member: Option<Member>,
-    /// In place of a member.
+    /// Set instead of `member` while this manager is locked.
     pub(super) locked: Option<Locked>,
     error: String,
-    /// Why the manager that should run does not.
+    /// Why the manager is not running, although it should be. Empty if there is no failure.
     pub(super) manager_failure: String,
-    /// The managers said that this node is none of the swarm any more.
+    /// The managers reported that this node was removed from the swarm.
     removed: bool,
-    /// A manager has taken this node up since it joined.
-    served: bool,
-    /// Looks for managers on this host's links.
-    pub(super) seeking: JoinSet<Vec<SocketAddr>>,
-    /// Draws the moment of renewal within its span, once: a node must not draw again at each look.
-    renewal_draw: u64,
+    /// A manager has accepted this node's session since it joined.
+    registered: bool,
+    /// The LAN discovery of managers, if one is in progress.
+    pub(super) discovery_task: JoinSet<Vec<SocketAddr>>,
+    /// Random value that picks the renewal time within its window. Generated once, so that the time does not change
+    /// with each check.
+    renewal_jitter: u64,
 }
 
-/// What the actor stands on.
+/// Configuration of the membership actor.
 #[derive(Debug)]
 pub struct SwarmNodeConfig {
     /// `<data-root>/swarm`.
     pub directory: PathBuf,
     /// The daemon's default for `--advertise-addr`.
     pub advertise_default: Option<String>,
-    /// What this node says of itself.
+    /// The description that this node reports to the managers.
     pub description: NodeDescription,
 }
 
 impl SwarmNode {
-    /// The actor and its handle; nothing runs until [`SwarmNode::run`].
+    /// Creates the actor and its handle. Nothing happens until [`SwarmNode::run`] is called.
     #[must_use]
     pub fn new(
         config: SwarmNodeConfig,
@@ -86,142 +87,142 @@ impl SwarmNode {
             error: String::new(),
             manager_failure: String::new(),
             removed: false,
-            served: false,
-            seeking: JoinSet::new(),
-            renewal_draw: rand::rng().random(),
+            registered: false,
+            discovery_task: JoinSet::new(),
+            renewal_jitter: rand::rng().random(),
         };
         (node, SwarmHandle { requests: requests_in, view: view_out })
     }
 
-    /// Takes up the swarm that this node was in, then serves requests until told to stop.
+    /// Resumes the node's previous swarm membership, then handles requests until it is stopped.
     pub async fn run(mut self) {
         if let Err(error) = self.resume().await {
-            tracing::error!(error = &error as &dyn std::error::Error, "this node can't serve its swarm");
+            tracing::error!(error = &error as &dyn std::error::Error, "failed to resume swarm membership");
             let cause = shoal_api::ApiError::from_source(&error).message;
-            self.error = format!("{cause}; mend that and restart shoald, or leave the swarm with --force");
+            self.error = format!("{cause}; fix this and restart shoald, or leave the swarm with --force");
         }
-        self.show();
-        // A certificate that ended while this node was off is in the way of everything else.
-        let has_ended = self.member.as_ref().is_some_and(|member| member.identity.has_ended());
-        let first = if has_ended { Duration::ZERO } else { self.until_renewal() };
+        self.publish_view();
+        // Renew immediately if the certificate expired while the node was down, because nothing else works without it.
+        let has_expired = self.member.as_ref().is_some_and(|member| member.identity.has_expired());
+        let first = if has_expired { Duration::ZERO } else { self.until_renewal_check() };
         let mut renewal = Box::pin(tokio::time::sleep(first));
         let watch = AddressWatch::open();
         if let Err(error) = &watch {
-            tracing::warn!(%error, "a change of this host's addresses is not seen before the next start");
+            tracing::warn!(%error, "cannot watch host addresses; changes will not be noticed until the next start");
         }
         let mut watch = watch.ok();
-        self.follow_host().await;
+        self.update_addresses().await;
         loop {
             tokio::select! {
                 request = self.requests.recv() => match request {
                     None => break,
                     Some(Request::Stop(done)) => {
                         self.stop().await;
-                        // Whoever asked may have gone.
-                        let _asker = done.send(());
+                        // The requester may have disconnected.
+                        let _sent = done.send(());
                         break;
                     }
-                    Some(request) => self.serve(request).await,
+                    Some(request) => self.handle_request(request).await,
                 },
-                Some(event) = self.events.recv() => self.follow(event).await,
+                Some(event) = self.events.recv() => self.handle_worker_event(event).await,
                 event = manager_event(&mut self.member) => match event {
-                    ManagerEvent::Ended(end) => self.take_end(end),
+                    ManagerEvent::Exited(exit) => self.handle_manager_exit(exit),
                     ManagerEvent::Lock(key) => self.relock(key).await,
                 },
-                () = &mut renewal => self.keep_up().await,
-                news = address_news(&watch) => match news {
-                    Ok(()) => self.follow_host().await,
+                () = &mut renewal => self.on_timer().await,
+                changed = address_changed(&watch) => match changed {
+                    Ok(()) => self.update_addresses().await,
                     Err(error) => {
-                        tracing::warn!(%error, "changes of this host's addresses are not seen any longer");
+                        tracing::warn!(%error, "stopped watching host addresses; changes will no longer be noticed");
                         watch = None;
                     }
                 },
-                Some(found) = self.seeking.join_next() => self.take_found(found.unwrap_or_default()).await,
+                Some(found) = self.discovery_task.join_next() => self.use_discovered(found.unwrap_or_default()).await,
             }
-            renewal.as_mut().reset(tokio::time::Instant::now() + self.until_renewal());
-            self.show();
+            renewal.as_mut().reset(tokio::time::Instant::now() + self.until_renewal_check());
+            self.publish_view();
         }
     }
 
-    pub(super) fn note_manager_failure(&mut self, error: &(dyn std::error::Error + 'static)) {
+    pub(super) fn record_manager_failure(&mut self, error: &(dyn std::error::Error + 'static)) {
         let cause = shoal_api::ApiError::from_source(error).message;
         let text =
-            format!("this host's manager does not run and is tried again every {}s: {cause}", RENEW_RETRY.as_secs());
+            format!("the manager on this node is not running; retrying every {}s: {cause}", RENEW_RETRY.as_secs());
         if self.manager_failure != text {
-            tracing::error!(error, "this host's manager does not run");
+            tracing::error!(error, "the manager on this node is not running");
             self.manager_failure = text;
         }
     }
 
-    fn take_end(&mut self, end: ManagerEnd) {
-        if let ManagerEnd::Failed(error) = end {
-            self.note_manager_failure(&error);
+    fn handle_manager_exit(&mut self, exit: ManagerExit) {
+        if let ManagerExit::Failed(error) = exit {
+            self.record_manager_failure(&error);
         }
     }
 
-    /// What is done when its time has come: the manager again that failed, else the next certificate.
-    async fn keep_up(&mut self) {
+    /// Handles the timer: restarts a failed manager, or else renews the certificate if that is due.
+    async fn on_timer(&mut self) {
         if !self.manager_failure.is_empty() {
             self.restart_manager().await;
-        } else if self.wants_certificate() {
+        } else if self.needs_renewal() {
             self.renew().await;
         }
     }
 
-    async fn serve(&mut self, request: Request) {
+    async fn handle_request(&mut self, request: Request) {
         match request {
             Request::Init(parameters, reply) => {
                 let outcome = self.init(*parameters).await;
-                self.show();
+                self.publish_view();
                 drop(reply.send(outcome));
             }
             Request::Recover(parameters, reply) => {
                 let outcome = self.recover(&parameters).await;
-                self.show();
+                self.publish_view();
                 drop(reply.send(outcome));
             }
             Request::Restore(parameters, reply) => {
                 let outcome = self.restore(*parameters).await;
-                self.show();
+                self.publish_view();
                 drop(reply.send(outcome));
             }
             Request::Join(parameters, reply) => {
                 let outcome = self.join(*parameters).await;
-                self.show();
+                self.publish_view();
                 drop(reply.send(outcome));
             }
             Request::Leave(reply) => {
                 let outcome = self.leave().await;
-                self.show();
+                self.publish_view();
                 drop(reply.send(outcome));
             }
             Request::Unlock(key, reply) => {
                 let outcome = self.unlock(&key).await;
-                self.show();
+                self.publish_view();
                 drop(reply.send(outcome));
             }
             Request::Stop(done) => {
-                let _asker = done.send(());
+                let _sent = done.send(());
             }
         }
     }
 
     async fn init(&mut self, parameters: InitParameters) -> Result<NodeId, SwarmError> {
-        self.must_be_outside()?;
-        let mut state = self.state_here(&parameters.addresses)?;
+        self.ensure_not_in_swarm()?;
+        let mut state = self.new_state(&parameters.addresses)?;
         state.managers = vec![state.advertise.to_string()];
-        let (enrolled, init) = join::found(parameters, &state, self.description.clone()).await?;
+        let (enrolled, init) = join::bootstrap(parameters, &state, self.description.clone()).await?;
         let node = enrolled.credentials.holder.node;
-        self.become_member(enrolled, state, Start::Bootstrap(Box::new(init))).await?;
+        self.become_member(enrolled, state, StartMode::Bootstrap(Box::new(init))).await?;
         Ok(node)
     }
 
     async fn join(&mut self, parameters: JoinParameters) -> Result<(), SwarmError> {
-        self.must_be_outside()?;
-        let mut state = match self.state_here(&parameters.addresses) {
+        self.ensure_not_in_swarm()?;
+        let mut state = match self.new_state(&parameters.addresses) {
             Err(several @ SwarmError::Address(AddressError::Several(_))) => {
-                let advertise = towards(&parameters.remotes).await.ok_or(several)?.to_string();
-                self.state_here(&AddressFlags { advertise, ..parameters.addresses })?
+                let advertise = source_address_for(&parameters.remotes).await.ok_or(several)?.to_string();
+                self.new_state(&AddressFlags { advertise, ..parameters.addresses })?
             }
             state => state?,
         };
@@ -239,35 +240,36 @@ impl SwarmNode {
             }
         }
         state.managers = parameters.remotes;
-        self.become_member(outcome?, state, Start::Join).await
+        self.become_member(outcome?, state, StartMode::Join).await
     }
 
-    /// Certificates first, then the manager, the state file last: a crash before it leaves a node in no swarm.
+    /// Stores the certificates, starts the manager, and writes the state file last. A crash before that leaves the node
+    /// outside any swarm.
     pub(super) async fn become_member(
         &mut self,
         enrolled: Enrolled,
         state: SwarmState,
-        start: Start,
+        start: StartMode,
     ) -> Result<(), SwarmError> {
-        self.state_file.forget()?;
-        let vault = Vault::create(&self.directory, &enrolled)?;
-        let mut member = Member::new(&self.directory, vault, enrolled.credentials, state)?;
+        self.state_file.remove()?;
+        let keystore = Keystore::create(&self.directory, &enrolled)?;
+        let mut member = Member::new(&self.directory, keystore, enrolled.credentials, state)?;
         member.identity.clock().set(enrolled.time);
         if member.role() == Role::Manager
             && let Err(error) = member.start_manager(start).await
         {
-            self.state_file.forget()?;
+            self.state_file.remove()?;
             return Err(error);
         }
         self.state_file.store(&member.state)?;
         self.error.clear();
-        self.served = false;
+        self.registered = false;
         self.member = Some(member);
-        self.serve_swarm().await
+        self.connect_worker().await
     }
 
-    /// Puts the worker to the swarm's service.
-    pub(super) async fn serve_swarm(&self) -> Result<(), SwarmError> {
+    /// Starts the worker's session with the swarm's managers.
+    pub(super) async fn connect_worker(&self) -> Result<(), SwarmError> {
         let Some(member) = &self.member else { return Ok(()) };
         let holder = member.identity.current().holder;
         let session = SwarmSession {
@@ -285,17 +287,19 @@ impl SwarmNode {
     }
 
     async fn leave(&mut self) -> Result<(), SwarmError> {
-        if self.is_outside() {
+        if self.is_inactive() {
             return Err(SwarmError::NotMember);
         }
         if let Some(member) = &self.member
             && let Some(manager) = &member.manager
         {
-            // Out of the consensus in order if that can be; a manager that just goes counts against the quorum.
+            // Try to leave Raft gracefully. A manager that simply disappears still counts toward the quorum size.
             match tokio::time::timeout(LEAVE_TIMEOUT, manager.handle().leave()).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "left without the other managers' consent"),
-                Err(_) => tracing::warn!("left without the other managers' consent: they did not answer"),
+                Ok(Err(error)) => tracing::warn!(%error, "left the swarm without being removed from Raft"),
+                Err(_) => {
+                    tracing::warn!("left the swarm without being removed from Raft: the other managers did not respond")
+                }
             }
         }
         self.worker.leave_swarm().await.map_err(|error| SwarmError::Worker(Box::new(error)))?;
@@ -306,36 +310,37 @@ impl SwarmNode {
         self.error.clear();
         self.manager_failure.clear();
         self.removed = false;
-        Ok(self.state_file.forget()?)
+        Ok(self.state_file.remove()?)
     }
 
-    async fn follow(&mut self, event: WorkerEvent) {
+    async fn handle_worker_event(&mut self, event: WorkerEvent) {
         match event {
             WorkerEvent::Managers(managers) => self.remember_managers(managers),
             WorkerEvent::RoleWanted(role) => {
-                self.served = true;
+                self.registered = true;
                 if self.member.as_ref().is_some_and(|member| member.role() != role) {
                     self.renew().await;
                 }
             }
             WorkerEvent::Authority(authority) => {
-                if self.member.as_mut().is_some_and(|member| member.follow_authority(authority)) {
+                if self.member.as_mut().is_some_and(|member| member.update_authority(authority)) {
                     self.renew().await;
                 }
             }
-            WorkerEvent::CertificateRefused => {
-                // A new one that is refused as well is not what is wrong: that manager's clock is.
-                if self.member.as_ref().is_some_and(|member| !member.has_renewed_within(RENEWAL_LOOK)) {
+            WorkerEvent::CertificateRejected => {
+                // If a freshly renewed certificate is rejected too, the problem is that manager's clock, so renewing
+                // again would not help.
+                if self.member.as_ref().is_some_and(|member| !member.has_renewed_within(RENEWAL_CHECK_INTERVAL)) {
                     self.renew().await;
                 }
             }
             WorkerEvent::Removed => self.removed = true,
-            WorkerEvent::NoLeader => self.seek(),
+            WorkerEvent::NoLeader => self.start_discovery(),
         }
     }
 
     fn remember_managers(&mut self, managers: Vec<String>) {
-        // Whoever gets the managers' list has a session, and is of the swarm.
+        // Receiving the manager list means that this node has a session, so it is a member.
         self.removed = false;
         let Some(member) = &mut self.member else { return };
         if managers.is_empty() || member.state.managers == managers {
@@ -343,18 +348,18 @@ impl SwarmNode {
         }
         member.state.managers = managers;
         if let Err(error) = self.state_file.store(&member.state) {
-            tracing::warn!(error = &error as &dyn std::error::Error, "the managers' addresses were not remembered");
+            tracing::warn!(error = &error as &dyn std::error::Error, "failed to store the managers' addresses");
         }
-        self.introduce();
+        self.contact_known_managers();
     }
 
-    /// Gets the next certificate, and runs or ends the manager as its role says.
+    /// Renews the certificate, then starts or stops the manager to match the certificate's role.
     pub(super) async fn renew(&mut self) {
         let Some(member) = &mut self.member else { return };
         let before = member.role();
         let certificate = member.identity.current().certificate_pem.clone();
         let outcome = match member.renew().await {
-            Ok(Role::Manager) if member.manager.is_none() => member.start_manager(Start::Join).await,
+            Ok(Role::Manager) if member.manager.is_none() => member.start_manager(StartMode::Join).await,
             Ok(Role::Worker) if before == Role::Manager => {
                 member.retire_manager().await;
                 self.manager_failure.clear();
@@ -364,37 +369,41 @@ impl SwarmNode {
             Err(error) => Err(error),
         };
         if let Err(error) = &outcome {
-            tracing::warn!(error = error as &dyn std::error::Error, "the certificate was not renewed");
+            tracing::warn!(error = error as &dyn std::error::Error, "failed to renew the certificate");
         }
         let after = member.role();
         if before != after {
             tracing::info!(?before, ?after, "this node's role changed");
         }
         if member.identity.current().certificate_pem != certificate
-            && let Err(error) = self.serve_swarm().await
+            && let Err(error) = self.connect_worker().await
         {
-            tracing::error!(error = &error as &dyn std::error::Error, "the worker did not follow");
+            tracing::error!(
+                error = &error as &dyn std::error::Error,
+                "failed to reconnect the worker with the new certificate"
+            );
         }
     }
 
-    /// Whether the present certificate is not good enough, or a manager should run and does not.
-    fn wants_certificate(&self) -> bool {
+    /// Returns whether the certificate needs renewal, or a manager should be running and is not.
+    fn needs_renewal(&self) -> bool {
         let Some(member) = &self.member else { return false };
         let lacks_manager = member.role() == Role::Manager && member.manager.is_none();
-        lacks_manager || member.owes_renewal || member.is_outdated() || self.until_late(member).is_zero()
+        lacks_manager || member.renewal_pending || member.is_outdated() || self.until_renewal_due(member).is_zero()
     }
 
-    /// How long the present certificate is good enough by this host's clock.
-    fn until_late(&self, member: &Member) -> Duration {
-        member.identity.current().validity.renew_at(self.renewal_draw).since(join::now())
+    /// Returns the time until the certificate is due for renewal, by this host's clock.
+    fn until_renewal_due(&self, member: &Member) -> Duration {
+        member.identity.current().validity.renew_at(self.renewal_jitter).since(join::now())
     }
 
-    /// How long until that is looked at. The clock may be set meanwhile, so that is not left to one long sleep.
-    fn until_renewal(&self) -> Duration {
+    /// Returns the time until the next renewal check. It is capped, because the clock may be changed during a long
+    /// sleep.
+    fn until_renewal_check(&self) -> Duration {
         match &self.member {
-            None => RENEWAL_LOOK,
-            Some(_) if self.wants_certificate() => RENEW_RETRY,
-            Some(member) => self.until_late(member).clamp(RENEW_RETRY, RENEWAL_LOOK),
+            None => RENEWAL_CHECK_INTERVAL,
+            Some(_) if self.needs_renewal() => RENEW_RETRY,
+            Some(member) => self.until_renewal_due(member).clamp(RENEW_RETRY, RENEWAL_CHECK_INTERVAL),
         }
     }
 
@@ -404,27 +413,27 @@ impl SwarmNode {
         }
     }
 
-    pub(super) fn must_be_outside(&self) -> Result<(), SwarmError> {
-        if self.is_outside() { Ok(()) } else { Err(SwarmError::Member) }
+    pub(super) fn ensure_not_in_swarm(&self) -> Result<(), SwarmError> {
+        if self.is_inactive() { Ok(()) } else { Err(SwarmError::Member) }
     }
 
-    /// Whether this node is in no swarm, not even in one that it can't serve.
-    pub(super) fn is_outside(&self) -> bool {
+    /// Returns whether this node is in no swarm, not even one that it failed to resume.
+    pub(super) fn is_inactive(&self) -> bool {
         self.member.is_none() && self.locked.is_none() && self.error.is_empty()
     }
 
-    /// The manager runs again, and this node is of the swarm.
-    pub(super) fn note_recovery(&mut self) {
+    /// Clears the failure and removal flags after a successful recovery.
+    pub(super) fn record_recovery(&mut self) {
         self.manager_failure.clear();
         self.removed = false;
     }
 
-    /// What this node would be in a swarm; it knows no managers yet.
-    pub(super) fn state_here(&self, flags: &AddressFlags) -> Result<SwarmState, SwarmError> {
+    /// Builds this node's swarm state from the address flags, with no known managers yet.
+    pub(super) fn new_state(&self, flags: &AddressFlags) -> Result<SwarmState, SwarmError> {
         Ok(SwarmState::on_host(flags, self.advertise_default.as_deref(), &host_addresses())?)
     }
 
-    fn show(&self) {
+    fn publish_view(&self) {
         let view = match &self.member {
             None if let Some(locked) = &self.locked => SwarmView {
                 membership: Membership::Locked,
@@ -445,9 +454,9 @@ impl SwarmNode {
                     role: holder.role,
                     address: member.state.advertise.ip().to_string(),
                     managers: member.state.managers.clone(),
-                    served: self.served,
+                    registered: self.registered,
                     manager: member.manager.as_ref().map(shoal_manager::Manager::handle),
-                    unlock_key: member.vault.unlock_key().cloned(),
+                    unlock_key: member.keystore.unlock_key().cloned(),
                     error: error.to_owned(),
                 }
             }
@@ -456,7 +465,7 @@ impl SwarmNode {
     }
 }
 
-/// Waits until something becomes of a member's manager by itself; for ever where there is none.
+/// Waits for an event from the member's manager. Never returns if there is no member.
 async fn manager_event(member: &mut Option<Member>) -> ManagerEvent {
     match member {
         Some(member) => member.manager_event().await,
@@ -464,19 +473,19 @@ async fn manager_event(member: &mut Option<Member>) -> ManagerEvent {
     }
 }
 
-/// Waits until this host's addresses change; for ever where that can't be seen.
-async fn address_news(watch: &Option<AddressWatch>) -> std::io::Result<()> {
+/// Waits until the host's addresses change. Never returns if they cannot be watched.
+async fn address_changed(watch: &Option<AddressWatch>) -> std::io::Result<()> {
     match watch {
         Some(watch) => watch.changed().await,
         None => std::future::pending().await,
     }
 }
 
-/// What is wrong with a node that the managers removed.
+/// The error shown by a node that the managers have removed.
 const REMOVED: &str =
     "This node was removed from the swarm: its tasks were stopped. Leave the swarm and join it again.";
 
-/// A manager whose keys are sealed.
+/// A manager whose keys are encrypted and that is waiting for the unlock key.
 #[derive(Debug)]
 pub(super) struct Locked {
     pub(super) node: NodeId,

@@ -1,5 +1,5 @@
-//! Which addresses a node listens on and tells others: what `--listen-addr`, `--advertise-addr` and
-//! `--data-path-addr` mean.
+//! Resolves `--listen-addr`, `--advertise-addr` and `--data-path-addr` to the addresses that a node listens on and
+//! advertises.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
@@ -7,55 +7,46 @@ use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 use shoal_network::tag_of_link;
 
-/// The managers' port unless another is named.
+/// The default port of the manager listener.
 pub const DEFAULT_PORT: u16 = 2377;
 
-/// An address can't be used.
+/// An address flag is invalid, or no address can be chosen.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// It is neither an address nor an interface of this host.
+    /// The value is neither an IP address nor an interface of this host.
     #[error(
-        "invalid {flag} '{value}': an IP address or the name of an interface of this host, with an optional :PORT, is expected"
+        "invalid {flag} '{value}': expected an IP address or the name of an interface of this host, with an optional :PORT"
     )]
-    Unknown {
-        /// The flag.
-        flag: &'static str,
-        /// What was said.
-        value: String,
-    },
-    /// An interface has several addresses, or none.
+    Unknown { flag: &'static str, value: String },
+    /// The interface has several usable addresses, or none.
     #[error(
-        "could not use the interface '{interface}' for {flag}: it has {count} addresses of which one can be meant; name the address itself"
+        "could not use the interface '{interface}' for {flag}: it has {count} usable addresses; specify an IP address instead"
     )]
     Interface {
-        /// The flag.
         flag: &'static str,
-        /// The interface.
         interface: String,
-        /// How many it has.
+        /// The number of usable addresses.
         count: usize,
     },
-    /// The unspecified address can't be told to others.
+    /// The unspecified address cannot be advertised.
     #[error(
-        "advertise address must be a non-zero IP address or network interface (with optional port number): '{0}' is what others would have to dial"
+        "advertise address must be a non-zero IP address or network interface (with optional port number): other nodes cannot connect to '{0}'"
     )]
     Unspecified(String),
-    /// No host can send overlay traffic there.
-    #[error(
-        "data path address must be a non-zero IP address or network interface: '{0}' is what others would have to send to"
-    )]
+    /// The unspecified address cannot receive overlay traffic.
+    #[error("data path address must be a non-zero IP address or network interface: other nodes cannot send to '{0}'")]
     UnspecifiedDataPath(String),
-    /// Nothing was named, and the host has several.
+    /// No address was given, and the host has several.
     #[error(
         "could not choose an IP address to advertise since this system has multiple addresses ({0}); specify one with --advertise-addr"
     )]
     Several(String),
-    /// Nothing was named, and the host has none.
+    /// No address was given, and the host has none.
     #[error("could not find the system's IP address; specify one with --advertise-addr")]
     None,
 }
 
-/// What was said of a node's addresses, in the words of the flags; empty: nothing.
+/// The raw values of the address flags. An empty string means unset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AddressFlags {
     /// `--listen-addr`.
@@ -67,10 +58,10 @@ pub struct AddressFlags {
 }
 
 impl AddressFlags {
-    /// These, and `others` where nothing was said.
+    /// Returns these flags, with unset ones taken from `others`.
     #[must_use]
     pub fn or(&self, others: &Self) -> Self {
-        let either = |said: &String, other: &String| if said.is_empty() { other.clone() } else { said.clone() };
+        let either = |given: &String, other: &String| if given.is_empty() { other.clone() } else { given.clone() };
         Self {
             listen: either(&self.listen, &others.listen),
             advertise: either(&self.advertise, &others.advertise),
@@ -84,13 +75,12 @@ impl AddressFlags {
 pub struct InterfaceAddress {
     /// Such as eth0.
     pub interface: String,
-    /// One of its addresses.
     pub address: IpAddr,
-    /// Whether the interface is up and no loopback.
+    /// Whether the interface is up and is not a loopback.
     pub usable: bool,
 }
 
-/// This host's addresses. An error of the kernel's is the same as none.
+/// Returns this host's addresses, or an empty list if the kernel call fails.
 #[must_use]
 pub fn host_addresses() -> Vec<InterfaceAddress> {
     let Ok(interfaces) = getifaddrs() else { return Vec::new() };
@@ -108,10 +98,10 @@ pub fn host_addresses() -> Vec<InterfaceAddress> {
         .collect()
 }
 
-/// What `--listen-addr` means; empty: every address, default port.
+/// Resolves `--listen-addr`. An empty value means all addresses and the default port.
 ///
 /// # Errors
-/// [`AddressError`] when it is neither an address nor an interface.
+/// Fails if the value is neither an address nor an interface.
 pub fn listen(value: &str, host: &[InterfaceAddress]) -> Result<SocketAddr, AddressError> {
     if value.is_empty() {
         return Ok(SocketAddr::from(([0, 0, 0, 0], DEFAULT_PORT)));
@@ -119,29 +109,30 @@ pub fn listen(value: &str, host: &[InterfaceAddress]) -> Result<SocketAddr, Addr
     resolve("--listen-addr", value, DEFAULT_PORT, host)
 }
 
-/// Where to listen so that others reach what they are told: every IPv4 address becomes every address where that is one of
-/// IPv6.
+/// Adjusts the listen address so that the advertised one is reachable: `0.0.0.0` becomes `[::]` if the advertised
+/// address is IPv6.
 #[must_use]
 pub fn reachable(listen: SocketAddr, advertise: SocketAddr) -> SocketAddr {
-    let misses = listen.ip() == IpAddr::V4(Ipv4Addr::UNSPECIFIED) && advertise.is_ipv6();
-    if misses { SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), listen.port()) } else { listen }
+    let needs_ipv6 = listen.ip() == IpAddr::V4(Ipv4Addr::UNSPECIFIED) && advertise.is_ipv6();
+    if needs_ipv6 { SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), listen.port()) } else { listen }
 }
 
-/// What is told to the others: the flag, else the daemon's default, else the listen address, else the host's only one.
+/// Resolves the advertise address. Uses the first that is available: the flag, the daemon's default, the listen
+/// address, or the host's only address.
 ///
 /// # Errors
-/// [`AddressError`] when nothing can be told, or what was said can't be dialled.
+/// Fails if no address can be chosen, or other nodes could not connect to the given one.
 pub fn advertise(
     value: &str,
     default: Option<&str>,
     listen: SocketAddr,
     host: &[InterfaceAddress],
 ) -> Result<SocketAddr, AddressError> {
-    let said = if value.is_empty() { default.unwrap_or_default() } else { value };
-    if !said.is_empty() {
-        let address = resolve("--advertise-addr", said, listen.port(), host)?;
+    let given = if value.is_empty() { default.unwrap_or_default() } else { value };
+    if !given.is_empty() {
+        let address = resolve("--advertise-addr", given, listen.port(), host)?;
         return if address.ip().is_unspecified() {
-            Err(AddressError::Unspecified(said.to_owned()))
+            Err(AddressError::Unspecified(given.to_owned()))
         } else {
             Ok(address)
         };
@@ -152,21 +143,21 @@ pub fn advertise(
     Ok(SocketAddr::new(only_address(host)?, listen.port()))
 }
 
-/// The address from which this host speaks to the first of these that it has a route to. Nothing is sent.
-pub async fn towards(remotes: &[String]) -> Option<IpAddr> {
+/// Returns the source address of this host's route to the first routable remote. Sends no packets.
+pub async fn source_address_for(remotes: &[String]) -> Option<IpAddr> {
     let source = |remote: SocketAddr| {
         let socket = UdpSocket::bind(if remote.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
-        socket.connect(remote).and_then(|()| socket.local_addr()).ok().filter(|own| !own.ip().is_loopback())
+        socket.connect(remote).and_then(|()| socket.local_addr()).ok().filter(|local| !local.ip().is_loopback())
     };
     for remote in remotes {
-        if let Some(own) = tokio::net::lookup_host(remote).await.into_iter().flatten().find_map(source) {
-            return Some(own.ip());
+        if let Some(local) = tokio::net::lookup_host(remote).await.into_iter().flatten().find_map(source) {
+            return Some(local.ip());
         }
     }
     None
 }
 
-/// A manager's address as the one who joins gave it, with the default port when none was said.
+/// Adds the default port to a manager address from a join request, if it has none.
 #[must_use]
 pub fn remote(value: &str) -> String {
     let bare = value.trim_matches(['[', ']']);
@@ -177,10 +168,10 @@ pub fn remote(value: &str) -> String {
     }
 }
 
-/// What `--data-path-addr` means; empty: the advertised address.
+/// Resolves `--data-path-addr`. An empty value means the advertise address.
 ///
 /// # Errors
-/// [`AddressError`] when it is neither an address nor an interface.
+/// Fails if the value is neither an address nor an interface.
 pub fn data_path(value: &str, advertise: SocketAddr, host: &[InterfaceAddress]) -> Result<IpAddr, AddressError> {
     if value.is_empty() {
         return Ok(advertise.ip());
@@ -189,19 +180,19 @@ pub fn data_path(value: &str, advertise: SocketAddr, host: &[InterfaceAddress]) 
     if address.is_unspecified() { Err(AddressError::UnspecifiedDataPath(value.to_owned())) } else { Ok(address) }
 }
 
-/// Addresses by which hosts of the same links reach this one.
-pub fn of_links(host: &[InterfaceAddress]) -> impl Iterator<Item = &InterfaceAddress> {
-    let leads_out = |one: &&InterfaceAddress| one.usable && !is_own_bridge(&one.interface);
-    host.iter().filter(leads_out).filter(|one| one.address.is_ipv4() || is_wide_ipv6(one.address))
+/// Returns the addresses at which other hosts on the same LANs can reach this one.
+pub fn lan_addresses(host: &[InterfaceAddress]) -> impl Iterator<Item = &InterfaceAddress> {
+    let is_external = |one: &&InterfaceAddress| one.usable && !is_container_interface(&one.interface);
+    host.iter().filter(is_external).filter(|one| one.address.is_ipv4() || is_routable_ipv6(one.address))
 }
 
-/// What took the place of an address that the host had on `interface`; `None` while none or several could have.
-pub fn successor(lost: IpAddr, interface: &str, host: &[InterfaceAddress]) -> Option<IpAddr> {
-    let alike = || of_links(host).filter(|one| one.address.is_ipv4() == lost.is_ipv4());
-    let of_interface: Vec<&InterfaceAddress> = alike().filter(|one| one.interface == interface).collect();
-    // A host that was moved to other hardware names its interfaces anew.
-    let is_there = host.iter().any(|one| one.interface == interface);
-    let candidates = if is_there { of_interface } else { alike().collect() };
+/// Returns the address that replaced `lost` on `interface`, or `None` if there is no candidate or more than one.
+pub fn replacement_address(lost: IpAddr, interface: &str, host: &[InterfaceAddress]) -> Option<IpAddr> {
+    let same_family = || lan_addresses(host).filter(|one| one.address.is_ipv4() == lost.is_ipv4());
+    let of_interface: Vec<&InterfaceAddress> = same_family().filter(|one| one.interface == interface).collect();
+    // A host that was moved to other hardware may have different interface names.
+    let interface_exists = host.iter().any(|one| one.interface == interface);
+    let candidates = if interface_exists { of_interface } else { same_family().collect() };
     match candidates.as_slice() {
         [one] => Some(one.address),
         _ => None,
@@ -209,8 +200,8 @@ pub fn successor(lost: IpAddr, interface: &str, host: &[InterfaceAddress]) -> Op
 }
 
 fn only_address(host: &[InterfaceAddress]) -> Result<IpAddr, AddressError> {
-    let v4: Vec<&InterfaceAddress> = of_links(host).filter(|one| one.address.is_ipv4()).collect();
-    let candidates = if v4.is_empty() { of_links(host).collect() } else { v4 };
+    let v4: Vec<&InterfaceAddress> = lan_addresses(host).filter(|one| one.address.is_ipv4()).collect();
+    let candidates = if v4.is_empty() { lan_addresses(host).collect() } else { v4 };
     match candidates.as_slice() {
         [] => Err(AddressError::None),
         [one] => Ok(one.address),
@@ -221,13 +212,13 @@ fn only_address(host: &[InterfaceAddress]) -> Result<IpAddr, AddressError> {
     }
 }
 
-/// An IPv6 address that means the same beyond its link.
-fn is_wide_ipv6(address: IpAddr) -> bool {
+/// Returns whether this is an IPv6 address that is not link-local.
+fn is_routable_ipv6(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(address) if !address.is_unicast_link_local())
 }
 
-/// Bridges of container engines lead to no other host.
-fn is_own_bridge(interface: &str) -> bool {
+/// Returns whether the interface belongs to a container engine, and so does not connect to other hosts.
+fn is_container_interface(interface: &str) -> bool {
     tag_of_link(interface).is_some() || ["docker", "br-", "veth"].iter().any(|prefix| interface.starts_with(prefix))
 }
 
@@ -238,20 +229,20 @@ fn resolve(flag: &'static str, value: &str, port: u16, host: &[InterfaceAddress]
     if let Ok(address) = value.parse::<IpAddr>() {
         return Ok(SocketAddr::new(address, port));
     }
-    let refused = || AddressError::Unknown { flag, value: value.to_owned() };
+    let invalid = || AddressError::Unknown { flag, value: value.to_owned() };
     let (interface, port) = match value.rsplit_once(':') {
-        Some((interface, port)) => (interface, port.parse().map_err(|_| refused())?),
+        Some((interface, port)) => (interface, port.parse().map_err(|_| invalid())?),
         None => (value, port),
     };
     let of_interface = || host.iter().filter(|one| one.interface == interface);
     if of_interface().next().is_none() {
-        return Err(refused());
+        return Err(invalid());
     }
-    let mut meant: Vec<IpAddr> = of_interface().map(|one| one.address).filter(IpAddr::is_ipv4).collect();
-    if meant.is_empty() {
-        meant.extend(of_interface().map(|one| one.address).filter(|address| is_wide_ipv6(*address)));
+    let mut candidates: Vec<IpAddr> = of_interface().map(|one| one.address).filter(IpAddr::is_ipv4).collect();
+    if candidates.is_empty() {
+        candidates.extend(of_interface().map(|one| one.address).filter(|address| is_routable_ipv6(*address)));
     }
-    match meant.as_slice() {
+    match candidates.as_slice() {
         [one] => Ok(SocketAddr::new(*one, port)),
         other => Err(AddressError::Interface { flag, interface: interface.to_owned(), count: other.len() }),
     }
@@ -271,29 +262,35 @@ mod tests {
     }
 
     #[test]
-    fn the_only_address_is_told() {
-        let of_containers = [("docker0", "172.17.0.1"), ("sb671866", "172.18.0.1"), ("so671866-1000", "10.0.0.1")];
-        let host =
-            host(&[&[("lo", "127.0.0.1"), ("eth0", "10.1.0.1"), ("eth0", "fe80::1")][..], &of_containers].concat());
+    fn advertises_the_only_address() {
+        let container_interfaces =
+            [("docker0", "172.17.0.1"), ("sb671866", "172.18.0.1"), ("so671866-1000", "10.0.0.1")];
+        let host = host(
+            &[&[("lo", "127.0.0.1"), ("eth0", "10.1.0.1"), ("eth0", "fe80::1")][..], &container_interfaces].concat(),
+        );
         let listen = listen("", &host).unwrap();
         assert_eq!(advertise("", None, listen, &host).unwrap().to_string(), "10.1.0.1:2377");
     }
 
     #[test]
-    fn a_host_of_ipv6_alone_is_reached_there() {
+    fn ipv6_only_host_listens_on_ipv6() {
         let host = host(&[("lo", "::1"), ("eth0", "fe80::1"), ("eth0", "fd00::1")]);
-        let unsaid = listen("", &host).unwrap();
-        for said in ["", "eth0", "fd00::1"] {
-            let told = advertise(said, None, unsaid, &host).unwrap();
-            assert_eq!(told.to_string(), "[fd00::1]:2377");
-            assert_eq!(reachable(unsaid, told).to_string(), "[::]:2377");
+        let default_listen = listen("", &host).unwrap();
+        for given in ["", "eth0", "fd00::1"] {
+            let advertised = advertise(given, None, default_listen, &host).unwrap();
+            assert_eq!(advertised.to_string(), "[fd00::1]:2377");
+            assert_eq!(reachable(default_listen, advertised).to_string(), "[::]:2377");
         }
         let named = listen("10.1.0.1", &host).unwrap();
-        assert_eq!(reachable(named, advertise("fd00::1", None, named, &host).unwrap()), named, "it was said");
+        assert_eq!(
+            reachable(named, advertise("fd00::1", None, named, &host).unwrap()),
+            named,
+            "an explicit listen address is kept"
+        );
     }
 
     #[test]
-    fn a_manager_without_a_port_has_the_default_one() {
+    fn remote_without_a_port_gets_the_default_port() {
         let cases = [
             ("10.1.0.1", "10.1.0.1:2377"),
             ("10.1.0.1:2400", "10.1.0.1:2400"),
@@ -303,23 +300,23 @@ mod tests {
             ("[fd00::1]:2400", "[fd00::1]:2400"),
             ("", ""),
         ];
-        for (said, meant) in cases {
-            assert_eq!(remote(said), meant);
+        for (given, expected) in cases {
+            assert_eq!(remote(given), expected);
         }
     }
 
     #[test]
-    fn several_addresses_ask_for_a_choice() {
+    fn several_addresses_require_an_explicit_choice() {
         let host = host(&[("eth0", "10.1.0.1"), ("eth1", "10.2.0.1")]);
         let listen = listen("", &host).unwrap();
-        let refusal = advertise("", None, listen, &host).unwrap_err().to_string();
-        assert!(refusal.contains("10.1.0.1 on eth0") && refusal.contains("--advertise-addr"), "{refusal}");
+        let message = advertise("", None, listen, &host).unwrap_err().to_string();
+        assert!(message.contains("10.1.0.1 on eth0") && message.contains("--advertise-addr"), "{message}");
         assert_eq!(advertise("", Some("eth1"), listen, &host).unwrap().to_string(), "10.2.0.1:2377");
         assert_eq!(advertise("eth0:4000", None, listen, &host).unwrap().to_string(), "10.1.0.1:4000");
     }
 
     #[test]
-    fn what_cannot_be_dialled_is_refused() {
+    fn unreachable_addresses_are_rejected() {
         let host = host(&[("eth0", "10.1.0.1")]);
         let listen = listen("0.0.0.0:2400", &host).unwrap();
         assert!(matches!(advertise("0.0.0.0", None, listen, &host), Err(AddressError::Unspecified(_))));

@@ -1,4 +1,4 @@
-//! Why membership could not change.
+//! The error type of membership changes.
 
 use shoal_manager::ManagerError;
 use shoal_manager::ca::CaError;
@@ -9,97 +9,91 @@ use super::address::AddressError;
 use super::state::StateError;
 use crate::identity::{EnrollError, FilesError, TlsError};
 
-/// Why membership could not change.
+/// A membership change failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SwarmError {
-    /// This node is in a swarm.
+    /// This node is already in a swarm.
     #[error("This node is already part of a swarm: leave it first (swarm leave) if it should belong to another one")]
     Member,
-    /// This node is in no swarm.
     #[error("This node is not part of a swarm")]
     NotMember,
-    /// This node does not manage its swarm.
-    #[error("This node is not a swarm manager: only a manager has the swarm's state; recover on one of them")]
+    /// This node is not a manager.
+    #[error("This node is not a swarm manager: only managers have the swarm's state; run the recovery on a manager")]
     NotManager,
-    /// The swarm has a leader.
+    /// Recovery was requested, but the swarm has a leader.
     #[error(
-        "The swarm has a leader: there is nothing to recover, and forcing a new one would make two swarms of it; remove managers with 'node demote' and 'node rm'"
+        "The swarm has a leader, so there is nothing to recover, and forcing a new cluster would split it in two; remove managers with 'node demote' and 'node rm'"
     )]
     HasLeader,
-    /// A parameter can't be used.
+    /// A parameter is invalid.
     #[error("invalid value '{value}' for {field}: {remedy}")]
     Parameter {
         /// The flag.
         field: &'static str,
-        /// What was said.
         value: String,
         /// What is expected.
         remedy: &'static str,
     },
-    /// An address can't be used.
     #[error(transparent)]
     Address(#[from] AddressError),
-    /// No manager of those named let this node in.
+    /// None of the given managers issued a certificate.
     #[error(transparent)]
     Enroll(#[from] EnrollError),
-    /// No manager was named.
+    /// No manager address was given.
     #[error("at least 1 RemoteAddr is required to join")]
     NoRemote,
-    /// The swarm let this node in, and no manager serves it yet.
+    /// The node has its certificate, but no manager has accepted its session yet.
     #[error(
         "Timeout was reached before node joined. The attempt to join the swarm will continue in the background. Use the \"docker info\" command to see the current swarm status of your node."
     )]
-    TakenUpLate,
-    /// Certificates could not be made.
+    JoinTimeout,
+    /// A key or certificate could not be generated.
     #[error(transparent)]
     Certificate(#[from] CaError),
-    /// The first certificate was not signed.
+    /// The first certificate could not be signed.
     #[error(transparent)]
     Signing(#[from] SigningError),
-    /// Certificates could not be kept.
+    /// The credentials could not be stored or loaded.
     #[error(transparent)]
     Files(#[from] FilesError),
-    /// Certificates could not be used.
+    /// The credentials cannot be used for TLS.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The memory of the swarm could not be kept.
+    /// The swarm state file could not be stored or loaded.
     #[error(transparent)]
     State(#[from] StateError),
-    /// This manager is locked.
     #[error("{LOCKED}")]
     Locked,
-    /// This node is not locked.
     #[error("swarm is not locked")]
     NotLocked,
-    /// The unlock key is none, or not the one that this manager was locked with.
+    /// The unlock key is malformed, or is not the one that this manager was locked with.
     #[error(
-        "swarm could not be unlocked: invalid key provided. A manager that was away while the key was changed takes the one before"
+        "swarm could not be unlocked: invalid key provided. A manager that was offline while the key was rotated needs the previous key"
     )]
     UnlockKey(#[source] KeyError),
-    /// The manager could not run.
+    /// The manager failed to start or run.
     #[error(transparent)]
     Manager(#[from] ManagerError),
-    /// The worker could not follow.
-    #[error("failed to put the worker to the swarm's service")]
+    /// The worker failed to join or leave the swarm.
+    #[error("failed to update the worker's swarm session")]
     Worker(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// The daemon is ending.
     #[error("shoald is shutting down")]
-    Ending,
+    ShuttingDown,
 }
 
 impl SwarmError {
-    /// Whether the request itself is at fault, whatever the state.
+    /// Returns whether the request itself is invalid, regardless of the node's state.
     #[must_use]
-    pub fn is_request(&self) -> bool {
+    pub fn is_invalid_request(&self) -> bool {
         match self {
             Self::Parameter { .. } | Self::Address(_) | Self::NoRemote | Self::Signing(_) => true,
             Self::Enroll(error) => {
-                matches!(error, EnrollError::Token(_) | EnrollError::Address(_) | EnrollError::Refused(_))
+                matches!(error, EnrollError::Token(_) | EnrollError::Address(_) | EnrollError::Rejected(_))
             }
             _ => false,
         }
     }
 }
 
-/// Docker's words, which its users and their tools know.
+/// Docker's message, which users and tools recognize.
 pub const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"docker swarm unlock\" to unlock it.";

@@ -1,4 +1,4 @@
-//! How the rest of the daemon asks for membership.
+//! The handle through which the rest of the daemon changes and observes membership.
 
 use std::sync::Arc;
 
@@ -8,39 +8,34 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::address::AddressFlags;
 use super::{Membership, RestoreParameters, SwarmError, SwarmView};
-use crate::limits::{LOCK_TIMEOUT, TAKE_UP_TIMEOUT};
+use crate::limits::{LOCK_TIMEOUT, SWARM_LOAD_TIMEOUT};
 
-/// `swarm init`, as the client said it.
+/// The parameters of `swarm init`.
 #[derive(Debug, Clone, Default)]
 pub struct InitParameters {
-    /// Where it listens, and what it tells the others.
     pub addresses: AddressFlags,
-    /// UDP; zero: 4789.
+    /// The UDP port for overlay traffic. Zero means 4789.
     pub data_path_port: u32,
-    /// The settings.
     pub spec: ClusterSpec,
-    /// Whether this node gets tasks.
     pub availability: Availability,
-    /// Empty: 10.0.0.0/8.
+    /// Empty means 10.0.0.0/8.
     pub default_address_pool: Vec<String>,
-    /// Zero: 24.
+    /// Zero means 24.
     pub subnet_size: u32,
 }
 
-/// `swarm join`, as the client said it.
+/// The parameters of `swarm join`.
 #[derive(Debug, Clone, Default)]
 pub struct JoinParameters {
-    /// As for init.
     pub addresses: AddressFlags,
-    /// host:port of managers, any of which may answer.
+    /// host:port of managers. Any one of them is enough to join.
     pub remotes: Vec<String>,
-    /// What makes this node a worker or a manager.
+    /// The join token, which determines the node's role.
     pub token: String,
-    /// Whether this node gets tasks.
     pub availability: Availability,
 }
 
-/// Asks the actor.
+/// A handle to the membership actor.
 #[derive(Debug, Clone)]
 pub struct SwarmHandle {
     pub(super) requests: mpsc::Sender<Request>,
@@ -58,104 +53,105 @@ pub(super) enum Request {
 }
 
 impl SwarmHandle {
-    /// Makes a swarm of this node.
+    /// Creates a swarm with this node as its first manager.
     ///
     /// # Errors
-    /// [`SwarmError`]; the node is in no swarm then.
+    /// On failure, the node is in no swarm.
     pub async fn init(&self, parameters: InitParameters) -> Result<NodeId, SwarmError> {
-        self.ask(|reply| Request::Init(Box::new(parameters), reply)).await?
+        self.call(|reply| Request::Init(Box::new(parameters), reply)).await?
     }
 
-    /// Makes the swarm that this manager is in its own, when the other managers are lost. Addresses that are not named
-    /// stay.
+    /// Makes this node the swarm's only manager after the others were lost (`--force-new-cluster`). Addresses that are
+    /// not specified are kept.
     ///
     /// # Errors
-    /// [`SwarmError`]; the manager goes on as it was, or its next start completes the recovery.
+    /// On failure, the manager either continues unchanged or completes the recovery on its next start.
     pub async fn recover(&self, parameters: InitParameters) -> Result<NodeId, SwarmError> {
-        self.ask(|reply| Request::Recover(Box::new(parameters), reply)).await?
+        self.call(|reply| Request::Recover(Box::new(parameters), reply)).await?
     }
 
-    /// Makes this node the only manager of the swarm in a backup.
+    /// Restores a swarm from a backup, with this node as its only manager.
     ///
     /// # Errors
-    /// [`SwarmError`]; the node is in no swarm then.
+    /// On failure, the node is in no swarm.
     pub async fn restore(&self, parameters: RestoreParameters) -> Result<NodeId, SwarmError> {
-        self.ask(|reply| Request::Restore(Box::new(parameters), reply)).await?
+        self.call(|reply| Request::Restore(Box::new(parameters), reply)).await?
     }
 
-    /// Joins a swarm, and waits until its managers count on this node.
+    /// Joins a swarm and waits until a manager has accepted this node's session.
     ///
     /// # Errors
-    /// [`SwarmError::TakenUpLate`]: it goes on joining. Else the node is in no swarm.
+    /// After [`SwarmError::JoinTimeout`], the join continues in the background. After any other error, the node is in
+    /// no swarm.
     pub async fn join(&self, parameters: JoinParameters) -> Result<(), SwarmError> {
-        self.ask(|reply| Request::Join(Box::new(parameters), reply)).await??;
+        self.call(|reply| Request::Join(Box::new(parameters), reply)).await??;
         let mut view = self.view.clone();
-        // Whoever leaves meanwhile waits for nothing.
-        let served = view.wait_for(|view| view.served || view.membership != Membership::Active);
-        match tokio::time::timeout(TAKE_UP_TIMEOUT, served).await {
+        // Also stop waiting if the node leaves in the meantime.
+        let registered = view.wait_for(|view| view.registered || view.membership != Membership::Active);
+        match tokio::time::timeout(SWARM_LOAD_TIMEOUT, registered).await {
             Ok(_) => Ok(()),
-            Err(_) => Err(SwarmError::TakenUpLate),
+            Err(_) => Err(SwarmError::JoinTimeout),
         }
     }
 
-    /// Leaves the swarm, whatever the role: the tasks end, what was known of the swarm is forgotten.
+    /// Leaves the swarm, whatever the node's role. Stops its tasks and deletes its swarm state.
     ///
     /// # Errors
-    /// [`SwarmError::NotMember`], or a file that can't be removed.
+    /// Fails if the node is not in a swarm, or a file cannot be removed.
     pub async fn leave(&self) -> Result<(), SwarmError> {
-        self.ask(Request::Leave).await?
+        self.call(Request::Leave).await?
     }
 
-    /// Starts this host's manager, which is locked.
+    /// Unlocks and starts this node's manager.
     ///
     /// # Errors
-    /// [`SwarmError::NotLocked`]; [`SwarmError::UnlockKey`] on a wrong key, which changes nothing.
+    /// Fails if the manager is not locked or the key is wrong. A wrong key changes nothing.
     pub async fn unlock(&self, key: String) -> Result<(), SwarmError> {
-        self.ask(|reply| Request::Unlock(key, reply)).await?
+        self.call(|reply| Request::Unlock(key, reply)).await?
     }
 
-    /// Waits, for a while, until this host's manager is locked with `key`, or with none. It follows the swarm's tables by
-    /// itself, whoever waits.
-    pub async fn locked_with(&self, key: Option<&UnlockKey>) {
+    /// Waits, with a timeout, until this node's manager has applied `key` as its unlock key. The manager applies the
+    /// change from the state store whether or not anyone waits.
+    pub async fn wait_for_unlock_key(&self, key: Option<&UnlockKey>) {
         let mut view = self.view.clone();
-        let follows = view.wait_for(|view| view.manager.is_none() || view.unlock_key.as_ref() == key);
-        if tokio::time::timeout(LOCK_TIMEOUT, follows).await.is_err() {
-            tracing::warn!("this manager does not follow the change of the unlock key yet");
+        let applied = view.wait_for(|view| view.manager.is_none() || view.unlock_key.as_ref() == key);
+        if tokio::time::timeout(LOCK_TIMEOUT, applied).await.is_err() {
+            tracing::warn!("this manager has not applied the new unlock key yet");
         }
     }
 
-    /// Ends the manager in order (another leads) and the actor. Containers live on.
+    /// Stops the manager gracefully, transferring leadership, and then the actor. Containers keep running.
     pub async fn stop(&self) {
-        if let Err(error) = self.ask(Request::Stop).await {
-            tracing::debug!(%error, "the swarm's actor had ended");
+        if let Err(error) = self.call(Request::Stop).await {
+            tracing::debug!(%error, "the swarm actor had already stopped");
         }
     }
 
-    /// What is known now.
+    /// Returns the current membership state.
     #[must_use]
     pub fn view(&self) -> Arc<SwarmView> {
         self.view.borrow().clone()
     }
 
-    /// Waits, for a while, until this host has taken up the swarm that it was in: before that, nobody can say whether it is
-    /// in one.
-    pub async fn taken_up(&self) {
+    /// Waits, with a timeout, until the node has loaded its previous swarm state. Until then, it is unknown whether the
+    /// node is in a swarm.
+    pub async fn wait_until_loaded(&self) {
         let mut view = self.view.clone();
         let known = view.wait_for(|view| view.membership != Membership::Pending);
-        if tokio::time::timeout(TAKE_UP_TIMEOUT, known).await.is_err() {
-            tracing::warn!("this host takes long to take up its swarm; it answers meanwhile");
+        if tokio::time::timeout(SWARM_LOAD_TIMEOUT, known).await.is_err() {
+            tracing::warn!("loading the swarm state is slow; serving API requests in the meantime");
         }
     }
 
-    /// What is known, and each change of it.
+    /// Subscribes to the membership state.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<Arc<SwarmView>> {
         self.view.clone()
     }
 
-    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Result<T, SwarmError> {
-        let (reply, answer) = oneshot::channel();
-        self.requests.send(request(reply)).await.map_err(|_| SwarmError::Ending)?;
-        answer.await.map_err(|_| SwarmError::Ending)
+    async fn call<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Result<T, SwarmError> {
+        let (reply, response) = oneshot::channel();
+        self.requests.send(request(reply)).await.map_err(|_| SwarmError::ShuttingDown)?;
+        response.await.map_err(|_| SwarmError::ShuttingDown)
     }
 }

@@ -1,7 +1,7 @@
-//! Becoming a member: what `init` and `join` make before anything runs.
+//! Prepares a new swarm for `swarm init`: validates the parameters and creates the root CA and the first credentials.
 
 use rand::Rng;
-use shoal_manager::ca::{Issuance, JoinToken, KeyAndRequest, Root, TokenSecret, given};
+use shoal_manager::ca::{IssueParams, JoinToken, KeyAndRequest, RootSigner, TokenSecret, import_root};
 use shoal_manager::keys::UnlockKey;
 use shoal_manager::signing::{Signer, SigningError};
 use shoal_proto::model::{
@@ -15,8 +15,8 @@ use super::state::SwarmState;
 use super::{InitParameters, SwarmError};
 use crate::identity::{Credentials, Enrolled};
 
-/// A new swarm's first credentials, and what its manager is started with.
-pub(super) async fn found(
+/// Creates a new swarm's first credentials and its manager's initial parameters.
+pub(super) async fn bootstrap(
     parameters: InitParameters,
     state: &SwarmState,
     description: NodeDescription,
@@ -27,10 +27,11 @@ pub(super) async fn found(
     let data_path_port = data_path_port(parameters.data_path_port, state.listen.port())?;
     let root_ca = first_root(&parameters, now)?;
     let (node, cluster) = (NodeId::from_random(random()), ClusterId::from_random(random()));
-    let made = KeyAndRequest::generate()?;
+    let key_and_csr = KeyAndRequest::generate()?;
     let expiry = parameters.spec.ca.node_certificate_expiry;
-    let issuance = Issuance { node, role: Role::Manager, cluster, expiry };
-    let certificate = Signer::new(&root_ca, &parameters.spec, None).sign(&made.request_pem, &issuance, now).await?;
+    let issuance = IssueParams { node, role: Role::Manager, cluster, expiry };
+    let certificate =
+        Signer::new(&root_ca, &parameters.spec, None).sign(&key_and_csr.request_pem, &issuance, now).await?;
     let root_pem = root_ca.certificate_pem.clone();
     let token = || JoinToken::new(&root_pem, TokenSecret(random())).to_text();
     let unlock_key = parameters.spec.autolock_managers.then(UnlockKey::generate);
@@ -46,27 +47,27 @@ pub(super) async fn found(
         availability: parameters.availability,
         data_path_address: state.data_path.to_string(),
     };
-    let credentials = Credentials::new(certificate, made.key_pem, root_pem)?;
+    let credentials = Credentials::new(certificate, key_and_csr.key_pem, root_pem)?;
     Ok((Enrolled { credentials, unlock_key, time: now }, init))
 }
 
-/// A new one, unless an authority outside of the swarm is to sign: then its own.
+/// Generates a root CA or, if an external CA is configured, uses that CA's root.
 fn first_root(parameters: &InitParameters, now: Timestamp) -> Result<RootCa, SwarmError> {
     match parameters.spec.ca.external.first() {
-        None => Ok(Root::generate(now)?.to_stored()),
-        Some(external) => Ok(given(&external.root_pem, Sensitive::default(), now).map_err(SigningError::from)?),
+        None => Ok(RootSigner::generate(now)?.to_stored()),
+        Some(external) => Ok(import_root(&external.root_pem, Sensitive::default(), now).map_err(SigningError::from)?),
     }
 }
 
 fn default_address_pool(pools: &[String]) -> Result<Vec<Cidr>, SwarmError> {
-    let refused =
+    let invalid =
         |value: &str, remedy| SwarmError::Parameter { field: "--default-addr-pool", value: value.to_owned(), remedy };
     let named: Vec<String> = if pools.is_empty() { vec!["10.0.0.0/8".to_owned()] } else { pools.to_vec() };
     let mut taken: Vec<Cidr> = Vec::new();
     for pool in &named {
-        let cidr: Cidr = pool.parse().map_err(|_| refused(pool, "a subnet such as 10.10.0.0/16 is expected"))?;
+        let cidr: Cidr = pool.parse().map_err(|_| invalid(pool, "expected a subnet such as 10.10.0.0/16"))?;
         if taken.iter().any(|other| other.overlaps(&cidr)) {
-            return Err(refused(pool, "it overlaps another pool; name pools that share no address"));
+            return Err(invalid(pool, "it overlaps another pool; specify pools that do not overlap"));
         }
         taken.push(cidr.network());
     }
@@ -80,19 +81,19 @@ fn subnet_size(size: u32, pools: &[Cidr]) -> Result<u8, SwarmError> {
     u8::try_from(size).ok().filter(|_| fits).ok_or_else(|| SwarmError::Parameter {
         field: "--default-addr-pool-mask-length",
         value: size.to_string(),
-        remedy: "a prefix length from that of the longest pool to 29 is expected",
+        remedy: "expected a prefix length from the longest pool prefix to 29",
     })
 }
 
-fn data_path_port(port: u32, managers: u16) -> Result<u16, SwarmError> {
+fn data_path_port(port: u32, manager_port: u16) -> Result<u16, SwarmError> {
     let port = if port == 0 { 4789 } else { port };
-    let refused = |remedy| SwarmError::Parameter { field: "--data-path-port", value: port.to_string(), remedy };
+    let invalid = |remedy| SwarmError::Parameter { field: "--data-path-port", value: port.to_string(), remedy };
     let fits = (1024..=49151).contains(&port);
     let port = u16::try_from(port).ok().filter(|_| fits);
-    let port = port.ok_or_else(|| refused("a port from 1024 to 49151 is expected"))?;
-    if [managers, DEFAULT_PORT].iter().any(|taken| [port, port + 1].contains(taken)) {
-        return Err(refused(
-            "hosts find managers at this port or the next, which encrypted networks take; choose another",
+    let port = port.ok_or_else(|| invalid("expected a port from 1024 to 49151"))?;
+    if [manager_port, DEFAULT_PORT].iter().any(|taken| [port, port + 1].contains(taken)) {
+        return Err(invalid(
+            "this port, or the next one (used by encrypted networks), is needed for manager discovery; choose another",
         ));
     }
     Ok(port)
@@ -109,14 +110,14 @@ mod tests {
     use super::super::address::AddressFlags;
     use super::*;
 
-    fn found_with(change: impl FnOnce(&mut InitParameters)) -> Result<shoal_manager::InitParameters, SwarmError> {
+    fn bootstrap_with(change: impl FnOnce(&mut InitParameters)) -> Result<shoal_manager::InitParameters, SwarmError> {
         let mut parameters = InitParameters::default();
         change(&mut parameters);
         let flags = AddressFlags { advertise: "10.1.0.1".to_owned(), ..AddressFlags::default() };
         let state = SwarmState::on_host(&flags, None, &[]).unwrap();
-        let founding = found(parameters, &state, NodeDescription::default());
-        // Nothing waits where the swarm signs itself.
-        founding.now_or_never().unwrap().map(|(enrolled, init)| {
+        let future = bootstrap(parameters, &state, NodeDescription::default());
+        // The future completes immediately when no external CA is involved.
+        future.now_or_never().unwrap().map(|(enrolled, init)| {
             assert_eq!(enrolled.credentials.holder.role, Role::Manager);
             assert_eq!(enrolled.unlock_key.is_some(), init.spec.autolock_managers);
             init
@@ -124,22 +125,22 @@ mod tests {
     }
 
     #[test]
-    fn a_new_swarm_has_its_defaults() {
-        let init = found_with(|_| {}).unwrap();
+    fn new_swarm_uses_the_defaults() {
+        let init = bootstrap_with(|_| {}).unwrap();
         assert_eq!((init.subnet_size, init.data_path_port), (24, 4789));
         assert_eq!(init.default_address_pool, ["10.0.0.0/8".parse().unwrap()]);
         assert_ne!(init.join_tokens.worker, init.join_tokens.manager);
     }
 
     #[test]
-    fn refusals_name_the_flag() {
-        let refused = |change: fn(&mut InitParameters)| found_with(change).unwrap_err().to_string();
-        assert!(refused(|p| p.data_path_port = 80).contains("--data-path-port"));
-        assert!(refused(|p| p.data_path_port = 2376).contains("encrypted networks"));
-        assert!(refused(|p| p.subnet_size = 30).contains("'30' for --default-addr-pool-mask-length"));
-        assert!(refused(|p| p.default_address_pool = vec!["10.0.0/8".into()]).contains("--default-addr-pool"));
+    fn errors_name_the_flag() {
+        let invalid = |change: fn(&mut InitParameters)| bootstrap_with(change).unwrap_err().to_string();
+        assert!(invalid(|p| p.data_path_port = 80).contains("--data-path-port"));
+        assert!(invalid(|p| p.data_path_port = 2376).contains("encrypted networks"));
+        assert!(invalid(|p| p.subnet_size = 30).contains("'30' for --default-addr-pool-mask-length"));
+        assert!(invalid(|p| p.default_address_pool = vec!["10.0.0/8".into()]).contains("--default-addr-pool"));
         let overlapping =
             |p: &mut InitParameters| p.default_address_pool = vec!["10.0.0.0/8".into(), "10.1.0.0/16".into()];
-        assert!(refused(overlapping).contains("overlaps"));
+        assert!(invalid(overlapping).contains("overlaps"));
     }
 }

@@ -1,4 +1,4 @@
-//! A node in a swarm: its credentials in use, its manager while it is one.
+//! The state of a node that is in a swarm: its credentials and, if it is a manager, the running manager.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -7,16 +7,16 @@ use shoal_fs::remove_directory;
 use shoal_manager::backup::Backup;
 use shoal_manager::keys::UnlockKey;
 use shoal_manager::tls::NodeTls;
-use shoal_manager::{Manager, ManagerConfig, ManagerEnd, ManagerError};
+use shoal_manager::{Manager, ManagerConfig, ManagerError, ManagerExit};
 use shoal_proto::model::Role;
 use shoal_worker::Authority;
 use tokio::time::{Instant, sleep_until};
 
 use super::SwarmError;
-use super::beacon::Beacon;
 use super::dial::dial_address;
+use super::discovery::Responder;
 use super::state::SwarmState;
-use crate::identity::{Credentials, NodeIdentity, Vault, node_tls, renew};
+use crate::identity::{Credentials, Keystore, NodeIdentity, node_tls, renew};
 use crate::limits::RENEW_RETRY;
 
 /// A node in a swarm.
@@ -26,49 +26,49 @@ pub(super) struct Member {
     pub(super) tls: NodeTls,
     pub(super) state: SwarmState,
     pub(super) manager: Option<Manager>,
-    /// Answers hosts that lost their managers, while this is one.
-    beacon: Option<Beacon>,
-    pub(super) vault: Vault,
+    /// Replies to discovery queries while this node is a manager.
+    responder: Option<Responder>,
+    pub(super) keystore: Keystore,
     directory: PathBuf,
-    /// Who signs certificates, as the managers said it last.
+    /// The root CA and issuer that the managers last reported.
     authority: Authority,
-    /// A change of the lock failed: not tried again before that.
+    /// After a failed unlock key change, the time of the next attempt.
     relock_at: Option<Instant>,
     renewed_at: Option<Instant>,
-    /// A renewal was asked for, and failed.
-    pub(super) owes_renewal: bool,
-    /// The consensus has taken this node's manager out: its log is no member's.
-    is_dismissed: bool,
+    /// A renewal was attempted and failed.
+    pub(super) renewal_pending: bool,
+    /// This node's manager was removed from Raft, so its log is stale.
+    removed_from_raft: bool,
 }
 
-/// What becomes of a manager by itself.
+/// An event from the running manager.
 #[derive(Debug)]
 pub(super) enum ManagerEvent {
-    Ended(ManagerEnd),
-    /// It is to be locked with this key, or with none.
+    Exited(ManagerExit),
+    /// The swarm's unlock key changed. `None` means that autolock is off.
     Lock(Option<UnlockKey>),
 }
 
-/// How a manager comes to run.
+/// How to start a manager.
 #[derive(Debug)]
-pub(super) enum Start {
-    /// The first of a new swarm.
+pub(super) enum StartMode {
+    /// As the first manager of a new swarm.
     Bootstrap(Box<shoal_manager::InitParameters>),
-    /// One more of a swarm.
+    /// By joining an existing Raft group.
     Join,
-    /// Again, from what is on disk; joins when nothing is.
+    /// From the on-disk state, or by joining if there is none.
     Resume,
-    /// Alone, from what is on disk.
+    /// As the only manager, from the on-disk state.
     Recover,
-    /// Alone, from a backup.
+    /// As the only manager, from a backup.
     Restore(Box<(Backup, shoal_manager::RestoreParameters)>),
 }
 
 impl Member {
-    /// A member with these credentials; its manager does not run yet.
+    /// Creates a member with these credentials, without starting its manager.
     pub(super) fn new(
         directory: &Path,
-        vault: Vault,
+        keystore: Keystore,
         credentials: Credentials,
         state: SwarmState,
     ) -> Result<Self, SwarmError> {
@@ -79,14 +79,14 @@ impl Member {
             tls,
             state,
             manager: None,
-            beacon: None,
-            vault,
+            responder: None,
+            keystore,
             directory: directory.to_owned(),
             authority: Authority::default(),
             relock_at: None,
             renewed_at: None,
-            owes_renewal: false,
-            is_dismissed: false,
+            renewal_pending: false,
+            removed_from_raft: false,
         })
     }
 
@@ -98,43 +98,43 @@ impl Member {
         self.renewed_at.is_some_and(|at| at.elapsed() < span)
     }
 
-    /// Takes note of who signs certificates. Whether this node needs another one.
-    pub(super) fn follow_authority(&mut self, authority: Authority) -> bool {
+    /// Records the managers' current CA. Returns whether this node needs a new certificate.
+    pub(super) fn update_authority(&mut self, authority: Authority) -> bool {
         self.authority = authority;
         self.is_outdated()
     }
 
-    /// Whether the managers sign, or trust, by another root than this node's certificate knows.
+    /// Returns whether the managers' trusted or signing root differs from that of this node's credentials.
     pub(super) fn is_outdated(&self) -> bool {
         let Authority { root_pem, issuer } = &self.authority;
-        let present = self.identity.current();
-        let is_other = |told: &str, own: &str| !told.is_empty() && told != own;
-        is_other(root_pem, &present.root_pem) || is_other(issuer, &present.certificate.issuer)
+        let current = self.identity.current();
+        let is_other = |reported: &str, own: &str| !reported.is_empty() && reported != own;
+        is_other(root_pem, &current.root_pem) || is_other(issuer, &current.certificate.issuer)
     }
 
-    /// Runs the manager.
-    pub(super) async fn start_manager(&mut self, start: Start) -> Result<(), SwarmError> {
+    /// Starts the manager.
+    pub(super) async fn start_manager(&mut self, start: StartMode) -> Result<(), SwarmError> {
         let config = self.manager_config()?;
-        // It was promoted again before it heard of its demotion.
-        if matches!(start, Start::Join) && self.is_dismissed {
-            self.forget_log().await;
+        // The node was promoted again before it learned of its demotion, so it still has a stale log.
+        if matches!(start, StartMode::Join) && self.removed_from_raft {
+            self.remove_log().await;
         }
         let is_member = Manager::is_member(&config.data_dir).map_err(ManagerError::from)?;
         let manager = match start {
-            Start::Bootstrap(init) => Manager::bootstrap(config, *init).await?,
-            Start::Restore(source) => {
-                let (backup, place) = *source;
-                Manager::restore(config, &backup, place).await?
+            StartMode::Bootstrap(init) => Manager::bootstrap(config, *init).await?,
+            StartMode::Restore(source) => {
+                let (backup, parameters) = *source;
+                Manager::restore(config, &backup, parameters).await?
             }
-            Start::Recover => Manager::recover(config).await?,
-            Start::Resume if is_member => Manager::start(config).await?,
-            Start::Join | Start::Resume => Manager::join(config, &self.state.managers).await?,
+            StartMode::Recover => Manager::recover(config).await?,
+            StartMode::Resume if is_member => Manager::start(config).await?,
+            StartMode::Join | StartMode::Resume => Manager::join(config, &self.state.managers).await?,
         };
-        let beacon = Beacon::open(manager.handle(), manager.listen_address().port()).await;
-        if let Err(error) = &beacon {
-            tracing::warn!(%error, "hosts that lose their managers will not find this one by themselves");
+        let responder = Responder::open(manager.handle(), manager.listen_address().port()).await;
+        if let Err(error) = &responder {
+            tracing::warn!(%error, "failed to start the discovery responder; nodes that lose their managers will not find this one automatically");
         }
-        (self.manager, self.beacon, self.is_dismissed) = (Some(manager), beacon.ok(), false);
+        (self.manager, self.responder, self.removed_from_raft) = (Some(manager), responder.ok(), false);
         Ok(())
     }
 
@@ -146,7 +146,7 @@ impl Member {
             listen: self.state.listen,
             advertise: self.state.advertise.to_string(),
             data_dir: self.raft_directory(),
-            data_keys: self.vault.keys().cloned().ok_or(SwarmError::NotManager)?,
+            data_keys: self.keystore.keys().cloned().ok_or(SwarmError::NotManager)?,
             tls: self.tls.clone(),
         })
     }
@@ -155,91 +155,91 @@ impl Member {
         self.directory.join("raft")
     }
 
-    /// Waits until something becomes of the manager by itself; for ever while none runs.
+    /// Waits for an event from the manager. Never returns if none is running.
     pub(super) async fn manager_event(&mut self) -> ManagerEvent {
         let Some(manager) = &mut self.manager else { return std::future::pending().await };
         let handle = manager.handle();
-        let (vault, relock_at) = (&self.vault, self.relock_at);
+        let (keystore, relock_at) = (&self.keystore, self.relock_at);
         let lock = async {
             if let Some(at) = relock_at {
                 sleep_until(at).await;
             }
-            match vault.unsettled() {
-                Some(_) => vault.unlock_key().cloned(),
-                None => handle.lock_changed(vault.unlock_key()).await,
+            match keystore.pending_key() {
+                Some(_) => keystore.unlock_key().cloned(),
+                None => handle.wait_for_unlock_key_change(keystore.unlock_key()).await,
             }
         };
         tokio::select! {
-            end = manager.ended() => {
-                (self.manager, self.beacon) = (None, None);
-                self.is_dismissed = matches!(end, ManagerEnd::Demoted);
-                ManagerEvent::Ended(end)
+            exit = manager.wait() => {
+                (self.manager, self.responder) = (None, None);
+                self.removed_from_raft = matches!(exit, ManagerExit::Demoted);
+                ManagerEvent::Exited(exit)
             }
             key = lock => ManagerEvent::Lock(key),
         }
     }
 
-    /// Locks the manager with `key`, or no longer. A change that was begun is completed first.
+    /// Switches the manager to unlock key `key`, or turns autolock off. Completes any interrupted change first.
     pub(super) async fn relock(&mut self, key: Option<UnlockKey>) -> Result<(), SwarmError> {
         self.relock_at = Some(Instant::now() + RENEW_RETRY);
-        self.settle_keys().await?;
-        if self.vault.unlock_key() != key.as_ref() {
-            self.vault.relock(key)?;
-            self.settle_keys().await?;
+        self.finish_key_rotation().await?;
+        if self.keystore.unlock_key() != key.as_ref() {
+            self.keystore.start_rotation(key)?;
+            self.finish_key_rotation().await?;
         }
         self.relock_at = None;
         Ok(())
     }
 
-    async fn settle_keys(&mut self) -> Result<(), SwarmError> {
-        let (Some(manager), Some(key)) = (&self.manager, self.vault.unsettled()) else { return Ok(()) };
+    async fn finish_key_rotation(&mut self) -> Result<(), SwarmError> {
+        let (Some(manager), Some(key)) = (&self.manager, self.keystore.pending_key()) else { return Ok(()) };
         manager.handle().rekey(key).await?;
-        Ok(self.vault.settle(&self.identity.current())?)
+        Ok(self.keystore.finish_rotation(&self.identity.current())?)
     }
 
-    /// Ends the manager in order; its log stays.
+    /// Stops the manager gracefully and keeps its log.
     pub(super) async fn stop_manager(&mut self) {
-        self.beacon = None;
+        self.responder = None;
         if let Some(manager) = self.manager.take() {
             manager.shutdown().await;
         }
     }
 
-    /// Ends the manager and forgets its log: this node is a worker now.
+    /// Stops the manager and deletes its log and keys, because this node is now a worker.
     pub(super) async fn retire_manager(&mut self) {
         self.stop_manager().await;
-        if self.forget_log().await
-            && let Err(error) = self.vault.forget_keys()
+        if self.remove_log().await
+            && let Err(error) = self.keystore.remove_keys()
         {
-            tracing::warn!(error = &error as &dyn std::error::Error, "the keys of the former manager's log stay");
+            tracing::warn!(error = &error as &dyn std::error::Error, "failed to delete the former manager's data keys");
         }
     }
 
-    /// Whether it is gone.
-    async fn forget_log(&self) -> bool {
+    /// Deletes the Raft log. Returns whether that succeeded.
+    async fn remove_log(&self) -> bool {
         let directory = self.raft_directory();
         let path = directory.clone();
         let removed = tokio::task::spawn_blocking(move || remove_directory(&path)).await;
         let removed = removed.unwrap_or_else(|error| Err(error.into()));
         if let Err(error) = &removed {
-            tracing::warn!(path = %directory.display(), %error, "the log of the former manager stays");
+            tracing::warn!(path = %directory.display(), %error, "failed to delete the former manager's Raft log");
         }
         removed.is_ok()
     }
 
-    /// Gets the next certificate from the first manager that gives one, keeps it, and uses it from now on.
+    /// Renews the certificate through the first manager that issues one, stores it, and starts using it.
     pub(super) async fn renew(&mut self) -> Result<Role, SwarmError> {
-        let present = self.identity.current();
+        let current = self.identity.current();
         let mut last = SwarmError::NoRemote;
-        self.owes_renewal = true;
+        self.renewal_pending = true;
         for remote in self.state.managers.clone() {
-            match renew(&dial_address(&self.state, self.role(), &remote), &self.tls, &present).await {
+            match renew(&dial_address(&self.state, self.role(), &remote), &self.tls, &current).await {
                 Ok(enrolled) => {
-                    self.vault.keep(&enrolled)?;
+                    self.keystore.store(&enrolled)?;
                     let role = enrolled.credentials.holder.role;
-                    // All TLS settings follow the identity.
+                    // All TLS configurations read from the identity, so they use the new certificate too.
                     self.identity.replace(enrolled);
-                    (self.renewed_at, self.owes_renewal) = (Some(Instant::now()), false);
+                    (self.renewed_at, self.renewal_pending) = (Some(Instant::now()), false);
                     return Ok(role);
                 }
                 Err(error) => last = error.into(),

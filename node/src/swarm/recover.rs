@@ -1,46 +1,47 @@
-//! `swarm init --force-new-cluster`: this manager goes on alone, with the swarm as its disk has it.
+//! `swarm init --force-new-cluster`: this manager continues as the only one, with the swarm state on its disk.
 //!
-//! The worker, its tasks and this node's credentials stay as they are. Addresses stay too, unless others are named: the
-//! workers look for the managers where they knew them.
+//! The worker, its tasks and the node's credentials are unchanged. So are the addresses, unless new ones are given,
+//! because workers look for managers at the addresses that they already know.
 
 use shoal_manager::{Leadership, ManagerHandle};
 use shoal_proto::model::{Availability, NodeId, Role};
 
 use super::actor::SwarmNode;
 use super::address::{AddressFlags, DEFAULT_PORT, host_addresses};
-use super::member::Start;
+use super::member::StartMode;
 use super::state::SwarmState;
 use super::{InitParameters, SwarmError};
 use crate::limits::LEADER_LOST_TIMEOUT;
 
 impl SwarmNode {
-    /// Goes on alone.
+    /// Makes this node the swarm's only manager.
     pub(super) async fn recover(&mut self, parameters: &InitParameters) -> Result<NodeId, SwarmError> {
-        unchangeable(parameters)?;
+        reject_immutable_flags(parameters)?;
         if self.locked.is_some() {
             return Err(SwarmError::Locked);
         }
         let Some(member) = &self.member else {
-            return Err(if self.is_outside() { SwarmError::NotMember } else { SwarmError::Member });
+            return Err(if self.is_inactive() { SwarmError::NotMember } else { SwarmError::Member });
         };
         if member.role() != Role::Manager {
             return Err(SwarmError::NotManager);
         }
         if let Some(manager) = &member.manager {
-            must_be_lost(&manager.handle()).await?;
+            ensure_no_leader(&manager.handle()).await?;
         }
         let state = recovered_state(&member.state, &parameters.addresses, self.advertise_default.as_deref())?;
-        self.go_on(state).await
+        self.restart_as_sole_manager(state).await
     }
 
-    async fn go_on(&mut self, state: SwarmState) -> Result<NodeId, SwarmError> {
+    async fn restart_as_sole_manager(&mut self, state: SwarmState) -> Result<NodeId, SwarmError> {
         let Some(member) = &mut self.member else { return Err(SwarmError::NotMember) };
         member.stop_manager().await;
         let before = std::mem::replace(&mut member.state, state);
-        // Before the manager's log: a start that completes a recovery announces these addresses.
+        // Store the addresses before touching the Raft log, because a restart that completes an interrupted recovery
+        // advertises them.
         let stored = self.state_file.store(&member.state).map_err(SwarmError::from);
         let outcome = match stored {
-            Ok(()) => member.start_manager(Start::Recover).await,
+            Ok(()) => member.start_manager(StartMode::Recover).await,
             Err(error) => Err(error),
         };
         let node = member.identity.current().holder.node;
@@ -50,41 +51,40 @@ impl SwarmNode {
             self.restart_manager().await;
             return Err(error);
         }
-        self.note_recovery();
-        self.serve_swarm().await?;
+        self.record_recovery();
+        self.connect_worker().await?;
         Ok(node)
     }
 }
 
-/// What the swarm was made with stays.
-fn unchangeable(parameters: &InitParameters) -> Result<(), SwarmError> {
-    let refused = |field, value: String| {
-        let remedy = "the swarm keeps what it was made with; leave this flag out together with --force-new-cluster";
+/// Rejects flags for settings that a recovery cannot change.
+fn reject_immutable_flags(parameters: &InitParameters) -> Result<(), SwarmError> {
+    let invalid = |field, value: String| {
+        let remedy = "this setting is fixed when the swarm is created; omit the flag when using --force-new-cluster";
         Err(SwarmError::Parameter { field, value, remedy })
     };
     if parameters.data_path_port != 0 {
-        return refused("--data-path-port", parameters.data_path_port.to_string());
+        return invalid("--data-path-port", parameters.data_path_port.to_string());
     }
     if !parameters.default_address_pool.is_empty() {
-        return refused("--default-addr-pool", parameters.default_address_pool.join(","));
+        return invalid("--default-addr-pool", parameters.default_address_pool.join(","));
     }
     if parameters.availability != Availability::Active {
-        let remedy =
-            "the node stays as it is; leave this flag out, and use 'docker node update --availability' afterwards";
+        let remedy = "recovery does not change the node's availability; omit the flag and use 'docker node update --availability' afterwards";
         let value = format!("{:?}", parameters.availability).to_lowercase();
         return Err(SwarmError::Parameter { field: "--availability", value, remedy });
     }
     Ok(())
 }
 
-/// A swarm that has a leader must not be made two.
-async fn must_be_lost(manager: &ManagerHandle) -> Result<(), SwarmError> {
+/// Fails if the swarm still has a leader, because forcing a new cluster would split it in two.
+async fn ensure_no_leader(manager: &ManagerHandle) -> Result<(), SwarmError> {
     let alone = |manager: &ManagerHandle| manager.local_status().members.len() <= 1;
     if alone(manager) {
         return Ok(());
     }
     let mut leadership = manager.leadership();
-    // A leader that was lost a moment ago is still believed in for an election's time.
+    // A follower still treats a lost leader as the leader until the election timeout.
     let lost = leadership.wait_for(|leadership| matches!(leadership, Leadership::Follower { leader: None }));
     match tokio::time::timeout(LEADER_LOST_TIMEOUT, lost).await {
         Ok(_) => Ok(()),
@@ -92,22 +92,23 @@ async fn must_be_lost(manager: &ManagerHandle) -> Result<(), SwarmError> {
     }
 }
 
-/// The addresses that were named, the others as they were. Docker's client names its default for the one to listen on.
+/// Applies the given address flags and keeps the other addresses. The Docker CLI always sends its default listen
+/// address, so that value counts as unset.
 fn recovered_state(
     before: &SwarmState,
-    named: &AddressFlags,
+    specified: &AddressFlags,
     advertise_default: Option<&str>,
 ) -> Result<SwarmState, SwarmError> {
-    let unsaid = format!("0.0.0.0:{DEFAULT_PORT}");
-    let listen = Some(&named.listen).filter(|listen| **listen != unsaid).cloned().unwrap_or_default();
-    let named = AddressFlags { listen, ..named.clone() };
-    let follows = before.data_path == before.advertise.ip() && !named.advertise.is_empty();
+    let cli_default = format!("0.0.0.0:{DEFAULT_PORT}");
+    let listen = Some(&specified.listen).filter(|listen| **listen != cli_default).cloned().unwrap_or_default();
+    let specified = AddressFlags { listen, ..specified.clone() };
+    let follows_advertise = before.data_path == before.advertise.ip() && !specified.advertise.is_empty();
     let kept = AddressFlags {
         listen: before.listen.to_string(),
         advertise: before.advertise.to_string(),
-        data_path: if follows { String::new() } else { before.data_path.to_string() },
+        data_path: if follows_advertise { String::new() } else { before.data_path.to_string() },
     };
-    let mut state = SwarmState::on_host(&named.or(&kept), advertise_default, &host_addresses())?;
+    let mut state = SwarmState::on_host(&specified.or(&kept), advertise_default, &host_addresses())?;
     state.managers = vec![state.advertise.to_string()];
     Ok(state)
 }
@@ -129,28 +130,28 @@ mod tests {
     }
 
     #[test]
-    fn addresses_stay_unless_others_are_named() {
-        let named = AddressFlags { listen: "0.0.0.0:2377".to_owned(), ..AddressFlags::default() };
-        let after = recovered_state(&before(), &named, Some("192.0.2.1")).unwrap();
+    fn addresses_are_kept_unless_specified() {
+        let specified = AddressFlags { listen: "0.0.0.0:2377".to_owned(), ..AddressFlags::default() };
+        let after = recovered_state(&before(), &specified, Some("192.0.2.1")).unwrap();
         assert_eq!(after, SwarmState { managers: vec!["10.0.0.1:2400".to_owned()], ..before() });
     }
 
     #[test]
-    fn the_data_path_goes_with_the_advertised_address() {
-        let named = AddressFlags { advertise: "127.0.0.1".to_owned(), ..AddressFlags::default() };
-        let after = recovered_state(&before(), &named, None).unwrap();
+    fn data_path_follows_the_advertise_address() {
+        let specified = AddressFlags { advertise: "127.0.0.1".to_owned(), ..AddressFlags::default() };
+        let after = recovered_state(&before(), &specified, None).unwrap();
         assert_eq!(after.advertise, "127.0.0.1:2400".parse().unwrap());
         assert_eq!(after.data_path, after.advertise.ip());
-        let apart = SwarmState { data_path: "10.9.0.1".parse().unwrap(), ..before() };
-        assert_eq!(recovered_state(&apart, &named, None).unwrap().data_path, apart.data_path);
+        let separate = SwarmState { data_path: "10.9.0.1".parse().unwrap(), ..before() };
+        assert_eq!(recovered_state(&separate, &specified, None).unwrap().data_path, separate.data_path);
     }
 
     #[test]
-    fn what_the_swarm_was_made_with_is_not_changed_in_silence() {
+    fn immutable_settings_are_rejected() {
         let port = InitParameters { data_path_port: 4790, ..InitParameters::default() };
-        assert!(unchangeable(&port).unwrap_err().to_string().contains("--data-path-port"));
+        assert!(reject_immutable_flags(&port).unwrap_err().to_string().contains("--data-path-port"));
         let pool = InitParameters { default_address_pool: vec!["10.0.0.0/8".to_owned()], ..InitParameters::default() };
-        assert!(unchangeable(&pool).unwrap_err().to_string().contains("--default-addr-pool"));
-        assert!(unchangeable(&InitParameters::default()).is_ok());
+        assert!(reject_immutable_flags(&pool).unwrap_err().to_string().contains("--default-addr-pool"));
+        assert!(reject_immutable_flags(&InitParameters::default()).is_ok());
     }
 }

@@ -1,8 +1,8 @@
-//! A swarm that goes on from a backup, on a node that was in none: its first manager here, under a new name, with a
-//! certificate that the backup's own authority signs.
+//! Restores a swarm from a backup on a node that is not in a swarm. The node becomes the first manager, with a new node
+//! ID and a certificate signed by the backup's CA.
 
 use shoal_manager::backup::Backup;
-use shoal_manager::ca::{Issuance, KeyAndRequest};
+use shoal_manager::ca::{IssueParams, KeyAndRequest};
 use shoal_manager::signing::Signer;
 use shoal_proto::model::{Availability, Id, NodeId, Role};
 
@@ -10,48 +10,48 @@ use super::SwarmError;
 use super::actor::SwarmNode;
 use super::address::AddressFlags;
 use super::join::{now, random};
-use super::member::Start;
+use super::member::StartMode;
 use crate::identity::{Credentials, Enrolled};
 
-/// `swarm restore`, as the client said it.
+/// The parameters of `swarm restore`.
 #[derive(Debug)]
 pub struct RestoreParameters {
-    /// Read and proved.
+    /// Already decoded and verified.
     pub backup: Backup,
-    /// As for init.
     pub addresses: AddressFlags,
 }
 
 impl SwarmNode {
     /// Makes this node the only manager of the swarm in the backup.
     pub(super) async fn restore(&mut self, parameters: RestoreParameters) -> Result<NodeId, SwarmError> {
-        self.must_be_outside()?;
+        self.ensure_not_in_swarm()?;
         let RestoreParameters { backup, addresses } = parameters;
-        let mut state = self.state_here(&addresses)?;
+        let mut state = self.new_state(&addresses)?;
         state.managers = vec![state.advertise.to_string()];
-        let enrolled = enrolled(&backup).await?;
+        let enrolled = issue_credentials(&backup).await?;
         let node = enrolled.credentials.holder.node;
-        let place = shoal_manager::RestoreParameters {
+        let manager_parameters = shoal_manager::RestoreParameters {
             description: self.description.clone(),
             availability: Availability::Active,
             data_path_address: state.data_path.to_string(),
         };
-        self.become_member(enrolled, state, Start::Restore(Box::new((backup, place)))).await?;
+        self.become_member(enrolled, state, StartMode::Restore(Box::new((backup, manager_parameters)))).await?;
         Ok(node)
     }
 }
 
-/// Locked from the first byte, when the managers of before were.
-async fn enrolled(backup: &Backup) -> Result<Enrolled, SwarmError> {
+/// Issues this node's credentials from the backup's CA. If the backed-up swarm had autolock on, the new manager is
+/// locked from the start.
+async fn issue_credentials(backup: &Backup) -> Result<Enrolled, SwarmError> {
     let cluster = backup.cluster().ok_or(SwarmError::NotMember)?;
-    let made = KeyAndRequest::generate()?;
+    let key_and_csr = KeyAndRequest::generate()?;
     let node = NodeId::from_random(random());
     let expiry = cluster.spec.ca.node_certificate_expiry;
-    let issuance = Issuance { node, role: Role::Manager, cluster: cluster.id, expiry };
+    let issuance = IssueParams { node, role: Role::Manager, cluster: cluster.id, expiry };
     let time = now();
     let certificate =
-        Signer::new(&cluster.root_ca, &cluster.spec, None).sign(&made.request_pem, &issuance, time).await?;
+        Signer::new(&cluster.root_ca, &cluster.spec, None).sign(&key_and_csr.request_pem, &issuance, time).await?;
     let unlock_key = cluster.unlock_key.as_ref().map(|key| key.0.parse()).transpose().map_err(SwarmError::UnlockKey)?;
-    let credentials = Credentials::new(certificate, made.key_pem, cluster.root_ca.certificate_pem.clone())?;
+    let credentials = Credentials::new(certificate, key_and_csr.key_pem, cluster.root_ca.certificate_pem.clone())?;
     Ok(Enrolled { credentials, unlock_key, time })
 }

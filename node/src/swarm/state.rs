@@ -1,4 +1,5 @@
-//! What a node remembers of its swarm between runs: `<data-root>/swarm/state.json`, replaced whole.
+//! The swarm state that a node persists across restarts, in `<data-root>/swarm/state.json`. The file is replaced
+//! atomically.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,27 +13,27 @@ use shoal_fs::{Durability, finish_removal, remove_directory, write_atomic};
 
 use super::address::{self, AddressError, AddressFlags, InterfaceAddress};
 
-/// What a node remembers of its swarm.
+/// A node's persisted swarm state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SwarmState {
-    /// Where its manager listens.
+    /// The address on which the manager listens.
     pub listen: SocketAddr,
-    /// Where others reach it.
+    /// The address that other nodes connect to.
     pub advertise: SocketAddr,
-    /// Where others send it overlay traffic.
+    /// The address to which other nodes send overlay traffic.
     pub data_path: IpAddr,
-    /// host:port of the managers, as last heard.
+    /// host:port of the managers, as last reported.
     pub managers: Vec<String>,
-    /// Which interfaces of this host had the addresses above, when they were there last.
+    /// The host interface on which each of the addresses above was last seen.
     #[serde(default)]
     pub interfaces: BTreeMap<IpAddr, String>,
 }
 
 impl SwarmState {
-    /// What `flags` mean on this host, for a node that knows no managers yet.
+    /// Resolves `flags` on this host, for a node that knows no managers yet.
     ///
     /// # Errors
-    /// [`AddressError`] when they mean nothing here.
+    /// Fails if an address flag cannot be resolved.
     pub fn on_host(
         flags: &AddressFlags,
         advertise_default: Option<&str>,
@@ -43,17 +44,17 @@ impl SwarmState {
         let data_path = address::data_path(&flags.data_path, advertise, host)?;
         let listen = address::reachable(listen, advertise);
         let state = Self { listen, advertise, data_path, managers: Vec::new(), interfaces: BTreeMap::new() };
-        Ok(state.followed(host))
+        Ok(state.with_host_addresses(host))
     }
 
-    /// The same with what took the place of addresses that the host has lost. One that it never had leads here from
-    /// elsewhere, and stays.
+    /// Returns this state with each address that the host has lost changed to its replacement. An address that the host
+    /// never had is assumed to be forwarded here (NAT), and is kept.
     #[must_use]
-    pub fn followed(&self, host: &[InterfaceAddress]) -> Self {
+    pub fn with_host_addresses(&self, host: &[InterfaceAddress]) -> Self {
         let interface_of = |address: IpAddr| host.iter().find(|one| one.address == address).map(|one| &one.interface);
         let follow = |address: IpAddr| match self.interfaces.get(&address) {
             Some(interface) if interface_of(address).is_none() => {
-                address::successor(address, interface, host).unwrap_or(address)
+                address::replacement_address(address, interface, host).unwrap_or(address)
             }
             _ => address,
         };
@@ -70,48 +71,44 @@ impl SwarmState {
     }
 }
 
-/// The state can't be read or written.
+/// The state file cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("failed to {action} {path}")]
     Io {
-        /// What was being done.
+        /// The operation, as a verb.
         action: &'static str,
-        /// With what.
         path: PathBuf,
-        /// Why not.
         #[source]
         source: io::Error,
     },
-    /// The file is none of ours.
-    #[error("failed to parse {path}: it is not what shoald wrote; restore it, or leave the swarm with --force")]
+    /// The file is not valid swarm state.
+    #[error("failed to parse {path}: the file is corrupt or was modified; restore it, or leave the swarm with --force")]
     Parse {
-        /// Which.
         path: PathBuf,
-        /// Where and why.
         #[source]
         source: serde_json::Error,
     },
 }
 
-/// The file itself.
+/// Reads and writes the state file.
 #[derive(Debug, Clone)]
 pub struct StateFile {
     directory: PathBuf,
 }
 
 impl StateFile {
-    /// In the daemon's swarm directory.
+    /// Uses `state.json` in the daemon's swarm directory.
     #[must_use]
     pub fn new(swarm_directory: &Path) -> Self {
         Self { directory: swarm_directory.to_owned() }
     }
 
-    /// What was remembered; `None` when this node is in no swarm.
+    /// Loads the state. Returns `None` if this node is in no swarm.
     ///
     /// # Errors
-    /// [`StateError`] when a file is there and can't be used.
+    /// Fails if the file exists but cannot be read or parsed.
     pub fn load(&self) -> Result<Option<SwarmState>, StateError> {
         if let Err(error) = finish_removal(&self.directory) {
             tracing::warn!(path = %self.directory.display(), %error, "failed to delete the files of a previous swarm");
@@ -124,10 +121,10 @@ impl StateFile {
         }
     }
 
-    /// Replaces what was remembered.
+    /// Atomically replaces the state.
     ///
     /// # Errors
-    /// [`StateError::Io`]; what was there before still is.
+    /// On failure, the previous state remains on disk.
     pub fn store(&self, state: &SwarmState) -> Result<(), StateError> {
         let path = self.path();
         let fresh = path.with_extension("new");
@@ -139,10 +136,7 @@ impl StateFile {
     }
 
     /// Removes the swarm directory. After a crash, the node has either all of its swarm state or none.
-    ///
-    /// # Errors
-    /// [`StateError::Io`].
-    pub fn forget(&self) -> Result<(), StateError> {
+    pub fn remove(&self) -> Result<(), StateError> {
         let failed = |source| StateError::Io { action: "remove", path: self.directory.clone(), source };
         remove_directory(&self.directory).map_err(failed)
     }
@@ -157,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn remembers_and_forgets() {
+    fn stores_loads_and_removes_state() {
         let root = tempfile::tempdir().unwrap();
         let file = StateFile::new(&root.path().join("swarm"));
         assert_eq!(file.load().unwrap(), None);
@@ -170,8 +164,8 @@ mod tests {
         };
         file.store(&state).unwrap();
         assert_eq!(file.load().unwrap(), Some(state));
-        file.forget().unwrap();
-        file.forget().unwrap();
+        file.remove().unwrap();
+        file.remove().unwrap();
         assert_eq!(file.load().unwrap(), None);
     }
 
@@ -185,30 +179,37 @@ mod tests {
     }
 
     #[test]
-    fn a_host_s_new_address_is_followed() {
+    fn follows_a_changed_host_address() {
         let first = host(&[("eth0", "10.0.0.1"), ("eth1", "192.0.2.1")]);
         for advertise in ["10.0.0.1", "eth0"] {
             let flags = AddressFlags { advertise: advertise.to_owned(), ..AddressFlags::default() };
             let mut before = SwarmState::on_host(&flags, None, &first).unwrap();
             before.managers = vec!["10.0.0.1:2377".to_owned(), "10.0.0.2:2377".to_owned()];
-            assert_eq!(before.followed(&first), before);
+            assert_eq!(before.with_host_addresses(&first), before);
             assert_eq!(
-                before.followed(&host(&[("eth1", "192.0.2.1"), ("eth0", "fe80::1")])),
+                before.with_host_addresses(&host(&[("eth1", "192.0.2.1"), ("eth0", "fe80::1")])),
                 before,
-                "it may come back"
+                "the address may come back"
             );
-            let after = before.followed(&host(&[("eth0", "10.1.0.1"), ("eth1", "192.0.2.1")]));
+            let after = before.with_host_addresses(&host(&[("eth0", "10.1.0.1"), ("eth1", "192.0.2.1")]));
             assert_eq!(after.advertise.to_string(), "10.1.0.1:2377");
             assert_eq!((after.data_path, after.listen), (after.advertise.ip(), before.listen));
             assert_eq!(after.managers, ["10.1.0.1:2377", "10.0.0.2:2377"]);
-            assert_eq!(after.followed(&host(&[("ens3", "10.2.0.1")])).advertise.to_string(), "10.2.0.1:2377");
+            assert_eq!(
+                after.with_host_addresses(&host(&[("ens3", "10.2.0.1")])).advertise.to_string(),
+                "10.2.0.1:2377"
+            );
         }
     }
 
     #[test]
-    fn an_address_of_elsewhere_stays() {
+    fn keeps_an_address_that_the_host_never_had() {
         let flags = AddressFlags { advertise: "192.0.2.1".to_owned(), ..AddressFlags::default() };
         let named = SwarmState::on_host(&flags, None, &host(&[("eth0", "10.0.0.1")])).unwrap();
-        assert_eq!(named.followed(&host(&[("eth0", "10.1.0.1")])), named, "a router leads it here");
+        assert_eq!(
+            named.with_host_addresses(&host(&[("eth0", "10.1.0.1")])),
+            named,
+            "the address is forwarded here by NAT"
+        );
     }
 }

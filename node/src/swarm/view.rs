@@ -1,4 +1,4 @@
-//! What others may know of this node's membership.
+//! A read-only snapshot of this node's membership, for the rest of the daemon.
 
 use shoal_manager::ManagerHandle;
 use shoal_manager::keys::UnlockKey;
@@ -7,38 +7,36 @@ use shoal_proto::model::{NodeId, Role};
 /// Whether this node is in a swarm.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Membership {
-    /// Not known yet: the daemon starts and takes up the swarm that it was in.
+    /// Not known yet: the daemon is starting and loading its previous swarm state.
     #[default]
     Pending,
-    /// In none.
+    /// Not in a swarm.
     Inactive,
-    /// In one.
+    /// In a swarm.
     Active,
-    /// In one whose manager here waits for the unlock key.
+    /// In a swarm, but this node's manager is waiting for the unlock key.
     Locked,
-    /// In one that it can't serve; [`SwarmView::error`] says why.
+    /// In a swarm, but unable to take part; [`SwarmView::error`] has the reason.
     Error,
 }
 
-/// What others may know of this node's membership.
+/// A snapshot of this node's membership.
 #[derive(Debug, Clone, Default)]
 pub struct SwarmView {
-    /// Whether it is in a swarm.
     pub membership: Membership,
-    /// Its name there.
     pub node: Option<NodeId>,
-    /// What its certificate says.
+    /// The role in the node's certificate.
     pub role: Role,
-    /// Its address as told to the others, without the port.
+    /// The advertise address, without the port.
     pub address: String,
     /// host:port of the managers.
     pub managers: Vec<String>,
-    /// Whether they have taken it up since it joined.
-    pub served: bool,
-    /// Its manager, while it is one.
+    /// Whether a manager has accepted this node's session since it joined.
+    pub registered: bool,
+    /// Set while this node runs a manager.
     pub manager: Option<ManagerHandle>,
-    /// What this manager needs to start again; `None`: nothing.
+    /// The key that this manager needs in order to restart. `None` if autolock is off.
     pub unlock_key: Option<UnlockKey>,
-    /// What is wrong.
+    /// The current error. Empty if there is none.
     pub error: String,
 }

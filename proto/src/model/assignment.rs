@@ -1,4 +1,5 @@
-//! What a worker is told: the whole set first, then differences; and what it reports.
+//! The assignments that the leader sends to a worker (a full set, then diffs), and the task reports that the worker
+//! sends back.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,256 +8,256 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Cidr, EndpointDigest, Guest, GuestId, Listening, LocalNetwork, NetworkId, NodeId, PayloadId, PayloadKind,
-    PeerTable, PerHost, PortConfig, SensitiveBytes, ServiceId, Task, TaskId, TaskStatus, TemplateDriver, TunnelKey,
-    VolumeAssignment, VolumeId,
+    AttachmentId, Cidr, EndpointDigest, Listening, LocalNetwork, NetworkId, NodeId, PeerTable, PerHost, PortConfig,
+    SecretOrConfigId, SecretOrConfigKind, SensitiveBytes, ServiceId, StandaloneAttachment, Task, TaskId, TaskStatus,
+    TemplateDriver, TunnelKey, VolumeAssignment, VolumeId,
 };
 
-/// Numbers the sets that one session was told, from 1.
+/// Sequence number of the assignment sets within one session, starting at 1.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Revision(pub u64);
 
-/// All that one worker should know and do, but for secrets and configs, which it may not keep on disk.
+/// A worker's complete desired state. Excludes secrets and configs, which the worker must not store on disk.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AssignmentSet {
-    /// Its tasks.
     pub tasks: BTreeMap<TaskId, Arc<TaskAssignment>>,
-    /// The networks that its tasks and its published ports need.
+    /// The networks needed by the worker's tasks and published ports.
     pub networks: BTreeMap<NetworkId, NetworkAssignment>,
-    /// Who is where on those networks, by network and host. This worker itself is left out.
+    /// The endpoints of other nodes on those networks, by network and node. Excludes this worker.
     pub peers: PeerTable,
-    /// Services with published ports, and where they are answered.
+    /// Services with published ports, and their backends.
     pub services: BTreeMap<ServiceId, Arc<ServiceEndpoints>>,
-    /// What services are to the containers of the networks above.
-    pub names: BTreeMap<(NetworkId, ServiceId), Arc<NetworkService>>,
-    /// Tasks of this worker that no host sends new connections to any more: they may be stopped.
+    /// Service discovery records for the networks in `networks`.
+    #[serde(rename = "names")]
+    pub discovery: BTreeMap<(NetworkId, ServiceId), Arc<NetworkService>>,
+    /// Tasks on this worker to which no node sends new connections any more, so they can be stopped.
     pub drained: BTreeMap<TaskId, Drained>,
-    /// Containers of persons on this worker that are on networks of the swarm, as the managers have them.
-    pub guests: BTreeMap<GuestId, Guest>,
-    /// The names of networks that such containers may join.
+    /// The managers' copy of the overlay attachments of this worker's standalone containers.
+    #[serde(rename = "guests")]
+    pub attachments: BTreeMap<AttachmentId, StandaloneAttachment>,
+    /// Names of the networks that standalone containers may join.
     pub attachable: BTreeMap<NetworkId, String>,
 }
 
-/// Every host has acknowledged that a task is out of balancing.
+/// Every node has acknowledged that the task is out of load balancing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drained {
-    /// The log's index by which the task left.
+    /// The Raft log index at which the task was removed from load balancing.
     pub index: u64,
 }
 
-/// A task for a worker. Its `status` is not kept up to date here: the worker knows better.
+/// A task assigned to a worker. Its `status` is not kept current, because the worker is the source of that status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskAssignment {
-    /// The task as stored when spec, desired state or addresses last changed.
+    /// The task as it was stored when its spec, desired state or addresses last changed.
     pub task: Task,
-    /// What it has of its host's own networks, as the managers understand the wishes in its spec.
+    /// The task's host-local networking, which the managers derive from its spec.
     pub local_network: LocalNetwork,
-    /// Networks that each host has for itself, and that it is on here.
+    /// The task's attachments to node-local networks.
     #[serde(default)]
     pub per_host: Vec<HostAttachment>,
 }
 
-/// A task on a network that each host has for itself.
+/// A task's attachment to a network of which each node has its own instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostAttachment {
-    /// Which.
     pub network: NetworkId,
-    /// For people.
     pub name: String,
-    /// How this host makes its own.
-    pub made: PerHost,
-    /// No way out.
+    /// How this node creates its instance of the network.
+    #[serde(rename = "made")]
+    pub config: PerHost,
+    /// The network has no external connectivity.
     pub internal: bool,
 }
 
-/// A secret or config that a task of the worker refers to. What a driver gave is told under [`PayloadId::for_task`].
+/// A secret or config referenced by one of the worker's tasks. A value from a secret driver is sent under the ID from
+/// [`SecretOrConfigId::for_task`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PayloadAssignment {
-    /// Which of the two.
-    pub kind: PayloadKind,
-    /// Its content, or the template of it.
+pub struct SecretOrConfigAssignment {
+    pub kind: SecretOrConfigKind,
+    /// The content, or its template.
     pub data: SensitiveBytes,
-    /// How the content is made of the data; `None`: it is the data.
+    /// The template driver that renders `data`. `None` means that `data` is the content.
     pub template: Option<TemplateDriver>,
-    /// Why the data is not there yet, with the remedy.
+    /// Why the data is not available yet, and how to fix that.
     #[serde(default)]
-    pub lacking: Option<String>,
+    #[serde(rename = "lacking")]
+    pub unavailable_reason: Option<String>,
 }
 
 /// A network that a worker needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkAssignment {
-    /// For people.
     pub name: String,
-    /// The routing mesh's network.
+    /// Whether this is the routing mesh's ingress network.
     pub ingress: bool,
-    /// All its addresses, or the first part of them: see [`Network`](super::Network).
+    /// The network's only or first subnet; see [`Network`](super::Network).
     pub subnet: Cidr,
-    /// The other parts.
+    /// The remaining subnets.
     #[serde(default)]
-    pub further_subnets: Vec<Cidr>,
+    #[serde(rename = "further_subnets")]
+    pub extra_subnets: Vec<Cidr>,
     /// The VXLAN network identifier.
     pub vni: u32,
-    /// UDP port of overlay traffic.
+    /// The UDP port for overlay traffic.
     pub data_path_port: u16,
-    /// This worker's own address there; only the routing mesh needs one.
+    /// This worker's own address on the network. Only the ingress network needs one.
     pub node_address: Option<Cidr>,
-    /// Largest packet of containers, bytes, when the user named one.
+    /// The container MTU in bytes, if the user set one.
     pub mtu: Option<u32>,
-    /// No way out for those who are on no other network.
+    /// Containers that are on no other network have no external connectivity.
     pub internal: bool,
-    /// Its packets go between hosts through the tunnel only.
+    /// Traffic between nodes goes only through the encrypted tunnel.
     #[serde(default)]
     pub encrypted: bool,
 }
 
 impl NetworkAssignment {
-    /// All its subnets, those of IPv4 first.
+    /// Returns all subnets, IPv4 first.
     pub fn subnets(&self) -> impl Iterator<Item = Cidr> {
-        std::iter::once(self.subnet).chain(self.further_subnets.iter().copied())
+        std::iter::once(self.subnet).chain(self.extra_subnets.iter().copied())
     }
 }
 
 /// The endpoints that one host has on a network.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PeerEndpoints {
-    /// Where to send overlay traffic for them.
+    /// The destination for overlay traffic to these endpoints.
     pub host: IpAddr,
-    /// Their addresses, the host's own included.
+    /// The endpoint addresses, including the host's own.
     pub addresses: Vec<IpAddr>,
-    /// The host's own, on the routing mesh's network.
+    /// The host's own address. Set only on the ingress network.
     #[serde(default)]
-    pub own: Option<IpAddr>,
-    /// On an encrypted network, the host's keys of the tunnel, the one in use first.
+    #[serde(rename = "own")]
+    pub node_address: Option<IpAddr>,
+    /// The host's public tunnel keys, with the active one first. Set only on encrypted networks.
     #[serde(default)]
     pub tunnel_keys: Vec<TunnelKey>,
-    /// What containers of persons there are found by, by address.
+    /// DNS names of the host's standalone containers, by address.
     #[serde(default)]
-    pub guests: BTreeMap<IpAddr, Vec<String>>,
+    #[serde(rename = "guests")]
+    pub standalone_names: BTreeMap<IpAddr, Vec<String>>,
 }
 
-/// A service with published ports, and where it is answered.
+/// A service with published ports, and its backends.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ServiceEndpoints {
-    /// For people.
     pub name: String,
-    /// Ports in ingress mode, all numbers chosen.
+    /// Ingress-mode ports, with all port numbers allocated.
     pub ports: Vec<PortConfig>,
     /// Running tasks.
     pub backends: BTreeMap<TaskId, ServiceBackend>,
 }
 
-/// A running task that answers for a service.
+/// A running task that serves a service's published ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ServiceBackend {
-    /// On the ingress network.
+    /// The task's address on the ingress network.
     pub address: IpAddr,
-    /// Its host.
     pub node: NodeId,
-    /// Who can be answered.
+    /// The address families on which the task accepts connections.
     #[serde(default)]
     pub listening: Listening,
 }
 
-/// Where new connections lead: what a host's kernel and its resolver should show, as one.
+/// The load-balancing and DNS state that a host's kernel and resolver should apply together.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceSet {
     /// Services with published ports.
     pub published: BTreeMap<ServiceId, Arc<ServiceEndpoints>>,
-    /// Services on the networks of this host.
-    pub names: BTreeMap<(NetworkId, ServiceId), Arc<NetworkService>>,
-    /// What containers of persons are found by on those networks.
-    pub guests: BTreeMap<(NetworkId, IpAddr), Vec<String>>,
+    /// Service discovery records for this host's networks.
+    #[serde(rename = "names")]
+    pub discovery: BTreeMap<(NetworkId, ServiceId), Arc<NetworkService>>,
+    /// DNS names of the standalone containers on those networks.
+    #[serde(rename = "guests")]
+    pub standalone_names: BTreeMap<(NetworkId, IpAddr), Vec<String>>,
 }
 
 impl ServiceSet {
-    /// Whether new connections to a service may reach a task.
+    /// Returns whether new connections to `service` can reach `task`.
     #[must_use]
-    pub fn leads_to(&self, service: ServiceId, task: TaskId) -> bool {
+    pub fn routes_to(&self, service: ServiceId, task: TaskId) -> bool {
         self.published.get(&service).is_some_and(|service| service.backends.contains_key(&task))
-            || self.names.iter().any(|((_, id), it)| *id == service && it.tasks.contains_key(&task))
+            || self.discovery.iter().any(|((_, id), it)| *id == service && it.tasks.contains_key(&task))
     }
 }
 
-/// What a service is to the containers of one network: names, and where they lead.
+/// A service's discovery record on one network: its DNS names and what they resolve to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NetworkService {
-    /// The service's name.
     pub name: String,
-    /// Further names there.
+    /// Additional DNS names on this network.
     pub aliases: Vec<String>,
-    /// The address that its names lead to; `None`: they lead to its tasks.
+    /// The virtual IP that the names resolve to. `None` means that they resolve to the task addresses.
     pub vip: Option<IpAddr>,
     /// Running tasks.
     pub tasks: BTreeMap<TaskId, NetworkTask>,
 }
 
-/// A running task as the containers of one network see it.
+/// A running task's discovery record on one network.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NetworkTask {
     /// `service.slot.id`.
     pub name: String,
-    /// The host name that its service gives it.
+    /// The hostname set by the service spec.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
-    /// There.
+    /// The task's address on this network.
     pub address: IpAddr,
-    /// Its host.
     pub node: NodeId,
-    /// Who can be answered.
+    /// The address families on which the task accepts connections.
     #[serde(default)]
     pub listening: Listening,
 }
 
-/// From one set to the next; from nothing when `base` is zero.
+/// The changes between two assignment sets, or a full set if `base` is zero.
+///
+/// In each map, a `None` value removes the entry.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AssignmentDiff {
-    /// The revision that this changes; zero: none, the set is whole.
+    /// The revision that this diff applies to. Zero means that the diff is a full set.
     pub base: Revision,
-    /// The revision that results.
+    /// The revision after applying this diff.
     pub result: Revision,
-    /// `None` takes the entry away.
     pub tasks: BTreeMap<TaskId, Option<Arc<TaskAssignment>>>,
-    /// `None` takes the entry away.
     pub networks: BTreeMap<NetworkId, Option<NetworkAssignment>>,
-    /// `None` takes the entry away.
     pub peers: BTreeMap<(NetworkId, NodeId), Option<Arc<PeerEndpoints>>>,
-    /// `None` takes the entry away.
     pub services: BTreeMap<ServiceId, Option<Arc<ServiceEndpoints>>>,
-    /// `None` takes the entry away.
-    pub names: BTreeMap<(NetworkId, ServiceId), Option<Arc<NetworkService>>>,
-    /// `None` takes the entry away.
+    #[serde(rename = "names")]
+    pub discovery: BTreeMap<(NetworkId, ServiceId), Option<Arc<NetworkService>>>,
     pub drained: BTreeMap<TaskId, Option<Drained>>,
-    /// What concerns containers of persons.
-    pub guests: Box<GuestDiff>,
-    /// Secrets and configs that tasks refer to; `None` takes the entry away. They are no part of [`AssignmentSet`]:
-    /// whoever applies the difference takes them out first.
-    pub payloads: BTreeMap<PayloadId, Option<Arc<PayloadAssignment>>>,
-    /// Cluster volumes; `None` takes the entry away. They hold secrets, and are no part of [`AssignmentSet`] either.
+    /// Changes that concern standalone containers.
+    #[serde(rename = "guests")]
+    pub attachments: Box<AttachmentDiff>,
+    /// Secrets and configs referenced by tasks. They are not part of [`AssignmentSet`], so the caller must take them
+    /// out before applying the diff.
+    #[serde(rename = "payloads")]
+    pub secrets_and_configs: BTreeMap<SecretOrConfigId, Option<Arc<SecretOrConfigAssignment>>>,
+    /// Cluster volumes. They contain secrets, so they are not part of [`AssignmentSet`] either.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: BTreeMap<VolumeId, Option<Arc<VolumeAssignment>>>,
-    /// The log's index that the resulting set reflects.
+    /// The Raft log index that the resulting set reflects.
     pub index: u64,
-    /// The host is to compare its kernel with this set and say what differs, under this number.
+    /// Asks the node to compare its kernel state with this set and report the differences under this request number.
     pub verify: Option<u64>,
 }
 
-/// The part of a difference that concerns containers of persons; seldom there, and so by itself.
+/// The part of a diff that concerns standalone containers. It is usually empty, so it is boxed separately. A `None`
+/// value removes the entry.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct GuestDiff {
-    /// `None` takes the entry away.
-    pub placed: BTreeMap<GuestId, Option<Guest>>,
-    /// `None` takes the entry away.
+pub struct AttachmentDiff {
+    #[serde(rename = "placed")]
+    pub allocated: BTreeMap<AttachmentId, Option<StandaloneAttachment>>,
     pub attachable: BTreeMap<NetworkId, Option<String>>,
 }
 
 impl AssignmentDiff {
-    /// Whether nothing changes.
+    /// Returns whether the diff changes nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.base != Revision(0)
@@ -264,16 +265,16 @@ impl AssignmentDiff {
             && self.networks.is_empty()
             && self.peers.is_empty()
             && self.services.is_empty()
-            && self.names.is_empty()
+            && self.discovery.is_empty()
             && self.drained.is_empty()
-            && self.guests.placed.is_empty()
-            && self.guests.attachable.is_empty()
+            && self.attachments.allocated.is_empty()
+            && self.attachments.attachable.is_empty()
             && self.verify.is_none()
-            && self.payloads.is_empty()
+            && self.secrets_and_configs.is_empty()
             && self.volumes.is_empty()
     }
 
-    /// Has this difference lead as far as `next`, which begins where it ends.
+    /// Merges `next` into this diff. `next` must start at this diff's resulting revision.
     pub fn extend(&mut self, next: Self) {
         let Self {
             base: _,
@@ -282,10 +283,10 @@ impl AssignmentDiff {
             networks,
             peers,
             services,
-            names,
+            discovery,
             drained,
-            guests,
-            payloads,
+            attachments,
+            secrets_and_configs,
             volumes,
             index,
             verify,
@@ -295,18 +296,18 @@ impl AssignmentDiff {
         self.networks.extend(networks);
         self.peers.extend(peers);
         self.services.extend(services);
-        self.names.extend(names);
+        self.discovery.extend(discovery);
         self.drained.extend(drained);
-        self.guests.placed.extend(guests.placed);
-        self.guests.attachable.extend(guests.attachable);
-        self.payloads.extend(payloads);
+        self.attachments.allocated.extend(attachments.allocated);
+        self.attachments.attachable.extend(attachments.attachable);
+        self.secrets_and_configs.extend(secrets_and_configs);
         self.volumes.extend(volumes);
         self.verify = verify.or(self.verify);
     }
 }
 
 impl AssignmentSet {
-    /// What leads from `self`, known as `base`, to `newer`. With `base` zero, `self` should be empty.
+    /// Returns the diff from `self`, at revision `base`, to `newer`. If `base` is zero, `self` should be empty.
     #[must_use]
     pub fn difference(&self, newer: &AssignmentSet, base: Revision) -> AssignmentDiff {
         AssignmentDiff {
@@ -316,32 +317,32 @@ impl AssignmentSet {
             networks: map_difference(&self.networks, &newer.networks),
             peers: map_difference(&self.peers.clone().into(), &newer.peers.clone().into()),
             services: map_difference(&self.services, &newer.services),
-            names: map_difference(&self.names, &newer.names),
+            discovery: map_difference(&self.discovery, &newer.discovery),
             drained: map_difference(&self.drained, &newer.drained),
-            guests: Box::new(GuestDiff {
-                placed: map_difference(&self.guests, &newer.guests),
+            attachments: Box::new(AttachmentDiff {
+                allocated: map_difference(&self.attachments, &newer.attachments),
                 attachable: map_difference(&self.attachable, &newer.attachable),
             }),
-            payloads: BTreeMap::new(),
+            secrets_and_configs: BTreeMap::new(),
             volumes: BTreeMap::new(),
             index: 0,
             verify: None,
         }
     }
 
-    /// The digest of where connections lead.
+    /// Returns a digest of the load-balancing, discovery and peer state.
     #[must_use]
     pub fn endpoint_digest(&self) -> u64 {
         let services = self.services.iter().map(|(id, service)| (*id, &**service));
-        let names = self.names.iter().map(|(key, service)| (*key, &**service));
-        EndpointDigest::of(
+        let discovery = self.discovery.iter().map(|(key, service)| (*key, &**service));
+        EndpointDigest::compute(
             services,
-            names,
+            discovery,
             self.peers.iter().map(|((network, node), peer)| ((network, *node), &**peer)),
         )
     }
 
-    /// Applies a difference. The caller has checked that `base` is the revision held; a whole set replaces this one.
+    /// Applies a diff. The caller must have checked that `base` is the current revision. A full set replaces this one.
     pub fn apply(&mut self, diff: AssignmentDiff) {
         if diff.base == Revision(0) {
             *self = AssignmentSet::default();
@@ -355,19 +356,17 @@ impl AssignmentSet {
             }
         }
         map_apply(&mut self.services, diff.services);
-        map_apply(&mut self.names, diff.names);
+        map_apply(&mut self.discovery, diff.discovery);
         map_apply(&mut self.drained, diff.drained);
-        map_apply(&mut self.guests, diff.guests.placed);
-        map_apply(&mut self.attachable, diff.guests.attachable);
+        map_apply(&mut self.attachments, diff.attachments.allocated);
+        map_apply(&mut self.attachable, diff.attachments.attachable);
     }
 }
 
-/// What a worker observed of one of its tasks.
+/// A task status that a worker observed.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TaskReport {
-    /// Which.
     pub task: TaskId,
-    /// What.
     pub status: TaskStatus,
 }
 
@@ -376,8 +375,8 @@ fn map_difference<K: Ord + Copy, V: PartialEq + Clone>(
     new: &BTreeMap<K, V>,
 ) -> BTreeMap<K, Option<V>> {
     let changed = new.iter().filter(|(key, value)| old.get(key) != Some(value)).map(|(k, v)| (*k, Some(v.clone())));
-    let gone = old.keys().filter(|key| !new.contains_key(key)).map(|key| (*key, None));
-    changed.chain(gone).collect()
+    let removed = old.keys().filter(|key| !new.contains_key(key)).map(|key| (*key, None));
+    changed.chain(removed).collect()
 }
 
 fn map_apply<K: Ord, V>(map: &mut BTreeMap<K, V>, diff: BTreeMap<K, Option<V>>) {
@@ -401,9 +400,9 @@ mod tests {
             let peer = PeerEndpoints {
                 host: IpAddr::from([10, 0, 0, *value]),
                 addresses: Vec::new(),
-                own: None,
+                node_address: None,
                 tunnel_keys: vec![TunnelKey([*value; 32])],
-                guests: [(IpAddr::from([10, 1, 0, *value]), vec!["a".to_owned()])].into(),
+                standalone_names: [(IpAddr::from([10, 1, 0, *value]), vec!["a".to_owned()])].into(),
             };
             let key = (NetworkId::from_random(u128::from(*key)), NodeId::from_random(1));
             set.peers.insert(key, Arc::new(peer));
@@ -413,7 +412,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn difference_leads_there(old: Vec<(u8, u8)>, new: Vec<(u8, u8)>) {
+        fn applying_a_diff_yields_the_new_set(old: Vec<(u8, u8)>, new: Vec<(u8, u8)>) {
             let (mut old, new) = (set(&old), set(&new));
             let diff = old.difference(&new, Revision(3));
             let bytes = crate::codec::encode(&diff).unwrap();
@@ -422,7 +421,7 @@ mod tests {
         }
 
         #[test]
-        fn one_difference_leads_as_far_as_two(sets: [Vec<(u8, u8)>; 3]) {
+        fn merged_diff_equals_two_diffs(sets: [Vec<(u8, u8)>; 3]) {
             let [mut old, middle, new] = sets.map(|members| set(&members));
             let mut diff = old.difference(&middle, Revision(3));
             diff.extend(middle.difference(&new, Revision(4)));

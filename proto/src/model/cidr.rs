@@ -1,4 +1,4 @@
-//! An address with the length of its network prefix, and the little arithmetic that both families of addresses need.
+//! CIDR addresses and subnet arithmetic for IPv4 and IPv6.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -9,21 +9,21 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 /// An address and the length of its network prefix: `10.0.0.5/24`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Cidr {
-    /// The address; for a subnet, its lowest.
+    /// For a subnet, this is the lowest address.
     pub address: IpAddr,
-    /// Bits of the network part: 0 to 32, or 128.
+    /// Prefix length: 0 to 32 for IPv4, 0 to 128 for IPv6.
     pub prefix: u8,
 }
 
-/// The text is no address with a prefix.
+/// The text is not valid CIDR notation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("'{0}' is not an address with a prefix length, such as 10.0.0.0/24")]
 pub struct CidrError(
-    /// The text that was refused.
+    /// The rejected text.
     pub String,
 );
 
-/// The last four bytes of an address: on one network they tell everybody apart, in either family.
+/// Returns the last four bytes of an address. In both families, they are unique among the endpoints of one network.
 #[must_use]
 pub fn address_tail(address: IpAddr) -> u32 {
     match address {
@@ -35,20 +35,20 @@ pub fn address_tail(address: IpAddr) -> u32 {
 const TAIL: u128 = 0xffff_ffff;
 
 impl Cidr {
-    /// One address alone.
+    /// Returns the /32 or /128 that contains only `address`.
     #[must_use]
     pub fn host(address: IpAddr) -> Self {
         Self { address, prefix: if address.is_ipv4() { 32 } else { 128 } }
     }
 
-    /// The whole IPv4 range of addresses of this subnet as numbers, lowest and highest; `None` for IPv6.
+    /// Returns the subnet's lowest and highest address as integers, or `None` for IPv6.
     #[must_use]
     pub fn ipv4_bounds(&self) -> Option<(u32, u32)> {
         let (lowest, highest) = self.bounds();
         self.address.is_ipv4().then_some((lowest as u32, highest as u32))
     }
 
-    /// The range of addresses of this subnet as numbers, lowest and highest.
+    /// Returns the subnet's lowest and highest address as integers.
     #[must_use]
     pub fn bounds(&self) -> (u128, u128) {
         let (number, bits) = match self.address {
@@ -59,9 +59,9 @@ impl Cidr {
         (number & !hosts, number | hosts)
     }
 
-    /// The address with this number, if it is of this subnet.
+    /// Converts an integer to an address, or returns `None` if the address is outside this subnet.
     #[must_use]
-    pub fn numbered(&self, number: u128) -> Option<IpAddr> {
+    pub fn address_from_bits(&self, number: u128) -> Option<IpAddr> {
         let (lowest, highest) = self.bounds();
         (lowest..=highest).contains(&number).then(|| match self.address {
             IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::from(number as u32)),
@@ -69,38 +69,40 @@ impl Cidr {
         })
     }
 
-    /// Whether the address lies in this subnet; addresses of the other family never do.
+    /// Returns whether the subnet contains `address`. Always false for an address of the other family.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
         self.address.is_ipv4() == address.is_ipv4() && self.bounds() == Cidr { address, prefix: self.prefix }.bounds()
     }
 
-    /// Whether the two subnets share an address.
+    /// Returns whether the two subnets share an address.
     #[must_use]
     pub fn overlaps(&self, other: &Cidr) -> bool {
         self.contains(other.address) || other.contains(self.address)
     }
 
-    /// The same prefix with the host part cleared.
+    /// Returns the same prefix with the host bits cleared.
     #[must_use]
     pub fn network(&self) -> Cidr {
-        let address = self.numbered(self.bounds().0).unwrap_or(self.address);
+        let address = self.address_from_bits(self.bounds().0).unwrap_or(self.address);
         Cidr { address, prefix: self.prefix }
     }
 
-    /// The address of this IPv6 subnet that ends as `address` does; `None`: it has none such, or is of IPv4.
+    /// Returns the address in this IPv6 subnet whose last four bytes equal those of `address`. Returns `None` if the
+    /// subnet has no such address or is IPv4.
     #[must_use]
-    pub fn ending_as(&self, address: IpAddr) -> Option<Cidr> {
+    pub fn with_tail_of(&self, address: IpAddr) -> Option<Cidr> {
         let number = self.bounds().0 & !TAIL | u128::from(address_tail(address));
-        let address = self.numbered(number).filter(IpAddr::is_ipv6)?;
+        let address = self.address_from_bits(number).filter(IpAddr::is_ipv6)?;
         Some(Cidr { address, prefix: self.prefix })
     }
 
-    /// The IPv6 address of whoever has an IPv4 one on a network with these subnets: it ends in that, so that one address
-    /// is given out and tells the other. `None`: the network has one family.
+    /// Returns the IPv6 address that is paired with an IPv4 `address` on a network with these subnets. The IPv6 address
+    /// ends in the IPv4 address, so allocating one determines the other. Returns `None` unless the network is
+    /// dual-stack.
     #[must_use]
-    pub fn beside(address: IpAddr, subnets: impl IntoIterator<Item = Cidr>) -> Option<Cidr> {
-        subnets.into_iter().filter(|_| address.is_ipv4()).find_map(|subnet| subnet.ending_as(address))
+    pub fn paired_ipv6(address: IpAddr, subnets: impl IntoIterator<Item = Cidr>) -> Option<Cidr> {
+        subnets.into_iter().filter(|_| address.is_ipv4()).find_map(|subnet| subnet.with_tail_of(address))
     }
 }
 
@@ -113,12 +115,12 @@ impl fmt::Display for Cidr {
 impl FromStr for Cidr {
     type Err = CidrError;
     fn from_str(text: &str) -> Result<Self, CidrError> {
-        let refused = || CidrError(text.to_owned());
-        let (address, prefix) = text.split_once('/').ok_or_else(refused)?;
-        let address: IpAddr = address.parse().map_err(|_| refused())?;
-        let prefix: u8 = prefix.parse().map_err(|_| refused())?;
+        let invalid = || CidrError(text.to_owned());
+        let (address, prefix) = text.split_once('/').ok_or_else(invalid)?;
+        let address: IpAddr = address.parse().map_err(|_| invalid())?;
+        let prefix: u8 = prefix.parse().map_err(|_| invalid())?;
         let longest = if address.is_ipv4() { 32 } else { 128 };
-        if prefix > longest { Err(refused()) } else { Ok(Self { address, prefix }) }
+        if prefix > longest { Err(invalid()) } else { Ok(Self { address, prefix }) }
     }
 }
 
@@ -146,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_what_lies_inside() {
+    fn contains_overlaps_and_network() {
         assert!(cidr("10.0.1.0/24").contains("10.0.1.255".parse().unwrap()));
         assert!(!cidr("10.0.1.0/24").contains("10.0.2.0".parse().unwrap()));
         assert!(cidr("0.0.0.0/0").contains("255.1.2.3".parse().unwrap()));
@@ -160,20 +162,20 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_none() {
+    fn rejects_invalid_notation() {
         for text in ["", "10.0.0.0", "10.0.0.0/33", "10.0.0/8", "fd00::/129", "10.0.0.0/-1"] {
             assert_eq!(text.parse::<Cidr>(), Err(CidrError(text.to_owned())));
         }
     }
 
     #[test]
-    fn one_address_tells_the_other() {
+    fn ipv6_address_is_derived_from_ipv4() {
         let subnets = ["10.1.0.0/24", "fd00:1::/64", "fd00:2::/64"].map(cidr);
-        let beside = |address: &str| Cidr::beside(address.parse().unwrap(), subnets);
-        assert_eq!(beside("10.1.0.5"), Some(cidr("fd00:1::a01:5/64")));
-        assert_eq!(beside("fd00:1::5"), None, "it is the IPv6 address itself");
-        assert_eq!(Cidr::beside("10.1.0.5".parse().unwrap(), [cidr("10.1.0.0/24")]), None);
-        assert_eq!(cidr("fd00::/112").ending_as("10.1.0.5".parse().unwrap()), None, "no room for it");
+        let paired = |address: &str| Cidr::paired_ipv6(address.parse().unwrap(), subnets);
+        assert_eq!(paired("10.1.0.5"), Some(cidr("fd00:1::a01:5/64")));
+        assert_eq!(paired("fd00:1::5"), None, "the input is already IPv6");
+        assert_eq!(Cidr::paired_ipv6("10.1.0.5".parse().unwrap(), [cidr("10.1.0.0/24")]), None);
+        assert_eq!(cidr("fd00::/112").with_tail_of("10.1.0.5".parse().unwrap()), None, "the subnet is too small");
     }
 
     proptest! {
@@ -184,17 +186,17 @@ mod tests {
             prop_assert!(lowest <= bits && bits <= highest);
             let address = IpAddr::V6(Ipv6Addr::from(other));
             prop_assert_eq!(subnet.contains(address), (lowest..=highest).contains(&other));
-            prop_assert_eq!(subnet.numbered(other), subnet.contains(address).then_some(address));
+            prop_assert_eq!(subnet.address_from_bits(other), subnet.contains(address).then_some(address));
             prop_assert_eq!(subnet.to_string().parse(), Ok(subnet));
         }
 
         #[test]
-        fn those_of_one_network_differ_in_both_families(one: u32, other: u32, site: u64) {
+        fn distinct_ipv4_addresses_pair_with_distinct_ipv6_addresses(one: u32, other: u32, site: u64) {
             let subnet = Cidr { address: IpAddr::V6(Ipv6Addr::from(u128::from(site) << 64)), prefix: 64 };
-            let beside = |address: u32| subnet.ending_as(IpAddr::V4(Ipv4Addr::from(address))).unwrap();
-            prop_assert_eq!(one == other, beside(one) == beside(other));
-            prop_assert_eq!(address_tail(beside(one).address), one);
-            prop_assert!(subnet.contains(beside(one).address));
+            let paired = |address: u32| subnet.with_tail_of(IpAddr::V4(Ipv4Addr::from(address))).unwrap();
+            prop_assert_eq!(one == other, paired(one) == paired(other));
+            prop_assert_eq!(address_tail(paired(one).address), one);
+            prop_assert!(subnet.contains(paired(one).address));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The swarm itself: its settings, its certificate authority, its tokens.
+//! The cluster object: swarm settings, root CA and join tokens.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,27 +8,23 @@ use serde::{Deserialize, Serialize};
 use super::{Cidr, ClusterId, Labels, LogDriver, Meta};
 use crate::format::FormatVersion;
 
-/// The swarm in the store; there is one.
+/// The swarm's singleton object in the state store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
-    /// Identity; the organisation in every node's certificate.
+    /// Also the organization (O) in every node's certificate.
     pub id: ClusterId,
-    /// Version and times.
     pub meta: Meta,
-    /// The settings.
     pub spec: ClusterSpec,
-    /// The certificate authority.
     pub root_ca: RootCa,
-    /// What joining hosts show.
     pub join_tokens: JoinTokens,
-    /// What opens managers after they restart, `SWMKEY-1-<base64>`; `None`: they start without.
+    /// The key that unlocks managers after a restart, `SWMKEY-1-<base64>`. `None` if autolock is off.
     #[serde(default)]
     pub unlock_key: Option<Sensitive>,
-    /// Where subnets come from.
+    /// The pools from which subnets are allocated.
     pub default_address_pool: Vec<Cidr>,
-    /// Prefix length of a subnet from the pools.
+    /// Prefix length of the subnets allocated from the pools.
     pub subnet_size: u8,
-    /// UDP port of overlay traffic.
+    /// The UDP port for overlay traffic.
     pub data_path_port: u16,
     /// The highest format version that any Raft entry has required so far. Every manager must support it. An older manager
     /// fails to decode the entry that raises it, and every later snapshot and backup.
@@ -40,23 +36,20 @@ pub struct Cluster {
     pub format_version: FormatVersion,
 }
 
-/// Settings of a swarm; zero values of update requests stay zero.
+/// Swarm settings. Zero values in an update request are stored as zero, not replaced by defaults.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterSpec {
-    /// The swarm's labels.
     pub labels: Labels,
-    /// Ended tasks kept a slot; 5 unless said. Negative: all.
+    /// Number of terminated tasks to keep per slot. Defaults to 5; a negative value keeps all.
     pub task_history_retention_limit: i64,
-    /// The consensus.
     pub raft: RaftConfig,
-    /// How often a worker is heard; 1 s unless said.
+    /// Worker heartbeat interval. Defaults to 1 s.
     pub heartbeat_period: Duration,
-    /// Certificates.
     pub ca: CaConfig,
-    /// Managers need a key to start.
+    /// Managers need the unlock key to start.
     pub autolock_managers: bool,
-    /// For containers made from now on whose service names none; `None`: that of their host.
+    /// Default log driver for new containers whose service sets none. `None` uses each node's default.
     pub log_driver: Option<LogDriver>,
 }
 
@@ -74,15 +67,15 @@ impl Default for ClusterSpec {
     }
 }
 
-/// Settings of the consensus.
+/// Raft settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RaftConfig {
-    /// Entries between snapshots.
+    /// Number of log entries between snapshots.
     pub snapshot_interval: u64,
-    /// Old snapshots kept.
+    /// Number of old snapshots to keep.
     pub keep_old_snapshots: u64,
-    /// Entries kept behind a snapshot for followers that lag.
+    /// Number of log entries to keep after a snapshot for lagging followers.
     pub log_entries_for_slow_followers: u64,
     /// Ticks without a leader before an election.
     pub election_tick: u64,
@@ -106,23 +99,23 @@ impl Default for RaftConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CaConfig {
-    /// Life of a node's certificate: 90 days unless said, at least an hour.
+    /// Node certificate lifetime. Defaults to 90 days; the minimum is one hour.
     pub node_certificate_expiry: Duration,
-    /// Another number asks for a new root.
+    /// Changing this number triggers a root CA rotation.
     pub force_rotate: u64,
-    /// Authorities outside of the swarm: those of the root that signs do so in place of the managers.
+    /// External CAs. Those that belong to the current signing root sign certificates instead of the managers.
     pub external: Vec<ExternalCa>,
 }
 
-/// A certificate authority outside of the swarm, which speaks CFSSL's protocol.
+/// An external certificate authority that speaks the CFSSL protocol.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExternalCa {
-    /// https, of its `sign`.
+    /// The HTTPS URL of its `sign` endpoint.
     pub url: String,
-    /// PEM: the root with whose key it signs, and that its own certificate is of.
+    /// The root certificate (PEM) whose key it signs with. Its own TLS certificate must also chain to this root.
     pub root_pem: String,
-    /// Shown again as they were said; the protocol knows none.
+    /// Stored and returned unchanged; the protocol defines no options.
     pub options: Labels,
 }
 
@@ -132,81 +125,78 @@ impl Default for CaConfig {
     }
 }
 
-/// The certificate authority.
+/// The swarm's root CA.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootCa {
-    /// PEM, one certificate: what every node trusts.
+    /// The single certificate (PEM) that every node trusts.
     pub certificate_pem: String,
-    /// PEM, PKCS#8. Empty: a certificate authority outside of the swarm has it.
+    /// PKCS#8 PEM. Empty if an external CA holds the key.
     pub key_pem: Sensitive,
-    /// The same root by the word of the one before, PEM: shown behind the certificates that it signs, to those who still
-    /// trust that one. Empty: there was none before.
+    /// This root cross-signed by the previous root (PEM). It is appended to issued certificates for peers that still
+    /// trust the previous root. Empty if there was none.
     #[serde(default)]
     pub cross_signed_pem: String,
-    /// Signs from now on, and takes over when every node has a certificate of it.
+    /// The new root during a rotation. It signs all new certificates, and replaces this root once every node has a
+    /// certificate from it.
     #[serde(default)]
-    pub successor: Option<Box<Successor>>,
+    #[serde(rename = "successor")]
+    pub next_root: Option<Box<NextRootCa>>,
 }
 
 impl RootCa {
-    /// The root that signs now, its key, and the word of the one before for it: the next one's, as soon as there is one.
+    /// Returns the certificate, key and cross-signed certificate of the root that signs now. During a rotation, that is
+    /// the new root.
     #[must_use]
     pub fn signing(&self) -> (&str, &Sensitive, &str) {
-        match &self.successor {
+        match &self.next_root {
             Some(next) => (&next.certificate_pem, &next.key_pem, &next.cross_signed_pem),
             None => (&self.certificate_pem, &self.key_pem, &self.cross_signed_pem),
         }
     }
 }
 
-/// A root that takes over from another.
+/// The new root CA in a rotation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Successor {
-    /// As the present root's.
+pub struct NextRootCa {
     pub certificate_pem: String,
-    /// As the present root's.
+    /// PKCS#8 PEM. Empty if an external CA holds the key.
     pub key_pem: Sensitive,
-    /// By the word of the present root.
+    /// The new root cross-signed by the current root.
     pub cross_signed_pem: String,
-    /// Name this root, and take effect with it.
+    /// Tokens that contain the new root's digest. They take effect when the rotation completes.
     pub join_tokens: JoinTokens,
-    /// By which nodes tell whose certificate they have.
+    /// Nodes compare this fingerprint with the issuer of their certificate.
     pub fingerprint: String,
 }
 
-/// A change of the certificate authority, made by the shell.
+/// A root CA change, prepared by the I/O shell.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootChange {
-    /// The root that vouches for the next, PEM: with another one the change is refused.
+    /// The root (PEM) that cross-signed the new one. The change is rejected if the current root is different.
     pub from: String,
-    /// `None`: the present root stays.
-    pub to: Option<Box<Successor>>,
+    /// `None` keeps the current root.
+    pub to: Option<Box<NextRootCa>>,
 }
 
-/// What joining hosts show: `SWMTKN-1-<root digest>-<secret>`.
+/// The tokens that joining nodes present: `SWMTKN-1-<root digest>-<secret>`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinTokens {
-    /// Makes a worker.
     pub worker: Sensitive,
-    /// Makes a manager.
     pub manager: Sensitive,
 }
 
-/// Secrets of the swarm to be replaced, with what replaces them.
+/// Replacement values for the swarm's credentials. `None` leaves a credential unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rotation {
-    /// The new worker token.
     pub worker: Option<Sensitive>,
-    /// The new manager token.
     pub manager: Option<Sensitive>,
-    /// The new unlock key. Taken only when managers are to be locked, and needed when they were not.
+    /// Used only if the update leaves autolock on, and required if autolock was off.
     pub unlock_key: Option<Sensitive>,
-    /// Who signs certificates.
     pub root: Option<RootChange>,
 }
 
-/// Text that must not be printed: `Debug` shows that it is there, and no more.
+/// A string that must not be logged. `Debug` prints only its length.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Sensitive(pub String);

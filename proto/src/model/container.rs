@@ -1,31 +1,29 @@
-//! What runs in a task: image, command, surroundings.
+//! The container that a task runs: image, command and environment.
 //!
-//! Fields, units and defaults are those of swarm mode's `ContainerSpec`. `None` means that the image decides.
+//! Fields, units and defaults match swarm mode's `ContainerSpec`. `None` means that the image's value applies.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Labels, PayloadReference, Sensitive};
+use super::{Labels, SecretOrConfigRef, Sensitive};
 
-/// A container as the user wishes it.
+/// The user's specification of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContainerSpec {
-    /// Image reference, with its digest once a registry resolved it.
+    /// Image reference, including the digest once it has been resolved against a registry.
     pub image: String,
-    /// The container's labels.
     pub labels: Labels,
     /// Replaces the image's entrypoint.
     pub command: Vec<String>,
     /// Replaces the image's command.
     pub args: Vec<String>,
-    /// Host name inside.
     pub hostname: Option<String>,
-    /// `NAME=value`, or `NAME` to drop one of the image's.
+    /// `NAME=value`, or `NAME` to unset one of the image's variables.
     pub env: Vec<String>,
-    /// Working directory inside.
+    /// Working directory in the container.
     pub dir: Option<String>,
     /// `USER[:GROUP]`, names or numbers.
     pub user: Option<String>,
@@ -33,19 +31,18 @@ pub struct ContainerSpec {
     pub groups: Vec<String>,
     /// Security options.
     pub privileges: Privileges,
-    /// Run a small init as process 1.
+    /// Run a minimal init as PID 1.
     pub init: Option<bool>,
-    /// Signal that asks it to stop; the image's, else SIGTERM.
+    /// Defaults to the image's stop signal, or SIGTERM.
     pub stop_signal: Option<String>,
-    /// A terminal for standard input and output.
+    /// Allocate a pseudo-terminal.
     pub tty: bool,
     /// Keep standard input open.
     pub open_stdin: bool,
-    /// Root file system read-only.
+    /// Mount the root file system read-only.
     pub read_only: bool,
-    /// File systems inside.
     pub mounts: Vec<Mount>,
-    /// From the stop signal to the kill; 10 s unless said.
+    /// Time between the stop signal and SIGKILL. Defaults to 10 s.
     pub stop_grace_period: Option<Duration>,
     /// Replaces the image's health check.
     pub health_check: Option<HealthCheck>,
@@ -53,23 +50,23 @@ pub struct ContainerSpec {
     pub hosts: Vec<String>,
     /// Resolver settings.
     pub dns: DnsConfig,
-    /// Namespaced kernel settings.
+    /// Namespaced kernel parameters.
     pub sysctls: BTreeMap<String, String>,
-    /// Capabilities beyond the default, `CAP_NAME` or `ALL`.
+    /// Capabilities to add to the default set: `CAP_NAME` or `ALL`.
     pub capability_add: Vec<String>,
-    /// Capabilities taken from the default.
+    /// Capabilities to drop from the default set.
     pub capability_drop: Vec<String>,
-    /// Resource limits of the process.
     pub ulimits: Vec<Ulimit>,
-    /// Score added for the kernel's out-of-memory choice, -1000 to 1000.
+    /// OOM killer score adjustment, from -1000 to 1000.
     pub oom_score_adj: i32,
-    /// What the registry wants to hear when a worker pulls.
+    /// Registry credentials that workers use to pull the image.
     pub pull_credentials: Option<PullCredentials>,
-    /// Secrets and configs that it sees as files.
-    pub payloads: Vec<PayloadReference>,
+    /// Secrets and configs to mount as files.
+    #[serde(rename = "payloads")]
+    pub secrets_and_configs: Vec<SecretOrConfigRef>,
 }
 
-/// An encoded `X-Registry-Auth` header, kept for the workers' pulls; never shown.
+/// An encoded `X-Registry-Auth` header, stored for workers to pull with. The API never returns it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PullCredentials {
     /// base64url JSON as the client sent it.
@@ -80,11 +77,11 @@ pub struct PullCredentials {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Privileges {
-    /// Refuse new privileges at exec.
+    /// Set `no_new_privs`, so that exec cannot gain privileges.
     pub no_new_privileges: bool,
-    /// No system call filter.
+    /// Disable seccomp filtering.
     pub seccomp_unconfined: bool,
-    /// A filter in Docker's JSON form instead of the default.
+    /// A seccomp profile in Docker's JSON format that replaces the default.
     pub seccomp_profile: Option<String>,
 }
 
@@ -103,7 +100,6 @@ pub struct Ulimit {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DnsConfig {
-    /// Addresses asked.
     pub nameservers: Vec<String>,
     /// Search domains.
     pub search: Vec<String>,
@@ -111,137 +107,129 @@ pub struct DnsConfig {
     pub options: Vec<String>,
 }
 
-/// How a container's health is found out. Zero durations mean the defaults (30 s, 30 s, 0, 5 s) and zero retries 3.
+/// A container health check. Zero durations select the defaults (30 s, 30 s, 0 and 5 s, in field order), and zero
+/// retries means 3.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealthCheck {
     /// `["NONE"]`, `["CMD", ...]`, `["CMD-SHELL", line]`; empty inherits the image's.
     pub test: Vec<String>,
-    /// Between checks.
+    /// Time between checks.
     pub interval: Duration,
-    /// For one check.
+    /// Time limit for one check.
     pub timeout: Duration,
-    /// In which failures do not count.
+    /// Initial period during which failures do not count.
     pub start_period: Duration,
-    /// Between checks in the start period.
+    /// Time between checks during the start period.
     pub start_interval: Duration,
-    /// Failures in a row that make it unhealthy.
+    /// Number of consecutive failures after which the container is unhealthy.
     pub retries: u32,
 }
 
-/// A file system inside the container.
+/// A file system mounted into a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {
-    /// Where it comes from.
     pub kind: MountKind,
-    /// Absolute path inside.
+    /// Absolute path in the container.
     pub target: String,
-    /// Refuse writes.
     pub read_only: bool,
-    /// How far host and container may see different things.
     #[serde(default)]
     pub consistency: MountConsistency,
 }
 
 impl Mount {
-    /// Writable, with nothing else said.
+    /// Creates a writable mount with default options.
     #[must_use]
     pub fn new(kind: MountKind, target: impl Into<String>) -> Self {
         Self { kind, target: target.into(), read_only: false, consistency: MountConsistency::default() }
     }
 
-    /// Whether it is of a cluster volume.
+    /// Returns whether this mounts a cluster volume.
     #[must_use]
     pub fn is_cluster(&self) -> bool {
         matches!(self.kind, MountKind::Cluster { .. })
     }
 }
 
-/// Docker's words for what matters where containers run in a virtual machine; on Linux all see the same.
+/// Docker's mount consistency setting. It matters only where containers run in a VM, and has no effect on Linux.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MountConsistency {
-    /// Nothing was said.
     #[default]
-    Unsaid,
-    /// What the system does by itself.
+    #[serde(rename = "Unsaid")]
+    Unspecified,
+    /// The platform's default.
     Default,
-    /// Both see the same.
+    /// The host and the container always see the same content.
     Consistent,
-    /// The host is right.
+    /// The host's view is authoritative.
     Cached,
-    /// The container is right.
+    /// The container's view is authoritative.
     Delegated,
 }
 
 impl MountConsistency {
-    const WORDS: [(Self, &str); 5] = [
-        (Self::Unsaid, ""),
+    const NAMES: [(Self, &str); 5] = [
+        (Self::Unspecified, ""),
         (Self::Default, "default"),
         (Self::Consistent, "consistent"),
         (Self::Cached, "cached"),
         (Self::Delegated, "delegated"),
     ];
 
-    /// Docker's word for it; empty: nothing was said.
+    /// Returns Docker's name for this value, or an empty string if it is unspecified.
     #[must_use]
-    pub fn word(self) -> &'static str {
-        Self::WORDS.iter().find(|(known, _)| *known == self).map_or("", |(_, word)| word)
+    pub fn as_str(self) -> &'static str {
+        Self::NAMES.iter().find(|(known, _)| *known == self).map_or("", |(_, name)| name)
     }
 
-    /// What a word means.
+    /// Parses Docker's name for a value.
     #[must_use]
-    pub fn of_word(word: &str) -> Option<Self> {
-        Self::WORDS.iter().find(|(_, known)| *known == word).map(|(known, _)| *known)
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::NAMES.iter().find(|(_, known)| *known == name).map(|(known, _)| *known)
     }
 }
 
 /// The source of a mount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MountKind {
-    /// A path of the host.
+    /// A host path.
     Bind {
-        /// Absolute, and present on the host unless `create_source`.
+        /// An absolute path. It must exist on the host unless `create_source` is set.
         source: String,
-        /// How.
         options: BindOptions,
     },
     /// A named volume, or an anonymous one when the name is empty.
     Volume {
-        /// Volume name; empty: one of its own, removed with the task.
+        /// The volume name. If empty, the task gets an anonymous volume that is removed with it.
         source: String,
-        /// How.
         options: VolumeOptions,
     },
     /// A cluster volume.
     Cluster {
-        /// Its name, or `group:NAME`. Workers are told the identity of the one that was chosen.
+        /// The volume name, or `group:NAME`. Workers receive the ID of the chosen volume.
         source: String,
     },
-    /// Memory.
-    Tmpfs {
-        /// How.
-        options: TmpfsOptions,
-    },
+    /// An in-memory file system.
+    Tmpfs { options: TmpfsOptions },
 }
 
 /// Options of a bind mount.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BindOptions {
-    /// Mount propagation.
     pub propagation: MountPropagation,
-    /// Without the mounts below the source.
+    /// Exclude mounts below the source.
     pub non_recursive: bool,
-    /// Those stay writable, though the mount is read-only.
+    /// Submounts stay writable even if the mount is read-only.
     #[serde(default)]
-    pub writable_below: bool,
-    /// Make the source when it is not there.
+    #[serde(rename = "writable_below")]
+    pub read_only_non_recursive: bool,
+    /// Create the source if it does not exist.
     pub create_source: bool,
 }
 
-/// mount_namespaces(7).
+/// Mount propagation mode; see mount_namespaces(7).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the names are the kernel's")]
 pub enum MountPropagation {
     #[default]
     RPrivate,
@@ -256,13 +244,11 @@ pub enum MountPropagation {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VolumeOptions {
-    /// Do not fill an empty volume from the image.
+    /// Do not populate an empty volume from the image.
     pub no_copy: bool,
-    /// Labels of the volume.
     pub labels: Labels,
     /// Volume driver; empty or `local`.
     pub driver: String,
-    /// Driver's options.
     pub driver_options: Labels,
     /// A directory inside the volume.
     pub subpath: Option<String>,
@@ -272,10 +258,10 @@ pub struct VolumeOptions {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TmpfsOptions {
-    /// Bytes; zero: the kernel's default, half the memory.
+    /// Zero selects the kernel's default, which is half of the host's memory.
     pub size_bytes: u64,
-    /// Permission bits; 0o1777 unless said.
+    /// Permission bits. Defaults to 0o1777.
     pub mode: Option<u32>,
-    /// Programs in it may be run.
+    /// Allow executing programs from the mount.
     pub exec: bool,
 }

@@ -9,12 +9,12 @@ use super::TaskId;
 /// Length of a short container ID.
 pub const SHORT_ID: usize = 12;
 
-/// The ID of the container with this `ContainerKey` or `TaskId`: 64 hexadecimal digits.
+/// Returns the ID of the container with this `ContainerKey` or `TaskId`: 64 hexadecimal digits.
 pub fn container_id(key: impl Display) -> String {
     Sha256::digest(format!("shoal container {key}")).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The short ID of a task's container, which is also one of its DNS names.
+/// Returns the short ID of a task's container, which is also one of its DNS names.
 pub fn short_container_id(task: TaskId) -> String {
     container_id(task)[..SHORT_ID].to_owned()
 }

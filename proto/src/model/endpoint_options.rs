@@ -1,95 +1,98 @@
-//! The driver options of a wish for a network: what its interface is called inside, and settings of it.
+//! Parses the driver options of a network attachment: the interface name in the container and per-interface sysctls.
 //!
-//! Docker's names and forms. One that there is not is refused by name, here for managers and workers alike.
+//! Option names and formats match Docker's. Managers and workers share this parser, and it rejects unknown options by
+//! name.
 
 use serde::{Deserialize, Serialize};
 
 use super::Labels;
 
-/// What the options say.
+/// Parsed endpoint driver options.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EndpointOptions {
-    /// The interface's name; `None`: eth0, eth1, ...
+    /// The interface name. `None` selects eth0, eth1, ...
     pub name: Option<String>,
-    /// Settings of the kernel for this interface.
-    pub settings: Vec<LinkSetting>,
+    /// Sysctls for this interface.
+    pub sysctls: Vec<InterfaceSysctl>,
 }
 
-/// A setting of the kernel for one interface.
+/// A per-interface sysctl.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LinkSetting {
-    /// Below /proc/sys/net, before the interface's name: `ipv4/conf`.
-    folder: String,
-    /// After it.
+pub struct InterfaceSysctl {
+    /// The path between /proc/sys/net and the interface name, such as `ipv4/conf`.
+    #[serde(rename = "folder")]
+    directory: String,
+    /// The path component after the interface name.
     key: String,
-    /// What it is set to.
     pub value: String,
 }
 
-/// An option can't be honoured.
+/// An endpoint driver option is unknown or has an invalid value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("driver option {key}={value} can't be used: {remedy}")]
+#[error("invalid driver option {key}={value}: {remedy}")]
 pub struct EndpointOptionError {
     key: String,
     value: String,
     remedy: &'static str,
 }
 
-const NAME: &str = "com.docker.network.endpoint.ifname";
-const SETTINGS: &str = "com.docker.network.endpoint.sysctls";
+const IFNAME_OPTION: &str = "com.docker.network.endpoint.ifname";
+const SYSCTLS_OPTION: &str = "com.docker.network.endpoint.sysctls";
 
 impl EndpointOptions {
-    /// Reads them.
+    /// Parses the driver options.
     ///
     /// # Errors
-    /// When there is no such option, or its value is none; it is named.
-    pub fn read(options: &Labels) -> Result<Self, EndpointOptionError> {
-        let mut read = Self::default();
+    /// Fails if an option is unknown or its value is invalid. The error names the option.
+    pub fn parse(options: &Labels) -> Result<Self, EndpointOptionError> {
+        let mut parsed = Self::default();
         for (key, value) in options {
-            let refused = |remedy| EndpointOptionError { key: key.clone(), value: value.clone(), remedy };
+            let invalid = |remedy| EndpointOptionError { key: key.clone(), value: value.clone(), remedy };
             match key.as_str() {
-                NAME if is_link_name(value) => read.name = Some(value.clone()),
-                NAME => return Err(refused("give 1 to 15 characters without slash, colon or space, and not lo")),
-                SETTINGS => {
-                    let settings = value.split(',').map(LinkSetting::read).collect::<Option<_>>();
-                    read.settings = settings.ok_or_else(|| {
-                        refused("give net.ipv4.conf.IFNAME.KEY=VALUE, several with commas; ipv6 or mpls, and neigh, will do")
+                IFNAME_OPTION if is_valid_interface_name(value) => parsed.name = Some(value.clone()),
+                IFNAME_OPTION => {
+                    return Err(invalid("use 1 to 15 characters without slashes, colons or spaces, other than lo"));
+                }
+                SYSCTLS_OPTION => {
+                    let settings = value.split(',').map(InterfaceSysctl::parse).collect::<Option<_>>();
+                    parsed.sysctls = settings.ok_or_else(|| {
+                        invalid("use a comma-separated list of net.ipv4.conf.IFNAME.KEY=VALUE; ipv4 may also be ipv6 or mpls, and conf may be neigh")
                     })?;
                 }
                 _ => {
-                    return Err(refused("there are com.docker.network.endpoint.ifname and .sysctls; leave others out"));
+                    return Err(invalid("only com.docker.network.endpoint.ifname and .sysctls are supported"));
                 }
             }
         }
-        Ok(read)
+        Ok(parsed)
     }
 }
 
-impl LinkSetting {
-    /// Reads `net.ipv4.conf.IFNAME.KEY=VALUE`; clients write the name's place in capitals or not.
-    fn read(text: &str) -> Option<Self> {
+impl InterfaceSysctl {
+    /// Parses `net.ipv4.conf.IFNAME.KEY=VALUE`. The `IFNAME` placeholder is case-insensitive, because clients differ.
+    fn parse(text: &str) -> Option<Self> {
         let (path, value) = text.trim().split_once('=')?;
-        let ["net", family, kind, place, key] = path.split('.').collect::<Vec<_>>()[..] else { return None };
+        let ["net", family, kind, placeholder, key] = path.split('.').collect::<Vec<_>>()[..] else { return None };
         let is_known = matches!(family, "ipv4" | "ipv6" | "mpls") && matches!(kind, "conf" | "neigh");
         let is_key =
             !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_lowercase() || b"_0123456789".contains(&byte));
-        let is_whole = is_known && place.eq_ignore_ascii_case("IFNAME") && is_key && !value.is_empty();
-        let (folder, key, value) = (format!("{family}/{kind}"), key.to_owned(), value.to_owned());
-        is_whole.then_some(Self { folder, key, value })
+        let is_valid = is_known && placeholder.eq_ignore_ascii_case("IFNAME") && is_key && !value.is_empty();
+        let (directory, key, value) = (format!("{family}/{kind}"), key.to_owned(), value.to_owned());
+        is_valid.then_some(Self { directory, key, value })
     }
 
-    /// Where it is below /proc/sys/net, for an interface.
+    /// Returns the sysctl's path for `interface`, relative to /proc/sys/net.
     #[must_use]
     pub fn path(&self, interface: &str) -> String {
-        format!("{}/{interface}/{}", self.folder, self.key)
+        format!("{}/{interface}/{}", self.directory, self.key)
     }
 }
 
-/// Whether the kernel takes a name for a link.
-fn is_link_name(name: &str) -> bool {
-    let is_fine = |char: char| !char.is_whitespace() && !matches!(char, '/' | ':');
+/// Returns whether the kernel accepts `name` as a new interface name.
+fn is_valid_interface_name(name: &str) -> bool {
+    let is_allowed = |char: char| !char.is_whitespace() && !matches!(char, '/' | ':');
     (1..=15).contains(&name.len())
-        && name.chars().all(is_fine)
+        && name.chars().all(is_allowed)
         && !matches!(name, "lo" | "." | ".." | "all" | "default")
 }
 
@@ -97,33 +100,35 @@ fn is_link_name(name: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn read(key: &str, value: &str) -> Result<EndpointOptions, String> {
-        EndpointOptions::read(&[(key.to_owned(), value.to_owned())].into()).map_err(|error| error.to_string())
+    fn parse(key: &str, value: &str) -> Result<EndpointOptions, String> {
+        EndpointOptions::parse(&[(key.to_owned(), value.to_owned())].into()).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn names_and_settings_are_read() {
-        assert_eq!(read(NAME, "lan0").unwrap().name.as_deref(), Some("lan0"));
-        let two = read(SETTINGS, "net.ipv4.conf.IFNAME.log_martians=1,net.ipv6.neigh.ifname.gc_stale_time=9").unwrap();
-        let shown: Vec<String> = two.settings.iter().map(|one| format!("{}={}", one.path("eth0"), one.value)).collect();
-        assert_eq!(shown, ["ipv4/conf/eth0/log_martians=1", "ipv6/neigh/eth0/gc_stale_time=9"]);
+    fn parses_interface_name_and_sysctls() {
+        assert_eq!(parse(IFNAME_OPTION, "lan0").unwrap().name.as_deref(), Some("lan0"));
+        let two =
+            parse(SYSCTLS_OPTION, "net.ipv4.conf.IFNAME.log_martians=1,net.ipv6.neigh.ifname.gc_stale_time=9").unwrap();
+        let rendered: Vec<String> =
+            two.sysctls.iter().map(|one| format!("{}={}", one.path("eth0"), one.value)).collect();
+        assert_eq!(rendered, ["ipv4/conf/eth0/log_martians=1", "ipv6/neigh/eth0/gc_stale_time=9"]);
     }
 
     #[test]
-    fn others_are_refused_by_name() {
+    fn invalid_options_are_rejected_by_name() {
         for (key, value) in [
-            (NAME, "lo"),
-            (NAME, "a/b"),
-            (NAME, "sixteen-letters-"),
-            (SETTINGS, "net.ipv4.ip_forward=1"),
-            (SETTINGS, "net.ipv4.conf.all.forwarding=1"),
-            (SETTINGS, "net.ipv4.conf.IFNAME.../../x=1"),
-            (SETTINGS, "kernel.conf.x.IFNAME.y=1"),
-            (SETTINGS, ""),
+            (IFNAME_OPTION, "lo"),
+            (IFNAME_OPTION, "a/b"),
+            (IFNAME_OPTION, "sixteen-letters-"),
+            (SYSCTLS_OPTION, "net.ipv4.ip_forward=1"),
+            (SYSCTLS_OPTION, "net.ipv4.conf.all.forwarding=1"),
+            (SYSCTLS_OPTION, "net.ipv4.conf.IFNAME.../../x=1"),
+            (SYSCTLS_OPTION, "kernel.conf.x.IFNAME.y=1"),
+            (SYSCTLS_OPTION, ""),
             ("com.example.odd", "1"),
         ] {
-            let refused = read(key, value).unwrap_err();
-            assert!(refused.contains(&format!("{key}={value}")), "{refused}");
+            let message = parse(key, value).unwrap_err();
+            assert!(message.contains(&format!("{key}={value}")), "{message}");
         }
     }
 }

@@ -1,131 +1,127 @@
-//! Where a task stands and why it does not run: what the managers answer when they are asked to explain.
+//! Replies to explain requests: a task's current stage, and why it is not running.
 
 use serde::{Deserialize, Serialize};
 
 use super::{NodeId, ServiceId, TaskId, TaskState, Timestamp};
 
-/// Where one task stands.
+/// The explanation of one task's current state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskExplanation {
-    /// Which.
     pub task: TaskId,
     /// `service.slot`, or `service.node` in a global service.
     pub name: String,
-    /// Whose.
     pub service: ServiceId,
-    /// Where, once it has a node.
+    /// `None` until the task is scheduled.
     pub node: Option<NodeId>,
-    /// What was observed.
+    /// The observed state.
     pub state: TaskState,
-    /// Since when.
+    /// When the task entered `state`.
     pub since: Timestamp,
-    /// What is wanted.
+    /// The desired state.
     pub desired: TaskState,
-    /// In one word.
     pub stage: Stage,
-    /// In one sentence.
+    /// A one-sentence explanation.
     pub reason: String,
-    /// It ended by itself, and its restart policy lets no other take its place.
+    /// The task exited on its own, and its restart policy allows no replacement.
     #[serde(default)]
     pub is_final: bool,
-    /// The nearest thing that helps; empty: nothing need be done, or nothing is known.
+    /// The most direct fix. Empty if no action is needed or none is known.
     pub remedy: String,
-    /// When time alone takes it further, at the latest.
+    /// The latest time at which the task proceeds without intervention.
     pub until: Option<Timestamp>,
-    /// What every node says of it, while it waits for one.
-    pub verdicts: Vec<NodeVerdict>,
-    /// How many other tasks of its service stand where it does.
-    pub alike: u64,
+    /// The scheduler's result for each node, while the task is waiting for one.
+    #[serde(rename = "verdicts")]
+    pub filter_results: Vec<NodeFilterResult>,
+    /// Number of other tasks of the service with the same explanation.
+    #[serde(rename = "alike")]
+    pub similar_count: u64,
 }
 
-/// Where a task stands, in one word.
+/// A coarse summary of a task's progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
-    /// Waits for addresses or ports.
+    /// Waiting for addresses or ports.
     Allocation,
-    /// Waits for a node.
+    /// Waiting for a node.
     Placement,
-    /// Its node is told of it, fetches what it needs, starts it, or waits until it is healthy.
+    /// The node is receiving the assignment, fetching dependencies, starting the container, or waiting for it to become
+    /// healthy.
     Start,
-    /// Ready, and held back: by the delay before a restart, or until those before it have stopped.
+    /// Ready, but waiting for the restart delay or for previous tasks to stop.
     Held,
-    /// Runs.
     Running,
-    /// Its node is not heard of.
+    /// The task's node is unreachable.
     Lost,
-    /// Is being stopped.
     Stopping,
-    /// Has ended.
+    /// The task is in a terminal state.
     Ended,
 }
 
-/// A filter of the scheduler, in the order in which they are asked.
+/// The scheduler's filters, in evaluation order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PlacementFilter {
-    /// Whether the node gets tasks at all.
+    /// Whether the node accepts tasks at all.
     Ready,
-    /// What is reserved.
+    /// Resource reservations.
     Resources,
-    /// Drivers of volumes and logs.
+    /// Volume and log drivers.
     Plugin,
-    /// Constraints.
+    /// Placement constraints.
     Constraint,
-    /// The image's operating systems and processors.
+    /// The operating systems and architectures that the image supports.
     Platform,
-    /// Ports in host mode.
+    /// Host-mode published ports.
     HostPort,
-    /// The most replicas on one node.
+    /// The limit on replicas per node.
     MaxReplicas,
     /// Cluster volumes.
     Volumes,
 }
 
-/// What the scheduler finds of a node for a task.
+/// The result of running the scheduler's filters for one task on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeVerdict {
-    /// Which.
+pub struct NodeFilterResult {
     pub node: NodeId,
-    /// Its name.
     pub hostname: String,
-    /// The first filter that refuses it; `None`: it could have the task.
-    pub refusal: Option<NodeRefusal>,
+    /// The first filter that rejects the node. `None` if the node is eligible.
+    #[serde(rename = "refusal")]
+    pub rejection: Option<NodeRejection>,
 }
 
-/// Why a node can't have a task.
+/// Why a node cannot run a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeRefusal {
-    /// By which filter.
+pub struct NodeRejection {
     pub filter: PlacementFilter,
-    /// What is in the way.
     pub reason: String,
     /// What the task needs.
     pub needed: String,
-    /// What the node has to give.
+    /// What the node has available.
     pub free: String,
-    /// What helps.
+    /// How to fix it.
     pub remedy: String,
-    /// How many filters refuse the node in all: with one, the remedy suffices.
-    pub refusals: u64,
+    /// Total number of filters that reject the node. If it is one, `remedy` is sufficient.
+    #[serde(rename = "refusals")]
+    pub failed_filters: u64,
 }
 
-/// Where the tasks of a service stand that do not run.
+/// Explains the tasks of a service that are not running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceExplanation {
-    /// Which.
     pub service: ServiceId,
-    /// Its name.
     pub name: String,
-    /// How many tasks should run now.
-    pub wanted: u64,
-    /// How many do.
+    /// Number of tasks that should be running now.
+    #[serde(rename = "wanted")]
+    pub desired: u64,
     pub running: u64,
-    /// What holds for the service as a whole: an update that is under way or paused, a job's turn.
+    /// Service-wide notes, such as an update that is in progress or paused, or a job's next run.
     pub notes: Vec<String>,
-    /// Those that do not run, one for all that stand alike.
+    /// Tasks that are not running, with one entry per group that has the same explanation.
     pub tasks: Vec<TaskExplanation>,
-    /// How many more groups there are than are told.
-    pub left_out: u64,
-    /// What every node says, where a global service has none to be on.
+    /// Number of groups omitted from `tasks`.
+    #[serde(rename = "left_out")]
+    pub omitted: u64,
+    /// The scheduler's result for each node, if a global service has no eligible node.
     #[serde(default)]
-    pub verdicts: Vec<NodeVerdict>,
+    #[serde(rename = "verdicts")]
+    pub filter_results: Vec<NodeFilterResult>,
 }

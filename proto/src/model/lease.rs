@@ -1,39 +1,39 @@
-//! Services of which one task may run at most, whatever happens: their tasks run under a lease.
+//! Leases for at-most-one services, which must never have two tasks running at once.
 //!
-//! A worker asks the leader to renew it again and again. When no answer comes, the task is ended on its host before the
-//! managers let another begin. Each side measures by its own clock how much time has passed, and no clock needs to be right: it is
-//! enough that none runs a tenth faster or slower than it should.
+//! A worker periodically asks the leader to renew its lease. If it gets no response, the task is killed on its node
+//! before the managers start a replacement. Each side measures elapsed time with its own clock. The clocks do not need
+//! to be synchronized, as long as neither runs more than 10% fast or slow.
 
 use std::time::Duration;
 
 use super::{Labels, ServiceSpec, Task};
 
-/// The label that asks for it: `true`.
+/// Setting this label to `true` makes a service at-most-one.
 pub const AT_MOST_ONE: &str = "shoal.at-most-one";
 
-/// How long tasks may go on by the worker's clock, from the moment at which it asked for the renewal that was granted.
+/// How long tasks may keep running, by the worker's clock, counted from when it requested the last granted renewal.
 pub const LEASE: Duration = Duration::from_secs(10);
 
-/// After so long by the leader's clock, from the moment at which it granted a renewal, nothing runs under it any more. Longer
-/// by a quarter: a slow clock there, a fast one here, and a moment to kill a process.
-pub const LEASE_OVER: Duration = Duration::from_millis(12_500);
+/// How long after granting a renewal, by its own clock, the leader can assume that nothing runs under the lease. It is
+/// 25% longer than [`LEASE`], to allow for a slow worker clock, a fast leader clock and the time to kill a process.
+pub const LEASE_EXPIRY: Duration = Duration::from_millis(12_500);
 
 impl ServiceSpec {
-    /// Whether one task may run at most.
+    /// Returns whether at most one task of the service may run at a time.
     #[must_use]
     pub fn is_at_most_one(&self) -> bool {
-        is_said(&self.labels)
+        has_at_most_one_label(&self.labels)
     }
 }
 
 impl Task {
-    /// Whether it runs under a lease.
+    /// Returns whether the task runs under a lease.
     #[must_use]
     pub fn is_at_most_one(&self) -> bool {
-        is_said(&self.service_labels)
+        has_at_most_one_label(&self.service_labels)
     }
 }
 
-fn is_said(labels: &Labels) -> bool {
+fn has_at_most_one_label(labels: &Labels) -> bool {
     labels.get(AT_MOST_ONE).is_some_and(|value| value == "true")
 }

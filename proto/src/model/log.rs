@@ -1,4 +1,4 @@
-//! What a manager asks of a node when somebody wants to read what containers wrote there.
+//! Requests that a manager sends to a node when a client reads service or task logs.
 
 use std::collections::BTreeMap;
 
@@ -6,28 +6,26 @@ use serde::{Deserialize, Serialize};
 
 use super::{ServiceId, TaskId, Timestamp};
 
-/// Names a request for logs at the manager that made it; drawn at random.
+/// Identifies a log request on the manager that created it. Randomly generated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct LogRequestId(pub u64);
 
-/// Asks a node to publish what containers wrote. Made again with the same id when its publication broke off.
+/// Asks a node to publish container logs. Sent again with the same ID if the stream is interrupted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogRequest {
-    /// Names it in what the node publishes.
+    /// The node includes this ID when it publishes.
     pub id: LogRequestId,
-    /// host:port of the manager that is to get the lines.
+    /// host:port of the manager that receives the lines.
     pub manager: String,
-    /// Whose lines.
     pub target: LogTarget,
-    /// Which of them.
     pub options: LogOptions,
-    /// Where to go on, when lines were published before.
+    /// Where to resume, if some lines were already published.
     #[serde(default)]
     pub resume: Option<LogResume>,
 }
 
-/// Whose logs are wanted.
+/// The service or task whose logs are requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LogTarget {
     /// All tasks of a service.
@@ -36,30 +34,30 @@ pub enum LogTarget {
     Task(TaskId),
 }
 
-/// Which lines are wanted.
+/// Selects which log lines to return.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LogOptions {
-    /// Those to come as well, also of tasks to come.
+    /// Keep streaming new lines, including those of future tasks.
     pub follow: bool,
-    /// Standard output.
     pub stdout: bool,
-    /// Standard error.
     pub stderr: bool,
-    /// Not before.
+    /// Exclude lines before this time.
     pub since: Option<Timestamp>,
-    /// Not after.
+    /// Exclude lines after this time.
     pub until: Option<Timestamp>,
-    /// The last of each task only; `None` is all.
+    /// Return only this many of each task's last lines. `None` returns all.
     pub tail: Option<u64>,
 }
 
-/// Where to go on reading, after a publication that broke off or for a node that got its first task later.
+/// Where to resume reading, after an interrupted stream or on a node that received its first task after the request
+/// began.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LogResume {
-    /// When the reading began, by the manager's clock: of tasks that are not named below, what is older is not wanted.
-    pub begun: Timestamp,
-    /// The time of the last line that came of each task.
+    /// When the request began, by the manager's clock. Older lines are skipped for tasks that are not in `after`.
+    #[serde(rename = "begun")]
+    pub started_at: Timestamp,
+    /// The timestamp of the last line received from each task.
     pub after: BTreeMap<TaskId, Timestamp>,
 }

@@ -1,33 +1,32 @@
-//! What a log driver and its options say, as managers check it and workers do it.
+//! Parses a log driver's options. Managers use this to validate them, and workers to apply them.
 
 use super::{Labels, LogDriver};
 
-/// The drivers that nodes have.
+/// The log drivers that every node supports.
 pub const LOG_DRIVERS: [&str; 7] = ["fluentd", "gelf", "journald", "json-file", "local", "none", "syslog"];
 
-/// Files of one log: each is opened by whoever reads it.
+/// Maximum number of files per container log. Bounded because a reader opens all of them.
 pub const LOG_FILES_MAX: u32 = 1000;
 
-/// What becomes of a container's output. It is kept in files whatever the driver, and sent on from there.
+/// A parsed log configuration. With every driver, output is written to local files first and forwarded from there.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LogWish {
-    /// Bytes of one file; `None`: no limit.
+pub struct LogConfig {
+    /// Maximum size of one file. `None` means no limit.
     pub file_bytes: Option<u64>,
-    /// How many files.
+    /// Maximum number of files.
     pub files: u32,
-    /// Labels that are told with each line.
+    /// Container labels to attach to each line.
     pub labels: Vec<String>,
-    /// Variables that are.
+    /// Environment variables to attach to each line.
     pub variables: Vec<String>,
-    /// What lines are known by, with fields in it: see [`LogWish::tag`].
+    /// The tag template; see [`LogConfig::tag`].
     tag: Option<String>,
-    /// Who else gets the lines.
+    /// The collector to which lines are forwarded.
     pub sink: Option<(LogFormat, LogAddress)>,
 }
 
-/// How lines are written for a collector.
+/// The wire format that a log collector expects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names are the drivers' and their options'")]
 pub enum LogFormat {
     Syslog { facility: u8, header: SyslogHeader },
     Journald,
@@ -35,11 +34,10 @@ pub enum LogFormat {
     Fluentd,
 }
 
-/// What stands before a message of syslog.
+/// The header format of a syslog message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names say it")]
 pub enum SyslogHeader {
-    /// As syslog(3) writes it: RFC 3164 without the host.
+    /// The format that syslog(3) writes: RFC 3164 without the hostname.
     Local,
     Rfc3164,
     Rfc5424,
@@ -47,7 +45,6 @@ pub enum SyslogHeader {
 
 /// Where a collector listens: `HOST:PORT`, or a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names are those of the schemes")]
 pub enum LogAddress {
     Tcp(String),
     Udp(String),
@@ -55,68 +52,66 @@ pub enum LogAddress {
     Unixgram(String),
 }
 
-impl LogWish {
-    /// The fields that a tag may name.
+impl LogConfig {
+    /// The fields that a tag template may use.
     pub const TAG_FIELDS: [&str; 7] = ["ID", "FullID", "Name", "ImageID", "ImageFullID", "ImageName", "DaemonName"];
 
-    /// Reads a driver's options; `None`: nothing is kept.
+    /// Parses a driver's options. Returns `None` for the `none` driver, which keeps no logs.
     ///
     /// # Errors
-    /// All that is wrong, each with its remedy.
-    pub fn read(driver: &LogDriver) -> Result<Option<Self>, Vec<String>> {
+    /// Returns every problem found, each with its fix.
+    pub fn parse(driver: &LogDriver) -> Result<Option<Self>, Vec<String>> {
         let name = if driver.name.is_empty() { "json-file" } else { &driver.name };
         if !LOG_DRIVERS.contains(&name) {
-            return Err(vec![format!(
-                "log driver '{name}' is not one that nodes have: use {}",
-                LOG_DRIVERS.join(", ")
-            )]);
+            return Err(vec![format!("unsupported log driver '{name}': use one of {}", LOG_DRIVERS.join(", "))]);
         }
         if name == "none" {
             return Ok(None);
         }
-        let mut options = Options { left: driver.options.clone(), known: Vec::new(), problems: Vec::new() };
+        let mut options = Options { remaining: driver.options.clone(), known: Vec::new(), problems: Vec::new() };
         let sink = options.sink(name);
         let [bytes, files] =
             if sink.is_some() { ["cache-max-size", "cache-max-file"] } else { ["max-size", "max-file"] };
-        let usual = if name == "json-file" { (None, 1) } else { (Some(20 << 20), 5) };
+        let defaults = if name == "json-file" { (None, 1) } else { (Some(20 << 20), 5) };
         let list = |text: &str| Some(text.split(',').map(str::to_owned).collect());
         let count = |text: &str| text.parse().ok().filter(|files| (1..=LOG_FILES_MAX).contains(files));
-        let fields = format!("name these alone, as in {{{{.Name}}}}: {}", Self::TAG_FIELDS.join(", "));
-        let wish = Self {
-            file_bytes: options.take(bytes, "give a size such as 10m", size).unwrap_or(usual.0),
-            files: options.take(files, "give a number from 1 to 1000", count).unwrap_or(usual.1),
+        let fields = format!("use only these fields, as in {{{{.Name}}}}: {}", Self::TAG_FIELDS.join(", "));
+        let config = Self {
+            file_bytes: options.take(bytes, "use a size such as 10m", size).unwrap_or(defaults.0),
+            files: options.take(files, "use a number from 1 to 1000", count).unwrap_or(defaults.1),
             labels: options.take("labels", "", list).unwrap_or_default(),
             variables: options.take("env", "", list).unwrap_or_default(),
             tag: options.take("tag", &fields, |text| expand(text, Self::TAG_FIELDS).map(|_| text.to_owned())),
             sink,
         };
-        let Options { left, known, mut problems } = options;
-        let unknown = left.into_keys().filter(|key| !NEEDLESS.contains(&key.as_str()));
-        problems.extend(
-            unknown.map(|key| format!("unknown log opt '{key}' for {name} log driver: it takes {}", known.join(", "))),
-        );
-        if problems.is_empty() { Ok(Some(wish)) } else { Err(problems) }
+        let Options { remaining, known, mut problems } = options;
+        let unknown = remaining.into_keys().filter(|key| !IGNORED_OPTIONS.contains(&key.as_str()));
+        problems.extend(unknown.map(|key| {
+            format!("unknown log opt '{key}' for {name} log driver: supported options are {}", known.join(", "))
+        }));
+        if problems.is_empty() { Ok(Some(config)) } else { Err(problems) }
     }
 
-    /// The tag that was wished for, with these values of [`LogWish::TAG_FIELDS`].
+    /// Expands the configured tag with these values of [`LogConfig::TAG_FIELDS`]. Returns `None` if no tag is
+    /// configured.
     #[must_use]
     pub fn tag(&self, values: [&str; 7]) -> Option<String> {
         expand(self.tag.as_ref()?, values)
     }
 }
 
-/// Options as they are read.
+/// Parser state: the options not yet consumed, the supported keys and the problems found.
 struct Options {
-    left: Labels,
+    remaining: Labels,
     known: Vec<&'static str>,
     problems: Vec<String>,
 }
 
 impl Options {
-    fn take<T>(&mut self, key: &'static str, remedy: &str, read: impl Fn(&str) -> Option<T>) -> Option<T> {
+    fn take<T>(&mut self, key: &'static str, remedy: &str, parse: impl Fn(&str) -> Option<T>) -> Option<T> {
         self.known.push(key);
-        let text = self.left.remove(key)?;
-        let value = read(&text);
+        let text = self.remaining.remove(key)?;
+        let value = parse(&text);
         self.problems.extend(value.is_none().then(|| format!("log opt {key} '{text}' is invalid: {remedy}")));
         value
     }
@@ -125,8 +120,8 @@ impl Options {
         match driver {
             "journald" => Some((LogFormat::Journald, LogAddress::Unixgram("/run/systemd/journal/socket".to_owned()))),
             "syslog" => {
-                let at = self.address("syslog-address", &["udp", "tcp", "unix", "unixgram"], 514);
-                let facility = self.take("syslog-facility", "name one such as daemon or local0", facility);
+                let address = self.address("syslog-address", &["udp", "tcp", "unix", "unixgram"], 514);
+                let facility = self.take("syslog-facility", "use a facility such as daemon or local0", facility);
                 let header = self.take("syslog-format", "use rfc3164, rfc5424 or rfc5424micro", |text| match text {
                     "rfc3164" => Some(SyslogHeader::Rfc3164),
                     "rfc5424" | "rfc5424micro" => Some(SyslogHeader::Rfc5424),
@@ -135,36 +130,36 @@ impl Options {
                 let (facility, header) = (facility.unwrap_or(DAEMON), header.unwrap_or(SyslogHeader::Local));
                 Some((
                     LogFormat::Syslog { facility, header },
-                    at.unwrap_or(LogAddress::Unixgram("/dev/log".to_owned())),
+                    address.unwrap_or(LogAddress::Unixgram("/dev/log".to_owned())),
                 ))
             }
             "gelf" => {
-                // It has no usual one.
-                self.left.entry("gelf-address".to_owned()).or_default();
+                // gelf has no default address, so a missing one is reported as invalid.
+                self.remaining.entry("gelf-address".to_owned()).or_default();
                 Some((LogFormat::Gelf, self.address("gelf-address", &["udp", "tcp"], 12201)?))
             }
             "fluentd" => {
-                let at = self.address("fluentd-address", &["tcp", "unix"], 24224);
-                Some((LogFormat::Fluentd, at.unwrap_or(LogAddress::Tcp("127.0.0.1:24224".to_owned()))))
+                let address = self.address("fluentd-address", &["tcp", "unix"], 24224);
+                Some((LogFormat::Fluentd, address.unwrap_or(LogAddress::Tcp("127.0.0.1:24224".to_owned()))))
             }
             _ => None,
         }
     }
 
-    /// One without a scheme has the first.
+    /// Parses an address option. The first of `schemes` is the default scheme, and `port` is the default port.
     fn address(&mut self, key: &'static str, schemes: &[&str], port: u16) -> Option<LogAddress> {
-        self.take(key, &format!("write SCHEME://ADDRESS, with one of {}", schemes.join(", ")), |text| {
-            let (scheme, place) = text.split_once("://").unwrap_or((schemes[0], text));
-            let host = || match place.rsplit_once(':').filter(|_| !place.ends_with(']')) {
-                Some((_, port)) => port.parse::<u16>().ok().map(|_| place.to_owned()),
-                None => Some(format!("{place}:{port}")),
+        self.take(key, &format!("use SCHEME://ADDRESS, where SCHEME is one of {}", schemes.join(", ")), |text| {
+            let (scheme, address) = text.split_once("://").unwrap_or((schemes[0], text));
+            let host = || match address.rsplit_once(':').filter(|_| !address.ends_with(']')) {
+                Some((_, port)) => port.parse::<u16>().ok().map(|_| address.to_owned()),
+                None => Some(format!("{address}:{port}")),
             };
             match scheme {
-                _ if place.is_empty() || !schemes.contains(&scheme) => None,
+                _ if address.is_empty() || !schemes.contains(&scheme) => None,
                 "tcp" => host().map(LogAddress::Tcp),
                 "udp" => host().map(LogAddress::Udp),
-                "unix" => Some(LogAddress::Unix(place.to_owned())),
-                _ => Some(LogAddress::Unixgram(place.to_owned())),
+                "unix" => Some(LogAddress::Unix(address.to_owned())),
+                _ => Some(LogAddress::Unixgram(address.to_owned())),
             }
         })
     }
@@ -175,12 +170,12 @@ fn expand(tag: &str, values: [&str; 7]) -> Option<String> {
     let first = parts.next()?.to_owned();
     parts.try_fold(first, |text, part| {
         let (field, rest) = part.split_once("}}")?;
-        let place = LogWish::TAG_FIELDS.iter().position(|known| field.trim().strip_prefix('.') == Some(known))?;
-        Some(text + values[place] + rest)
+        let index = LogConfig::TAG_FIELDS.iter().position(|known| field.trim().strip_prefix('.') == Some(known))?;
+        Some(text + values[index] + rest)
     })
 }
 
-/// `10m`, `512k`, `1g`, bytes, or -1 for no limit.
+/// Parses `10m`, `512k`, `1g`, a number of bytes, or -1 for no limit.
 fn size(text: &str) -> Option<Option<u64>> {
     let lower = text.to_ascii_lowercase();
     let lower = lower.strip_suffix('b').unwrap_or(&lower);
@@ -191,7 +186,7 @@ fn size(text: &str) -> Option<Option<u64>> {
     (bytes.is_some() || text == "-1").then_some(bytes)
 }
 
-/// RFC 5424, section 6.2.1.
+/// Parses a syslog facility name or number (RFC 5424, section 6.2.1).
 fn facility(text: &str) -> Option<u8> {
     let names = "kern user mail daemon auth syslog lpr news uucp cron authpriv ftp";
     let named = names.split(' ').zip(0..).find_map(|(name, number)| (name == text).then_some(number));
@@ -201,9 +196,9 @@ fn facility(text: &str) -> Option<u8> {
 
 const DAEMON: u8 = 3;
 
-/// Options that are taken and change nothing: no container waits for a collector, every line is tried until it is sent,
-/// and nothing is compressed.
-const NEEDLESS: [&str; 12] = [
+/// Options that are accepted but have no effect: containers never block on a collector, every line is retried until it
+/// is sent, and nothing is compressed.
+const IGNORED_OPTIONS: [&str; 12] = [
     "mode",
     "max-buffer-size",
     "compress",
@@ -222,13 +217,13 @@ const NEEDLESS: [&str; 12] = [
 mod tests {
     use super::*;
 
-    fn read(name: &str, options: &[(&str, &str)]) -> Result<LogWish, Vec<String>> {
+    fn parse(name: &str, options: &[(&str, &str)]) -> Result<LogConfig, Vec<String>> {
         let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        LogWish::read(&LogDriver { name: name.to_owned(), options }).map(Option::unwrap)
+        LogConfig::parse(&LogDriver { name: name.to_owned(), options }).map(Option::unwrap)
     }
 
     #[test]
-    fn sizes_are_read_as_docker_reads_them() {
+    fn parses_sizes_like_docker() {
         for (text, bytes) in [("10m", 10 << 20), ("512K", 512 << 10), ("1g", 1 << 30), ("1gb", 1 << 30), ("77", 77)] {
             assert_eq!(size(text), Some(Some(bytes)), "{text}");
         }
@@ -238,14 +233,17 @@ mod tests {
     }
 
     #[test]
-    fn options_are_read_or_refused_all_at_once() {
+    fn parses_options_and_reports_all_errors() {
         let options = [("syslog-address", "tcp://[::1]"), ("syslog-facility", "local1"), ("tag", "a/{{ .Name }}.")];
-        let wish = read("syslog", &options).unwrap();
-        assert_eq!(wish.tag(LogWish::TAG_FIELDS).unwrap(), "a/Name.");
+        let config = parse("syslog", &options).unwrap();
+        assert_eq!(config.tag(LogConfig::TAG_FIELDS).unwrap(), "a/Name.");
         let format = LogFormat::Syslog { facility: 17, header: SyslogHeader::Local };
-        assert_eq!((wish.sink, wish.files), (Some((format, LogAddress::Tcp("[::1]:514".to_owned()))), 5));
-        assert_eq!(read("", &[("mode", "non-blocking")]).unwrap().file_bytes, None);
-        assert_eq!(read("gelf", &[("tag", "{{.Nam}}"), ("colour", "red")]).unwrap_err().len(), 3);
-        assert!(read("syslog", &[("syslog-address", "tcp+tls://far")]).is_err(), "nothing goes in the clear instead");
+        assert_eq!((config.sink, config.files), (Some((format, LogAddress::Tcp("[::1]:514".to_owned()))), 5));
+        assert_eq!(parse("", &[("mode", "non-blocking")]).unwrap().file_bytes, None);
+        assert_eq!(parse("gelf", &[("tag", "{{.Nam}}"), ("colour", "red")]).unwrap_err().len(), 3);
+        assert!(
+            parse("syslog", &[("syslog-address", "tcp+tls://far")]).is_err(),
+            "TLS must not fall back to plaintext"
+        );
     }
 }

@@ -1,8 +1,7 @@
-//! A network of the swarm.
+//! Swarm-scoped networks.
 //!
-//! Whoever is on a network has one address there that was given out, and one address in all where the network has one
-//! family. Where it has both, that address is of IPv4, and the IPv6 address ends in it ([`Cidr::beside`]): nothing else
-//! need be stored, told or kept free.
+//! Each endpoint on a network is allocated exactly one address. On a dual-stack network, that is the IPv4 address, and
+//! the IPv6 address is derived from it ([`Cidr::paired_ipv6`]), so it does not need to be stored, sent or reserved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -12,93 +11,90 @@ use serde::{Deserialize, Serialize};
 
 use super::{Cidr, Labels, Meta, NetworkId, NodeId};
 
-/// A network in the store.
+/// A network in the state store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
-    /// Identity.
     pub id: NetworkId,
-    /// Version and times.
     pub meta: Meta,
-    /// The wish.
     pub spec: NetworkSpec,
-    /// The first of the subnets in use, once allocated: of IPv4 unless the network has IPv6 alone.
+    /// The first subnet, once allocated. It is IPv4 unless the network is IPv6-only.
     pub subnet: Option<Cidr>,
-    /// The others, those of IPv4 first: addresses come from the first that has one.
+    /// The remaining subnets, IPv4 first. Addresses are allocated from the first subnet that has one free.
     #[serde(default)]
-    pub further_subnets: Vec<Cidr>,
+    #[serde(rename = "further_subnets")]
+    pub extra_subnets: Vec<Cidr>,
     /// The VXLAN network identifier, once allocated: 1 to 16,777,215.
     pub vni: Option<u32>,
 }
 
 impl Network {
-    /// Whether a user made it: it is neither the host's own under a name that services can use, nor the routing mesh's.
+    /// Returns whether a user created the network, as opposed to the predefined `host`, `bridge` and ingress networks.
     #[must_use]
-    pub fn is_users(&self) -> bool {
+    pub fn is_user_defined(&self) -> bool {
         !self.spec.ingress && (self.spec.driver == NetworkDriver::Overlay || self.spec.per_host.is_some())
     }
 
-    /// All subnets in use, those of IPv4 first.
+    /// Returns all subnets, IPv4 first.
     pub fn subnets(&self) -> impl Iterator<Item = Cidr> {
-        self.subnet.into_iter().chain(self.further_subnets.iter().copied())
+        self.subnet.into_iter().chain(self.extra_subnets.iter().copied())
     }
 
-    /// What whoever was given an address has here: that, and the IPv6 address beside it where there is one.
-    pub fn addresses(&self, given: Cidr) -> impl Iterator<Item = Cidr> {
-        std::iter::once(given).chain(Cidr::beside(given.address, self.subnets()))
+    /// Returns an endpoint's addresses: the allocated one and, on a dual-stack network, its paired IPv6 address.
+    pub fn addresses(&self, allocated: Cidr) -> impl Iterator<Item = Cidr> {
+        std::iter::once(allocated).chain(Cidr::paired_ipv6(allocated.address, self.subnets()))
     }
 
-    /// The address that is kept for a subnet's gateway: the user's, else the lowest after the subnet's own.
+    /// Returns the address reserved for a subnet's gateway: the configured one, or else the first after the network
+    /// address.
     #[must_use]
     pub fn gateway(&self, subnet: Cidr) -> Option<IpAddr> {
-        let wished = self.wish_for(subnet).and_then(|config| config.gateway);
-        wished.or_else(|| subnet.numbered(subnet.bounds().0 + 1))
+        let configured = self.ipam_config(subnet).and_then(|config| config.gateway);
+        configured.or_else(|| subnet.address_from_bits(subnet.bounds().0 + 1))
     }
 
-    /// The part of a subnet that services and tasks get addresses from, where the user named one.
+    /// Returns the range of `subnet` from which services and tasks get addresses, if the user configured one.
     #[must_use]
     pub fn range(&self, subnet: Cidr) -> Option<Cidr> {
-        self.wish_for(subnet).and_then(|config| config.range)
+        self.ipam_config(subnet).and_then(|config| config.range)
     }
 
-    fn wish_for(&self, subnet: Cidr) -> Option<&IpamConfig> {
+    fn ipam_config(&self, subnet: Cidr) -> Option<&IpamConfig> {
         self.spec.ipam.iter().find(|config| config.subnet == subnet)
     }
 }
 
-/// A network as the user wishes it.
+/// The user's specification of a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkSpec {
-    /// Unique in the swarm, letter case aside.
+    /// Unique in the swarm, ignoring case.
     pub name: String,
-    /// The network's labels.
     pub labels: Labels,
-    /// What carries it.
     pub driver: NetworkDriver,
-    /// Options for the driver.
     pub driver_options: Labels,
-    /// The routing mesh's network; one a swarm.
+    /// Marks the routing mesh's network. A swarm has at most one.
     pub ingress: bool,
-    /// Containers outside services may join.
+    /// Standalone containers may join.
     pub attachable: bool,
-    /// No way out.
+    /// The network has no external connectivity.
     pub internal: bool,
-    /// Addresses wished for; a family without any is served from the pools.
+    /// The requested subnets. A family without one gets a subnet from the default pools.
     pub ipam: Vec<IpamConfig>,
-    /// Addresses that nobody is given, by the names of who has them.
+    /// Auxiliary addresses that are never allocated, keyed by the name of their owner.
     pub reserved: BTreeMap<String, IpAddr>,
-    /// Which addresses it has, beside those of the subnets above.
+    /// The enabled address families, in addition to those of the subnets in `ipam`.
     pub families: AddressFamilies,
-    /// Each host has a network of its own by this name. Its driver is the bridge then, for those who do not know this field.
+    /// Set if each node has its own instance of this network. `driver` is then `Bridge`, for the benefit of releases
+    /// that do not know this field.
     pub per_host: Option<PerHost>,
 }
 
 impl NetworkSpec {
-    /// Docker's name of what carries it.
+    /// Returns Docker's name for the network's driver.
     #[must_use]
     pub fn driver_name(&self) -> &'static str {
         match (&self.per_host, self.driver) {
-            (Some(own), _) => own.driver.name(),
+            (Some(per_host), _) => per_host.driver.name(),
             (None, NetworkDriver::Overlay) => "overlay",
             (None, NetworkDriver::Host) => "host",
             (None, NetworkDriver::Bridge) => "bridge",
@@ -106,70 +102,67 @@ impl NetworkSpec {
     }
 }
 
-/// How each host makes its own of a network.
+/// How each node creates its own instance of a node-local network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PerHost {
-    /// What carries it.
     pub driver: LocalDriver,
-    /// The host's configuration that says its addresses and options, by name.
+    /// Name of the node's config-only network that provides the addresses and options.
     pub configuration: String,
 }
 
-/// What carries a network of one host.
+/// The driver of a node-local network.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LocalDriver {
-    /// A bridge that the host is on.
+    /// A Linux bridge to which the host is attached.
     #[default]
     Bridge,
-    /// An interface of the host, on whose link each container has an Ethernet address of its own.
+    /// Uses a host interface; each container has its own MAC address on that link.
     Macvlan,
-    /// An interface of the host, whose Ethernet address containers share.
+    /// Uses a host interface; containers share its MAC address.
     Ipvlan,
 }
 
 impl LocalDriver {
     const NAMES: [(Self, &str); 3] = [(Self::Bridge, "bridge"), (Self::Macvlan, "macvlan"), (Self::Ipvlan, "ipvlan")];
 
-    /// Docker's name of it.
+    /// Returns Docker's name for the driver.
     #[must_use]
     pub fn name(self) -> &'static str {
         Self::NAMES.iter().find(|(driver, _)| *driver == self).map_or("", |(_, name)| name)
     }
 
-    /// The one of that name.
+    /// Looks up a driver by Docker's name for it.
     #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::NAMES.iter().find(|(_, known)| *known == name).map(|(driver, _)| *driver)
     }
 }
 
-/// Which addresses a network has.
+/// The address families of a network.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AddressFamilies {
-    /// Those of IPv4.
     #[default]
     Ipv4,
-    /// Those of IPv6.
     Ipv6,
-    /// One of each for everybody.
+    /// Dual-stack: every endpoint has one address of each family.
     Both,
 }
 
-/// Of which addresses a task's published TCP ports are listened on, as far as that was seen; `None`: take it for both.
+/// The address families on which a task was observed listening on its published TCP ports. `None` is treated as both.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Listening(pub Option<AddressFamilies>);
 
 impl Listening {
-    /// Whether connections to an address of this family may be answered.
+    /// Returns whether the task may accept connections in the given family.
     #[must_use]
-    pub fn hears(self, ipv4: bool) -> bool {
+    pub fn accepts(self, ipv4: bool) -> bool {
         self.0 != Some(if ipv4 { AddressFamilies::Ipv6 } else { AddressFamilies::Ipv4 })
     }
 
-    /// The one family that it hears, for people; `None`: both, or not known.
+    /// Returns the display name of the only family on which the task listens, or `None` if it is both or unknown.
     #[must_use]
-    pub fn alone(self) -> Option<&'static str> {
+    pub fn only_family(self) -> Option<&'static str> {
         match self.0? {
             AddressFamilies::Ipv4 => Some("IPv4"),
             AddressFamilies::Ipv6 => Some("IPv6"),
@@ -178,83 +171,91 @@ impl Listening {
     }
 }
 
-/// Digests leave it out: hosts of a former version do not keep it.
+/// Excluded from digests, because nodes that run an older release do not store it.
 impl Hash for Listening {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
-/// What carries a network.
+/// The driver of a swarm-scoped network.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetworkDriver {
     /// VXLAN between hosts.
     #[default]
     Overlay,
-    /// The host's own network, under a name that services can use.
+    /// The host's network, under a name that services can use.
     Host,
-    /// The host's bridge, under a name that services can use.
+    /// The host's default bridge, under a name that services can use.
     Bridge,
 }
 
-/// What a task has of its host's own networks, beside those of the swarm.
+/// A task's host-local networking, in addition to its overlay networks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum LocalNetwork {
-    /// A way out by the host's bridge.
+    /// External connectivity through the host's bridge.
     #[default]
     Bridge,
-    /// The host's own network: no namespace of its own.
+    /// The host's network namespace.
     Host,
-    /// Nothing.
+    /// No host-local networking.
     None,
 }
 
-/// Addresses wished for.
+/// A requested subnet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IpamConfig {
-    /// The whole.
     pub subnet: Cidr,
-    /// The part that tasks get addresses from.
+    /// The range from which tasks get addresses.
     pub range: Option<Cidr>,
-    /// Kept for the gateway.
+    /// The address reserved for the gateway.
     pub gateway: Option<IpAddr>,
 }
 
-/// What a host finds wrong with the ways to others, and to itself.
+/// Data-path faults that a node has detected, toward its peers and on itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PathFaults {
-    /// Hosts that do not answer.
-    pub silent: BTreeSet<NodeId>,
-    /// Hosts to which packets may not be as long as IPv6 needs.
-    pub narrow: BTreeSet<NodeId>,
-    /// Hosts that hear this one only where no checksum is left to its network card.
+    /// Peers that do not respond to probes.
+    #[serde(rename = "silent")]
+    pub unreachable: BTreeSet<NodeId>,
+    /// Peers whose path MTU is below the IPv6 minimum.
+    #[serde(rename = "narrow")]
+    pub low_mtu: BTreeSet<NodeId>,
+    /// Peers that receive this node's packets only if checksum offload is disabled.
     #[serde(default)]
-    pub garbled: BTreeSet<NodeId>,
-    /// Hosts that datagrams reach, and streams of TCP do not.
+    #[serde(rename = "garbled")]
+    pub bad_checksum: BTreeSet<NodeId>,
+    /// Peers that datagrams reach but TCP streams do not.
     #[serde(default)]
-    pub stalled: BTreeSet<NodeId>,
-    /// Hosts of encrypted networks that answer nothing there.
+    #[serde(rename = "stalled")]
+    pub tcp_black_hole: BTreeSet<NodeId>,
+    /// Peers on encrypted networks that do not respond through the tunnel.
     #[serde(default)]
-    pub unsealed: BTreeSet<NodeId>,
-    /// Hosts to which packets take the spare port.
+    #[serde(rename = "unsealed")]
+    pub tunnel_unreachable: BTreeSet<NodeId>,
+    /// Peers that are reached through the fallback VXLAN port.
     #[serde(default)]
-    pub detoured: BTreeSet<NodeId>,
-    /// It leaves no checksum to its network card any more.
+    #[serde(rename = "detoured")]
+    pub on_fallback_port: BTreeSet<NodeId>,
+    /// This node has turned off checksum offload.
     #[serde(default)]
-    pub sums_itself: bool,
-    /// Its own filters drop what comes out of the tunnel of encrypted networks.
+    #[serde(rename = "sums_itself")]
+    pub software_checksums: bool,
+    /// This node's firewall drops packets that come out of the tunnel for encrypted networks.
     #[serde(default)]
-    pub filtered: bool,
-    /// Ports that services publish and others had before on this host: `PORT/PROTOCOL (HOLDER)`.
+    #[serde(rename = "filtered")]
+    pub tunnel_filtered: bool,
+    /// Published ports that were already in use on this node, as `PORT/PROTOCOL (HOLDER)`.
     #[serde(default)]
-    pub taken: BTreeSet<String>,
+    #[serde(rename = "taken")]
+    pub ports_in_use: BTreeSet<String>,
 }
 
 /// A host that is probed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbedHost {
-    /// Its own address on the network.
+    /// The host's own address on the overlay network.
     pub address: IpAddr,
-    /// Where packets between hosts go.
+    /// The host's underlay address.
     pub host: IpAddr,
-    /// Asked all the time whether it answers; the others only now and then how long packets may be.
+    /// Whether the host is probed continuously for liveness. Other hosts get only occasional path MTU probes.
     pub watched: bool,
 }

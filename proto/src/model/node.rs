@@ -5,91 +5,86 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Cidr, CsiNode, GenericResources, Guest, GuestId, Labels, Meta, NetworkId, NodeId, ResourceReservations, Timestamp,
-    TunnelKey,
+    AttachmentId, Cidr, CsiNode, GenericResources, Labels, Meta, NetworkId, NodeId, ResourceReservations,
+    StandaloneAttachment, Timestamp, TunnelKey,
 };
 use crate::format::FormatVersion;
 
-/// A node in the store.
+/// A node in the state store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Identity; the common name of its certificate.
+    /// Also the common name (CN) of the node's certificate.
     pub id: NodeId,
-    /// Version and times.
     pub meta: Meta,
-    /// The wish.
     pub spec: NodeSpec,
-    /// The role that its certificate says; follows the spec's.
+    /// The role in the node's certificate. It converges to the role in `spec`.
     pub role: Role,
-    /// What it said of itself.
+    /// What the node reported about itself.
     pub description: NodeDescription,
-    /// Whether it is heard of.
     pub status: NodeStatus,
-    /// Its place among the managers.
+    /// Raft membership, if the node is a manager.
     pub manager: Option<ManagerStatus>,
-    /// Where other hosts send overlay traffic for it: an IP address.
+    /// The IP address to which other nodes send overlay traffic.
     pub data_path_address: String,
-    /// Its own address on the ingress network, once allocated.
+    /// The node's address on the ingress network, once allocated.
     pub ingress_address: Option<Cidr>,
-    /// Containers of persons there that are on networks of the swarm, as the node said last.
+    /// Overlay attachments of the node's standalone containers, as last reported.
     #[serde(default)]
-    pub guests: BTreeMap<GuestId, Guest>,
+    #[serde(rename = "guests")]
+    pub attachments: BTreeMap<AttachmentId, StandaloneAttachment>,
 }
 
 impl Node {
-    /// The addresses that its guests have, and where.
-    pub fn guest_addresses(&self) -> impl Iterator<Item = (NetworkId, Cidr)> {
-        self.guests.values().filter_map(|guest| Some((guest.wish.network, guest.address()?)))
+    /// Returns the network and allocated address of each attachment.
+    pub fn attachment_addresses(&self) -> impl Iterator<Item = (NetworkId, Cidr)> {
+        self.attachments.values().filter_map(|attachment| Some((attachment.spec.network, attachment.address()?)))
     }
 }
 
-/// What a user decides of a node.
+/// The user-controlled settings of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeSpec {
-    /// Mostly empty; the host name serves.
+    /// Usually empty, in which case the hostname is used.
     pub name: String,
-    /// For constraints.
+    /// Used in placement constraints.
     pub labels: Labels,
-    /// The wanted role.
+    /// The desired role.
     pub role: Role,
-    /// Whether it gets tasks.
     pub availability: Availability,
 }
 
-/// What a node does in the swarm.
+/// A node's role in the swarm.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Role {
     /// Runs tasks.
     #[default]
     Worker,
-    /// Runs tasks and holds the log.
+    /// Runs tasks and is a Raft member.
     Manager,
 }
 
-/// Whether a node gets tasks.
+/// Whether the scheduler assigns tasks to a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Availability {
-    /// It does.
+    /// Accepts new tasks.
     #[default]
     Active,
-    /// It keeps what it has.
+    /// Keeps its tasks but accepts no new ones.
     Pause,
-    /// It gives up what it has.
+    /// Its tasks are moved to other nodes.
     Drain,
 }
 
-/// What a node says of itself.
+/// What a node reports about itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeDescription {
-    /// The host's name.
     pub hostname: String,
-    /// What it runs on.
     pub platform: Platform,
-    /// What it has in all.
+    /// The node's total capacity.
     pub resources: ResourceReservations,
-    /// What its operator says that it has beside.
+    /// Generic resources declared by the operator.
     #[serde(skip_serializing_if = "GenericResources::is_empty")]
     pub generic: GenericResources,
     /// shoald's version.
@@ -100,63 +95,62 @@ pub struct NodeDescription {
     pub format_version: FormatVersion,
     /// shoald's labels.
     pub engine_labels: Labels,
-    /// What it can do.
+    /// The drivers that the node supports.
     pub plugins: Vec<Plugin>,
-    /// Its public keys of the tunnel that encrypted networks go through, the one in use first: one, or two while one
-    /// replaces the other.
+    /// Public keys for the tunnel that carries encrypted networks, with the active one first. There are two during a
+    /// key rotation, otherwise one.
     pub tunnel_keys: Vec<TunnelKey>,
-    /// What it shows to others, and whom it trusts.
     pub certificate: NodeCertificate,
-    /// Where its host has other ways to than the default, networks of containers left out.
+    /// The host's routes, excluding the default route and container networks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<HostRoute>,
-    /// Its plugins of cluster volumes, by name.
+    /// The node's CSI plugins, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub csi: BTreeMap<String, CsiNode>,
 }
 
-/// A route of a host.
+/// An entry in a host's routing table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct HostRoute {
-    /// The addresses that it leads to.
+    /// The destination.
     pub subnet: Cidr,
-    /// They are on a link of the host, with no router between.
+    /// The destination is on-link, with no gateway.
     pub is_direct: bool,
 }
 
 impl HostRoute {
-    /// Whether containers on a network with this subnet could not reach what the route leads to. A subnet in a part of what
-    /// lies behind a router may be meant so.
+    /// Returns whether containers on a network with this subnet would be unable to reach the route's destination. A
+    /// subnet that covers only part of a routed range may be intentional, so it does not count.
     #[must_use]
-    pub fn is_hidden_by(&self, subnet: &Cidr) -> bool {
+    pub fn is_shadowed_by(&self, subnet: &Cidr) -> bool {
         self.subnet.overlaps(subnet) && (self.is_direct || self.subnet.prefix >= subnet.prefix)
     }
 }
 
-/// A node's certificate, by fingerprints of roots. Empty: a release that does not tell.
+/// Describes a node's certificate by root CA fingerprints. Empty for releases that do not report it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeCertificate {
-    /// The root that signed it.
+    /// The root that signed the certificate.
     pub issuer: String,
-    /// The root by which the node verifies others.
+    /// The root against which the node verifies its peers.
     pub trusted: String,
-    /// When it began; by the word of the manager that it was shown to. One that began earlier is worth nothing once it has
-    /// ended.
+    /// The start of the certificate's validity, as seen by the manager to which it was presented. An older certificate
+    /// of this node is never accepted once it has expired.
     pub since: Timestamp,
 }
 
-/// Operating system and processor, in Go's words (`linux`, `amd64`) or uname's (`x86_64`).
+/// An operating system and CPU architecture, named as in Go (`linux`, `amd64`) or uname (`x86_64`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Platform {
-    /// Processor; empty: any.
+    /// Empty matches any architecture.
     pub architecture: String,
-    /// Operating system; empty: any.
+    /// Empty matches any operating system.
     pub os: String,
 }
 
-/// Something a node can do.
+/// A driver that a node supports.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Plugin {
     /// Volume, Network, Log.
@@ -165,70 +159,69 @@ pub struct Plugin {
     pub name: String,
 }
 
-/// Whether a node is heard of.
+/// A node's liveness, as seen by the managers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
-    /// What the managers believe.
     pub state: NodeState,
-    /// Why.
+    /// The reason for `state`.
     pub message: String,
-    /// Its address as seen by the managers.
+    /// The node's address as seen by the managers.
     pub address: String,
-    /// Since when.
+    /// When the node entered `state`.
     pub since: Timestamp,
-    /// Of one that is down: until when tasks may run on it of which there may be one at most.
+    /// For a node that is down, the time until which at-most-one tasks may still be running on it.
     #[serde(default)]
     pub leased_until: Timestamp,
-    /// What its tasks wait for.
     #[serde(default)]
-    pub shortage: Shortage,
+    #[serde(rename = "shortage")]
+    pub pressure: NodePressure,
 }
 
-/// What a host is short of: those who run there wait for it much of the time.
+/// Pressure stall (PSI) flags: the resources for which a host's processes spend much of their time waiting.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Shortage {
-    /// More is to run than there are processors for.
-    pub processors: bool,
-    /// Pages are taken from one to give them to another.
+pub struct NodePressure {
+    /// More processes are runnable than there are CPUs.
+    #[serde(rename = "processors")]
+    pub cpu: bool,
+    /// Processes stall on memory reclaim.
     pub memory: bool,
-    /// Reads and writes queue up.
+    /// Disk I/O is queuing up.
     pub disk: bool,
 }
 
-impl Shortage {
-    /// Whether there is any.
+impl NodePressure {
+    /// Returns whether any resource is under pressure.
     #[must_use]
     pub fn is_any(self) -> bool {
         self != Self::default()
     }
 }
 
-/// What the managers believe of a node.
+/// The managers' view of a node's liveness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum NodeState {
-    /// Not heard of since the last change of leader.
+    /// No heartbeat since the last leader change.
     Unknown,
-    /// Missed its heartbeats, or never came.
+    /// The node missed its heartbeats or never connected.
     Down,
-    /// Heard of.
+    /// The node is sending heartbeats.
     Ready,
-    /// Left in order.
+    /// The node disconnected gracefully.
     Disconnected,
 }
 
-/// A node's place among the managers.
+/// A manager's Raft membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManagerStatus {
-    /// Its number in the consensus; never used twice.
+    /// Never reused.
     pub raft_id: u64,
-    /// host:port where the other managers reach it.
+    /// host:port at which the other managers reach it.
     pub address: String,
 }
 
-/// Whether the leader hears of a manager.
+/// Whether the leader can reach a manager.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the names say it")]
 pub enum Reachability {
     #[default]
     Unknown,

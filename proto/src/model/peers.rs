@@ -1,4 +1,4 @@
-//! Who is where on networks.
+//! The table of peer endpoints on overlay networks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,42 +7,42 @@ use serde::{Deserialize, Serialize};
 
 use super::{NetworkId, NodeId, PeerEndpoints};
 
-/// Who is on one network.
+/// The endpoints on one network, by node.
 pub type Peers = BTreeMap<NodeId, Arc<PeerEndpoints>>;
 
-/// Who is on each network. Copies share the networks on which neither has changed anything since: these tables are as long as
-/// the swarm is large.
+/// The endpoints on each network. The tables grow with the size of the swarm, so clones share each network's table
+/// until one of them modifies it (copy-on-write).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Entries", into = "Entries")]
 pub struct PeerTable(BTreeMap<NetworkId, Arc<Peers>>);
 
-/// As it is written.
+/// The serialized form of [`PeerTable`].
 type Entries = BTreeMap<(NetworkId, NodeId), Arc<PeerEndpoints>>;
 
 impl PeerTable {
-    /// Who is on a network; `None`: nobody.
+    /// Returns the peers on a network, or `None` if there are none.
     #[must_use]
-    pub fn on(&self, network: NetworkId) -> Option<&Arc<Peers>> {
+    pub fn on_network(&self, network: NetworkId) -> Option<&Arc<Peers>> {
         self.0.get(&network)
     }
 
-    /// What a host has on a network.
+    /// Returns a node's endpoints on a network.
     #[must_use]
     pub fn get(&self, (network, node): (NetworkId, NodeId)) -> Option<&Arc<PeerEndpoints>> {
-        self.on(network)?.get(&node)
+        self.on_network(network)?.get(&node)
     }
 
-    /// All entries, in the order of networks and hosts.
+    /// Iterates over all entries, ordered by network and then by node.
     pub fn iter(&self) -> impl Iterator<Item = ((NetworkId, &NodeId), &Arc<PeerEndpoints>)> {
         self.0.iter().flat_map(|(network, peers)| peers.iter().map(|(node, peer)| ((*network, node), peer)))
     }
 
-    /// Sets what a host has on a network.
+    /// Sets a node's endpoints on a network.
     pub fn insert(&mut self, (network, node): (NetworkId, NodeId), peer: Arc<PeerEndpoints>) {
         Arc::make_mut(self.0.entry(network).or_default()).insert(node, peer);
     }
 
-    /// A host has nothing on a network any more.
+    /// Removes a node's endpoints from a network, and the network if that leaves it empty.
     pub fn remove(&mut self, (network, node): (NetworkId, NodeId)) {
         if let Some(peers) = self.0.get_mut(&network) {
             Arc::make_mut(peers).remove(&node);
@@ -74,14 +74,14 @@ mod tests {
     use crate::model::Id;
 
     #[test]
-    fn is_written_by_network_and_host_and_holds_no_empty_network() {
+    fn serializes_as_flat_map_and_drops_empty_networks() {
         let key = |network, node| (NetworkId::from_random(network), NodeId::from_random(node));
         let peer = Arc::new(PeerEndpoints {
             host: [192, 0, 2, 1].into(),
             addresses: Vec::new(),
-            own: None,
+            node_address: None,
             tunnel_keys: Vec::new(),
-            guests: BTreeMap::new(),
+            standalone_names: BTreeMap::new(),
         });
         let entries: Entries = [key(1, 1), key(1, 2), key(2, 1)].map(|key| (key, Arc::clone(&peer))).into();
         let mut table = PeerTable::from(entries.clone());

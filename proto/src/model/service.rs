@@ -1,7 +1,7 @@
-//! A service: the user's wish for tasks, how to place, publish, restart and update them.
+//! Services: the user's specification of tasks, and how to place, publish, restart and update them.
 //!
-//! Fields and defaults are those of swarm mode. What a spec may hold is checked at admission, in the manager's core;
-//! types here only make the impossible unsayable.
+//! Fields and defaults match swarm mode. The manager core validates specs at admission; these types only make invalid
+//! states unrepresentable.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,88 +9,72 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cidr, ContainerSpec, Labels, Meta, NetworkId, Platform, ServiceId, Timestamp, Timetable, Version};
+use super::{Cidr, ContainerSpec, CronState, Labels, Meta, NetworkId, Platform, ServiceId, Timestamp, Version};
 
-/// A service in the store.
+/// A service in the state store.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Service {
-    /// Identity.
     pub id: ServiceId,
-    /// Version and times.
     pub meta: Meta,
-    /// The wish.
     pub spec: ServiceSpec,
-    /// When the spec last changed; a task made from it carries this.
+    /// The version at which the spec last changed. Tasks created from the spec carry it.
     pub spec_version: Version,
-    /// The wish before the last update, for a rollback.
+    /// The spec before the last update, for rollback.
     pub previous_spec: Option<Box<ServiceSpec>>,
-    /// Of the previous spec.
     pub previous_spec_version: Option<Version>,
-    /// What the allocator gave it.
+    /// The allocated ports and virtual IPs.
     pub endpoint: Endpoint,
-    /// The update in progress or the last one.
+    /// The current or most recent update.
     pub update_status: Option<UpdateStatus>,
-    /// The last execution of a job; moves with each update, or with each run of a schedule.
+    /// A job's latest iteration. It advances with each update, or with each run of a cron job.
     pub job_iteration: Option<Version>,
-    /// The runs of a job that has a schedule.
+    /// Set for a job that has a cron schedule.
     #[serde(default)]
-    pub timetable: Option<Timetable>,
+    #[serde(rename = "timetable")]
+    pub cron_state: Option<CronState>,
 }
 
 impl Service {
-    /// The executions of a job that go on: its last, or the runs of its schedule that have not ended.
-    pub fn executions(&self) -> impl Iterator<Item = Version> {
-        let runs = self.timetable.iter().flat_map(|timetable| &timetable.runs).filter(|run| run.end.is_none());
-        let only = self.job_iteration.filter(|_| self.timetable.is_none());
+    /// Returns a job's active iterations: the latest one or, for a cron job, those of the unfinished runs.
+    pub fn active_iterations(&self) -> impl Iterator<Item = Version> {
+        let runs = self.cron_state.iter().flat_map(|cron_state| &cron_state.runs).filter(|run| run.end.is_none());
+        let only = self.job_iteration.filter(|_| self.cron_state.is_none());
         only.into_iter().chain(runs.map(|run| run.iteration))
     }
 
-    /// Whether its tasks are being replaced by those of another spec.
+    /// Returns whether an update or a rollback is in progress.
     #[must_use]
-    pub fn is_updated(&self) -> bool {
+    pub fn is_updating(&self) -> bool {
         let state = self.update_status.as_ref().map(|status| status.state);
         matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted))
     }
 }
 
-/// What a user asks for.
+/// The user's specification of a service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceSpec {
-    /// Unique in the swarm, letter case aside.
+    /// Unique in the swarm, ignoring case.
     pub name: String,
-    /// The service's labels.
     pub labels: Labels,
-    /// What each task is.
+    /// The template for each task.
     pub task: TaskSpec,
-    /// How many, and where.
     pub mode: ServiceMode,
-    /// How changes roll out.
     pub update: UpdateConfig,
-    /// How a rollback rolls out.
     pub rollback: UpdateConfig,
-    /// Ports and discovery.
     pub endpoint: EndpointSpec,
 }
 
-/// How many tasks a service has, and what their end means.
+/// How many tasks a service has, and whether they run to completion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServiceMode {
-    /// So many tasks, kept running.
-    Replicated {
-        /// How many.
-        replicas: u64,
-    },
-    /// One task on every node that fits.
+    /// Keeps a fixed number of tasks running.
+    Replicated { replicas: u64 },
+    /// Runs one task on every eligible node.
     Global,
-    /// So many tasks that end well.
-    ReplicatedJob {
-        /// At once.
-        max_concurrent: u64,
-        /// In all.
-        total_completions: u64,
-    },
-    /// One task on every node that fits, until it ends well.
+    /// Runs a fixed number of tasks to successful completion.
+    ReplicatedJob { max_concurrent: u64, total_completions: u64 },
+    /// Runs one task on every eligible node to successful completion.
     GlobalJob,
 }
 
@@ -101,51 +85,47 @@ impl Default for ServiceMode {
 }
 
 impl ServiceMode {
-    /// Whether tasks are meant to end.
+    /// Returns whether tasks run to completion.
     #[must_use]
     pub fn is_job(&self) -> bool {
         matches!(self, Self::ReplicatedJob { .. } | Self::GlobalJob)
     }
 
-    /// Whether nodes, not slots, number the tasks.
+    /// Returns whether tasks are identified by node rather than by slot.
     #[must_use]
     pub fn is_global(&self) -> bool {
         matches!(self, Self::Global | Self::GlobalJob)
     }
 }
 
-/// What each task of a service is.
+/// The template for a service's tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TaskSpec {
-    /// The container.
     pub container: ContainerSpec,
-    /// Limits and reservations.
     pub resources: Resources,
-    /// What follows a task's end.
     pub restart: RestartPolicy,
-    /// Where it may run.
     pub placement: Placement,
-    /// Networks beside the ingress.
+    /// Networks other than the ingress network.
     pub networks: Vec<NetworkAttachmentSpec>,
-    /// Where its output goes; the node's default unless said.
+    /// Defaults to the node's log driver.
     pub log_driver: Option<LogDriver>,
-    /// Raised to replace tasks whose spec is otherwise unchanged.
+    /// Incremented to replace tasks whose spec is otherwise unchanged.
     pub force_update: u64,
 }
 
-/// A wish for a network.
+/// A request to attach tasks to a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkAttachmentSpec {
-    /// Name or id as given; the node-local networks `host`, `bridge` and `none` keep their names.
+    /// The network's name or ID, as the user gave it. The node-local networks `host`, `bridge` and `none` keep their
+    /// names.
     pub target: String,
-    /// Further names there.
+    /// Additional DNS names on the network.
     pub aliases: Vec<String>,
-    /// Options for the driver.
     pub driver_options: Labels,
 }
 
-/// Where output goes.
+/// A log driver and its options.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogDriver {
     /// One of [`LOG_DRIVERS`](super::LOG_DRIVERS).
@@ -158,16 +138,15 @@ pub struct LogDriver {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Resources {
-    /// What it may not exceed.
     pub limits: ResourceLimits,
-    /// What a node must have free.
+    /// The resources that a node must have free.
     pub reservations: ResourceReservations,
-    /// The same of what operators say that nodes have, by kind.
+    /// Generic resource reservations, by kind.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub generic: BTreeMap<String, u64>,
-    /// Swap beside the memory limit, in bytes; -1: no limit.
+    /// Swap in addition to the memory limit. -1 means no limit.
     pub swap_bytes: Option<i64>,
-    /// 0 to 100; -1: the kernel's.
+    /// 0 to 100. -1 selects the kernel's default.
     pub memory_swappiness: Option<i64>,
 }
 
@@ -177,46 +156,40 @@ pub struct Resources {
 pub struct ResourceLimits {
     /// Billionths of a CPU.
     pub nano_cpus: i64,
-    /// Bytes.
     pub memory_bytes: i64,
-    /// Processes and threads.
+    /// Maximum number of processes and threads.
     pub pids: i64,
 }
 
-/// What must be free on a node; also what a node has.
+/// Resources that a task reserves on its node. Also used for a node's capacity.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ResourceReservations {
     /// Billionths of a CPU.
     pub nano_cpus: i64,
-    /// Bytes.
     pub memory_bytes: i64,
 }
 
-/// What follows a task's end.
+/// When and how a terminated task is replaced.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RestartPolicy {
-    /// After which ends a new task comes.
     pub condition: RestartCondition,
-    /// Before it comes. `None`: 5 s at first, then longer each time that tasks end too soon. Left out when it is not said:
-    /// versions that know no such growth take that for 5 s.
+    /// The delay before a restart. `None` starts at 5 s and backs off while tasks keep exiting early. Omitted from the
+    /// encoding when unset, so that releases without backoff read it as 5 s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay: Option<Duration>,
-    /// How often within the window; zero: for ever.
+    /// Maximum number of restarts within `window`. Zero means no limit.
     pub max_attempts: u64,
-    /// In which attempts count; zero: all time.
+    /// The period over which attempts are counted. Zero means unbounded.
     pub window: Duration,
 }
 
-/// After which ends of a task a new one comes.
+/// Which task exits cause a restart.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestartCondition {
-    /// Never.
     None,
-    /// After a failure.
     OnFailure,
-    /// After any end.
     #[default]
     Any,
 }
@@ -227,36 +200,34 @@ pub enum RestartCondition {
 pub struct Placement {
     /// `KEY==VALUE` or `KEY!=VALUE`, all of which must hold.
     pub constraints: Vec<String>,
-    /// Spread over the values of these, outermost first.
+    /// Spread preferences, outermost first.
     pub preferences: Vec<Preference>,
-    /// At most so many tasks of the service on a node; zero: no bound.
+    /// Maximum number of the service's tasks per node. Zero means no limit.
     pub max_replicas: u64,
-    /// What the image runs on; empty: anything.
+    /// The platforms that the image supports. Empty means any.
     pub platforms: Vec<Platform>,
 }
 
-/// Spread over the values of `node.labels.X` or `engine.labels.X`.
+/// Spreads tasks over the values of `node.labels.X` or `engine.labels.X`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Preference {
     /// The label's path.
     pub spread: String,
 }
 
-/// How changes roll out.
+/// Settings of a rolling update or rollback.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UpdateConfig {
-    /// Slots at once; zero: all.
+    /// Number of slots to update at once. Zero means all.
     pub parallelism: u64,
-    /// Between slots.
+    /// Time to wait between slots.
     pub delay: Duration,
-    /// What a failure leads to.
     pub failure_action: FailureAction,
-    /// How long a new task is watched for failure; 5 s unless said.
+    /// How long to monitor a new task for failure. Defaults to 5 s.
     pub monitor: Duration,
-    /// Share of failed tasks that is borne, 0 to 1.
+    /// The fraction of tasks that may fail, from 0 to 1.
     pub max_failure_ratio: f32,
-    /// Whether the old task stops first.
     pub order: UpdateOrder,
 }
 
@@ -273,19 +244,18 @@ impl Default for UpdateConfig {
     }
 }
 
-/// What a failed update leads to.
+/// What to do when an update fails.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FailureAction {
     /// Stop, and wait for the user.
     #[default]
     Pause,
-    /// Go on.
     Continue,
-    /// Back to the previous spec.
+    /// Roll back to the previous spec.
     Rollback,
 }
 
-/// Which of old and new task comes first.
+/// The order in which an update stops the old task and starts the new one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UpdateOrder {
     /// The old one stops, then the new one starts.
@@ -295,33 +265,30 @@ pub enum UpdateOrder {
     StartFirst,
 }
 
-/// The update in progress or the last one.
+/// The status of the current or most recent update.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateStatus {
-    /// How far.
     pub state: UpdateState,
-    /// When it began.
     pub started_at: Timestamp,
-    /// When it ended.
     pub completed_at: Option<Timestamp>,
-    /// For people.
     pub message: String,
-    /// What made old tasks stop first although new ones should start first: only one can have it. Empty: nothing did.
+    /// The exclusive resource that forced old tasks to stop first in a start-first update. Empty if there was none.
     #[serde(default)]
     pub stopped_first: String,
-    /// The image of the spec that a rollback went back from. Empty: it is no rollback.
+    /// The image of the spec that was rolled back. Empty if this is not a rollback.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub abandoned_image: String,
-    /// What a new task lacks. Empty: none waits for a node or an address.
+    /// Why a new task is pending. Empty if no task is waiting for a node or an address.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub obstacle: String,
+    #[serde(rename = "obstacle")]
+    pub pending_reason: String,
 }
 
 impl UpdateStatus {
-    /// Of an update that has not ended, and has met nothing in its way.
+    /// Creates the status of an update that is unfinished and not blocked.
     #[must_use]
     pub fn new(state: UpdateState, message: impl Into<String>, started_at: Timestamp) -> Self {
-        let [stopped_first, abandoned_image, obstacle] = Default::default();
+        let [stopped_first, abandoned_image, pending_reason] = Default::default();
         Self {
             state,
             started_at,
@@ -329,23 +296,22 @@ impl UpdateStatus {
             message: message.into(),
             stopped_first,
             abandoned_image,
-            obstacle,
+            pending_reason,
         }
     }
 
-    /// The message, and what is in the way.
+    /// Returns the message, followed by the reason why a new task is pending, if any.
     #[must_use]
     pub fn text(&self) -> String {
-        match self.obstacle.as_str() {
+        match self.pending_reason.as_str() {
             "" => self.message.clone(),
-            obstacle => format!("{}; a new task waits: {obstacle}", self.message),
+            pending_reason => format!("{}; a new task is pending: {pending_reason}", self.message),
         }
     }
 }
 
-/// How far an update is.
+/// The state of an update or rollback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the names are swarm mode's")]
 pub enum UpdateState {
     Updating,
     Paused,
@@ -355,50 +321,46 @@ pub enum UpdateState {
     RollbackCompleted,
 }
 
-/// Ports and discovery as wished.
+/// The requested ports and service discovery mode.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EndpointSpec {
-    /// One address for the service, or one a task.
     pub mode: EndpointMode,
-    /// Ports for the world.
+    /// Published ports.
     pub ports: Vec<PortConfig>,
 }
 
-/// How a service's name is answered.
+/// What a service's DNS name resolves to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EndpointMode {
-    /// By one virtual address.
+    /// A single virtual IP.
     #[default]
     Vip,
-    /// By the addresses of its tasks.
+    /// The addresses of its tasks.
     DnsRoundRobin,
 }
 
-/// A port for the world.
+/// A published port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PortConfig {
-    /// A name for people; may be empty.
+    /// A display name; may be empty.
     pub name: String,
-    /// Transport.
     pub protocol: PortProtocol,
     /// The container's port.
     pub target_port: u16,
-    /// The hosts' port; zero: one is chosen.
+    /// The host port. Zero requests automatic allocation.
     pub published_port: u16,
-    /// Where it is answered.
     pub mode: PublishMode,
-    /// Where on its host it is answered, in host mode; `None`: at all addresses.
+    /// In host mode, the host addresses to bind. `None` binds all addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_address: Option<HostBinding>,
 }
 
-/// Some addresses of a host.
+/// Selects the host addresses on which a port is published.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum HostBinding {
-    /// This one.
     Address(IpAddr),
-    /// Those that the interface of this name has when a task starts.
+    /// The addresses that this interface has when the task starts.
     Interface(String),
 }
 
@@ -411,9 +373,8 @@ impl std::fmt::Display for HostBinding {
     }
 }
 
-/// Transport of a port.
+/// The transport protocol of a port.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the names say it")]
 pub enum PortProtocol {
     #[default]
     Tcp,
@@ -421,33 +382,31 @@ pub enum PortProtocol {
     Sctp,
 }
 
-/// Where a published port is answered.
+/// Where a port is published.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum PublishMode {
-    /// On every host, for all tasks.
+    /// On every node, load-balanced across all tasks (the routing mesh).
     #[default]
     Ingress,
-    /// On the task's host, for that task.
+    /// On each task's own node, for that task only.
     Host,
 }
 
-/// What the allocator gave a service.
+/// The ports and virtual IPs allocated to a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Endpoint {
-    /// The wish that was served.
+    /// The spec for which the allocation was made.
     pub spec: EndpointSpec,
-    /// Its ports with all numbers chosen.
+    /// The ports, with all published port numbers allocated.
     pub ports: Vec<PortConfig>,
-    /// One a network.
+    /// One per network.
     pub virtual_ips: Vec<VirtualIp>,
 }
 
-/// A service's address on a network.
+/// A service's virtual IP on a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VirtualIp {
-    /// Where.
     pub network: NetworkId,
-    /// Address and prefix.
     pub address: Cidr,
 }

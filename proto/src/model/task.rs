@@ -1,4 +1,4 @@
-//! A task: one slot of a service, placed on one node, run once.
+//! A task: a single run of one service slot on one node.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,158 +10,148 @@ use super::{
     Timestamp, Version,
 };
 
-/// A task in the store.
+/// A task in the state store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Task {
-    /// Identity; a task that is replaced gets a successor with another.
+    /// A replacement task gets a new ID.
     pub id: TaskId,
-    /// Version and times.
     pub meta: Meta,
-    /// What it runs; shared by all tasks of one spec version.
+    /// Shared by all tasks of the same spec version.
     pub spec: Arc<TaskSpec>,
-    /// Which version of the service's spec that is.
+    /// The version of the service spec that `spec` came from.
     pub spec_version: Version,
-    /// Whose task it is.
     pub service: ServiceId,
-    /// The service's name when the task was made; part of the task's name.
+    /// The service's name when the task was created. Part of the task's name.
     pub service_name: String,
-    /// The service's labels when the task was made.
+    /// The service's labels when the task was created.
     pub service_labels: Labels,
-    /// 1 and up for replicated services and jobs; zero for global ones.
+    /// Starts at 1 for replicated services and jobs. Zero for global ones.
     pub slot: u64,
-    /// Where it runs, once scheduled.
+    /// `None` until the task is scheduled.
     pub node: Option<NodeId>,
-    /// What was observed.
+    /// The observed status.
     pub status: TaskStatus,
-    /// What is wanted.
+    /// The desired state.
     pub desired: TaskState,
-    /// Ports in host mode, as the service wishes them.
+    /// Host-mode ports, as requested by the service spec.
     pub host_ports: Vec<PortConfig>,
-    /// Its addresses.
     pub attachments: Vec<NetworkAttachment>,
-    /// The execution of a job that it belongs to.
+    /// The job iteration that the task belongs to.
     pub job_iteration: Option<Version>,
-    /// How many tasks before it in its place ended too soon, one after the other.
+    /// Number of consecutive previous tasks in this slot that exited early.
     #[serde(default)]
     pub failures: u32,
-    /// What it was given of its node's generic resources.
+    /// The generic resources assigned to the task on its node.
     #[serde(default)]
     pub generic: GenericResources,
 }
 
 impl Task {
-    /// `service.slot.id`, or `service.node.id` for a global service: also the container's name.
+    /// Returns `service.slot.id`, or `service.node.id` for a global service. This is also the container's name.
     #[must_use]
     pub fn name(&self) -> String {
         match (self.slot, self.node) {
             (0, Some(node)) => format!("{}.{node}.{}", self.service_name, self.id),
-            _ => format!("{}.{}.{}", self.service_name, self.shown_slot(), self.id),
+            _ => format!("{}.{}.{}", self.service_name, self.display_slot(), self.id),
         }
     }
 
-    /// Whether it mounts a cluster volume.
+    /// Returns whether the task mounts a cluster volume.
     #[must_use]
     pub fn has_cluster_volumes(&self) -> bool {
         self.spec.container.mounts.iter().any(Mount::is_cluster)
     }
 
-    /// The slot as people see it: from 1, of a replicated job from 0.
+    /// Returns the slot number shown to users. It starts at 1, or at 0 for a replicated job.
     #[must_use]
-    pub fn shown_slot(&self) -> u64 {
+    pub fn display_slot(&self) -> u64 {
         if self.job_iteration.is_some() { self.slot.saturating_sub(1) } else { self.slot }
     }
 }
 
-/// An address of a task on a network.
+/// A task's attachment to a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkAttachment {
-    /// Where.
     pub network: NetworkId,
-    /// Address and the network's prefix.
+    /// The task's address, with the network's prefix length.
     pub address: Cidr,
-    /// Further names there.
+    /// Additional DNS names on the network.
     pub aliases: Vec<String>,
 }
 
-/// How far a task is, in the order of its life. Observed states only rise; desired ones too.
+/// The states of a task, in lifecycle order. Both the observed and the desired state only increase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u16)]
 pub enum TaskState {
-    /// Made by an orchestrator.
+    /// Created by an orchestrator.
     New = 0,
-    /// Has what it needs of the swarm's resources; waits for a node.
+    /// Swarm resources are allocated, and the task is waiting for a node.
     Pending = 64,
-    /// Has a node.
+    /// Scheduled to a node.
     Assigned = 192,
-    /// Its node knows of it.
+    /// The node has received the assignment.
     Accepted = 256,
-    /// Its node fetches what it needs.
+    /// The node is fetching the task's dependencies.
     Preparing = 320,
-    /// Could start at once.
+    /// Ready to start immediately.
     Ready = 384,
-    /// Starts, or is not healthy yet.
+    /// Starting, or not yet healthy.
     Starting = 448,
-    /// Runs.
     Running = 512,
-    /// Ended by itself, well.
+    /// Exited successfully on its own.
     Complete = 576,
-    /// Ended because it was asked to.
+    /// Stopped on request.
     Shutdown = 640,
-    /// Ended badly after its start.
+    /// Failed after it started.
     Failed = 704,
     /// Could not start.
     Rejected = 768,
-    /// Desired only: to be forgotten once it is down.
+    /// Only a desired state: delete the task once it has stopped.
     Remove = 800,
-    /// Its node is gone for good.
+    /// The task's node is considered permanently lost.
     Orphaned = 832,
 }
 
 impl TaskState {
-    /// Whether the task has ended.
     #[must_use]
     pub fn is_terminal(self) -> bool {
         self > Self::Running
     }
 }
 
-/// What was observed of a task. What there is nothing of is not written: most of what a swarm's log holds are these.
+/// The observed status of a task. Empty fields are not serialized, because statuses make up most of the Raft log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskStatus {
-    /// When.
     pub timestamp: Timestamp,
-    /// How far.
     pub state: TaskState,
-    /// What happened, for people.
+    /// Human-readable description of the state.
     pub message: String,
-    /// What went wrong, for people; empty when nothing did.
+    /// Human-readable error. Empty if there was none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub error: String,
-    /// The container, once there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container_id: Option<String>,
-    /// Its first process, in the host's numbering, while it runs.
+    /// The host PID of the container's init process, while it is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pid: Option<i32>,
-    /// How it ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit: Option<TaskExit>,
-    /// Ports in host mode, with all numbers chosen.
     #[serde(default, skip_serializing_if = "PortStatus::is_empty")]
     pub ports: PortStatus,
-    /// It runs, and should get no new connections: its worker is about to stop it, or makes it again.
+    /// The task is running but should get no new connections, because its worker is about to stop it or is recreating
+    /// its container.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub draining: bool,
-    /// When it began to run, once it has ended. `None`: it never ran, as far as was seen.
+    /// For a terminated task, when it started running. `None` if it was never seen running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ran_from: Option<Timestamp>,
-    /// It has passed a health check, its service's or its image's.
+    /// The task has passed a health check, from either its service or its image.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_healthy: bool,
 }
 
 impl TaskStatus {
-    /// With nothing known of a container.
+    /// Creates a status without any container information.
     #[must_use]
     pub fn new(state: TaskState, message: impl Into<String>, timestamp: Timestamp) -> Self {
         Self {
@@ -179,43 +169,43 @@ impl TaskStatus {
         }
     }
 
-    /// Whether it ran, and its worker makes its container again: the host has restarted.
+    /// Returns whether the task was running and its worker is recreating the container after a host reboot.
     #[must_use]
     pub fn is_restarting(&self) -> bool {
         self.state == TaskState::Running && self.draining && self.pid.is_none()
     }
 
-    /// How far it is at this moment, which is less than it was while its container is made again.
+    /// Returns the effective state, which falls back to `Starting` while the container is being recreated.
     #[must_use]
-    pub fn present_state(&self) -> TaskState {
+    pub fn effective_state(&self) -> TaskState {
         if self.is_restarting() { TaskState::Starting } else { self.state }
     }
 
-    /// When the task began to run. `None`: it never did, as far as was seen.
+    /// Returns when the task started running, or `None` if it was never seen running.
     #[must_use]
     pub fn running_since(&self) -> Option<Timestamp> {
         if self.state == TaskState::Running { Some(self.timestamp) } else { self.ran_from }
     }
 }
 
-/// How a container ended.
+/// How a container exited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskExit {
     /// The exit status, or 128 + signal.
     pub code: i32,
-    /// The kernel ended it for want of memory.
+    /// The kernel's OOM killer killed the container.
     pub oom_killed: bool,
 }
 
-/// Ports as they are: those in host mode.
+/// The observed state of a task's published ports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PortStatus {
-    /// With all numbers chosen.
+    /// Host-mode ports, with all port numbers allocated.
     pub ports: Vec<PortConfig>,
-    /// Where they are bound; unspecified means every address.
+    /// The address to which the ports are bound. An unspecified address means all addresses.
     pub host_address: Option<IpAddr>,
-    /// Who can be answered at published ports of either mode.
+    /// The address families on which the task listens, for published ports of either mode.
     pub listening: Listening,
 }
 

@@ -1,19 +1,19 @@
-//! Public keys of the tunnel that encrypted networks go through. The private halves never leave their node.
+//! Public keys for the tunnel that carries encrypted networks. Private keys never leave their node.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// A public key of a node: Curve25519, as WireGuard has it. 64 hexadecimal digits to people.
+/// A node's Curve25519 public key, as used by WireGuard. Displayed as 64 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TunnelKey(pub [u8; 32]);
 
-/// The text is no key.
+/// The text is not a valid tunnel key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("'{0}' is not a key of 64 hexadecimal digits")]
 pub struct TunnelKeyError(
-    /// The text that was refused.
+    /// The rejected text.
     pub String,
 );
 
@@ -32,15 +32,15 @@ impl fmt::Debug for TunnelKey {
 impl FromStr for TunnelKey {
     type Err = TunnelKeyError;
     fn from_str(text: &str) -> Result<Self, TunnelKeyError> {
-        let refused = || TunnelKeyError(text.to_owned());
+        let invalid = || TunnelKeyError(text.to_owned());
         let digits = text.as_bytes();
         if digits.len() != 64 || !digits.iter().all(u8::is_ascii_hexdigit) {
-            return Err(refused());
+            return Err(invalid());
         }
         let mut key = [0; 32];
         for (byte, pair) in key.iter_mut().zip(digits.chunks_exact(2)) {
-            let pair = std::str::from_utf8(pair).map_err(|_| refused())?;
-            *byte = u8::from_str_radix(pair, 16).map_err(|_| refused())?;
+            let pair = std::str::from_utf8(pair).map_err(|_| invalid())?;
+            *byte = u8::from_str_radix(pair, 16).map_err(|_| invalid())?;
         }
         Ok(Self(key))
     }
@@ -69,13 +69,13 @@ mod tests {
         fn prints_and_parses(bytes: [u8; 32]) {
             let key = TunnelKey(bytes);
             prop_assert_eq!(key.to_string().parse(), Ok(key));
-            let coded = crate::codec::encode(&key).unwrap();
-            prop_assert_eq!(crate::codec::decode::<TunnelKey>(&coded).unwrap(), key);
+            let encoded = crate::codec::encode(&key).unwrap();
+            prop_assert_eq!(crate::codec::decode::<TunnelKey>(&encoded).unwrap(), key);
         }
     }
 
     #[test]
-    fn refuses_what_is_none() {
+    fn rejects_invalid_keys() {
         for text in ["", "00", &"g".repeat(64), &"é".repeat(32), &"0".repeat(65)] {
             assert_eq!(text.parse::<TunnelKey>(), Err(TunnelKeyError((*text).to_owned())));
         }

@@ -1,4 +1,4 @@
-//! Comparisons of what hosts' kernels show with what the managers want.
+//! Results of comparing each node's kernel network state with the desired state.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -9,54 +9,49 @@ use super::{
     NetworkId, NetworkService, NodeId, PeerEndpoints, Revision, ServiceEndpoints, ServiceId, TaskId, TaskTraffic,
 };
 
-/// What one host found when it compared its kernel with what it was told.
+/// One node's report after comparing its kernel state with its assignments.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verification {
-    /// As in [`AssignmentDiff::verify`](super::AssignmentDiff::verify).
+    /// The request number from [`AssignmentDiff::verify`](super::AssignmentDiff::verify).
     pub number: u64,
-    /// The set that the host held.
+    /// The revision of the assignment set that the node had.
     pub revision: Revision,
-    /// Of that set: [`EndpointDigest`].
+    /// The [`EndpointDigest`] of that set.
     pub digest: u64,
-    /// What differed, a line each, and was told anew; or why it could not be compared.
+    /// One line for each difference that was found and reapplied, or the reason why the comparison failed.
     pub outcome: Result<Vec<String>, String>,
-    /// What came to each of its tasks that has a network of its own.
+    /// Traffic counters for each task that has its own network namespace.
     #[serde(default)]
     pub traffic: BTreeMap<TaskId, TaskTraffic>,
 }
 
-/// What came of a host.
+/// The verification result for one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostVerification {
-    /// Which.
     pub node: NodeId,
-    /// Its name.
     pub hostname: String,
-    /// What came of it.
     pub state: HostState,
 }
 
-/// What came of a host.
+/// The outcome of verifying one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HostState {
-    /// It compared; no line: all is as the managers want it.
+    /// The node completed the comparison.
     Compared {
-        /// A line each.
+        /// One line per difference. Empty if the kernel matches the desired state.
         differences: Vec<String>,
     },
-    /// It could not compare.
-    Failed {
-        /// Why.
-        reason: String,
-    },
-    /// It did not say so in time.
-    Silent,
-    /// It is down: it serves nobody, as far as is known.
+    /// The node could not complete the comparison.
+    Failed { reason: String },
+    /// The node did not respond in time.
+    #[serde(rename = "Silent")]
+    TimedOut,
+    /// The node is down, so it is assumed to serve no traffic.
     Down,
 }
 
-/// A digest of where connections lead on a host, the same for equal sets whoever holds them: FNV-1a of 64 bits over
-/// entries in the order of their keys.
+/// A digest of a node's load-balancing, discovery and peer state. Equal sets have the same digest on every node. It is
+/// 64-bit FNV-1a over the entries in key order.
 #[derive(Debug, Clone, Copy)]
 pub struct EndpointDigest(u64);
 
@@ -67,16 +62,16 @@ impl Default for EndpointDigest {
 }
 
 impl EndpointDigest {
-    /// Of a whole set.
+    /// Computes the digest of a complete set.
     #[must_use]
-    pub fn of<'a>(
+    pub fn compute<'a>(
         services: impl Iterator<Item = (ServiceId, &'a ServiceEndpoints)>,
-        names: impl Iterator<Item = ((NetworkId, ServiceId), &'a NetworkService)>,
+        discovery: impl Iterator<Item = ((NetworkId, ServiceId), &'a NetworkService)>,
         peers: impl Iterator<Item = ((NetworkId, NodeId), &'a PeerEndpoints)>,
     ) -> u64 {
         let mut digest = Self::default();
         services.for_each(|entry| entry.hash(&mut digest));
-        names.for_each(|entry| entry.hash(&mut digest));
+        discovery.for_each(|entry| entry.hash(&mut digest));
         peers.for_each(|entry| entry.hash(&mut digest));
         digest.finish()
     }

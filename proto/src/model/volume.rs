@@ -1,4 +1,4 @@
-//! Cluster volumes: storage that a plugin of the Container Storage Interface (CSI) makes and brings to the nodes whose
+//! Cluster volumes: storage that a Container Storage Interface (CSI) plugin creates and attaches to the nodes whose
 //! tasks use it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,31 +7,28 @@ use serde::{Deserialize, Serialize};
 
 use super::{Availability, Labels, Meta, NodeId, SensitiveBytes, TaskId, Version, VolumeId};
 
-/// A cluster volume in the store.
+/// A cluster volume in the state store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
-    /// Identity.
     pub id: VolumeId,
-    /// Version and times.
     pub meta: Meta,
-    /// The wish.
     pub spec: VolumeSpec,
-    /// What its plugin has made.
+    /// Set once the plugin has created the volume.
     pub info: Option<VolumeInfo>,
-    /// Its plugin has made it, or was asked to with an unknown outcome.
+    /// The plugin has created the volume, or a create call had an unknown outcome.
     pub may_exist: bool,
-    /// Tasks that have it, from their placement to their end.
+    /// The tasks that use the volume, from when they are scheduled until they terminate.
     pub users: BTreeMap<TaskId, VolumeUse>,
-    /// Nodes that have it, or are on the way to or from that.
+    /// The nodes on which the volume is published, or is being published or unpublished.
     pub publications: BTreeMap<NodeId, Publication>,
-    /// It is forgotten once its plugin has deleted it.
+    /// Removal was requested. The object is deleted once the plugin has deleted the volume.
     pub removed: bool,
-    /// Why the last call of its plugin failed; empty: it did not.
+    /// The error from the last plugin call. Empty if it succeeded.
     pub error: String,
 }
 
 impl Volume {
-    /// One that is wished for and no more.
+    /// Creates the object for a volume that the plugin has not created yet.
     #[must_use]
     pub fn new(id: VolumeId, spec: VolumeSpec) -> Self {
         let (meta, users, publications, error) = Default::default();
@@ -39,62 +36,56 @@ impl Volume {
     }
 }
 
-/// What a user asks for.
+/// The user's specification of a cluster volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VolumeSpec {
-    /// Unique in the swarm, letter case aside.
+    /// Unique in the swarm, ignoring case.
     pub name: String,
-    /// The volume's labels.
     pub labels: Labels,
-    /// Mounts of `group:NAME` take any volume of this group.
+    /// A mount of `group:NAME` may use any volume in this group.
     pub group: String,
-    /// The plugin, as daemons were told its name.
+    /// The plugin's name, as configured on the daemons.
     pub driver: String,
-    /// For the plugin.
+    /// Parameters passed to the plugin.
     pub options: Labels,
-    /// Who may use it at once, and as what.
     pub access: VolumeAccess,
-    /// Names of the swarm's secrets, by the keys that the plugin wants them under.
+    /// Maps each key that the plugin expects to the name of a swarm secret.
     pub secrets: Labels,
-    /// It must be reached from one of these; none: from anywhere.
+    /// The volume must be accessible from one of these topologies. Empty means no constraint.
     pub requisite: Vec<Topology>,
-    /// It had better be reached from these, the first first.
+    /// Preferred topologies, in order of preference.
     pub preferred: Vec<Topology>,
-    /// Bytes at least; zero: as the plugin likes.
+    /// Minimum capacity. Zero lets the plugin choose.
     pub required_bytes: i64,
-    /// Bytes at most; zero: no limit.
+    /// Maximum capacity. Zero means no limit.
     pub limit_bytes: i64,
-    /// Paused, no further task gets it; drained, those that have it end.
+    /// A paused volume is not given to new tasks. Draining it also stops the tasks that use it.
     pub availability: Availability,
 }
 
-/// A place, as a plugin tells them apart: `zone=a`, `rack=2`.
+/// CSI topology segments, such as `zone=a` and `rack=2`.
 pub type Topology = Labels;
 
-/// Who may use a volume at once, and as what.
+/// A volume's access mode and access type.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeAccess {
-    /// Which nodes.
     pub scope: VolumeScope,
-    /// Which tasks.
     pub sharing: VolumeSharing,
-    /// `None`: it is a block device.
+    /// `None` for a block device.
     pub file_system: Option<VolumeFileSystem>,
 }
 
-/// How many nodes may have a volume at once.
+/// How many nodes may use a volume at once.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the names are swarm mode's")]
 pub enum VolumeScope {
     #[default]
     Single,
     Multi,
 }
 
-/// Which tasks may have a volume at once.
+/// Which tasks may use a volume at once.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the names are swarm mode's")]
 pub enum VolumeSharing {
     #[default]
     None,
@@ -106,105 +97,99 @@ pub enum VolumeSharing {
 /// How a volume is mounted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeFileSystem {
-    /// Empty: as the plugin likes.
+    /// The file system type. Empty lets the plugin choose.
     pub kind: String,
-    /// As of mount(8).
+    /// Mount options, as in mount(8).
     pub flags: Vec<String>,
 }
 
-/// What a plugin has made.
+/// The plugin's description of a volume that it created.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeInfo {
-    /// What the plugin calls it.
+    /// The CSI volume ID.
     pub handle: String,
-    /// Zero: not known.
+    /// Zero if unknown.
     pub capacity_bytes: i64,
-    /// Said again in later calls.
+    /// The CSI volume context, which is passed back in later calls.
     pub context: Labels,
-    /// Where it is reached from; none: anywhere.
+    /// The topologies from which the volume is accessible. Empty means all.
     pub topologies: Vec<Topology>,
 }
 
-/// How a task has a volume.
+/// One task's use of a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeUse {
-    /// The task's.
+    /// The task's node.
     pub node: NodeId,
-    /// Places among the mounts of its spec.
+    /// Indexes into the mounts of the task's spec.
     pub mounts: BTreeSet<usize>,
-    /// One of them is not read-only.
+    /// At least one of those mounts is writable.
     pub writes: bool,
 }
 
-/// How a node has a volume.
+/// The publication of a volume on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publication {
-    /// How far.
     pub state: PublicationState,
-    /// Tells it from earlier ones of the same node: the volume's version before it.
+    /// The volume's version before this publication. Distinguishes it from earlier publications on the same node.
     pub since: Version,
-    /// What the plugin calls the node.
+    /// The CSI node ID.
     pub node_handle: String,
-    /// From the plugin's controller to its part on the node.
+    /// The CSI publish context, which the controller plugin passes to the node plugin.
     pub context: Labels,
 }
 
-/// The way of a volume to a node and back, in order.
+/// The stages of publishing a volume on a node and unpublishing it, in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PublicationState {
-    /// The controller is to attach it.
+    /// Waiting for the controller to attach the volume.
     PendingPublish,
-    /// The node may mount it.
+    /// The node may mount the volume.
     Published,
-    /// The node is to unmount it.
+    /// Waiting for the node to unmount the volume.
     PendingNodeUnpublish,
-    /// The controller is to detach it.
+    /// Waiting for the controller to detach the volume.
     PendingUnpublish,
 }
 
-/// What a plugin says of the node that it runs on.
+/// What a CSI plugin reports about its node (`NodeGetInfo`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CsiNode {
-    /// What it calls the node.
+    /// The CSI node ID.
     pub handle: String,
-    /// Zero: no limit.
+    /// Maximum number of volumes on the node. Zero means no limit.
     pub volumes_max: u64,
-    /// Where the node is.
     pub topology: Topology,
 }
 
-/// All that a plugin is told of a volume.
+/// Everything about a volume that is passed to its plugin.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VolumeBrief {
-    /// Which.
+pub struct CsiVolume {
     pub id: VolumeId,
-    /// The wish.
     pub spec: VolumeSpec,
-    /// Empty until it is made.
+    /// Empty until the volume has been created.
     pub info: VolumeInfo,
-    /// What its secrets hold, by their keys.
+    /// The data of the volume's secrets, by key.
     pub secrets: BTreeMap<String, SensitiveBytes>,
 }
 
-/// A volume that a worker is to mount or to unmount, by the state of the publication.
-pub type VolumeAssignment = (VolumeBrief, Publication);
+/// A volume that a worker must mount or unmount, depending on the publication's state.
+pub type VolumeAssignment = (CsiVolume, Publication);
 
 /// Volumes that a worker has unmounted, each with [`Publication::since`].
 pub type ReleasedVolumes = BTreeMap<VolumeId, Version>;
 
-/// What the controller of a volume's plugin is to do. Each may be done twice.
+/// A pending call to the volume's CSI controller. All operations are idempotent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the names are CSI's")]
-pub enum VolumeOrder {
+pub enum VolumeOperation {
     Create,
     Publish { node: NodeId, handle: String },
     Unpublish { node: NodeId, handle: String },
     Delete,
 }
 
-/// What came of a [`VolumeOrder`].
+/// The result of a [`VolumeOperation`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the names are CSI's")]
 pub enum VolumeOutcome {
     Created(VolumeInfo),
     Published {
@@ -215,8 +200,9 @@ pub enum VolumeOutcome {
         node: NodeId,
     },
     Deleted,
-    /// Nothing was done.
-    Refused(String),
-    /// It may have been done, or a part of it.
+    /// The call was rejected and had no effect.
+    #[serde(rename = "Refused")]
+    Rejected(String),
+    /// The call failed, but may have taken effect fully or in part.
     Failed(String),
 }

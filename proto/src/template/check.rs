@@ -4,29 +4,29 @@
 //! dot and each variable refer to. Where that depends on the execution, the field is checked during expansion instead.
 
 use shoal_template::tree::{Block, Expression, Literal, Node, Target};
-use shoal_template::{Template, beginning};
+use shoal_template::{Template, excerpt};
 
 use super::TemplateError;
 use super::functions::Function;
-use super::value::Place;
+use super::value::ContextPath;
 
 pub(super) fn check(template: &Template) -> Result<(), TemplateError> {
     let check = |nodes, dot| Checker { variables: vec![("", dot)] }.nodes(nodes, dot);
-    check(&template.nodes, Place::All)?;
-    template.defined.values().try_for_each(|nodes| check(nodes, Place::Unknown))
+    check(&template.nodes, ContextPath::Root)?;
+    template.defined.values().try_for_each(|nodes| check(nodes, ContextPath::Unknown))
 }
 
 pub(super) fn unknown_field(path: &[String]) -> TemplateError {
-    TemplateError::UnknownField(beginning(&format!(".{}", path.join("."))))
+    TemplateError::UnknownField(excerpt(&format!(".{}", path.join("."))))
 }
 
 struct Checker<'a> {
     /// The variables in scope, innermost last.
-    variables: Vec<(&'a str, Place)>,
+    variables: Vec<(&'a str, ContextPath)>,
 }
 
 impl<'a> Checker<'a> {
-    fn nodes(&mut self, nodes: &'a [Node], dot: Place) -> Result<(), TemplateError> {
+    fn nodes(&mut self, nodes: &'a [Node], dot: ContextPath) -> Result<(), TemplateError> {
         let scope = self.variables.len();
         for node in nodes {
             match node {
@@ -41,8 +41,8 @@ impl<'a> Checker<'a> {
                     self.block(block, value, value, dot)?;
                 }
                 Node::Range(block) => {
-                    let over_labels = self.infer(&block.value, dot)? == Place::ServiceLabels;
-                    let item = if over_labels { Place::Text } else { Place::Unknown };
+                    let over_labels = self.infer(&block.value, dot)? == ContextPath::ServiceLabels;
+                    let item = if over_labels { ContextPath::Text } else { ContextPath::Unknown };
                     self.block(block, item, item, dot)?;
                 }
             }
@@ -51,7 +51,13 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
-    fn block(&mut self, block: &'a Block, assigned: Place, body_dot: Place, dot: Place) -> Result<(), TemplateError> {
+    fn block(
+        &mut self,
+        block: &'a Block,
+        assigned: ContextPath,
+        body_dot: ContextPath,
+        dot: ContextPath,
+    ) -> Result<(), TemplateError> {
         let scope = self.variables.len();
         self.assign(&block.target, assigned)?;
         self.nodes(&block.body, body_dot)?;
@@ -60,7 +66,7 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
-    fn assign(&mut self, target: &'a Target, value: Place) -> Result<(), TemplateError> {
+    fn assign(&mut self, target: &'a Target, value: ContextPath) -> Result<(), TemplateError> {
         for name in &target.names {
             if target.declares {
                 if self.variables.len() > VARIABLES_MAX {
@@ -72,7 +78,7 @@ impl<'a> Checker<'a> {
             let at = self.find_variable(name)?;
             if self.variables[at].1 != value {
                 // The assignment may or may not be executed.
-                self.variables[at].1 = Place::Unknown;
+                self.variables[at].1 = ContextPath::Unknown;
             }
         }
         Ok(())
@@ -84,14 +90,14 @@ impl<'a> Checker<'a> {
     }
 
     /// Checks an expression and returns the part of the task that it evaluates to.
-    fn infer(&self, expression: &Expression, dot: Place) -> Result<Place, TemplateError> {
+    fn infer(&self, expression: &Expression, dot: ContextPath) -> Result<ContextPath, TemplateError> {
         Ok(match expression {
-            Expression::Literal(Literal::Text(_)) => Place::Text,
-            Expression::Literal(_) => Place::Unknown,
+            Expression::Literal(Literal::Text(_)) => ContextPath::Text,
+            Expression::Literal(_) => ContextPath::Unknown,
             Expression::Dot => dot,
             Expression::Variable(name) => self.variables[self.find_variable(name)?].1,
             Expression::Fields(base, path) => {
-                let found = path.iter().try_fold(self.infer(base, dot)?, |place, name| place.member(name));
+                let found = path.iter().try_fold(self.infer(base, dot)?, |parent, name| parent.member(name));
                 found.ok_or_else(|| unknown_field(path))?
             }
             Expression::Call(function, arguments) => {
@@ -99,12 +105,12 @@ impl<'a> Checker<'a> {
                     self.infer(argument, dot)?;
                 }
                 Function::parsed(function)?.check_argument_count(arguments.len())?;
-                Place::Unknown
+                ContextPath::Unknown
             }
             Expression::Group(inner) => self.infer(inner, dot)?,
         })
     }
 }
 
-/// Variables in scope at one point. They are searched linearly.
+/// Maximum number of variables in scope at one point. They are searched linearly.
 const VARIABLES_MAX: usize = 256;

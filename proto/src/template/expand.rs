@@ -1,57 +1,49 @@
-//! From parts to text, for one task.
+//! Executes a parsed template for one task.
 
 use shoal_template::tree::Literal;
-use shoal_template::{Host, beginning};
+use shoal_template::{Host, excerpt};
 
 use super::check::unknown_field;
-use super::functions::{Function, shown};
-use super::value::{Place, Value};
-use super::{Allowance, Template, TemplateError};
+use super::functions::{Function, render};
+use super::value::{ContextPath, Value};
+use super::{Budget, Template, TemplateError};
 use crate::model::{Labels, NodeDescription, Task};
 
-/// What a template may say of its task.
+/// The task data that a template can refer to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskContext {
-    /// Of its service.
     pub service_id: String,
-    /// Of its service.
     pub service_name: String,
-    /// Of its service.
     pub service_labels: Labels,
-    /// Its node's.
     pub node_id: String,
-    /// Its node's.
     pub node_hostname: String,
-    /// Its node's, as uname(2) says it.
+    /// As reported by uname(2).
     pub node_architecture: String,
-    /// Its node's.
     pub node_os: String,
-    /// Its own.
     pub task_id: String,
-    /// Its own.
     pub task_name: String,
-    /// Its number; of a global service's task, the id of its node.
+    /// The slot number, or the node ID for a task of a global service.
     pub task_slot: String,
 }
 
-/// What a payload's template may ask for beside its task.
-pub trait PayloadSource {
-    /// The value of a variable in the task's environment; empty when there is none, as in swarm mode.
+/// Provides the `env`, `secret` and `config` functions to the template of a secret or config.
+pub trait TaskLookup {
+    /// Returns a variable from the task's environment. As in swarm mode, an unset variable is empty.
     fn env(&self, name: &str) -> String;
-    /// The data of the task's secret with this target.
+    /// Returns the data of the task's secret with this target.
     ///
     /// # Errors
-    /// When there is none, or it is no text.
+    /// Fails if there is no such secret or it is not UTF-8.
     fn secret(&self, target: &str) -> Result<String, TemplateError>;
-    /// The data of the task's config with this target.
+    /// Returns the data of the task's config with this target.
     ///
     /// # Errors
-    /// When there is none, or it is no text.
+    /// Fails if there is no such config or it is not UTF-8.
     fn config(&self, target: &str) -> Result<String, TemplateError>;
 }
 
 impl TaskContext {
-    /// Of a task on a node.
+    /// Creates the context for a task on a node.
     #[must_use]
     pub fn new(task: &Task, node: &NodeDescription) -> Self {
         let node_id = task.node.map(|node| node.to_string()).unwrap_or_default();
@@ -64,41 +56,41 @@ impl TaskContext {
             node_os: node.platform.os.clone(),
             task_id: task.id.to_string(),
             task_name: task.name(),
-            task_slot: if task.slot == 0 { node_id.clone() } else { task.shown_slot().to_string() },
+            task_slot: if task.slot == 0 { node_id.clone() } else { task.display_slot().to_string() },
             node_id,
         }
     }
 }
 
 impl Template {
-    /// The text for a task.
+    /// Expands the template for a task.
     ///
     /// # Errors
-    /// When the service lacks a label that is named, or the allowance is used up.
-    pub fn expand(&self, task: &TaskContext, allowance: &mut Allowance) -> Result<String, TemplateError> {
-        self.expand_payload(task, &Nothing, allowance)
+    /// Fails if the service lacks a referenced label, or the budget is exhausted.
+    pub fn expand(&self, task: &TaskContext, budget: &mut Budget) -> Result<String, TemplateError> {
+        self.expand_with_lookup(task, &NoLookup, budget)
     }
 
-    /// The text for a task whose environment and payloads are known.
+    /// Expands the template of a secret or config, with access to the task's environment, secrets and configs.
     ///
     /// # Errors
-    /// When something is named that the task does not have, or the allowance is used up.
-    pub fn expand_payload(
+    /// Fails if the template refers to something that the task does not have, or the budget is exhausted.
+    pub fn expand_with_lookup(
         &self,
         task: &TaskContext,
-        payloads: &dyn PayloadSource,
-        allowance: &mut Allowance,
+        lookup: &dyn TaskLookup,
+        budget: &mut Budget,
     ) -> Result<String, TemplateError> {
-        let mut expansion = Expansion { payloads, allowance, text: String::new() };
-        self.0.execute(&mut expansion, &Value::at(Place::All, task))?;
+        let mut expansion = Expansion { lookup, budget, text: String::new() };
+        self.0.execute(&mut expansion, &Value::at(ContextPath::Root, task))?;
         Ok(expansion.text)
     }
 }
 
 /// Connects the template engine to a task's values, the daemon's functions and the work limit.
 struct Expansion<'a> {
-    payloads: &'a dyn PayloadSource,
-    allowance: &'a mut Allowance,
+    lookup: &'a dyn TaskLookup,
+    budget: &'a mut Budget,
     text: String,
 }
 
@@ -111,9 +103,9 @@ impl<'a> Host for Expansion<'a> {
         match literal {
             Literal::Text(text) => Value::text(text.as_str()),
             Literal::Integer(number) => Value::Number(*number),
-            Literal::Bool(truth) => Value::Truth(*truth),
+            Literal::Bool(truth) => Value::Bool(*truth),
             // The parser rejects floats in task templates.
-            Literal::Float(_) | Literal::Nil => Value::Nothing,
+            Literal::Float(_) | Literal::Nil => Value::Nil,
         }
     }
 
@@ -127,8 +119,8 @@ impl<'a> Host for Expansion<'a> {
                 Box::new(labels.iter().map(|(key, value)| (Value::text(key.as_str()), Value::text(value.as_str()))))
             }
             Value::Number(count) => Box::new((0..count).map(|number| (Value::Number(number), Value::Number(number)))),
-            Value::Nothing => Box::new(std::iter::empty()),
-            other => return Err(TemplateError::NoRange(beginning(&other.to_string()))),
+            Value::Nil => Box::new(std::iter::empty()),
+            other => return Err(TemplateError::NotIterable(excerpt(&other.to_string()))),
         })
     }
 
@@ -137,7 +129,7 @@ impl<'a> Host for Expansion<'a> {
     }
 
     fn call(&mut self, function: &'static str, arguments: &[Value<'a>]) -> Result<Value<'a>, TemplateError> {
-        Function::parsed(function)?.apply(arguments, self.payloads, self.allowance)
+        Function::parsed(function)?.apply(arguments, self.lookup, self.budget)
     }
 
     fn write_text(&mut self, text: &str) {
@@ -145,12 +137,12 @@ impl<'a> Host for Expansion<'a> {
     }
 
     fn write_value(&mut self, value: &Value<'a>) -> Result<(), TemplateError> {
-        self.text.push_str(&shown(value, self.allowance)?);
+        self.text.push_str(&render(value, self.budget)?);
         Ok(())
     }
 
     fn spend(&mut self, work: usize) -> Result<(), TemplateError> {
-        self.allowance.spend(work)
+        self.budget.spend(work)
     }
 
     fn size(value: &Value<'a>) -> usize {
@@ -164,7 +156,7 @@ fn field<'a>(value: &Value<'a>, name: &str, path: &[String]) -> Result<Value<'a>
             Some(label) => Ok(Value::text(label.as_str())),
             None => Err(TemplateError::NoLabel(name.to_owned())),
         },
-        Value::Part(place, task) => match place.member(name) {
+        Value::Struct(parent, task) => match parent.member(name) {
             Some(member) => Ok(Value::at(member, task)),
             None => Err(unknown_field(path)),
         },
@@ -172,19 +164,19 @@ fn field<'a>(value: &Value<'a>, name: &str, path: &[String]) -> Result<Value<'a>
     }
 }
 
-/// For texts outside payloads, which can't ask.
-struct Nothing;
+/// The lookup for spec templates, which have no access to the environment, secrets or configs.
+struct NoLookup;
 
-impl PayloadSource for Nothing {
+impl TaskLookup for NoLookup {
     fn env(&self, _name: &str) -> String {
         String::new()
     }
 
     fn secret(&self, target: &str) -> Result<String, TemplateError> {
-        Err(TemplateError::NoPayload { kind: "secret", target: target.to_owned() })
+        Err(TemplateError::TargetNotFound { kind: "secret", target: target.to_owned() })
     }
 
     fn config(&self, target: &str) -> Result<String, TemplateError> {
-        Err(TemplateError::NoPayload { kind: "config", target: target.to_owned() })
+        Err(TemplateError::TargetNotFound { kind: "config", target: target.to_owned() })
     }
 }

@@ -1,4 +1,4 @@
-//! What templates come to, and what is refused.
+//! Tests of template expansion and of template errors.
 
 use proptest::prelude::*;
 
@@ -20,9 +20,9 @@ fn context() -> TaskContext {
     }
 }
 
-struct Payloads;
+struct FakeLookup;
 
-impl PayloadSource for Payloads {
+impl TaskLookup for FakeLookup {
     fn env(&self, name: &str) -> String {
         if name == "MODE" { "fast".to_owned() } else { String::new() }
     }
@@ -32,17 +32,21 @@ impl PayloadSource for Payloads {
     }
 
     fn config(&self, target: &str) -> Result<String, TemplateError> {
-        Err(TemplateError::NoPayload { kind: "config", target: target.to_owned() })
+        Err(TemplateError::TargetNotFound { kind: "config", target: target.to_owned() })
     }
 }
 
 fn expanded(text: &str) -> Result<String, TemplateError> {
-    Template::parse(text, Scope::Payload)?.expand_payload(&context(), &Payloads, &mut Allowance::of_payload())
+    Template::parse(text, Scope::SecretOrConfig)?.expand_with_lookup(
+        &context(),
+        &FakeLookup,
+        &mut Budget::for_secret_or_config(),
+    )
 }
 
 #[test]
-fn actions_are_replaced() {
-    for (text, wanted) in [
+fn expands_actions() {
+    for (text, expected) in [
         ("plain { } text", "plain { } text"),
         ("{{.Service.ID}} {{ .Service.Name }}", "sid web"),
         ("{{.Node.ID}}/{{.Node.Hostname}}/{{.Node.Platform}}", "nid/host1/{x86_64 linux}"),
@@ -74,13 +78,13 @@ fn actions_are_replaced() {
         ),
         ("{{html \"<a&'\"}} {{js \"'=\"}} {{\"p w/ö\" | urlquery}}", "&lt;a&amp;&#39; \\'\\u003D p+w%2F%C3%B6"),
     ] {
-        assert_eq!(expanded(text).as_deref(), Ok(wanted), "{text}");
+        assert_eq!(expanded(text).as_deref(), Ok(expected), "{text}");
     }
 }
 
 #[test]
-fn blocks_and_variables_are_gos() {
-    for (text, wanted) in [
+fn blocks_and_variables_behave_as_in_go() {
+    for (text, expected) in [
         ("{{range $k, $v := .Service.Labels}}{{$k}}={{$v}};{{end}}", "a.b=c;tier=front;"),
         ("{{range .Service.Labels}}{{.}}{{$.Task.Slot}}{{end}}", "c1front1"),
         ("{{range $v := .Service.Labels}}{{len $v}}{{else}}none{{end}}", "15"),
@@ -102,12 +106,12 @@ fn blocks_and_variables_are_gos() {
         ("{{block \"b\" .Task.Slot}}<{{.}}>{{end}}{{template \"b\"}}{{template \"b\" \"y\"}}", "<1><<no value>><y>"),
         ("a\n{{- range .Service.Labels }}\n{{ . }}\n{{- end -}}\n b", "a\nc\nfrontb"),
     ] {
-        assert_eq!(expanded(text).as_deref(), Ok(wanted), "{text}");
+        assert_eq!(expanded(text).as_deref(), Ok(expected), "{text}");
     }
 }
 
 #[test]
-fn expansion_comes_to_an_end() {
+fn expansion_is_bounded() {
     let endless = [
         "{{range 1000000000}}{{end}}",
         "{{range 1000000000}}x{{end}}",
@@ -117,12 +121,12 @@ fn expansion_comes_to_an_end() {
         "{{range 100000}}{{printf \"%4096s\" \"\"}}{{end}}",
     ];
     for text in endless {
-        assert_eq!(expanded(text), Err(TemplateError::TooMuch), "{text}");
+        assert_eq!(expanded(text), Err(TemplateError::BudgetExceeded), "{text}");
     }
     let spec = Template::parse("{{range 100000}}{{end}}", Scope::Spec).unwrap();
-    let mut allowance = Allowance::of_spec();
-    let outcomes: Vec<bool> = (0..6).map(|_| spec.expand(&context(), &mut allowance).is_ok()).collect();
-    assert!(outcomes[0] && !outcomes[5], "all texts of a spec share one: {outcomes:?}");
+    let mut budget = Budget::for_spec();
+    let outcomes: Vec<bool> = (0..6).map(|_| spec.expand(&context(), &mut budget).is_ok()).collect();
+    assert!(outcomes[0] && !outcomes[5], "all templates of a spec share one budget: {outcomes:?}");
 
     let calls_itself = "{{define \"a\"}}{{template \"a\"}}{{end}}{{template \"a\"}}";
     assert_eq!(expanded(calls_itself), Err(TemplateError::TooDeep(150)));
@@ -141,49 +145,52 @@ fn expansion_comes_to_an_end() {
 }
 
 #[test]
-fn refusals_name_the_fault_and_what_is_there() {
-    for (text, words) in [
-        ("{{.Task.Slot", "'{{.Task.Slot' is never closed"),
-        ("{{.Nope}}", "there is no field .Nope; the fields are .Service.ID, "),
-        ("{{.Service.Labels.a.b}}", "there is no field .Service.Labels.a.b"),
+fn errors_name_the_problem_and_the_alternatives() {
+    for (text, fragment) in [
+        ("{{.Task.Slot", "unclosed action '{{.Task.Slot'"),
+        ("{{.Nope}}", "unknown field .Nope; the available fields are .Service.ID, "),
+        ("{{.Service.Labels.a.b}}", "unknown field .Service.Labels.a.b"),
         ("{{.Service.Labels.none}}", "the service has no label 'none'"),
-        ("{{call .Service.Labels}}", "there is no function 'call'; the functions here are env, secret, config, and, "),
-        ("{{if .Task.Slot}}x", "'{{if}}' has no end: write '{{end}}'"),
-        ("{{range .Service.Labels}}{{else}}", "'{{range}}' has no end"),
+        (
+            "{{call .Service.Labels}}",
+            "unknown function 'call'; the functions available here are env, secret, config, and, ",
+        ),
+        ("{{if .Task.Slot}}x", "unclosed block '{{if}}': add '{{end}}'"),
+        ("{{range .Service.Labels}}{{else}}", "unclosed block '{{range}}'"),
         ("{{end}}", "unexpected '{{end}}': no block is open"),
         ("{{if .Task.Slot}}{{else}}{{else}}{{end}}", "unexpected '{{else}}'"),
         ("{{if .Task.Slot}}{{define \"a\"}}{{end}}{{end}}", "unexpected '{{define}}'"),
-        ("{{break}}", "unexpected '{{break}}': it must stand in a range"),
+        ("{{break}}", "unexpected '{{break}}': it is only allowed inside a range"),
         ("{{$x}}", "undefined variable \"$x\""),
         ("{{if 1}}{{$x := 1}}{{end}}{{$x = 2}}", "undefined variable \"$x\""),
         ("{{template \"row\"}}", "template \"row\" not defined"),
         ("{{define \"a\"}}{{end}}{{define \"a\"}}{{end}}", "multiple definition of template \"a\""),
         ("{{range .Service.Name}}{{end}}", "range can't iterate over 'web'"),
-        ("{{with .Service}}{{.Slot}}{{end}}", "there is no field .Slot"),
-        ("{{range .Service.Labels}}{{.Name}}{{end}}", "there is no field .Name"),
-        ("{{template \"a\" .Task}}{{define \"a\"}}{{.Hostname}}{{end}}", "there is no field .Hostname"),
-        ("{{eq \"1\" 1}}", "'eq' takes a text or number, and those that it may equal, of the same kind"),
-        ("{{slice .Service.Name 2 9}}", "'slice' takes a text, and from which byte"),
+        ("{{with .Service}}{{.Slot}}{{end}}", "unknown field .Slot"),
+        ("{{range .Service.Labels}}{{.Name}}{{end}}", "unknown field .Name"),
+        ("{{template \"a\" .Task}}{{define \"a\"}}{{.Hostname}}{{end}}", "unknown field .Hostname"),
+        ("{{eq \"1\" 1}}", "'eq' takes a string or number, and one or more values of the same type to compare it with"),
+        ("{{slice .Service.Name 2 9}}", "'slice' takes a string, and start and end byte offsets"),
         ("{{printf \"%s\"}}", "'printf' takes a format"),
         ("{{printf \"%5f\" .Task.Slot}}", "'printf' takes a format"),
-        ("{{env}}", "'env' takes the name of a variable"),
+        ("{{env}}", "'env' takes the name of one of the service's environment variables"),
         ("{{index .Service.Name \"x\"}}", "'index' takes .Service.Labels and a key"),
         ("{{config \"x\"}}", "config target x not found"),
-        ("{{}}", "'{{}}' is not understood"),
-        ("{{$x := }}", "is not understood"),
-        ("{{$x, $y := 1}}", "is not understood"),
-        ("{{.Task.ID .Task.ID}}", "is not understood"),
+        ("{{}}", "invalid action '{{}}'"),
+        ("{{$x := }}", "invalid action"),
+        ("{{$x, $y := 1}}", "invalid action"),
+        ("{{.Task.ID .Task.ID}}", "invalid action"),
     ] {
         let error = expanded(text).unwrap_err().to_string();
-        assert!(error.contains(words), "{text}: {error}");
+        assert!(error.contains(fragment), "{text}: {error}");
     }
     let error = Template::parse("{{env \"X\"}}", Scope::Spec).unwrap_err().to_string();
-    assert!(error.starts_with("there is no function 'env'; the functions here are and, eq, "), "{error}");
+    assert!(error.starts_with("unknown function 'env'; the functions available here are and, eq, "), "{error}");
     let deep = format!("{{{{{}}}}}", "(".repeat(100_000));
     assert!(matches!(expanded(&deep), Err(TemplateError::Syntax(_))));
 }
 
-/// An expression, which may be of the wrong kind where it stands.
+/// Generates an expression, which may have the wrong type for its position.
 fn expression() -> impl Strategy<Value = String> {
     const SIMPLE: &[&str] = &[
         ".",
@@ -208,7 +215,7 @@ fn expression() -> impl Strategy<Value = String> {
         .prop_map(|(function, operand)| format!("{function}{operand}"))
 }
 
-/// Blocks within each other, each with its end.
+/// Generates properly nested blocks.
 fn blocks() -> impl Strategy<Value = String> {
     let leaf = prop_oneof![
         expression().prop_map(|it| format!("{{{{{it}}}}}")),
@@ -228,14 +235,14 @@ fn blocks() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn any_text_is_read_or_refused(
+    fn arbitrary_text_never_panics(
         text in r#"(\{\{|\}\}|- |if |else |end|range |define |block |break|\$x|:=|=|,|\||\(|\)|printf |[ -~]|"|"%s" |\.Task|1 |é){0,40}"#
     ) {
         let _expanded_or_not = expanded(&text);
     }
 
     #[test]
-    fn any_blocks_come_to_an_end(defined in blocks(), text in blocks()) {
+    fn arbitrary_blocks_terminate_within_the_budget(defined in blocks(), text in blocks()) {
         let text = format!("{{{{define \"t\"}}}}{{{{$x := 1}}}}{defined}{{{{end}}}}{{{{$x := \"xyz\"}}}}{text}");
         if let Ok(text) = expanded(&text) {
             prop_assert!(text.len() <= 16 << 20);
@@ -243,7 +250,7 @@ proptest! {
     }
 
     #[test]
-    fn text_without_braces_stays(text in "[^{]*") {
+    fn text_without_braces_is_unchanged(text in "[^{]*") {
         prop_assert_eq!(expanded(&text), Ok(text));
     }
 }

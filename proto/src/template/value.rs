@@ -1,4 +1,5 @@
-//! What an expression comes to, and what is known of a task: which fields there are, before and at expansion.
+//! The static types that templates are checked against during parsing, and the values that they produce during
+//! expansion.
 
 use std::fmt;
 use std::rc::Rc;
@@ -6,11 +7,11 @@ use std::rc::Rc;
 use super::expand::TaskContext;
 use crate::model::Labels;
 
-/// A place in what is known of a task. Two places are none of it: a text of any origin, and what is known at expansion
-/// only.
+/// The static type of an expression: a path into the task context, `Text` for any other string, or `Unknown` if the
+/// type is known only during expansion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
-    All,
+pub(super) enum ContextPath {
+    Root,
     Service,
     ServiceId,
     ServiceName,
@@ -29,46 +30,48 @@ pub(super) enum Place {
     Unknown,
 }
 
-/// Go's structures: what has which fields, in their order.
-const MEMBERS: &[(Place, &str, Place)] = &[
-    (Place::All, "Service", Place::Service),
-    (Place::All, "Node", Place::Node),
-    (Place::All, "Task", Place::Task),
-    (Place::Service, "ID", Place::ServiceId),
-    (Place::Service, "Name", Place::ServiceName),
-    (Place::Service, "Labels", Place::ServiceLabels),
-    (Place::Node, "ID", Place::NodeId),
-    (Place::Node, "Hostname", Place::NodeHostname),
-    (Place::Node, "Platform", Place::NodePlatform),
-    (Place::NodePlatform, "Architecture", Place::NodeArchitecture),
-    (Place::NodePlatform, "OS", Place::NodeOs),
-    (Place::Task, "ID", Place::TaskId),
-    (Place::Task, "Name", Place::TaskName),
-    (Place::Task, "Slot", Place::TaskSlot),
+/// The fields of each Go struct, in declaration order.
+const MEMBERS: &[(ContextPath, &str, ContextPath)] = &[
+    (ContextPath::Root, "Service", ContextPath::Service),
+    (ContextPath::Root, "Node", ContextPath::Node),
+    (ContextPath::Root, "Task", ContextPath::Task),
+    (ContextPath::Service, "ID", ContextPath::ServiceId),
+    (ContextPath::Service, "Name", ContextPath::ServiceName),
+    (ContextPath::Service, "Labels", ContextPath::ServiceLabels),
+    (ContextPath::Node, "ID", ContextPath::NodeId),
+    (ContextPath::Node, "Hostname", ContextPath::NodeHostname),
+    (ContextPath::Node, "Platform", ContextPath::NodePlatform),
+    (ContextPath::NodePlatform, "Architecture", ContextPath::NodeArchitecture),
+    (ContextPath::NodePlatform, "OS", ContextPath::NodeOs),
+    (ContextPath::Task, "ID", ContextPath::TaskId),
+    (ContextPath::Task, "Name", ContextPath::TaskName),
+    (ContextPath::Task, "Slot", ContextPath::TaskSlot),
 ];
 
-impl Place {
-    /// The field of this name; `None`: there is none, whatever the task.
+impl ContextPath {
+    /// Returns the type of the named field, or `None` if no task can have such a field.
     pub(super) fn member(self, name: &str) -> Option<Self> {
         match self {
             Self::Unknown => Some(Self::Unknown),
             Self::ServiceLabels => Some(Self::Text),
-            _ => MEMBERS.iter().find(|(of, field, _)| *of == self && *field == name).map(|(.., member)| *member),
+            _ => {
+                MEMBERS.iter().find(|(parent, field, _)| *parent == self && *field == name).map(|(.., member)| *member)
+            }
         }
     }
 }
 
-/// What an expression comes to.
+/// The value of an expression.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Value<'a> {
     Text(Rc<str>),
-    Truth(bool),
+    Bool(bool),
     Number(i64),
     Labels(&'a Labels),
-    /// A structure.
-    Part(Place, &'a TaskContext),
-    /// The dot of a template that was called without one.
-    Nothing,
+    /// A struct in the task context.
+    Struct(ContextPath, &'a TaskContext),
+    /// The value of dot in a template that was called without an argument.
+    Nil,
 }
 
 impl<'a> Value<'a> {
@@ -76,37 +79,37 @@ impl<'a> Value<'a> {
         Self::Text(text.into())
     }
 
-    /// What is at a place.
-    pub(super) fn at(place: Place, task: &'a TaskContext) -> Self {
-        let text = match place {
-            Place::ServiceLabels => return Self::Labels(&task.service_labels),
-            Place::ServiceId => &task.service_id,
-            Place::ServiceName => &task.service_name,
-            Place::NodeId => &task.node_id,
-            Place::NodeHostname => &task.node_hostname,
-            Place::NodeArchitecture => &task.node_architecture,
-            Place::NodeOs => &task.node_os,
-            Place::TaskId => &task.task_id,
-            Place::TaskName => &task.task_name,
-            Place::TaskSlot => &task.task_slot,
-            other => return Self::Part(other, task),
+    /// Returns the value at `path` in the task context.
+    pub(super) fn at(path: ContextPath, task: &'a TaskContext) -> Self {
+        let text = match path {
+            ContextPath::ServiceLabels => return Self::Labels(&task.service_labels),
+            ContextPath::ServiceId => &task.service_id,
+            ContextPath::ServiceName => &task.service_name,
+            ContextPath::NodeId => &task.node_id,
+            ContextPath::NodeHostname => &task.node_hostname,
+            ContextPath::NodeArchitecture => &task.node_architecture,
+            ContextPath::NodeOs => &task.node_os,
+            ContextPath::TaskId => &task.task_id,
+            ContextPath::TaskName => &task.task_name,
+            ContextPath::TaskSlot => &task.task_slot,
+            other => return Self::Struct(other, task),
         };
         Self::text(text.as_str())
     }
 
-    /// As Go takes values for conditions: what is empty does not hold.
+    /// Follows Go's rule for conditions: empty and zero values are false.
     pub(super) fn is_true(&self) -> bool {
         match self {
             Self::Text(text) => !text.is_empty(),
-            Self::Truth(truth) => *truth,
+            Self::Bool(truth) => *truth,
             Self::Number(number) => *number != 0,
             Self::Labels(labels) => !labels.is_empty(),
-            Self::Part(..) => true,
-            Self::Nothing => false,
+            Self::Struct(..) => true,
+            Self::Nil => false,
         }
     }
 
-    /// What looking at it costs, in the measure of [`super::Allowance`].
+    /// Returns the cost of reading this value, in [`super::Budget`] units.
     pub(super) fn size(&self) -> usize {
         match self {
             Self::Text(text) => text.len(),
@@ -115,23 +118,23 @@ impl<'a> Value<'a> {
     }
 }
 
-/// As Go prints values.
+/// Formats values as Go does.
 impl fmt::Display for Value<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Text(text) => out.write_str(text),
-            Self::Truth(truth) => write!(out, "{truth}"),
+            Self::Bool(truth) => write!(out, "{truth}"),
             Self::Number(number) => write!(out, "{number}"),
             Self::Labels(labels) => {
                 let pairs: Vec<String> = labels.iter().map(|(key, value)| format!("{key}:{value}")).collect();
                 write!(out, "map[{}]", pairs.join(" "))
             }
-            Self::Part(place, task) => {
-                let members = MEMBERS.iter().filter(|(of, ..)| of == place);
+            Self::Struct(path, task) => {
+                let members = MEMBERS.iter().filter(|(parent, ..)| parent == path);
                 let members: Vec<String> = members.map(|(.., member)| Self::at(*member, task).to_string()).collect();
                 write!(out, "{{{}}}", members.join(" "))
             }
-            Self::Nothing => out.write_str("<no value>"),
+            Self::Nil => out.write_str("<no value>"),
         }
     }
 }

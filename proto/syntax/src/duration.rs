@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Why a text is not a duration. The messages start as Go's do.
+/// The text is not a valid duration. The messages begin with the same words as Go's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
     #[error("time: invalid duration {0:?}: write for example 500ms, 5s, 1m30s or 2h")]
@@ -11,7 +11,7 @@ pub enum DurationError {
     NoUnit(String),
     #[error("time: unknown unit {unit:?} in duration {text:?}: use ns, us, ms, s, m or h")]
     Unit { unit: String, text: String },
-    #[error("time: invalid duration {0:?}: 292 years are the longest that the API can say")]
+    #[error("time: invalid duration {0:?}: the API's maximum is 292 years")]
     TooLong(String),
     #[error("duration cannot be negative")]
     Negative,

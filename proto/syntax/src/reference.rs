@@ -33,7 +33,7 @@ impl<'a> Parts<'a> {
         Self { registry, path, tag, digest }
     }
 
-    /// Whether every part matches the grammar. The length of the name is not checked.
+    /// Returns whether every part matches the grammar. The length of the name is not checked.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.registry.is_none_or(is_registry)
@@ -43,14 +43,14 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// Whether `text` is a valid reference whose name, including the registry, is not too long.
+/// Returns whether `text` is a valid reference whose name, including the registry, is not too long.
 #[must_use]
 pub fn is_reference(text: &str) -> bool {
     let parts = Parts::split(text);
     parts.is_valid() && parts.registry.map_or(0, |registry| registry.len() + 1) + parts.path.len() <= NAME_BYTES_MAX
 }
 
-/// Whether `text` is a SHA-256 or SHA-512 digest in the form `algorithm:hex`.
+/// Returns whether `text` is a SHA-256 or SHA-512 digest in the form `algorithm:hex`.
 #[must_use]
 pub fn is_digest(text: &str) -> bool {
     let Some((algorithm, hex)) = text.split_once(':') else { return false };
@@ -91,16 +91,17 @@ fn is_repository(text: &str) -> bool {
     text.split('/').all(is_path_component)
 }
 
-/// Lower-case letters and digits, in runs parted by one dot, one or two underscores, or any number of dashes.
+/// Accepts runs of lowercase letters and digits separated by one dot, one or two underscores, or any number of dashes.
 fn is_path_component(text: &str) -> bool {
     let is_word = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = text.as_bytes();
-    let ends_well = bytes.first().copied().is_some_and(is_word) && bytes.last().copied().is_some_and(is_word);
+    let has_valid_ends = bytes.first().copied().is_some_and(is_word) && bytes.last().copied().is_some_and(is_word);
     let separators = text.split(|c: char| c.is_ascii() && is_word(c as u8)).filter(|run| !run.is_empty());
-    ends_well && separators.into_iter().all(|run| matches!(run, "." | "_" | "__") || run.bytes().all(|b| b == b'-'))
+    has_valid_ends
+        && separators.into_iter().all(|run| matches!(run, "." | "_" | "__") || run.bytes().all(|b| b == b'-'))
 }
 
-/// Whether `text` is a valid tag.
+/// Returns whether `text` is a valid tag.
 #[must_use]
 pub fn is_tag(text: &str) -> bool {
     let is_word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
@@ -115,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn knows_references() {
+    fn accepts_only_valid_references() {
         let digest = format!("a/b@sha256:{}", "0a".repeat(32));
         let good = ["nginx", "a/b:1", "r.example:5000/a_b/c-d:V1.2_x", "localhost/x", "127.0.0.1:5000/web:1", &digest];
         for text in good.into_iter().chain(["[::1]:5000/a", "Host/a", "a__b", "a--b.c"]) {

@@ -1,6 +1,6 @@
 //! Executes a syntax tree: control flow, variable scopes and the accounting of work.
 
-use crate::lex::beginning;
+use crate::lex::excerpt;
 use crate::tree::{Block, Expression, Literal, Node, Target, Template};
 use crate::{Dialect, Error};
 
@@ -13,7 +13,7 @@ pub trait Host {
 
     fn literal(literal: &Literal) -> Self::Value;
 
-    /// Whether `if`, `with`, `and` and `or` treat the value as true.
+    /// Returns whether `if`, `with`, `and` and `or` treat the value as true.
     fn is_true(value: &Self::Value) -> bool;
 
     fn items(value: Self::Value) -> Result<Self::Items, Self::Error>;
@@ -46,7 +46,7 @@ pub trait Host {
         Ok(())
     }
 
-    /// The work of producing a key or a value in a `range`.
+    /// Returns the cost of producing a key or a value in a `range`.
     fn size(_value: &Self::Value) -> usize {
         1
     }
@@ -165,7 +165,7 @@ impl<'a, H: Host> Walk<'a, H> {
             Some(argument) => self.evaluate(argument, dot)?,
             None => H::literal(&Literal::Nil),
         };
-        let nodes = self.template.defined.get(name).ok_or_else(|| Error::UnknownTemplate(beginning(name)))?;
+        let nodes = self.template.defined.get(name).ok_or_else(|| Error::UnknownTemplate(excerpt(name)))?;
         let variables = std::mem::replace(&mut self.variables, vec![("", dot.clone())]);
         let is_outermost = std::mem::replace(&mut self.is_outermost, false);
         self.nodes(nodes, &dot)?;
@@ -248,5 +248,5 @@ impl<'a, H: Host> Walk<'a, H> {
     }
 }
 
-/// Nested blocks and template calls. This bounds the recursion of a template that calls itself.
+/// Maximum depth of nested blocks and template calls. This bounds the recursion of a template that calls itself.
 const DEPTH_MAX: usize = 150;

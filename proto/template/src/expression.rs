@@ -3,7 +3,7 @@
 use std::iter::Peekable;
 use std::vec::IntoIter;
 
-use crate::lex::{Action, Token, beginning};
+use crate::lex::{Action, Token, excerpt};
 use crate::tree::{Expression, Literal, Target};
 use crate::{Dialect, Error};
 
@@ -16,7 +16,7 @@ pub(crate) struct Reader<'a> {
     tokens: Peekable<IntoIter<Token>>,
     dialect: Dialect,
     functions: Functions<'a>,
-    /// Open parentheses.
+    /// Number of open parentheses.
     depth: usize,
 }
 
@@ -107,7 +107,7 @@ impl<'a> Reader<'a> {
     }
 
     fn function(&self, name: &str) -> Result<&'static str, Error> {
-        (self.functions)(name).ok_or_else(|| Error::UnknownFunction(beginning(name)))
+        (self.functions)(name).ok_or_else(|| Error::UnknownFunction(excerpt(name)))
     }
 
     fn operand(&mut self) -> Result<Expression, Error> {
@@ -154,7 +154,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The two kinds of nesting multiply, and the product must fit on the stack of a daemon thread.
+/// Maximum number of nested parentheses, and of commands in one pipeline. The two kinds of nesting multiply, and the
+/// product must fit on the stack of a daemon thread.
 const TASK_DEPTH_MAX: usize = 16;
 
 /// The CLI only runs its own user's templates, so it can be more generous.

@@ -48,7 +48,7 @@ pub(crate) fn parts(mut text: &str, dialect: Dialect) -> Result<Vec<Part>, Error
         let before = if trims { before.trim_start() } else { before };
         parts.push(Part::Text(if trims_before { before.trim_end() } else { before }.to_owned()));
         if !is_comment(action) {
-            parts.push(Part::Action(Action { text: beginning(action), tokens: tokens(action, dialect)? }));
+            parts.push(Part::Action(Action { text: excerpt(action), tokens: tokens(action, dialect)? }));
         }
         (trims, text) = (trims_after, &rest[end + 2..]);
     }
@@ -59,7 +59,7 @@ pub(crate) fn parts(mut text: &str, dialect: Dialect) -> Result<Vec<Part>, Error
 
 /// Finds the first `}}` that is not inside a string or a comment.
 fn end_of_action(action: &str) -> Result<usize, Error> {
-    let unclosed = |in_string| Error::Unclosed { action: beginning(action), in_string };
+    let unclosed = |in_string| Error::Unclosed { action: excerpt(action), in_string };
     if is_comment(action.strip_prefix('-').unwrap_or(action).trim_start()) {
         let end = action.find("*/").and_then(|closed| Some(closed + action[closed..].find("}}")?));
         return end.ok_or_else(|| unclosed(false));
@@ -95,12 +95,12 @@ fn is_comment(action: &str) -> bool {
 
 /// Shortens text from a template so that it fits in an error message.
 #[must_use]
-pub fn beginning(text: &str) -> String {
+pub fn excerpt(text: &str) -> String {
     text.chars().take(QUOTED_CHARS_MAX).collect()
 }
 
 fn tokens(action: &str, dialect: Dialect) -> Result<Vec<Token>, Error> {
-    let syntax = || Error::Syntax { action: beginning(action) };
+    let syntax = || Error::Syntax { action: excerpt(action) };
     let mut tokens = Vec::new();
     let (mut rest, mut joined) = (action, false);
     while let Some(first) = rest.chars().next() {
@@ -109,7 +109,7 @@ fn tokens(action: &str, dialect: Dialect) -> Result<Vec<Token>, Error> {
             (rest, joined) = (after, false);
             continue;
         }
-        let (token, left) = match first {
+        let (token, remaining) = match first {
             '(' => (Token::Open, after),
             ')' => (Token::Close, after),
             '|' => (Token::Pipe, after),
@@ -118,27 +118,27 @@ fn tokens(action: &str, dialect: Dialect) -> Result<Vec<Token>, Error> {
             ':' => (Token::Declare, after.strip_prefix('=').ok_or_else(syntax)?),
             '"' => quoted(after, dialect).ok_or_else(syntax)?,
             '`' => {
-                let (text, left) = after.split_once('`').ok_or_else(syntax)?;
-                (Token::Literal(Literal::Text(text.to_owned())), left)
+                let (text, remaining) = after.split_once('`').ok_or_else(syntax)?;
+                (Token::Literal(Literal::Text(text.to_owned())), remaining)
             }
             '.' => {
-                let (name, left) = word(after);
-                (Token::Field { name: name.to_owned(), joined }, left)
+                let (name, remaining) = word(after);
+                (Token::Field { name: name.to_owned(), joined }, remaining)
             }
             '$' => {
-                let (name, left) = word(after);
-                (Token::Variable(name.to_owned()), left)
+                let (name, remaining) = word(after);
+                (Token::Variable(name.to_owned()), remaining)
             }
             '-' | '+' | '0'..='9' => number(rest, dialect).ok_or_else(syntax)?,
             _ if is_word_char(first) => match word(rest) {
-                (name @ ("true" | "false"), left) => (Token::Literal(Literal::Bool(name == "true")), left),
-                ("nil", left) if dialect == Dialect::Format => (Token::Literal(Literal::Nil), left),
-                (name, left) => (Token::Word(name.to_owned()), left),
+                (name @ ("true" | "false"), remaining) => (Token::Literal(Literal::Bool(name == "true")), remaining),
+                ("nil", remaining) if dialect == Dialect::Format => (Token::Literal(Literal::Nil), remaining),
+                (name, remaining) => (Token::Word(name.to_owned()), remaining),
             },
             _ => return Err(syntax()),
         };
         tokens.push(token);
-        (rest, joined) = (left, true);
+        (rest, joined) = (remaining, true);
     }
     Ok(tokens)
 }
@@ -155,10 +155,10 @@ fn word(text: &str) -> (&str, &str) {
 /// Reads a number from `text`, which starts with a sign or a digit, and returns it with the remaining text.
 fn number(text: &str, dialect: Dialect) -> Option<(Token, &str)> {
     let has_floats = dialect == Dialect::Format;
-    let left = text[1..].trim_start_matches(|char| is_word_char(char) || has_floats && char == '.');
-    let digits = text[..text.len() - left.len()].replace('_', "");
+    let remaining = text[1..].trim_start_matches(|char| is_word_char(char) || has_floats && char == '.');
+    let digits = text[..text.len() - remaining.len()].replace('_', "");
     let float = || digits.parse().ok().filter(|float: &f64| has_floats && float.is_finite()).map(Literal::Float);
-    Some((Token::Literal(digits.parse().ok().map(Literal::Integer).or_else(float)?), left))
+    Some((Token::Literal(digits.parse().ok().map(Literal::Integer).or_else(float)?), remaining))
 }
 
 /// Reads a string that starts after its opening quote, and returns it with the remaining text.

@@ -2,7 +2,8 @@
 //!
 //! This crate owns the syntax and the control flow: actions, pipelines, variables, `if`, `with`, `range`, nested
 //! templates, comments and trim markers. A [`Host`] supplies the values, the functions and the work limit. The daemon
-//! expands task templates with one host, and the CLI formats JSON with another. Each words an [`Error`] for its users.
+//! expands task templates with one host, and the CLI formats JSON with another. Each turns an [`Error`] into its own
+//! user-facing message.
 
 #![forbid(unsafe_code)]
 
@@ -13,7 +14,7 @@ mod parse;
 pub mod tree;
 
 pub use execute::Host;
-pub use lex::beginning;
+pub use lex::excerpt;
 pub use tree::Template;
 
 /// The variant of the language that a template is parsed as.
@@ -30,7 +31,7 @@ pub enum Dialect {
     Format,
 }
 
-/// Why a template cannot be parsed or executed. Quoted actions are shortened with [`beginning`].
+/// Why a template cannot be parsed or executed. Quoted actions are shortened with [`excerpt`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Error {
     /// An action has no `}}`, possibly because a string in it has no closing quote.

@@ -27,7 +27,7 @@ impl Template {
     }
 }
 
-/// What ended a list of nodes.
+/// The action that ended a list of nodes.
 enum Stop<'a> {
     EndOfText,
     End,
@@ -99,7 +99,7 @@ impl<'a> Parser<'a> {
                 }
                 Ok(Node::Call { template, dot })
             }
-            _ if self.loops == 0 => Err(misplaced(keyword, "it must stand in a range")),
+            _ if self.loops == 0 => Err(misplaced(keyword, "it is only allowed inside a range")),
             _ => action.end().map(|()| if keyword == "break" { Node::Break } else { Node::Continue }),
         }
     }
@@ -158,5 +158,5 @@ fn misplaced(keyword: &'static str, reason: &'static str) -> Error {
 
 const KEYWORDS: &[&str] = &["if", "else", "end", "range", "with", "define", "template", "block", "break", "continue"];
 
-/// Nested blocks, counting each `else if`. This bounds the parser's recursion.
+/// Maximum depth of nested blocks, counting each `else if`. This bounds the parser's recursion.
 const BLOCKS_MAX: usize = 100;

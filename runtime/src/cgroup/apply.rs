@@ -1,4 +1,4 @@
-//! Carries plans out: the only writer under the cgroup mounts. It decides nothing.
+//! Executes cgroup plans. This is the only code that writes under the cgroup mounts, and it makes no decisions.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -8,7 +8,7 @@ use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use crate::cgroup::devices::{DEVICE_RULES, program};
 use crate::cgroup::usage::member_pids;
-use crate::cgroup::{Location, Step};
+use crate::cgroup::{CgroupLocation, Step};
 use crate::signal::Signal;
 use crate::sys;
 
@@ -21,12 +21,9 @@ pub(crate) struct CgroupError {
     pub(crate) source: io::Error,
 }
 
-/// Does the steps in order.
-///
-/// # Errors
-/// With the first step that fails, unless it is optional.
+/// Executes the steps in order and stops at the first failure of a non-optional step.
 pub(crate) fn apply<'a>(steps: impl IntoIterator<Item = &'a Step>) -> Result<(), CgroupError> {
-    // Lists of rules go into one file, one write each.
+    // Reuse the open file, because rule lists are written to one file with one write per rule.
     let mut last: Option<(&Path, File)> = None;
     for step in steps {
         let outcome = match (step, &mut last) {
@@ -55,8 +52,8 @@ fn do_step(step: &Step) -> io::Result<()> {
         },
         Step::InheritCpuset(path) => inherit_cpuset(path),
         Step::Write { file, value, .. } => write(file, value),
-        Step::DeviceProgram(path, further) => {
-            let rules: Vec<_> = DEVICE_RULES.iter().copied().chain(further.iter().map(Into::into)).collect();
+        Step::DeviceProgram(path, extra_devices) => {
+            let rules: Vec<_> = DEVICE_RULES.iter().copied().chain(extra_devices.iter().map(Into::into)).collect();
             let directory = File::open(path)?;
             sys::attach_device_program(directory, sys::load_device_program(&program(&rules))?)
         }
@@ -74,15 +71,12 @@ fn inherit_cpuset(path: &Path) -> io::Result<()> {
 }
 
 fn write(file: &Path, value: &str) -> io::Result<()> {
-    // Kernel files take a value in one write, and are never created.
+    // cgroup files take a value in a single write and must never be created.
     OpenOptions::new().write(true).open(file)?.write_all(value.as_bytes())
 }
 
-/// Moves this process into the cgroup.
-///
-/// # Errors
-/// With the first tree that refuses.
-pub(crate) fn enter(location: &Location) -> Result<(), CgroupError> {
+/// Moves this process into the cgroup in every hierarchy.
+pub(crate) fn enter(location: &CgroupLocation) -> Result<(), CgroupError> {
     for (directory, _) in &location.directories {
         write(&directory.join("cgroup.procs"), "0")
             .map_err(|source| CgroupError { what: format!("enter {}", directory.display()), source })?;
@@ -90,11 +84,11 @@ pub(crate) fn enter(location: &Location) -> Result<(), CgroupError> {
     Ok(())
 }
 
-/// Gives a v1 cgroup its final name, with whoever is in it.
+/// Renames a v1 cgroup, including its processes.
 ///
 /// # Errors
-/// With the first tree that refuses; those before it are renamed.
-pub(crate) fn rename(from: &Location, to: &Location) -> Result<(), CgroupError> {
+/// Stops at the first hierarchy that fails. Earlier ones stay renamed.
+pub(crate) fn rename(from: &CgroupLocation, to: &CgroupLocation) -> Result<(), CgroupError> {
     for ((old, _), (new, _)) in from.directories.iter().zip(&to.directories) {
         fs::rename(old, new)
             .map_err(|source| CgroupError { what: format!("rename {} to {}", old.display(), new.display()), source })?;
@@ -102,11 +96,11 @@ pub(crate) fn rename(from: &Location, to: &Location) -> Result<(), CgroupError> 
     Ok(())
 }
 
-/// Removes the cgroup and whatever cgroups the container made below it. What is not there is no error.
+/// Removes the cgroup and any child cgroups that the container created. Idempotent.
 ///
 /// # Errors
-/// When something is still in it (EBUSY): try again once that ended.
-pub(crate) fn remove(location: &Location) -> Result<(), CgroupError> {
+/// Fails with EBUSY if processes remain. Retry after they exit.
+pub(crate) fn remove(location: &CgroupLocation) -> Result<(), CgroupError> {
     for (directory, _) in &location.directories {
         remove_tree(directory)
             .map_err(|source| CgroupError { what: format!("rmdir {}", directory.display()), source })?;
@@ -115,9 +109,9 @@ pub(crate) fn remove(location: &Location) -> Result<(), CgroupError> {
 }
 
 fn remove_tree(directory: &Path) -> io::Result<()> {
-    let gone = |error: &io::Error| matches!(error.kind(), ErrorKind::NotFound);
+    let is_not_found = |error: &io::Error| matches!(error.kind(), ErrorKind::NotFound);
     match fs::remove_dir(directory) {
-        Err(error) if gone(&error) => return Ok(()),
+        Err(error) if is_not_found(&error) => return Ok(()),
         Ok(()) => return Ok(()),
         Err(_) => {}
     }
@@ -126,7 +120,7 @@ fn remove_tree(directory: &Path) -> io::Result<()> {
         remove_tree(&child)?;
     }
     match fs::remove_dir(directory) {
-        Err(error) if !gone(&error) => Err(error),
+        Err(error) if !is_not_found(&error) => Err(error),
         _ => Ok(()),
     }
 }
@@ -142,19 +136,20 @@ fn child_directories(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(children)
 }
 
-/// Removes a cgroup if nothing is in it or below it; leaves it otherwise.
-pub(crate) fn remove_empty(location: &Location) {
+/// Removes a cgroup only if it has no processes or children.
+pub(crate) fn remove_empty(location: &CgroupLocation) {
     for (directory, _) in &location.directories {
-        // In use, gone, or the root: all are fine.
+        // Ignore errors: the cgroup may be in use, already removed or the root.
         let _left = fs::remove_dir(directory);
     }
 }
 
-/// Kills every process in the cgroup. On v1 one after the other: who forks meanwhile is caught by the next call.
+/// Kills every process in the cgroup. On v1 they are killed one by one, so a concurrent fork is caught only by the next
+/// call.
 ///
 /// # Errors
-/// When the kernel's own kill is there and fails.
-pub(crate) fn kill(location: &Location) -> io::Result<()> {
+/// Fails if writing `cgroup.kill` (v2) fails.
+pub(crate) fn kill(location: &CgroupLocation) -> io::Result<()> {
     let Some((directory, _)) = location.directories.first() else { return Ok(()) };
     if location.v2 {
         return match write(&directory.join("cgroup.kill"), "1") {
@@ -165,8 +160,7 @@ pub(crate) fn kill(location: &Location) -> io::Result<()> {
     }
     for pid in member_pids(location) {
         let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) else { continue };
-        // Between reading the list and opening the pidfd it may have ended, and its number be another's: what the
-        // pidfd names must still be in the cgroup.
+        // The PID may have been reused between reading the list and opening the pidfd, so check membership again.
         let Ok(pidfd) = pidfd_open(pid, PidfdFlags::empty()) else { continue };
         if member_pids(location).contains(&pid.as_raw_nonzero().get().cast_unsigned()) {
             let _gone = sys::send_signal(&pidfd, Signal::KILL);

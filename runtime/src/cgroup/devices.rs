@@ -1,18 +1,18 @@
-//! Which devices a container may use: the same list as text for v1 and as an eBPF program for v2.
+//! The device allowlist, as text rules for cgroup v1 and as an eBPF program for v2.
 
 use std::fmt;
 
 use crate::spec::BlockDevice;
 
-/// A device, or a family of them, and what may be done with it.
+/// A device or device range and the allowed access.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DeviceRule {
     /// `c`haracter, `b`lock or `a`ny.
     pub(crate) kind: char,
-    /// `None` is every number.
+    /// `None` matches any number.
     pub(crate) major: Option<u32>,
     pub(crate) minor: Option<u32>,
-    /// Of `r`, `w` and `m` (mknod).
+    /// Any combination of `r`, `w` and `m` (mknod).
     pub(crate) access: &'static str,
 }
 
@@ -33,7 +33,8 @@ const fn rule(kind: char, major: Option<u32>, minor: Option<u32>, access: &'stat
     DeviceRule { kind, major, minor, access }
 }
 
-/// Docker's: any node may be made, few may be opened (null, zero, full, random, urandom, tty, console, ptmx, pts, tun).
+/// Docker's default rules: any device node may be created, but only a few may be opened (null, zero, full, random,
+/// urandom, tty, console, ptmx, pts, tun).
 pub(crate) const DEVICE_RULES: &[DeviceRule] = &[
     rule('c', None, None, "m"),
     rule('b', None, None, "m"),
@@ -49,7 +50,7 @@ pub(crate) const DEVICE_RULES: &[DeviceRule] = &[
     rule('c', Some(10), Some(200), "rwm"),
 ];
 
-/// The eBPF program for v2: allows what a rule allows wholly, refuses the rest.
+/// Builds the v2 eBPF program. It allows an access that a single rule fully covers and denies all others.
 pub(crate) fn program(rules: &[DeviceRule]) -> Vec<u64> {
     // r2 = kind (low half of access_type), r3 = access, r4 = major, r5 = minor
     let mut code = vec![
@@ -67,7 +68,7 @@ pub(crate) fn program(rules: &[DeviceRule]) -> Vec<u64> {
     code
 }
 
-/// Returns 1 when the rule allows the access, falls through otherwise.
+/// Emits instructions that return 1 if the rule allows the access and fall through otherwise.
 fn block(rule: &DeviceRule) -> Vec<u64> {
     let kind = match rule.kind {
         'b' => Some(1),
@@ -77,13 +78,13 @@ fn block(rule: &DeviceRule) -> Vec<u64> {
     let access = rule.access.chars().fold(0, |bits, c| {
         bits | [('m', 1), ('r', 2), ('w', 4)].iter().find(|(k, _)| *k == c).map_or(0, |(_, bit)| *bit)
     });
-    // Each test jumps past the block when it fails; the jump's distance is known once the tests are.
+    // A failed test jumps past the block. The offset is known only after all tests are collected.
     let mut tests: Vec<(u8, u8, i32)> = Vec::new();
     if let Some(kind) = kind {
         tests.push((JUMP_NOT_EQUAL, 2, kind));
     }
     if access != 7 {
-        // Any wanted bit outside the allowed ones.
+        // Fail if any requested access bit is not allowed.
         tests.push((JUMP_ANY_BIT, 3, 7 & !access));
     }
     for (register, number) in [(4, rule.major), (5, rule.minor)] {
@@ -121,7 +122,7 @@ const EXIT: u8 = 0x95;
 mod tests {
     use super::*;
 
-    /// Runs the few instructions that `program` uses.
+    /// Interprets the few instructions that `program` emits.
     fn allowed(code: &[u64], kind: u64, access: u64, major: u64, minor: u64) -> bool {
         let mut registers = [0u64; 11];
         let context = [kind | access << 16, major, minor];
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn the_program_says_what_the_rules_say() {
+    fn program_matches_the_rules() {
         let code = program(DEVICE_RULES);
         const BLOCK: u64 = 1;
         const CHAR: u64 = 2;
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_print_as_v1_wants_them() {
+    fn rules_display_in_v1_format() {
         let text: Vec<String> = DEVICE_RULES.iter().map(ToString::to_string).collect();
         assert_eq!(text[0], "c *:* m");
         assert_eq!(text[2], "c 1:3 rwm");

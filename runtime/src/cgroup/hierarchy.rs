@@ -1,4 +1,4 @@
-//! Which cgroup hierarchies the host has. A hybrid host (v1 controllers, an empty v2 beside them) counts as v1.
+//! Detects the host's cgroup hierarchies. A hybrid host (v1 controllers plus an empty v2 hierarchy) counts as v1.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -8,32 +8,28 @@ use serde::{Deserialize, Serialize};
 /// The host's hierarchies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Hierarchy {
-    /// One tree for each controller, or group of them.
+    /// One hierarchy per controller or group of controllers.
     V1(Vec<Controllers>),
-    /// One tree for all, and the controllers it offers at its root.
+    /// The unified hierarchy and the controllers available at its root.
     V2 { mount: PathBuf, controllers: BTreeSet<String> },
 }
 
-/// One tree of v1.
+/// One v1 hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Controllers {
-    /// Where it is mounted.
     pub(crate) mount: PathBuf,
-    /// `memory`, or several; `name=systemd` for one without controllers.
+    /// Controller names such as `memory`, or `name=systemd` for a named hierarchy without controllers.
     pub(crate) names: Vec<String>,
 }
 
-/// A host on which no container can be confined.
+/// Error for a host with no cgroup hierarchy mounted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("no cgroup hierarchy is mounted: mount one at /sys/fs/cgroup")]
 pub(crate) struct NoHierarchy;
 
 impl Hierarchy {
-    /// Finds them in the text of `/proc/self/mountinfo`; `read_controllers` gives the text of a v2 tree's
-    /// `cgroup.controllers`.
-    ///
-    /// # Errors
-    /// When there is none.
+    /// Detects the hierarchies from the content of `/proc/self/mountinfo`. `read_controllers` returns the content of a
+    /// v2 mount's `cgroup.controllers`.
     pub(crate) fn detect(mountinfo: &str, read_controllers: impl Fn(&Path) -> String) -> Result<Self, NoHierarchy> {
         let mut v1: Vec<Controllers> = Vec::new();
         let mut v2 = None;
@@ -64,7 +60,7 @@ impl Hierarchy {
         Ok(Self::V2 { mount, controllers })
     }
 
-    /// Whether limits of this controller can be set.
+    /// Returns whether the controller is available.
     pub(crate) fn has(&self, controller: &str) -> bool {
         match self {
             Self::V1(trees) => trees.iter().any(|tree| tree.names.iter().any(|name| name == controller)),
@@ -73,7 +69,7 @@ impl Hierarchy {
     }
 }
 
-/// Mount options that are no controllers.
+/// Returns whether a cgroup mount option names a controller.
 fn is_controller(option: &str) -> bool {
     const OTHERS: &[&str] =
         &["rw", "ro", "xattr", "clone_children", "noprefix", "cpuset_v2_mode", "relatime", "favordynmods"];
@@ -111,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn one_tree_is_v2() {
+    fn unified_hierarchy_is_v2() {
         let text = "30 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n";
         let found = Hierarchy::detect(text, |_| "cpuset cpu io memory pids\n".to_owned()).unwrap();
         assert!(found.has("memory") && !found.has("devices"));

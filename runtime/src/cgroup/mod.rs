@@ -1,5 +1,5 @@
-//! Control groups, v1 and v2 behind one plan: what the host has (`hierarchy`), what a container's limits become (`plan`,
-//! pure and printable), carrying it out (`apply`), and reading back (`usage`).
+//! cgroup v1 and v2 support. `hierarchy` detects the host's layout, `plan` converts a container's limits to a printable
+//! list of steps without I/O, `apply` executes them, and `usage` reads statistics.
 
 mod apply;
 mod devices;
@@ -9,5 +9,5 @@ mod usage;
 
 pub(crate) use apply::{CgroupError, apply, enter, kill, remove, remove_empty, rename};
 pub(crate) use hierarchy::{Controllers, Hierarchy};
-pub(crate) use plan::{CgroupPlan, Location, Step};
+pub(crate) use plan::{CgroupLocation, CgroupPlan, Step};
 pub(crate) use usage::{member_pids, oom_kills, stats};

@@ -1,5 +1,5 @@
-//! What a container's limits become on this host: an ordered list of directories and writes. Pure: the host is an
-//! argument. Every limit is in place before the process enters, and so before it runs.
+//! Converts a container's resource limits to an ordered list of cgroup directories and writes. No I/O: the host's
+//! hierarchy is an argument. All limits are set before the process joins the cgroup, and therefore before it runs.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -11,40 +11,41 @@ use crate::cgroup::{Controllers, Hierarchy};
 use crate::failure::Failure;
 use crate::spec::{BlockDevice, Resources};
 
-/// Everything to do for one cgroup, in order: the ancestors, its own directories, its limits, then entering.
+/// The steps to set up one cgroup, in order: its ancestors, its own directories, then its limits. The process joins
+/// afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CgroupPlan {
-    /// Makes the directories above, and hands controllers down on v2.
+    /// Creates the ancestor directories and, on v2, enables controllers for their children.
     pub(crate) ancestors: Vec<Step>,
-    /// Makes the cgroup itself, with what all containers have in common.
+    /// Creates the cgroup with the settings that all containers share.
     pub(crate) own: Vec<Step>,
     /// Sets the limits.
     pub(crate) limits: Vec<Step>,
-    /// Where it is.
-    pub(crate) location: Location,
+    pub(crate) location: CgroupLocation,
 }
 
-/// The directories of one cgroup, one for each tree.
+/// The directories of one cgroup, one per hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Location {
-    /// Its path below every tree's root, `/shoal/abc`.
+pub(crate) struct CgroupLocation {
+    /// Path relative to each hierarchy's root, such as `/shoal/abc`.
     pub(crate) path: String,
     /// Its directories, and for v1 the controllers of each.
     pub(crate) directories: Vec<(PathBuf, Vec<String>)>,
-    /// One tree for all controllers.
+    /// Whether this is the unified (v2) hierarchy.
     pub(crate) v2: bool,
 }
 
-/// One thing to do.
+/// One cgroup setup operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Step {
-    /// Make a directory; it may be there.
+    /// Creates a directory unless it exists.
     MakeDirectory(PathBuf),
-    /// v1 cpuset: a new directory has no CPUs and memory nodes, and nothing may enter before it has.
+    /// Copies the parent's CPUs and memory nodes. A new v1 cpuset has none, and no process can join it until it does.
     InheritCpuset(PathBuf),
-    /// Write a value. An optional one may be impossible on this kernel (swap accounting, a controller not handed down).
+    /// Writes a value. An optional write may fail, for example without swap accounting or if a controller is not
+    /// delegated.
     Write { file: PathBuf, value: String, optional: bool },
-    /// v2: attach the program that decides about devices, and allows these too.
+    /// Attaches the v2 device filter, which also allows the given block devices.
     DeviceProgram(PathBuf, Vec<BlockDevice>),
 }
 
@@ -52,7 +53,7 @@ impl CgroupPlan {
     /// Plans the cgroup `<parent>/<name>`.
     ///
     /// # Errors
-    /// When a limit cannot be, or the host has no controller for it.
+    /// Fails if a limit is invalid or the host lacks its controller.
     pub(crate) fn new(host: &Hierarchy, parent: &str, name: &str, resources: &Resources) -> Result<Self, Failure> {
         check(host, resources)?;
         let parent = checked_parent(parent)?;
@@ -66,14 +67,14 @@ impl CgroupPlan {
         })
     }
 
-    /// The steps in order.
+    /// Returns the steps in order.
     pub(crate) fn steps(&self) -> impl Iterator<Item = &Step> {
         self.ancestors.iter().chain(&self.own).chain(&self.limits)
     }
 }
 
-impl Location {
-    /// The directories of a cgroup by its path below every tree's root.
+impl CgroupLocation {
+    /// Returns the directories for a path relative to each hierarchy's root.
     pub(crate) fn new(host: &Hierarchy, path: &str) -> Self {
         let below = |mount: &Path| mount.join(path.trim_start_matches('/'));
         let (directories, v2) = match host {
@@ -85,7 +86,7 @@ impl Location {
         Self { path: path.to_owned(), directories, v2 }
     }
 
-    /// The directory in which a v1 controller's files are, or the one directory of v2.
+    /// Returns the directory of a v1 controller, or the single v2 directory.
     pub(crate) fn directory(&self, controller: &str) -> Option<&Path> {
         let found = |names: &Vec<String>| self.v2 || names.iter().any(|name| name == controller);
         self.directories.iter().find(|(_, names)| found(names)).map(|(path, _)| path.as_path())
@@ -94,7 +95,7 @@ impl Location {
 
 fn v1(trees: &[Controllers], parent: &str, path: String, resources: &Resources) -> CgroupPlan {
     let below = |tree: &Controllers, path: &str| tree.mount.join(path.trim_start_matches('/'));
-    let make = |tree: &Controllers, path: &str| {
+    let create_steps = |tree: &Controllers, path: &str| {
         let directory = below(tree, path);
         let cpuset = tree.names.iter().any(|name| name == "cpuset");
         let inherit = cpuset.then(|| Step::InheritCpuset(directory.clone()));
@@ -103,10 +104,10 @@ fn v1(trees: &[Controllers], parent: &str, path: String, resources: &Resources) 
     let mut ancestors = Vec::new();
     for tree in trees {
         for ancestor in prefixes(parent) {
-            ancestors.extend(make(tree, &ancestor));
+            ancestors.extend(create_steps(tree, &ancestor));
         }
     }
-    let mut own: Vec<Step> = trees.iter().flat_map(|tree| make(tree, &path)).collect();
+    let mut own: Vec<Step> = trees.iter().flat_map(|tree| create_steps(tree, &path)).collect();
     for tree in trees.iter().filter(|tree| tree.names.iter().any(|name| name == "devices")) {
         own.extend(v1_devices(&below(tree, &path)));
     }
@@ -116,7 +117,7 @@ fn v1(trees: &[Controllers], parent: &str, path: String, resources: &Resources) 
             limits.extend(v1_limits(name, &below(tree, &path), resources));
         }
     }
-    let location = Location::new(&Hierarchy::V1(trees.to_vec()), &path);
+    let location = CgroupLocation::new(&Hierarchy::V1(trees.to_vec()), &path);
     CgroupPlan { ancestors, own, limits, location }
 }
 
@@ -126,7 +127,7 @@ fn v1_limits(controller: &str, directory: &Path, resources: &Resources) -> Vec<S
     let mut add = |file: &str, value: Option<String>| steps.extend(value.map(|value| write(file, value)));
     match controller {
         "memory" => {
-            // A fresh cgroup has no limit of memory and swap together, so the smaller one comes first.
+            // A new cgroup has no memory+swap limit, so set the smaller memory limit first.
             add("memory.limit_in_bytes", resources.memory.map(text));
             add("memory.soft_limit_in_bytes", resources.memory_reservation.map(text));
             if let Some(value) = memory_and_swap(resources) {
@@ -158,7 +159,7 @@ fn v1_limits(controller: &str, directory: &Path, resources: &Resources) -> Vec<S
     steps
 }
 
-/// The same for all containers, so that it can be done before one is asked for.
+/// Returns the default device rules. They are the same for all containers, so they can be applied ahead of time.
 fn v1_devices(directory: &Path) -> impl Iterator<Item = Step> {
     let write = |file: &str, value: String| Step::Write { file: directory.join(file), value, optional: false };
     let deny = write("devices.deny", "a".to_owned());
@@ -169,7 +170,7 @@ fn v1_devices(directory: &Path) -> impl Iterator<Item = Step> {
 fn v2(mount: &Path, controllers: &[&str], path: String, resources: &Resources) -> CgroupPlan {
     let below = |path: &str| mount.join(path.trim_start_matches('/'));
     let directory = below(&path);
-    let hand_down = |at: &Path| {
+    let enable_controllers = |at: &Path| {
         let file = at.join("cgroup.subtree_control");
         controllers.iter().map(move |name| Step::Write {
             file: file.clone(),
@@ -177,11 +178,11 @@ fn v2(mount: &Path, controllers: &[&str], path: String, resources: &Resources) -
             optional: true,
         })
     };
-    let mut ancestors: Vec<Step> = hand_down(mount).collect();
+    let mut ancestors: Vec<Step> = enable_controllers(mount).collect();
     for ancestor in prefixes(Path::new(&path).parent().and_then(Path::to_str).unwrap_or("/")) {
         let ancestor = below(&ancestor);
         ancestors.push(Step::MakeDirectory(ancestor.clone()));
-        ancestors.extend(hand_down(&ancestor));
+        ancestors.extend(enable_controllers(&ancestor));
     }
     let mut limits = Vec::new();
     let mut add = |file: &str, value: Option<String>| {
@@ -214,11 +215,11 @@ fn v2(mount: &Path, controllers: &[&str], path: String, resources: &Resources) -
         ancestors,
         own,
         limits,
-        location: Location { path, directories: vec![(directory, Vec::new())], v2: true },
+        location: CgroupLocation { path, directories: vec![(directory, Vec::new())], v2: true },
     }
 }
 
-/// `/a/b` gives `/a`, `/a/b`.
+/// Returns every prefix of a path: `/a/b` gives `/a` and `/a/b`.
 fn prefixes(path: &str) -> Vec<String> {
     let mut prefix = String::new();
     path.split('/')
@@ -231,7 +232,7 @@ fn prefixes(path: &str) -> Vec<String> {
         .collect()
 }
 
-/// Memory and swap together, as Docker counts: as much swap as memory unless told otherwise; -1 is no limit.
+/// Returns the memory+swap limit. As in Docker, it defaults to twice the memory limit, and -1 means unlimited.
 fn memory_and_swap(resources: &Resources) -> Option<i64> {
     let memory = i64::try_from(resources.memory?).ok()?;
     match resources.memory_swap {
@@ -240,14 +241,14 @@ fn memory_and_swap(resources: &Resources) -> Option<i64> {
     }
 }
 
-/// Microseconds of CPU time a period, and the period.
+/// Returns the CFS quota and period in microseconds.
 fn cpu_quota(resources: &Resources) -> Option<(i64, u64)> {
     let period = resources.cpu_period.filter(|period| *period != 0).unwrap_or(CPU_PERIOD_US);
     if let Some(quota) = resources.cpu_quota.filter(|quota| *quota != 0) {
         return Some((quota, period));
     }
     match resources.nano_cpus.filter(|cpus| *cpus != 0) {
-        // The kernel takes no quota under a millisecond.
+        // The kernel rejects a quota below one millisecond.
         Some(cpus) => {
             let quota = u128::from(cpus) * u128::from(period) / 1_000_000_000;
             Some((i64::try_from(quota).unwrap_or(i64::MAX).max(1000), period))
@@ -260,8 +261,8 @@ fn pids(resources: &Resources) -> Option<String> {
     resources.pids.map(|pids| if pids > 0 { text(pids) } else { "max".to_owned() })
 }
 
-/// v1 shares (2 to 262144, 1024 neutral) as v2 weight (1 to 10000, 100 neutral), in the linear way that runc and
-/// systemd long had, so that a host moved to v2 keeps its proportions.
+/// Converts v1 shares (2 to 262144, default 1024) to a v2 weight (1 to 10000, default 100). It uses the linear mapping
+/// that runc and systemd long used, so proportions are kept when a host moves to v2.
 fn weight(shares: u64) -> u64 {
     1 + (shares.clamp(2, 262_144) - 2) * 9999 / 262_142
 }
@@ -271,12 +272,12 @@ fn text(value: impl fmt::Display) -> String {
 }
 
 fn checked_parent(parent: &str) -> Result<&str, Failure> {
-    let sound =
+    let is_valid =
         parent.starts_with('/') && !parent.contains('\0') && !parent.split('/').any(|part| part == ".." || part == ".");
-    if sound {
+    if is_valid {
         return Ok(parent.trim_end_matches('/')).map(|trimmed| if trimmed.is_empty() { "/" } else { trimmed });
     }
-    Err(invalid("cgroup_parent", parent, "give an absolute path without . and .."))
+    Err(invalid("cgroup_parent", parent, "use an absolute path without . or .."))
 }
 
 fn check(host: &Hierarchy, resources: &Resources) -> Result<(), Failure> {
@@ -293,12 +294,12 @@ fn check(host: &Hierarchy, resources: &Resources) -> Result<(), Failure> {
     for (controller, field, value) in wanted {
         if let Some(value) = value.filter(|_| !host.has(controller)) {
             let remedy =
-                format!("this host's kernel offers no {controller} controller; leave the limit out or enable it");
+                format!("this host's kernel has no {controller} controller; remove the limit or enable the controller");
             return Err(invalid(field, &value, &remedy));
         }
     }
     if let Some(memory) = resources.memory.filter(|memory| *memory < MEMORY_MIN) {
-        return Err(invalid("resources.memory", &text(memory), "give at least 6 MiB (6291456)"));
+        return Err(invalid("resources.memory", &text(memory), "use at least 6 MiB (6291456)"));
     }
     match (resources.memory, resources.memory_swap) {
         (None, Some(swap)) if swap != 0 => {
@@ -308,19 +309,19 @@ fn check(host: &Hierarchy, resources: &Resources) -> Result<(), Failure> {
             return Err(invalid(
                 "resources.memory_swap",
                 &text(swap),
-                "it counts memory too: give at least resources.memory",
+                "it includes memory, so use at least resources.memory",
             ));
         }
         (_, Some(swap)) if swap < -1 => {
-            return Err(invalid("resources.memory_swap", &text(swap), "give bytes, or -1 for no limit"));
+            return Err(invalid("resources.memory_swap", &text(swap), "use a size in bytes, or -1 for no limit"));
         }
         _ => {}
     }
     if let Some(shares) = resources.cpu_shares.filter(|shares| !(2..=262_144).contains(shares)) {
-        return Err(invalid("resources.cpu_shares", &text(shares), "give 2 to 262144"));
+        return Err(invalid("resources.cpu_shares", &text(shares), "use a value from 2 to 262144"));
     }
     if let Some(period) = resources.cpu_period.filter(|period| *period != 0 && !(1000..=1_000_000).contains(period)) {
-        return Err(invalid("resources.cpu_period", &text(period), "give 1000 to 1000000 microseconds"));
+        return Err(invalid("resources.cpu_period", &text(period), "use a value from 1000 to 1000000 microseconds"));
     }
     Ok(())
 }
@@ -350,7 +351,7 @@ impl fmt::Display for Step {
 
 /// The kernel's own default period.
 const CPU_PERIOD_US: u64 = 100_000;
-/// Docker's least limit: less does not hold a process at all.
+/// Docker's minimum memory limit. A process cannot run in less.
 const MEMORY_MIN: u64 = 6 << 20;
 const V2_CONTROLLERS: &[&str] = &["cpu", "cpuset", "io", "memory", "pids"];
 

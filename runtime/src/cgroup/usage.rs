@@ -1,38 +1,38 @@
-//! What the kernel says about a cgroup: use, limits, kills.
+//! Reads a cgroup's usage, limits and OOM kills.
 
 use std::fs;
 use std::path::Path;
 
-use crate::cgroup::Location;
+use crate::cgroup::CgroupLocation;
 use crate::state::Stats;
 
-/// How many processes of it the kernel killed because its memory limit was reached; 0 when nobody counts.
-pub(crate) fn oom_kills(location: &Location) -> u64 {
+/// Returns the number of OOM kills in the cgroup, or 0 if the kernel does not report it.
+pub(crate) fn oom_kills(location: &CgroupLocation) -> u64 {
     let Some(directory) = location.directory("memory") else { return 0 };
     let file = if location.v2 { "memory.events" } else { "memory.oom_control" };
     keyed(&read(&directory.join(file)), "oom_kill").unwrap_or(0)
 }
 
-/// Processes in it, by their ids on the host.
-pub(crate) fn member_pids(location: &Location) -> Vec<u32> {
+/// Returns the host PIDs of the cgroup's processes.
+pub(crate) fn member_pids(location: &CgroupLocation) -> Vec<u32> {
     let Some((directory, _)) = location.directories.first() else { return Vec::new() };
     read(&directory.join("cgroup.procs")).lines().filter_map(|line| line.parse().ok()).collect()
 }
 
-/// What it uses now.
-pub(crate) fn stats(location: &Location) -> Stats {
+/// Returns the cgroup's current resource usage.
+pub(crate) fn stats(location: &CgroupLocation) -> Stats {
     if location.v2 { v2(location) } else { v1(location) }
 }
 
-fn v1(location: &Location) -> Stats {
+fn v1(location: &CgroupLocation) -> Stats {
     let file = |controller: &str, name: &str| {
         location.directory(controller).map(|directory| read(&directory.join(name))).unwrap_or_default()
     };
     let number = |controller: &str, name: &str| file(controller, name).trim().parse::<u64>().ok();
     let (memory, cpu) = (file("memory", "memory.stat"), file("cpu", "cpu.stat"));
     let account = file("cpuacct", "cpuacct.stat");
-    let ticks = |key| keyed(&account, key).map(|ticks| ticks * NANOS_A_TICK);
-    let served = file("blkio", "blkio.throttle.io_service_bytes_recursive");
+    let ticks = |key| keyed(&account, key).map(|ticks| ticks * NANOS_PER_TICK);
+    let io_stats = file("blkio", "blkio.throttle.io_service_bytes_recursive");
     Stats {
         memory_usage: number("memory", "memory.usage_in_bytes"),
         memory_inactive_file: keyed(&memory, "total_inactive_file"),
@@ -45,18 +45,18 @@ fn v1(location: &Location) -> Stats {
         cpu_throttled: keyed(&cpu, "throttled_time"),
         pids: number("pids", "pids.current"),
         pids_limit: number("pids", "pids.max"),
-        bytes_read: of_devices(&served, " Read "),
-        bytes_written: of_devices(&served, " Write "),
+        bytes_read: sum_over_devices(&io_stats, " Read "),
+        bytes_written: sum_over_devices(&io_stats, " Write "),
     }
 }
 
-fn v2(location: &Location) -> Stats {
+fn v2(location: &CgroupLocation) -> Stats {
     let file =
         |name: &str| location.directories.first().map(|(directory, _)| read(&directory.join(name))).unwrap_or_default();
     let number = |name: &str| file(name).trim().parse::<u64>().ok();
     let (memory, cpu) = (file("memory.stat"), file("cpu.stat"));
     let micros = |key| keyed(&cpu, key).map(|micros| micros * 1000);
-    let served = file("io.stat");
+    let io_stats = file("io.stat");
     Stats {
         memory_usage: number("memory.current"),
         memory_inactive_file: keyed(&memory, "inactive_file"),
@@ -69,30 +69,30 @@ fn v2(location: &Location) -> Stats {
         cpu_throttled: micros("throttled_usec"),
         pids: number("pids.current"),
         pids_limit: number("pids.max"),
-        bytes_read: of_devices(&served, " rbytes="),
-        bytes_written: of_devices(&served, " wbytes="),
+        bytes_read: sum_over_devices(&io_stats, " rbytes="),
+        bytes_written: sum_over_devices(&io_stats, " wbytes="),
     }
 }
 
-/// The number after a key in `key number` lines.
+/// Returns the number that follows `key` in a file of `key number` lines.
 fn keyed(text: &str, key: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' ')?.trim().parse().ok())
 }
 
-/// The sum of the numbers after a word, in lines of one device each; absent when no device was used.
-fn of_devices(text: &str, word: &str) -> Option<u64> {
-    let number = |line: &str| line.split_once(word)?.1.split_whitespace().next()?.parse::<u64>().ok();
+/// Sums the number that follows `marker` on each per-device line. Returns `None` if no line matches.
+fn sum_over_devices(text: &str, marker: &str) -> Option<u64> {
+    let number = |line: &str| line.split_once(marker)?.1.split_whitespace().next()?.parse::<u64>().ok();
     text.lines().filter_map(number).reduce(u64::saturating_add)
 }
 
-/// A figure that cannot be read is one that this kernel does not keep: it is reported as absent.
+/// Reads a cgroup file. An unreadable file means that this kernel lacks the statistic, so it is reported as absent.
 fn read(file: &Path) -> String {
     fs::read_to_string(file).unwrap_or_default()
 }
 
 /// cpuacct.stat counts in USER_HZ, which is 100 on every architecture that runs containers.
-const NANOS_A_TICK: u64 = 10_000_000;
-/// v1 writes "no limit" as the largest page count; nothing real is near 2^62.
+const NANOS_PER_TICK: u64 = 10_000_000;
+/// v1 reports "no limit" as the maximum page count. No real limit is near 2^62.
 const V1_NO_LIMIT: u64 = 1 << 62;
 
 #[cfg(test)]
@@ -110,8 +110,8 @@ mod tests {
     fn devices_add_up() {
         let (v1, v2) =
             ("8:0 Read 5\n8:0 Write 7\n8:16 Read 1\nTotal 13\n", "8:0 rbytes=5 wbytes=7 rios=1\n8:16 rbytes=1\n");
-        assert_eq!((of_devices(v1, " Read "), of_devices(v1, " Write ")), (Some(6), Some(7)));
-        assert_eq!((of_devices(v2, " rbytes="), of_devices(v2, " wbytes=")), (Some(6), Some(7)));
-        assert_eq!(of_devices("", " rbytes="), None);
+        assert_eq!((sum_over_devices(v1, " Read "), sum_over_devices(v1, " Write ")), (Some(6), Some(7)));
+        assert_eq!((sum_over_devices(v2, " rbytes="), sum_over_devices(v2, " wbytes=")), (Some(6), Some(7)));
+        assert_eq!(sum_over_devices("", " rbytes="), None);
     }
 }

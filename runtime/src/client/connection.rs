@@ -1,5 +1,5 @@
-//! One connection: requests out under a lock, answers paired by sequence number, events to the subscribers. A thread
-//! of its own reads; it ends with the connection.
+//! One connection to the keeper. Requests are written under a lock, responses are matched by sequence number, and
+//! events go to the subscribers. A dedicated thread reads until the connection closes.
 
 use std::collections::HashMap;
 use std::io;
@@ -13,79 +13,79 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use crate::client::KeeperError;
 use crate::client::events::Subscribers;
-use crate::client::holds::Holds;
+use crate::client::fd_store::FdStore;
 use crate::limits::CALL_TIMEOUT;
 use crate::state::Event;
-use crate::wire::{Answer, Decoder, Frame, FrameError, Kind, Request, Welcome, receive, send_all};
+use crate::wire::{Decoder, Frame, FrameError, Kind, Request, Response, Welcome, receive, send_all};
 
 /// An open connection. The locks guard the socket and the callers' channels, and are not held while waiting.
 #[derive(Debug)]
 pub(super) struct Connection {
     socket: UnixStream,
     writing: Mutex<()>,
-    waiting: Mutex<Waiting>,
+    pending: Mutex<PendingCalls>,
     sequence: AtomicU32,
     /// The keeper's protocol version, if a mismatch ended the connection.
     unsupported_version: OnceLock<u8>,
 }
 
-/// What comes without being asked for.
+/// Receivers for unsolicited messages: events and file descriptors.
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     pub(super) subscribers: Subscribers,
-    pub(super) holds: Holds,
+    pub(super) fd_store: FdStore,
 }
 
-/// Who waits for which answer; `None` once the connection is lost.
-type Waiting = Option<HashMap<u32, SyncSender<Reply>>>;
+/// Calls that await a response, by sequence number. `None` once the connection is lost.
+type PendingCalls = Option<HashMap<u32, SyncSender<Reply>>>;
 
-/// An answer and what came with it.
+/// A response and its attached file descriptors.
 #[derive(Debug)]
 pub(super) struct Reply {
-    pub(super) answer: Answer,
+    pub(super) response: Response,
     pub(super) descriptors: Vec<OwnedFd>,
 }
 
 impl Connection {
-    /// Connects, without saying anything yet.
+    /// Connects without sending anything.
     pub(super) fn open(path: &Path) -> Result<Self, KeeperError> {
         let socket =
             UnixStream::connect(path).map_err(|source| KeeperError::Connect { socket: path.to_owned(), source })?;
         Ok(Self {
             socket,
             writing: Mutex::new(()),
-            waiting: Mutex::new(Some(HashMap::new())),
+            pending: Mutex::new(Some(HashMap::new())),
             sequence: AtomicU32::new(1),
             unsupported_version: OnceLock::new(),
         })
     }
 
-    /// Greets the keeper. The reading thread must run already.
-    pub(super) fn greet(&self) -> Result<Welcome, KeeperError> {
-        match self.call(&Request::Hello)?.answer {
-            Answer::Welcome(welcome) => Ok(welcome),
+    /// Performs the `Hello` handshake. The reader thread must already be running.
+    pub(super) fn handshake(&self) -> Result<Welcome, KeeperError> {
+        match self.call(&Request::Hello)?.response {
+            Response::Welcome(welcome) => Ok(welcome),
             other => Err(unexpected(&other)),
         }
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for the response.
     pub(super) fn call(&self, request: &Request) -> Result<Reply, KeeperError> {
         self.call_with(request, Vec::new())
     }
 
-    /// Sends a request and descriptors with it, and waits for its answer.
+    /// Sends a request with file descriptors and waits for the response.
     pub(super) fn call_with(&self, request: &Request, descriptors: Vec<OwnedFd>) -> Result<Reply, KeeperError> {
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
         let body = serde_json::to_vec(request).map_err(|error| KeeperError::Protocol(error.to_string()))?;
         let frame = Frame { kind: Kind::Request, sequence, body, descriptors };
         let bytes = frame.encode().map_err(|error| KeeperError::Protocol(error.to_string()))?;
         let (sender, receiver) = sync_channel(1);
-        match self.waiting.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
-            Some(waiting) => waiting.insert(sequence, sender),
+        match self.pending.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
+            Some(pending) => pending.insert(sequence, sender),
             None => return Err(self.disconnected()),
         };
         {
-            let _one_at_a_time = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+            let _write_guard = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
             let descriptors: Vec<_> = frame.descriptors.iter().map(AsFd::as_fd).collect();
             if send_all(self.socket.as_fd(), &bytes, &descriptors).is_err() {
                 self.forget(sequence);
@@ -93,7 +93,7 @@ impl Connection {
             }
         }
         match receiver.recv_timeout(CALL_TIMEOUT) {
-            Ok(Reply { answer: Answer::Failed(failure), .. }) => Err(KeeperError::Refused(failure)),
+            Ok(Reply { response: Response::Failed(failure), .. }) => Err(KeeperError::Rejected(failure)),
             Ok(reply) => Ok(reply),
             Err(RecvTimeoutError::Disconnected) => Err(self.disconnected()),
             Err(RecvTimeoutError::Timeout) => {
@@ -103,21 +103,21 @@ impl Connection {
         }
     }
 
-    /// Reads until the connection ends; then every waiting call fails.
+    /// Reads until the connection closes, then fails all pending calls.
     pub(super) fn read(&self, inbox: &Inbox) {
-        // Whatever ended it (the keeper is gone, or speaks nonsense), the connection is of no further use.
+        // The connection is unusable whether the keeper exited or sent invalid data.
         if let Err(error) = self.read_frames(inbox)
             && let Ok(FrameError::Version(version)) = error.downcast()
         {
             self.unsupported_version.get_or_init(|| version);
         }
         self.close();
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
-    /// Ends the connection from this side.
+    /// Closes the connection.
     pub(super) fn close(&self) {
-        // It fails only when the connection is gone already.
+        // This fails only if the connection is already closed.
         let _gone = self.socket.shutdown(Shutdown::Both);
     }
 
@@ -131,32 +131,32 @@ impl Connection {
             }
             decoder.push(&buffer[..received.bytes], received.descriptors).map_err(io::Error::other)?;
             while let Some(frame) = decoder.next().map_err(io::Error::other)? {
-                self.take(frame, inbox)?;
+                self.handle_frame(frame, inbox)?;
             }
         }
     }
 
-    fn take(&self, frame: Frame, inbox: &Inbox) -> io::Result<()> {
+    fn handle_frame(&self, frame: Frame, inbox: &Inbox) -> io::Result<()> {
         match frame.kind {
             Kind::Event => {
                 let event = serde_json::from_slice::<Event>(&frame.body)?;
-                inbox.holds.hear(&event);
+                inbox.fd_store.handle_event(&event);
                 inbox.subscribers.publish(&event);
             }
-            Kind::Hold => {
+            Kind::StoredFd => {
                 if let Some(descriptor) = frame.descriptors.into_iter().next() {
-                    inbox.holds.take(serde_json::from_slice(&frame.body)?, descriptor);
+                    inbox.fd_store.insert(serde_json::from_slice(&frame.body)?, descriptor);
                 }
             }
-            Kind::Answer => {
-                let answer = serde_json::from_slice::<Answer>(&frame.body)?;
+            Kind::Response => {
+                let response = serde_json::from_slice::<Response>(&frame.body)?;
                 let waiter = {
-                    let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-                    waiting.as_mut().and_then(|waiting| waiting.remove(&frame.sequence))
+                    let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+                    pending.as_mut().and_then(|pending| pending.remove(&frame.sequence))
                 };
                 if let Some(waiter) = waiter {
-                    // The caller may have given up in this moment; its descriptors are closed with the reply.
-                    let _given_up = waiter.try_send(Reply { answer, descriptors: frame.descriptors });
+                    // The caller may have just timed out. Dropping the reply then closes its descriptors.
+                    let _given_up = waiter.try_send(Reply { response, descriptors: frame.descriptors });
                 }
             }
             Kind::Request => return Err(io::Error::other("the keeper sent a request")),
@@ -171,16 +171,16 @@ impl Connection {
     }
 
     fn forget(&self, sequence: u32) {
-        if let Some(waiting) = self.waiting.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
-            waiting.remove(&sequence);
+        if let Some(pending) = self.pending.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
+            pending.remove(&sequence);
         }
     }
 }
 
-/// An answer of another kind than the request has.
-pub(super) fn unexpected(answer: &Answer) -> KeeperError {
-    let text = format!("{answer:?}");
-    KeeperError::Protocol(format!("an answer of another kind: {}", text.chars().take(64).collect::<String>()))
+/// Returns the error for a response whose type does not match the request.
+pub(super) fn unexpected(response: &Response) -> KeeperError {
+    let text = format!("{response:?}");
+    KeeperError::Protocol(format!("unexpected response type: {}", text.chars().take(64).collect::<String>()))
 }
 
 const READ_BYTES: usize = 64 << 10;

@@ -1,4 +1,4 @@
-//! Why a call to the keeper failed.
+//! Errors from calls to the keeper.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,46 +6,31 @@ use std::path::PathBuf;
 use crate::failure::Failure;
 use crate::wire::PROTOCOL_VERSION;
 
-/// Why a call to the keeper failed. `Refused` is the keeper's own answer; with every other variant the outcome of the
-/// call is unknown, and `list` tells it.
+/// Error from a call to the keeper. `Rejected` is the keeper's own response. With any other variant the call's outcome
+/// is unknown; use `list` to find out.
 #[derive(Debug, thiserror::Error)]
 pub enum KeeperError {
-    /// The keeper refused or failed, and said why.
+    /// The keeper rejected the request or failed to execute it.
     #[error(transparent)]
-    Refused(#[from] Failure),
-    /// Nobody answers at the socket.
+    Rejected(#[from] Failure),
+    /// Nothing is listening on the socket.
     #[error("connect to the keeper at {}", socket.display())]
-    Connect {
-        /// Where.
-        socket: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// The keeper's program could not be started.
+    Connect { socket: PathBuf, source: io::Error },
+    /// The keeper binary could not be started.
     #[error("start the keeper {}", binary.display())]
-    Launch {
-        /// The program.
+    Launch { binary: PathBuf, source: io::Error },
+    /// The keeper exited before it started serving.
+    #[error("the keeper {} exited immediately: {message}", binary.display())]
+    ExitedAtStartup {
         binary: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// The keeper's program ended before it served.
-    #[error("the keeper {} ended at once: {message}", binary.display())]
-    Launched {
-        /// The program.
-        binary: PathBuf,
-        /// What it said.
+        /// The keeper's stderr output.
         message: String,
     },
     /// The connection was lost during the call.
     #[error("the connection to the keeper was lost")]
     Disconnected,
-    /// No answer in time.
-    #[error("the keeper did not answer within {seconds} s")]
-    Timeout {
-        /// How long was waited.
-        seconds: u64,
-    },
+    #[error("the keeper did not respond within {seconds} s")]
+    Timeout { seconds: u64 },
     /// The keeper belongs to a newer release.
     #[error(
         "the running keeper uses protocol version {version}, but this program supports only version \
@@ -55,7 +40,7 @@ pub enum KeeperError {
         /// The keeper's protocol version.
         version: u8,
     },
-    /// The keeper says something this program does not understand.
-    #[error("the keeper broke the protocol: {0}")]
+    /// The keeper sent a message that this client does not understand.
+    #[error("protocol violation by the keeper: {0}")]
     Protocol(String),
 }

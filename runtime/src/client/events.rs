@@ -1,14 +1,14 @@
-//! Streams of events: bounded, and honest about what did not fit.
+//! Bounded event streams that report overflow with `Event::Lagged`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::limits::EVENTS_HELD_MAX;
+use crate::limits::EVENT_QUEUE_MAX;
 use crate::state::Event;
 
-/// What one subscriber sees, from the moment it subscribed.
+/// One subscriber's events, starting from when it subscribed.
 #[derive(Debug)]
 pub struct Events {
     receiver: Receiver<Event>,
@@ -16,7 +16,7 @@ pub struct Events {
 }
 
 impl Events {
-    /// Waits for the next event; `None` once the keeper's handle and all its clones are gone.
+    /// Waits for the next event. Returns `None` once all keeper handles are dropped.
     pub fn next(&self) -> Option<Event> {
         if self.lagged.swap(false, Ordering::AcqRel) {
             return Some(Event::Lagged);
@@ -24,10 +24,10 @@ impl Events {
         self.receiver.recv().ok()
     }
 
-    /// Waits for the next event for at most so long; `Ok(None)` when none came.
+    /// Waits for the next event, or returns `Ok(None)` on timeout.
     ///
     /// # Errors
-    /// Once the keeper's handle and all its clones are gone.
+    /// Fails once all keeper handles are dropped.
     pub fn next_timeout(&self, timeout: Duration) -> Result<Option<Event>, Closed> {
         if self.lagged.swap(false, Ordering::AcqRel) {
             return Ok(Some(Event::Lagged));
@@ -39,10 +39,10 @@ impl Events {
         }
     }
 
-    /// The next event if there is one now.
+    /// Returns the next event without waiting.
     ///
     /// # Errors
-    /// Once the keeper's handle and all its clones are gone.
+    /// Fails once all keeper handles are dropped.
     pub fn try_next(&self) -> Result<Option<Event>, Closed> {
         if self.lagged.swap(false, Ordering::AcqRel) {
             return Ok(Some(Event::Lagged));
@@ -55,9 +55,9 @@ impl Events {
     }
 }
 
-/// The keeper's handle and all its clones are gone: no event will come.
+/// All keeper handles were dropped, so no more events will arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the handle of the keeper is closed")]
+#[error("the keeper handle is closed")]
 pub struct Closed;
 
 /// The subscribers of one handle. The lock guards senders only; it is never held while waiting.
@@ -68,13 +68,13 @@ pub(super) struct Subscribers {
 
 impl Subscribers {
     pub(super) fn add(&self) -> Events {
-        let (sender, receiver) = sync_channel(EVENTS_HELD_MAX);
+        let (sender, receiver) = sync_channel(EVENT_QUEUE_MAX);
         let lagged = Arc::new(AtomicBool::new(false));
         self.senders.lock().unwrap_or_else(PoisonError::into_inner).push((sender, Arc::clone(&lagged)));
         Events { receiver, lagged }
     }
 
-    /// Gives the event to everybody; who has no room is told so instead.
+    /// Sends the event to every subscriber. A subscriber whose queue is full is marked as lagged instead.
     pub(super) fn publish(&self, event: &Event) {
         self.senders.lock().unwrap_or_else(PoisonError::into_inner).retain(|(sender, lagged)| {
             match sender.try_send(event.clone()) {
@@ -88,7 +88,7 @@ impl Subscribers {
         });
     }
 
-    /// Forgets everybody: their streams end.
+    /// Removes all subscribers, which ends their streams.
     pub(super) fn close(&self) {
         self.senders.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
@@ -99,10 +99,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_subscriber_learns_that_it_missed_something() {
+    fn slow_subscriber_receives_lagged() {
         let subscribers = Subscribers::default();
         let events = subscribers.add();
-        for _ in 0..EVENTS_HELD_MAX {
+        for _ in 0..EVENT_QUEUE_MAX {
             subscribers.publish(&Event::Lagged);
         }
         assert!(!events.lagged.load(Ordering::Acquire));

@@ -1,4 +1,4 @@
-//! The handle: one method for each thing the keeper does, and the thread that keeps the connection up.
+//! The keeper handle, with one method per request, and the thread that reconnects it.
 
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -12,38 +12,35 @@ use crate::limits::{GRACE_MAX, SPAWN_TIMEOUT};
 use crate::signal::Signal;
 use crate::spec::{ContainerId, ContainerSpec, ExecSpec};
 use crate::state::{ContainerState, Event, ExecId, Stats, UnreadableRecord};
-use crate::wire::{Answer, Held, Request, Streams, Welcome};
+use crate::wire::{Request, Response, StoredFdKind, Streams, Welcome};
 
-/// The keeper. Clones share one connection; every method may block and be called from any thread.
+/// Handle to the keeper. Clones share one connection. Every method may block and can be called from any thread.
 #[derive(Debug, Clone)]
 pub struct Keeper {
     shared: Arc<Shared>,
 }
 
-/// A container that was made.
+/// Result of creating a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Created {
-    /// Process id of its first process on the host.
+    /// Host PID of the container's init process.
     pub pid: u32,
 }
 
-/// Who the keeper is.
+/// Identity of the running keeper.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeeperInfo {
-    /// Its process id.
     pub pid: u32,
-    /// Its program's version.
     pub version: String,
 }
 
-/// A process started by `exec`, and its streams. `Event::ExecExited` tells how it ended.
+/// A process started by `exec`, and its streams. `Event::ExecExited` reports its exit.
 #[derive(Debug)]
 pub struct ExecHandle {
-    /// Names it.
     pub exec: ExecId,
     /// Process id on the host.
     pub pid: u32,
-    /// Its streams. The keeper reads none of them: whoever holds them must, or the process stalls.
+    /// The keeper does not read these streams. The holder must drain them or the process blocks.
     pub stdio: Stdio,
 }
 
@@ -63,12 +60,13 @@ pub enum Stdio {
     },
 }
 
-/// The streams of a container, from now on. A client that does not read is detached; the container never waits.
+/// A container's streams from the time of attaching. A client that does not read is detached, so the container never
+/// blocks.
 #[derive(Debug)]
 pub struct Attachment {
     /// The container has a terminal: stdout is its one raw stream, and there is no stderr.
     pub terminal: bool,
-    /// Writable; absent when it was not asked for, or when the container has none.
+    /// Writable. `None` if it was not requested or the container has no stdin.
     pub stdin: Option<OwnedFd>,
     /// Readable.
     pub stdout: OwnedFd,
@@ -77,22 +75,22 @@ pub struct Attachment {
 }
 
 impl Keeper {
-    /// Connects to a keeper that runs.
+    /// Connects to a running keeper.
     ///
     /// # Errors
-    /// When nobody answers there, or in another version of the protocol.
+    /// Fails if no keeper is listening or its protocol version is unsupported.
     pub fn connect(socket: impl Into<PathBuf>) -> Result<Self, KeeperError> {
-        Self::begin(Target { socket: socket.into(), launch: None, takeover: Takeover::NotNeeded })
+        Self::open(Target { socket: socket.into(), launch: None, takeover: Takeover::NotNeeded })
     }
 
-    /// Connects to the keeper, and starts it first when it does not run. It outlives the caller: it is in a session and
-    /// a cgroup of its own. A keeper that runs another program than `options.binary` is taken over first.
+    /// Connects to the keeper, starting it if necessary. The keeper runs in its own session and cgroup, so it outlives
+    /// the caller. A keeper that runs a binary other than `options.binary` is taken over first.
     ///
     /// # Errors
-    /// When it cannot be started or does not answer.
+    /// Fails if the keeper cannot be started or does not respond.
     pub fn launch(options: KeeperOptions) -> Result<Self, KeeperError> {
         let takeover = Takeover::attempt(&options);
-        Self::begin(Target { socket: options.socket.clone(), launch: Some(options), takeover })
+        Self::open(Target { socket: options.socket.clone(), launch: Some(options), takeover })
     }
 
     /// The result of the takeover that `launch` attempted.
@@ -100,15 +98,12 @@ impl Keeper {
         &self.shared.target.takeover
     }
 
-    /// The container records that the keeper cannot read. A version 1 keeper reports none.
-    ///
-    /// # Errors
-    /// When the keeper is unreachable.
+    /// Returns the container records that the keeper cannot read. A version 1 keeper reports none.
     pub fn unreadable_records(&self) -> Result<Vec<UnreadableRecord>, KeeperError> {
-        match self.call(&Request::UnreadableRecords).map(|reply| reply.answer) {
-            Ok(Answer::UnreadableRecords { records }) => Ok(records),
+        match self.call(&Request::UnreadableRecords).map(|reply| reply.response) {
+            Ok(Response::UnreadableRecords { records }) => Ok(records),
             Ok(other) => Err(unexpected(&other)),
-            Err(KeeperError::Refused(failure)) if failure.is_unknown_request() => Ok(Vec::new()),
+            Err(KeeperError::Rejected(failure)) if failure.is_unknown_request() => Ok(Vec::new()),
             Err(error) => Err(error),
         }
     }
@@ -120,100 +115,89 @@ impl Keeper {
 
     /// Copies of the containers' terminal masters.
     pub(crate) fn terminals(&self) -> Vec<(ContainerId, OwnedFd)> {
-        self.shared.inbox.holds.terminals()
+        self.shared.inbox.fd_store.terminals()
     }
 
-    /// Who the keeper is.
-    ///
-    /// # Errors
-    /// When the keeper is not there.
+    /// Returns the keeper's PID and version.
     pub fn info(&self) -> Result<KeeperInfo, KeeperError> {
-        match self.call(&Request::Hello)?.answer {
-            Answer::Welcome(Welcome { pid, version }) => Ok(KeeperInfo { pid, version }),
+        match self.call(&Request::Hello)?.response {
+            Response::Welcome(Welcome { pid, version }) => Ok(KeeperInfo { pid, version }),
             other => Err(unexpected(&other)),
         }
     }
 
-    /// Makes a container; its command waits for `start`.
+    /// Creates a container. Its command does not run until `start`.
     ///
     /// # Errors
-    /// When it cannot be made; nothing of it is left then.
+    /// Fails if the container cannot be created. Nothing is left behind.
     pub fn create(&self, spec: &ContainerSpec) -> Result<Created, KeeperError> {
-        self.make(spec, false)
+        self.create_container(spec, false)
     }
 
-    /// Makes a container and starts its command: `create` and `start` in one message.
+    /// Creates and starts a container with one request.
     ///
     /// # Errors
-    /// When it cannot be made or started; nothing of it is left then.
+    /// Fails if the container cannot be created or started. Nothing is left behind.
     pub fn run(&self, spec: &ContainerSpec) -> Result<Created, KeeperError> {
-        self.make(spec, true)
+        self.create_container(spec, true)
     }
 
-    /// Executes the command of a container that `create` made. When that fails the container is `exited` with
-    /// Docker's code (`StartFailure::exit_code`), until it is deleted.
+    /// Runs the command of a created container. If that fails, the container stays `exited` with Docker's exit code
+    /// (`StartFailure::exit_code`) until it is deleted.
     ///
     /// # Errors
-    /// When there is no such container, it was started before, or its command cannot be executed.
+    /// Fails if the container does not exist, was already started or its command cannot be executed.
     pub fn start(&self, id: &ContainerId) -> Result<(), KeeperError> {
-        self.done(&Request::Start { id: id.clone() })
+        self.call_expecting_done(&Request::Start { id: id.clone() })
     }
 
-    /// Sends a signal to the first process.
-    ///
-    /// # Errors
-    /// When there is no such container, or it ended.
+    /// Sends a signal to the container's init process. Fails if the container does not exist or has exited.
     pub fn signal(&self, id: &ContainerId, signal: Signal) -> Result<(), KeeperError> {
-        self.done(&Request::Signal { id: id.clone(), signal })
+        self.call_expecting_done(&Request::Signal { id: id.clone(), signal })
     }
 
-    /// Asks the container to end with a signal (its own stop signal when none is given), and kills it after the grace
-    /// period; without a period it is never killed. Returns at once: `Event::Exited` tells the rest. A container that
-    /// ended already is no error.
+    /// Sends `signal` (by default the container's stop signal) and kills the container after the grace period. With no
+    /// grace period it is never killed. Returns immediately; `Event::Exited` reports the exit. Succeeds if the
+    /// container has already exited.
     ///
     /// # Errors
-    /// When there is no such container.
+    /// Fails if the container does not exist.
     pub fn stop(&self, id: &ContainerId, signal: Option<Signal>, grace: Option<Duration>) -> Result<(), KeeperError> {
         let grace_ms = grace.map(|grace| u64::try_from(grace.min(GRACE_MAX).as_millis()).unwrap_or(u64::MAX));
-        self.done(&Request::Stop { id: id.clone(), signal, grace_ms })
+        self.call_expecting_done(&Request::Stop { id: id.clone(), signal, grace_ms })
     }
 
-    /// Containers that need a lease are killed once the host has been up for so long, unless a later time is told before.
-    ///
-    /// # Errors
-    /// When the keeper is not there.
+    /// Sets the lease deadline, as time since boot. Containers that require a lease are killed at that time unless it
+    /// is extended first.
     pub fn hold_lease(&self, until: Duration) -> Result<(), KeeperError> {
-        self.done(&Request::HoldLease { until_ms: u64::try_from(until.as_millis()).unwrap_or(u64::MAX) })
+        self.call_expecting_done(&Request::HoldLease { until_ms: u64::try_from(until.as_millis()).unwrap_or(u64::MAX) })
     }
 
-    /// Forgets a container, killing it first when it runs. When this returns its processes, mounts and cgroups are
-    /// gone; its log files stay.
+    /// Deletes a container, killing it first if it is running. On return its processes, mounts and cgroups are gone;
+    /// its log files remain.
     ///
     /// # Errors
-    /// When there is no such container.
+    /// Fails if the container does not exist.
     pub fn delete(&self, id: &ContainerId) -> Result<(), KeeperError> {
-        self.done(&Request::Delete { id: id.clone() })
+        self.call_expecting_done(&Request::Delete { id: id.clone() })
     }
 
-    /// Every container the keeper knows, those that ended while nobody was connected included.
-    ///
-    /// # Errors
-    /// When the keeper is not there.
+    /// Lists all containers, including those that exited while no client was connected.
     pub fn list(&self) -> Result<Vec<ContainerState>, KeeperError> {
-        match self.call(&Request::List)?.answer {
-            Answer::List { containers } => Ok(containers),
+        match self.call(&Request::List)?.response {
+            Response::List { containers } => Ok(containers),
             other => Err(unexpected(&other)),
         }
     }
 
-    /// Starts a further process in a running container.
+    /// Starts an additional process in a running container.
     ///
     /// # Errors
-    /// When there is no such container, it does not run, or the command cannot be executed.
+    /// Fails if the container does not exist or is not running, or the command cannot be executed.
     pub fn exec(&self, id: &ContainerId, spec: &ExecSpec) -> Result<ExecHandle, KeeperError> {
-        let Reply { answer, descriptors } =
+        let Reply { response, descriptors } =
             self.call(&Request::Exec { id: id.clone(), spec: Box::new(spec.clone()) })?;
-        let Answer::Exec { exec, pid, streams } = answer else { return Err(unexpected(&answer)) };
+        let Response::Exec { exec, pid, streams } = response else { return Err(unexpected(&response)) };
         let mut descriptors = descriptors.into_iter();
         let stdio = if streams.terminal {
             Stdio::Terminal(expected(descriptors.next())?)
@@ -227,30 +211,24 @@ impl Keeper {
         Ok(ExecHandle { exec, pid, stdio })
     }
 
-    /// Sets the size of the terminal of an exec process.
-    ///
-    /// # Errors
-    /// When it ended or has no terminal.
+    /// Resizes an exec process's terminal. Fails if the process has exited or has no terminal.
     pub fn exec_resize(&self, exec: &ExecId, rows: u16, columns: u16) -> Result<(), KeeperError> {
-        self.done(&Request::ExecResize { exec: exec.clone(), rows, columns })
+        self.call_expecting_done(&Request::ExecResize { exec: exec.clone(), rows, columns })
     }
 
-    /// Sends a signal to an exec process.
-    ///
-    /// # Errors
-    /// When it ended.
+    /// Sends a signal to an exec process. Fails if it has exited.
     pub fn exec_signal(&self, exec: &ExecId, signal: Signal) -> Result<(), KeeperError> {
-        self.done(&Request::ExecSignal { exec: exec.clone(), signal })
+        self.call_expecting_done(&Request::ExecSignal { exec: exec.clone(), signal })
     }
 
-    /// Hands out the streams of a container, from now on; works before `start`, so that nothing is missed.
+    /// Attaches to a container's streams. Call this before `start` to receive all output.
     ///
     /// # Errors
-    /// When there is no such container, or it ended.
+    /// Fails if the container does not exist or has exited.
     pub fn attach(&self, id: &ContainerId, stdin: bool) -> Result<Attachment, KeeperError> {
-        let Reply { answer, descriptors } = self.call(&Request::Attach { id: id.clone(), stdin })?;
-        let Answer::Attached { streams: Streams { terminal, stdin, stderr, .. } } = answer else {
-            return Err(unexpected(&answer));
+        let Reply { response, descriptors } = self.call(&Request::Attach { id: id.clone(), stdin })?;
+        let Response::Attached { streams: Streams { terminal, stdin, stderr, .. } } = response else {
+            return Err(unexpected(&response));
         };
         let mut descriptors = descriptors.into_iter();
         Ok(Attachment {
@@ -261,48 +239,42 @@ impl Keeper {
         })
     }
 
-    /// The keeper lets go of its own end of stdin: the container reads its end once every attached client has too.
+    /// Closes the keeper's end of the container's stdin. The container sees EOF once all attached clients have closed
+    /// theirs.
     ///
     /// # Errors
-    /// When there is no such container.
+    /// Fails if the container does not exist.
     pub fn close_stdin(&self, id: &ContainerId) -> Result<(), KeeperError> {
-        self.shared.inbox.holds.release(id, Held::Stdin);
-        self.done(&Request::CloseStdin { id: id.clone() })
+        self.shared.inbox.fd_store.release(id, StoredFdKind::Stdin);
+        self.call_expecting_done(&Request::CloseStdin { id: id.clone() })
     }
 
-    /// Sets the size of the container's terminal.
-    ///
-    /// # Errors
-    /// When there is no such container, it ended or has no terminal.
+    /// Resizes the container's terminal. Fails if the container does not exist, has exited or has no terminal.
     pub fn resize(&self, id: &ContainerId, rows: u16, columns: u16) -> Result<(), KeeperError> {
-        self.done(&Request::Resize { id: id.clone(), rows, columns })
+        self.call_expecting_done(&Request::Resize { id: id.clone(), rows, columns })
     }
 
-    /// What the container uses now.
-    ///
-    /// # Errors
-    /// When there is no such container, or it ended.
+    /// Returns the container's resource usage. Fails if it does not exist or has exited.
     pub fn stats(&self, id: &ContainerId) -> Result<Stats, KeeperError> {
-        match self.call(&Request::Stats { id: id.clone() })?.answer {
-            Answer::Stats(stats) => Ok(*stats),
+        match self.call(&Request::Stats { id: id.clone() })?.response {
+            Response::Stats(stats) => Ok(*stats),
             other => Err(unexpected(&other)),
         }
     }
 
-    /// Events from now on. Subscribe first and `list` then: so nothing falls between.
+    /// Subscribes to future events. Subscribe before calling `list` so that no change is missed.
     pub fn subscribe(&self) -> Events {
         self.shared.inbox.subscribers.add()
     }
 
-    /// Ends the keeper, when it holds no container. The handle and its clones are of no use afterwards: they would
-    /// start the next one.
+    /// Shuts the keeper down. The handle and its clones are unusable afterwards.
     ///
     /// # Errors
-    /// When it holds one.
+    /// Fails if the keeper still has containers.
     pub fn shutdown(&self) -> Result<(), KeeperError> {
         let connection = self.shared.connection()?;
-        let close = |closed| self.shared.link.lock().unwrap_or_else(PoisonError::into_inner).closed = closed;
-        // Before the keeper can end: its end must find the handle closed.
+        let close = |closed| self.shared.state.lock().unwrap_or_else(PoisonError::into_inner).closed = closed;
+        // Mark the handle closed first, so that the keeper's exit does not trigger a restart.
         close(true);
         let outcome = connection.call(&Request::Shutdown);
         if outcome.is_err() {
@@ -311,16 +283,16 @@ impl Keeper {
         outcome.map(drop)
     }
 
-    fn make(&self, spec: &ContainerSpec, start: bool) -> Result<Created, KeeperError> {
-        match self.call(&Request::Create { spec: Box::new(spec.clone()), start })?.answer {
-            Answer::Created { pid } => Ok(Created { pid }),
+    fn create_container(&self, spec: &ContainerSpec, start: bool) -> Result<Created, KeeperError> {
+        match self.call(&Request::Create { spec: Box::new(spec.clone()), start })?.response {
+            Response::Created { pid } => Ok(Created { pid }),
             other => Err(unexpected(&other)),
         }
     }
 
-    fn done(&self, request: &Request) -> Result<(), KeeperError> {
-        match self.call(request)?.answer {
-            Answer::Done => Ok(()),
+    fn call_expecting_done(&self, request: &Request) -> Result<(), KeeperError> {
+        match self.call(request)?.response {
+            Response::Done => Ok(()),
             other => Err(unexpected(&other)),
         }
     }
@@ -329,70 +301,70 @@ impl Keeper {
         self.shared.connection()?.call(request)
     }
 
-    fn begin(target: Target) -> Result<Self, KeeperError> {
+    fn open(target: Target) -> Result<Self, KeeperError> {
         let inbox = Arc::new(Inbox::default());
         let connection = target.open(&inbox)?;
         let shared = Arc::new(Shared {
             target,
             inbox,
-            link: Mutex::new(Link { connection: Some(Arc::clone(&connection.0)), closed: false }),
+            state: Mutex::new(ConnectionState { connection: Some(Arc::clone(&connection.0)), closed: false }),
             changed: Condvar::new(),
         });
         let watched = Arc::downgrade(&shared);
         thread::Builder::new()
             .name("keeper-client".to_owned())
-            .spawn(move || watch(&watched, connection))
+            .spawn(move || reconnect_loop(&watched, connection))
             .map_err(|source| KeeperError::Connect { socket: shared.target.socket.clone(), source })?;
         Ok(Self { shared })
     }
 }
 
-/// What all clones share. The lock guards the connection, not facts.
+/// State shared by all clones. The lock guards only the connection.
 #[derive(Debug)]
 struct Shared {
     target: Target,
     inbox: Arc<Inbox>,
-    link: Mutex<Link>,
+    state: Mutex<ConnectionState>,
     changed: Condvar,
 }
 
 #[derive(Debug)]
-struct Link {
-    /// Absent while the keeper is out of reach.
+struct ConnectionState {
+    /// `None` while the keeper is unreachable.
     connection: Option<Arc<Connection>>,
-    /// The keeper was told to end: nobody connects any more.
+    /// The keeper was asked to shut down, so the handle must not reconnect.
     closed: bool,
 }
 
 impl Shared {
-    /// The connection; while the keeper is out of reach, waits a while for its return.
+    /// Returns the connection. If the keeper is unreachable, waits for it with a timeout.
     fn connection(&self) -> Result<Arc<Connection>, KeeperError> {
         let deadline = Instant::now() + SPAWN_TIMEOUT;
-        let mut link = self.link.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
-            if let Some(connection) = &link.connection {
+            if let Some(connection) = &state.connection {
                 return Ok(Arc::clone(connection));
             }
             let left = deadline.saturating_duration_since(Instant::now());
-            if link.closed || left.is_zero() {
+            if state.closed || left.is_zero() {
                 return Err(KeeperError::Disconnected);
             }
-            (link, _) = self.changed.wait_timeout(link, left).unwrap_or_else(PoisonError::into_inner);
+            (state, _) = self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner);
         }
     }
 }
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        let link = self.link.get_mut().unwrap_or_else(PoisonError::into_inner);
-        if let Some(connection) = link.connection.take() {
+        let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
+        if let Some(connection) = state.connection.take() {
             connection.close();
         }
         self.inbox.subscribers.close();
     }
 }
 
-/// Which keeper, and how to start it.
+/// The keeper's socket and how to start it.
 #[derive(Debug)]
 struct Target {
     socket: PathBuf,
@@ -401,11 +373,11 @@ struct Target {
 }
 
 /// A connection and the thread that reads it.
-type Reading = (Arc<Connection>, thread::JoinHandle<()>);
+type ConnectionAndReader = (Arc<Connection>, thread::JoinHandle<()>);
 
 impl Target {
-    /// Connects and greets; starts the keeper first when it does not run and may be started.
-    fn open(&self, inbox: &Arc<Inbox>) -> Result<Reading, KeeperError> {
+    /// Connects and performs the handshake. Starts the keeper first if it is not running and launch options are set.
+    fn open(&self, inbox: &Arc<Inbox>) -> Result<ConnectionAndReader, KeeperError> {
         match (self.open_running(inbox), &self.launch) {
             (Err(KeeperError::Connect { .. }), Some(options)) => {
                 options.launch()?;
@@ -415,23 +387,24 @@ impl Target {
         }
     }
 
-    fn open_running(&self, inbox: &Arc<Inbox>) -> Result<Reading, KeeperError> {
+    fn open_running(&self, inbox: &Arc<Inbox>) -> Result<ConnectionAndReader, KeeperError> {
         let connection = Arc::new(Connection::open(&self.socket)?);
-        let (reading, heard) = (Arc::clone(&connection), Arc::clone(inbox));
+        let (reading, reader_inbox) = (Arc::clone(&connection), Arc::clone(inbox));
         let reader = thread::Builder::new()
             .name("keeper-events".to_owned())
-            .spawn(move || reading.read(&heard))
+            .spawn(move || reading.read(&reader_inbox))
             .map_err(|source| KeeperError::Connect { socket: self.socket.clone(), source })?;
-        for (id, master) in inbox.holds.terminals() {
-            // Refused by a keeper that has it already, or whose container ended: neither needs it.
-            if let Err(KeeperError::Refused(_)) =
+        for (id, master) in inbox.fd_store.terminals() {
+            // The keeper rejects this if it already has the terminal or the container has exited. The copy is not
+            // needed in either case.
+            if let Err(KeeperError::Rejected(_)) =
                 connection.call_with(&Request::Restore { id: id.clone() }, vec![master])
             {
-                inbox.holds.release(&id, Held::Terminal);
+                inbox.fd_store.release(&id, StoredFdKind::Terminal);
             }
         }
-        // The greeting comes last because it makes the keeper send new copies, which must not be released above.
-        if let Err(error) = connection.greet() {
+        // The handshake comes last because it makes the keeper send new copies, which must not be released above.
+        if let Err(error) = connection.handshake() {
             connection.close();
             return Err(error);
         }
@@ -439,20 +412,20 @@ impl Target {
     }
 }
 
-/// Waits for each connection's end and makes the next one, until the last handle is gone.
-fn watch(shared: &Weak<Shared>, first: Reading) {
+/// Reconnects whenever the connection closes, until the last handle is dropped.
+fn reconnect_loop(shared: &Weak<Shared>, first: ConnectionAndReader) {
     let mut reader = first.1;
     drop(first.0);
     let mut pause = RECONNECT_PAUSE_MIN;
     loop {
-        // A reader that panicked has lost its connection like one that returned.
+        // Treat a reader that panicked like one that returned.
         let _ended = reader.join();
         reader = loop {
             let Some(shared) = shared.upgrade() else { return };
             {
-                let mut link = shared.link.lock().unwrap_or_else(PoisonError::into_inner);
-                link.connection = None;
-                if link.closed {
+                let mut state = shared.state.lock().unwrap_or_else(PoisonError::into_inner);
+                state.connection = None;
+                if state.closed {
                     shared.changed.notify_all();
                     shared.inbox.subscribers.close();
                     return;
@@ -460,7 +433,7 @@ fn watch(shared: &Weak<Shared>, first: Reading) {
             }
             shared.inbox.subscribers.publish(&Event::Lagged);
             if let Ok((connection, reader)) = shared.target.open(&shared.inbox) {
-                shared.link.lock().unwrap_or_else(PoisonError::into_inner).connection = Some(connection);
+                shared.state.lock().unwrap_or_else(PoisonError::into_inner).connection = Some(connection);
                 shared.changed.notify_all();
                 shared.inbox.subscribers.publish(&Event::Lagged);
                 pause = RECONNECT_PAUSE_MIN;
@@ -474,7 +447,7 @@ fn watch(shared: &Weak<Shared>, first: Reading) {
 }
 
 fn expected(descriptor: Option<OwnedFd>) -> Result<OwnedFd, KeeperError> {
-    descriptor.ok_or_else(|| KeeperError::Protocol("a descriptor is missing from an answer".to_owned()))
+    descriptor.ok_or_else(|| KeeperError::Protocol("a response is missing a file descriptor".to_owned()))
 }
 
 const RECONNECT_PAUSE_MIN: Duration = Duration::from_millis(10);

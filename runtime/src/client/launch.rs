@@ -1,18 +1,18 @@
-//! Starting a keeper. The program detaches itself; what is started here ends as soon as the keeper serves.
+//! Starts a keeper. The keeper daemonizes, and the process spawned here exits once it is serving.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use crate::client::KeeperError;
 
-/// Which keeper, and how to start it when it does not run.
+/// The keeper's location and how to start it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeeperOptions {
-    /// The program `shoal-runtime`.
+    /// Path to the `shoal-runtime` binary.
     pub binary: PathBuf,
-    /// Its unix socket. One socket, one keeper: a second one on the same state directory refuses to start.
+    /// The keeper's Unix socket. A second keeper with the same state directory refuses to start.
     pub socket: PathBuf,
-    /// Where it keeps what must outlive it, on a file system that ends with the host's uptime (`/run`).
+    /// Directory for state that must outlive the keeper. It must be on a filesystem that is cleared on reboot (`/run`).
     pub state_directory: PathBuf,
     /// Absolute cgroup path for containers that name none.
     pub cgroup_parent: String,
@@ -51,6 +51,6 @@ impl KeeperOptions {
             return Ok(());
         }
         let message = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        Err(KeeperError::Launched { binary: self.binary.clone(), message })
+        Err(KeeperError::ExitedAtStartup { binary: self.binary.clone(), message })
     }
 }

@@ -1,13 +1,14 @@
-//! The client of the keeper, as `shoald` uses it: one cheap handle, blocking calls, a bounded stream of events.
+//! Client for the container supervisor (the keeper), used by `shoald`. It provides a cheap handle, blocking calls and a
+//! bounded event stream.
 //!
-//! A handle stays good while the keeper is replaced: it connects again by itself (and starts a keeper again, when it
-//! was made with `Keeper::launch`), and tells subscribers that they may have missed something (`Event::Lagged`).
+//! A handle stays valid when the keeper is replaced. It reconnects automatically, restarts the keeper if it was created
+//! with `Keeper::launch`, and sends subscribers `Event::Lagged` because they may have missed events.
 
 mod connection;
 mod error;
 mod events;
+mod fd_store;
 mod handle;
-mod holds;
 mod launch;
 mod takeover;
 

@@ -8,7 +8,7 @@ use std::thread;
 use crate::client::KeeperOptions;
 use crate::limits::SPAWN_TIMEOUT;
 
-/// What `Keeper::launch` did about a keeper that was already running.
+/// Outcome of the takeover that `Keeper::launch` attempts on an already running keeper.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Takeover {
     /// No keeper was running, or it already ran the installed program.

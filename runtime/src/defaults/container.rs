@@ -1,4 +1,4 @@
-//! Docker's defaults for rights, paths and sizes.
+//! Docker's default capabilities, paths and sizes.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use crate::signal::Signal;
 /// AUDIT_WRITE, SETFCAP.
 pub const CAPABILITIES: CapabilitySet = CapabilitySet::from_bits(0xa804_25fb);
 
-/// Hidden, because they tell about the host or let a container disturb it.
+/// Paths that are masked because they expose host information or could disturb the host.
 pub const MASKED_PATHS: &[&str] = &[
     "/proc/asound",
     "/proc/acpi",
@@ -25,13 +25,12 @@ pub const MASKED_PATHS: &[&str] = &[
     "/sys/devices/virtual/powercap",
 ];
 
-/// Readable, never writable.
+/// Paths that are mounted read-only.
 pub const READONLY_PATHS: &[&str] = &["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
 /// Size of `/dev/shm`, bytes.
 pub const SHM_SIZE: u64 = 64 << 20;
 
-/// Asks a process to end.
 pub const STOP_SIGNAL: Signal = Signal::TERM;
 
 /// The `PATH` of a process whose environment has none.

@@ -1,4 +1,4 @@
-//! What a container gets when nobody says otherwise: Docker's own defaults, as constants.
+//! Docker's container defaults, as constants.
 
 mod container;
 mod seccomp;

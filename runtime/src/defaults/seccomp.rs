@@ -2,7 +2,7 @@
 
 use crate::seccomp::{Action, ArgumentRule, Comparison, Conditions, Profile, Rule};
 
-/// The profile. What it does not allow fails with EPERM.
+/// Returns the default profile. System calls that it does not allow fail with EPERM.
 pub fn seccomp_profile() -> Profile {
     let mut syscalls = vec![allow(ALWAYS)];
     syscalls.extend(SOCKET_FAMILIES.iter().map(|family| allow_if(&["socket"], equal(0, *family))));
@@ -17,8 +17,8 @@ pub fn seccomp_profile() -> Profile {
         ..allow(names)
     }));
     let no_admin = || Conditions { caps: vec!["CAP_SYS_ADMIN".to_owned()], ..Conditions::default() };
-    // No new namespaces without CAP_SYS_ADMIN. The flags of clone3 are behind a pointer, where no filter can look:
-    // ENOSYS makes libraries fall back to clone.
+    // Deny new namespaces without CAP_SYS_ADMIN. A filter cannot inspect clone3's flags, which are behind a pointer, so
+    // return ENOSYS to make libraries fall back to clone.
     let namespaces = ArgumentRule { index: 0, value: CLONE_NEW, value_two: 0, op: Comparison::MaskedEqual };
     syscalls.push(Rule { excludes: no_admin(), ..allow_if(&["clone"], namespaces) });
     syscalls.push(Rule {
@@ -92,8 +92,8 @@ const WITH_CAPABILITY: &[(&str, &[&str])] = &[
     ("CAP_PERFMON", &["perf_event_open"]),
 ];
 
-/// By subject. Names of other architectures and of older kernels are there too: the generator skips what it does not
-/// know.
+/// Grouped by subject. The list includes names from other architectures and older kernels; the compiler skips unknown
+/// ones.
 #[rustfmt::skip]
 const ALWAYS: &[&str] = &[
     // files
@@ -154,7 +154,7 @@ const ALWAYS: &[&str] = &[
     "ipc", "mq_getsetattr", "mq_notify", "mq_open", "mq_timedreceive", "mq_timedreceive_time64", "mq_timedsend",
     "mq_timedsend_time64", "mq_unlink", "msgctl", "msgget", "msgrcv", "msgsnd", "semctl", "semget", "semop",
     "semtimedop", "semtimedop_time64", "shmat", "shmctl", "shmdt", "shmget",
-    // the rest
+    // miscellaneous
     "getrandom", "landlock_add_rule", "landlock_create_ruleset", "landlock_restrict_self", "seccomp", "sysinfo",
     "uname",
 ];

@@ -1,5 +1,5 @@
-//! Attached clients: each gets pipes of its own, filled as the container speaks. One that does not read is detached once
-//! its queue is full; the container never waits.
+//! Attached clients. Each gets its own pipes, which receive the container's output. A client that does not read is
+//! detached when its queue is full, so the container never blocks.
 
 use std::collections::VecDeque;
 use std::io;
@@ -14,10 +14,10 @@ use crate::keeper::container::Container;
 use crate::keeper::lifecycle::would_block;
 use crate::keeper::poll::{Serial, Source, Stream, Token};
 use crate::keeper::run::Keeper;
-use crate::keeper::start::system;
+use crate::keeper::start::system_failure;
 use crate::limits::{ATTACH_QUEUE_BYTES_MAX, ATTACHED_MAX};
 use crate::spec::ContainerId;
-use crate::wire::{Answer, Streams};
+use crate::wire::{Response, Streams};
 
 /// The keeper's end of one client's stdout or stderr.
 #[derive(Debug)]
@@ -27,20 +27,20 @@ pub(super) struct AttachedPipe {
     writer: OwnedFd,
     token: Token,
     queue: VecDeque<u8>,
-    /// The container ended: what is queued is still delivered, then the pipe ends.
-    last: bool,
+    /// The container has exited. The pipe closes once the queue is drained.
+    closing: bool,
 }
 
 impl Keeper {
-    /// Hands out the streams of a container.
+    /// Attaches a client to a container's streams.
     pub(super) fn attach(&mut self, reply: ReplyTo, id: &ContainerId, stdin: bool) {
         let outcome = self.find(id).and_then(|serial| {
-            self.with(serial, |keeper, container| keeper.attach_to(serial, container, stdin))
+            self.with_container(serial, |keeper, container| keeper.attach_to(serial, container, stdin))
                 .unwrap_or_else(|| Err(Failure::NotFound { id: id.clone() }))
         });
         match outcome {
-            Ok((streams, descriptors)) => self.answer(reply, &Answer::Attached { streams }, descriptors),
-            Err(failure) => self.refuse(reply, failure),
+            Ok((streams, descriptors)) => self.send_response(reply, &Response::Attached { streams }, descriptors),
+            Err(failure) => self.send_failure(reply, failure),
         }
     }
 
@@ -56,7 +56,7 @@ impl Keeper {
         if container.streams.attached.len() >= 2 * ATTACHED_MAX {
             return Err(Failure::Full { what: "attached clients".to_owned(), held: ATTACHED_MAX });
         }
-        let duplicate = |descriptor: &OwnedFd| descriptor.try_clone().map_err(system("hand out stdin"));
+        let duplicate = |descriptor: &OwnedFd| descriptor.try_clone().map_err(system_failure("duplicate stdin"));
         let input = match (stdin, container.terminal()) {
             (false, _) => None,
             (true, Some(master)) => Some(duplicate(master)?),
@@ -65,9 +65,10 @@ impl Keeper {
         let terminal = container.record.terminal;
         let streams = Streams { terminal, stdin: input.is_some(), stdout: true, stderr: !terminal };
         let mut descriptors: Vec<OwnedFd> = input.into_iter().collect();
-        descriptors.push(self.attach_pipe(serial, container, Stream::Stdout).map_err(system("make a pipe"))?);
+        descriptors.push(self.attach_pipe(serial, container, Stream::Stdout).map_err(system_failure("create a pipe"))?);
         if !terminal {
-            descriptors.push(self.attach_pipe(serial, container, Stream::Stderr).map_err(system("make a pipe"))?);
+            descriptors
+                .push(self.attach_pipe(serial, container, Stream::Stderr).map_err(system_failure("create a pipe"))?);
         }
         Ok((streams, descriptors))
     }
@@ -77,20 +78,20 @@ impl Keeper {
         rustix::io::ioctl_fionbio(&writer, true)?;
         self.next_client += 1;
         let key = self.next_client;
-        let token = self.poller.watch_end(&writer, Source::Attached(serial, key))?;
+        let token = self.poller.watch_hangup(&writer, Source::Attached(serial, key))?;
         container.streams.attached.push(AttachedPipe {
             key,
             stream,
             writer,
             token,
             queue: VecDeque::new(),
-            last: false,
+            closing: false,
         });
         Ok(reader)
     }
 
-    /// Passes on what a container said.
-    pub(super) fn pass_on(&mut self, container: &mut Container, stream: Stream, bytes: &[u8]) {
+    /// Forwards container output to the attached clients.
+    pub(super) fn forward_to_attached(&mut self, container: &mut Container, stream: Stream, bytes: &[u8]) {
         for at in (0..container.streams.attached.len()).rev() {
             let pipe = &mut container.streams.attached[at];
             if pipe.stream != stream {
@@ -101,18 +102,18 @@ impl Keeper {
         }
     }
 
-    /// An attached client reads again, or went.
+    /// Handles an attached client's pipe becoming writable or closing.
     pub(super) fn attached_ready(&mut self, serial: Serial, key: u64, hung_up: bool) {
-        self.with(serial, |keeper, container| {
+        self.with_container(serial, |keeper, container| {
             let Some(at) = container.streams.attached.iter().position(|pipe| pipe.key == key) else { return };
             if hung_up { keeper.detach(container, at) } else { keeper.flush_pipe(container, at) }
         });
     }
 
-    /// The container ended: so do the pipes, once what is queued was taken.
-    pub(super) fn end_attached(&mut self, container: &mut Container) {
+    /// Closes the attached pipes of an exited container once their queues are drained.
+    pub(super) fn close_attached(&mut self, container: &mut Container) {
         for at in (0..container.streams.attached.len()).rev() {
-            container.streams.attached[at].last = true;
+            container.streams.attached[at].closing = true;
             self.flush_pipe(container, at);
         }
     }
@@ -122,20 +123,20 @@ impl Keeper {
         let outcome = pipe.flush();
         let blocked = matches!(&outcome, Err(error) if would_block(error));
         let broken = outcome.is_err() && !blocked;
-        if broken || pipe.queue.len() > ATTACH_QUEUE_BYTES_MAX || (pipe.last && pipe.queue.is_empty()) {
+        if broken || pipe.queue.len() > ATTACH_QUEUE_BYTES_MAX || (pipe.closing && pipe.queue.is_empty()) {
             return self.detach(container, at);
         }
-        if self.poller.want_write(&pipe.writer, pipe.token, false, blocked).is_err() {
+        if self.poller.set_interest(&pipe.writer, pipe.token, false, blocked).is_err() {
             self.detach(container, at);
         }
     }
 
     fn detach(&mut self, container: &mut Container, at: usize) {
         let pipe = container.streams.attached.swap_remove(at);
-        self.poller.forget(&pipe.writer, pipe.token);
+        self.poller.unwatch(&pipe.writer, pipe.token);
     }
 
-    /// Lets go of the keeper's end of a container's stdin.
+    /// Closes the keeper's end of a container's stdin.
     pub(super) fn close_stdin(&mut self, id: &ContainerId) -> Result<(), Failure> {
         let serial = self.find(id)?;
         if let Some(container) = self.containers.get_mut(&serial) {
@@ -148,8 +149,8 @@ impl Keeper {
     pub(super) fn resize(&mut self, id: &ContainerId, rows: u16, columns: u16) -> Result<(), Failure> {
         let serial = self.find(id)?;
         let Some(container) = self.containers.get(&serial) else { return Ok(()) };
-        let master = container.terminal().ok_or_else(|| container.wrong_status("resized, without a terminal"))?;
-        set_size(master, rows, columns).map_err(system("resize the terminal"))
+        let master = container.terminal().ok_or_else(|| container.wrong_status("resized without a terminal"))?;
+        set_size(master, rows, columns).map_err(system_failure("resize the terminal"))
     }
 }
 

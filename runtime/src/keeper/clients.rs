@@ -1,5 +1,5 @@
-//! Connected clients: taking their requests, queueing their answers. A client that does not read is disconnected, never
-//! waited for.
+//! Client connections: reads requests and queues responses. A client that does not read is disconnected, so the keeper
+//! never blocks on it.
 
 use std::collections::VecDeque;
 use std::io;
@@ -14,9 +14,9 @@ use crate::keeper::poll::{Source, Token};
 use crate::keeper::run::Keeper;
 use crate::limits::{CLIENT_QUEUE_BYTES_MAX, CLIENTS_MAX};
 use crate::state::Event;
-use crate::wire::{Answer, Decoder, Frame, FrameError, Held, Hold, Kind, Request, receive, send};
+use crate::wire::{Decoder, Frame, FrameError, Kind, Request, Response, StoredFd, StoredFdKind, receive, send};
 
-/// Whom an answer goes to.
+/// Identifies the client and request that a response belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ReplyTo {
     client: u64,
@@ -24,8 +24,8 @@ pub(super) struct ReplyTo {
 }
 
 impl ReplyTo {
-    /// Discards the answer: client keys start at 1.
-    pub(super) const NOBODY: Self = Self { client: 0, sequence: 0 };
+    /// Discards the response, because client keys start at 1.
+    pub(super) const DISCARD: Self = Self { client: 0, sequence: 0 };
 }
 
 /// One connection.
@@ -47,18 +47,18 @@ struct Message {
 }
 
 impl Keeper {
-    /// Takes new connections.
+    /// Accepts new connections.
     pub(super) fn accept(&mut self) {
         loop {
             match self.listener.as_ref().map(|listener| listener.accept()) {
                 Some(Ok((socket, _))) => {
                     if let Err(error) = self.admit(socket) {
-                        eprintln!("admit a client: {error}");
+                        eprintln!("failed to accept a client: {error}");
                     }
                 }
                 Some(Err(error)) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Some(Err(error)) => {
-                    eprintln!("accept: {error}");
+                    eprintln!("accept failed: {error}");
                     return;
                 }
                 None => return,
@@ -86,7 +86,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// A client can be read from or written to.
+    /// Handles a client socket becoming readable or writable.
     pub(super) fn client_ready(&mut self, key: u64, writable: bool) {
         if writable {
             self.flush(key);
@@ -106,8 +106,8 @@ impl Keeper {
                 Ok(Some(frame)) if frame.kind == Kind::Request => {
                     let reply = ReplyTo { client: key, sequence: frame.sequence };
                     match serde_json::from_slice::<Request>(&frame.body) {
-                        Ok(request) => self.request(reply, request, frame.descriptors),
-                        Err(error) => self.refuse(
+                        Ok(request) => self.handle_request(reply, request, frame.descriptors),
+                        Err(error) => self.send_failure(
                             reply,
                             Failure::Invalid {
                                 field: "request".to_owned(),
@@ -119,8 +119,8 @@ impl Keeper {
                 }
                 Ok(None) => return,
                 Err(FrameError::Version(_)) => {
-                    // The header of any frame tells the client which version this keeper uses.
-                    self.done(ReplyTo { client: key, sequence: 0 });
+                    // Any frame's header carries this keeper's protocol version, so reply once before disconnecting.
+                    self.send_done(ReplyTo { client: key, sequence: 0 });
                     return self.disconnect(key);
                 }
                 _ => return self.disconnect(key),
@@ -128,28 +128,28 @@ impl Keeper {
         }
     }
 
-    /// Answers a request.
-    pub(super) fn answer(&mut self, reply: ReplyTo, answer: &Answer, descriptors: Vec<OwnedFd>) {
-        match serde_json::to_vec(answer) {
+    /// Sends a response.
+    pub(super) fn send_response(&mut self, reply: ReplyTo, response: &Response, descriptors: Vec<OwnedFd>) {
+        match serde_json::to_vec(response) {
             Ok(body) => {
-                self.queue(reply.client, Frame { kind: Kind::Answer, sequence: reply.sequence, body, descriptors })
+                self.queue(reply.client, Frame { kind: Kind::Response, sequence: reply.sequence, body, descriptors })
             }
-            Err(error) => eprintln!("write an answer: {error}"),
+            Err(error) => eprintln!("failed to encode a response: {error}"),
         }
     }
 
-    /// Answers that a request was not done.
-    pub(super) fn refuse(&mut self, reply: ReplyTo, failure: Failure) {
-        self.answer(reply, &Answer::Failed(failure), Vec::new());
+    /// Sends a failure response.
+    pub(super) fn send_failure(&mut self, reply: ReplyTo, failure: Failure) {
+        self.send_response(reply, &Response::Failed(failure), Vec::new());
     }
 
-    /// Answers that a request was done.
-    pub(super) fn done(&mut self, reply: ReplyTo) {
-        self.answer(reply, &Answer::Done, Vec::new());
+    /// Sends a success response.
+    pub(super) fn send_done(&mut self, reply: ReplyTo) {
+        self.send_response(reply, &Response::Done, Vec::new());
     }
 
-    /// Tells everybody.
-    pub(super) fn tell(&mut self, event: &Event) {
+    /// Sends an event to all clients.
+    pub(super) fn broadcast(&mut self, event: &Event) {
         match serde_json::to_vec(event) {
             Ok(body) => {
                 for key in self.clients.keys().copied().collect::<Vec<_>>() {
@@ -157,34 +157,36 @@ impl Keeper {
                     self.queue(key, Frame { kind: Kind::Event, sequence: 0, body, descriptors });
                 }
             }
-            Err(error) => eprintln!("write an event: {error}"),
+            Err(error) => eprintln!("failed to encode an event: {error}"),
         }
     }
 
-    /// Gives everybody a copy of what would end with the keeper.
-    pub(super) fn hold(&mut self, container: &Container) {
+    /// Sends all clients duplicates of the container's terminal and stdin, which would otherwise close if the keeper
+    /// exits.
+    pub(super) fn broadcast_backup_fds(&mut self, container: &Container) {
         for key in self.clients.keys().copied().collect::<Vec<_>>() {
-            self.hold_at(key, container);
+            self.send_backup_fds(key, container);
         }
     }
 
-    /// Gives a new client copies of what would end with the keeper.
-    pub(super) fn hold_all(&mut self, reply: ReplyTo) {
+    /// Sends a new client those duplicates for every container.
+    pub(super) fn send_all_backup_fds(&mut self, reply: ReplyTo) {
         for serial in self.containers.keys().copied().collect::<Vec<_>>() {
-            self.with(serial, |keeper, container| keeper.hold_at(reply.client, container));
+            self.with_container(serial, |keeper, container| keeper.send_backup_fds(reply.client, container));
         }
     }
 
-    fn hold_at(&mut self, key: u64, container: &Container) {
-        let held = [(Held::Terminal, container.terminal()), (Held::Stdin, container.streams.stdin.as_ref())];
+    fn send_backup_fds(&mut self, key: u64, container: &Container) {
+        let held =
+            [(StoredFdKind::Terminal, container.terminal()), (StoredFdKind::Stdin, container.streams.stdin.as_ref())];
         for (what, descriptor) in held {
             let Some(descriptor) = descriptor else { continue };
-            let hold = Hold { id: container.record.id.clone(), what };
-            match (serde_json::to_vec(&hold), descriptor.try_clone()) {
+            let stored = StoredFd { id: container.record.id.clone(), what };
+            match (serde_json::to_vec(&stored), descriptor.try_clone()) {
                 (Ok(body), Ok(copy)) => {
-                    self.queue(key, Frame { kind: Kind::Hold, sequence: 0, body, descriptors: vec![copy] });
+                    self.queue(key, Frame { kind: Kind::StoredFd, sequence: 0, body, descriptors: vec![copy] });
                 }
-                _ => eprintln!("{}: no copy of its terminal or stdin could be handed out", container.record.id),
+                _ => eprintln!("failed to send a duplicate of the terminal or stdin of {}", container.record.id),
             }
         }
     }
@@ -196,13 +198,13 @@ impl Keeper {
                 client.out_bytes += bytes.len();
                 client.out.push_back(Message { bytes, sent: 0, descriptors: frame.descriptors });
                 if client.out_bytes > CLIENT_QUEUE_BYTES_MAX {
-                    eprintln!("disconnect a client that does not read");
+                    eprintln!("disconnecting a client that is not reading");
                     return self.disconnect(key);
                 }
                 self.flush(key);
             }
             Err(error) => {
-                eprintln!("disconnect a client: {error}");
+                eprintln!("disconnecting a client: {error}");
                 self.disconnect(key);
             }
         }
@@ -217,7 +219,7 @@ impl Keeper {
         }
         if blocked != client.waiting_to_write {
             client.waiting_to_write = blocked;
-            if self.poller.want_write(&client.socket, client.token, true, blocked).is_err() {
+            if self.poller.set_interest(&client.socket, client.token, true, blocked).is_err() {
                 self.disconnect(key);
             }
         }
@@ -225,7 +227,7 @@ impl Keeper {
 
     fn disconnect(&mut self, key: u64) {
         if let Some(client) = self.clients.remove(&key) {
-            self.poller.forget(&client.socket, client.token);
+            self.poller.unwatch(&client.socket, client.token);
         }
     }
 }

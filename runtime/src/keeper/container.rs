@@ -1,4 +1,5 @@
-//! One container in the keeper's memory: some hundred bytes and three descriptors while it runs quietly.
+//! The keeper's in-memory state for one container. An idle running container costs a few hundred bytes and three
+//! descriptors.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Instant;
@@ -9,89 +10,90 @@ use crate::keeper::clients::ReplyTo;
 use crate::keeper::log::Log;
 use crate::keeper::poll::{Poller, Token};
 use crate::keeper::record::Record;
-use crate::keeper::spawn::Control;
-use crate::state::Ending;
+use crate::keeper::spawn::ControlSocket;
+use crate::state::Termination;
 
-/// One container.
 #[derive(Debug)]
 pub(super) struct Container {
     pub(super) record: Record,
     pub(super) phase: Phase,
-    /// Its first process, until it is reaped.
-    pub(super) process: Option<Watched>,
-    /// The socket to it, until it executes its command.
-    pub(super) control: Option<(Control, Token)>,
-    /// The child said that it is about to execute.
+    /// The init process, until it is reaped.
+    pub(super) process: Option<WatchedFd>,
+    /// The control socket to the init process, until it execs the command.
+    pub(super) control: Option<(ControlSocket, Token)>,
+    /// The child reported that it is about to exec.
     pub(super) executing: bool,
     pub(super) streams: Streams,
-    /// Counts stops: the deadline of an earlier one means nothing.
+    /// Number of stop requests so far. Timers from earlier ones are ignored.
     pub(super) stops: u64,
-    /// Kills for memory that were told.
+    /// OOM kills already reported.
     pub(super) oom_kills: u64,
-    /// Who waits for it to be gone.
+    /// Delete requests that are waiting for the removal to finish.
     pub(super) deleting: Vec<ReplyTo>,
-    pub(super) cgroup: Removal,
+    pub(super) cgroup: CgroupRemoval,
 }
 
-/// How far it is.
+/// Lifecycle phase of a container.
 #[derive(Debug)]
 pub(super) enum Phase {
-    /// The child builds it for this request.
+    /// The child is setting up the container for this request.
     Building {
         reply: ReplyTo,
         start: bool,
     },
     /// The child waits for `start`.
     Created,
-    /// The child executes the command. A container that was made by the same request is forgotten when that fails.
+    /// The child is executing the command. If that fails and the same request created the container (`fresh`), the
+    /// container is discarded.
     Starting {
         reply: ReplyTo,
         fresh: bool,
     },
     Running,
-    /// It failed; the child is being reaped. With an ending the container stays, as one that ended so.
+    /// The start failed and the child is being reaped. If `termination` is set, the container is kept as exited with
+    /// that status.
     Failing {
         reply: Option<(ReplyTo, Failure)>,
-        ending: Option<Ending>,
+        termination: Option<Termination>,
     },
-    /// It ended, and what is left of it is this record.
+    /// The container has exited, and only its record remains.
     Exited,
-    /// It failed while it was made, and goes as soon as its cgroup has.
-    Forgotten {
+    /// Creation failed. The container is discarded once its cgroup is removed.
+    Discarding {
         reply: Option<(ReplyTo, Failure)>,
     },
 }
 
-/// The end of its cgroup.
+/// Progress of removing a container's cgroup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Removal {
-    /// It is still in use.
+pub(super) enum CgroupRemoval {
+    /// The cgroup is still in use.
     Pending,
-    /// Tried since then.
+    /// Removal has been attempted since this time.
     Since(Instant),
     Done,
 }
 
-/// A descriptor that is being watched.
+/// A descriptor that is registered with the poller.
 #[derive(Debug)]
-pub(super) struct Watched {
+pub(super) struct WatchedFd {
     pub(super) descriptor: OwnedFd,
     pub(super) token: Token,
 }
 
-impl Watched {
-    /// Stops watching and closes.
+impl WatchedFd {
+    /// Deregisters and closes the descriptor.
     pub(super) fn close(self, poller: &mut Poller) {
-        poller.forget(&self.descriptor, self.token);
+        poller.unwatch(&self.descriptor, self.token);
     }
 }
 
-/// What it says and hears.
+/// A container's stdio streams, log and attached clients.
 #[derive(Debug, Default)]
 pub(super) struct Streams {
     /// Its stdout, or the master of its terminal.
-    pub(super) stdout: Option<Watched>,
-    pub(super) stderr: Option<Watched>,
+    pub(super) stdout: Option<WatchedFd>,
+    pub(super) stderr: Option<WatchedFd>,
     /// The writing end of its stdin.
     pub(super) stdin: Option<OwnedFd>,
     pub(super) log: Option<Log>,
@@ -99,8 +101,8 @@ pub(super) struct Streams {
 }
 
 impl Container {
-    /// A container around a process that is known to run.
-    pub(super) fn new(record: Record, phase: Phase, process: Option<Watched>) -> Self {
+    /// Creates the state for a container with no streams or control socket.
+    pub(super) fn new(record: Record, phase: Phase, process: Option<WatchedFd>) -> Self {
         Self {
             record,
             phase,
@@ -111,25 +113,25 @@ impl Container {
             stops: 0,
             oom_kills: 0,
             deleting: Vec::new(),
-            cgroup: Removal::Pending,
+            cgroup: CgroupRemoval::Pending,
         }
     }
 
-    /// Whether its process is there and may be signalled as a container.
+    /// Returns whether the container is running and its process has not been reaped.
     pub(super) fn is_running(&self) -> bool {
         matches!(self.phase, Phase::Running) && self.process.is_some()
     }
 
-    /// Docker's word for its status.
+    /// Returns the status as Docker names it.
     pub(super) fn status(&self) -> &'static str {
         match self.phase {
             Phase::Building { .. } | Phase::Created | Phase::Starting { .. } => "created",
             Phase::Running => "running",
-            Phase::Failing { .. } | Phase::Exited | Phase::Forgotten { .. } => "exited",
+            Phase::Failing { .. } | Phase::Exited | Phase::Discarding { .. } => "exited",
         }
     }
 
-    /// Why a request cannot be done now.
+    /// Returns the error for a request that the current status does not allow.
     pub(super) fn wrong_status(&self, request: &str) -> Failure {
         Failure::WrongStatus {
             id: self.record.id.clone(),
@@ -138,15 +140,15 @@ impl Container {
         }
     }
 
-    /// The master of its terminal.
+    /// Returns the terminal master, if the container has a terminal.
     pub(super) fn terminal(&self) -> Option<&OwnedFd> {
         self.record.terminal.then_some(self.streams.stdout.as_ref()).flatten().map(|watched| &watched.descriptor)
     }
 
-    /// Lets go of the socket to the child.
+    /// Closes the control socket to the child.
     pub(super) fn close_control(&mut self, poller: &mut Poller) {
         if let Some((control, token)) = self.control.take() {
-            poller.forget(control.as_fd(), token);
+            poller.unwatch(control.as_fd(), token);
         }
     }
 }

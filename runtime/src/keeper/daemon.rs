@@ -1,5 +1,5 @@
-//! From a command line to a keeper that serves: a read-only copy of the program, a session and a cgroup of its own, the
-//! lock, the socket.
+//! Keeper startup: re-executes from a read-only mount of the binary, takes the lock, moves to its own session and
+//! cgroup, and opens the socket.
 
 use std::collections::HashMap;
 use std::fs::{DirBuilder, File, OpenOptions};
@@ -17,21 +17,24 @@ use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Resource, Rlimit, chdir, getrlimit, setrlimit, setsid};
 
 use crate::cgroup::{self, Step};
-use crate::executor::Inherited;
+use crate::init_process::Inherited;
 use crate::keeper::handover::Handover;
 use crate::keeper::host::Host;
 use crate::keeper::run::Keeper;
 use crate::keeper::{KeepError, KeepOptions, format};
 use crate::sys::{self, Cloned, MountAttributes, SingleThread};
 
-/// Runs a keeper until it is told to end (or, detached, until it serves).
+/// Runs a keeper until it is asked to shut down. With `--detach`, returns once the background keeper is serving.
 ///
 /// # Errors
-/// When it cannot begin.
+/// Fails if the keeper cannot start.
 pub fn keep(options: &KeepOptions) -> Result<(), KeepError> {
     let single = SingleThread::prove().map_err(KeepError::host("count the threads"))?;
     if !options.sealed {
-        return Err(KeepError::Host { what: "execute a read-only copy of this program".to_owned(), source: seal() });
+        return Err(KeepError::Host {
+            what: "execute a read-only copy of this program".to_owned(),
+            source: reexec_read_only(),
+        });
     }
     if options.resume {
         return resume(single, options);
@@ -39,38 +42,44 @@ pub fn keep(options: &KeepOptions) -> Result<(), KeepError> {
     if !options.detach {
         return serve(single, options, &mut None);
     }
-    let (reader, writer) = pipe().map_err(KeepError::host("make a pipe"))?;
-    match sys::clone_process(&single, 0, None).map_err(KeepError::host("make the background process"))? {
+    let (reader, writer) = pipe().map_err(KeepError::host("create a pipe"))?;
+    match sys::clone_process(&single, 0, None).map_err(KeepError::host("fork the background process"))? {
         Cloned::Child => {
             drop(reader);
             let mut report = Some(File::from(writer));
             let outcome = serve(single, options, &mut report);
             if let (Err(error), Some(mut report)) = (&outcome, report) {
-                // It never served, so the launcher still listens, unless somebody ended it.
+                // The keeper failed before serving, so the launcher is still listening unless it was killed.
                 let _launcher_gone = writeln!(report, "{}", crate::keeper::error_chain(error));
             }
             outcome
         }
         Cloned::Parent { .. } => {
             drop(writer);
-            let mut said = String::new();
-            // One line, not all: the background process keeps its end open while it serves.
-            BufReader::new(reader).read_line(&mut said).map_err(KeepError::host("hear of the background process"))?;
-            if said == SERVING { Ok(()) } else { Err(launch_error(&said)) }
+            let mut line = String::new();
+            // Read one line rather than to EOF, because the background process keeps its end open.
+            BufReader::new(reader)
+                .read_line(&mut line)
+                .map_err(KeepError::host("read the status of the background process"))?;
+            if line == SERVING { Ok(()) } else { Err(launch_error(&line)) }
         }
     }
 }
 
-fn launch_error(said: &str) -> KeepError {
-    let said = said.trim();
-    let what = if said.is_empty() { "the background process ended without a word".to_owned() } else { said.to_owned() };
+fn launch_error(line: &str) -> KeepError {
+    let line = line.trim();
+    let what = if line.is_empty() {
+        "start the background process: it exited without a message".to_owned()
+    } else {
+        line.to_owned()
+    };
     KeepError::Host { what, source: io::ErrorKind::Other.into() }
 }
 
-/// Executes this program again from a detached read-only mount of itself: a container that gets hold of
-/// `/proc/PID/exe` of a process on its way in cannot write through it (CVE-2019-5736).
-fn seal() -> io::Error {
-    let try_seal = || -> io::Result<io::Error> {
+/// Re-executes this program from a detached read-only mount, so that a container that opens `/proc/PID/exe` of a
+/// process joining it cannot overwrite the binary (CVE-2019-5736).
+fn reexec_read_only() -> io::Error {
+    let try_reexec = || -> io::Result<io::Error> {
         let mount = read_only_program()?;
         let path = std::ffi::CString::new(format!("/proc/self/fd/{}", mount.as_fd().as_raw_fd()))?;
         let mut arguments: Vec<std::ffi::CString> = Vec::new();
@@ -81,7 +90,7 @@ fn seal() -> io::Error {
         let arguments: Vec<&std::ffi::CStr> = arguments.iter().map(|argument| argument.as_c_str()).collect();
         Ok(sys::execute(&path, &arguments, &[]))
     };
-    try_seal().unwrap_or_else(|error| error)
+    try_reexec().unwrap_or_else(|error| error)
 }
 
 /// A detached read-only mount of this program's file.
@@ -100,7 +109,7 @@ fn pipe() -> io::Result<(File, OwnedFd)> {
 fn serve(single: SingleThread, options: &KeepOptions, ready: &mut Option<File>) -> Result<(), KeepError> {
     let state = &options.state_directory;
     let bad_state = |source| KeepError::StateDirectory { path: state.clone(), source };
-    make_private(state).map_err(bad_state)?;
+    create_private_directory(state).map_err(bad_state)?;
     let lock = lock(state)?;
     format::check(state).and_then(|()| format::mark(state)).map_err(bad_state)?;
     reset_signals_and_name()?;
@@ -108,16 +117,16 @@ fn serve(single: SingleThread, options: &KeepOptions, ready: &mut Option<File>) 
         detach(state).map_err(bad_state)?;
     }
     let inherited = raise_open_files()?;
-    // Fails where root lacks CAP_SYS_RESOURCE; then the keeper is as likely to be killed as anybody, and is replaced.
+    // This fails if root lacks CAP_SYS_RESOURCE. The keeper can then be OOM-killed like any process, and is restarted.
     let _allowed = std::fs::write("/proc/self/oom_score_adj", "-999");
     let host = Host::detect(options)?;
     enter_own_cgroup(&host)?;
     let mut keeper = Keeper::new(single, options, host, inherited, lock.into())?;
-    keeper.adopt(&HashMap::new()).map_err(bad_state)?;
+    keeper.recover(&HashMap::new()).map_err(bad_state)?;
     let listener = listen(&options.socket)?;
     let keeper = keeper.listen(listener)?;
     if let Some(mut ready) = ready.take() {
-        ready.write_all(SERVING.as_bytes()).map_err(KeepError::host("tell the launcher"))?;
+        ready.write_all(SERVING.as_bytes()).map_err(KeepError::host("notify the launcher"))?;
     }
     keeper.run()
 }
@@ -138,23 +147,23 @@ fn resume(single: SingleThread, options: &KeepOptions) -> Result<(), KeepError> 
     let (_, hard_limit) = raise_open_files()?.open_files;
     let inherited = Inherited { open_files: (handover.open_files.min(hard_limit), hard_limit) };
     let mut keeper = Keeper::new(single, options, Host::detect(options)?, inherited, lock)?;
-    keeper.adopt(&handover.containers).map_err(bad_state)?;
+    keeper.recover(&handover.containers).map_err(bad_state)?;
     keeper.resume(handover);
     keeper.listen(listener.into())?.run()
 }
 
 fn reset_signals_and_name() -> Result<(), KeepError> {
     sys::default_signals();
-    // The program's file name is a descriptor's number now, which tells nobody anything.
-    rustix::thread::set_name(c"shoal-keeper").map_err(|e| KeepError::host("take a name")(e.into()))
+    // The executable's name is now a descriptor number, so set a meaningful one.
+    rustix::thread::set_name(c"shoal-keeper").map_err(|e| KeepError::host("set the process name")(e.into()))
 }
 
-fn make_private(directory: &Path) -> io::Result<()> {
+fn create_private_directory(directory: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     std::fs::set_permissions(directory, PermissionsExt::from_mode(0o700))
 }
 
-/// Held as long as the keeper lives: one state directory, one keeper.
+/// Takes the lock that allows only one keeper per state directory. It is held until the keeper exits.
 fn lock(state: &Path) -> Result<File, KeepError> {
     let open = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(state.join("lock"));
     let file = open.map_err(|source| KeepError::StateDirectory { path: state.to_owned(), source })?;
@@ -165,7 +174,7 @@ fn lock(state: &Path) -> Result<File, KeepError> {
     }
 }
 
-/// Lets go of the launcher: a session of its own, no terminal, output to a log.
+/// Detaches from the launcher: starts a new session and redirects stderr to a log file.
 fn detach(state: &Path) -> io::Result<()> {
     setsid()?;
     chdir("/")?;
@@ -177,24 +186,25 @@ fn detach(state: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Each container takes some descriptors of the keeper's; containers themselves get the limits that the keeper had.
+/// Raises `RLIMIT_NOFILE`, because each container needs several descriptors. Returns the original limits, which
+/// containers inherit.
 fn raise_open_files() -> Result<Inherited, KeepError> {
-    let had = getrlimit(Resource::Nofile);
+    let original = getrlimit(Resource::Nofile);
     let number = |limit: Option<u64>| limit.unwrap_or(u64::MAX);
-    setrlimit(Resource::Nofile, Rlimit { current: had.maximum, maximum: had.maximum })
-        .map_err(|error| KeepError::host("raise the limit of open files")(error.into()))?;
-    Ok(Inherited { open_files: (number(had.current), number(had.maximum)) })
+    setrlimit(Resource::Nofile, Rlimit { current: original.maximum, maximum: original.maximum })
+        .map_err(|error| KeepError::host("raise the open file limit")(error.into()))?;
+    Ok(Inherited { open_files: (number(original.current), number(original.maximum)) })
 }
 
-/// Leaves the launcher's cgroup, whose end (`systemctl stop`) would be the keeper's too.
+/// Leaves the launcher's cgroup, so that stopping the launcher (`systemctl stop`) does not kill the keeper.
 fn enter_own_cgroup(host: &Host) -> Result<(), KeepError> {
     let plan = host.own_cgroup().map_err(|failure| KeepError::Host {
-        what: format!("make a cgroup for the keeper: {failure}"),
+        what: format!("create a cgroup for the keeper: {failure}"),
         source: io::ErrorKind::InvalidInput.into(),
     })?;
-    // The rules for containers' devices are not for the keeper.
-    let made = plan.own.iter().filter(|step| matches!(step, Step::MakeDirectory(_) | Step::InheritCpuset(_)));
-    cgroup::apply(plan.ancestors.iter().chain(made))
+    // Skip the device rules, which apply only to containers.
+    let create_steps = plan.own.iter().filter(|step| matches!(step, Step::MakeDirectory(_) | Step::InheritCpuset(_)));
+    cgroup::apply(plan.ancestors.iter().chain(create_steps))
         .and_then(|()| cgroup::enter(&plan.location))
         .map_err(|error| KeepError::Host { what: error.what, source: error.source })
 }
@@ -208,7 +218,7 @@ fn listen(socket: &Path) -> Result<UnixListener, KeepError> {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        // Nobody can connect between the two: the umask of this moment gives nobody else the right.
+        // Set the umask before bind so that the socket is never accessible to other users.
         let before = rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o177));
         let listener = UnixListener::bind(socket);
         rustix::process::umask(before);
@@ -219,5 +229,5 @@ fn listen(socket: &Path) -> Result<UnixListener, KeepError> {
     listen().map_err(|source| KeepError::Listen { path: socket.to_owned(), source })
 }
 
-/// What the launcher is told.
+/// The line that signals readiness to the launcher.
 const SERVING: &str = "serving\n";

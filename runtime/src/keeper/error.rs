@@ -1,42 +1,31 @@
-//! Why a keeper could not begin, or had to end.
+//! Fatal keeper errors.
 
 use std::io;
 use std::path::PathBuf;
 
-/// Why a keeper could not begin, or had to end. The containers live on in either case.
+/// An error that prevents the keeper from starting or makes it exit. Containers keep running in either case.
 #[derive(Debug, thiserror::Error)]
 pub enum KeepError {
     /// The state directory cannot be used.
     #[error("use the state directory {}", path.display())]
-    StateDirectory {
-        /// Which one.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// Another keeper has the state directory.
-    #[error("another keeper runs already on {}", path.display())]
+    StateDirectory { path: PathBuf, source: io::Error },
+    /// Another keeper holds the state directory's lock.
+    #[error("lock the state directory {}: another keeper is already running on it", path.display())]
     Running {
-        /// Its state directory.
+        /// The state directory.
         path: PathBuf,
     },
-    /// The socket cannot be made.
+    /// The socket cannot be created.
     #[error("listen on {}", path.display())]
-    Listen {
-        /// Which one.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// The host lacks something.
+    Listen { path: PathBuf, source: io::Error },
+    /// An operation on the host failed.
     #[error("{what}")]
     Host {
-        /// What was wanted of it.
+        /// The operation, as a verb phrase.
         what: String,
-        /// Why it could not be had.
         source: io::Error,
     },
-    /// The loop broke.
+    /// The event loop failed.
     #[error("wait for events")]
     Poll(#[source] io::Error),
 }

@@ -1,5 +1,5 @@
-//! Further processes in running containers. Their streams go to the client; the keeper starts and reaps them, and holds
-//! the master of a terminal only to resize it.
+//! Exec processes in running containers. Their streams go directly to the client. The keeper starts and reaps them, and
+//! keeps a terminal master only to resize it.
 
 use std::fs::File;
 use std::io;
@@ -7,42 +7,42 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use rustix::pipe::{PipeFlags, pipe_with};
 
-use crate::executor::{FromChild, Task, ToChild, Work};
 use crate::failure::{Failure, Stage, StartFailure};
+use crate::init_process::{ChildTask, FromChild, ToChild, Work};
 use crate::keeper::attach::set_size;
 use crate::keeper::clients::ReplyTo;
-use crate::keeper::container::Watched;
+use crate::keeper::container::WatchedFd;
 use crate::keeper::poll::{Serial, Source, Token};
 use crate::keeper::run::Keeper;
-use crate::keeper::spawn::{Birth, Child, Control, abandon, spawn};
-use crate::keeper::start::system;
+use crate::keeper::spawn::{Child, ControlSocket, SpawnOptions, kill_and_reap, spawn};
+use crate::keeper::start::system_failure;
 use crate::limits::EXECS_MAX;
 use crate::plan::{ExecPlan, StartPlan};
 use crate::signal::Signal;
 use crate::spec::{ContainerId, ExecSpec};
-use crate::state::{Ending, Event, ExecId};
+use crate::state::{Event, ExecId, Termination};
 use crate::sys::{self, SignalError, WaitStatus};
-use crate::wire::{Answer, Streams};
+use crate::wire::{Response, Streams};
 
-/// One process.
+/// An exec process.
 #[derive(Debug)]
 pub(super) struct Exec {
     id: ExecId,
     container: ContainerId,
     serial: Serial,
     pub(super) pid: u32,
-    process: Watched,
-    control: Option<(Control, Token)>,
-    /// Who waits for it to be started, until it is or fails.
+    process: WatchedFd,
+    control: Option<(ControlSocket, Token)>,
+    /// The request to answer once the process has started or failed.
     reply: Option<ReplyTo>,
     executing: bool,
     streams: Streams,
-    /// The client's ends, until the answer takes them along.
-    ends: Vec<OwnedFd>,
+    /// The client's ends of the streams, until they are sent with the response.
+    client_fds: Vec<OwnedFd>,
     pub(super) master: Option<OwnedFd>,
 }
 
-/// Pipes: the child's ends, and the client's.
+/// The child's and the client's ends of the stdio pipes.
 #[derive(Debug, Default)]
 struct Pipes {
     child: [Option<OwnedFd>; 3],
@@ -50,7 +50,7 @@ struct Pipes {
 }
 
 impl Pipes {
-    fn make(spec: &ExecSpec) -> io::Result<Self> {
+    fn create(spec: &ExecSpec) -> io::Result<Self> {
         let mut pipes = Self::default();
         if spec.terminal {
             return Ok(pipes);
@@ -68,10 +68,10 @@ impl Pipes {
 }
 
 impl Keeper {
-    /// Starts a process in a container; answers once its command is executed, or could not be.
+    /// Starts a process in a container. Responds once its command has been executed or has failed.
     pub(super) fn exec(&mut self, reply: ReplyTo, id: &ContainerId, spec: &ExecSpec) {
         if let Err(failure) = self.begin_exec(reply, id, spec) {
-            self.refuse(reply, failure);
+            self.send_failure(reply, failure);
         }
     }
 
@@ -86,17 +86,17 @@ impl Keeper {
             return Err(container.wrong_status("joined"));
         }
         let cgroup = self.host.locate(&container.record.cgroup);
-        let described = self.records.read_spec(id).map_err(system("read the container's description"))?;
-        let capabilities = spec.capabilities.unwrap_or(described.process.capabilities);
-        let filter = self.filters.compile(&described.seccomp, capabilities.bounding, &self.host.facts)?;
-        let process = StartPlan::new(&described, &self.host.facts, filter)?.process.joined_by(spec)?;
+        let container_spec = self.records.read_spec(id).map_err(system_failure("read the container's spec"))?;
+        let capabilities = spec.capabilities.unwrap_or(container_spec.process.capabilities);
+        let filter = self.seccomp_cache.compile(&container_spec.seccomp, capabilities.bounding, &self.host.facts)?;
+        let process = StartPlan::new(&container_spec, &self.host.facts, filter)?.process.for_exec(spec)?;
         let plan = ExecPlan { cgroup, process };
-        let pipes = Pipes::make(spec).map_err(system("make a pipe"))?;
+        let pipes = Pipes::create(spec).map_err(system_failure("create a pipe"))?;
         let (child, pidfd) = self.spawn_inside(serial).map_err(|error| {
-            let detail = "clone3 in the container's process namespace".to_owned();
+            let detail = "clone3 in the container's PID namespace".to_owned();
             Failure::Start(StartFailure { stage: Stage::Clone, errno: error.raw_os_error().unwrap_or(0), detail })
         })?;
-        let task = Task {
+        let task = ChildTask {
             work: Work::Join(Box::new(plan)),
             inherited: self.inherited,
             stdio: pipes.child.each_ref().map(Option::is_some),
@@ -112,8 +112,8 @@ impl Keeper {
         let (exit_token, control_token) = match self.watch_exec(key, &child) {
             Ok(tokens) => tokens,
             Err(error) => {
-                abandon(child);
-                return Err(system("watch the new process")(error));
+                kill_and_reap(child);
+                return Err(system_failure("watch the new process")(error));
             }
         };
         let Child { pid, pidfd, control } = child;
@@ -124,17 +124,17 @@ impl Keeper {
                 container: id.clone(),
                 serial,
                 pid,
-                process: Watched { descriptor: pidfd, token: exit_token },
+                process: WatchedFd { descriptor: pidfd, token: exit_token },
                 control: Some((control, control_token)),
                 reply: Some(reply),
                 executing: false,
                 streams,
-                ends: pipes.client,
+                client_fds: pipes.client,
                 master: None,
             },
         );
         if let Err(error) = sent {
-            self.fail_exec(key, system("hand the task to the new process")(error));
+            self.fail_exec(key, system_failure("send the task to the new process")(error));
         }
         Ok(())
     }
@@ -145,23 +145,23 @@ impl Keeper {
         Ok((exit, control))
     }
 
-    /// A child that is born in the container's process namespace: the keeper's children are, while it has joined that
-    /// for its children. Also gives a second descriptor of the container's first process.
+    /// Spawns a child in the container's PID namespace by temporarily joining that namespace for children. Also returns
+    /// a duplicate of the init process's pidfd.
     fn spawn_inside(&mut self, serial: Serial) -> io::Result<(Child, OwnedFd)> {
         let container = self.containers.get(&serial).ok_or(io::ErrorKind::NotFound)?;
         let process = container.process.as_ref().ok_or(io::ErrorKind::NotFound)?;
         let pidfd = process.descriptor.try_clone()?;
         if container.record.host_pids {
-            return Ok((spawn(&self.single, &Birth::default())?, pidfd));
+            return Ok((spawn(&self.single, &SpawnOptions::default())?, pidfd));
         }
         let own = File::open("/proc/self/ns/pid")?;
         sys::join_namespaces(&self.single, &pidfd, libc::CLONE_NEWPID)?;
-        let child = spawn(&self.single, &Birth::default());
+        let child = spawn(&self.single, &SpawnOptions::default());
         sys::join_namespaces(&self.single, &own, libc::CLONE_NEWPID)?;
         Ok((child?, pidfd))
     }
 
-    /// The child said something, or closed its socket.
+    /// Handles a message or EOF on an exec child's control socket.
     pub(super) fn exec_control_ready(&mut self, key: u64) {
         let Some(exec) = self.execs.get_mut(&key) else { return };
         let Some((control, _)) = &mut exec.control else { return };
@@ -187,61 +187,63 @@ impl Keeper {
         let Some(exec) = self.execs.get_mut(&key) else { return };
         let prepare = || -> io::Result<()> {
             if let Some(master) = master {
-                exec.ends = vec![master.try_clone()?];
+                exec.client_fds = vec![master.try_clone()?];
                 exec.master = Some(master);
             }
             let (control, _) = exec.control.as_ref().ok_or(io::ErrorKind::NotConnected)?;
             control.send(&ToChild::Go, &[])
         };
         if let Err(error) = prepare() {
-            self.fail_exec(key, system("start the process")(error));
+            self.fail_exec(key, system_failure("start the process")(error));
         }
     }
 
     fn exec_control_closed(&mut self, key: u64) {
         let Some(exec) = self.execs.get_mut(&key) else { return };
         if let Some((control, token)) = exec.control.take() {
-            self.poller.forget(control.as_fd(), token);
+            self.poller.unwatch(control.as_fd(), token);
         }
         let Some(reply) = exec.reply else { return };
         if exec.executing {
             exec.reply = None;
-            let answer = Answer::Exec { exec: exec.id.clone(), pid: exec.pid, streams: exec.streams };
-            let ends = std::mem::take(&mut exec.ends);
-            self.answer(reply, &answer, ends);
+            let response = Response::Exec { exec: exec.id.clone(), pid: exec.pid, streams: exec.streams };
+            let ends = std::mem::take(&mut exec.client_fds);
+            self.send_response(reply, &response, ends);
         } else {
-            let detail = "the process ended before its command was executed".to_owned();
+            let detail = "the process exited before its command was executed".to_owned();
             self.fail_exec(key, Failure::Start(StartFailure { stage: Stage::Protocol, errno: 0, detail }));
         }
     }
 
     fn fail_exec(&mut self, key: u64, failure: Failure) {
         let Some(exec) = self.execs.get_mut(&key) else { return };
-        // It may have ended already; it is reaped in either case.
+        // The process may have exited already. It is reaped either way.
         let _gone = sys::send_signal(&exec.process.descriptor, Signal::KILL);
         if let Some(reply) = exec.reply.take() {
-            self.refuse(reply, failure);
+            self.send_failure(reply, failure);
         }
     }
 
-    /// An exec process ended.
+    /// Handles the exit of an exec process.
     pub(super) fn exec_exit_ready(&mut self, key: u64) {
         self.exec_control_ready(key);
         let Some(exec) = self.execs.get_mut(&key) else { return };
-        let ending = match sys::take_exit(&exec.process.descriptor) {
+        let termination = match sys::try_reap(&exec.process.descriptor) {
             Ok(None) => return,
-            Ok(Some(WaitStatus::Exited(code))) => Ending::Code(code as u8),
-            Ok(Some(WaitStatus::Killed(number))) => Signal::from_number(number).map_or(Ending::Unknown, Ending::Signal),
-            Err(_) => Ending::Unknown,
+            Ok(Some(WaitStatus::Exited(code))) => Termination::Code(code as u8),
+            Ok(Some(WaitStatus::Killed(number))) => {
+                Signal::from_number(number).map_or(Termination::Unknown, Termination::Signal)
+            }
+            Err(_) => Termination::Unknown,
         };
         let Some(exec) = self.execs.remove(&key) else { return };
         let started = exec.executing;
         exec.process.close(&mut self.poller);
         if let Some((control, token)) = exec.control {
-            self.poller.forget(control.as_fd(), token);
+            self.poller.unwatch(control.as_fd(), token);
         }
         if started {
-            self.tell(&Event::ExecExited { id: exec.container, exec: exec.id, ending });
+            self.broadcast(&Event::ExecExited { id: exec.container, exec: exec.id, termination });
         }
     }
 
@@ -260,7 +262,7 @@ impl Keeper {
             value: id.0.clone(),
             remedy: "it has no terminal to resize".to_owned(),
         })?;
-        set_size(master, rows, columns).map_err(system("resize the terminal"))
+        set_size(master, rows, columns).map_err(system_failure("resize the terminal"))
     }
 
     /// Sends a signal to an exec process.
@@ -268,8 +270,8 @@ impl Keeper {
         let exec = self.find_exec(id)?;
         match sys::send_signal(&exec.process.descriptor, signal) {
             Ok(()) => Ok(()),
-            Err(SignalError::Gone) => Err(Failure::ExecNotFound { exec: id.0.clone() }),
-            Err(SignalError::Other(error)) => Err(system("send the signal")(error)),
+            Err(SignalError::Exited) => Err(Failure::ExecNotFound { exec: id.0.clone() }),
+            Err(SignalError::Other(error)) => Err(system_failure("send the signal")(error)),
         }
     }
 }

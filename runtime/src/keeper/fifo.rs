@@ -1,5 +1,5 @@
-//! Named pipes for a container's streams. A name lets a keeper's successor open the same pipe again; and the container
-//! holds each of its outputs for reading too, so that it never sees its reader go.
+//! Named pipes for a container's streams. The name lets a new keeper reopen the same pipe. The container opens its
+//! outputs read-write, so it never gets SIGPIPE when the keeper exits.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -14,18 +14,18 @@ pub(super) struct Fifo {
     pub(super) container: OwnedFd,
 }
 
-/// Makes the pipe of an output: the keeper reads.
-pub(super) fn make_output(path: &Path) -> io::Result<Fifo> {
-    make(path)?;
+/// Creates an output pipe, which the keeper reads.
+pub(super) fn create_output(path: &Path) -> io::Result<Fifo> {
+    create_fifo(path)?;
     let keeper = reopen_output(path)?;
     let container = open(path, OFlags::RDWR | OFlags::CLOEXEC, Mode::empty())?;
     Ok(Fifo { keeper, container })
 }
 
-/// Makes the pipe of stdin: the keeper writes, and the container sees the end when all writers have gone.
-pub(super) fn make_input(path: &Path) -> io::Result<Fifo> {
-    make(path)?;
-    // In this order neither waits for the other.
+/// Creates the stdin pipe, which the keeper writes. The container sees EOF once all writers have closed it.
+pub(super) fn create_input(path: &Path) -> io::Result<Fifo> {
+    create_fifo(path)?;
+    // Open the reader first so that neither open blocks or fails.
     let container = open(path, OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?;
     let keeper = reopen_input(path)?;
     let flags = rustix::fs::fcntl_getfl(&container)?;
@@ -33,17 +33,17 @@ pub(super) fn make_input(path: &Path) -> io::Result<Fifo> {
     Ok(Fifo { keeper, container })
 }
 
-/// Opens the keeper's end of an output that exists.
+/// Opens the keeper's end of an existing output pipe.
 pub(super) fn reopen_output(path: &Path) -> io::Result<OwnedFd> {
     Ok(open(path, OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOFOLLOW, Mode::empty())?)
 }
 
-/// Opens the keeper's end of a stdin that exists.
+/// Opens the keeper's end of an existing stdin pipe.
 pub(super) fn reopen_input(path: &Path) -> io::Result<OwnedFd> {
     Ok(open(path, OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOFOLLOW, Mode::empty())?)
 }
 
-fn make(path: &Path) -> io::Result<()> {
+fn create_fifo(path: &Path) -> io::Result<()> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}

@@ -23,13 +23,13 @@ use serde::{Deserialize, Serialize};
 use crate::clock::boot_time;
 use crate::failure::Failure;
 use crate::keeper::clients::ReplyTo;
-use crate::keeper::container::{Container, Phase, Watched};
+use crate::keeper::container::{Container, Phase, WatchedFd};
 use crate::keeper::log::Log;
 use crate::keeper::poll::{Serial, Source, Stream};
 use crate::keeper::run::Keeper;
-use crate::keeper::spawn::Control;
-use crate::keeper::start::system;
-use crate::keeper::timers::Due;
+use crate::keeper::spawn::ControlSocket;
+use crate::keeper::start::system_failure;
+use crate::keeper::timers::TimerKind;
 use crate::spec::ContainerId;
 use crate::sys;
 
@@ -56,7 +56,7 @@ pub(super) struct ContainerHandover {
     pub(super) outputs: [Option<RawFd>; 2],
     /// For each output, the bytes after its last newline, which are not in the log yet.
     pub(super) partial_lines: [Vec<u8>; 2],
-    /// The socket to a first process that has not executed its command yet.
+    /// The socket to an init process that has not executed its command yet.
     pub(super) control: Option<RawFd>,
     /// When the grace period of a pending stop expires, as time since boot.
     pub(super) kill_at: Option<Duration>,
@@ -101,11 +101,11 @@ fn file(directory: &Path) -> PathBuf {
     directory.join("handover.json")
 }
 
-/// An exec process or a spare that the previous program forked. It must be reaped, because a container's first process
-/// cannot finish exiting while a zombie remains in its PID namespace.
+/// An exec process or pre-forked child that the previous program forked. It must be reaped, because a container's init
+/// process cannot finish exiting while a zombie remains in its PID namespace.
 #[derive(Debug)]
 pub(super) struct InheritedChild {
-    process: Watched,
+    process: WatchedFd,
     terminal: Option<OwnedFd>,
 }
 
@@ -125,7 +125,7 @@ impl Keeper {
             })
         };
         let Err(error) = attempt();
-        system("execute the new program")(error)
+        system_failure("execute the new program")(error)
     }
 
     fn handover(&self) -> io::Result<Handover> {
@@ -135,7 +135,7 @@ impl Keeper {
             .map(|(serial, container)| (container.record.id.clone(), self.container_handover(*serial, container)));
         let children = live()
             .map(|(_, container)| (container.record.pid, None))
-            .chain(self.spares.pids().map(|pid| (pid, None)))
+            .chain(self.prefork.pids().map(|pid| (pid, None)))
             .chain(self.execs.values().map(|exec| (exec.pid, exec.master.as_ref())))
             .chain(self.inherited_children.iter().map(|(pid, child)| (*pid, child.terminal.as_ref())))
             .map(|(pid, terminal)| ChildHandover { pid, terminal: terminal.map(AsRawFd::as_raw_fd) });
@@ -151,7 +151,8 @@ impl Keeper {
 
     fn container_handover(&self, serial: Serial, container: &Container) -> ContainerHandover {
         let streams = &container.streams;
-        let grace = (container.stops > 0).then(|| self.timers.remaining(Due::Kill(serial, container.stops))).flatten();
+        let grace =
+            (container.stops > 0).then(|| self.timers.remaining(TimerKind::Kill(serial, container.stops))).flatten();
         ContainerHandover {
             stdin: streams.stdin.as_ref().map(AsRawFd::as_raw_fd),
             outputs: [&streams.stdout, &streams.stderr].map(|output| Some(output.as_ref()?.descriptor.as_raw_fd())),
@@ -161,7 +162,7 @@ impl Keeper {
         }
     }
 
-    /// Continues where the previous program stopped. Call it after the containers have been adopted.
+    /// Continues where the previous program stopped. Call it after the containers have been recovered.
     pub(super) fn resume(&mut self, handover: Handover) {
         let live = self.containers.values().filter(|container| container.process.is_some());
         let containers: HashSet<u32> = live.map(|container| container.record.pid).collect();
@@ -181,7 +182,7 @@ impl Keeper {
         handover: &ContainerHandover,
     ) -> io::Result<()> {
         if let Some(number) = handover.control {
-            let control = Control::new(sys::inherit_descriptor(number)?);
+            let control = ControlSocket::new(sys::inherit_descriptor(number)?);
             let token = self.poller.watch(&control, Source::Control(serial))?;
             container.control = Some((control, token));
         }
@@ -190,7 +191,7 @@ impl Keeper {
         } else if container.control.is_some() {
             // The previous program may already have read the child's `Executing` report.
             container.executing = true;
-            container.phase = Phase::Starting { reply: ReplyTo::NOBODY, fresh: false };
+            container.phase = Phase::Starting { reply: ReplyTo::DISCARD, fresh: false };
         }
         container.streams.stdin = handover.stdin.map(sys::inherit_descriptor).transpose()?;
         for (stream, number) in [Stream::Stdout, Stream::Stderr].into_iter().zip(handover.outputs) {
@@ -203,7 +204,7 @@ impl Keeper {
         }
         if let Some(kill_at) = handover.kill_at {
             container.stops += 1;
-            self.timers.add(kill_at.saturating_sub(boot_time()), Due::Kill(serial, container.stops));
+            self.timers.add(kill_at.saturating_sub(boot_time()), TimerKind::Kill(serial, container.stops));
         }
         Ok(())
     }
@@ -213,14 +214,15 @@ impl Keeper {
         let pid = Pid::from_raw(child.pid.cast_signed()).ok_or(io::ErrorKind::InvalidData)?;
         let descriptor = pidfd_open(pid, PidfdFlags::empty())?;
         let token = self.poller.watch(&descriptor, Source::InheritedChild(child.pid))?;
-        self.inherited_children.insert(child.pid, InheritedChild { process: Watched { descriptor, token }, terminal });
+        self.inherited_children
+            .insert(child.pid, InheritedChild { process: WatchedFd { descriptor, token }, terminal });
         Ok(())
     }
 
     /// Reaps an inherited child that has exited.
     pub(super) fn inherited_child_ready(&mut self, pid: u32) {
         let Some(child) = self.inherited_children.get(&pid) else { return };
-        if !matches!(sys::take_exit(&child.process.descriptor), Ok(None))
+        if !matches!(sys::try_reap(&child.process.descriptor), Ok(None))
             && let Some(child) = self.inherited_children.remove(&pid)
         {
             child.process.close(&mut self.poller);

@@ -1,10 +1,10 @@
-//! What the keeper knows of its host, found once.
+//! Facts about the host, detected once at startup.
 
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 
-use crate::cgroup::{CgroupPlan, Hierarchy, Location};
+use crate::cgroup::{CgroupLocation, CgroupPlan, Hierarchy};
 use crate::clock::boot_time;
 use crate::failure::Failure;
 use crate::keeper::{KeepError, KeepOptions};
@@ -12,14 +12,14 @@ use crate::plan::HostFacts;
 use crate::seccomp::{Arch, KernelVersion};
 use crate::spec::Resources;
 
-/// The host, and what is this keeper's own on it.
+/// Host facts and this keeper's identifiers.
 #[derive(Debug)]
 pub(super) struct Host {
     pub(super) facts: HostFacts,
-    /// Changes with every boot: process ids of another boot mean nothing.
+    /// Changes on every boot. PIDs recorded under another boot ID are invalid.
     pub(super) boot_id: String,
-    /// Tells this keeper's cgroups from another's.
-    pub(super) mark: String,
+    /// Distinguishes this keeper's cgroups from those of other keepers.
+    pub(super) keeper_id: String,
     /// Distinguishes this run of the program from earlier ones, which may have had the same process ID.
     pub(super) instance: String,
 }
@@ -38,19 +38,19 @@ impl Host {
         Ok(Self {
             facts: HostFacts { cgroups, cgroup_parent: options.cgroup_parent.clone(), kernel, arch: Arch::host() },
             boot_id: read("/proc/sys/kernel/random/boot_id")?.trim().to_owned(),
-            mark: format!("{:016x}", hasher.finish()),
+            keeper_id: format!("{:016x}", hasher.finish()),
             instance: format!("{:x}", boot_time().as_micros()),
         })
     }
 
     /// The keeper's own cgroup.
     pub(super) fn own_cgroup(&self) -> Result<CgroupPlan, Failure> {
-        let name = format!("keeper-{}", self.mark);
+        let name = format!("keeper-{}", self.keeper_id);
         CgroupPlan::new(&self.facts.cgroups, &self.facts.cgroup_parent, &name, &Resources::default())
     }
 
-    /// A cgroup by its path below every tree's root.
-    pub(super) fn locate(&self, path: &str) -> Location {
-        Location::new(&self.facts.cgroups, path)
+    /// Returns a cgroup's location from its path relative to each hierarchy's root.
+    pub(super) fn locate(&self, path: &str) -> CgroupLocation {
+        CgroupLocation::new(&self.facts.cgroups, path)
     }
 }

@@ -1,4 +1,4 @@
-//! From running to gone: signals, stops, exits, what is noted of them, and the removal of what is left.
+//! Container lifecycle after creation: start, signals, stop, exit handling and cleanup.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -6,45 +6,45 @@ use std::time::{Duration, Instant};
 use crate::cgroup;
 use crate::failure::{Failure, Stage};
 use crate::keeper::clients::ReplyTo;
-use crate::keeper::container::{Container, Phase, Removal};
+use crate::keeper::container::{CgroupRemoval, Container, Phase};
 use crate::keeper::poll::{Serial, Stream};
 use crate::keeper::record::unreaped_exit;
 use crate::keeper::run::Keeper;
-use crate::keeper::start::system;
-use crate::keeper::timers::Due;
+use crate::keeper::start::system_failure;
+use crate::keeper::timers::TimerKind;
 use crate::limits::CGROUP_REMOVAL_MAX;
 use crate::seccomp::KernelVersion;
 use crate::signal::Signal;
 use crate::spec::ContainerId;
-use crate::state::{Ending, Event, ExitStatus, Timestamp};
+use crate::state::{Event, ExitStatus, Termination, Timestamp};
 use crate::sys::{self, SignalError, WaitStatus};
 
 impl Keeper {
-    /// The container of that id.
+    /// Looks up a container's serial number by ID.
     pub(super) fn find(&self, id: &ContainerId) -> Result<Serial, Failure> {
         self.check_readable(id)?;
         self.serials.get(id).copied().ok_or_else(|| Failure::NotFound { id: id.clone() })
     }
 
-    /// Starts a container that was made before.
+    /// Starts a created container.
     pub(super) fn start(&mut self, reply: ReplyTo, id: &ContainerId) {
         let outcome = self.find(id).map(|serial| {
-            self.with(serial, |keeper, container| {
+            self.with_container(serial, |keeper, container| {
                 if !matches!(container.phase, Phase::Created) {
-                    return keeper.refuse(reply, container.wrong_status("started"));
+                    return keeper.send_failure(reply, container.wrong_status("started"));
                 }
-                if let Err(error) = keeper.go(container, reply, false) {
+                if let Err(error) = keeper.release_child(container, reply, false) {
                     container.phase = Phase::Starting { reply, fresh: false };
-                    keeper.fail(container, system("start the container")(error));
+                    keeper.fail_start(container, system_failure("start the container")(error));
                 }
             })
         });
         if let Err(failure) = outcome {
-            self.refuse(reply, failure);
+            self.send_failure(reply, failure);
         }
     }
 
-    /// Sends a signal to the first process.
+    /// Sends a signal to the init process.
     pub(super) fn signal(&mut self, id: &ContainerId, signal: Signal) -> Result<(), Failure> {
         let serial = self.find(id)?;
         let Some(container) = self.containers.get(&serial) else { return Ok(()) };
@@ -52,12 +52,12 @@ impl Keeper {
         let process = process.ok_or_else(|| container.wrong_status("signalled"))?;
         match sys::send_signal(&process.descriptor, signal) {
             Ok(()) => Ok(()),
-            Err(SignalError::Gone) => Err(container.wrong_status("signalled")),
-            Err(SignalError::Other(error)) => Err(system("send the signal")(error)),
+            Err(SignalError::Exited) => Err(container.wrong_status("signalled")),
+            Err(SignalError::Other(error)) => Err(system_failure("send the signal")(error)),
         }
     }
 
-    /// Asks a container to end, and sets the deadline.
+    /// Sends the stop signal and starts the grace period timer.
     pub(super) fn stop(
         &mut self,
         id: &ContainerId,
@@ -65,38 +65,38 @@ impl Keeper {
         grace_ms: Option<u64>,
     ) -> Result<(), Failure> {
         let serial = self.find(id)?;
-        self.with(serial, |keeper, container| {
+        self.with_container(serial, |keeper, container| {
             let running = container.is_running();
             let Some(process) = &container.process else { return Ok(()) };
             if !running {
-                // Its first process is still the keeper's, and takes no signal but this.
+                // The init process has not executed the command yet, and only SIGKILL affects it.
                 return keeper.kill(container);
             }
             match sys::send_signal(&process.descriptor, signal.unwrap_or(container.record.stop_signal)) {
-                Ok(()) | Err(SignalError::Gone) => {}
-                Err(SignalError::Other(error)) => return Err(system("send the signal")(error)),
+                Ok(()) | Err(SignalError::Exited) => {}
+                Err(SignalError::Other(error)) => return Err(system_failure("send the signal")(error)),
             }
             container.stops += 1;
             if let Some(grace) = grace_ms {
-                keeper.timers.add(Duration::from_millis(grace), Due::Kill(serial, container.stops));
+                keeper.timers.add(Duration::from_millis(grace), TimerKind::Kill(serial, container.stops));
             }
             Ok(())
         })
         .unwrap_or(Ok(()))
     }
 
-    /// The grace period of a stop is over.
-    pub(super) fn grace_over(&mut self, serial: Serial, stop: u64) {
-        self.with(serial, |keeper, container| {
+    /// Kills a container whose stop grace period has expired.
+    pub(super) fn grace_period_expired(&mut self, serial: Serial, stop: u64) {
+        self.with_container(serial, |keeper, container| {
             if container.stops == stop
                 && let Err(failure) = keeper.kill(container)
             {
-                eprintln!("kill {}: {failure}", container.record.id);
+                eprintln!("failed to kill {}: {failure}", container.record.id);
             }
         });
     }
 
-    /// Kills everything in a container.
+    /// Kills all of a container's processes.
     pub(super) fn kill(&self, container: &Container) -> Result<(), Failure> {
         let Some(process) = &container.process else { return Ok(()) };
         let outcome = sys::send_signal(&process.descriptor, Signal::KILL);
@@ -104,39 +104,39 @@ impl Keeper {
             self.kill_members(container);
         }
         match outcome {
-            Ok(()) | Err(SignalError::Gone) => Ok(()),
-            Err(SignalError::Other(error)) => Err(system("kill the first process")(error)),
+            Ok(()) | Err(SignalError::Exited) => Ok(()),
+            Err(SignalError::Other(error)) => Err(system_failure("kill the init process")(error)),
         }
     }
 
-    /// Processes that share the host's process ids do not end with the first one.
+    /// Kills all processes in the cgroup. In the host's PID namespace they do not exit with the init process.
     fn kill_members(&self, container: &Container) {
         let location = self.host.locate(&container.record.cgroup);
         if let Err(error) = cgroup::kill(&location) {
-            eprintln!("kill the processes of {}: {error}", container.record.id);
+            eprintln!("failed to kill the processes of {}: {error}", container.record.id);
         }
     }
 
-    /// Removes a container, killing it first; answers once everything of it is gone.
+    /// Kills and deletes a container. Responds once cleanup has finished.
     pub(super) fn delete(&mut self, reply: ReplyTo, id: &ContainerId) {
         match self.find(id) {
-            Err(failure) => self.refuse(reply, failure),
+            Err(failure) => self.send_failure(reply, failure),
             Ok(serial) => {
-                self.with(serial, |keeper, container| {
+                self.with_container(serial, |keeper, container| {
                     container.deleting.push(reply);
                     if let Err(failure) = keeper.kill(container) {
                         container.deleting.pop();
-                        keeper.refuse(reply, failure);
+                        keeper.send_failure(reply, failure);
                     }
                 });
-                self.forget_if_done(serial);
+                self.finish_deletion_if_ready(serial);
             }
         }
     }
 
-    /// A start failed: end the child; the rest follows when it is reaped.
-    pub(super) fn fail(&mut self, container: &mut Container, failure: Failure) {
-        let (reply, ending) = match &container.phase {
+    /// Handles a failed start by killing the child. Cleanup continues when it is reaped.
+    pub(super) fn fail_start(&mut self, container: &mut Container, failure: Failure) {
+        let (reply, termination) = match &container.phase {
             Phase::Building { reply, .. } => {
                 self.building -= 1;
                 (*reply, None)
@@ -147,149 +147,154 @@ impl Keeper {
                     Failure::Start(failure) => failure.exit_code(),
                     _ => EXIT_FAILED,
                 };
-                (*reply, Some(Ending::Code(code)))
+                (*reply, Some(Termination::Code(code)))
             }
             _ => return,
         };
-        container.phase = Phase::Failing { reply: Some((reply, failure)), ending };
+        container.phase = Phase::Failing { reply: Some((reply, failure)), termination };
         if let Err(failure) = self.kill(container) {
-            eprintln!("end a failed start of {}: {failure}", container.record.id);
+            eprintln!("failed to kill {} after its start failed: {failure}", container.record.id);
         }
     }
 
-    /// A first process ended.
+    /// Handles the exit of an init process.
     pub(super) fn exit_ready(&mut self, serial: Serial) {
-        self.with(serial, |keeper, container| {
+        self.with_container(serial, |keeper, container| {
             let Some(process) = &container.process else { return };
-            match sys::take_exit(&process.descriptor) {
+            match sys::try_reap(&process.descriptor) {
                 Ok(None) => {}
-                Ok(Some(status)) => keeper.reaped(serial, container, to_ending(status)),
-                Err(error) if error.raw_os_error() == Some(libc::ECHILD) => keeper.adopted_ended(serial, container),
+                Ok(Some(status)) => keeper.reaped(serial, container, to_termination(status)),
+                Err(error) if error.raw_os_error() == Some(libc::ECHILD) => {
+                    keeper.recovered_process_exited(serial, container)
+                }
                 Err(error) => {
-                    eprintln!("reap {}: {error}", container.record.id);
-                    keeper.reaped(serial, container, Ending::Unknown);
+                    eprintln!("failed to reap {}: {error}", container.record.id);
+                    keeper.reaped(serial, container, Termination::Unknown);
                 }
             }
         });
-        self.try_removal(serial);
+        self.try_remove_cgroup(serial);
     }
 
-    /// An adopted process ended. It is another's child: until that reaps it, `/proc` says how it ended; from then on the
-    /// kernel remembers for holders of a pidfd.
-    fn adopted_ended(&mut self, serial: Serial, container: &mut Container) {
+    /// Handles the exit of a recovered process, which is not the keeper's child. Its exit status is in `/proc` until
+    /// its parent reaps it, and is available through the pidfd afterwards.
+    fn recovered_process_exited(&mut self, serial: Serial, container: &mut Container) {
         let Some(process) = &container.process else { return };
         let record = &container.record;
         let unreaped = record.start_ticks.and_then(|ticks| unreaped_exit(record.pid, ticks));
-        match unreaped.or_else(|| sys::exit_record(&process.descriptor)) {
-            Some(status) => self.reaped(serial, container, to_ending(status)),
-            None if self.host.facts.kernel < REMEMBERS_EXITS => self.reaped(serial, container, Ending::Unknown),
+        match unreaped.or_else(|| sys::pidfd_exit_status(&process.descriptor)) {
+            Some(status) => self.reaped(serial, container, to_termination(status)),
+            None if self.host.facts.kernel < PIDFD_EXIT_INFO_KERNEL => {
+                self.reaped(serial, container, Termination::Unknown)
+            }
             None => {
-                // In between the two. The pidfd is readable all the time; its hang-up, which is always told, says that
-                // the process was reaped.
-                match self.poller.want_write(&process.descriptor, process.token, false, false) {
-                    Ok(()) => self.timers.add(REAPING_MAX, Due::ExitUnknown(serial)),
-                    Err(_) => self.reaped(serial, container, Ending::Unknown),
+                // The process is being reaped, so neither source has the status yet. The pidfd stays readable, so wait
+                // only for the hangup, which epoll always reports and which signals that it was reaped.
+                match self.poller.set_interest(&process.descriptor, process.token, false, false) {
+                    Ok(()) => self.timers.add(REAPING_MAX, TimerKind::ExitUnknown(serial)),
+                    Err(_) => self.reaped(serial, container, Termination::Unknown),
                 }
             }
         }
     }
 
-    /// Nobody reaped an adopted process: its parent does not care, and never will.
+    /// Stops waiting for the parent of a recovered process to reap it.
     pub(super) fn exit_unknown(&mut self, serial: Serial) {
-        self.with(serial, |keeper, container| {
+        self.with_container(serial, |keeper, container| {
             let Some(process) = &container.process else { return };
-            let ending = sys::exit_record(&process.descriptor).map_or(Ending::Unknown, to_ending);
-            keeper.reaped(serial, container, ending);
+            let termination = sys::pidfd_exit_status(&process.descriptor).map_or(Termination::Unknown, to_termination);
+            keeper.reaped(serial, container, termination);
         });
-        self.try_removal(serial);
+        self.try_remove_cgroup(serial);
     }
 
-    /// Takes what is left of a first process that ended.
-    fn reaped(&mut self, serial: Serial, container: &mut Container, ending: Ending) {
-        // What it said last, to the keeper and to its log, was said before.
-        self.hear(serial, container);
+    /// Drains and closes the streams of an init process that has exited.
+    fn reaped(&mut self, serial: Serial, container: &mut Container, termination: Termination) {
+        // Process its final control messages and output before recording the exit.
+        self.read_child_messages(serial, container);
         self.drain(container, Stream::Stdout);
         self.drain(container, Stream::Stderr);
         self.close_streams(container);
         if let Some(process) = container.process.take() {
             process.close(&mut self.poller);
         }
-        self.ended(container, ending);
+        self.record_exit(container, termination);
     }
 
-    /// Notes how it ended, and tells.
-    fn ended(&mut self, container: &mut Container, ending: Ending) {
+    /// Records the exit status and notifies clients.
+    fn record_exit(&mut self, container: &mut Container, termination: Termination) {
         let location = self.host.locate(&container.record.cgroup);
         let oom_killed = container.record.memory_limited && cgroup::oom_kills(&location) > 0;
         if container.record.host_pids {
             self.kill_members(container);
         }
-        let (mut ending, mut failed) = (ending, None);
+        let (mut termination, mut failed) = (termination, None);
         match std::mem::replace(&mut container.phase, Phase::Exited) {
-            Phase::Failing { reply, ending: None } => {
-                let reply = reply.map(|(to, failure)| (to, explain(failure, oom_killed)));
-                container.phase = Phase::Forgotten { reply };
+            Phase::Failing { reply, termination: None } => {
+                let reply = reply.map(|(to, failure)| (to, attribute_to_oom(failure, oom_killed)));
+                container.phase = Phase::Discarding { reply };
                 return;
             }
-            Phase::Failing { reply, ending: Some(code) } => {
-                ending = code;
+            Phase::Failing { reply, termination: Some(code) } => {
+                termination = code;
                 container.record.started_at = None;
                 failed = reply;
             }
             _ => {}
         }
         let started_at = container.record.started_at;
-        let status = ExitStatus { ending, oom_killed, started_at, finished_at: Timestamp::now() };
+        let status = ExitStatus { termination, oom_killed, started_at, finished_at: Timestamp::now() };
         container.record.exit = Some(status.clone());
-        if let Err(error) = self.records.ended(&container.record.id, &status) {
-            eprintln!("note the end of {}: {error}", container.record.id);
+        if let Err(error) = self.records.mark_exited(&container.record.id, &status) {
+            eprintln!("failed to record the exit of {}: {error}", container.record.id);
         }
         let id = container.record.id.clone();
         if oom_killed && container.oom_kills == 0 {
-            self.tell(&Event::OomKilled { id: id.clone() });
+            self.broadcast(&Event::OomKilled { id: id.clone() });
         }
-        self.tell(&Event::Exited { id, status });
+        self.broadcast(&Event::Exited { id, status });
         if let Some((reply, failure)) = failed {
-            self.refuse(reply, failure);
+            self.send_failure(reply, failure);
         }
     }
 
-    /// Removes the cgroup of a container that ended. The kernel may need a moment to let go of its processes.
-    pub(super) fn try_removal(&mut self, serial: Serial) {
-        self.with(serial, |keeper, container| {
-            if !matches!(container.phase, Phase::Exited | Phase::Forgotten { .. }) || container.cgroup == Removal::Done
+    /// Removes an exited container's cgroup. Retries, because the kernel may need a moment to release its processes.
+    pub(super) fn try_remove_cgroup(&mut self, serial: Serial) {
+        self.with_container(serial, |keeper, container| {
+            if !matches!(container.phase, Phase::Exited | Phase::Discarding { .. })
+                || container.cgroup == CgroupRemoval::Done
             {
                 return;
             }
             let location = keeper.host.locate(&container.record.cgroup);
             let Err(error) = cgroup::remove(&location) else {
-                container.cgroup = Removal::Done;
+                container.cgroup = CgroupRemoval::Done;
                 return;
             };
             let since = match container.cgroup {
-                Removal::Since(since) => since,
+                CgroupRemoval::Since(since) => since,
                 _ => Instant::now(),
             };
-            container.cgroup = Removal::Since(since);
+            container.cgroup = CgroupRemoval::Since(since);
             if since.elapsed() < CGROUP_REMOVAL_MAX {
                 if container.record.host_pids {
                     keeper.kill_members(container);
                 }
-                keeper.timers.add(REMOVAL_PAUSE, Due::RemoveCgroup(serial));
+                keeper.timers.add(REMOVAL_PAUSE, TimerKind::RemoveCgroup(serial));
             } else {
-                eprintln!("{}: {error}: {}; leaving it", container.record.id, error.source);
-                container.cgroup = Removal::Done;
+                eprintln!("{}: {error}: {}; leaving the cgroup in place", container.record.id, error.source);
+                container.cgroup = CgroupRemoval::Done;
             }
         });
-        self.forget_if_done(serial);
+        self.finish_deletion_if_ready(serial);
     }
 
-    /// Forgets a container of which nothing is left, when that is wanted.
-    fn forget_if_done(&mut self, serial: Serial) {
+    /// Drops a container's state once its cgroup is removed, if it was deleted or its creation failed.
+    fn finish_deletion_if_ready(&mut self, serial: Serial) {
         let done = self.containers.get(&serial).is_some_and(|container| {
-            container.cgroup == Removal::Done
+            container.cgroup == CgroupRemoval::Done
                 && match container.phase {
-                    Phase::Forgotten { .. } => true,
+                    Phase::Discarding { .. } => true,
                     Phase::Exited => !container.deleting.is_empty(),
                     _ => false,
                 }
@@ -300,24 +305,24 @@ impl Keeper {
         let Some(container) = self.containers.remove(&serial) else { return };
         self.serials.remove(&container.record.id);
         self.records.remove(&container.record.id);
-        if let Phase::Forgotten { reply: Some((reply, failure)) } = container.phase {
-            self.refuse(reply, failure);
+        if let Phase::Discarding { reply: Some((reply, failure)) } = container.phase {
+            self.send_failure(reply, failure);
         }
         for reply in container.deleting {
-            self.done(reply);
+            self.send_done(reply);
         }
     }
 }
 
-fn to_ending(status: WaitStatus) -> Ending {
+fn to_termination(status: WaitStatus) -> Termination {
     match status {
-        WaitStatus::Exited(code) => Ending::Code(code as u8),
-        WaitStatus::Killed(number) => Signal::from_number(number).map_or(Ending::Unknown, Ending::Signal),
+        WaitStatus::Exited(code) => Termination::Code(code as u8),
+        WaitStatus::Killed(number) => Signal::from_number(number).map_or(Termination::Unknown, Termination::Signal),
     }
 }
 
-/// A child that vanished without a word was killed; if its memory limit did it, say so.
-fn explain(failure: Failure, oom_killed: bool) -> Failure {
+/// Attributes a child's silent exit to its memory limit if it was OOM-killed.
+fn attribute_to_oom(failure: Failure, oom_killed: bool) -> Failure {
     match failure {
         Failure::Start(mut start) if start.stage == Stage::Protocol && oom_killed => {
             start.errno = libc::ENOMEM;
@@ -329,16 +334,15 @@ fn explain(failure: Failure, oom_killed: bool) -> Failure {
     }
 }
 
-/// The first kernel that remembers exits for holders of a pidfd.
-const REMEMBERS_EXITS: KernelVersion = KernelVersion(6, 15);
-/// How long a parent may take to reap; those that orphans come to do nothing else.
+/// The first kernel that reports exit status through a pidfd.
+const PIDFD_EXIT_INFO_KERNEL: KernelVersion = KernelVersion(6, 15);
+/// How long to wait for another parent to reap a process. Orphan reapers do so promptly.
 const REAPING_MAX: Duration = Duration::from_secs(2);
-/// How often the removal of a cgroup is tried.
+/// Delay between attempts to remove a cgroup.
 const REMOVAL_PAUSE: Duration = Duration::from_millis(2);
 /// Docker's code for a container that could not be started.
 const EXIT_FAILED: u8 = 128;
 
-/// Whether an error says that there is nothing now.
 pub(super) fn would_block(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock
 }

@@ -1,4 +1,4 @@
-//! A container's log in Docker's json-file format: lines, parts of long lines, rotation.
+//! Writes a container's log in Docker's json-file format, splitting long lines and rotating files.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -18,12 +18,12 @@ pub(super) struct Log {
     attributes: String,
     file: File,
     size: u64,
-    /// What came without a newline yet, for each stream.
+    /// Bytes after the last newline, for each stream.
     partial: [Vec<u8>; 2],
 }
 
 impl Log {
-    /// Opens the log, going on where an earlier keeper ended.
+    /// Opens the log for appending.
     pub(super) fn open(spec: &LogSpec) -> io::Result<Self> {
         let file = open(&spec.path)?;
         let size = file.metadata()?.len();
@@ -45,15 +45,18 @@ impl Log {
         self.partial = lines;
     }
 
-    /// Takes what a stream said.
+    /// Appends a stream's output.
     ///
     /// # Errors
-    /// When it cannot be written; it is lost then.
+    /// Fails if the write fails, in which case the output is lost.
     pub(super) fn append(&mut self, stream: Stream, mut bytes: &[u8], at: Timestamp) -> io::Result<()> {
         let mut text = String::new();
         let slot = stream as usize;
-        while let Some(end) =
-            bytes.iter().position(|byte| *byte == b'\n').map(|at| at + 1).or_else(|| full(&self.partial[slot], bytes))
+        while let Some(end) = bytes
+            .iter()
+            .position(|byte| *byte == b'\n')
+            .map(|at| at + 1)
+            .or_else(|| split_offset(&self.partial[slot], bytes))
         {
             let (line, rest) = bytes.split_at(end);
             bytes = rest;
@@ -67,10 +70,7 @@ impl Log {
         self.flush(&mut text)
     }
 
-    /// Writes what came without a newline at the end of the streams.
-    ///
-    /// # Errors
-    /// When it cannot be written.
+    /// Writes any final partial lines after the streams have closed.
     pub(super) fn finish(&mut self, at: Timestamp) -> io::Result<()> {
         for stream in [Stream::Stdout, Stream::Stderr] {
             let rest = std::mem::take(&mut self.partial[stream as usize]);
@@ -112,21 +112,22 @@ impl Log {
         outcome
     }
 
-    /// The current file becomes the youngest of the old ones, and the oldest goes.
+    /// Rotates the files: the current one becomes `.1` and the oldest is dropped.
     fn rotate(&mut self) -> io::Result<()> {
         let path = &self.spec.path;
         for n in (1..self.spec.max_files.saturating_sub(1)).rev() {
-            rename_if_there(&numbered(path, n), &numbered(path, n + 1))?;
+            rename_if_exists(&numbered(path, n), &numbered(path, n + 1))?;
         }
-        // Also an only one is not emptied: who follows it reads it to its end, and knows the next by its inode.
-        rename_if_there(path, &numbered(path, 1))?;
+        // Rename even if only one file is kept. Followers read the old file to its end and detect the new one by its
+        // inode.
+        rename_if_exists(path, &numbered(path, 1))?;
         (self.file, self.size) = (open(path)?, 0);
         if self.spec.max_files <= 1 { fs::remove_file(numbered(path, 1)) } else { Ok(()) }
     }
 }
 
-/// Where a line without a newline is long enough to be written in parts.
-fn full(partial: &[u8], bytes: &[u8]) -> Option<usize> {
+/// Returns the split offset in `bytes` if a line without a newline has reached the maximum length.
+fn split_offset(partial: &[u8], bytes: &[u8]) -> Option<usize> {
     (partial.len() + bytes.len() >= LOG_LINE_BYTES_MAX).then(|| LOG_LINE_BYTES_MAX.saturating_sub(partial.len()))
 }
 
@@ -140,7 +141,7 @@ fn numbered(path: &Path, n: u32) -> PathBuf {
     PathBuf::from(name)
 }
 
-fn rename_if_there(from: &Path, to: &Path) -> io::Result<()> {
+fn rename_if_exists(from: &Path, to: &Path) -> io::Result<()> {
     match fs::rename(from, to) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -168,16 +169,16 @@ mod tests {
     }
 
     #[test]
-    fn a_line_reads_as_dockers() {
+    fn lines_match_docker_format() {
         let directory = tempfile::tempdir().unwrap();
-        let mut with = spec(directory.path(), None, 1);
-        with.attributes = BTreeMap::from([("a".to_owned(), "b".to_owned())]);
-        let mut log = Log::open(&with).unwrap();
+        let mut log_spec = spec(directory.path(), None, 1);
+        log_spec.attributes = BTreeMap::from([("a".to_owned(), "b".to_owned())]);
+        let mut log = Log::open(&log_spec).unwrap();
         log.append(Stream::Stdout, b"say \"hi\"\nand", Timestamp(1_700_000_000_000_000_001)).unwrap();
         log.append(Stream::Stderr, b"oops\n", Timestamp(0)).unwrap();
         log.finish(Timestamp(0)).unwrap();
         assert_eq!(
-            fs::read_to_string(&with.path).unwrap(),
+            fs::read_to_string(&log_spec.path).unwrap(),
             "{\"log\":\"say \\\"hi\\\"\\n\",\"stream\":\"stdout\",\"attrs\":{\"a\":\"b\"},\"time\":\"2023-11-14T22:13:20.000000001Z\"}\n\
              {\"log\":\"oops\\n\",\"stream\":\"stderr\",\"attrs\":{\"a\":\"b\"},\"time\":\"1970-01-01T00:00:00Z\"}\n\
              {\"log\":\"and\",\"stream\":\"stdout\",\"attrs\":{\"a\":\"b\"},\"time\":\"1970-01-01T00:00:00Z\"}\n"
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn long_lines_come_in_parts() {
+    fn long_lines_are_split() {
         let directory = tempfile::tempdir().unwrap();
         let mut log = Log::open(&spec(directory.path(), None, 1)).unwrap();
         let line = vec![b'x'; LOG_LINE_BYTES_MAX + 10];
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn files_rotate_and_the_oldest_goes() {
+    fn rotation_drops_the_oldest_file() {
         let directory = tempfile::tempdir().unwrap();
         let mut log = Log::open(&spec(directory.path(), Some(100), 3)).unwrap();
         for n in 0..20 {
@@ -214,15 +215,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_is_lost_however_it_comes(pieces in proptest::collection::vec("[a-c\n]{0,40}", 0..20)) {
+        fn no_output_is_lost_for_any_chunking(pieces in proptest::collection::vec("[a-c\n]{0,40}", 0..20)) {
             let directory = tempfile::tempdir().unwrap();
             let mut log = Log::open(&spec(directory.path(), None, 1)).unwrap();
             for piece in &pieces {
                 log.append(Stream::Stdout, piece.as_bytes(), Timestamp(0)).unwrap();
             }
             log.finish(Timestamp(0)).unwrap();
-            let said: String = lines(&directory.path().join("log")).into_iter().map(|(_, text)| text).collect();
-            prop_assert_eq!(said, pieces.concat());
+            let logged: String = lines(&directory.path().join("log")).into_iter().map(|(_, text)| text).collect();
+            prop_assert_eq!(logged, pieces.concat());
         }
     }
 }

@@ -1,11 +1,11 @@
-//! The keeper: the process that starts containers, holds what they need to live (pidfds, output, terminals), reaps them
-//! and remembers how they ended. One thread, one epoll loop, no network; its only input is its socket.
+//! The container supervisor (the keeper). It starts containers, holds their pidfds, output pipes and terminals, reaps
+//! them and records their exit status. It is a single thread with one epoll loop and no network access; its only input
+//! is its socket.
 //!
-//! What must outlive the keeper is in its state directory (`record`); everything else can be found again from there by
-//! a successor (`adopt`). No container notices that its keeper was replaced. After an upgrade, the keeper executes the
+//! State that must outlive the keeper is in its state directory (`record`), from which a new keeper recovers everything
+//! else (`recover`). Containers are unaffected when the keeper is replaced. After an upgrade, the keeper executes the
 //! new program in place (`takeover`, `handover`).
 
-mod adopt;
 mod attach;
 mod clients;
 mod container;
@@ -23,10 +23,11 @@ mod oom;
 mod options;
 mod output;
 mod poll;
+mod prefork;
 mod record;
+mod recover;
 mod requests;
 mod run;
-mod spares;
 mod spawn;
 mod start;
 mod takeover;

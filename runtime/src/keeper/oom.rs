@@ -1,5 +1,5 @@
-//! Kills for memory, as they happen. The kernel says that something happened in some cgroup; who it was is read from
-//! the counters.
+//! Detects OOM kills. The kernel's notification does not identify the cgroup, so the per-container counters are
+//! scanned.
 
 use std::fs::File;
 use std::io;
@@ -10,11 +10,11 @@ use std::time::Duration;
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::inotify;
 
-use crate::cgroup::{self, Hierarchy, Location};
+use crate::cgroup::{self, CgroupLocation, Hierarchy};
 use crate::keeper::host::Host;
 use crate::keeper::poll::{Poller, Source};
 use crate::keeper::run::Keeper;
-use crate::keeper::timers::Due;
+use crate::keeper::timers::TimerKind;
 use crate::state::Event;
 
 /// One descriptor for all containers: an eventfd that v1's memory cgroups signal, or an inotify on v2's event files.
@@ -37,8 +37,8 @@ impl OomWatch {
         Ok(watch)
     }
 
-    /// Watches one cgroup; the watch ends with it.
-    pub(super) fn watch(&self, location: &Location) -> io::Result<()> {
+    /// Watches a cgroup until it is removed.
+    pub(super) fn watch(&self, location: &CgroupLocation) -> io::Result<()> {
         let Some(directory) = location.directory("memory") else { return Ok(()) };
         match self {
             Self::V1(eventfd) => {
@@ -53,24 +53,24 @@ impl OomWatch {
         }
     }
 
-    fn take(&self) {
+    fn drain(&self) {
         let (Self::V1(descriptor) | Self::V2(descriptor)) = self;
-        let mut buffer = [MaybeUninit::uninit(); TAKE_BYTES];
-        // What it says is that it said something; and it may have been taken already.
-        while matches!(rustix::io::read(descriptor, &mut buffer), Ok((taken, _)) if taken.len() == TAKE_BYTES) {}
+        let mut buffer = [MaybeUninit::uninit(); DRAIN_BYTES];
+        // The content is irrelevant, and it may have been drained already.
+        while matches!(rustix::io::read(descriptor, &mut buffer), Ok((taken, _)) if taken.len() == DRAIN_BYTES) {}
     }
 }
 
 impl Keeper {
-    /// Somebody ran out of memory, or a watched cgroup went.
+    /// Handles an OOM notification, which also fires when a watched cgroup is removed.
     pub(super) fn oom_ready(&mut self) {
-        self.oom.take();
+        self.oom.drain();
         self.oom_scan();
-        // v1 tells when the limit is hit, before anybody is killed and counted.
-        self.timers.add(COUNT_PAUSE, Due::OomScan);
+        // v1 notifies when the limit is hit, before the kill is counted, so scan again shortly.
+        self.timers.add(RESCAN_DELAY, TimerKind::OomScan);
     }
 
-    /// Looks at the counters of all that have a limit.
+    /// Scans the OOM kill counters of all running containers with a memory limit.
     pub(super) fn oom_scan(&mut self) {
         let mut hit = Vec::new();
         for container in self.containers.values_mut() {
@@ -83,10 +83,10 @@ impl Keeper {
             }
         }
         for id in hit {
-            self.tell(&Event::OomKilled { id });
+            self.broadcast(&Event::OomKilled { id });
         }
     }
 }
 
-const COUNT_PAUSE: Duration = Duration::from_millis(20);
-const TAKE_BYTES: usize = 4096;
+const RESCAN_DELAY: Duration = Duration::from_millis(20);
+const DRAIN_BYTES: usize = 4096;

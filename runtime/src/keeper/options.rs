@@ -2,21 +2,20 @@
 
 use std::path::PathBuf;
 
-use crate::limits::SPARES_MAX;
+use crate::limits::PREFORKED_MAX;
 
-/// How a keeper is to run.
+/// Options of `shoal-runtime keep`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeepOptions {
-    /// Its socket.
     pub socket: PathBuf,
-    /// Where it keeps what must outlive it.
+    /// Directory for state that must outlive the keeper.
     pub state_directory: PathBuf,
     /// Absolute cgroup path for containers that name none.
     pub cgroup_parent: String,
-    /// Go on in the background, in a session of its own; the command ends once the keeper serves.
+    /// Run in the background in a new session. The command returns once the keeper is serving.
     pub detach: bool,
-    /// Processes kept parked in cgroups of their own; 0 for none.
-    pub spares: usize,
+    /// Number of pre-forked children, each in its own cgroup. 0 disables them.
+    pub prefork_count: usize,
     /// This process runs from a read-only copy of the program already.
     pub sealed: bool,
     /// This process was a keeper before it executed this program, and continues from the handover file.
@@ -26,9 +25,7 @@ pub struct KeepOptions {
 /// Which keeper to take over.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TakeoverOptions {
-    /// Its socket.
     pub socket: PathBuf,
-    /// Its state directory.
     pub state_directory: PathBuf,
     /// Treat it as a version 1 keeper. This lets tests cover that path without old binaries.
     pub ptrace: bool,
@@ -38,7 +35,7 @@ impl TakeoverOptions {
     /// Parses the arguments after `take-over`: those of `keep`, and `--ptrace`.
     ///
     /// # Errors
-    /// When an argument is unknown, has no value or is missing.
+    /// Fails if an argument is unknown, has no value or is missing.
     pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Self, OptionsError> {
         let (ptrace, others): (Vec<_>, Vec<_>) = arguments.into_iter().partition(|argument| argument == "--ptrace");
         let KeepOptions { socket, state_directory, .. } = KeepOptions::parse(others)?;
@@ -46,7 +43,7 @@ impl TakeoverOptions {
     }
 }
 
-/// A command line that is none.
+/// An invalid command line.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0}; usage: shoal-runtime keep|take-over --socket PATH --state-dir PATH [--cgroup-parent PATH] [--spares N] [--detach]"
@@ -54,10 +51,10 @@ impl TakeoverOptions {
 pub struct OptionsError(String);
 
 impl KeepOptions {
-    /// Reads the arguments after `keep`.
+    /// Parses the arguments after `keep`.
     ///
     /// # Errors
-    /// When one is unknown, lacks its value or is missing.
+    /// Fails if an argument is unknown, has no value or is missing.
     pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Self, OptionsError> {
         let mut arguments = arguments.into_iter();
         let (mut socket, mut state) = (None, None);
@@ -66,26 +63,27 @@ impl KeepOptions {
             state_directory: PathBuf::new(),
             cgroup_parent: "/shoal".to_owned(),
             detach: false,
-            spares: SPARES_MAX,
+            prefork_count: PREFORKED_MAX,
             sealed: false,
             resume: false,
         };
         while let Some(argument) = arguments.next() {
-            let mut value = || arguments.next().ok_or_else(|| OptionsError(format!("{argument} lacks its value")));
+            let mut value = || arguments.next().ok_or_else(|| OptionsError(format!("{argument} requires a value")));
             match argument.as_str() {
                 "--socket" => socket = Some(value()?),
                 "--state-dir" => state = Some(value()?),
                 "--cgroup-parent" => options.cgroup_parent = value()?,
                 "--spares" => {
                     let text = value()?;
-                    options.spares = text.parse().ok().filter(|count| *count <= SPARES_MAX).ok_or_else(|| {
-                        OptionsError(format!("--spares {text:?} is no number from 0 to {SPARES_MAX}"))
-                    })?;
+                    options.prefork_count =
+                        text.parse().ok().filter(|count| *count <= PREFORKED_MAX).ok_or_else(|| {
+                            OptionsError(format!("--spares {text:?} is not a number from 0 to {PREFORKED_MAX}"))
+                        })?;
                 }
                 "--detach" => options.detach = true,
                 "--sealed" => options.sealed = true,
                 "--resume" => options.resume = true,
-                other => return Err(OptionsError(format!("{other:?} is no option"))),
+                other => return Err(OptionsError(format!("unknown option {other:?}"))),
             }
         }
         let absolute = |name: &str, path: Option<String>| match path.map(PathBuf::from) {
@@ -108,9 +106,9 @@ mod tests {
     }
 
     #[test]
-    fn a_command_line_is_read() {
+    fn command_line_is_parsed() {
         let options = parse("--socket /run/k.sock --state-dir /run/k --cgroup-parent /x --detach --spares 0").unwrap();
-        assert_eq!((options.cgroup_parent.as_str(), options.detach, options.spares), ("/x", true, 0));
+        assert_eq!((options.cgroup_parent.as_str(), options.detach, options.prefork_count), ("/x", true, 0));
         for bad in [
             "",
             "--socket /a",

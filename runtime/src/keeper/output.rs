@@ -1,4 +1,4 @@
-//! What containers say: read, logged, and handed to whoever is attached.
+//! Reads container output, logs it and forwards it to attached clients.
 
 use std::io;
 
@@ -10,13 +10,13 @@ use crate::limits::OUTPUT_READS_MAX;
 use crate::state::Timestamp;
 
 impl Keeper {
-    /// An output can be read.
+    /// Handles an output pipe becoming readable.
     pub(super) fn output_ready(&mut self, serial: Serial, stream: Stream) {
-        self.with(serial, |keeper, container| keeper.read_output(container, stream, OUTPUT_READS_MAX));
+        self.with_container(serial, |keeper, container| keeper.read_output(container, stream, OUTPUT_READS_MAX));
     }
 
-    /// Reads what is left in a pipe whose writer ended. More than a pipe holds can only come from somebody who should
-    /// have ended too.
+    /// Drains the pipe of an exited container. Reads are bounded, because more than a pipe's capacity can only come
+    /// from a leftover process.
     pub(super) fn drain(&mut self, container: &mut Container, stream: Stream) {
         self.read_output(container, stream, DRAIN_READS_MAX);
     }
@@ -32,24 +32,24 @@ impl Keeper {
                 Ok(0) => return self.close_output(container, stream),
                 Ok(count) => {
                     let buffer = std::mem::take(&mut self.buffer);
-                    self.said(container, stream, &buffer[..count]);
+                    self.handle_output(container, stream, &buffer[..count]);
                     self.buffer = buffer;
                 }
                 Err(error) if would_block(&error) => return,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // A terminal that nobody has open any more says EIO.
+                // A terminal master returns EIO once all peers are closed.
                 Err(_) => return self.close_output(container, stream),
             }
         }
     }
 
-    fn said(&mut self, container: &mut Container, stream: Stream, bytes: &[u8]) {
+    fn handle_output(&mut self, container: &mut Container, stream: Stream, bytes: &[u8]) {
         if let Some(log) = &mut container.streams.log
             && let Err(error) = log.append(stream, bytes, Timestamp::now())
         {
-            eprintln!("log of {}: {error}", container.record.id);
+            eprintln!("failed to write the log of {}: {error}", container.record.id);
         }
-        self.pass_on(container, stream, bytes);
+        self.forward_to_attached(container, stream, bytes);
     }
 
     fn close_output(&mut self, container: &mut Container, stream: Stream) {
@@ -62,7 +62,7 @@ impl Keeper {
         }
     }
 
-    /// The container ended: nothing more will be said.
+    /// Closes the streams of an exited container.
     pub(super) fn close_streams(&mut self, container: &mut Container) {
         self.close_output(container, Stream::Stdout);
         self.close_output(container, Stream::Stderr);
@@ -70,9 +70,9 @@ impl Keeper {
         if let Some(mut log) = container.streams.log.take()
             && let Err(error) = log.finish(Timestamp::now())
         {
-            eprintln!("log of {}: {error}", container.record.id);
+            eprintln!("failed to write the log of {}: {error}", container.record.id);
         }
-        self.end_attached(container);
+        self.close_attached(container);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Waiting: which descriptor belongs to whom.
+//! epoll wrapper that maps descriptors to event sources.
 
 use std::collections::HashMap;
 use std::io;
@@ -9,42 +9,41 @@ use rustix::buffer::spare_capacity;
 use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 
-/// Names a container while this keeper lives.
+/// Identifies a container within this keeper process.
 pub(super) type Serial = u64;
 
-/// Whom a descriptor belongs to.
+/// The owner of a watched descriptor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
     Listener,
     Client(u64),
-    /// A container's first process.
+    /// The pidfd of a container's init process.
     Exit(Serial),
-    /// The socket of a child that is becoming a container.
+    /// The control socket of a child that is setting up a container.
     Control(Serial),
     Output(Serial, Stream),
     /// The writing end of an attached client's pipe.
     Attached(Serial, u64),
     ExecExit(u64),
     ExecControl(u64),
-    Spare(u64),
+    Prefork(u64),
     /// The pidfd of an `InheritedChild`, by process ID.
     InheritedChild(u32),
     Oom,
 }
 
-/// Which of a container's outputs.
+/// One of a container's output streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stream {
     Stdout,
     Stderr,
 }
 
-/// Names a registration.
+/// Identifies an epoll registration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Token(u64);
 
-/// The epoll instance. Tokens are never used twice, so an event that was fetched before its source went away finds
-/// nobody.
+/// The epoll instance. Tokens are never reused, so a stale event for a removed source is dropped.
 #[derive(Debug)]
 pub(super) struct Poller {
     epoll: OwnedFd,
@@ -52,12 +51,12 @@ pub(super) struct Poller {
     next: u64,
 }
 
-/// One thing that happened.
+/// A readiness event.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Ready {
     pub(super) source: Source,
     pub(super) writable: bool,
-    /// The other end is gone.
+    /// The other end was closed.
     pub(super) hung_up: bool,
 }
 
@@ -67,13 +66,13 @@ impl Poller {
         Ok(Self { epoll, sources: HashMap::new(), next: 1 })
     }
 
-    /// Watches a descriptor for input (and for its other end's going, always).
+    /// Watches a descriptor for input. Hangups are always reported.
     pub(super) fn watch(&mut self, descriptor: impl AsFd, source: Source) -> io::Result<Token> {
         self.add(descriptor, source, EventFlags::IN)
     }
 
-    /// Watches a descriptor for nothing but its other end's going.
-    pub(super) fn watch_end(&mut self, descriptor: impl AsFd, source: Source) -> io::Result<Token> {
+    /// Watches a descriptor for hangup only.
+    pub(super) fn watch_hangup(&mut self, descriptor: impl AsFd, source: Source) -> io::Result<Token> {
         self.add(descriptor, source, EventFlags::empty())
     }
 
@@ -85,28 +84,29 @@ impl Poller {
         Ok(Token(token))
     }
 
-    /// Also tells when the descriptor can be written to, or no longer.
-    pub(super) fn want_write(&self, descriptor: impl AsFd, token: Token, read: bool, write: bool) -> io::Result<()> {
+    /// Sets whether readability and writability are reported.
+    pub(super) fn set_interest(&self, descriptor: impl AsFd, token: Token, read: bool, write: bool) -> io::Result<()> {
         let mut flags = EventFlags::empty();
         flags.set(EventFlags::IN, read);
         flags.set(EventFlags::OUT, write);
         Ok(epoll::modify(&self.epoll, descriptor, EventData::new_u64(token.0), flags)?)
     }
 
-    /// Watches no longer. Must come before the descriptor is closed: a copy in another process would keep it watched.
-    pub(super) fn forget(&mut self, descriptor: impl AsFd, token: Token) {
+    /// Deregisters a descriptor. Call this before closing it, because a duplicate in another process would keep it
+    /// registered.
+    pub(super) fn unwatch(&mut self, descriptor: impl AsFd, token: Token) {
         self.sources.remove(&token.0);
-        // It fails only when the descriptor is not watched, which is what was wanted.
+        // This fails only if the descriptor is not registered.
         let _unwatched = epoll::delete(&self.epoll, descriptor);
     }
 
-    /// Waits for something to happen.
+    /// Waits for events.
     pub(super) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<Vec<Ready>> {
         let timeout = timeout.map(|timeout| Timespec {
             tv_sec: i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX),
             tv_nsec: timeout.subsec_nanos().into(),
         });
-        let mut events = Vec::with_capacity(EVENTS_AT_ONCE);
+        let mut events = Vec::with_capacity(EVENTS_PER_WAIT);
         match epoll::wait(&self.epoll, spare_capacity(&mut events), timeout.as_ref()) {
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
             Err(error) => return Err(error.into()),
@@ -126,4 +126,4 @@ impl Poller {
     }
 }
 
-const EVENTS_AT_ONCE: usize = 128;
+const EVENTS_PER_WAIT: usize = 128;

@@ -1,7 +1,7 @@
-//! What must outlive the keeper: one small file for each container, to which a line is added at each of its few steps.
-//! A line that is torn off (the keeper was killed in the middle of it) did not happen.
+//! Container records that outlive the keeper: one small append-only file per container, with one line per lifecycle
+//! step. A torn last line, from a keeper killed mid-write, is ignored.
 //!
-//! Not synced to disk: the files tell about processes of this boot, and end with it as those do.
+//! The files are not synced, because they describe processes of the current boot only.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};
@@ -17,35 +17,35 @@ use crate::spec::{ContainerId, ContainerSpec, LogSpec};
 use crate::state::{ContainerState, ContainerStatus, ExitStatus, Timestamp, UnreadableRecord};
 use crate::sys::WaitStatus;
 
-/// What is known of one container. Everything else is found from it.
+/// The persisted state of one container. All other state is recovered from it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) id: ContainerId,
     pub(super) boot_id: String,
     pub(super) pid: u32,
-    /// When the kernel started that process, in ticks since boot: with the pid it names one process for ever. Absent
-    /// until the container is made.
+    /// Process start time in clock ticks since boot. With the PID it identifies the process uniquely. `None` until the
+    /// container is created.
     pub(super) start_ticks: Option<u64>,
     pub(super) created_at: Timestamp,
     /// Written before the command is executed.
     pub(super) started_at: Option<Timestamp>,
     pub(super) exit: Option<ExitStatus>,
     pub(super) terminal: bool,
-    /// Shares the host's process ids, so that killing the first process kills no other.
+    /// The container uses the host's PID namespace, so killing its init process does not kill the others.
     pub(super) host_pids: bool,
-    /// Its memory is limited, so that it may be killed for it.
+    /// The container has a memory limit and can be OOM-killed.
     pub(super) memory_limited: bool,
-    /// Below every tree's root.
+    /// Path relative to each hierarchy's root.
     pub(super) cgroup: String,
     pub(super) stop_signal: Signal,
     pub(super) log: Option<LogSpec>,
-    /// It needs a lease.
+    /// The container may run only while the lease is valid.
     #[serde(default)]
     pub(super) leased: bool,
 }
 
 impl Record {
-    /// As clients see it.
+    /// Returns the state as reported to clients.
     pub(super) fn state(&self) -> ContainerState {
         let status = match (&self.exit, self.started_at) {
             (Some(exit), _) => ContainerStatus::Exited(exit.clone()),
@@ -66,13 +66,13 @@ impl Record {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Line<S> {
-    /// The first: a child begins to build this.
+    /// Always the first line: a child has started setting up the container.
     Begun { record: Box<Record>, spec: S },
-    /// The child has built it.
+    /// Setup is complete.
     Made { start_ticks: u64 },
     /// Its command may be executed from now on.
     Started { at: Timestamp },
-    /// It ended.
+    /// The container exited.
     Ended { status: ExitStatus },
 }
 
@@ -91,7 +91,7 @@ impl Records {
         &self.directory
     }
 
-    /// A container's file of this kind.
+    /// Returns the path of a container's file with this extension.
     pub(super) fn path(&self, id: &ContainerId, kind: &str) -> PathBuf {
         self.directory.join(format!("{id}.{kind}"))
     }
@@ -99,23 +99,23 @@ impl Records {
     /// Creates a container's file atomically: without a complete first line it would be unreadable.
     pub(super) fn begin(&self, record: &Record, spec: &ContainerSpec) -> io::Result<()> {
         let mut file = AtomicFile::create(&self.path(&record.id, TEMPORARY), &self.path(&record.id, STATE), 0o600)?;
-        add(&mut file, &Line::Begun { record: Box::new(record.clone()), spec })?;
+        append_line(&mut file, &Line::Begun { record: Box::new(record.clone()), spec })?;
         file.commit(Durability::Unsynced)
     }
 
-    /// Notes that the container is made, and when its command was allowed to be executed, if it was.
-    pub(super) fn made(&self, id: &ContainerId, start_ticks: u64) -> io::Result<()> {
-        add(self.reopen(id)?, &Line::<()>::Made { start_ticks })
+    /// Records that the container has been created.
+    pub(super) fn mark_created(&self, id: &ContainerId, start_ticks: u64) -> io::Result<()> {
+        append_line(self.reopen(id)?, &Line::<()>::Made { start_ticks })
     }
 
-    /// Notes that the command may be executed.
-    pub(super) fn started(&self, id: &ContainerId, at: Timestamp) -> io::Result<()> {
-        add(self.reopen(id)?, &Line::<()>::Started { at })
+    /// Records that the command may be executed.
+    pub(super) fn mark_started(&self, id: &ContainerId, at: Timestamp) -> io::Result<()> {
+        append_line(self.reopen(id)?, &Line::<()>::Started { at })
     }
 
-    /// Notes how it ended.
-    pub(super) fn ended(&self, id: &ContainerId, status: &ExitStatus) -> io::Result<()> {
-        add(self.reopen(id)?, &Line::<()>::Ended { status: status.clone() })
+    /// Records the exit status.
+    pub(super) fn mark_exited(&self, id: &ContainerId, status: &ExitStatus) -> io::Result<()> {
+        append_line(self.reopen(id)?, &Line::<()>::Ended { status: status.clone() })
     }
 
     /// Opens a record for appending. A torn last line is cut off first, or it would corrupt the next line.
@@ -129,7 +129,7 @@ impl Records {
         Ok(file)
     }
 
-    /// Reads the description.
+    /// Reads a container's spec.
     pub(super) fn read_spec(&self, id: &ContainerId) -> io::Result<ContainerSpec> {
         let text = fs::read_to_string(self.path(id, STATE))?;
         match serde_json::from_str(text.lines().next().unwrap_or_default())? {
@@ -138,13 +138,13 @@ impl Records {
         }
     }
 
-    /// Every record; those that cannot be read are named.
+    /// Returns all readable records and a list of the unreadable ones.
     pub(super) fn read_all(&self) -> io::Result<(Vec<Record>, Vec<UnreadableRecord>)> {
         let (mut records, mut broken) = (Vec::new(), Vec::new());
         for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
             if path.extension().is_some_and(|kind| kind == STATE) {
-                match fs::read_to_string(&path).and_then(|text| fold(&text)) {
+                match fs::read_to_string(&path).and_then(|text| replay(&text)) {
                     Ok(record) => records.push(record),
                     Err(error) => broken.push(UnreadableRecord { path, reason: error.to_string() }),
                 }
@@ -153,8 +153,8 @@ impl Records {
         Ok((records, broken))
     }
 
-    /// Removes pipes of containers that are not on record: their keeper was killed before it could begin a file.
-    pub(super) fn remove_strays(&self) -> io::Result<()> {
+    /// Removes pipes and temporary files that have no record, left by a keeper that was killed before it wrote one.
+    pub(super) fn remove_orphans(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
             let kind = path.extension().and_then(|kind| kind.to_str()).unwrap_or_default();
@@ -165,13 +165,13 @@ impl Records {
         Ok(())
     }
 
-    /// Removes everything that is kept of a container.
+    /// Removes all of a container's files.
     pub(super) fn remove(&self, id: &ContainerId) {
-        // The record last: as long as it is there, a successor knows of the rest.
+        // Remove the record last, so that a new keeper can find the other files after a crash.
         for kind in COMPANIONS.iter().chain(&[STATE]) {
             match fs::remove_file(self.path(id, kind)) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
-                    eprintln!("remove {}: {error}", self.path(id, kind).display());
+                    eprintln!("failed to remove {}: {error}", self.path(id, kind).display());
                 }
                 _ => {}
             }
@@ -179,14 +179,14 @@ impl Records {
     }
 }
 
-fn add<S: Serialize>(mut file: impl Write, line: &Line<S>) -> io::Result<()> {
+fn append_line<S: Serialize>(mut file: impl Write, line: &Line<S>) -> io::Result<()> {
     let mut bytes = serde_json::to_vec(line)?;
     bytes.push(b'\n');
     file.write_all(&bytes)
 }
 
-/// The record that the lines of a file tell.
-fn fold(text: &str) -> io::Result<Record> {
+/// Replays a file's lines into a record.
+fn replay(text: &str) -> io::Result<Record> {
     let mut lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
     let first = lines.next().ok_or_else(|| io::Error::other("the first line is incomplete"))?;
     let Line::Begun { mut record, .. } = serde_json::from_str::<Line<IgnoredAny>>(first)? else {
@@ -211,8 +211,7 @@ pub(super) fn start_ticks(pid: u32) -> Option<u64> {
     stat_field(&stat(pid)?, START_TIME_FIELD)
 }
 
-/// How a process ended that its parent did not reap yet; `None` when there is none, or it is not the one that was
-/// started then.
+/// Returns the exit status of a zombie process. Returns `None` if it is not a zombie or its start time differs.
 pub(super) fn unreaped_exit(pid: u32, start_ticks: u64) -> Option<WaitStatus> {
     let stat = stat(pid)?;
     if !stat.starts_with('Z') || stat_field(&stat, START_TIME_FIELD) != Some(start_ticks) {
@@ -222,10 +221,10 @@ pub(super) fn unreaped_exit(pid: u32, start_ticks: u64) -> Option<WaitStatus> {
     Some(WaitStatus::from_raw(status.cast_signed()))
 }
 
-/// What proc_pid_stat(5) describes, from the third field on.
+/// Returns the content of proc_pid_stat(5) from the third field on.
 fn stat(pid: u32) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The second field is the name in parentheses, which may hold anything; the last ')' ends it.
+    // The second field is the name in parentheses. It may contain any character, so search for the last ')'.
     Some(stat.get(stat.rfind(')')? + 2..)?.trim_end().to_owned())
 }
 
@@ -248,7 +247,7 @@ mod formats;
 mod tests {
     use super::*;
     use crate::spec::{Layers, ProcessSpec, RootFs};
-    use crate::state::Ending;
+    use crate::state::Termination;
     use rustix::process::{WaitId, WaitIdOptions};
     use std::process::Stdio;
 
@@ -277,14 +276,14 @@ mod tests {
     }
 
     #[test]
-    fn lines_add_up_and_torn_ones_did_not_happen() {
+    fn lines_are_replayed_and_torn_lines_are_ignored() {
         let directory = tempfile::tempdir().unwrap();
         let records = Records::new(directory.path());
         let mut first = record("a");
         records.begin(&first, &spec("a")).unwrap();
         records.begin(&record("a.state"), &spec("a.state")).unwrap();
-        records.made(&first.id, 9).unwrap();
-        records.started(&first.id, Timestamp(5)).unwrap();
+        records.mark_created(&first.id, 9).unwrap();
+        records.mark_started(&first.id, Timestamp(5)).unwrap();
         fs::write(directory.path().join("torn.state"), b"{\"begun\":{\"record").unwrap();
         let mut file = OpenOptions::new().append(true).open(directory.path().join("a.state")).unwrap();
         file.write_all(b"{\"ended\":{\"sta").unwrap();
@@ -305,27 +304,31 @@ mod tests {
         let mut one = record("a");
         records.begin(&one, &spec("a")).unwrap();
         records.reopen(&one.id).unwrap().write_all(b"{\"made\":{\"sta").unwrap();
-        records.made(&one.id, 9).unwrap();
+        records.mark_created(&one.id, 9).unwrap();
         one.start_ticks = Some(9);
         assert_eq!(records.read_all().unwrap(), (vec![one], vec![]));
     }
 
     #[test]
-    fn an_end_is_the_last_word() {
+    fn exit_line_overrides_the_start_time() {
         let directory = tempfile::tempdir().unwrap();
         let records = Records::new(directory.path());
         let mut one = record("a");
-        let status =
-            ExitStatus { ending: Ending::Code(3), oom_killed: false, started_at: None, finished_at: Timestamp(7) };
+        let status = ExitStatus {
+            termination: Termination::Code(3),
+            oom_killed: false,
+            started_at: None,
+            finished_at: Timestamp(7),
+        };
         records.begin(&one, &spec("a")).unwrap();
-        records.started(&one.id, Timestamp(5)).unwrap();
-        records.ended(&one.id, &status).unwrap();
+        records.mark_started(&one.id, Timestamp(5)).unwrap();
+        records.mark_exited(&one.id, &status).unwrap();
         one.exit = Some(status);
         assert_eq!(records.read_all().unwrap().0, [one]);
     }
 
     #[test]
-    fn a_process_has_one_start() {
+    fn process_start_time_is_stable() {
         let own = std::process::id();
         assert_eq!(start_ticks(own), start_ticks(own));
         assert!(start_ticks(own).is_some_and(|ticks| ticks > 0));
@@ -333,14 +336,14 @@ mod tests {
     }
 
     #[test]
-    fn an_end_can_be_read_before_it_is_reaped() {
+    fn exit_status_is_readable_before_reaping() {
         let mut child =
             std::process::Command::new("/bin/sh").args(["-c", "read x; exit 5"]).stdin(Stdio::piped()).spawn().unwrap();
         let ticks = start_ticks(child.id()).unwrap();
         assert_eq!(unreaped_exit(child.id(), ticks), None);
         let pid = rustix::process::Pid::from_child(&child);
         drop(child.stdin.take());
-        // Ended, and left as it is.
+        // Wait for the exit without reaping.
         rustix::process::waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT).unwrap();
         assert_eq!(unreaped_exit(child.id(), ticks), Some(WaitStatus::Exited(5)));
         assert_eq!(unreaped_exit(child.id(), ticks + 1), None);

@@ -1,11 +1,11 @@
-//! The loop: one event after another, each done wholly before the next.
+//! The event loop. Each event is handled completely before the next.
 
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixListener;
 use std::time::Duration;
 
-use crate::executor::Inherited;
+use crate::init_process::Inherited;
 use crate::keeper::clients::Client;
 use crate::keeper::container::Container;
 use crate::keeper::exec::Exec;
@@ -13,17 +13,17 @@ use crate::keeper::handover::InheritedChild;
 use crate::keeper::host::Host;
 use crate::keeper::oom::OomWatch;
 use crate::keeper::poll::{Poller, Ready, Serial, Source};
+use crate::keeper::prefork::PreforkPool;
 use crate::keeper::record::Records;
-use crate::keeper::spares::Spares;
-use crate::keeper::timers::{Due, Timers};
+use crate::keeper::timers::{TimerKind, Timers};
 use crate::keeper::{KeepError, KeepOptions};
 use crate::limits::OUTPUT_READ_BYTES;
-use crate::plan::Filters;
+use crate::plan::SeccompCache;
 use crate::spec::ContainerId;
 use crate::state::UnreadableRecord;
 use crate::sys::SingleThread;
 
-/// The keeper's whole state. What of it must outlive the process is in `records` already.
+/// The keeper's state. Everything that must outlive the process is also in `records`.
 #[derive(Debug)]
 pub(super) struct Keeper {
     pub(super) single: SingleThread,
@@ -45,19 +45,19 @@ pub(super) struct Keeper {
     pub(super) next_exec: u64,
     /// By process ID.
     pub(super) inherited_children: HashMap<u32, InheritedChild>,
-    pub(super) spares: Spares,
-    pub(super) filters: Filters,
+    pub(super) prefork: PreforkPool,
+    pub(super) seccomp_cache: SeccompCache,
     pub(super) oom: OomWatch,
-    /// Containers being built: their starts come before the making of spares.
+    /// Number of containers being set up. They take priority over refilling the pre-fork pool.
     pub(super) building: usize,
     pub(super) buffer: Vec<u8>,
-    /// Until when containers may run that need a lease, since the host was started.
+    /// The lease deadline, as time since boot.
     pub(super) lease: Duration,
-    pub(super) ending: bool,
+    pub(super) shutting_down: bool,
 }
 
 impl Keeper {
-    /// A keeper without containers or a socket.
+    /// Creates a keeper without containers or a socket.
     pub(super) fn new(
         single: SingleThread,
         options: &KeepOptions,
@@ -66,7 +66,7 @@ impl Keeper {
         lock: OwnedFd,
     ) -> Result<Self, KeepError> {
         let mut poller = Poller::new().map_err(KeepError::Poll)?;
-        let oom = OomWatch::new(&mut poller, &host).map_err(KeepError::host("watch for kills for memory"))?;
+        let oom = OomWatch::new(&mut poller, &host).map_err(KeepError::host("watch for OOM kills"))?;
         Ok(Self {
             single,
             inherited,
@@ -84,34 +84,34 @@ impl Keeper {
             execs: HashMap::new(),
             next_exec: 0,
             inherited_children: HashMap::new(),
-            spares: Spares::new(&host, options.spares),
-            filters: Filters::default(),
+            prefork: PreforkPool::new(&host, options.prefork_count),
+            seccomp_cache: SeccompCache::default(),
             oom,
             building: 0,
             buffer: vec![0; OUTPUT_READ_BYTES],
             lease: Duration::ZERO,
-            ending: false,
+            shutting_down: false,
             host,
         })
     }
 
-    /// Begins to listen.
+    /// Starts accepting connections.
     pub(super) fn listen(mut self, listener: UnixListener) -> Result<Self, KeepError> {
         self.poller.watch(&listener, Source::Listener).map_err(KeepError::Poll)?;
         self.listener = Some(listener);
         Ok(self)
     }
 
-    /// Serves until told to end.
+    /// Serves until a shutdown request.
     pub(super) fn run(mut self) -> Result<(), KeepError> {
-        while !self.ending {
-            self.refill_spares();
+        while !self.shutting_down {
+            self.refill_prefork_pool();
             let ready = self.poller.wait(self.timers.next()).map_err(KeepError::Poll)?;
             for event in ready {
                 self.handle(event);
             }
             while let Some(due) = self.timers.pop() {
-                self.due(due);
+                self.handle_timer(due);
             }
         }
         self.close();
@@ -128,25 +128,29 @@ impl Keeper {
             Source::Attached(serial, key) => self.attached_ready(serial, key, event.hung_up),
             Source::ExecControl(key) => self.exec_control_ready(key),
             Source::ExecExit(key) => self.exec_exit_ready(key),
-            Source::Spare(key) => self.spare_ready(key),
+            Source::Prefork(key) => self.preforked_ready(key),
             Source::InheritedChild(pid) => self.inherited_child_ready(pid),
             Source::Oom => self.oom_ready(),
         }
     }
 
-    fn due(&mut self, due: Due) {
+    fn handle_timer(&mut self, due: TimerKind) {
         match due {
-            Due::Kill(serial, stop) => self.grace_over(serial, stop),
-            Due::ExitUnknown(serial) => self.exit_unknown(serial),
-            Due::RemoveCgroup(serial) => self.try_removal(serial),
-            Due::LeaseEnd => self.lease_ended(),
-            Due::OomScan => self.oom_scan(),
-            Due::RemoveStale => self.remove_stale(),
+            TimerKind::Kill(serial, stop) => self.grace_period_expired(serial, stop),
+            TimerKind::ExitUnknown(serial) => self.exit_unknown(serial),
+            TimerKind::RemoveCgroup(serial) => self.try_remove_cgroup(serial),
+            TimerKind::LeaseEnd => self.enforce_lease(),
+            TimerKind::OomScan => self.oom_scan(),
+            TimerKind::RemoveStale => self.remove_stale(),
         }
     }
 
-    /// Works on a container while everything else is at hand.
-    pub(super) fn with<T>(&mut self, serial: Serial, work: impl FnOnce(&mut Self, &mut Container) -> T) -> Option<T> {
+    /// Runs `work` with mutable access to both the keeper and one container, which is removed from the map meanwhile.
+    pub(super) fn with_container<T>(
+        &mut self,
+        serial: Serial,
+        work: impl FnOnce(&mut Self, &mut Container) -> T,
+    ) -> Option<T> {
         let mut container = self.containers.remove(&serial)?;
         let outcome = work(self, &mut container);
         self.containers.insert(serial, container);

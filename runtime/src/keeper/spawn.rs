@@ -1,4 +1,4 @@
-//! Children of the keeper, from the keeper's side: their birth and the socket to them.
+//! Spawns the keeper's children and owns the keeper's end of their control sockets.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -7,7 +7,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 
-use crate::executor::{FromChild, Parking, ToChild, child_main};
+use crate::init_process::{FromChild, PreforkCgroup, ToChild, child_main};
 use crate::limits::TASK_TIMEOUT;
 use crate::signal::Signal;
 use crate::sys::{self, Cloned, SingleThread};
@@ -18,62 +18,62 @@ use crate::wire::{Decoder, Frame, Kind, receive, send};
 pub(super) struct Child {
     pub(super) pid: u32,
     pub(super) pidfd: OwnedFd,
-    pub(super) control: Control,
+    pub(super) control: ControlSocket,
 }
 
-/// Where and how a child is born.
+/// Options for cloning a child.
 #[derive(Debug, Default)]
-pub(super) struct Birth<'a> {
+pub(super) struct SpawnOptions<'a> {
     /// CLONE_NEW*.
     pub(super) flags: i32,
-    /// v2: the cgroup to be born in.
+    /// On v2, the cgroup to clone the child into.
     pub(super) cgroup: Option<BorrowedFd<'a>>,
-    /// Wait in a cgroup for work to come.
-    pub(super) parking: Option<&'a Parking>,
+    /// If set, the child waits for its task in this cgroup.
+    pub(super) prefork_cgroup: Option<&'a PreforkCgroup>,
 }
 
-/// Makes a child that waits for a task.
-pub(super) fn spawn(single: &SingleThread, birth: &Birth<'_>) -> io::Result<Child> {
+/// Spawns a child that waits for a task.
+pub(super) fn spawn(single: &SingleThread, options: &SpawnOptions<'_>) -> io::Result<Child> {
     let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
-    match sys::clone_process(single, birth.flags as u64, birth.cgroup)? {
-        Cloned::Child => child_main(single, theirs, birth.parking),
+    match sys::clone_process(single, options.flags as u64, options.cgroup)? {
+        Cloned::Child => child_main(single, theirs, options.prefork_cgroup),
         Cloned::Parent { pid, pidfd } => {
             rustix::io::ioctl_fionbio(&ours, true)?;
-            Ok(Child { pid, pidfd, control: Control::new(ours) })
+            Ok(Child { pid, pidfd, control: ControlSocket::new(ours) })
         }
     }
 }
 
-/// Ends a child that is of no use, and reaps it.
-pub(super) fn abandon(child: Child) {
+/// Kills and reaps a child that is no longer needed.
+pub(super) fn kill_and_reap(child: Child) {
     drop(child.control);
-    // It may have ended already; it is reaped in either case.
+    // The child may have exited already. It is reaped either way.
     let _ended = sys::send_signal(&child.pidfd, Signal::KILL);
     if let Err(error) = waitid(WaitId::PidFd(child.pidfd.as_fd()), WaitIdOptions::EXITED) {
-        eprintln!("reap a child: {error}");
+        eprintln!("failed to reap a child: {error}");
     }
 }
 
-/// The keeper's end of the socket to a child; it never waits for the child to say something.
+/// The keeper's end of the control socket to a child. Reads never block.
 #[derive(Debug)]
-pub(super) struct Control {
+pub(super) struct ControlSocket {
     socket: OwnedFd,
     decoder: Decoder,
 }
 
-impl AsFd for Control {
+impl AsFd for ControlSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
 }
 
-impl Control {
+impl ControlSocket {
     /// Wraps a non-blocking socket.
     pub(super) fn new(socket: OwnedFd) -> Self {
         Self { socket, decoder: Decoder::default() }
     }
 
-    /// Sends a message; the child only reads, so this takes no longer than that.
+    /// Sends a message. This blocks only briefly, because the child is waiting to read it.
     pub(super) fn send(&self, message: &ToChild, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
         let body = serde_json::to_vec(message)?;
         let frame = Frame { kind: Kind::Request, sequence: 0, body, descriptors: Vec::new() };
@@ -98,7 +98,7 @@ impl Control {
         }
     }
 
-    /// What the child has said, and whether it may say more.
+    /// Returns the messages received so far and whether the socket is still open.
     pub(super) fn read(&mut self) -> (Vec<(FromChild, Option<OwnedFd>)>, bool) {
         let mut messages = Vec::new();
         let mut buffer = [0; READ_BYTES];
@@ -111,7 +111,7 @@ impl Control {
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break true,
-                // The child died with something unread: the end, as well.
+                // The child exited with unread data. Treat that as EOF.
                 Err(_) => break false,
             }
         };

@@ -1,27 +1,27 @@
-//! The making of a container, step by step as its child reports.
+//! Creates and starts containers, advancing each one as its child process reports progress.
 
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use crate::cgroup;
-use crate::executor::{CgroupEntry, FromChild, Task, ToChild, Work};
 use crate::failure::{Failure, Stage, StartFailure};
+use crate::init_process::{CgroupEntry, ChildTask, FromChild, ToChild, Work};
 use crate::keeper::clients::ReplyTo;
-use crate::keeper::container::{Container, Phase, Watched};
+use crate::keeper::container::{Container, Phase, WatchedFd};
 use crate::keeper::fifo::{self, Fifo};
 use crate::keeper::log::Log;
 use crate::keeper::poll::{Serial, Source, Stream};
 use crate::keeper::record::{Record, start_ticks};
 use crate::keeper::run::Keeper;
-use crate::keeper::spawn::{Birth, Child, abandon, spawn};
+use crate::keeper::spawn::{Child, SpawnOptions, kill_and_reap, spawn};
 use crate::limits::CONTAINERS_MAX;
 use crate::plan::StartPlan;
 use crate::spec::{ContainerSpec, Namespace};
 use crate::state::{Event, Timestamp};
-use crate::wire::Answer;
+use crate::wire::Response;
 
-/// The pipes of a container without a terminal.
+/// The stdio pipes of a container without a terminal.
 #[derive(Debug, Default)]
 struct Pipes {
     stdin: Option<Fifo>,
@@ -30,14 +30,14 @@ struct Pipes {
 }
 
 impl Keeper {
-    /// Makes a container; answers when it is made (and started, when asked to), or could not be.
+    /// Creates a container and, if `start` is set, starts it. The response is sent once that has succeeded or failed.
     pub(super) fn create(&mut self, reply: ReplyTo, spec: &ContainerSpec, start: bool) {
-        if let Err(failure) = self.begin(reply, spec, start) {
-            self.refuse(reply, failure);
+        if let Err(failure) = self.begin_create(reply, spec, start) {
+            self.send_failure(reply, failure);
         }
     }
 
-    fn begin(&mut self, reply: ReplyTo, spec: &ContainerSpec, start: bool) -> Result<(), Failure> {
+    fn begin_create(&mut self, reply: ReplyTo, spec: &ContainerSpec, start: bool) -> Result<(), Failure> {
         let id = &spec.id;
         self.check_readable(id)?;
         // An unreadable record that was removed must not be confused with the new one at the same path.
@@ -48,26 +48,26 @@ impl Keeper {
         if self.containers.len() >= CONTAINERS_MAX {
             return Err(Failure::Full { what: "containers".to_owned(), held: self.containers.len() });
         }
-        let filter = self.filters.compile(&spec.seccomp, spec.process.capabilities.bounding, &self.host.facts)?;
+        let filter = self.seccomp_cache.compile(&spec.seccomp, spec.process.capabilities.bounding, &self.host.facts)?;
         let mut plan = StartPlan::new(spec, &self.host.facts, filter)?;
         if spec.cgroup_parent.as_ref().is_none_or(|parent| *parent == self.host.facts.cgroup_parent) {
-            // The keeper's own cgroup is there, and so are those above.
+            // The keeper's own cgroup and its ancestors already exist.
             plan.cgroup.ancestors.clear();
         }
-        let log = spec.log.as_ref().map(Log::open).transpose().map_err(system("open the log"))?;
-        let made = self.make_files(spec).and_then(|pipes| {
+        let log = spec.log.as_ref().map(Log::open).transpose().map_err(system_failure("open the log"))?;
+        let prepared = self.create_stdio_pipes(spec).and_then(|pipes| {
             let (child, entry) = self.child_for(&plan)?;
-            let record = self.first_record(spec, &plan, child.pid);
+            let record = self.initial_record(spec, &plan, child.pid);
             match self.records.begin(&record, spec) {
                 Ok(()) => Ok((pipes, child, entry, record)),
                 Err(error) => {
-                    abandon(child);
-                    Err(system("write the container's record")(error))
+                    kill_and_reap(child);
+                    Err(system_failure("write the container record")(error))
                 }
             }
         });
-        let (pipes, child, entry, record) = match made {
-            Ok(made) => made,
+        let (pipes, child, entry, record) = match prepared {
+            Ok(prepared) => prepared,
             Err(failure) => {
                 self.records.remove(id);
                 return Err(failure);
@@ -77,33 +77,34 @@ impl Keeper {
         container.streams.log = log;
         self.next_serial += 1;
         let serial = self.next_serial;
-        let outcome = self.hand_over(serial, &mut container, child, (pipes, plan, entry));
+        let outcome = self.send_start_task(serial, &mut container, child, (pipes, plan, entry));
         self.serials.insert(id.clone(), serial);
         self.containers.insert(serial, container);
         self.building += 1;
         if let Err(error) = outcome {
-            let failure = system("hand the task to the new process")(error);
-            self.with(serial, |keeper, container| keeper.fail(container, failure));
+            let failure = system_failure("send the task to the new process")(error);
+            self.with_container(serial, |keeper, container| keeper.fail_start(container, failure));
         }
         Ok(())
     }
 
-    fn make_files(&self, spec: &ContainerSpec) -> Result<Pipes, Failure> {
+    fn create_stdio_pipes(&self, spec: &ContainerSpec) -> Result<Pipes, Failure> {
         if spec.process.terminal {
             return Ok(Pipes::default());
         }
-        let output = |kind| fifo::make_output(&self.records.path(&spec.id, kind)).map_err(system("make a pipe"));
+        let output =
+            |kind| fifo::create_output(&self.records.path(&spec.id, kind)).map_err(system_failure("create a pipe"));
         let stdin = if spec.process.open_stdin {
-            Some(fifo::make_input(&self.records.path(&spec.id, "stdin")).map_err(system("make a pipe"))?)
+            Some(fifo::create_input(&self.records.path(&spec.id, "stdin")).map_err(system_failure("create a pipe"))?)
         } else {
             None
         };
         Ok(Pipes { stdin, stdout: Some(output("stdout")?), stderr: Some(output("stderr")?) })
     }
 
-    /// A parked child, or a new one.
+    /// Takes a pre-forked child if a suitable one is available, and otherwise spawns one.
     fn child_for(&mut self, plan: &StartPlan) -> Result<(Child, CgroupEntry), Failure> {
-        if let Some((child, location)) = self.take_spare(plan) {
+        if let Some((child, location)) = self.take_preforked(plan) {
             return Ok((child, CgroupEntry::Rename(location)));
         }
         let mut flags = 0;
@@ -121,29 +122,30 @@ impl Keeper {
         };
         let location = &plan.cgroup.location;
         if !location.v2 {
-            let child = spawn(&self.single, &Birth { flags, ..Birth::default() }).map_err(clone_failure)?;
+            let child =
+                spawn(&self.single, &SpawnOptions { flags, ..SpawnOptions::default() }).map_err(clone_failure)?;
             return Ok((child, CgroupEntry::Move));
         }
-        let made = cgroup::apply(plan.cgroup.steps()).map_err(|error| {
+        let cgroup_created = cgroup::apply(plan.cgroup.steps()).map_err(|error| {
             Failure::Start(StartFailure {
                 stage: Stage::Cgroup,
                 errno: error.source.raw_os_error().unwrap_or(0),
                 detail: error.what,
             })
         });
-        let born = made.and_then(|()| {
+        let spawned = cgroup_created.and_then(|()| {
             let directory = location.directories.first().map(|(path, _)| File::open(path)).transpose();
-            let directory = directory.map_err(system("open the cgroup"))?;
+            let directory = directory.map_err(system_failure("open the cgroup"))?;
             let cgroup = directory.as_ref().map(AsFd::as_fd);
-            spawn(&self.single, &Birth { flags, cgroup, parking: None }).map_err(clone_failure)
+            spawn(&self.single, &SpawnOptions { flags, cgroup, prefork_cgroup: None }).map_err(clone_failure)
         });
-        if born.is_err() {
+        if spawned.is_err() {
             cgroup::remove_empty(location);
         }
-        Ok((born?, CgroupEntry::Inside))
+        Ok((spawned?, CgroupEntry::Inside))
     }
 
-    fn first_record(&self, spec: &ContainerSpec, plan: &StartPlan, pid: u32) -> Record {
+    fn initial_record(&self, spec: &ContainerSpec, plan: &StartPlan, pid: u32) -> Record {
         Record {
             id: spec.id.clone(),
             boot_id: self.host.boot_id.clone(),
@@ -162,7 +164,7 @@ impl Keeper {
         }
     }
 
-    fn hand_over(
+    fn send_start_task(
         &mut self,
         serial: Serial,
         container: &mut Container,
@@ -170,11 +172,11 @@ impl Keeper {
         (pipes, plan, entry): (Pipes, StartPlan, CgroupEntry),
     ) -> io::Result<()> {
         let token = self.poller.watch(&child.pidfd, Source::Exit(serial))?;
-        container.process = Some(Watched { descriptor: child.pidfd, token });
+        container.process = Some(WatchedFd { descriptor: child.pidfd, token });
         let token = self.poller.watch(&child.control, Source::Control(serial))?;
         let (control, _) = container.control.insert((child.control, token));
         let ends = [&pipes.stdin, &pipes.stdout, &pipes.stderr];
-        let task = Task {
+        let task = ChildTask {
             work: Work::Start { plan: Box::new(plan), entry },
             inherited: self.inherited,
             stdio: ends.map(Option::is_some),
@@ -190,7 +192,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// Begins to read one of a container's outputs.
+    /// Starts polling one of a container's output streams.
     pub(super) fn watch_output(
         &mut self,
         serial: Serial,
@@ -199,7 +201,7 @@ impl Keeper {
         descriptor: OwnedFd,
     ) -> io::Result<()> {
         let token = self.poller.watch(&descriptor, Source::Output(serial, stream))?;
-        let watched = Some(Watched { descriptor, token });
+        let watched = Some(WatchedFd { descriptor, token });
         match stream {
             Stream::Stdout => container.streams.stdout = watched,
             Stream::Stderr => container.streams.stderr = watched,
@@ -207,24 +209,24 @@ impl Keeper {
         Ok(())
     }
 
-    /// The child said something, or closed its socket.
+    /// Handles a readable or closed control socket of a container's child.
     pub(super) fn control_ready(&mut self, serial: Serial) {
-        self.with(serial, |keeper, container| keeper.hear(serial, container));
+        self.with_container(serial, |keeper, container| keeper.read_child_messages(serial, container));
     }
 
-    /// Takes everything that the child has said.
-    pub(super) fn hear(&mut self, serial: Serial, container: &mut Container) {
+    /// Processes all pending messages from the child.
+    pub(super) fn read_child_messages(&mut self, serial: Serial, container: &mut Container) {
         let Some((control, _)) = &mut container.control else { return };
         let (messages, open) = control.read();
         for (message, descriptor) in messages {
             match message {
                 FromChild::Built => {
-                    if let Err(error) = self.built(serial, container, descriptor) {
-                        self.fail(container, system("note that the container is made")(error));
+                    if let Err(error) = self.handle_child_built(serial, container, descriptor) {
+                        self.fail_start(container, system_failure("record the container's creation")(error));
                     }
                 }
                 FromChild::Executing => container.executing = true,
-                FromChild::Failed(failure) => self.fail(container, Failure::Start(failure)),
+                FromChild::Failed(failure) => self.fail_start(container, Failure::Start(failure)),
                 FromChild::Parked => {}
             }
         }
@@ -234,36 +236,41 @@ impl Keeper {
         }
     }
 
-    fn built(&mut self, serial: Serial, container: &mut Container, master: Option<OwnedFd>) -> io::Result<()> {
+    fn handle_child_built(
+        &mut self,
+        serial: Serial,
+        container: &mut Container,
+        master: Option<OwnedFd>,
+    ) -> io::Result<()> {
         let Phase::Building { reply, start } = container.phase else { return Ok(()) };
         if let Some(master) = master {
             rustix::io::ioctl_fionbio(&master, true)?;
             self.watch_output(serial, container, Stream::Stdout, master)?;
         }
-        self.hold(container);
+        self.broadcast_backup_fds(container);
         if container.record.memory_limited {
             self.oom.watch(&self.host.locate(&container.record.cgroup))?;
         }
         let record = &mut container.record;
         let ticks = start_ticks(record.pid).ok_or(io::ErrorKind::NotFound)?;
         record.start_ticks = Some(ticks);
-        self.records.made(&record.id, ticks)?;
+        self.records.mark_created(&record.id, ticks)?;
         if start {
-            self.go(container, reply, true)
+            self.release_child(container, reply, true)
         } else {
             let pid = record.pid;
             container.phase = Phase::Created;
             self.building -= 1;
-            self.answer(reply, &Answer::Created { pid }, Vec::new());
+            self.send_response(reply, &Response::Created { pid }, Vec::new());
             Ok(())
         }
     }
 
-    /// Lets the child execute its command. The record says so before it can: a successor that finds the process alive
-    /// knows that it was started.
-    pub(super) fn go(&mut self, container: &mut Container, reply: ReplyTo, fresh: bool) -> io::Result<()> {
+    /// Tells the child to execute its command. The start is recorded first, so that a later keeper that finds the
+    /// process alive knows that it was started.
+    pub(super) fn release_child(&mut self, container: &mut Container, reply: ReplyTo, fresh: bool) -> io::Result<()> {
         let now = Timestamp::now();
-        self.records.started(&container.record.id, now)?;
+        self.records.mark_started(&container.record.id, now)?;
         container.record.started_at = Some(now);
         let (control, _) = container.control.as_ref().ok_or(io::ErrorKind::NotConnected)?;
         control.send(&ToChild::Go, &[])?;
@@ -272,7 +279,7 @@ impl Keeper {
         }
         container.phase = Phase::Starting { reply, fresh };
         if container.record.leased {
-            self.await_lease_end();
+            self.schedule_lease_check();
         }
         Ok(())
     }
@@ -283,24 +290,25 @@ impl Keeper {
                 container.phase = Phase::Running;
                 let (id, pid) = (container.record.id.clone(), container.record.pid);
                 let at = container.record.started_at.unwrap_or(container.record.created_at);
-                self.tell(&Event::Started { id, pid, at });
+                self.broadcast(&Event::Started { id, pid, at });
                 if fresh {
-                    self.answer(reply, &Answer::Created { pid }, Vec::new());
+                    self.send_response(reply, &Response::Created { pid }, Vec::new());
                 } else {
-                    self.done(reply);
+                    self.send_done(reply);
                 }
             }
             Phase::Building { .. } | Phase::Starting { .. } => {
-                let detail = "the process ended before its command was executed (out of memory, or killed)".to_owned();
-                self.fail(container, Failure::Start(StartFailure { stage: Stage::Protocol, errno: 0, detail }));
+                let detail =
+                    "the process exited before executing its command (it was killed or ran out of memory)".to_owned();
+                self.fail_start(container, Failure::Start(StartFailure { stage: Stage::Protocol, errno: 0, detail }));
             }
             _ => {}
         }
     }
 }
 
-/// A failure of the host's outside the child.
-pub(super) fn system(operation: &str) -> impl FnOnce(io::Error) -> Failure {
+/// Returns a converter from an I/O error in the keeper itself, rather than in the child, to a `Failure`.
+pub(super) fn system_failure(operation: &str) -> impl FnOnce(io::Error) -> Failure {
     let operation = operation.to_owned();
     move |error| match error.raw_os_error() {
         Some(errno) => Failure::System { operation, errno },

@@ -30,9 +30,9 @@ struct Program {
 /// Replaces the running keeper's program with this one. Returns `false` if the keeper already runs this file.
 ///
 /// # Errors
-/// When the keeper cannot be replaced; it then keeps running.
+/// Fails if the keeper cannot be replaced, in which case it keeps running.
 pub fn take_over(options: &TakeoverOptions) -> Result<bool, KeepError> {
-    // A signal meant for the daemon's process group must not end this process while it edits the keeper's registers.
+    // A signal sent to the daemon's process group must not kill this process while it edits the keeper's registers.
     sys::block_signals().map_err(KeepError::host("block signals"))?;
     let keeper = Keeper::connect(&options.socket).map_err(client_error("query the keeper"))?;
     let pid = keeper.info().map_err(client_error("query the keeper"))?.pid;
@@ -46,16 +46,16 @@ pub fn take_over(options: &TakeoverOptions) -> Result<bool, KeepError> {
     if options.ptrace || !request_handover(&keeper, &program)? {
         version1::take_over(pid, directory, &keeper.terminals(), &program)?;
     }
-    if runs_this_program(pid)? { Ok(true) } else { Err(refusal("the keeper still runs its previous program")) }
+    if runs_this_program(pid)? { Ok(true) } else { Err(takeover_error("the keeper still runs its previous program")) }
 }
 
 /// Asks the keeper to execute the program. Returns `false` if it does not know the request.
 fn request_handover(keeper: &Keeper, program: &Program) -> Result<bool, KeepError> {
     let file = program.file.try_clone().map_err(KeepError::host("duplicate a descriptor"))?;
     match keeper.hand_over(file, program.arguments.clone()) {
-        // A successful execve(2) closes the connection without an answer.
+        // A successful execve(2) closes the connection without a response.
         Ok(()) | Err(KeeperError::Disconnected) => Ok(true),
-        Err(KeeperError::Refused(failure)) if failure.is_unknown_request() => Ok(false),
+        Err(KeeperError::Rejected(failure)) if failure.is_unknown_request() => Ok(false),
         Err(error) => Err(client_error("hand over")(error)),
     }
 }
@@ -71,7 +71,8 @@ fn runs_this_program(pid: u32) -> Result<bool, KeepError> {
 
 /// Fails if the keeper supervises a container whose record this program cannot read.
 fn check_records(keeper: &Keeper, directory: &Path) -> Result<(), KeepError> {
-    // The answer to `list` follows the keeper's terminal descriptors, so `Keeper::terminals` is complete after this.
+    // The keeper sends its terminal descriptors before it responds to `list`, so `Keeper::terminals` is complete after
+    // this.
     let listed = keeper.list().map_err(client_error("list the containers"))?;
     let known = keeper.unreadable_records().map_err(client_error("list the unreadable records"))?;
     let records = Records::new(directory);
@@ -80,11 +81,13 @@ fn check_records(keeper: &Keeper, directory: &Path) -> Result<(), KeepError> {
         listed.iter().any(|state| record.id().as_ref() == Some(&state.id))
             && known.iter().all(|known| known.path != record.path)
     });
-    lost.map_or(Ok(()), |record| Err(refusal(format!("cannot read {}: {}", record.path.display(), record.reason))))
+    lost.map_or(Ok(()), |record| {
+        Err(takeover_error(format!("cannot read {}: {}", record.path.display(), record.reason)))
+    })
 }
 
 impl Program {
-    /// This program, with the options that the running keeper was started with.
+    /// Returns this program with the options that the running keeper was started with.
     fn new(pid: u32) -> io::Result<Self> {
         let command_line = fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
         let options = command_line.split_terminator('\0').skip(1).filter(|argument| *argument != RESUME);
@@ -98,7 +101,7 @@ fn client_error(what: &str) -> impl FnOnce(KeeperError) -> KeepError {
     move |error| KeepError::host(what)(io::Error::other(error_chain(&error)))
 }
 
-fn refusal(reason: impl Into<String>) -> KeepError {
+fn takeover_error(reason: impl Into<String>) -> KeepError {
     KeepError::host("replace the keeper")(io::Error::other(reason.into()))
 }
 

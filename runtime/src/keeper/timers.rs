@@ -1,4 +1,4 @@
-//! Deadlines. A deadline whose reason is gone finds nothing to do when it comes.
+//! The keeper's timers. They are never cancelled: the handler of an obsolete timer does nothing.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -6,52 +6,52 @@ use std::time::{Duration, Instant};
 
 use crate::keeper::poll::Serial;
 
-/// What is due.
+/// The action to take when a timer fires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Due {
-    /// The grace period of a stop is over; the number tells one stop from a later one.
+pub(super) enum TimerKind {
+    /// A stop's grace period has expired. The number distinguishes this stop from later ones.
     Kill(Serial, u64),
-    /// An adopted process ended, and nobody has said how.
+    /// A recovered process has exited, and its exit status has not become available.
     ExitUnknown(Serial),
-    /// Try again to remove the cgroup.
+    /// Retries removing the container's cgroup.
     RemoveCgroup(Serial),
-    /// Try again to remove cgroups that an earlier keeper left.
+    /// Retries removing cgroups left by an earlier keeper.
     RemoveStale,
-    /// The lease is over, unless it was renewed.
+    /// The lease expires, unless it was renewed.
     LeaseEnd,
-    /// Look who was killed for memory: the kernel tells before it counts.
+    /// Checks for OOM kills. This is delayed because the kernel sends the notification before it updates the counter.
     OomScan,
 }
 
-/// All deadlines.
+/// A queue of timers, ordered by deadline.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
-    heap: BinaryHeap<Reverse<(Instant, Due)>>,
+    heap: BinaryHeap<Reverse<(Instant, TimerKind)>>,
 }
 
 impl Timers {
-    pub(super) fn add(&mut self, after: Duration, due: Due) {
-        self.heap.push(Reverse((Instant::now() + after, due)));
+    pub(super) fn add(&mut self, after: Duration, kind: TimerKind) {
+        self.heap.push(Reverse((Instant::now() + after, kind)));
     }
 
-    /// How long until the next one.
+    /// Returns the time until the next timer fires.
     pub(super) fn next(&self) -> Option<Duration> {
         let Reverse((at, _)) = self.heap.peek()?;
         Some(at.saturating_duration_since(Instant::now()))
     }
 
-    /// The time until `due`, if it is pending.
-    pub(super) fn remaining(&self, due: Due) -> Option<Duration> {
-        let Reverse((at, _)) = self.heap.iter().find(|Reverse((_, pending))| *pending == due)?;
+    /// Returns the time until this timer fires, if it is pending.
+    pub(super) fn remaining(&self, kind: TimerKind) -> Option<Duration> {
+        let Reverse((at, _)) = self.heap.iter().find(|Reverse((_, pending))| *pending == kind)?;
         Some(at.saturating_duration_since(Instant::now()))
     }
 
-    /// One that has come.
-    pub(super) fn pop(&mut self) -> Option<Due> {
+    /// Removes and returns the earliest expired timer, if any.
+    pub(super) fn pop(&mut self) -> Option<TimerKind> {
         let Reverse((at, _)) = self.heap.peek()?;
         if *at > Instant::now() {
             return None;
         }
-        self.heap.pop().map(|Reverse((_, due))| due)
+        self.heap.pop().map(|Reverse((_, kind))| kind)
     }
 }

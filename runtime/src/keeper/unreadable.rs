@@ -1,5 +1,5 @@
-//! Containers whose record cannot be parsed. The keeper leaves their processes and files alone, and refuses every
-//! request for them until the record file is removed or a new keeper can read it.
+//! Handles containers whose record cannot be parsed. The keeper leaves their processes and files alone, and rejects
+//! every request for them until the record file is removed or a new keeper can read it.
 
 use std::time::UNIX_EPOCH;
 
@@ -29,8 +29,8 @@ impl Keeper {
         }
     }
 
-    /// The containers with unreadable records that still have processes in their cgroup. They are listed as running so
-    /// that the daemon does not start replacements.
+    /// Returns the containers with unreadable records that still have processes in their cgroup. They are listed as
+    /// running so that the daemon does not start replacements.
     pub(super) fn unreadable_running(&self) -> impl Iterator<Item = ContainerState> {
         self.unreadable_records().filter_map(|record| {
             let id = record.id()?;

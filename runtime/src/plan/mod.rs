@@ -1,14 +1,16 @@
-//! From a description to a plan: every check that needs no system call, every default filled in, every order settled.
-//! Pure; the executor chooses nothing.
+//! Turns a spec into a plan: runs every check that needs no system call, fills in defaults and fixes the order of
+//! steps.
+//!
+//! Planning is pure, and the code that executes a plan makes no decisions.
 
-mod filter;
 mod mounts;
 mod path;
 mod process;
+mod seccomp_cache;
 mod start;
 mod sysctl;
 
-pub(crate) use filter::Filters;
 pub(crate) use mounts::{PlannedKind, PlannedMount};
 pub(crate) use process::{ExecPlan, ProcessPlan};
+pub(crate) use seccomp_cache::SeccompCache;
 pub(crate) use start::{HostFacts, StartPlan};

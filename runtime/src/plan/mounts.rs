@@ -1,30 +1,28 @@
-//! What is mounted, where and in which order: the mounts that every container has, replaced or joined by its own.
+//! Plans a container's mounts and their order. The spec's mounts are added to the default ones or replace them.
 
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::path::{Target, target};
+use super::path::{Target, normalize_target};
 use crate::failure::Failure;
-use crate::plan::path::{absolute, is_below};
+use crate::plan::path::{is_below, require_absolute};
 use crate::spec::{BindMount, ContainerSpec, Mount, MountKind, Namespace, TmpfsMount};
 use crate::sys;
 
-/// One mount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PlannedMount {
     pub(crate) target: Target,
     pub(crate) kind: PlannedKind,
 }
 
-/// What is mounted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum PlannedKind {
     Proc,
     Sysfs,
     /// A small tmpfs with the device nodes and links that programs expect.
     Devices,
-    /// A pseudo-terminal instance of its own.
+    /// A private devpts instance.
     Terminals,
     MessageQueues,
     /// The container's own cgroup directories, read-only.
@@ -40,25 +38,26 @@ pub(crate) struct PlannedTmpfs {
     pub(crate) options: Vec<(String, Option<String>)>,
 }
 
-/// All mounts in the order in which they are made: a parent before what is mounted below it.
+/// Returns all mounts in mount order, with each parent before its submounts.
 pub(super) fn plan_mounts(spec: &ContainerSpec) -> Result<Vec<PlannedMount>, Failure> {
-    let mut own = Vec::new();
+    let mut requested = Vec::new();
     for mount in &spec.mounts {
         let planned = plan_mount(mount)?;
-        if own.iter().any(|known: &PlannedMount| known.target == planned.target) {
-            return Err(invalid("mounts.target", &planned.target, "mount each target once"));
+        if requested.iter().any(|known: &PlannedMount| known.target == planned.target) {
+            return Err(invalid("mounts.target", &planned.target, "mount each target only once"));
         }
-        own.push(planned);
+        requested.push(planned);
     }
-    own.sort_by_key(|mount| mount.target.components().count());
-    let replaced = |target: &Path| own.iter().any(|mount| target.starts_with(&mount.target));
-    let mut all: Vec<PlannedMount> = standard(spec).into_iter().filter(|mount| !replaced(&mount.target)).collect();
-    all.extend(own);
+    requested.sort_by_key(|mount| mount.target.components().count());
+    let replaced = |target: &Path| requested.iter().any(|mount| target.starts_with(&mount.target));
+    let mut all: Vec<PlannedMount> =
+        default_mounts(spec).into_iter().filter(|mount| !replaced(&mount.target)).collect();
+    all.extend(requested);
     Ok(all)
 }
 
-/// What every container has.
-fn standard(spec: &ContainerSpec) -> Vec<PlannedMount> {
+/// Returns the mounts that every container gets by default.
+fn default_mounts(spec: &ContainerSpec) -> Vec<PlannedMount> {
     let mount = |target: &str, kind| PlannedMount { target: PathBuf::from(target), kind };
     let host_ipc = spec.namespaces.ipc == Namespace::Host;
     let shared = |source: &str| PlannedKind::Bind(BindMount::new(source, false));
@@ -82,29 +81,25 @@ fn standard(spec: &ContainerSpec) -> Vec<PlannedMount> {
 }
 
 fn plan_mount(mount: &Mount) -> Result<PlannedMount, Failure> {
-    let clean = target(&mount.target).ok_or_else(|| {
-        invalid("mounts.target", &mount.target, "give an absolute path in the container, other than /")
-    })?;
+    let clean = normalize_target(&mount.target)
+        .ok_or_else(|| invalid("mounts.target", &mount.target, "use an absolute path in the container other than /"))?;
     check_proc(&clean)?;
     let kind = match &mount.kind {
         MountKind::Bind(bind) => {
-            PlannedKind::Bind(BindMount { source: absolute("mounts.source", &bind.source)?, ..bind.clone() })
+            PlannedKind::Bind(BindMount { source: require_absolute("mounts.source", &bind.source)?, ..bind.clone() })
         }
         MountKind::Tmpfs(tmpfs) => PlannedKind::Tmpfs(plan_tmpfs(tmpfs)?),
     };
     Ok(PlannedMount { target: clean, kind })
 }
 
-/// What lies below /proc tells the runtime and the container the truth: only harmless files may be covered.
+/// Rejects mounts on or under /proc, except over a few harmless files. The runtime and the container must be able to
+/// trust its contents.
 fn check_proc(target: &Target) -> Result<(), Failure> {
     if !is_below(target, "/proc") || PROC_FILES.iter().any(|file| target == Path::new(file)) {
         return Ok(());
     }
-    Err(invalid(
-        "mounts.target",
-        target,
-        "nothing may be mounted there; below /proc only on files such as /proc/uptime",
-    ))
+    Err(invalid("mounts.target", target, "mounts under /proc are allowed only on certain files, such as /proc/uptime"))
 }
 
 fn plan_tmpfs(tmpfs: &TmpfsMount) -> Result<PlannedTmpfs, Failure> {
@@ -128,7 +123,7 @@ fn plan_tmpfs(tmpfs: &TmpfsMount) -> Result<PlannedTmpfs, Failure> {
                     options.retain(|(known, _)| known != name);
                     options.push((name.to_owned(), Some(value.to_owned())));
                 }
-                _ => return Err(invalid("mounts.options", Path::new(word), "tmpfs has no such option")),
+                _ => return Err(invalid("mounts.options", Path::new(word), "unknown tmpfs option")),
             },
         }
     }
@@ -141,7 +136,7 @@ fn invalid(field: &str, value: &Path, remedy: &str) -> Failure {
 
 const TMPFS_OPTIONS: &[&str] = &["size", "mode", "uid", "gid", "nr_inodes", "nr_blocks", "mpol", "huge", "inode64"];
 
-/// Files below /proc that tools such as lxcfs cover, as runc has them.
+/// The files under /proc that may be mounted over, for tools such as lxcfs. The list is runc's.
 const PROC_FILES: &[&str] = &[
     "/proc/cpuinfo",
     "/proc/diskstats",

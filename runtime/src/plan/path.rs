@@ -4,26 +4,27 @@ use std::path::{Component, Path, PathBuf};
 
 use crate::failure::Failure;
 
-/// A path that begins at the root, without anything that C strings or mount options cannot hold.
-pub(super) fn absolute(field: &str, path: &Path) -> Result<PathBuf, Failure> {
-    let sound = path.is_absolute() && !path.as_os_str().as_encoded_bytes().contains(&0);
-    if sound {
+/// Returns `path` if it is absolute and contains no NUL byte.
+pub(super) fn require_absolute(field: &str, path: &Path) -> Result<PathBuf, Failure> {
+    let is_valid = path.is_absolute() && !path.as_os_str().as_encoded_bytes().contains(&0);
+    if is_valid {
         return Ok(path.to_owned());
     }
     Err(Failure::Invalid {
         field: field.to_owned(),
         value: path.display().to_string(),
-        remedy: "give an absolute path".to_owned(),
+        remedy: "use an absolute path".to_owned(),
     })
 }
 
-/// Whether a target is inside another, or the same.
+/// Returns whether `path` is equal to or under `above`.
 pub(super) fn is_below(path: &Target, above: &str) -> bool {
-    target(above).is_some_and(|above| path.starts_with(&above))
+    normalize_target(above).is_some_and(|above| path.starts_with(&above))
 }
 
-/// The path without `.`, `..` and double slashes; `None` when it is not absolute or is the root itself.
-pub(super) fn target(path: impl AsRef<Path>) -> Option<Target> {
+/// Lexically removes `.`, `..` and repeated slashes. Returns `None` if the path is relative, contains NUL or is the
+/// root.
+pub(super) fn normalize_target(path: impl AsRef<Path>) -> Option<Target> {
     let path = path.as_ref();
     if !path.is_absolute() || path.as_os_str().as_encoded_bytes().contains(&0) {
         return None;
@@ -41,5 +42,5 @@ pub(super) fn target(path: impl AsRef<Path>) -> Option<Target> {
     (clean != Path::new("/")).then_some(clean)
 }
 
-/// An absolute path in the container without `.`, `..` or double slashes.
+/// An absolute path in the container without `.`, `..` or repeated slashes.
 pub(crate) type Target = PathBuf;

@@ -1,4 +1,4 @@
-//! The plan of one process: the container's first one, or one that joins it.
+//! Plans one process: a container's main process or one started by `exec`.
 
 use std::fmt;
 
@@ -10,8 +10,8 @@ use crate::limits::GROUPS_MAX;
 use crate::spec::{ExecSpec, ProcessSpec, Rlimit};
 use crate::sys::Instruction;
 
-/// What the executor makes of itself once it stands in the container. Users and groups are still names: only the
-/// container's own files can say who they are.
+/// The settings that the child applies to itself once it is inside the container. Users and groups are still names,
+/// because only the container's own passwd and group files can resolve them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ProcessPlan {
     pub(crate) args: Vec<String>,
@@ -26,21 +26,21 @@ pub(crate) struct ProcessPlan {
     pub(crate) terminal: bool,
     /// Rows and columns.
     pub(crate) terminal_size: Option<(u16, u16)>,
-    /// The filter, one word an instruction; `None` is unconfined.
+    /// The seccomp program, with one word per instruction, or `None` if unconfined.
     pub(crate) seccomp: Option<Vec<u64>>,
-    /// Nobody else would end it in time.
+    /// Kills the process when the keeper exits, because nothing else would enforce its lease.
     pub(crate) ends_with_keeper: bool,
 }
 
-/// What joins a container.
+/// The plan for a process that joins a running container.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ExecPlan {
-    /// Its directories, one for each tree.
-    pub(crate) cgroup: crate::cgroup::Location,
+    /// The container's cgroup directories, one per hierarchy.
+    pub(crate) cgroup: crate::cgroup::CgroupLocation,
     pub(crate) process: ProcessPlan,
 }
 
-/// Plans the container's first process.
+/// Plans the container's main process.
 pub(super) fn plan_process(process: &ProcessSpec, seccomp: Option<Vec<u64>>) -> Result<ProcessPlan, Failure> {
     let plan = ProcessPlan {
         args: process.args.clone(),
@@ -62,14 +62,14 @@ pub(super) fn plan_process(process: &ProcessSpec, seccomp: Option<Vec<u64>>) -> 
 }
 
 impl ProcessPlan {
-    /// Plans a process that joins this one's container.
+    /// Plans an `exec` process that inherits this process's settings.
     ///
     /// # Errors
-    /// With the first field that cannot be.
-    pub(crate) fn joined_by(self, exec: &ExecSpec) -> Result<Self, Failure> {
+    /// Fails with the first invalid field.
+    pub(crate) fn for_exec(self, exec: &ExecSpec) -> Result<Self, Failure> {
         let name = |pair: &str| pair.split('=').next().unwrap_or_default().to_owned();
-        let given: Vec<String> = exec.env.iter().map(|pair| name(pair)).collect();
-        let mut env: Vec<String> = self.env.into_iter().filter(|pair| !given.contains(&name(pair))).collect();
+        let overridden: Vec<String> = exec.env.iter().map(|pair| name(pair)).collect();
+        let mut env: Vec<String> = self.env.into_iter().filter(|pair| !overridden.contains(&name(pair))).collect();
         env.extend(exec.env.iter().cloned());
         let plan = Self {
             args: exec.args.clone(),
@@ -87,34 +87,35 @@ impl ProcessPlan {
 }
 
 fn check(prefix: &str, plan: &ProcessPlan) -> Result<(), Failure> {
-    let refuse = |field: &str, value: &str, remedy: &str| {
+    let reject = |field: &str, value: &str, remedy: &str| {
         Err(Failure::Invalid { field: format!("{prefix}.{field}"), value: value.to_owned(), remedy: remedy.to_owned() })
     };
     if plan.args.first().is_none_or(String::is_empty) {
-        return refuse("args", "", "name a command");
+        return reject("args", "", "specify a command");
     }
     if let Some(argument) = plan.args.iter().find(|argument| argument.contains('\0')) {
-        return refuse("args", argument, "an argument cannot hold a zero byte");
+        return reject("args", argument, "an argument cannot contain a NUL byte");
     }
-    let odd = |pair: &&String| pair.contains('\0') || pair.split_once('=').is_none_or(|(name, _)| name.is_empty());
-    if let Some(pair) = plan.env.iter().find(odd) {
-        return refuse("env", pair, "write NAME=value");
+    let is_malformed =
+        |pair: &&String| pair.contains('\0') || pair.split_once('=').is_none_or(|(name, _)| name.is_empty());
+    if let Some(pair) = plan.env.iter().find(is_malformed) {
+        return reject("env", pair, "use the form NAME=value");
     }
     if !plan.cwd.starts_with('/') || plan.cwd.contains('\0') {
-        return refuse("cwd", &plan.cwd, "give an absolute path in the container");
+        return reject("cwd", &plan.cwd, "use an absolute path in the container");
     }
     if plan.additional_groups.len() > GROUPS_MAX {
-        return refuse("additional_groups", &plan.additional_groups.len().to_string(), "give at most 65536 groups");
+        return reject("additional_groups", &plan.additional_groups.len().to_string(), "specify at most 65536 groups");
     }
     if let Some(limit) = plan.rlimits.iter().find(|limit| limit.soft > limit.hard) {
-        return refuse(
+        return reject(
             "rlimits",
             &format!("{}={}:{}", limit.kind, limit.soft, limit.hard),
-            "the soft limit cannot exceed the hard one",
+            "the soft limit cannot exceed the hard limit",
         );
     }
     if !(-1000..=1000).contains(&plan.oom_score_adj) {
-        return refuse("oom_score_adj", &plan.oom_score_adj.to_string(), "give -1000 to 1000");
+        return reject("oom_score_adj", &plan.oom_score_adj.to_string(), "use a value from -1000 to 1000");
     }
     Ok(())
 }
@@ -145,7 +146,7 @@ impl fmt::Display for ProcessPlan {
 }
 
 impl Instruction {
-    /// As one number, for messages.
+    /// Packs the instruction into one word for serialization.
     pub(crate) fn to_word(self) -> u64 {
         u64::from(self.code) | u64::from(self.jt) << 16 | u64::from(self.jf) << 24 | u64::from(self.k) << 32
     }
@@ -161,13 +162,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_instruction_survives_its_word() {
+    fn instruction_round_trips_through_a_word() {
         let instruction = Instruction { code: 0x35, jt: 3, jf: 250, k: 0xdead_beef };
         assert_eq!(Instruction::from_word(instruction.to_word()), instruction);
     }
 
     #[test]
-    fn exec_takes_the_containers_settings_unless_told() {
+    fn exec_inherits_the_containers_settings_unless_overridden() {
         let mut process = ProcessSpec::new(vec!["sh".into()]);
         process.env = vec!["A=1".into(), "B=2".into()];
         process.user = "web".into();
@@ -175,13 +176,13 @@ mod tests {
         let plan = plan_process(&process, None).unwrap();
         let mut exec = ExecSpec::new(vec!["id".into()]);
         exec.env = vec!["B=3".into(), "C=4".into()];
-        let joined = plan.clone().joined_by(&exec).unwrap();
+        let joined = plan.clone().for_exec(&exec).unwrap();
         assert_eq!(
             (joined.env, joined.user, joined.cwd),
             (vec!["A=1".into(), "B=3".into(), "C=4".into()], "web".into(), "/srv".into())
         );
         exec.user = Some("0".into());
         exec.args.clear();
-        assert!(plan.joined_by(&exec).is_err());
+        assert!(plan.for_exec(&exec).is_err());
     }
 }

@@ -1,11 +1,11 @@
-//! The plan of one start.
+//! Plans the start of one container.
 
 use std::fmt;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::path::absolute;
+use super::path::require_absolute;
 use crate::cgroup::{CgroupPlan, Hierarchy};
 use crate::failure::Failure;
 use crate::plan::PlannedMount;
@@ -15,46 +15,46 @@ use crate::plan::sysctl::check_sysctl;
 use crate::seccomp::{Arch, KernelVersion};
 use crate::spec::{ContainerSpec, Layers, Namespace, NetworkNamespace, RootFs};
 
-/// What plans depend on beside the description.
+/// The properties of the host that plans depend on.
 #[derive(Debug, Clone)]
 pub(crate) struct HostFacts {
     pub(crate) cgroups: Hierarchy,
-    /// Where cgroups go when the description says nothing.
+    /// The cgroup parent to use if the spec sets none.
     pub(crate) cgroup_parent: String,
     pub(crate) kernel: KernelVersion,
-    /// `None` on an architecture whose system calls are not known: only unconfined containers run there.
+    /// `None` on an architecture without a system call table, where only unconfined containers can run.
     pub(crate) arch: Option<Arch>,
 }
 
-/// Everything that the executor does, in its order.
+/// Every step of starting a container, in order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StartPlan {
     pub(crate) cgroup: CgroupPlan,
-    /// The process is born into new ones of these.
+    /// The `new_*` fields select which namespaces are created for the process.
     pub(crate) new_pid: bool,
     pub(crate) new_ipc: bool,
     pub(crate) new_uts: bool,
     pub(crate) new_cgroup: bool,
-    /// Joined; the host's own when absent.
+    /// The network namespace to join, or `None` for the host's.
     pub(crate) network: Option<PathBuf>,
     pub(crate) rootfs: RootFs,
     pub(crate) mounts: Vec<PlannedMount>,
     pub(crate) masked: Vec<PathBuf>,
     pub(crate) readonly: Vec<PathBuf>,
-    /// Path below `/proc/sys`, and value.
+    /// Pairs of a path relative to `/proc/sys` and a value.
     pub(crate) sysctls: Vec<(String, String)>,
     pub(crate) hostname: Option<String>,
     pub(crate) domainname: Option<String>,
     pub(crate) process: ProcessPlan,
-    /// A small init is pid 1.
+    /// Whether a minimal init runs as PID 1.
     pub(crate) init: bool,
 }
 
 impl StartPlan {
-    /// Plans a start with a compiled filter (`Filters::compile`).
+    /// Plans a start with a seccomp program from `SeccompCache::compile`.
     ///
     /// # Errors
-    /// With the first field that cannot be.
+    /// Fails with the first invalid field.
     pub(crate) fn new(spec: &ContainerSpec, host: &HostFacts, filter: Option<Vec<u64>>) -> Result<Self, Failure> {
         let parent = spec.cgroup_parent.as_deref().unwrap_or(&host.cgroup_parent);
         let cgroup = CgroupPlan::new(&host.cgroups, parent, spec.id.as_str(), &spec.resources)?;
@@ -62,15 +62,19 @@ impl StartPlan {
         let is_new = |namespace: Namespace| namespace == Namespace::New;
         let network = match &namespaces.network {
             NetworkNamespace::Host => None,
-            NetworkNamespace::Path(path) => Some(absolute("namespaces.network", path)?),
+            NetworkNamespace::Path(path) => Some(require_absolute("namespaces.network", path)?),
         };
         let mut sysctls = Vec::new();
         for (name, value) in &spec.sysctls {
             sysctls.push((check_sysctl(name, value, network.is_some(), namespaces)?, value.clone()));
         }
-        let masked = spec.masked_paths.iter().map(|path| absolute("masked_paths", path)).collect::<Result<_, _>>()?;
-        let readonly =
-            spec.readonly_paths.iter().map(|path| absolute("readonly_paths", path)).collect::<Result<_, _>>()?;
+        let masked =
+            spec.masked_paths.iter().map(|path| require_absolute("masked_paths", path)).collect::<Result<_, _>>()?;
+        let readonly = spec
+            .readonly_paths
+            .iter()
+            .map(|path| require_absolute("readonly_paths", path))
+            .collect::<Result<_, _>>()?;
         Ok(Self {
             cgroup,
             new_pid: is_new(namespaces.pid),
@@ -83,8 +87,8 @@ impl StartPlan {
             masked,
             readonly,
             sysctls,
-            hostname: host_name("hostname", spec.hostname.as_deref(), namespaces.uts)?,
-            domainname: host_name("domainname", spec.domainname.as_deref(), namespaces.uts)?,
+            hostname: check_uts_name("hostname", spec.hostname.as_deref(), namespaces.uts)?,
+            domainname: check_uts_name("domainname", spec.domainname.as_deref(), namespaces.uts)?,
             process: ProcessPlan { ends_with_keeper: spec.leased, ..plan_process(&spec.process, filter)? },
             init: spec.init,
         })
@@ -93,39 +97,39 @@ impl StartPlan {
 
 fn check_rootfs(rootfs: &RootFs) -> Result<RootFs, Failure> {
     let layers = match &rootfs.layers {
-        Layers::Directory(path) => Layers::Directory(absolute("rootfs.layers.directory", path)?),
+        Layers::Directory(path) => Layers::Directory(require_absolute("rootfs.layers.directory", path)?),
         Layers::Overlay { lower, upper, work } => {
             if lower.is_empty() {
                 return Err(Failure::Invalid {
                     field: "rootfs.layers.overlay.lower".to_owned(),
                     value: "[]".to_owned(),
-                    remedy: "give at least one layer".to_owned(),
+                    remedy: "specify at least one layer".to_owned(),
                 });
             }
             Layers::Overlay {
                 lower: lower
                     .iter()
-                    .map(|path| absolute("rootfs.layers.overlay.lower", path))
+                    .map(|path| require_absolute("rootfs.layers.overlay.lower", path))
                     .collect::<Result<_, _>>()?,
-                upper: absolute("rootfs.layers.overlay.upper", upper)?,
-                work: absolute("rootfs.layers.overlay.work", work)?,
+                upper: require_absolute("rootfs.layers.overlay.upper", upper)?,
+                work: require_absolute("rootfs.layers.overlay.work", work)?,
             }
         }
     };
-    let mountpoint = absolute("rootfs.mountpoint", &rootfs.mountpoint)?;
+    let mountpoint = require_absolute("rootfs.mountpoint", &rootfs.mountpoint)?;
     Ok(RootFs { layers, mountpoint, read_only: rootfs.read_only })
 }
 
-fn host_name(field: &str, name: Option<&str>, uts: Namespace) -> Result<Option<String>, Failure> {
-    let refuse = |value: &str, remedy: &str| {
+fn check_uts_name(field: &str, name: Option<&str>, uts: Namespace) -> Result<Option<String>, Failure> {
+    let reject = |value: &str, remedy: &str| {
         Err(Failure::Invalid { field: field.to_owned(), value: value.to_owned(), remedy: remedy.to_owned() })
     };
     match name {
         None | Some("") => Ok(None),
         Some(name) if uts == Namespace::Host => {
-            refuse(name, "it would be the host's own: leave it out with the host's UTS namespace")
+            reject(name, "it cannot be set when the container shares the host's UTS namespace; omit it")
         }
-        Some(name) if name.len() > HOST_NAME_BYTES_MAX || name.contains('\0') => refuse(name, "give at most 64 bytes"),
+        Some(name) if name.len() > HOST_NAME_BYTES_MAX || name.contains('\0') => reject(name, "use at most 64 bytes"),
         Some(name) => Ok(Some(name.to_owned())),
     }
 }

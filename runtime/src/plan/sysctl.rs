@@ -1,53 +1,55 @@
-//! Which kernel settings a container may have: only those of a namespace that is its own.
+//! Validates a container's sysctls. Only those of a namespace that the container does not share with the host are
+//! allowed.
 
 use crate::failure::Failure;
 use crate::spec::{Namespace, Namespaces};
 
-/// The path below `/proc/sys` of a setting.
+/// Validates a sysctl and returns its path relative to `/proc/sys`.
 ///
 /// # Errors
-/// When it is not the container's to set, or holds what no setting can.
+/// Fails if the name or value is malformed, or if the sysctl would affect the host.
 pub(super) fn check_sysctl(
     name: &str,
     value: &str,
     own_network: bool,
     namespaces: &Namespaces,
 ) -> Result<String, Failure> {
-    let refuse = |remedy: &str| {
+    let reject = |remedy: &str| {
         Err(Failure::Invalid { field: format!("sysctls.{name}"), value: value.to_owned(), remedy: remedy.to_owned() })
     };
     let path = to_path(name);
-    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | '/' | ':' | '@');
-    if !path.chars().all(plain) || path.split('/').any(|part| matches!(part, "" | "." | "..")) {
-        return refuse("the name is not that of a kernel setting");
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | '/' | ':' | '@');
+    if !path.chars().all(is_allowed) || path.split('/').any(|part| matches!(part, "" | "." | "..")) {
+        return reject("not a valid sysctl name");
     }
     if value.chars().any(|c| c.is_control() && c != '\t') {
-        return refuse("the value holds a control character");
+        return reject("the value contains a control character");
     }
     let own_ipc = namespaces.ipc == Namespace::New;
     let own_uts = namespaces.uts == Namespace::New;
     match path.as_str() {
         "kernel/domainname" if own_uts => Ok(path),
-        "kernel/hostname" => refuse("set hostname instead"),
+        "kernel/hostname" => reject("set hostname instead"),
         _ if path.starts_with("net/") => {
             if own_network {
                 Ok(path)
             } else {
-                refuse("the container shares the host's network")
+                reject("the container shares the host's network")
             }
         }
-        _ if IPC.contains(&path.as_str()) || path.starts_with("fs/mqueue/") => {
+        _ if IPC_SYSCTLS.contains(&path.as_str()) || path.starts_with("fs/mqueue/") => {
             if own_ipc {
                 Ok(path)
             } else {
-                refuse("the container shares the host's IPC namespace")
+                reject("the container shares the host's IPC namespace")
             }
         }
-        _ => refuse("it is a setting of the whole host; set it there"),
+        _ => reject("this sysctl is not namespaced; set it on the host"),
     }
 }
 
-/// `net.ipv4.conf.eth0/1.x` has dots between parts and slashes for dots in a part; `net/ipv4/...` has it the other way.
+/// Converts a sysctl name to a path. In `net.ipv4.conf.eth0/1.x`, dots separate components and a slash stands for a
+/// literal dot. A name such as `net/ipv4/...` is already a path.
 fn to_path(name: &str) -> String {
     let first = name.find(['.', '/']).map(|at| name.as_bytes()[at]);
     if first == Some(b'/') {
@@ -62,7 +64,7 @@ fn to_path(name: &str) -> String {
         .collect()
 }
 
-const IPC: &[&str] = &[
+const IPC_SYSCTLS: &[&str] = &[
     "kernel/msgmax",
     "kernel/msgmnb",
     "kernel/msgmni",
@@ -78,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_the_containers_own() {
+    fn only_namespaced_sysctls_are_allowed() {
         let own = Namespaces::default();
         let host_ipc = Namespaces { ipc: Namespace::Host, ..Namespaces::default() };
         let cases: [(&str, &str, bool, &Namespaces, Option<&str>); 14] = [

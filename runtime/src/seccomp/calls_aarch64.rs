@@ -1,6 +1,6 @@
-//! System calls of 64-bit ARM, by number. From the kernel's own tables, up to Linux 6.17.
+//! The aarch64 system call numbers, taken from the kernel's tables up to Linux 6.17.
 
-/// Name and number of every call.
+/// The name and number of every system call.
 #[rustfmt::skip]
 pub(super) const CALLS: &[(&str, u32)] = &[
     ("io_setup", 0), ("io_destroy", 1), ("io_submit", 2), ("io_cancel", 3), ("io_getevents", 4), ("setxattr", 5),

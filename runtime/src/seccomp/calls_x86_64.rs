@@ -1,6 +1,6 @@
-//! System calls of 64-bit x86, by number. From the kernel's own tables, up to Linux 6.17.
+//! The x86_64 system call numbers, taken from the kernel's tables up to Linux 6.17.
 
-/// Name and number of every call.
+/// The name and number of every system call.
 #[rustfmt::skip]
 pub(super) const CALLS: &[(&str, u32)] = &[
     ("read", 0), ("write", 1), ("open", 2), ("close", 3), ("stat", 4), ("fstat", 5), ("lstat", 6), ("poll", 7),

@@ -1,16 +1,18 @@
-//! From a profile to the kernel's program.
+//! Compiles a seccomp profile to a classic BPF program.
 //!
-//! Calls are looked up by a binary search over runs of numbers with the same verdict, so that a call costs some eight
-//! comparisons however long the profile is. Whatever the profile says: another architecture kills the process, and
-//! numbers newer than this build's tables (x32's numbers are among them) fail with ENOSYS unless everything is allowed.
+//! The program does a binary search over runs of system call numbers that have the same verdict, so a call costs about
+//! eight comparisons regardless of the profile's length. For every profile, a call from another architecture kills the
+//! process and x32 calls fail with ENOSYS. Numbers newer than this build's tables also fail with ENOSYS, unless the
+//! default action is to allow.
 
 use std::collections::BTreeMap;
 
 use crate::defaults;
 use crate::limits::SECCOMP_INSTRUCTIONS_MAX;
-use crate::seccomp::conditions::{Facts, counts};
+use crate::seccomp::conditions::{FilterTarget, rule_applies};
 use crate::seccomp::program::{
-    ARCH, NUMBER, RET_ERRNO, RET_KILL_PROCESS, conditions, give, jump, jump_if_at_least, jump_if_equal, load, verdict,
+    ARCH, NUMBER, RET_ERRNO, RET_KILL_PROCESS, conditions, jump, jump_if_at_least, jump_if_equal, load, return_verdict,
+    verdict,
 };
 use crate::seccomp::{Action, Arch, ArgumentRule, Profile, SeccompProfile, calls_aarch64, calls_x86_64};
 use crate::sys::Instruction;
@@ -18,34 +20,39 @@ use crate::sys::Instruction;
 /// A condition takes at most six instructions, and a conditional jump can skip at most 255.
 const CONDITIONS_MAX: usize = 42;
 
-/// A profile that cannot be made into a program.
+/// Why a profile cannot be compiled.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CompileError {
-    #[error("an argument rule of {call} has the index {index}: a system call has arguments 0 to 5")]
+    #[error("an argument rule for {call} has index {index}; valid indexes are 0 to 5")]
     Argument { call: String, index: u32 },
     #[error("a rule for {call} has {count} argument conditions: use at most {CONDITIONS_MAX}")]
     Conditions { call: String, count: usize },
-    #[error("the program has {0} instructions, and the kernel takes {SECCOMP_INSTRUCTIONS_MAX}: shorten the profile")]
+    #[error(
+        "the program has {0} instructions, but the kernel's limit is {SECCOMP_INSTRUCTIONS_MAX}; shorten the profile"
+    )]
     TooLong(usize),
 }
 
-/// The program of a profile for one container, or `None` when there is no filter.
+/// Compiles a profile for one container. Returns `None` if the container is unconfined.
 ///
 /// # Errors
-/// When a rule cannot be, or the program is too long for the kernel.
-pub(crate) fn compile(profile: &SeccompProfile, facts: &Facts) -> Result<Option<Vec<Instruction>>, CompileError> {
+/// Fails if an argument index is out of range or the program exceeds the kernel's size limit.
+pub(crate) fn compile(
+    profile: &SeccompProfile,
+    target: &FilterTarget,
+) -> Result<Option<Vec<Instruction>>, CompileError> {
     match profile {
         SeccompProfile::Unconfined => Ok(None),
-        SeccompProfile::Default => compile_profile(&defaults::seccomp_profile(), facts).map(Some),
-        SeccompProfile::Custom(profile) => compile_profile(profile, facts).map(Some),
+        SeccompProfile::Default => compile_profile(&defaults::seccomp_profile(), target).map(Some),
+        SeccompProfile::Custom(profile) => compile_profile(profile, target).map(Some),
     }
 }
 
-fn compile_profile(profile: &Profile, facts: &Facts) -> Result<Vec<Instruction>, CompileError> {
+fn compile_profile(profile: &Profile, target: &FilterTarget) -> Result<Vec<Instruction>, CompileError> {
     let default = verdict(profile.default_action, profile.default_errno_ret);
-    let runs = runs(&leaves(profile, facts)?, default, facts.arch);
+    let runs = runs(&leaves(profile, target)?, default, target.arch);
     let mut program =
-        vec![load(ARCH), jump_if_equal(audit_arch(facts.arch), 1, 0), give(RET_KILL_PROCESS), load(NUMBER)];
+        vec![load(ARCH), jump_if_equal(audit_arch(target.arch), 1, 0), return_verdict(RET_KILL_PROCESS), load(NUMBER)];
     search(&runs, &mut program);
     if program.len() > SECCOMP_INSTRUCTIONS_MAX {
         return Err(CompileError::TooLong(program.len()));
@@ -53,18 +60,18 @@ fn compile_profile(profile: &Profile, facts: &Facts) -> Result<Vec<Instruction>,
     Ok(program)
 }
 
-/// What happens to one call: the first alternative whose conditions all hold, otherwise the last verdict.
+/// The verdict for one system call: that of the first alternative whose conditions all hold, or else `otherwise`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Leaf {
     alternatives: Vec<(Vec<ArgumentRule>, u32)>,
     otherwise: Option<u32>,
 }
 
-/// The rules that count, by call number.
-fn leaves(profile: &Profile, facts: &Facts) -> Result<BTreeMap<u32, Leaf>, CompileError> {
-    let numbers: BTreeMap<&str, u32> = calls(facts.arch).iter().copied().collect();
+/// Groups the applicable rules by system call number.
+fn leaves(profile: &Profile, target: &FilterTarget) -> Result<BTreeMap<u32, Leaf>, CompileError> {
+    let numbers: BTreeMap<&str, u32> = calls(target.arch).iter().copied().collect();
     let mut leaves: BTreeMap<u32, Leaf> = BTreeMap::new();
-    for rule in profile.syscalls.iter().filter(|rule| counts(rule, facts)) {
+    for rule in profile.syscalls.iter().filter(|rule| rule_applies(rule, target)) {
         for name in rule.names.iter().chain(&rule.name) {
             if let Some(argument) = rule.args.iter().find(|argument| argument.index > 5) {
                 return Err(CompileError::Argument { call: name.clone(), index: argument.index });
@@ -88,13 +95,13 @@ fn leaves(profile: &Profile, facts: &Facts) -> Result<BTreeMap<u32, Leaf>, Compi
     Ok(leaves)
 }
 
-/// Numbers from `first` up to the next run's have this code.
+/// The code for all system call numbers from `first` up to the next run's `first`.
 struct Run {
     first: u32,
     code: Vec<Instruction>,
 }
 
-/// Covers all numbers with as few runs as possible.
+/// Covers all system call numbers with as few runs as possible.
 fn runs(leaves: &BTreeMap<u32, Leaf>, default: u32, arch: Arch) -> Vec<Run> {
     let newest = calls(arch).iter().map(|(_, number)| *number).max().unwrap_or_default();
     let allow = verdict(Action::Allow, None);
@@ -106,12 +113,12 @@ fn runs(leaves: &BTreeMap<u32, Leaf>, default: u32, arch: Arch) -> Vec<Run> {
         }
     };
     for number in 0..=newest {
-        add(number, leaves.get(&number).map_or_else(|| vec![give(default)], |leaf| code(leaf, default)));
+        add(number, leaves.get(&number).map_or_else(|| vec![return_verdict(default)], |leaf| code(leaf, default)));
     }
-    add(newest + 1, vec![give(newer)]);
-    // An allow-by-default profile names calls that must not be made: their x32 twins are refused with all of x32.
+    add(newest + 1, vec![return_verdict(newer)]);
+    // An allow-by-default profile is a deny list. Reject all x32 calls, because their numbers would bypass it.
     if arch == Arch::X86_64 && newer == allow {
-        add(X32_FIRST, vec![give(RET_ERRNO | libc::ENOSYS.unsigned_abs())]);
+        add(X32_FIRST, vec![return_verdict(RET_ERRNO | libc::ENOSYS.unsigned_abs())]);
     }
     runs
 }
@@ -120,13 +127,14 @@ fn code(leaf: &Leaf, default: u32) -> Vec<Instruction> {
     let mut code = Vec::new();
     for (rules, verdict) in &leaf.alternatives {
         code.extend(conditions(rules, 1));
-        code.push(give(*verdict));
+        code.push(return_verdict(*verdict));
     }
-    code.push(give(leaf.otherwise.unwrap_or(default)));
+    code.push(return_verdict(leaf.otherwise.unwrap_or(default)));
     code
 }
 
-/// Appends code that finds the run of the loaded number: the lower half follows, the upper half after it.
+/// Appends a binary search for the run that contains the loaded number. The code for the lower half comes first, then
+/// that for the upper half.
 fn search(runs: &[Run], program: &mut Vec<Instruction>) {
     match runs {
         [] => {}
@@ -134,7 +142,7 @@ fn search(runs: &[Run], program: &mut Vec<Instruction>) {
         _ => {
             let (lower, upper) = runs.split_at(runs.len() / 2);
             let at = program.len();
-            // Room for the longer form; the shorter leaves a no-op jump away.
+            // Reserve room for a long jump, which is removed if the distance fits in a conditional jump.
             program.push(jump_if_at_least(upper[0].first, 0, 1));
             program.push(jump(0));
             search(lower, program);
@@ -157,7 +165,7 @@ fn calls(arch: Arch) -> &'static [(&'static str, u32)] {
     }
 }
 
-/// The kernel's number of an architecture (AUDIT_ARCH_*).
+/// Returns the kernel's `AUDIT_ARCH_*` value for an architecture.
 const fn audit_arch(arch: Arch) -> u32 {
     match arch {
         Arch::X86_64 => 0xc000_003e,
@@ -179,8 +187,8 @@ mod tests {
     const EPERM: u32 = RET_ERRNO | 1;
     const ENOSYS: u32 = RET_ERRNO | 38;
 
-    fn facts(arch: Arch, capabilities: CapabilitySet) -> Facts {
-        Facts { arch, capabilities, kernel: KernelVersion(6, 1) }
+    fn filter_target(arch: Arch, capabilities: CapabilitySet) -> FilterTarget {
+        FilterTarget { arch, capabilities, kernel: KernelVersion(6, 1) }
     }
 
     fn number(arch: Arch, name: &str) -> u32 {
@@ -188,7 +196,7 @@ mod tests {
     }
 
     fn default_verdict(capabilities: CapabilitySet, name: &str, arguments: [u64; 6]) -> u32 {
-        let program = compile(&SeccompProfile::Default, &facts(Arch::X86_64, capabilities)).unwrap().unwrap();
+        let program = compile(&SeccompProfile::Default, &filter_target(Arch::X86_64, capabilities)).unwrap().unwrap();
         let call = Call { arch: audit_arch(Arch::X86_64), number: number(Arch::X86_64, name), arguments };
         evaluate(&program, &call)
     }
@@ -198,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_profile_answers_as_dockers_does() {
+    fn default_profile_matches_dockers() {
         let docker = defaults::CAPABILITIES;
         let admin = with("SYS_ADMIN");
         let verdict = |caps, name, first| default_verdict(caps, name, [first, 0, 0, 0, 0, 0]);
@@ -252,15 +260,16 @@ mod tests {
     }
 
     #[test]
-    fn other_architectures_and_newer_calls_are_refused() {
+    fn other_architectures_and_newer_calls_are_rejected() {
         for arch in [Arch::X86_64, Arch::Aarch64] {
-            let program = compile(&SeccompProfile::Default, &facts(arch, defaults::CAPABILITIES)).unwrap().unwrap();
-            let answer = |arch, number| evaluate(&program, &Call { arch, number, arguments: [0; 6] });
-            assert_eq!(answer(0x4000_0003, 0), RET_KILL_PROCESS, "i386");
-            assert_eq!(answer(audit_arch(arch), number(arch, "read")), ALLOW);
-            assert_eq!(answer(audit_arch(arch), 470), ENOSYS);
-            assert_eq!(answer(audit_arch(arch), X32_FIRST), ENOSYS);
-            assert_eq!(answer(audit_arch(arch), u32::MAX), ENOSYS);
+            let program =
+                compile(&SeccompProfile::Default, &filter_target(arch, defaults::CAPABILITIES)).unwrap().unwrap();
+            let result = |arch, number| evaluate(&program, &Call { arch, number, arguments: [0; 6] });
+            assert_eq!(result(0x4000_0003, 0), RET_KILL_PROCESS, "i386");
+            assert_eq!(result(audit_arch(arch), number(arch, "read")), ALLOW);
+            assert_eq!(result(audit_arch(arch), 470), ENOSYS);
+            assert_eq!(result(audit_arch(arch), X32_FIRST), ENOSYS);
+            assert_eq!(result(audit_arch(arch), u32::MAX), ENOSYS);
             assert!(program.len() < 320, "{} instructions", program.len());
         }
     }
@@ -271,23 +280,23 @@ mod tests {
             {"names":["mkdir","no_such_call"],"action":"SCMP_ACT_ERRNO","errnoRet":13,"args":null},
             {"name":"kill","action":"SCMP_ACT_KILL_PROCESS","args":[{"index":1,"value":9,"op":"SCMP_CMP_EQ"}]}]}"#;
         let profile = SeccompProfile::parse(json).unwrap();
-        let program = compile(&profile, &facts(Arch::X86_64, CapabilitySet::EMPTY)).unwrap().unwrap();
-        let answer =
+        let program = compile(&profile, &filter_target(Arch::X86_64, CapabilitySet::EMPTY)).unwrap().unwrap();
+        let result =
             |number, arguments| evaluate(&program, &Call { arch: audit_arch(Arch::X86_64), number, arguments });
-        assert_eq!(answer(number(Arch::X86_64, "mkdir"), [0; 6]), RET_ERRNO | 13);
-        assert_eq!(answer(number(Arch::X86_64, "kill"), [0, 9, 0, 0, 0, 0]), RET_KILL_PROCESS);
-        assert_eq!(answer(number(Arch::X86_64, "kill"), [0, 15, 0, 0, 0, 0]), ALLOW);
-        assert_eq!(answer(1000, [0; 6]), ALLOW);
-        assert_eq!(answer(X32_FIRST + 83, [0; 6]), ENOSYS);
+        assert_eq!(result(number(Arch::X86_64, "mkdir"), [0; 6]), RET_ERRNO | 13);
+        assert_eq!(result(number(Arch::X86_64, "kill"), [0, 9, 0, 0, 0, 0]), RET_KILL_PROCESS);
+        assert_eq!(result(number(Arch::X86_64, "kill"), [0, 15, 0, 0, 0, 0]), ALLOW);
+        assert_eq!(result(1000, [0; 6]), ALLOW);
+        assert_eq!(result(X32_FIRST + 83, [0; 6]), ENOSYS);
     }
 
     #[test]
-    fn bad_profiles_are_refused() {
+    fn invalid_profiles_are_rejected() {
         assert!(SeccompProfile::parse("{}").is_err());
         assert!(SeccompProfile::parse(r#"{"defaultAction":"SCMP_ACT_MAYBE"}"#).is_err());
         let json = r#"{"defaultAction":"SCMP_ACT_ALLOW","syscalls":[
             {"names":["kill"],"action":"SCMP_ACT_ERRNO","args":[{"index":6,"value":9,"op":"SCMP_CMP_EQ"}]}]}"#;
-        let error = compile(&SeccompProfile::parse(json).unwrap(), &facts(Arch::X86_64, CapabilitySet::EMPTY));
+        let error = compile(&SeccompProfile::parse(json).unwrap(), &filter_target(Arch::X86_64, CapabilitySet::EMPTY));
         assert_eq!(error, Err(CompileError::Argument { call: "kill".into(), index: 6 }));
     }
 
@@ -296,13 +305,13 @@ mod tests {
         let args = [r#"{"index":1,"value":9,"op":"SCMP_CMP_MASKED_EQ"}"#; CONDITIONS_MAX + 1].join(",");
         let rule = format!(r#"{{"names":["kill"],"action":"SCMP_ACT_ERRNO","args":[{args}]}}"#);
         let json = format!(r#"{{"defaultAction":"SCMP_ACT_ALLOW","syscalls":[{rule}]}}"#);
-        let error = compile(&SeccompProfile::parse(&json).unwrap(), &facts(Arch::X86_64, CapabilitySet::EMPTY));
+        let error = compile(&SeccompProfile::parse(&json).unwrap(), &filter_target(Arch::X86_64, CapabilitySet::EMPTY));
         assert_eq!(error, Err(CompileError::Conditions { call: "kill".into(), count: CONDITIONS_MAX + 1 }));
     }
 
     #[test]
-    fn a_long_profile_still_jumps_right() {
-        // Every call has a rule of its own, so that no two runs merge and the distances exceed eight bits.
+    fn long_profile_has_correct_jumps() {
+        // Give every call its own rule, so that no runs merge and jump distances exceed eight bits.
         let rules = (0..300).map(|n| {
             let argument = ArgumentRule { index: 0, value: u64::from(n), value_two: 0, op: Comparison::Equal };
             let name = calls(Arch::X86_64).iter().find(|(_, number)| *number == n).unwrap().0;
@@ -317,16 +326,16 @@ mod tests {
             }
         });
         let profile = Profile { default_action: Action::Errno, default_errno_ret: None, syscalls: rules.collect() };
-        let program = compile_profile(&profile, &facts(Arch::X86_64, CapabilitySet::EMPTY)).unwrap();
+        let program = compile_profile(&profile, &filter_target(Arch::X86_64, CapabilitySet::EMPTY)).unwrap();
         for n in 0..300u32 {
-            let answer = |first: u64| {
+            let result = |first: u64| {
                 evaluate(
                     &program,
                     &Call { arch: audit_arch(Arch::X86_64), number: n, arguments: [first, 0, 0, 0, 0, 0] },
                 )
             };
-            assert_eq!(answer(u64::from(n)), ALLOW, "call {n}");
-            assert_eq!(answer(u64::from(n) + 1), EPERM, "call {n}");
+            assert_eq!(result(u64::from(n)), ALLOW, "call {n}");
+            assert_eq!(result(u64::from(n) + 1), EPERM, "call {n}");
         }
     }
 
@@ -342,7 +351,7 @@ mod tests {
         }
     }
 
-    /// Numbers whose halves often agree.
+    /// Generates numbers whose 32-bit halves are often equal.
     fn number_strategy() -> impl Strategy<Value = u64> {
         (0u64..3, 0u64..3).prop_map(|(high, low)| high << 32 | low)
     }
@@ -358,11 +367,11 @@ mod tests {
                 ArgumentRule { index: 5, value: 1, value_two: 0, op: Comparison::Equal },
             ];
             let mut program = conditions(&rules, 1);
-            program.push(give(ALLOW));
-            program.push(give(EPERM));
-            let answer = evaluate(&program, &Call { arch: 0, number: 0, arguments: [0, 0, argument, 0, 0, second] });
+            program.push(return_verdict(ALLOW));
+            program.push(return_verdict(EPERM));
+            let result = evaluate(&program, &Call { arch: 0, number: 0, arguments: [0, 0, argument, 0, 0, second] });
             let expected = holds(op, argument, value, two) && second == 1;
-            prop_assert_eq!(answer == ALLOW, expected);
+            prop_assert_eq!(result == ALLOW, expected);
         }
     }
 }

@@ -1,15 +1,15 @@
-//! Runs a filter as the kernel would, for tests.
+//! A classic BPF interpreter that runs a filter as the kernel would, for tests.
 
 use crate::sys::Instruction;
 
-/// One system call.
+/// The system call that a filter is evaluated on.
 pub(super) struct Call {
     pub(super) arch: u32,
     pub(super) number: u32,
     pub(super) arguments: [u64; 6],
 }
 
-/// What the program returns. Panics on what the kernel's checker would refuse.
+/// Returns the program's verdict. Panics on instructions that the kernel's verifier would reject.
 pub(super) fn evaluate(program: &[Instruction], call: &Call) -> u32 {
     let mut data = Vec::new();
     data.extend_from_slice(&call.number.to_le_bytes());
@@ -26,7 +26,7 @@ pub(super) fn evaluate(program: &[Instruction], call: &Call) -> u32 {
         at = match code {
             0x20 => {
                 let offset = k as usize;
-                assert_eq!(offset % 4, 0, "an unaligned load");
+                assert_eq!(offset % 4, 0, "unaligned load");
                 value = u32::from_le_bytes(data[offset..offset + 4].try_into().unwrap());
                 at
             }

@@ -1,4 +1,4 @@
-//! Which system calls a container may make: profiles in Docker's format, and the generator of the kernel's programs.
+//! Seccomp profiles in Docker's format, and their compiler to classic BPF.
 
 mod calls_aarch64;
 mod calls_x86_64;
@@ -10,5 +10,5 @@ mod profile;
 mod program;
 
 pub(crate) use compile::compile;
-pub(crate) use conditions::{Facts, KernelVersion};
+pub(crate) use conditions::{FilterTarget, KernelVersion};
 pub use profile::{Action, Arch, ArgumentRule, Comparison, Conditions, Profile, ProfileError, Rule, SeccompProfile};

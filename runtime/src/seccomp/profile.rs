@@ -1,26 +1,23 @@
-//! Seccomp profiles as Docker writes them. Reading is strict about values and lenient about keys: an unknown action or
-//! comparison is an error, an unknown system call name (newer, or of another architecture) is not.
+//! Seccomp profiles in Docker's JSON format. An unknown action or comparison is an error. Unknown keys are ignored, and
+//! so are unknown system call names, which may be newer or belong to another architecture.
 
 use serde::{Deserialize, Serialize};
 
-/// What filters a container's system calls.
+/// A container's seccomp setting.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SeccompProfile {
-    /// Docker's default profile, conditions on the container's capabilities applied.
+    /// Docker's default profile, with its conditions evaluated against the container's capabilities.
     #[default]
     Default,
     /// No filter.
     Unconfined,
-    /// The user's own.
+    /// A user-supplied profile.
     Custom(Box<Profile>),
 }
 
 impl SeccompProfile {
-    /// Reads a profile in Docker's JSON format.
-    ///
-    /// # Errors
-    /// When the text is no such profile.
+    /// Parses a profile in Docker's JSON format.
     pub fn parse(json: &str) -> Result<Self, ProfileError> {
         let fields = "defaultAction defaultErrnoRet syscalls names name action errnoRet args index value valueTwo op \
                       includes excludes caps arches minKernel";
@@ -30,62 +27,60 @@ impl SeccompProfile {
     }
 }
 
-/// A text that is no seccomp profile.
+/// A seccomp profile that cannot be parsed.
 #[derive(Debug, thiserror::Error)]
-#[error("the seccomp profile does not parse")]
+#[error("failed to parse the seccomp profile")]
 pub struct ProfileError(#[from] serde_json::Error);
 
-/// A profile: rules in order, and what happens to a call that no rule matches.
+/// An ordered list of rules and a default action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Profile {
-    /// What happens to a call that no rule matches.
+    /// The action for a call that no rule matches.
     pub default_action: Action,
-    /// The error number that `Action::Errno` gives there; EPERM when absent.
+    /// The default errno for `Action::Errno`; EPERM if unset.
     #[serde(default)]
     pub default_errno_ret: Option<u32>,
-    /// The rules.
     #[serde(default)]
     pub syscalls: Vec<Rule>,
 }
 
-/// One rule: what happens to these calls when all the conditions hold.
+/// The action for a set of system calls when all conditions hold.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Rule {
-    /// Names of system calls.
+    /// System call names.
     #[serde(default)]
     pub names: Vec<String>,
-    /// One more name, in the oldest form of the format.
+    /// A single name, as used by the oldest version of the format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// What happens.
     pub action: Action,
-    /// The error number that `Action::Errno` gives; EPERM when absent.
+    /// The errno for `Action::Errno`. If unset, the profile's `default_errno_ret` applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub errno_ret: Option<u32>,
-    /// All must hold of the call's arguments.
+    /// Conditions on the call's arguments, which must all hold.
     #[serde(default, deserialize_with = "null_is_empty")]
     pub args: Vec<ArgumentRule>,
-    /// The rule counts only when all of these hold.
+    /// The rule applies only if all of these hold.
     #[serde(default)]
     pub includes: Conditions,
-    /// The rule does not count when any of these holds.
+    /// The rule does not apply if any of these holds.
     #[serde(default)]
     pub excludes: Conditions,
 }
 
-/// When a rule counts, decided when the program is made.
+/// Conditions on the container and the host, evaluated when the profile is compiled.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Conditions {
     /// Capabilities in the container's bounding set.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub caps: Vec<String>,
-    /// Architectures of the host, in Go's words (`amd64`, `arm64`).
+    /// Host architectures by their Go names (`amd64`, `arm64`).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub arches: Vec<String>,
-    /// The kernel is at least this one (`4.8`).
+    /// The minimum kernel version, such as `4.8`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_kernel: Option<String>,
 }
@@ -94,20 +89,18 @@ pub struct Conditions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ArgumentRule {
-    /// Which argument, 0 to 5.
+    /// The argument's position, 0 to 5.
     pub index: u32,
-    /// What it is compared with; the mask for `MaskedEqual`.
+    /// The value to compare with, or the mask for `MaskedEqual`.
     pub value: u64,
-    /// What the masked argument must be, for `MaskedEqual`.
+    /// The expected value of the masked argument, for `MaskedEqual`.
     #[serde(default)]
     pub value_two: u64,
-    /// How.
     pub op: Comparison,
 }
 
 /// How an argument is compared, as an unsigned 64-bit number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the comparison is the name")]
 pub enum Comparison {
     #[serde(rename = "SCMP_CMP_NE")]
     NotEqual,
@@ -125,43 +118,40 @@ pub enum Comparison {
     MaskedEqual,
 }
 
-/// What happens to a call.
+/// What the kernel does with a system call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// It is made.
     #[serde(rename = "SCMP_ACT_ALLOW")]
     Allow,
-    /// It fails with an error number.
+    /// Fails the call with an errno.
     #[serde(rename = "SCMP_ACT_ERRNO")]
     Errno,
-    /// The thread is killed.
     #[serde(rename = "SCMP_ACT_KILL", alias = "SCMP_ACT_KILL_THREAD")]
     KillThread,
-    /// The process is killed.
     #[serde(rename = "SCMP_ACT_KILL_PROCESS")]
     KillProcess,
-    /// The process gets SIGSYS.
+    /// Sends SIGSYS.
     #[serde(rename = "SCMP_ACT_TRAP")]
     Trap,
-    /// It is made and noted in the audit log.
+    /// Allows the call and records it in the audit log.
     #[serde(rename = "SCMP_ACT_LOG")]
     Log,
-    /// A tracer decides; it fails with ENOSYS when there is none.
+    /// Lets a tracer decide. The call fails with ENOSYS if there is no tracer.
     #[serde(rename = "SCMP_ACT_TRACE")]
     Trace,
 }
 
-/// An architecture for which programs can be made.
+/// An architecture that filters can be compiled for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Arch {
-    /// 64-bit x86; the x32 form of its calls is refused.
+    /// 64-bit x86. Calls that use the x32 ABI are rejected.
     X86_64,
     /// 64-bit ARM.
     Aarch64,
 }
 
 impl Arch {
-    /// The architecture this program was built for, when it is one of these.
+    /// Returns the architecture of this build, or `None` if it is unsupported.
     pub const fn host() -> Option<Self> {
         if cfg!(target_arch = "x86_64") {
             Some(Self::X86_64)
@@ -172,7 +162,7 @@ impl Arch {
         }
     }
 
-    /// Go's word for it, which profiles use.
+    /// Returns the architecture's Go name, which profiles use.
     pub const fn go_name(self) -> &'static str {
         match self {
             Self::X86_64 => "amd64",

@@ -1,13 +1,13 @@
-//! Classic BPF as seccomp understands it: instructions, verdicts and comparisons of arguments.
+//! Classic BPF for seccomp: instructions, verdicts and argument comparisons.
 
 use crate::seccomp::{Action, ArgumentRule, Comparison};
 use crate::sys::Instruction;
 
-/// Offset of the call's number in what a filter sees (struct seccomp_data).
+/// Offset of the system call number in `struct seccomp_data`.
 pub(super) const NUMBER: u32 = 0;
 /// Offset of the architecture.
 pub(super) const ARCH: u32 = 4;
-/// Offset of the first argument; each takes eight bytes, the low half first on the architectures known here.
+/// Offset of the first argument. Each takes eight bytes, with the low half first on the supported architectures.
 const ARGUMENTS: u32 = 16;
 
 pub(super) const RET_KILL_PROCESS: u32 = 0x8000_0000;
@@ -25,7 +25,7 @@ pub(super) const fn load(offset: u32) -> Instruction {
     Instruction { code: LOAD, jt: 0, jf: 0, k: offset }
 }
 
-pub(super) const fn give(verdict: u32) -> Instruction {
+pub(super) const fn return_verdict(verdict: u32) -> Instruction {
     Instruction { code: RETURN, jt: 0, jf: 0, k: verdict }
 }
 
@@ -33,7 +33,7 @@ pub(super) const fn jump(over: u32) -> Instruction {
     Instruction { code: JUMP, jt: 0, jf: 0, k: over }
 }
 
-/// Skips `jt` instructions when the value is at least `k`, otherwise `jf`.
+/// Skips `jt` instructions if the loaded value is at least `k`, otherwise `jf`.
 pub(super) const fn jump_if_at_least(k: u32, jt: u8, jf: u8) -> Instruction {
     Instruction { code: JUMP_GREATER_OR_EQUAL, jt, jf, k }
 }
@@ -42,7 +42,7 @@ pub(super) const fn jump_if_equal(k: u32, jt: u8, jf: u8) -> Instruction {
     Instruction { code: JUMP_EQUAL, jt, jf, k }
 }
 
-/// What a filter returns for an action.
+/// Returns the filter's return value for an action.
 pub(super) fn verdict(action: Action, errno: Option<u32>) -> u32 {
     let errno = errno.unwrap_or(libc::EPERM.unsigned_abs()) & 0xffff;
     match action {
@@ -56,22 +56,21 @@ pub(super) fn verdict(action: Action, errno: Option<u32>) -> u32 {
     }
 }
 
-/// Where a step goes next.
+/// The symbolic target of a conditional jump.
 #[derive(Clone, Copy)]
-enum Goal {
+enum JumpTarget {
     Next,
     Pass,
     Fail,
 }
 
-/// One step of a comparison: an instruction and, when it is a conditional jump, where it goes.
+/// One instruction of a comparison and, for a conditional jump, its true and false targets.
 struct Step {
     instruction: Instruction,
-    goals: Option<(Goal, Goal)>,
+    targets: Option<(JumpTarget, JumpTarget)>,
 }
 
-/// Code that falls through to its end when all conditions hold, and jumps `on_fail` instructions past its end when one
-/// does not.
+/// Generates code that falls through if all conditions hold, and otherwise jumps `on_fail` instructions past its end.
 pub(super) fn conditions(rules: &[ArgumentRule], on_fail: usize) -> Vec<Instruction> {
     let blocks: Vec<Vec<Step>> = rules.iter().map(comparison).collect();
     let total: usize = blocks.iter().map(Vec::len).sum();
@@ -82,31 +81,31 @@ pub(super) fn conditions(rules: &[ArgumentRule], on_fail: usize) -> Vec<Instruct
         for step in block {
             let after = code.len() + 1;
             // The compiler limits the conditions of a rule, so every distance fits in eight bits.
-            let distance = |goal: Goal| match goal {
-                Goal::Next => 0,
-                Goal::Pass => (block_end - after) as u8,
-                Goal::Fail => (total + on_fail - after) as u8,
+            let distance = |target: JumpTarget| match target {
+                JumpTarget::Next => 0,
+                JumpTarget::Pass => (block_end - after) as u8,
+                JumpTarget::Fail => (total + on_fail - after) as u8,
             };
-            let (jt, jf) = step.goals.map_or((0, 0), |(yes, no)| (distance(yes), distance(no)));
+            let (jt, jf) = step.targets.map_or((0, 0), |(yes, no)| (distance(yes), distance(no)));
             code.push(Instruction { jt, jf, ..step.instruction });
         }
     }
     code
 }
 
-/// Compares one argument, half by half.
+/// Compares one 64-bit argument as two 32-bit halves.
 fn comparison(rule: &ArgumentRule) -> Vec<Step> {
     let (high, low) = halves(rule.value);
     match rule.op {
-        Comparison::Equal => equal(rule.index, high, low, Goal::Pass, Goal::Fail),
-        Comparison::NotEqual => equal(rule.index, high, low, Goal::Fail, Goal::Pass),
-        Comparison::Greater => ordered(rule, JUMP_GREATER, Goal::Pass, Goal::Fail),
-        Comparison::GreaterOrEqual => ordered(rule, JUMP_GREATER_OR_EQUAL, Goal::Pass, Goal::Fail),
-        Comparison::Less => ordered(rule, JUMP_GREATER_OR_EQUAL, Goal::Fail, Goal::Pass),
-        Comparison::LessOrEqual => ordered(rule, JUMP_GREATER, Goal::Fail, Goal::Pass),
+        Comparison::Equal => equal(rule.index, high, low, JumpTarget::Pass, JumpTarget::Fail),
+        Comparison::NotEqual => equal(rule.index, high, low, JumpTarget::Fail, JumpTarget::Pass),
+        Comparison::Greater => ordered(rule, JUMP_GREATER, JumpTarget::Pass, JumpTarget::Fail),
+        Comparison::GreaterOrEqual => ordered(rule, JUMP_GREATER_OR_EQUAL, JumpTarget::Pass, JumpTarget::Fail),
+        Comparison::Less => ordered(rule, JUMP_GREATER_OR_EQUAL, JumpTarget::Fail, JumpTarget::Pass),
+        Comparison::LessOrEqual => ordered(rule, JUMP_GREATER, JumpTarget::Fail, JumpTarget::Pass),
         Comparison::MaskedEqual => {
-            let (wanted_high, wanted_low) = halves(rule.value_two);
-            let mut steps = equal(rule.index, wanted_high, wanted_low, Goal::Pass, Goal::Fail);
+            let (expected_high, expected_low) = halves(rule.value_two);
+            let mut steps = equal(rule.index, expected_high, expected_low, JumpTarget::Pass, JumpTarget::Fail);
             steps.insert(1, plain(Instruction { code: AND, jt: 0, jf: 0, k: high }));
             steps.insert(4, plain(Instruction { code: AND, jt: 0, jf: 0, k: low }));
             steps
@@ -114,33 +113,34 @@ fn comparison(rule: &ArgumentRule) -> Vec<Step> {
     }
 }
 
-fn equal(index: u32, high: u32, low: u32, same: Goal, different: Goal) -> Vec<Step> {
+fn equal(index: u32, high: u32, low: u32, same: JumpTarget, different: JumpTarget) -> Vec<Step> {
     vec![
         plain(load_high(index)),
-        test(JUMP_EQUAL, high, Goal::Next, different),
+        test(JUMP_EQUAL, high, JumpTarget::Next, different),
         plain(load_low(index)),
         test(JUMP_EQUAL, low, same, different),
     ]
 }
 
-/// `low_test` decides when the high halves are equal; greater high halves always mean `yes`.
-fn ordered(rule: &ArgumentRule, low_test: u16, yes: Goal, no: Goal) -> Vec<Step> {
+/// Generates an ordering comparison. A greater high half jumps to `yes`, and `low_test` decides if the high halves are
+/// equal.
+fn ordered(rule: &ArgumentRule, low_test: u16, yes: JumpTarget, no: JumpTarget) -> Vec<Step> {
     let (high, low) = halves(rule.value);
     vec![
         plain(load_high(rule.index)),
-        test(JUMP_GREATER, high, yes, Goal::Next),
-        test(JUMP_EQUAL, high, Goal::Next, no),
+        test(JUMP_GREATER, high, yes, JumpTarget::Next),
+        test(JUMP_EQUAL, high, JumpTarget::Next, no),
         plain(load_low(rule.index)),
         test(low_test, low, yes, no),
     ]
 }
 
 fn plain(instruction: Instruction) -> Step {
-    Step { instruction, goals: None }
+    Step { instruction, targets: None }
 }
 
-fn test(code: u16, k: u32, yes: Goal, no: Goal) -> Step {
-    Step { instruction: Instruction { code, jt: 0, jf: 0, k }, goals: Some((yes, no)) }
+fn test(code: u16, k: u32, yes: JumpTarget, no: JumpTarget) -> Step {
+    Step { instruction: Instruction { code, jt: 0, jf: 0, k }, targets: Some((yes, no)) }
 }
 
 const fn load_low(index: u32) -> Instruction {

@@ -1,4 +1,4 @@
-//! The whole description of one container, its id and its namespaces. The parts are in the sibling modules.
+//! The top-level container spec, container IDs and namespaces. Sibling modules define the other parts.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,29 +11,28 @@ use crate::seccomp::SeccompProfile;
 use crate::signal::Signal;
 use crate::spec::{LogSpec, Mount, ProcessSpec, Resources, RootFs};
 
-/// One container, ready to be made: no field refers to anything that only `shoald` knows.
+/// Everything needed to create a container. No field refers to state that only `shoald` has.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ContainerSpec {
     /// Names the container, its cgroup and its state file. Unique on the host, across daemons.
     pub id: ContainerId,
-    /// Where the files come from.
     pub rootfs: RootFs,
-    /// What runs.
     pub process: ProcessSpec,
-    /// Name seen by `gethostname`; the host's own when absent and the UTS namespace is shared.
+    /// The name returned by `gethostname`. If unset and the UTS namespace is shared, it is the host's.
     #[serde(default)]
     pub hostname: Option<String>,
     /// NIS domain name.
     #[serde(default)]
     pub domainname: Option<String>,
-    /// Mounts beside the ones every container has (`/proc`, `/dev`, `/sys` and below). A mount on one of those
-    /// targets replaces it. `resolv.conf`, `hosts` and `hostname` are plain file binds.
+    /// Mounts in addition to the default ones (`/proc`, `/dev`, `/sys` and their submounts). A mount with the same
+    /// target replaces the default. `resolv.conf`, `hosts` and `hostname` are ordinary file bind mounts.
     #[serde(default)]
     pub mounts: Vec<Mount>,
     /// Size of `/dev/shm` in bytes.
     #[serde(default = "defaults::shm_size")]
     pub shm_size: u64,
-    /// Kernel settings, `net.core.somaxconn` to value. Only those of a namespace that the container owns are accepted.
+    /// Sysctl values by name, such as `net.core.somaxconn`. Only sysctls of namespaces that the container does not
+    /// share with the host are accepted.
     #[serde(default)]
     pub sysctls: BTreeMap<String, String>,
     /// Paths hidden from the container.
@@ -42,35 +41,34 @@ pub struct ContainerSpec {
     /// Paths that the container may read but not change.
     #[serde(default = "defaults::readonly_paths")]
     pub readonly_paths: Vec<PathBuf>,
-    /// Which system calls the processes may make.
     #[serde(default)]
     pub seccomp: SeccompProfile,
     /// Which namespaces are new and which are shared or joined.
     #[serde(default)]
     pub namespaces: Namespaces,
-    /// Limits and weights.
     #[serde(default)]
     pub resources: Resources,
-    /// Absolute cgroup path, seen from the hierarchy's root, under which the container's own cgroup is made:
-    /// `<cgroup_parent>/<id>`. The keeper's own choice (`/shoal` unless told) when absent.
+    /// An absolute cgroup path, relative to the hierarchy's root. The container's cgroup is `<cgroup_parent>/<id>`. If
+    /// unset, the keeper's setting applies, which defaults to `/shoal`.
     #[serde(default)]
     pub cgroup_parent: Option<String>,
-    /// Run a small init as pid 1, which forwards signals and reaps, and the process as its child.
+    /// Runs the process as the child of a minimal init (PID 1) that forwards signals and reaps zombies.
     #[serde(default)]
     pub init: bool,
-    /// Where stdout and stderr are written; discarded when absent (attach still sees them).
+    /// Where stdout and stderr are logged. If unset, only attached clients receive them.
     #[serde(default)]
     pub log: Option<LogSpec>,
-    /// The signal that asks the process to end; used by `stop` when the caller names none.
+    /// The signal that `stop` sends if the caller specifies none.
     #[serde(default = "defaults::stop_signal")]
     pub stop_signal: Signal,
-    /// It runs only while the lease holds that clients tell the keeper of, and ends with the keeper.
+    /// If set, the container is killed when the lease that clients renew with the keeper expires, or when the keeper
+    /// exits.
     #[serde(default)]
     pub leased: bool,
 }
 
 impl ContainerSpec {
-    /// A container with Docker's defaults everywhere else.
+    /// Creates a spec with Docker's defaults for all other fields.
     pub fn new(id: ContainerId, rootfs: RootFs, process: ProcessSpec) -> Self {
         Self {
             id,
@@ -95,68 +93,66 @@ impl ContainerSpec {
     }
 }
 
-/// Which namespaces the container gets. By default every one is new, and the network is the host's.
+/// The container's namespaces. By default it uses the host's network namespace and new ones for everything else.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Namespaces {
-    /// The network namespace. The runtime never makes one: whoever owns the network does.
+    /// The runtime never creates a network namespace; the caller that manages networking does.
     #[serde(default)]
     pub network: NetworkNamespace,
-    /// Process ids.
     #[serde(default)]
     pub pid: Namespace,
     /// System V IPC and POSIX message queues.
     #[serde(default)]
     pub ipc: Namespace,
-    /// Host and domain name.
+    /// Hostname and NIS domain name.
     #[serde(default)]
     pub uts: Namespace,
-    /// The view of the cgroup tree.
     #[serde(default)]
     pub cgroup: Namespace,
 }
 
-/// A namespace that is the container's own, or the host's.
+/// Whether a namespace is private to the container or shared with the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Namespace {
-    /// Made for this container.
+    /// Created for this container.
     #[default]
     New,
     /// Shared with the host.
     Host,
 }
 
-/// The container's network.
+/// The container's network namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NetworkNamespace {
-    /// The host's own network (`--network host`).
+    /// The host's network namespace (`--network host`).
     #[default]
     Host,
-    /// A network namespace that somebody bind-mounted at this path on the host.
+    /// A network namespace that is bind-mounted at this path on the host.
     Path(PathBuf),
 }
 
-/// The id of a container: 1 to 128 of `[a-zA-Z0-9_.-]`, the first alphanumeric.
+/// A container ID: 1 to 128 characters from `[a-zA-Z0-9_.-]`, starting with a letter or digit.
 ///
-/// It becomes a file name and a cgroup name, which is why nothing else may pass.
+/// The character set is restricted because the ID is used as a file name and a cgroup name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ContainerId(String);
 
-/// A string that cannot be a container id.
+/// An invalid container ID.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("container id {value:?} is not 1 to 128 of [a-zA-Z0-9_.-] beginning with a letter or digit")]
+#[error("invalid container ID {value:?}: use 1 to 128 characters from [a-zA-Z0-9_.-], starting with a letter or digit")]
 pub struct ContainerIdError {
-    /// What was given, shortened to 64 characters.
+    /// The invalid input, truncated to 64 characters.
     pub value: String,
 }
 
 impl ContainerId {
-    /// Checks and takes an id.
+    /// Validates an ID.
     ///
     /// # Errors
-    /// When the text is empty, too long or holds another character.
+    /// Fails if it is empty, too long or contains an invalid character.
     pub fn new(value: impl Into<String>) -> Result<Self, ContainerIdError> {
         let value = value.into();
         let ok = (1..=128).contains(&value.len())
@@ -165,7 +161,6 @@ impl ContainerId {
         if ok { Ok(Self(value)) } else { Err(ContainerIdError { value: value.chars().take(64).collect() }) }
     }
 
-    /// The id as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }

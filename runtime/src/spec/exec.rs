@@ -1,45 +1,47 @@
-//! A further process in a running container.
+//! The spec of an additional process in a running container.
 
 use serde::{Deserialize, Serialize};
 
 use crate::capability::Capabilities;
 
-/// What `exec` starts. It joins every namespace and cgroup of the container and runs under its seccomp profile.
+/// A process started by `exec`. It joins all of the container's namespaces and cgroups and runs under its seccomp
+/// profile.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecSpec {
-    /// The command; at least one. A name without `/` is looked up in `PATH`.
+    /// The command and its arguments; must not be empty. A name without `/` is looked up in `PATH`.
     pub args: Vec<String>,
-    /// `NAME=value` pairs, added to the container's own; a name given here wins.
+    /// `NAME=value` pairs that are added to the container's environment and override it.
     #[serde(default)]
     pub env: Vec<String>,
-    /// Working directory; the container's own when absent.
+    /// The working directory; defaults to the container's.
     #[serde(default)]
     pub cwd: Option<String>,
-    /// `USER[:GROUP]`; the container's own when absent.
+    /// `USER[:GROUP]`; defaults to the container's.
     #[serde(default)]
     pub user: Option<String>,
-    /// The container's own when absent.
+    /// Defaults to the container's.
     #[serde(default)]
     pub capabilities: Option<Capabilities>,
-    /// Give the process a terminal.
+    /// Allocates a pseudo-terminal.
     #[serde(default)]
     pub terminal: bool,
-    /// First size of the terminal: rows, columns.
+    /// The initial terminal size as `(rows, columns)`.
     #[serde(default)]
     pub terminal_size: Option<(u16, u16)>,
-    /// Hand out a writable stdin; otherwise it is `/dev/null`. With a terminal the terminal itself is handed out.
+    /// Returns a writable stdin to the caller; otherwise stdin is `/dev/null`. With a terminal, the terminal master is
+    /// returned instead.
     #[serde(default)]
     pub stdin: bool,
-    /// Hand out stdout; otherwise it is `/dev/null`.
+    /// Returns stdout to the caller; otherwise it is `/dev/null`.
     #[serde(default = "yes")]
     pub stdout: bool,
-    /// Hand out stderr; otherwise it is `/dev/null`.
+    /// Returns stderr to the caller; otherwise it is `/dev/null`.
     #[serde(default = "yes")]
     pub stderr: bool,
 }
 
 impl ExecSpec {
-    /// A process with the container's settings, stdout and stderr handed out.
+    /// Creates a spec that inherits the container's settings and returns stdout and stderr to the caller.
     pub fn new(args: Vec<String>) -> Self {
         Self {
             args,

@@ -1,22 +1,23 @@
-//! Where a container's output is written.
+//! A container's log settings.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// A log in Docker's json-file format: one object a line, `{"log":"...\n","stream":"stdout","time":"..."}`.
+/// A log in Docker's json-file format, with one object per line: `{"log":"...\n","stream":"stdout","time":"..."}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogSpec {
-    /// The current file; older ones are `<path>.1` (youngest), `<path>.2`, ... Its directory must exist.
+    /// The current file, whose directory must exist. Rotated files are `<path>.1` (the newest), `<path>.2` and so on.
     pub path: PathBuf,
-    /// Rotate once the file holds this many bytes; never when absent.
+    /// The size in bytes at which the file is rotated. If unset, it is never rotated.
     #[serde(default)]
     pub max_size: Option<u64>,
-    /// How many files are kept, the current one included; at least 1.
+    /// How many files to keep, including the current one; at least 1.
     #[serde(default = "one")]
     pub max_files: u32,
-    /// Written with every line as `"attrs"`, when there are any (labels and environment that the user asked to log).
+    /// The labels and environment variables that the user chose to log. If not empty, they are written on every line as
+    /// `"attrs"`.
     #[serde(default)]
     pub attributes: BTreeMap<String, String>,
 }

@@ -1,6 +1,6 @@
-//! What a container is: the description that `shoald` hands to the keeper, complete and already resolved (image
-//! configuration, service and host defaults merged). Nothing here has effects; `plan` checks a description before
-//! anything is done with it.
+//! The container spec that `shoald` sends to the keeper (the container supervisor). It is fully resolved: the image
+//! configuration and the service and host defaults are already merged. These are plain data types; `plan` validates a
+//! spec before it is used.
 
 mod container;
 mod exec;

@@ -1,52 +1,46 @@
-//! What is mounted into a container beside its root.
+//! A container's mounts, other than its root file system.
 
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// One mount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {
-    /// Absolute path in the container; directories (or, for a file bind, the file) are made when missing.
+    /// An absolute path in the container. Missing directories, or the file for a file bind mount, are created.
     pub target: PathBuf,
-    /// What is mounted.
     #[serde(flatten)]
     pub kind: MountKind,
 }
 
-/// What is mounted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub enum MountKind {
-    /// A file or directory of the host. A volume is one too.
+    /// A file or directory on the host. Volumes are also bind mounts.
     Bind(BindMount),
-    /// An empty file system in memory.
     Tmpfs(TmpfsMount),
 }
 
-/// A file or directory of the host.
+/// A bind mount of a file or directory on the host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BindMount {
-    /// Absolute path on the host; must exist.
+    /// An absolute path on the host, which must exist.
     pub source: PathBuf,
-    /// The container may only read.
     #[serde(default)]
     pub read_only: bool,
-    /// What is mounted below the source stays as writable as it is.
+    /// Leaves submounts writable even if `read_only` is set.
     #[serde(default)]
     pub writable_below: bool,
-    /// Take along what is mounted below the source. Docker does unless told otherwise.
+    /// Includes the source's submounts, as Docker does by default.
     #[serde(default = "yes")]
     pub recursive: bool,
-    /// Whether later mounts below the source or the target show on the other side.
+    /// Whether later mounts under the source or the target appear on the other side.
     #[serde(default)]
     pub propagation: Propagation,
 }
 
-/// Mount propagation, in Docker's words. Whether sub-mounts take part follows from the mount's `recursive`.
+/// Mount propagation, with Docker's names. The mount's `recursive` flag determines whether submounts are included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[expect(missing_docs, reason = "the words of mount(8); an r in front is the recursive form")]
 pub enum Propagation {
     Private,
     #[default]
@@ -57,22 +51,22 @@ pub enum Propagation {
     Rshared,
 }
 
-/// An empty file system in memory. Always `nosuid` and `nodev`.
+/// A tmpfs mount. It is `nosuid` and `nodev` unless `options` override that.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TmpfsMount {
-    /// Bytes; half of the host's memory when absent.
+    /// The size in bytes; defaults to half of the host's memory.
     #[serde(default)]
     pub size: Option<u64>,
-    /// Permission bits of its root, `0o1777` when absent.
+    /// The permission bits of its root directory; defaults to `0o1777`.
     #[serde(default)]
     pub mode: Option<u32>,
-    /// Further options in mount(8)'s words: `ro`, `noexec`, `exec`, `suid`, `dev`, `uid=`, `gid=`, `nr_inodes=`, ...
+    /// Additional mount(8) options, such as `ro`, `noexec`, `exec`, `suid`, `dev`, `uid=`, `gid=` and `nr_inodes=`.
     #[serde(default)]
     pub options: Vec<String>,
 }
 
 impl BindMount {
-    /// With all that is mounted below the source now, and nothing that will be.
+    /// Creates a recursive, private bind mount. It includes the source's current submounts, but not later ones.
     pub fn new(source: impl Into<PathBuf>, read_only: bool) -> Self {
         Self {
             source: source.into(),

@@ -1,4 +1,4 @@
-//! What runs in a container, as whom, and with which rights.
+//! A container's process: its command, user and privileges.
 
 use std::fmt;
 
@@ -6,46 +6,45 @@ use serde::{Deserialize, Serialize};
 
 use crate::capability::Capabilities;
 
-/// The first process of a container.
+/// The main process of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessSpec {
-    /// The command: entrypoint and arguments joined; at least one. A name without `/` is looked up in `PATH`.
+    /// The entrypoint followed by its arguments; must not be empty. A name without `/` is looked up in `PATH`.
     pub args: Vec<String>,
-    /// `NAME=value` pairs, complete. `HOME` is added from the user's passwd entry when absent.
+    /// The complete environment as `NAME=value` pairs. If `HOME` is missing, it is taken from the user's passwd entry.
     #[serde(default)]
     pub env: Vec<String>,
-    /// Working directory, absolute; made when missing.
+    /// The absolute working directory, which is created if missing.
     #[serde(default = "root_directory")]
     pub cwd: String,
-    /// `USER[:GROUP]`, each a name or a number, resolved against the root file system's own passwd and group files;
-    /// empty means root.
+    /// `USER[:GROUP]`, each a name or a number, resolved with the passwd and group files in the container's root file
+    /// system. Empty means root.
     #[serde(default)]
     pub user: String,
-    /// Further groups, each a name or a number.
+    /// Supplementary groups, each a name or a number.
     #[serde(default)]
     pub additional_groups: Vec<String>,
-    /// Rights of root that the process keeps.
     #[serde(default)]
     pub capabilities: Capabilities,
-    /// No program may gain rights by being executed (setuid bits have no effect).
+    /// Prevents gaining privileges through exec, for example from setuid binaries.
     #[serde(default)]
     pub no_new_privileges: bool,
-    /// Resource limits beside the host's own defaults.
+    /// Resource limits that override the host's defaults.
     #[serde(default)]
     pub rlimits: Vec<Rlimit>,
-    /// -1000 (never killed for memory) to 1000.
+    /// From -1000 (never OOM-killed) to 1000.
     #[serde(default)]
     pub oom_score_adj: Option<i32>,
-    /// Give the process a terminal, which is then its stdin, stdout and stderr.
+    /// Allocates a pseudo-terminal for stdin, stdout and stderr.
     #[serde(default)]
     pub terminal: bool,
-    /// Keep stdin open for `attach`; otherwise it is `/dev/null`.
+    /// Keeps stdin open for `attach`; otherwise it is `/dev/null`.
     #[serde(default)]
     pub open_stdin: bool,
 }
 
 impl ProcessSpec {
-    /// A process with Docker's defaults everywhere else.
+    /// Creates a spec with Docker's defaults for all other fields.
     pub fn new(args: Vec<String>) -> Self {
         Self {
             args,
@@ -63,21 +62,19 @@ impl ProcessSpec {
     }
 }
 
-/// One resource limit.
+/// A resource limit; see setrlimit(2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rlimit {
-    /// Which one.
     pub kind: RlimitKind,
-    /// What the process gets; `u64::MAX` is no limit.
+    /// `u64::MAX` means unlimited.
     pub soft: u64,
-    /// How far it may raise it itself; `u64::MAX` is no limit.
+    /// The ceiling for the soft limit; `u64::MAX` means unlimited.
     pub hard: u64,
 }
 
 /// The resources that the kernel can limit for a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[expect(missing_docs, reason = "each is the kernel's own name, RLIMIT_ in front; see getrlimit(2)")]
 pub enum RlimitKind {
     As,
     Core,
@@ -98,14 +95,14 @@ pub enum RlimitKind {
 }
 
 impl RlimitKind {
-    /// The limit of that name, in Docker's spelling (`nofile`) or the kernel's (`RLIMIT_NOFILE`).
+    /// Parses a limit's name in Docker's spelling (`nofile`) or the kernel's (`RLIMIT_NOFILE`).
     pub fn parse(name: &str) -> Option<Self> {
         let lower = name.to_ascii_lowercase();
         let bare = lower.strip_prefix("rlimit_").unwrap_or(&lower);
         Self::ALL.into_iter().find(|kind| kind.name() == bare)
     }
 
-    /// Docker's spelling.
+    /// Returns the name in Docker's spelling.
     pub fn name(self) -> &'static str {
         match self {
             Self::As => "as",
@@ -127,7 +124,6 @@ impl RlimitKind {
         }
     }
 
-    /// Every limit.
     pub const ALL: [Self; 16] = [
         Self::As,
         Self::Core,

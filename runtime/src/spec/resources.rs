@@ -1,4 +1,4 @@
-//! Limits and weights of a container. An absent value is "no limit" or the kernel's own default.
+//! A container's cgroup limits and weights. An unset value means unlimited or the kernel's default.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,40 +6,38 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Resources {
-    /// What it may open beside the devices that every container may.
+    /// Block devices that the container may open, in addition to the default devices.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub block_devices: Vec<BlockDevice>,
-    /// Hard limit of memory, bytes.
+    /// The hard memory limit in bytes.
     pub memory: Option<u64>,
-    /// Hard limit of memory and swap together, bytes; `-1` is no limit of swap. Needs `memory`.
+    /// The hard limit on memory plus swap in bytes; `-1` means unlimited swap. Requires `memory`.
     pub memory_swap: Option<i64>,
-    /// How readily its memory is swapped out, 0 to 100. Only version 1 of cgroups has it for one container.
+    /// Swappiness from 0 to 100. Only cgroup v1 supports it per container.
     pub memory_swappiness: Option<u64>,
-    /// Memory below which the container is spared when the host runs short, bytes.
+    /// The memory, in bytes, that is protected from reclaim when the host is under pressure.
     pub memory_reservation: Option<u64>,
-    /// CPU time in billionths of a CPU: `1_500_000_000` is one and a half.
+    /// The CPU limit in billionths of a CPU: `1_500_000_000` is 1.5 CPUs.
     pub nano_cpus: Option<u64>,
-    /// Microseconds of CPU time a period; wins over `nano_cpus`.
+    /// Microseconds of CPU time per period. Overrides `nano_cpus`.
     pub cpu_quota: Option<i64>,
-    /// Length of a period, microseconds.
+    /// The length of a period in microseconds.
     pub cpu_period: Option<u64>,
-    /// Relative weight, 2 to 262144, 1024 being neutral.
+    /// The relative CPU weight, from 2 to 262144; 1024 is the default.
     pub cpu_shares: Option<u64>,
     /// CPUs that may be used, as in `0-3,7`.
     pub cpuset_cpus: Option<String>,
     /// Memory nodes that may be used, as in `0-1`.
     pub cpuset_mems: Option<String>,
-    /// How many processes and threads there may be; `-1` and `0` are no limit.
+    /// The maximum number of processes and threads; `-1` and `0` mean unlimited.
     pub pids: Option<i64>,
 }
 
-/// A block device of the host.
+/// A block device on the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockDevice {
-    /// Its driver's number.
     pub major: u32,
-    /// Its own.
     pub minor: u32,
-    /// It may be opened for writing too.
+    /// Whether it may also be opened for writing.
     pub writable: bool,
 }

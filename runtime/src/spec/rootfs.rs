@@ -1,35 +1,33 @@
-//! Where a container's files come from. The mount is made inside the container's own mount namespace, so that it
-//! leaves nothing on the host and ends with the container.
+//! A container's root file system. It is mounted in the container's own mount namespace, so it never appears on the
+//! host and is released when the container exits.
 
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// The root file system.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootFs {
-    /// What it is made of.
     pub layers: Layers,
-    /// An existing directory of the host on which the root is mounted, seen only by the container's namespace.
+    /// An existing host directory to mount the root on. The mount is visible only in the container's namespace.
     pub mountpoint: PathBuf,
-    /// The container may not write to its root (`--read-only`). Mounts and mountpoints are still made.
+    /// Mounts the root read-only (`--read-only`). Mounts and their mount points are still created.
     #[serde(default)]
     pub read_only: bool,
 }
 
-/// What a root file system is made of.
+/// The source of a root file system.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Layers {
-    /// An overlay: read-only directories under one that takes the changes.
+    /// An overlayfs mount: read-only lower directories under a writable upper one.
     Overlay {
-        /// Unpacked layers, the topmost first; at least one.
+        /// The unpacked image layers, topmost first; at least one.
         lower: Vec<PathBuf>,
-        /// Takes the changes.
+        /// The writable layer.
         upper: PathBuf,
-        /// Overlayfs' own scratch directory: empty, on the file system of `upper`.
+        /// The overlayfs work directory. It must be empty and on the same file system as `upper`.
         work: PathBuf,
     },
-    /// One directory, used as it is and written to.
+    /// A single directory that is used and modified in place.
     Directory(PathBuf),
 }

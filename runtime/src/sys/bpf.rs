@@ -1,15 +1,12 @@
-//! Programs that decide about device access in a v2 cgroup: loading and attaching.
+//! Loads and attaches the eBPF programs that control device access in cgroup v2.
 #![expect(unsafe_code, reason = "raw system calls")]
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
 
-/// Loads a program of type BPF_PROG_TYPE_CGROUP_DEVICE.
-///
-/// # Errors
-/// As bpf(2).
+/// Loads a BPF_PROG_TYPE_CGROUP_DEVICE program with bpf(2).
 pub(crate) fn load_device_program(instructions: &[u64]) -> io::Result<OwnedFd> {
-    // The first fields of the kernel's union; it takes any size and reads the rest as zero.
+    // The leading fields of `union bpf_attr`. The kernel accepts a shorter struct and treats the rest as zero.
     #[repr(C)]
     struct Load {
         program_type: u32,
@@ -26,19 +23,16 @@ pub(crate) fn load_device_program(instructions: &[u64]) -> io::Result<OwnedFd> {
         instructions: instructions.as_ptr() as u64,
         license: c"Apache-2.0".as_ptr() as u64,
     };
-    // SAFETY: the structure has the size given, and its pointers outlive the call, which copies what they point to.
+    // SAFETY: the struct has the given size, and its pointers stay valid during the call, which copies their targets.
     let outcome = unsafe { libc::syscall(libc::SYS_bpf, BPF_PROG_LOAD, &raw const load, size_of::<Load>()) };
     match i32::try_from(outcome) {
-        // SAFETY: the kernel has just made this descriptor for us.
+        // SAFETY: the kernel has just created this descriptor, so nothing else owns it.
         Ok(fd) if fd >= 0 => Ok(unsafe { OwnedFd::from_raw_fd(fd) }),
         _ => Err(io::Error::last_os_error()),
     }
 }
 
-/// Lets a program decide about a cgroup's device access.
-///
-/// # Errors
-/// As bpf(2).
+/// Attaches a device program to a cgroup with bpf(2).
 pub(crate) fn attach_device_program(cgroup: impl AsFd, program: impl AsFd) -> io::Result<()> {
     #[repr(C)]
     struct Attach {
@@ -56,7 +50,7 @@ pub(crate) fn attach_device_program(cgroup: impl AsFd, program: impl AsFd) -> io
         kind: BPF_CGROUP_DEVICE,
         flags: BPF_F_ALLOW_MULTI,
     };
-    // SAFETY: the structure has the size given and outlives the call.
+    // SAFETY: the struct has the given size and outlives the call.
     let outcome = unsafe { libc::syscall(libc::SYS_bpf, BPF_PROG_ATTACH, &raw const attach, size_of::<Attach>()) };
     if outcome == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

@@ -1,4 +1,4 @@
-//! mount_setattr(2).
+//! A wrapper for mount_setattr(2).
 #![expect(unsafe_code, reason = "raw system call")]
 
 use std::io;
@@ -9,19 +9,19 @@ pub(crate) const ATTR_NOSUID: u64 = 0x2;
 pub(crate) const ATTR_NODEV: u64 = 0x4;
 pub(crate) const ATTR_NOEXEC: u64 = 0x8;
 
-/// What changes on a mount.
+/// The changes to apply to a mount.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct MountAttributes {
-    /// ATTR_* to set.
+    /// `ATTR_*` flags to set.
     pub(crate) set: u64,
-    /// ATTR_* to clear.
+    /// `ATTR_*` flags to clear.
     pub(crate) clear: u64,
     pub(crate) propagation: Option<Propagate>,
-    /// The mounts below too.
+    /// Whether to apply the changes to submounts too.
     pub(crate) recursive: bool,
 }
 
-/// Mount propagation of one mount.
+/// A mount's propagation type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u64)]
 pub(crate) enum Propagate {
@@ -30,10 +30,7 @@ pub(crate) enum Propagate {
     Shared = 1 << 20,
 }
 
-/// Changes the mount whose root the descriptor is.
-///
-/// # Errors
-/// As mount_setattr(2).
+/// Applies `attributes` with mount_setattr(2). The descriptor must refer to the root of the mount.
 pub(crate) fn set_attributes(mount: impl AsFd, attributes: MountAttributes) -> io::Result<()> {
     #[repr(C)]
     struct MountAttr {
@@ -49,7 +46,7 @@ pub(crate) fn set_attributes(mount: impl AsFd, attributes: MountAttributes) -> i
         userns: 0,
     };
     let flags = libc::AT_EMPTY_PATH | if attributes.recursive { libc::AT_RECURSIVE } else { 0 };
-    // SAFETY: the path is an empty C string, the structure has the size given, and both outlive the call.
+    // SAFETY: the path is an empty C string, the struct has the given size, and both outlive the call.
     let outcome = unsafe {
         libc::syscall(
             libc::SYS_mount_setattr,

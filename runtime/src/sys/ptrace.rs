@@ -85,17 +85,17 @@ impl Drop for Tracee {
 pub(crate) struct Registers([u64; LAYOUT.count]);
 
 impl Registers {
-    /// The system call number. Valid at an entry stop.
+    /// Returns the system call number. Valid at an entry stop.
     pub(crate) fn number(&self) -> i64 {
         self.0[LAYOUT.entered_number].cast_signed()
     }
 
-    /// An argument, counted from 0. Valid at an entry stop.
+    /// Returns an argument, counting from 0. Valid at an entry stop.
     pub(crate) fn argument(&self, index: usize) -> u64 {
         self.0[LAYOUT.arguments[index]]
     }
 
-    /// The return value, or a negated errno. Valid at an exit stop.
+    /// Returns the call's return value or negated errno. Valid at an exit stop.
     pub(crate) fn result(&self) -> i64 {
         self.0[LAYOUT.result].cast_signed()
     }
@@ -114,7 +114,8 @@ impl Registers {
         self
     }
 
-    /// Registers that make the process repeat its system call instruction with another number and other arguments.
+    /// Returns registers that make the process repeat its system call instruction with a different number and
+    /// arguments.
     pub(crate) fn with_call(mut self, number: i64, arguments: &[u64]) -> Self {
         self.0[LAYOUT.program_counter] -= LAYOUT.instruction_bytes;
         self.0[LAYOUT.number] = number.cast_unsigned();

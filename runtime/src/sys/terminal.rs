@@ -1,13 +1,10 @@
-//! Pseudo-terminals: the peer of a master without a path, which nobody can swap.
+//! Opens the peer of a pseudo-terminal master by ioctl, so that there is no path for an attacker to replace.
 #![expect(unsafe_code, reason = "raw ioctls")]
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
 
-/// Allows the peer to be opened.
-///
-/// # Errors
-/// As ioctl(2).
+/// Unlocks the peer so that it can be opened.
 pub(crate) fn unlock_peer(master: impl AsFd) -> io::Result<()> {
     let locked: libc::c_int = 0;
     // SAFETY: TIOCSPTLCK reads one int, which outlives the call.
@@ -15,10 +12,7 @@ pub(crate) fn unlock_peer(master: impl AsFd) -> io::Result<()> {
     if outcome == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Opens the peer of a master, close-on-exec, without making it anybody's controlling terminal.
-///
-/// # Errors
-/// As ioctl(2).
+/// Opens the peer of a master as close-on-exec, without making it a controlling terminal.
 pub(crate) fn open_peer(master: impl AsFd) -> io::Result<OwnedFd> {
     let flags = libc::O_RDWR | libc::O_NOCTTY | libc::O_CLOEXEC;
     // SAFETY: TIOCGPTPEER takes flags by value.
@@ -26,6 +20,6 @@ pub(crate) fn open_peer(master: impl AsFd) -> io::Result<OwnedFd> {
     if peer < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just created this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(peer) })
 }

@@ -4,7 +4,7 @@ use std::fs::File;
 
 use shoal_format_tests::{Json, messages};
 
-use super::{Answer, Decoder, Hold, Kind, Request};
+use super::{Decoder, Kind, Request, Response, StoredFd};
 use crate::state::Event;
 
 /// Returns the bodies of the recorded frames with this label, which must all be of this kind.
@@ -24,19 +24,20 @@ fn bodies(label: &str, kind: Kind) -> Vec<Vec<u8>> {
 #[test]
 fn samples() {
     Json.check_samples::<Request>("keeper-request");
-    Json.check_samples::<Answer>("keeper-response");
+    Json.check_samples::<Response>("keeper-response");
     Json.check_samples::<Event>("keeper-event");
-    Json.check_samples::<Hold>("keeper-hold");
+    Json.check_samples::<StoredFd>("keeper-hold");
 }
 
 #[test]
 fn recorded_frames() {
     let requests: Vec<Request> = bodies("request", Kind::Request).iter().map(|body| Json.round_trip(body)).collect();
     assert!(requests.iter().any(|it| matches!(it, Request::Create { spec, .. } if spec.process.args == ["/app", "3"])));
-    let answers: Vec<Answer> = bodies("response", Kind::Answer).iter().map(|body| Json.round_trip(body)).collect();
-    assert!(answers.iter().any(|it| matches!(it, Answer::Welcome(welcome) if welcome.version == "0.1.0")));
+    let responses: Vec<Response> =
+        bodies("response", Kind::Response).iter().map(|body| Json.round_trip(body)).collect();
+    assert!(responses.iter().any(|it| matches!(it, Response::Welcome(welcome) if welcome.version == "0.1.0")));
     let events: Vec<Event> = bodies("event", Kind::Event).iter().map(|body| Json.round_trip(body)).collect();
     assert!(events.iter().any(|it| matches!(it, Event::Exited { .. })));
-    let holds: Vec<Hold> = bodies("hold", Kind::Hold).iter().map(|body| Json.round_trip(body)).collect();
-    assert!(!holds.is_empty());
+    let stored_fds: Vec<StoredFd> = bodies("hold", Kind::StoredFd).iter().map(|body| Json.round_trip(body)).collect();
+    assert!(!stored_fds.is_empty());
 }

@@ -1,7 +1,9 @@
-//! The frame: 16 bytes of header, then the body. Decoding takes bytes in any pieces and never trusts a length.
+//! Framing: a 16-byte header followed by the body. The decoder accepts input split at any point and validates every
+//! length.
 //!
-//! Header, little endian: magic `SH`, version u8, kind u8, descriptors u8, three zero bytes, length u32, sequence u32.
-//! Descriptors arrive beside the bytes, in order; a frame takes as many as its header says.
+//! The header is little-endian: magic `SH`, version u8, kind u8, descriptor count u8, three zero bytes, body length
+//! u32, sequence u32. Descriptors arrive in order as ancillary data, and each frame takes as many as its header
+//! declares.
 
 use std::collections::VecDeque;
 use std::os::fd::OwnedFd;
@@ -9,54 +11,54 @@ use std::os::fd::OwnedFd;
 use crate::limits::{MESSAGE_BYTES_MAX, MESSAGE_DESCRIPTORS_MAX};
 use crate::wire::message::PROTOCOL_VERSION;
 
-/// One message, not yet looked into.
+/// A message whose body has not been parsed.
 #[derive(Debug)]
 pub(crate) struct Frame {
     pub(crate) kind: Kind,
-    /// Pairs an answer with its request; 0 for events.
+    /// Matches a response to its request. It is 0 for events.
     pub(crate) sequence: u32,
     pub(crate) body: Vec<u8>,
     pub(crate) descriptors: Vec<OwnedFd>,
 }
 
-/// What a body holds.
+/// The type of a frame's body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Kind {
     Request = 1,
-    Answer = 2,
+    Response = 2,
     Event = 3,
-    /// A descriptor that the client keeps for the keeper's successor.
-    Hold = 4,
+    /// A descriptor that the client stores for a future keeper.
+    StoredFd = 4,
 }
 
-/// Bytes that are no frame of ours. The connection is closed: nothing after them can be trusted.
+/// A malformed frame. The connection is closed, because the rest of the stream cannot be trusted.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FrameError {
-    #[error("the peer does not speak shoal's keeper protocol")]
+    #[error("the peer does not use the Shoal keeper protocol")]
     Magic,
-    #[error("the peer speaks version {0} of the keeper protocol, this program speaks {PROTOCOL_VERSION}")]
+    #[error("the peer uses keeper protocol version {0}, but this program uses version {PROTOCOL_VERSION}")]
     Version(u8),
-    #[error("a message has the unknown kind {0}")]
+    #[error("unknown message kind {0}")]
     Kind(u8),
-    #[error("a message of {0} bytes is longer than the {MESSAGE_BYTES_MAX} allowed")]
+    #[error("message of {0} bytes exceeds the limit of {MESSAGE_BYTES_MAX}")]
     Length(u64),
-    #[error("a message says it carries {said} descriptors, and {arrived} arrived")]
-    Descriptors { said: usize, arrived: usize },
+    #[error("message declares {declared} descriptors, but {received} were received")]
+    Descriptors { declared: usize, received: usize },
 }
 
 pub(super) const HEADER_BYTES: usize = 16;
 const MAGIC: [u8; 2] = *b"SH";
 
-/// The bytes of one frame.
+/// Encodes one frame.
 ///
 /// # Errors
-/// When the body is longer than allowed.
+/// Fails if the body is too long or there are too many descriptors.
 pub(super) fn encode(kind: Kind, sequence: u32, body: &[u8], descriptors: usize) -> Result<Vec<u8>, FrameError> {
     let length = u32::try_from(body.len()).ok().filter(|_| body.len() <= MESSAGE_BYTES_MAX);
     let length = length.ok_or(FrameError::Length(body.len() as u64))?;
     let count = u8::try_from(descriptors).ok().filter(|_| descriptors <= MESSAGE_DESCRIPTORS_MAX);
-    let count = count.ok_or(FrameError::Descriptors { said: descriptors, arrived: 0 })?;
+    let count = count.ok_or(FrameError::Descriptors { declared: descriptors, received: 0 })?;
     let mut bytes = Vec::with_capacity(HEADER_BYTES + body.len());
     bytes.extend_from_slice(&MAGIC);
     bytes.extend_from_slice(&[PROTOCOL_VERSION, kind as u8, count, 0, 0, 0]);
@@ -67,24 +69,21 @@ pub(super) fn encode(kind: Kind, sequence: u32, body: &[u8], descriptors: usize)
 }
 
 impl Frame {
-    /// The bytes to send with the descriptors of the frame.
+    /// Returns the bytes to send together with the frame's descriptors.
     ///
     /// # Errors
-    /// When the body is longer than allowed, or there are too many descriptors.
+    /// Fails if the body is too long or there are too many descriptors.
     pub(crate) fn encode(&self) -> Result<Vec<u8>, FrameError> {
         self.encode_with(self.descriptors.len())
     }
 
-    /// The bytes to send with so many descriptors that the frame does not own.
-    ///
-    /// # Errors
-    /// When the body is longer than allowed, or there are too many descriptors.
+    /// Like [`Frame::encode`], for a number of descriptors that the frame does not own.
     pub(crate) fn encode_with(&self, descriptors: usize) -> Result<Vec<u8>, FrameError> {
         encode(self.kind, self.sequence, &self.body, descriptors)
     }
 }
 
-/// Puts frames together from what a socket gives.
+/// Reassembles frames from socket reads.
 #[derive(Debug, Default)]
 pub(crate) struct Decoder {
     bytes: Vec<u8>,
@@ -92,24 +91,24 @@ pub(crate) struct Decoder {
 }
 
 impl Decoder {
-    /// Takes what arrived.
+    /// Buffers received bytes and descriptors.
     ///
     /// # Errors
-    /// When more descriptors are waiting than any message may carry.
+    /// Fails if more descriptors are pending than the buffered frames could carry.
     pub(crate) fn push(&mut self, bytes: &[u8], descriptors: Vec<OwnedFd>) -> Result<(), FrameError> {
         self.bytes.extend_from_slice(bytes);
         self.descriptors.extend(descriptors);
-        // Several small frames may be in one read, each with its descriptors: the bound is generous but it is one.
+        // One read may contain several small frames, each with its own descriptors, so this bound is loose.
         if self.descriptors.len() > MESSAGE_DESCRIPTORS_MAX * (1 + self.bytes.len() / HEADER_BYTES) {
-            return Err(FrameError::Descriptors { said: 0, arrived: self.descriptors.len() });
+            return Err(FrameError::Descriptors { declared: 0, received: self.descriptors.len() });
         }
         Ok(())
     }
 
-    /// The next whole frame, if it has arrived.
+    /// Returns the next frame, or `None` if it is still incomplete.
     ///
     /// # Errors
-    /// When what arrived is no frame.
+    /// Fails if the input is not a valid frame.
     pub(crate) fn next(&mut self) -> Result<Option<Frame>, FrameError> {
         let Some(header) = self.bytes.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         if header[..2] != MAGIC {
@@ -120,30 +119,30 @@ impl Decoder {
         }
         let kind = match header[3] {
             1 => Kind::Request,
-            2 => Kind::Answer,
+            2 => Kind::Response,
             3 => Kind::Event,
-            4 => Kind::Hold,
+            4 => Kind::StoredFd,
             other => return Err(FrameError::Kind(other)),
         };
-        let said = usize::from(header[4]);
+        let declared = usize::from(header[4]);
         let length = u32::from_le_bytes([header[8], header[9], header[10], header[11]]) as usize;
         let sequence = u32::from_le_bytes([header[12], header[13], header[14], header[15]]);
         if length > MESSAGE_BYTES_MAX {
             return Err(FrameError::Length(length as u64));
         }
-        if said > MESSAGE_DESCRIPTORS_MAX {
-            return Err(FrameError::Descriptors { said, arrived: self.descriptors.len() });
+        if declared > MESSAGE_DESCRIPTORS_MAX {
+            return Err(FrameError::Descriptors { declared, received: self.descriptors.len() });
         }
         let end = HEADER_BYTES + length;
         if self.bytes.len() < end {
             return Ok(None);
         }
-        if said > self.descriptors.len() {
-            return Err(FrameError::Descriptors { said, arrived: self.descriptors.len() });
+        if declared > self.descriptors.len() {
+            return Err(FrameError::Descriptors { declared, received: self.descriptors.len() });
         }
         let body = self.bytes[HEADER_BYTES..end].to_vec();
         self.bytes.drain(..end);
-        Ok(Some(Frame { kind, sequence, body, descriptors: self.descriptors.drain(..said).collect() }))
+        Ok(Some(Frame { kind, sequence, body, descriptors: self.descriptors.drain(..declared).collect() }))
     }
 }
 
@@ -157,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_it_cannot_trust() {
+    fn rejects_malformed_frames() {
         let good = frame(Kind::Request, 1, b"x");
         let broken = |at: usize, byte: u8| {
             let mut bytes = good.clone();
@@ -169,8 +168,8 @@ mod tests {
         assert_eq!(broken(0, b'X'), FrameError::Magic);
         assert_eq!(broken(2, 99), FrameError::Version(99));
         assert_eq!(broken(3, 0), FrameError::Kind(0));
-        assert_eq!(broken(4, 1), FrameError::Descriptors { said: 1, arrived: 0 });
-        assert_eq!(broken(4, 200), FrameError::Descriptors { said: 200, arrived: 0 });
+        assert_eq!(broken(4, 1), FrameError::Descriptors { declared: 1, received: 0 });
+        assert_eq!(broken(4, 200), FrameError::Descriptors { declared: 200, received: 0 });
         assert!(matches!(broken(11, 0xff), FrameError::Length(_)));
         assert!(encode(Kind::Request, 0, &vec![0; MESSAGE_BYTES_MAX + 1], 0).is_err());
     }
@@ -187,7 +186,7 @@ mod tests {
 
         #[test]
         fn one_flipped_byte_never_panics(body in proptest::collection::vec(any::<u8>(), 0..100), at in 0usize..116, value: u8) {
-            let mut bytes = frame(Kind::Answer, 7, &body);
+            let mut bytes = frame(Kind::Response, 7, &body);
             let at = at % bytes.len();
             bytes[at] = value;
             let mut decoder = Decoder::default();
@@ -196,7 +195,7 @@ mod tests {
         }
 
         #[test]
-        fn frames_survive_any_cutting(bodies in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..100), 0..8), cut in 1usize..50) {
+        fn frames_decode_for_any_chunking(bodies in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..100), 0..8), cut in 1usize..50) {
             let stream: Vec<u8> = bodies.iter().enumerate().flat_map(|(n, body)| frame(Kind::Event, n as u32, body)).collect();
             let mut decoder = Decoder::default();
             let mut seen = Vec::new();

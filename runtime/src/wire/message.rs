@@ -1,4 +1,4 @@
-//! The messages themselves. A change here that an older peer would misread raises `PROTOCOL_VERSION`.
+//! The protocol messages. Increment `PROTOCOL_VERSION` for any change that an older peer would misinterpret.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,16 +7,16 @@ use crate::signal::Signal;
 use crate::spec::{ContainerId, ContainerSpec, ExecSpec};
 use crate::state::{ContainerState, ExecId, Stats, UnreadableRecord};
 
-/// Raised by every change that an older peer would misread.
+/// Incremented for every change that an older peer would misinterpret.
 pub(crate) const PROTOCOL_VERSION: u8 = 1;
 
-/// What a client asks.
+/// A request from a client.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Request {
-    /// Asks for a `Welcome`, and for a `Hold` of every terminal and stdin.
+    /// Requests a `Welcome`, and a `StoredFd` for every terminal and stdin.
     Hello,
-    /// Make a container, and start it too when told so.
+    /// Creates a container, and also starts it if `start` is set.
     Create {
         spec: Box<ContainerSpec>,
         start: bool,
@@ -28,13 +28,14 @@ pub(crate) enum Request {
         id: ContainerId,
         signal: Signal,
     },
-    /// Ask to end, and kill when it has not after the grace period; without a period it is never killed.
+    /// Sends the stop signal, then kills the container after the grace period. Without a grace period it is never
+    /// killed.
     Stop {
         id: ContainerId,
         signal: Option<Signal>,
         grace_ms: Option<u64>,
     },
-    /// Containers that need a lease may run until the host has been up for so long, and are killed then.
+    /// Lets leased containers run until `until_ms` after the host's boot, when they are killed.
     HoldLease {
         until_ms: u64,
     },
@@ -55,12 +56,12 @@ pub(crate) enum Request {
         exec: ExecId,
         signal: Signal,
     },
-    /// Hand out descriptors of stdin, stdout and stderr (or of the terminal).
+    /// Requests descriptors for stdin, stdout and stderr, or for the terminal.
     Attach {
         id: ContainerId,
         stdin: bool,
     },
-    /// The keeper lets go of its own end of stdin: the container reads its end once every client has too.
+    /// Closes the keeper's end of stdin. The container reads EOF once every client has closed its end too.
     CloseStdin {
         id: ContainerId,
     },
@@ -72,14 +73,15 @@ pub(crate) enum Request {
     Stats {
         id: ContainerId,
     },
-    /// The master of the container's terminal comes along: an earlier keeper gave it to be held.
+    /// Returns a container's terminal master, which an earlier keeper stored with the client. The descriptor is
+    /// attached.
     Restore {
         id: ContainerId,
     },
-    /// The keeper ends once it holds no container; refused before.
+    /// Makes the keeper exit. Rejected while it has containers.
     Shutdown,
-    /// Execute the program whose descriptor is attached, with this command line. Only a failure is answered; success
-    /// closes the connection. Unknown to version 1 keepers.
+    /// Executes the program whose descriptor is attached, with this command line. Only a failure gets a response;
+    /// success closes the connection. Unknown to version 1 keepers.
     HandOver {
         arguments: Vec<String>,
     },
@@ -87,10 +89,10 @@ pub(crate) enum Request {
     UnreadableRecords,
 }
 
-/// What the keeper answers; the failure is the other half of `Reply`.
+/// The keeper's response to a request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Answer {
+pub(crate) enum Response {
     Welcome(Welcome),
     Created {
         pid: u32,
@@ -99,7 +101,7 @@ pub(crate) enum Answer {
     List {
         containers: Vec<ContainerState>,
     },
-    /// The descriptors are those that the flags name, in this order.
+    /// The attached descriptors are those set in `streams`, in field order.
     Exec {
         exec: ExecId,
         pid: u32,
@@ -115,33 +117,32 @@ pub(crate) enum Answer {
     },
 }
 
-/// Who the keeper is.
+/// Identifies the keeper.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Welcome {
-    /// Its process id.
     pub(crate) pid: u32,
-    /// The program's version.
+    /// The version of the keeper's binary.
     pub(crate) version: String,
 }
 
-/// What a client holds for the keeper's successor; the descriptor comes along.
+/// Describes an attached descriptor that the client stores for a future keeper.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Hold {
+pub(crate) struct StoredFd {
     pub(crate) id: ContainerId,
-    pub(crate) what: Held,
+    pub(crate) what: StoredFdKind,
 }
 
-/// What would end with the keeper if nobody else had it.
+/// A descriptor that would close when the keeper exits unless a client also held it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Held {
-    /// The master of a terminal: its processes would be hung up.
+pub(crate) enum StoredFdKind {
+    /// A terminal master. Closing it would hang up the container's processes.
     Terminal,
-    /// The writing end of stdin: its reader would see the end.
+    /// The write end of stdin. Closing it would make the container read EOF.
     Stdin,
 }
 
-/// Which descriptors come with an answer, in this order.
+/// Which descriptors are attached to a response. They are sent in field order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Streams {
     pub(crate) terminal: bool,

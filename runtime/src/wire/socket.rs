@@ -1,4 +1,4 @@
-//! Frames on a stream socket, descriptors beside them (SCM_RIGHTS).
+//! Sends and receives bytes on a stream socket, with descriptors as ancillary data (SCM_RIGHTS).
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -10,19 +10,19 @@ use rustix::net::{
 
 use crate::limits::MESSAGE_DESCRIPTORS_MAX;
 
-/// What one read gave.
+/// The result of one read.
 #[derive(Debug)]
 pub(crate) struct Received {
-    /// How many bytes of the buffer are filled; 0 is the end of the stream.
+    /// Number of bytes read into the buffer; 0 means EOF.
     pub(crate) bytes: usize,
-    /// Descriptors that came with them, close-on-exec.
+    /// The descriptors received with the bytes, marked close-on-exec.
     pub(crate) descriptors: Vec<OwnedFd>,
 }
 
-/// Reads what has arrived.
+/// Reads available bytes and descriptors.
 ///
 /// # Errors
-/// As recvmsg(2); `WouldBlock` on a non-blocking socket with nothing to read.
+/// Fails with `WouldBlock` if a non-blocking socket has no data, or as recvmsg(2) does.
 pub(crate) fn receive(socket: impl AsFd, buffer: &mut [u8]) -> io::Result<Received> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MESSAGE_DESCRIPTORS_MAX * 16))];
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);
@@ -39,10 +39,10 @@ pub(crate) fn receive(socket: impl AsFd, buffer: &mut [u8]) -> io::Result<Receiv
     Ok(Received { bytes: message.bytes, descriptors })
 }
 
-/// Sends what the socket takes now; the descriptors go with the first byte.
+/// Sends as many bytes as the socket accepts and returns their number. The descriptors are sent with the first byte.
 ///
 /// # Errors
-/// As sendmsg(2); `WouldBlock` on a full non-blocking socket.
+/// Fails with `WouldBlock` if a non-blocking socket is full, or as sendmsg(2) does.
 pub(crate) fn send(socket: impl AsFd, bytes: &[u8], descriptors: &[BorrowedFd<'_>]) -> io::Result<usize> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MESSAGE_DESCRIPTORS_MAX))];
     let mut ancillary = SendAncillaryBuffer::new(&mut space);
@@ -55,10 +55,7 @@ pub(crate) fn send(socket: impl AsFd, bytes: &[u8], descriptors: &[BorrowedFd<'_
     Ok(sent)
 }
 
-/// Sends everything over a blocking socket.
-///
-/// # Errors
-/// As sendmsg(2).
+/// Sends all bytes over a blocking socket.
 pub(crate) fn send_all(socket: impl AsFd, bytes: &[u8], descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
     let mut sent = send(&socket, bytes, descriptors)?;
     while sent < bytes.len() {

@@ -1,4 +1,4 @@
-//! What a container sees, has and cannot do.
+//! Container isolation: namespaces, mounts, credentials, resource limits and protection from malicious images.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -9,7 +9,7 @@ use shoal_runtime::client::KeeperError;
 use shoal_runtime::failure::{Failure, Stage};
 use shoal_runtime::spec::{BindMount, Layers, Mount, MountKind, NetworkNamespace, Rlimit, RlimitKind, TmpfsMount};
 
-use crate::house::House;
+use crate::fixture::Fixture;
 
 fn bind(source: &Path, target: &str, read_only: bool) -> Mount {
     let bind = BindMount::new(source, read_only);
@@ -17,44 +17,44 @@ fn bind(source: &Path, target: &str, read_only: bool) -> Mount {
 }
 
 #[test]
-fn a_container_has_its_own_everything() {
-    let house = House::new();
-    let mut spec = house
+fn container_has_its_own_namespaces_and_devices() {
+    let fixture = Fixture::new();
+    let mut spec = fixture
         .shell("c", "hostname; echo pid $$; ls /proc | head -1; readlink /dev/fd; ls -1 /dev; touch /made && ls /made");
     spec.hostname = Some("web-1".to_owned());
-    let (code, said) = house.output(&spec);
-    assert_eq!(code, 0, "{said}");
-    assert!(said.starts_with("web-1\npid 1\n1\n/proc/self/fd\n"), "{said}");
+    let (code, output) = fixture.output(&spec);
+    assert_eq!(code, 0, "{output}");
+    assert!(output.starts_with("web-1\npid 1\n1\n/proc/self/fd\n"), "{output}");
     for node in ["null", "zero", "full", "random", "urandom", "tty", "pts", "shm", "mqueue", "ptmx"] {
-        assert!(said.lines().any(|line| line == node), "no /dev/{node} in {said}");
+        assert!(output.lines().any(|line| line == node), "no /dev/{node} in {output}");
     }
-    assert!(house.path("c/upper/made").exists());
-    assert!(!house.path("c/merged/made").exists(), "the root is mounted on the host");
+    assert!(fixture.path("c/upper/made").exists());
+    assert!(!fixture.path("c/merged/made").exists(), "the root file system should not be mounted on the host");
 }
 
 #[test]
-fn what_is_below_a_read_only_bind_may_stay_writable() {
-    let house = House::new();
+fn submounts_of_a_read_only_bind_can_stay_writable() {
+    let fixture = Fixture::new();
     for (writable_below, options) in [(false, " /m/shm ro"), (true, " /m/shm rw")] {
-        let mut spec = house.shell(&writable_below.to_string(), "cat /proc/self/mountinfo");
+        let mut spec = fixture.shell(&writable_below.to_string(), "cat /proc/self/mountinfo");
         let kind = MountKind::Bind(BindMount { writable_below, ..BindMount::new("/dev", true) });
         spec.mounts.push(Mount { target: "/m".into(), kind });
-        let (_, mounts) = house.output(&spec);
+        let (_, mounts) = fixture.output(&spec);
         assert!(mounts.contains(" /m ro") && mounts.contains(options), "{mounts}");
     }
 }
 
 #[test]
-fn rights_are_those_of_the_spec() {
-    let house = House::new();
+fn credentials_and_capabilities_match_the_spec() {
+    let fixture = Fixture::new();
     let script = "cat /proc/self/status";
     let status = |change: &dyn Fn(&mut shoal_runtime::spec::ContainerSpec)| {
-        let mut spec = house.shell("c", script);
+        let mut spec = fixture.shell("c", script);
         change(&mut spec);
-        let (code, said) = house.output(&spec);
-        assert_eq!(code, 0, "{said}");
+        let (code, output) = fixture.output(&spec);
+        assert_eq!(code, 0, "{output}");
         move |key: &str| {
-            let line = said.lines().find(|line| line.starts_with(&format!("{key}:"))).map(str::to_owned);
+            let line = output.lines().find(|line| line.starts_with(&format!("{key}:"))).map(str::to_owned);
             line.map(|line| line[key.len() + 1..].split_whitespace().collect::<Vec<_>>().join(" ")).unwrap_or_default()
         }
     };
@@ -74,8 +74,8 @@ fn rights_are_those_of_the_spec() {
         ("0000000000000000".into(), "0000000000000000".into(), "00000000a80425fb".into())
     );
     assert_eq!((user("NoNewPrivs"), user("Seccomp")), ("1".into(), "2".into()));
-    let open = status(&|spec| spec.seccomp = shoal_runtime::seccomp::SeccompProfile::Unconfined);
-    assert_eq!(open("Seccomp"), "0");
+    let unconfined = status(&|spec| spec.seccomp = shoal_runtime::seccomp::SeccompProfile::Unconfined);
+    assert_eq!(unconfined("Seccomp"), "0");
     let ambient = status(&|spec| {
         let set = shoal_runtime::capability::CapabilitySet::parse("NET_BIND_SERVICE").unwrap();
         spec.process.user = "33".to_owned();
@@ -85,26 +85,26 @@ fn rights_are_those_of_the_spec() {
 }
 
 #[test]
-fn the_hosts_secrets_are_hidden() {
-    let house = House::new();
+fn sensitive_host_paths_and_devices_are_inaccessible() {
+    let fixture = Fixture::new();
     let script = "for f in /proc/kcore /proc/keys /proc/timer_list; do [ -e $f ] && head -c 1 $f; done; \
                   ls /sys/firmware /proc/scsi /proc/acpi 2>/dev/null | head -20; \
                   echo 1 > /proc/sys/kernel/hostname && echo wrote; echo b > /proc/sysrq-trigger && echo wrote; \
                   touch /sys/x && echo wrote; touch /sys/fs/cgroup/x && echo wrote; \
                   mknod /tmp/disk b 254 0 && head -c 1 /tmp/disk && echo leaked; echo end";
-    let (_, said) = house.output(&house.shell("c", script));
-    assert!(!said.contains("wrote") && !said.contains("leaked"), "{said}");
-    assert!(said.contains("end\n"), "{said}");
-    assert!(said.contains("Operation not permitted"), "the disk could be opened: {said}");
+    let (_, output) = fixture.output(&fixture.shell("c", script));
+    assert!(!output.contains("wrote") && !output.contains("leaked"), "{output}");
+    assert!(output.contains("end\n"), "{output}");
+    assert!(output.contains("Operation not permitted"), "the disk could be opened: {output}");
 }
 
 #[test]
-fn mounts_are_where_they_should_be() {
-    let house = House::new();
-    let shared = house.path("shared");
+fn bind_and_tmpfs_mounts_are_applied() {
+    let fixture = Fixture::new();
+    let shared = fixture.path("shared");
     fs::create_dir(&shared).unwrap();
     fs::write(shared.join("file"), "content").unwrap();
-    let mut spec = house.shell(
+    let mut spec = fixture.shell(
         "c",
         "cat /data/sub/ro/file /etc/resolv.conf; touch /data/sub/ro/no 2>/dev/null && echo wrote; touch /data/sub/rw/yes; \
          stat -f -c %s:%T /scratch; stat -c %a /scratch; stat -f -c %T /dev/shm",
@@ -118,132 +118,133 @@ fn mounts_are_where_they_should_be() {
             kind: MountKind::Tmpfs(TmpfsMount { size: Some(1 << 20), mode: Some(0o700), options: vec![] }),
         },
     ];
-    let (code, said) = house.output(&spec);
-    assert_eq!((code, said.as_str()), (0, "contentcontent4096:tmpfs\n700\ntmpfs\n"));
+    let (code, output) = fixture.output(&spec);
+    assert_eq!((code, output.as_str()), (0, "contentcontent4096:tmpfs\n700\ntmpfs\n"));
     assert!(shared.join("yes").exists() && !shared.join("no").exists());
 }
 
 #[test]
-fn a_missing_source_is_named() {
-    let house = House::new();
-    let mut spec = house.shell("c", "true");
+fn missing_bind_source_is_named_in_the_error() {
+    let fixture = Fixture::new();
+    let mut spec = fixture.shell("c", "true");
     spec.mounts = vec![bind(Path::new("/nope/nowhere"), "/data", false)];
-    let error = house.keeper.run(&spec).unwrap_err().to_string();
+    let error = fixture.keeper.run(&spec).unwrap_err().to_string();
     assert_eq!(error, "mounting: bind source /nope/nowhere: no such file or directory");
 }
 
 #[test]
-fn a_read_only_root_stays_as_it_is() {
-    let house = House::new();
+fn read_only_root_rejects_writes() {
+    let fixture = Fixture::new();
     let mut spec =
-        house.shell("c", "touch /x 2>/dev/null && echo wrote; touch /tmp/x && touch /dev/shm/x && echo scratch");
+        fixture.shell("c", "touch /x 2>/dev/null && echo wrote; touch /tmp/x && touch /dev/shm/x && echo scratch");
     spec.rootfs.read_only = true;
     spec.process.cwd = "/new/place".to_owned();
     spec.mounts = vec![Mount { target: "/tmp".into(), kind: MountKind::Tmpfs(TmpfsMount::default()) }];
-    assert_eq!(house.output(&spec), (0, "scratch\n".to_owned()));
+    assert_eq!(fixture.output(&spec), (0, "scratch\n".to_owned()));
 }
 
 #[test]
-fn the_network_is_the_one_that_was_given() {
-    let house = House::new();
-    let place = house.path("netns");
-    fs::write(&place, "").unwrap();
-    // A thread that makes a namespace, which then lives on by the mount.
-    let made = std::process::Command::new("unshare")
+fn container_joins_the_requested_network_namespace() {
+    let fixture = Fixture::new();
+    let netns_path = fixture.path("netns");
+    fs::write(&netns_path, "").unwrap();
+    // Create a network namespace that the bind mount keeps alive.
+    let created = std::process::Command::new("unshare")
         .args(["--net", "sh", "-c", "mount --bind /proc/self/ns/net \"$0\""])
-        .arg(&place)
+        .arg(&netns_path)
         .status();
-    assert!(made.unwrap().success());
-    let mut spec = house.shell("c", "ls /sys/class/net; cat /proc/sys/net/core/somaxconn; readlink /proc/self/ns/net");
-    spec.namespaces.network = NetworkNamespace::Path(place.clone());
+    assert!(created.unwrap().success());
+    let mut spec =
+        fixture.shell("c", "ls /sys/class/net; cat /proc/sys/net/core/somaxconn; readlink /proc/self/ns/net");
+    spec.namespaces.network = NetworkNamespace::Path(netns_path.clone());
     spec.sysctls.insert("net.core.somaxconn".to_owned(), "77".to_owned());
-    let (code, said) = house.output(&spec);
+    let (code, output) = fixture.output(&spec);
     let host = fs::read_link("/proc/self/ns/net").unwrap();
-    rustix::mount::unmount(&place, rustix::mount::UnmountFlags::DETACH).unwrap();
-    assert_eq!(code, 0, "{said}");
-    let lines: Vec<_> = said.lines().collect();
+    rustix::mount::unmount(&netns_path, rustix::mount::UnmountFlags::DETACH).unwrap();
+    assert_eq!(code, 0, "{output}");
+    let lines: Vec<_> = output.lines().collect();
     assert_eq!(lines[..2], ["lo", "77"]);
     assert_ne!(lines[2], host.to_str().unwrap());
-    let mut spec = house.shell("host", "readlink /proc/self/ns/net");
+    let mut spec = fixture.shell("host", "readlink /proc/self/ns/net");
     spec.namespaces.network = NetworkNamespace::Host;
-    assert_eq!(house.output(&spec).1.trim(), host.to_str().unwrap());
+    assert_eq!(fixture.output(&spec).1.trim(), host.to_str().unwrap());
 }
 
 #[test]
-fn limits_are_set_or_refused_with_the_reason() {
-    // The keeper inherits this thread's bounding set, so the refusals are tested on every host.
+fn rlimits_are_applied_or_rejected_with_a_reason() {
+    // The keeper inherits this thread's bounding set, so the error cases are tested on every host.
     rustix::thread::remove_capability_from_bounding_set(rustix::thread::CapabilitySet::SYS_RESOURCE).unwrap();
-    let house = House::new();
-    let mut spec = house.shell("c", "ulimit -n; ulimit -Hn");
+    let fixture = Fixture::new();
+    let mut spec = fixture.shell("c", "ulimit -n; ulimit -Hn");
     spec.process.rlimits = vec![Rlimit { kind: RlimitKind::Nofile, soft: 100, hard: 200 }];
-    assert_eq!(house.output(&spec), (0, "100\n200\n".to_owned()));
-    let mut spec = house.shell("c", "true");
+    assert_eq!(fixture.output(&spec), (0, "100\n200\n".to_owned()));
+    let mut spec = fixture.shell("c", "true");
     spec.process.rlimits = vec![Rlimit { kind: RlimitKind::Nofile, soft: u64::MAX, hard: u64::MAX }];
-    let error = house.keeper.run(&spec).unwrap_err().to_string();
+    let error = fixture.keeper.run(&spec).unwrap_err().to_string();
     assert!(error.contains("CAP_SYS_RESOURCE"), "{error}");
-    let mut spec = house.shell("c", "true");
+    let mut spec = fixture.shell("c", "true");
     spec.process.capabilities = Capabilities::same(shoal_runtime::capability::CapabilitySet::ALL);
-    let error = house.keeper.run(&spec).unwrap_err().to_string();
+    let error = fixture.keeper.run(&spec).unwrap_err().to_string();
     assert!(error.contains("CAP_SYS_RESOURCE"), "{error}");
 }
 
-/// A root file system of the test's own, as an image could bring it.
-fn hostile_root(house: &House, change: impl Fn(&Path)) -> shoal_runtime::spec::ContainerSpec {
-    let root = house.path("hostile");
+/// Returns a container whose root file system was modified by `change`, as a malicious image could do.
+fn hostile_root(fixture: &Fixture, change: impl Fn(&Path)) -> shoal_runtime::spec::ContainerSpec {
+    let root = fixture.path("hostile");
     let _fresh = fs::remove_dir_all(&root);
     fs::create_dir_all(root.join("bin")).unwrap();
-    fs::copy(crate::house::root_file_system().join("bin/eat"), root.join("bin/eat")).unwrap();
+    fs::copy(crate::fixture::root_file_system().join("bin/eat"), root.join("bin/eat")).unwrap();
     change(&root);
-    let mut spec = house.container("hostile-c", &["/bin/eat", "0"]);
+    let mut spec = fixture.container("hostile-c", &["/bin/eat", "0"]);
     spec.rootfs.layers = Layers::Directory(root);
     spec
 }
 
 #[test]
-fn an_image_cannot_lead_the_runtime_astray() {
-    let house = House::new();
-    let outside = house.path("outside");
+fn malicious_image_cannot_escape_the_root() {
+    let fixture = Fixture::new();
+    let outside = fixture.path("outside");
     fs::create_dir(&outside).unwrap();
     for name in ["proc", "dev", "sys"] {
-        let spec = hostile_root(&house, |root| symlink(&outside, root.join(name)).unwrap());
-        match house.keeper.run(&spec) {
-            Err(KeeperError::Refused(Failure::Start(failure))) => {
+        let spec = hostile_root(&fixture, |root| symlink(&outside, root.join(name)).unwrap());
+        match fixture.keeper.run(&spec) {
+            Err(KeeperError::Rejected(Failure::Start(failure))) => {
                 assert_eq!(failure.stage, Stage::Mount, "{name}: {failure}")
             }
             other => panic!("{name}: {other:?}"),
         }
     }
-    let mut spec = hostile_root(&house, |root| symlink("/proc/self/attr", root.join("data")).unwrap());
+    let mut spec = hostile_root(&fixture, |root| symlink("/proc/self/attr", root.join("data")).unwrap());
     spec.mounts = vec![bind(&outside, "/data", false)];
-    assert!(house.keeper.run(&spec).is_err());
-    let mut spec = hostile_root(&house, |root| symlink(&outside, root.join("data")).unwrap());
+    assert!(fixture.keeper.run(&spec).is_err());
+    let mut spec = hostile_root(&fixture, |root| symlink(&outside, root.join("data")).unwrap());
     spec.mounts = vec![bind(&outside, "/data/deep", false)];
-    assert!(house.keeper.run(&spec).is_err());
-    let mut spec = hostile_root(&house, |_| {});
+    assert!(fixture.keeper.run(&spec).is_err());
+    let mut spec = hostile_root(&fixture, |_| {});
     spec.process.cwd = "/proc/self/fd/5".to_owned();
-    assert!(house.keeper.run(&spec).is_err());
-    assert_eq!(fs::read_dir(&outside).unwrap().count(), 0, "something was made outside");
-    let spec = hostile_root(&house, |_| {});
-    assert_eq!(house.finish(&spec).code(), 0);
+    assert!(fixture.keeper.run(&spec).is_err());
+    assert_eq!(fs::read_dir(&outside).unwrap().count(), 0, "a file was created outside the root");
+    let spec = hostile_root(&fixture, |_| {});
+    assert_eq!(fixture.run_to_exit(&spec).code(), 0);
 }
 
 #[test]
-fn a_container_is_where_its_limits_are() {
-    let house = House::new();
-    for (name, parked) in [("first", false), ("second", true)] {
-        let mut spec = house.shell(name, "echo loaded; read line");
+fn container_is_in_its_cgroups_and_inherits_no_descriptors() {
+    let fixture = Fixture::new();
+    for (name, preforked) in [("first", false), ("second", true)] {
+        let mut spec = fixture.shell(name, "echo loaded; read line");
         spec.process.open_stdin = true;
-        let pid = house.keeper.run(&spec).unwrap().pid;
-        // While a program is loaded it has its libraries open.
-        house.wait_said(&spec.id, "loaded");
+        let pid = fixture.keeper.run(&spec).unwrap().pid;
+        // Wait until the program has loaded, because the dynamic loader opens its libraries.
+        fixture.wait_logged(&spec.id, "loaded");
         let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap();
-        let own = format!("{}/{name}", house.options.cgroup_parent);
-        // The v2 tree of a hybrid host has no controllers, and stays out of it.
+        let own = format!("{}/{name}", fixture.options.cgroup_parent);
+        // On a hybrid host the v2 hierarchy has no controllers and is not used.
         for line in groups.lines().filter(|line| !line.starts_with("0::") || groups.lines().count() == 1) {
-            assert!(line.ends_with(&own), "parked {parked}: {line}");
+            assert!(line.ends_with(&own), "preforked {preforked}: {line}");
         }
         let fds = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
-        assert_eq!(fds, 3, "descriptors of the keeper's are left in the container");
-        house.keeper.delete(&spec.id).unwrap();
+        assert_eq!(fds, 3, "the container inherited descriptors from the keeper");
+        fixture.keeper.delete(&spec.id).unwrap();
     }
 }

@@ -1,12 +1,12 @@
-//! The keeper with real containers: needs root. Each test has a keeper, a cgroup parent and directories of its own, and
-//! checks at its end that nothing is left of them.
+//! Tests the keeper (the container supervisor) with real containers, which requires root. Each test has its own keeper,
+//! cgroup parent and directories, and finally checks that nothing leaked.
 
-#![expect(clippy::unwrap_used, reason = "a test says by panicking what went wrong")]
+#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
 
 mod adoption;
+mod cgroups;
 mod exec;
-mod hierarchy;
-mod house;
+mod fixture;
 mod isolation;
 mod lifecycle;
 mod logs;

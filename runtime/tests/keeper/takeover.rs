@@ -15,9 +15,9 @@ use shoal_runtime::client::{Keeper, KeeperOptions, Takeover};
 use shoal_runtime::clock::boot_time;
 use shoal_runtime::signal::Signal;
 use shoal_runtime::spec::{ContainerId, ContainerSpec, ExecSpec};
-use shoal_runtime::state::Ending;
+use shoal_runtime::state::Termination;
 
-use crate::house::House;
+use crate::fixture::Fixture;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_shoal-runtime");
 
@@ -27,9 +27,9 @@ const DIALOG: &str =
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Method {
-    /// As the daemon does it.
+    /// Through `Keeper::launch`, as the daemon does.
     Launch,
-    /// The path for version 1 keepers, forced.
+    /// Forces the ptrace path that is used for version 1 keepers.
     Ptrace,
 }
 
@@ -69,118 +69,119 @@ fn the_keeper_of_an_old_release_is_taken_over() {
 }
 
 fn containers_survive(old: &Path, method: Method) {
-    let house = start_keeper(old);
+    let fixture = start_keeper(old);
     let counter =
-        house.shell("counter", "n=0; while :; do printf \"line $n\"; sleep 0.01; echo ' end'; n=$((n+1)); done");
-    house.keeper.run(&counter).unwrap();
-    let before = house.shell("before", "exit 4");
-    house.finish(&before);
-    let during = [start_dialog(&house, "during-pipe", false), start_dialog(&house, "during-tty", true)];
-    let (piped, tty) = (start_dialog(&house, "pipe", false), start_dialog(&house, "tty", true));
-    let mut created = house.shell("created", "echo started; exit 6");
+        fixture.shell("counter", "n=0; while :; do printf \"line $n\"; sleep 0.01; echo ' end'; n=$((n+1)); done");
+    fixture.keeper.run(&counter).unwrap();
+    let before = fixture.shell("before", "exit 4");
+    fixture.run_to_exit(&before);
+    let during = [start_dialog(&fixture, "during-pipe", false), start_dialog(&fixture, "during-tty", true)];
+    let (piped, tty) = (start_dialog(&fixture, "pipe", false), start_dialog(&fixture, "tty", true));
+    let mut created = fixture.shell("created", "echo started; exit 6");
     created.process.terminal = true;
-    house.keeper.create(&created).unwrap();
-    let leased = start_leased(&house, boot_time() + Duration::from_secs(500));
+    fixture.keeper.create(&created).unwrap();
+    let leased = start_leased(&fixture, boot_time() + Duration::from_secs(500));
     let mut exec = ExecSpec::new(vec!["/bin/sleep".into(), "1000".into()]);
     exec.terminal = true;
-    let exec = house.keeper.exec(&counter.id, &exec).unwrap().pid;
-    let pids = |house: &House| [&counter.id, &piped, &tty, &created.id, &leased].map(|id| pid_of(house, id).unwrap());
-    let pids_before = pids(&house);
+    let exec = fixture.keeper.exec(&counter.id, &exec).unwrap().pid;
+    let pids =
+        |fixture: &Fixture| [&counter.id, &piped, &tty, &created.id, &leased].map(|id| pid_of(fixture, id).unwrap());
+    let pids_before = pids(&fixture);
 
-    let exits = exit_during_takeover(&house, &during);
+    let exits = exit_during_takeover(&fixture, &during);
     // The first upgrade replaces the file at the same path, the second installs it elsewhere.
-    upgrade(&house, &house.options.binary, method);
+    upgrade(&fixture, &fixture.options.binary, method);
     exits.join().unwrap();
-    upgrade(&house, &house.path("shoal-runtime-next"), Method::Launch);
-    assert_eq!(launch(&house, &house.path("shoal-runtime-next")), Takeover::NotNeeded);
-    assert_eq!(fs::read_to_string(house.path("run/format-version")).unwrap(), "2\n");
+    upgrade(&fixture, &fixture.path("shoal-runtime-next"), Method::Launch);
+    assert_eq!(launch(&fixture, &fixture.path("shoal-runtime-next")), Takeover::NotNeeded);
+    assert_eq!(fs::read_to_string(fixture.path("run/format-version")).unwrap(), "2\n");
 
-    assert_eq!(pids(&house), pids_before);
-    assert_eq!(house.wait(&before.id).ending, Ending::Code(4));
-    house.keeper.resize(&tty, 10, 20).unwrap();
-    stdin(&house, &tty).write_all(b"word\n7\n").unwrap();
+    assert_eq!(pids(&fixture), pids_before);
+    assert_eq!(fixture.wait(&before.id).termination, Termination::Code(4));
+    fixture.keeper.resize(&tty, 10, 20).unwrap();
+    stdin(&fixture, &tty).write_all(b"word\n7\n").unwrap();
     for id in during.iter().chain([&tty]) {
-        assert_eq!(house.wait(id).ending, Ending::Code(7), "{id}");
-        assert_dialog_is_complete(&house, id);
+        assert_eq!(fixture.wait(id).termination, Termination::Code(7), "{id}");
+        assert_dialog_is_complete(&fixture, id);
     }
-    stdin(&house, &piped).write_all(b"word\n").unwrap();
-    house.keeper.close_stdin(&piped).unwrap();
-    assert_eq!(house.wait(&piped).ending, Ending::Code(9));
-    assert_dialog_is_complete(&house, &piped);
-    house.keeper.start(&created.id).unwrap();
-    assert_eq!(house.wait(&created.id).ending, Ending::Code(6));
-    assert_eq!(house.said(&created.id), "started\r\n");
-    assert_eq!(house.output(&house.shell("after", "echo new")), (0, "new\n".to_owned()));
+    stdin(&fixture, &piped).write_all(b"word\n").unwrap();
+    fixture.keeper.close_stdin(&piped).unwrap();
+    assert_eq!(fixture.wait(&piped).termination, Termination::Code(9));
+    assert_dialog_is_complete(&fixture, &piped);
+    fixture.keeper.start(&created.id).unwrap();
+    assert_eq!(fixture.wait(&created.id).termination, Termination::Code(6));
+    assert_eq!(fixture.log_text(&created.id), "started\r\n");
+    assert_eq!(fixture.output(&fixture.shell("after", "echo new")), (0, "new\n".to_owned()));
 
-    let lines = house.said(&counter.id).lines().count();
-    house.wait_said(&counter.id, &format!("line {} end", lines + 3));
+    let lines = fixture.log_text(&counter.id).lines().count();
+    fixture.wait_logged(&counter.id, &format!("line {} end", lines + 3));
     assert_eq!(fs::read(format!("/proc/{exec}/cmdline")).unwrap(), b"/bin/sleep\x001000\0");
-    assert!(pid_of(&house, &leased).is_some());
+    assert!(pid_of(&fixture, &leased).is_some());
     // The container can only finish exiting if the keeper reaps the exec process.
-    house.keeper.signal(&counter.id, Signal::KILL).unwrap();
-    assert_eq!(house.wait(&counter.id).ending, Ending::Signal(Signal::KILL));
-    let entries = entries(&house, &counter.id);
+    fixture.keeper.signal(&counter.id, Signal::KILL).unwrap();
+    assert_eq!(fixture.wait(&counter.id).termination, Termination::Signal(Signal::KILL));
+    let entries = entries(&fixture, &counter.id);
     for (number, entry) in entries[..entries.len() - 1].iter().enumerate() {
         assert_eq!(*entry, format!("line {number} end\n"));
     }
-    assert_eq!(fs::read_to_string(house.path("run/keeper.log")).unwrap(), "");
+    assert_eq!(fs::read_to_string(fixture.path("run/keeper.log")).unwrap(), "");
 }
 
 fn deadlines_survive(old: &Path, method: Method, with_stop: bool) {
-    let house = start_keeper(old);
-    // As the first process of its PID namespace, it ignores SIGTERM.
-    let stopping = house.container("stopping", &["/bin/sleep", "1000"]);
-    house.keeper.run(&stopping).unwrap();
+    let fixture = start_keeper(old);
+    // As PID 1 of its namespace, it ignores SIGTERM.
+    let stopping = fixture.container("stopping", &["/bin/sleep", "1000"]);
+    fixture.keeper.run(&stopping).unwrap();
     let grace = Duration::from_secs(3);
     let deadline = boot_time() + grace;
-    let leased = start_leased(&house, deadline);
-    house.keeper.stop(&stopping.id, None, Some(grace)).unwrap();
-    upgrade(&house, &house.options.binary, method);
-    assert_eq!(house.wait(&leased).ending, Ending::Signal(Signal::KILL));
+    let leased = start_leased(&fixture, deadline);
+    fixture.keeper.stop(&stopping.id, None, Some(grace)).unwrap();
+    upgrade(&fixture, &fixture.options.binary, method);
+    assert_eq!(fixture.wait(&leased).termination, Termination::Signal(Signal::KILL));
     assert!(boot_time() >= deadline);
     if with_stop {
-        assert_eq!(house.wait(&stopping.id).ending, Ending::Signal(Signal::KILL));
+        assert_eq!(fixture.wait(&stopping.id).termination, Termination::Signal(Signal::KILL));
     }
 }
 
 fn failures_change_nothing(old: &Path) {
-    let house = start_keeper(old);
-    let dialog = start_dialog(&house, "dialog", false);
-    let new = install(Path::new(PROGRAM), &house.path("shoal-runtime-next"));
+    let fixture = start_keeper(old);
+    let dialog = start_dialog(&fixture, "dialog", false);
+    let new = install(Path::new(PROGRAM), &fixture.path("shoal-runtime-next"));
     let assert_fails = |program: &Path, expected: &str| {
-        let outcome = launch(&house, program);
+        let outcome = launch(&fixture, program);
         assert!(matches!(&outcome, Takeover::Failed(reason) if reason.contains(expected)), "{outcome:?}");
     };
-    assert_fails(&house.path("missing"), "cannot run");
+    assert_fails(&fixture.path("missing"), "cannot run");
     assert_fails(Path::new("/bin/false"), "/bin/false failed");
 
-    let version = house.path("run/format-version");
+    let version = fixture.path("run/format-version");
     fs::write(&version, "3\n").unwrap();
     assert_fails(&new, &format!("{}: the state has format version 3", version.display()));
     fs::remove_file(version).unwrap();
 
-    let record = house.path("run/dialog.state");
+    let record = fixture.path("run/dialog.state");
     let content = fs::read(&record).unwrap();
     fs::write(&record, "not JSON\n").unwrap();
     assert_fails(&new, &format!("cannot read {}", record.display()));
     fs::write(&record, content).unwrap();
 
     // This fails after the partial line has been taken out of the keeper.
-    let handover = house.path("run/handover.json");
+    let handover = fixture.path("run/handover.json");
     fs::create_dir(&handover).unwrap();
     assert_fails(&new, "handover.json");
-    assert!(force_ptrace(&house, &new).unwrap_err().contains("handover.json"));
+    assert!(force_ptrace(&fixture, &new).unwrap_err().contains("handover.json"));
     fs::remove_dir(handover).unwrap();
 
-    assert!(keeper_runs(&house, &house.options.binary));
-    assert_eq!(house.keeper.unreadable_records().unwrap(), []);
-    stdin(&house, &dialog).write_all(b"word\n7\n").unwrap();
-    assert_eq!(house.wait(&dialog).ending, Ending::Code(7));
-    assert_dialog_is_complete(&house, &dialog);
+    assert!(keeper_runs(&fixture, &fixture.options.binary));
+    assert_eq!(fixture.keeper.unreadable_records().unwrap(), []);
+    stdin(&fixture, &dialog).write_all(b"word\n7\n").unwrap();
+    assert_eq!(fixture.wait(&dialog).termination, Termination::Code(7));
+    assert_dialog_is_complete(&fixture, &dialog);
 }
 
-fn start_keeper(program: &Path) -> House {
-    House::with_program(|directory| install(program, &directory.join("shoal-runtime")))
+fn start_keeper(program: &Path) -> Fixture {
+    Fixture::with_program(|directory| install(program, &directory.join("shoal-runtime")))
 }
 
 /// Copies in a subprocess: a file that this process had open for writing during a fork could not be executed.
@@ -190,42 +191,43 @@ fn install(program: &Path, target: &Path) -> PathBuf {
 }
 
 /// Installs the current program at `target` and takes the keeper over.
-fn upgrade(house: &House, target: &Path, method: Method) {
-    let pid = house.keeper.info().unwrap().pid;
+fn upgrade(fixture: &Fixture, target: &Path, method: Method) {
+    let pid = fixture.keeper.info().unwrap().pid;
     install(Path::new(PROGRAM), target);
     match method {
-        Method::Launch => assert_eq!(launch(house, target), Takeover::Done),
-        Method::Ptrace => force_ptrace(house, target).unwrap(),
+        Method::Launch => assert_eq!(launch(fixture, target), Takeover::Done),
+        Method::Ptrace => force_ptrace(fixture, target).unwrap(),
     }
     // Calls fail until the test's own client has noticed that its connection was closed.
-    let pid_after = std::iter::repeat_with(|| house.keeper.info()).find_map(Result::ok).unwrap().pid;
+    let pid_after = std::iter::repeat_with(|| fixture.keeper.info()).find_map(Result::ok).unwrap().pid;
     assert_eq!(pid_after, pid);
-    assert!(keeper_runs(house, target));
+    assert!(keeper_runs(fixture, target));
 }
 
-fn launch(house: &House, program: &Path) -> Takeover {
-    Keeper::launch(KeeperOptions { binary: program.to_owned(), ..house.options.clone() }).unwrap().takeover().clone()
+fn launch(fixture: &Fixture, program: &Path) -> Takeover {
+    Keeper::launch(KeeperOptions { binary: program.to_owned(), ..fixture.options.clone() }).unwrap().takeover().clone()
 }
 
-fn force_ptrace(house: &House, program: &Path) -> Result<(), String> {
+fn force_ptrace(fixture: &Fixture, program: &Path) -> Result<(), String> {
     let mut command = Command::new(program);
-    command.args(["take-over", "--ptrace", "--socket"]).arg(&house.options.socket);
-    let output = command.arg("--state-dir").arg(&house.options.state_directory).output().unwrap();
+    command.args(["take-over", "--ptrace", "--socket"]).arg(&fixture.options.socket);
+    let output = command.arg("--state-dir").arg(&fixture.options.state_directory).output().unwrap();
     if output.status.success() { Ok(()) } else { Err(String::from_utf8(output.stderr).unwrap()) }
 }
 
-fn keeper_runs(house: &House, program: &Path) -> bool {
-    let running = fs::metadata(format!("/proc/{}/exe", house.keeper.info().unwrap().pid)).unwrap();
+fn keeper_runs(fixture: &Fixture, program: &Path) -> bool {
+    let running = fs::metadata(format!("/proc/{}/exe", fixture.keeper.info().unwrap().pid)).unwrap();
     running.ino() == fs::metadata(program).unwrap().ino()
 }
 
-/// Makes dialog containers finish while neither program serves. A FIFO in place of the handover file holds the new
-/// program back until they have exited.
-fn exit_during_takeover(house: &House, ids: &[ContainerId]) -> JoinHandle<()> {
-    let path = house.path("run/handover.json");
+/// Makes dialog containers exit while neither program is serving. A FIFO in place of the handover file blocks the new
+/// program until they have exited.
+fn exit_during_takeover(fixture: &Fixture, ids: &[ContainerId]) -> JoinHandle<()> {
+    let path = fixture.path("run/handover.json");
     mknodat(CWD, &path, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
-    let pidfd = |id| pidfd_open(Pid::from_raw(pid_of(house, id).unwrap().cast_signed()).unwrap(), PidfdFlags::empty());
-    let containers: Vec<_> = ids.iter().map(|id| (stdin(house, id), pidfd(id).unwrap())).collect();
+    let pidfd =
+        |id| pidfd_open(Pid::from_raw(pid_of(fixture, id).unwrap().cast_signed()).unwrap(), PidfdFlags::empty());
+    let containers: Vec<_> = ids.iter().map(|id| (stdin(fixture, id), pidfd(id).unwrap())).collect();
     thread::spawn(move || {
         let handover = fs::read(&path).unwrap();
         for (mut stdin, process) in containers {
@@ -236,46 +238,46 @@ fn exit_during_takeover(house: &House, ids: &[ContainerId]) -> JoinHandle<()> {
     })
 }
 
-fn start_dialog(house: &House, id: &str, terminal: bool) -> ContainerId {
-    let mut spec = house.shell(id, DIALOG);
+fn start_dialog(fixture: &Fixture, id: &str, terminal: bool) -> ContainerId {
+    let mut spec = fixture.shell(id, DIALOG);
     spec.process.terminal = terminal;
     spec.process.open_stdin = true;
-    house.keeper.run(&spec).unwrap();
+    fixture.keeper.run(&spec).unwrap();
     if terminal {
         // Echo would put the input into the log.
-        let master = stdin(house, &spec.id);
+        let master = stdin(fixture, &spec.id);
         let mut settings = rustix::termios::tcgetattr(&master).unwrap();
         settings.local_modes -= rustix::termios::LocalModes::ECHO;
         rustix::termios::tcsetattr(&master, rustix::termios::OptionalActions::Now, &settings).unwrap();
     }
-    house.wait_said(&spec.id, "ready");
+    fixture.wait_logged(&spec.id, "ready");
     spec.id
 }
 
-fn assert_dialog_is_complete(house: &House, id: &ContainerId) {
-    let entries: Vec<String> = entries(house, id).iter().map(|entry| entry.replace('\r', "")).collect();
+fn assert_dialog_is_complete(fixture: &Fixture, id: &ContainerId) {
+    let entries: Vec<String> = entries(fixture, id).iter().map(|entry| entry.replace('\r', "")).collect();
     assert_eq!(entries, ["ready\n", "half € word\n"], "{id}");
 }
 
-fn start_leased(house: &House, until: Duration) -> ContainerId {
+fn start_leased(fixture: &Fixture, until: Duration) -> ContainerId {
     // The keeper receives whole milliseconds. Round up to an odd number so that it is never a whole second.
-    house.keeper.hold_lease(Duration::from_millis((u64::try_from(until.as_millis()).unwrap() + 1) | 1)).unwrap();
-    let spec = ContainerSpec { leased: true, ..house.container("leased", &["/bin/sleep", "1000"]) };
-    house.keeper.run(&spec).unwrap();
+    fixture.keeper.hold_lease(Duration::from_millis((u64::try_from(until.as_millis()).unwrap() + 1) | 1)).unwrap();
+    let spec = ContainerSpec { leased: true, ..fixture.container("leased", &["/bin/sleep", "1000"]) };
+    fixture.keeper.run(&spec).unwrap();
     spec.id
 }
 
-fn stdin(house: &House, id: &ContainerId) -> File {
-    house.keeper.attach(id, true).unwrap().stdin.unwrap().into()
+fn stdin(fixture: &Fixture, id: &ContainerId) -> File {
+    fixture.keeper.attach(id, true).unwrap().stdin.unwrap().into()
 }
 
-fn pid_of(house: &House, id: &ContainerId) -> Option<u32> {
-    house.keeper.list().unwrap().into_iter().find(|state| state.id == *id)?.pid
+fn pid_of(fixture: &Fixture, id: &ContainerId) -> Option<u32> {
+    fixture.keeper.list().unwrap().into_iter().find(|state| state.id == *id)?.pid
 }
 
-/// The text of each entry in a container's log.
-fn entries(house: &House, id: &ContainerId) -> Vec<String> {
-    let log = fs::read_to_string(house.path(id.as_str()).join("log")).unwrap();
+/// Returns the text of each entry in a container's log.
+fn entries(fixture: &Fixture, id: &ContainerId) -> Vec<String> {
+    let log = fs::read_to_string(fixture.path(id.as_str()).join("log")).unwrap();
     let text = |line| serde_json::from_str::<serde_json::Value>(line).unwrap()["log"].as_str().unwrap().to_owned();
     log.lines().map(text).collect()
 }

@@ -1,92 +1,100 @@
-//! A worker's process: the real core, what waits for its disk, its operations under way, and its search for the leader.
+//! A simulated worker process: the real core, its pending disk writes, its operations in progress, and its search for
+//! the leader.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use shoal_manager_core::SessionId;
 use shoal_proto::model::{NodeDescription, NodeId, TaskId, Timestamp};
-use shoal_worker_core::{Action, CoreConfig, Ledger, Record, Saved, WorkerCore};
+use shoal_worker_core::{Action, CoreConfig, PersistedState, StateUpdate, WorkerCore, WriteQueue};
 
 use crate::limits::RECONNECT;
 
-/// A worker's process.
+/// A simulated worker process.
 #[derive(Debug)]
 pub(crate) struct AgentProcess {
     pub(crate) core: WorkerCore,
-    /// What waits for the disk.
-    pub(crate) ledger: Ledger,
-    /// It is being written.
-    pub(crate) saving: Option<Record>,
+    /// The state that has yet to be written to disk.
+    pub(crate) write_queue: WriteQueue,
+    /// The record being written.
+    pub(crate) saving: Option<StateUpdate>,
     pub(crate) operations: BTreeMap<u64, Action>,
-    pub(crate) operations_begun: u64,
-    /// The last tick that was asked for, by the host's clock.
+    pub(crate) operations_started: u64,
+    /// The last timer that the core requested, by the host's clock.
     pub(crate) timer: Option<Timestamp>,
-    pub(crate) seek: Seek,
+    pub(crate) leader_search: LeaderSearch,
     pub(crate) session: Option<LiveSession>,
 }
 
-/// The search for the leader.
+/// The state of the search for the leader.
 #[derive(Debug)]
-pub(crate) struct Seek {
-    /// Counts attempts: answers to earlier ones are ignored.
+pub(crate) struct LeaderSearch {
+    /// Counts attempts. Responses to earlier ones are ignored.
     pub(crate) attempt: u64,
-    /// Told by a manager that was not the leader.
+    /// The leader's address, from a manager that redirected the worker.
     pub(crate) hint: Option<String>,
-    pub(crate) turn: usize,
+    pub(crate) next_manager: usize,
     pub(crate) redirects: u32,
     pub(crate) pause: Duration,
-    /// The stream that was opened and is not welcomed yet.
+    /// The stream that has been opened but not accepted yet.
     pub(crate) opening: Option<SessionId>,
 }
 
-/// A session that was welcomed.
+/// A session that the leader has accepted.
 #[derive(Debug)]
 pub(crate) struct LiveSession {
     pub(crate) id: SessionId,
-    /// When the leader was heard last, by the world's clock.
-    pub(crate) heard: Timestamp,
-    /// For each heartbeat under way, the last report that went before it: its answer acknowledges that.
+    /// When the last message from the leader arrived, in simulated time.
+    pub(crate) last_received: Timestamp,
+    /// For each heartbeat in flight, the last report sent before it. The heartbeat's response acknowledges that report.
     pub(crate) heartbeats: VecDeque<Option<u64>>,
     pub(crate) last_report: Option<u64>,
 }
 
 impl AgentProcess {
-    /// A process that has just started with what the disk held.
-    pub(crate) fn new(node: NodeId, saved: Saved) -> Self {
+    /// Creates a process that has just started with the saved state.
+    pub(crate) fn new(node: NodeId, saved: PersistedState) -> Self {
         Self {
             core: WorkerCore::new(CoreConfig::new(node, NodeDescription::default()), saved),
-            ledger: Ledger::default(),
+            write_queue: WriteQueue::default(),
             saving: None,
             operations: BTreeMap::new(),
-            operations_begun: 0,
+            operations_started: 0,
             timer: None,
-            seek: Seek { attempt: 0, hint: None, turn: 0, redirects: 0, pause: RECONNECT.0, opening: None },
+            leader_search: LeaderSearch {
+                attempt: 0,
+                hint: None,
+                next_manager: 0,
+                redirects: 0,
+                pause: RECONNECT.0,
+                opening: None,
+            },
             session: None,
         }
     }
 
-    /// Notes that an operation is under way; its number.
+    /// Registers an operation in progress and returns its number.
     pub(crate) fn begin(&mut self, action: Action) -> u64 {
-        self.operations_begun += 1;
-        self.operations.insert(self.operations_begun, action);
-        self.operations_begun
+        self.operations_started += 1;
+        self.operations.insert(self.operations_started, action);
+        self.operations_started
     }
 
-    /// The stop of this task that is under way.
+    /// Returns the stop operation in progress for this task, if any.
     pub(crate) fn stop_of(&self, task: TaskId) -> Option<u64> {
         let is_stop = |action: &Action| matches!(action, Action::StopContainer { task: of, .. } if *of == task);
         self.operations.iter().find(|(_, action)| is_stop(action)).map(|(number, _)| *number)
     }
 }
 
-impl Seek {
-    /// Whom to ask now, of these.
+impl LeaderSearch {
+    /// Picks the manager to try next.
     pub(crate) fn next(&mut self, managers: &[String]) -> Option<String> {
         if let Some(hint) = self.hint.take() {
             return Some(hint);
         }
-        let candidate = managers.get(self.turn % managers.len().max(1)).cloned();
-        self.turn = self.turn.wrapping_add(1);
+        let candidate = managers.get(self.next_manager % managers.len().max(1)).cloned();
+        self.next_manager = self.next_manager.wrapping_add(1);
         candidate
     }
 }

@@ -1,34 +1,34 @@
-//! A manager's disk: what its log store holds, and what a crash leaves of it.
+//! A manager's simulated disk: the contents of its write-ahead log, and what a crash leaves of them.
 //!
-//! Modelled after the store's promises: a write that was synced is kept; one under way when the process or the host
-//! dies is there whole, or not at all; a snapshot's file precedes the record that names it, and a crash between the two
-//! leaves the file alone; a hard state that need not be synced waits in memory for the next write that must.
+//! It models the real log's guarantees. A synced write is kept. A write in progress when the process or host dies is
+//! either complete or absent. A snapshot file is written before the record that names it, so a crash between the two
+//! leaves only the file. A hard state that need not be synced stays in memory until the next write that must be.
 
 use bytes::Bytes;
 use shoal_manager_core::{LogEntry, Persist, Restored, SnapshotRecord};
 
-use crate::draw::Draw;
+use crate::rng::SimRng;
 
-/// What one manager's log store holds.
+/// The contents of one manager's write-ahead log.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Disk {
     durable: Restored,
-    /// Not synced: lost with the process.
+    /// A hard state that is not synced, and is lost with the process.
     deferred: Option<Bytes>,
-    under_way: Option<Persist>,
+    in_progress: Option<Persist>,
 }
 
-/// The core asked for something that its store must refuse.
+/// The core requested something that the real log would reject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DiskMisuse(pub(crate) String);
 
 impl Disk {
-    /// What the store would be opened with.
+    /// Returns what a restart would read.
     pub(crate) fn contents(&self) -> Restored {
         self.durable.clone()
     }
 
-    /// Begins a write; answers whether it has to be synced.
+    /// Starts a write and returns whether it must be synced.
     pub(crate) fn begin(&mut self, write: Persist) -> Result<bool, DiskMisuse> {
         self.check(&write)?;
         let only_hard_state = write.entries.is_empty() && write.snapshot.is_none();
@@ -36,19 +36,19 @@ impl Disk {
             self.deferred = write.hard_state.or(self.deferred.take());
             return Ok(false);
         }
-        self.under_way = Some(write);
+        self.in_progress = Some(write);
         Ok(true)
     }
 
-    /// The write under way is on disk.
+    /// Completes the write in progress.
     pub(crate) fn synced(&mut self) {
-        if let Some(write) = self.under_way.take() {
+        if let Some(write) = self.in_progress.take() {
             let deferred = self.deferred.take();
             self.apply(write, deferred);
         }
     }
 
-    /// Keeps a snapshot of the plane's own making.
+    /// Stores a snapshot that the local control plane took.
     pub(crate) fn save_snapshot(&mut self, snapshot: SnapshotRecord) -> Result<(), DiskMisuse> {
         if snapshot.index < self.snapshot_index() {
             return Err(DiskMisuse(format!("snapshot {} after snapshot {}", snapshot.index, self.snapshot_index())));
@@ -57,31 +57,31 @@ impl Disk {
         Ok(())
     }
 
-    /// Forgets entries, or some of them: the store deletes whole segments only.
-    pub(crate) fn compact(&mut self, through: u64, draw: &mut Draw) -> Result<(), DiskMisuse> {
+    /// Discards entries, but only sometimes, because the real log deletes only whole segments.
+    pub(crate) fn compact(&mut self, through: u64, rng: &mut SimRng) -> Result<(), DiskMisuse> {
         if through > self.snapshot_index() {
             return Err(DiskMisuse(format!("compact through {through}, snapshot at {}", self.snapshot_index())));
         }
-        if !draw.happens(300) {
+        if !rng.chance(300) {
             self.durable.entries.retain(|entry| entry.index > through);
         }
         Ok(())
     }
 
-    /// What is left when the process dies.
-    pub(crate) fn crash(&mut self, draw: &mut Draw) {
+    /// Applies the effect of a process crash.
+    pub(crate) fn crash(&mut self, rng: &mut SimRng) {
         let deferred = self.deferred.take();
-        let Some(mut write) = self.under_way.take() else { return };
-        match draw.number(0..4) {
+        let Some(mut write) = self.in_progress.take() else { return };
+        match rng.number(0..4) {
             0 => self.apply(write, deferred),
-            // The snapshot's file was renamed into place, its record was not written.
+            // The snapshot file was renamed into place, but its record was not written.
             1 if write.snapshot.is_some() => self.keep_snapshot_alone(write.snapshot.take()),
-            // Nothing was written, or a torn record that its checksum gives away.
+            // Nothing was written, or only a torn record that fails its checksum.
             _ => {}
         }
     }
 
-    /// All is gone: the node is no manager any longer.
+    /// Erases everything, because the node is no longer a manager.
     pub(crate) fn wipe(&mut self) {
         *self = Self::default();
     }
@@ -95,12 +95,12 @@ impl Disk {
     }
 
     fn check(&self, write: &Persist) -> Result<(), DiskMisuse> {
-        if self.under_way.is_some() {
-            return Err(DiskMisuse("two writes under way".to_owned()));
+        if self.in_progress.is_some() {
+            return Err(DiskMisuse("two writes in progress".to_owned()));
         }
         let mut last = write.snapshot.as_ref().map_or(self.last_index(), |snapshot| snapshot.index);
-        for (place, entry) in write.entries.iter().enumerate() {
-            let follows = if place == 0 { entry.index <= last + 1 } else { entry.index == last + 1 };
+        for (position, entry) in write.entries.iter().enumerate() {
+            let follows = if position == 0 { entry.index <= last + 1 } else { entry.index == last + 1 };
             if !follows {
                 return Err(DiskMisuse(format!("entry {} written after entry {last}", entry.index)));
             }
@@ -172,7 +172,7 @@ mod tests {
             let late = Persist { hard_state: Some(Bytes::from_static(b"late")), ..Persist::default() };
             assert_eq!(disk.begin(late), Ok(false));
             disk.begin(write(vec![entry(2, 1), entry(3, 1)])).unwrap();
-            disk.crash(&mut Draw::new(seed));
+            disk.crash(&mut SimRng::new(seed));
             let kept = indexes(&disk).len();
             assert_eq!(kept == 3, disk.contents().hard_state.is_some());
             seen.push(kept);

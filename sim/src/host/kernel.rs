@@ -1,68 +1,69 @@
-//! What outlives a worker's process: containers and their keeper, endpoints, networks, images, the worker's files.
+//! The host state that outlives a worker process: containers and their supervisor, endpoints, networks, images, and the
+//! worker's files.
 //!
-//! Each effect may be repeated, as the real ones: what stands already is left as it is, what is gone is no error. What
-//! no correct worker asks for is a [`Misuse`], which the checkers report.
+//! Every operation is idempotent, like the real ones: an existing object is left as it is, and removing a missing one
+//! succeeds. A request that no correct worker would make is a [`Misuse`], which the checkers report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    GuestId, GuestWish, NetworkAssignment, NetworkId, Peers, PortConfig, PortProtocol, PublishMode, ServiceId,
-    ServiceSet, TaskExit, TaskId, Timestamp,
+    AttachmentId, AttachmentSpec, NetworkAssignment, NetworkId, Peers, PortConfig, PortProtocol, PublishMode,
+    ServiceId, ServiceSet, TaskExit, TaskId, Timestamp,
 };
 use shoal_worker_core::{
-    AdoptedContainer, AdoptedState, ContainerExit, EndpointInfo, EndpointPlan, Failure, FailureKind, Saved,
+    AdoptedContainer, AdoptedState, ContainerExit, EndpointInfo, EndpointPlan, Failure, FailureKind, PersistedState,
 };
 
-/// One host below its daemon.
+/// The state of one host below its daemon.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Kernel {
     pub(crate) containers: BTreeMap<TaskId, Container>,
     pub(crate) endpoints: BTreeMap<TaskId, EndpointPlan>,
-    pub(crate) networks: BTreeMap<NetworkId, Standing>,
+    pub(crate) networks: BTreeMap<NetworkId, KernelNetwork>,
     pub(crate) services: Option<Arc<ServiceSet>>,
-    /// Containers of persons that should be on networks of the swarm; they are started again with their host.
-    pub(crate) guests: BTreeMap<GuestId, GuestWish>,
+    /// The overlay attachments that standalone containers request. Those containers restart with their host.
+    pub(crate) attachments: BTreeMap<AttachmentId, AttachmentSpec>,
     pub(crate) images: BTreeSet<String>,
-    /// What a worker that is killed finds.
-    pub(crate) noted: Saved,
-    /// What it finds after its host lost power.
-    pub(crate) saved: Saved,
-    /// Until when containers may run that need a lease, by the world's clock.
+    /// The saved state that a worker finds after being killed.
+    pub(crate) written: PersistedState,
+    /// The saved state that a worker finds after a power loss.
+    pub(crate) saved: PersistedState,
+    /// Until when containers that need a lease may run, in simulated time.
     pub(crate) lease: Timestamp,
     starts: u64,
 }
 
-/// A container and the keeper's record of it.
+/// A container and the supervisor's record of it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Container {
     pub(crate) state: AdoptedState,
-    /// Tells this one from others of the same task, before and after.
+    /// Distinguishes this start from earlier and later ones of the same task.
     pub(crate) start: u64,
     /// It was sent its stop signal.
     pub(crate) stopping: bool,
-    /// Whose task it is; known once it is made.
+    /// The service of its task, once known.
     pub(crate) service: Option<ServiceId>,
-    /// It ends by itself.
+    /// It exits on its own.
     pub(crate) is_job: bool,
     /// It has a health check.
-    pub(crate) is_checked: bool,
-    /// The name of the service of which it is the only task, which needs a lease.
-    pub(crate) only: Option<String>,
+    pub(crate) has_health_check: bool,
+    /// The service name if this is an at-most-one task, which needs a lease.
+    pub(crate) at_most_one_service: Option<String>,
 }
 
-/// A network in the kernel.
+/// A network that exists in the kernel.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Standing {
+pub(crate) struct KernelNetwork {
     pub(crate) assignment: NetworkAssignment,
     pub(crate) peers: Arc<Peers>,
 }
 
-/// A worker asked for something that no correct worker asks for.
+/// A worker made a request that no correct worker would make.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Misuse(pub(crate) String);
 
-/// How an effect ended: done, failed in a way that a worker must bear, or asked for wrongly.
+/// The result of an operation: success, a failure that a worker must tolerate, or a misuse.
 pub(crate) type Effect<T> = Result<Result<T, Failure>, Misuse>;
 
 impl Container {
@@ -72,17 +73,17 @@ impl Container {
 }
 
 impl Kernel {
-    /// A container's id, a function of its task's.
+    /// Returns a container ID derived from the task ID.
     pub(crate) fn container_id(task: TaskId) -> String {
         format!("c-{task}")
     }
 
-    /// Tasks whose containers run.
+    /// Returns the tasks whose containers are running.
     pub(crate) fn running(&self) -> impl Iterator<Item = TaskId> {
         self.containers.iter().filter(|(_, container)| container.is_running()).map(|(task, _)| *task)
     }
 
-    /// What a starting worker finds, after endpoints without a live container were removed.
+    /// Removes endpoints that have no live container, and returns what a starting worker finds.
     pub(crate) fn adopt(&mut self) -> (Vec<NetworkId>, Vec<AdoptedContainer>) {
         let lives =
             |container: &Container| matches!(container.state, AdoptedState::Running { .. } | AdoptedState::Created);
@@ -92,14 +93,14 @@ impl Kernel {
             task: *task,
             container: Self::container_id(*task),
             state: container.state.clone(),
-            endpoint: self.endpoints.get(task).map(EndpointInfoOf::info),
+            endpoint: self.endpoints.get(task).map(ToEndpointInfo::info),
         });
         (self.networks.keys().copied().collect(), found.collect())
     }
 
     pub(crate) fn ensure_network(&mut self, network: NetworkId, assignment: NetworkAssignment) {
-        let peers = self.networks.remove(&network).map(|standing| standing.peers).unwrap_or_default();
-        self.networks.insert(network, Standing { assignment, peers });
+        let peers = self.networks.remove(&network).map(|existing| existing.peers).unwrap_or_default();
+        self.networks.insert(network, KernelNetwork { assignment, peers });
     }
 
     pub(crate) fn remove_network(&mut self, network: NetworkId) -> Result<(), Misuse> {
@@ -112,16 +113,17 @@ impl Kernel {
     }
 
     pub(crate) fn set_peers(&mut self, network: NetworkId, peers: Arc<Peers>) -> Result<(), Misuse> {
-        let Some(standing) = self.networks.get_mut(&network) else {
-            return Err(Misuse(format!("peers of network {network}, which does not stand")));
+        let Some(existing) = self.networks.get_mut(&network) else {
+            return Err(Misuse(format!("peers set for network {network}, which does not exist")));
         };
-        standing.peers = peers;
+        existing.peers = peers;
         Ok(())
     }
 
     pub(crate) fn create_endpoint(&mut self, plan: &EndpointPlan) -> Effect<EndpointInfo> {
         if let Some(missing) = plan.attachments.iter().find(|at| !self.networks.contains_key(&at.network)) {
-            let text = format!("endpoint of task {} on network {}, which does not stand", plan.task, missing.network);
+            let text =
+                format!("endpoint of task {} created on network {}, which does not exist", plan.task, missing.network);
             return Err(Misuse(text));
         }
         let wanted: BTreeSet<_> = host_ports(plan).collect();
@@ -143,7 +145,7 @@ impl Kernel {
 
     pub(crate) fn create_container(&mut self, task: TaskId, image: &str, endpoint: bool) -> Effect<()> {
         if !self.images.contains(image) {
-            return Err(Misuse(format!("container of task {task} from image {image}, which is not here")));
+            return Err(Misuse(format!("container of task {task} created from image {image}, which was not pulled")));
         }
         if endpoint && !self.endpoints.contains_key(&task) {
             return Ok(Err(temporary("the task's network namespace is gone".to_owned())));
@@ -154,14 +156,14 @@ impl Kernel {
             stopping: false,
             service: None,
             is_job: false,
-            is_checked: false,
-            only: None,
+            has_health_check: false,
+            at_most_one_service: None,
         };
         self.containers.entry(task).or_insert(fresh);
         Ok(Ok(()))
     }
 
-    /// Answers the process, and whether it has a health check.
+    /// Starts a container. Returns its PID and whether it has a health check.
     pub(crate) fn start_container(&mut self, task: TaskId, now: Timestamp) -> Effect<(i32, bool)> {
         let Some(container) = self.containers.get_mut(&task) else {
             return Ok(Err(fatal(format!("no container of task {task}"))));
@@ -171,13 +173,13 @@ impl Kernel {
         }
         self.starts += 1;
         let pid = i32::try_from(1000 + self.starts % 30_000).unwrap_or(1);
-        container.state = AdoptedState::Running { pid, started_at: now, healthy: !container.is_checked };
+        container.state = AdoptedState::Running { pid, started_at: now, healthy: !container.has_health_check };
         container.start = self.starts;
-        Ok(Ok((pid, container.is_checked)))
+        Ok(Ok((pid, container.has_health_check)))
     }
 
-    /// A running container ends; `None` when it does not run, or another start does.
-    pub(crate) fn end_container(
+    /// Makes a running container exit. Returns `None` if it is not running, or has been started again since `start`.
+    pub(crate) fn exit_container(
         &mut self,
         task: TaskId,
         start: u64,
@@ -201,7 +203,7 @@ impl Kernel {
         Ok(())
     }
 
-    /// The host lost power: what was in memory is gone.
+    /// Simulates a power loss, which clears all in-memory state.
     pub(crate) fn power_off(&mut self) {
         self.endpoints.clear();
         self.networks.clear();
@@ -209,16 +211,16 @@ impl Kernel {
         for container in self.containers.values_mut().filter(|container| container.is_running()) {
             container.state = AdoptedState::Lost;
         }
-        self.noted = self.saved.clone();
+        self.written = self.saved.clone();
     }
 }
 
-trait EndpointInfoOf {
+trait ToEndpointInfo {
     fn info(&self) -> EndpointInfo;
 }
 
-impl EndpointInfoOf for EndpointPlan {
-    /// Ports that were left open get the number of their target: what counts here is that it is the same each time.
+impl ToEndpointInfo for EndpointPlan {
+    /// Dynamic ports get their target port's number. It only matters that the choice is deterministic.
     fn info(&self) -> EndpointInfo {
         let chosen = |port: &PortConfig| PortConfig {
             published_port: if port.published_port == 0 { port.target_port } else { port.published_port },
@@ -233,12 +235,12 @@ fn host_ports(plan: &EndpointPlan) -> impl Iterator<Item = (u16, PortProtocol)> 
     fixed.map(|port| (port.published_port, port.protocol))
 }
 
-/// A failure that may pass.
+/// Creates a transient failure.
 pub(crate) fn temporary(message: String) -> Failure {
     Failure { message, kind: FailureKind::Temporary }
 }
 
-/// A failure that will not pass.
+/// Creates a permanent failure.
 pub(crate) fn fatal(message: String) -> Failure {
     Failure { message, kind: FailureKind::Fatal }
 }

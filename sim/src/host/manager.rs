@@ -1,4 +1,4 @@
-//! A manager's process: the real plane, its outputs yet to be performed, and who waits for an answer.
+//! A simulated manager process: the real control plane, its pending outputs, and the requests that await a reply.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -7,69 +7,68 @@ use shoal_proto::model::{Role, Timestamp};
 
 use crate::network::HostId;
 
-/// A manager's process.
+/// A simulated manager process.
 #[derive(Debug)]
 pub(crate) struct ManagerProcess {
     pub(crate) plane: ControlPlane,
-    /// Takes inputs while outputs are still being performed, as a shell with its disk on another thread would.
+    /// It handles inputs while outputs are still being performed, like a shell that writes to disk on another thread.
     pub(crate) eager: bool,
     pub(crate) inbox: Vec<Input>,
-    /// The plane is about to be called.
+    /// A call of the control plane is scheduled.
     pub(crate) woken: bool,
     pub(crate) outputs: VecDeque<Output>,
-    /// The next output is about to be performed, or the disk is being written.
+    /// The next output is scheduled, or a disk write is in progress.
     pub(crate) performing: bool,
-    /// The write under way.
+    /// The number of the write in progress.
     pub(crate) syncing: Option<u64>,
     pub(crate) members: Vec<Member>,
-    pub(crate) book: AddressBook,
-    /// Peers whom the last message reached.
+    pub(crate) address_book: AddressBook,
+    /// The peers that the last message reached.
     pub(crate) reachable: BTreeSet<u64>,
-    /// It was among the members once: when it is no longer, its process ends.
+    /// It has been a member. Once it no longer is, the process exits.
     pub(crate) was_member: bool,
-    /// Since when leaders have told it that it is no member, one after the other.
-    pub(crate) refused_since: Option<Timestamp>,
+    /// Since when leaders have continuously rejected it as a non-member.
+    pub(crate) rejected_since: Option<Timestamp>,
     pub(crate) leadership: Leadership,
     pub(crate) requests: u64,
-    pub(crate) pending: BTreeMap<RequestId, Waiting>,
-    /// Streams of workers, with what they were told of the swarm.
-    pub(crate) streams: BTreeMap<SessionId, Option<News>>,
-    /// What workers are told may have changed.
-    pub(crate) news: bool,
-    /// Peers that were said to be unreachable since the last tick.
+    pub(crate) pending: BTreeMap<RequestId, PendingRequest>,
+    /// The workers' streams, each with the swarm information last sent on it.
+    pub(crate) streams: BTreeMap<SessionId, Option<SwarmInfo>>,
+    /// The swarm information for workers may have changed.
+    pub(crate) swarm_info_changed: bool,
+    /// The peers reported as unreachable since the last tick.
     pub(crate) unreachable: BTreeSet<u64>,
-    /// What it was last told of the wall clock.
+    /// The last wall-clock time given to the control plane.
     pub(crate) wall_clock: Timestamp,
 }
 
-/// What a worker is told of the swarm.
+/// The swarm information that a worker receives.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct News {
+pub(crate) struct SwarmInfo {
     pub(crate) managers: Vec<String>,
     pub(crate) role: Role,
 }
 
-/// Who waits for an answer, and where the answer passes through.
+/// A request awaiting its reply, and the reply's route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Waiting {
-    pub(crate) asker: Asker,
-    /// The manager that carried the question to the leader.
+pub(crate) struct PendingRequest {
+    pub(crate) requester: Requester,
+    /// The manager that forwarded the request to the leader.
     pub(crate) via: Option<HostId>,
-    /// When it came.
+    /// When the request arrived.
     pub(crate) since: Timestamp,
 }
 
-/// Who asked a manager.
+/// The sender of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Asker {
-    /// A client, in its numbered attempt.
+pub(crate) enum Requester {
+    /// A client, with the number of its attempt.
     Client { client: usize, attempt: u64 },
-    /// A node, in its numbered attempt.
+    /// A node, with the number of its attempt.
     Node { host: HostId, attempt: u64 },
 }
 
 impl ManagerProcess {
-    /// A process around a plane.
     pub(crate) fn new(plane: ControlPlane, own: Member, eager: bool) -> Self {
         let members = plane.tables().members();
         let mut process = Self {
@@ -81,15 +80,15 @@ impl ManagerProcess {
             performing: false,
             syncing: None,
             members: Vec::new(),
-            book: AddressBook::new(own),
+            address_book: AddressBook::new(own),
             reachable: BTreeSet::new(),
             was_member: false,
-            refused_since: None,
+            rejected_since: None,
             leadership: Leadership::Follower { leader: None },
             requests: 0,
             pending: BTreeMap::new(),
             streams: BTreeMap::new(),
-            news: false,
+            swarm_info_changed: false,
             unreachable: BTreeSet::new(),
             wall_clock: Timestamp::default(),
         };
@@ -97,20 +96,20 @@ impl ManagerProcess {
         process
     }
 
-    /// Takes over who the managers are.
+    /// Updates the set of managers.
     pub(crate) fn set_members(&mut self, members: Vec<Member>) {
         let own = self.plane.config().raft_id;
         self.was_member |= members.iter().any(|member| member.raft_id == own);
-        self.book.set_members(&members, &self.reachable);
+        self.address_book.set_members(&members, &self.reachable);
         self.members = members;
-        self.news = true;
+        self.swarm_info_changed = true;
     }
 
-    pub(crate) fn leads(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.leadership == Leadership::Leader
     }
 
-    /// Where the leader is, when it is another one and known.
+    /// Returns the leader's address if it is known and is another manager.
     pub(crate) fn leader_elsewhere(&self) -> Option<String> {
         match &self.leadership {
             Leadership::Follower { leader: Some(leader) } => Some(leader.address.clone()),
@@ -118,7 +117,7 @@ impl ManagerProcess {
         }
     }
 
-    /// host:port of all managers, the leader first.
+    /// Returns the host:port of all managers, the leader first.
     pub(crate) fn addresses(&self) -> Vec<String> {
         let leader = match &self.leadership {
             Leadership::Leader => Some(self.plane.config().raft_id),
@@ -129,7 +128,7 @@ impl ManagerProcess {
         members.into_iter().map(|member| member.address.clone()).collect()
     }
 
-    /// Whether this node is to be a manager, as its shell decides it.
+    /// Returns whether this node should be a manager, as the real shell decides it.
     pub(crate) fn is_manager(&self) -> bool {
         let node = self.plane.config().node;
         self.members.iter().any(|member| member.node == node)

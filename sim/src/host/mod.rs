@@ -1,7 +1,7 @@
-//! A host: what its daemon is made of, and what outlives the daemon.
+//! A simulated host: its daemon's components, and the state that outlives the daemon.
 //!
-//! Owns state only; the world moves it. A crash takes the daemon, and with it both processes; a loss of power takes the
-//! kernel's state too. Disks stay.
+//! This module holds only state; the world drives it. A crash kills the daemon, including its manager and worker. A
+//! power loss also clears the kernel state. Disks survive both.
 
 mod agent;
 mod disk;
@@ -16,39 +16,38 @@ use shoal_proto::model::{NodeDescription, NodeId, Role, Timestamp};
 pub(crate) use agent::{AgentProcess, LiveSession};
 pub(crate) use disk::{Disk, DiskMisuse};
 pub(crate) use kernel::{Effect, Kernel, Misuse, fatal, temporary};
-pub(crate) use manager::{Asker, ManagerProcess, News, Waiting};
+pub(crate) use manager::{ManagerProcess, PendingRequest, Requester, SwarmInfo};
 
 use crate::network::HostId;
 
-/// One host of a world.
+/// One simulated host.
 #[derive(Debug)]
 pub(crate) struct Host {
     pub(crate) id: HostId,
-    /// How often it got another address.
-    pub(crate) moves: u8,
-    /// Its identity in the swarm: the name in the certificate that it asks for.
+    /// How many times its address has changed.
+    pub(crate) address_changes: u8,
+    /// Its node ID, which is the name in the certificate that it requests.
     pub(crate) node: NodeId,
-    /// What it says of itself.
     pub(crate) description: NodeDescription,
-    /// What its certificate says; `None` before it was admitted.
+    /// The role in its certificate, or `None` before it is admitted.
     pub(crate) certificate: Option<Role>,
-    /// What the leader last said that its certificate should say.
-    pub(crate) wanted: Option<Role>,
-    /// The daemon runs.
+    /// The certificate role that the leader last requested for it.
+    pub(crate) desired_role: Option<Role>,
+    /// The daemon is running.
     pub(crate) up: bool,
-    /// Counts the daemon's lives: what was planned for an earlier one does not happen.
+    /// Counts the daemon's starts. Events scheduled for an earlier generation are dropped.
     pub(crate) generation: u64,
-    /// How far its clock is ahead of the world's, in nanoseconds; may be negative.
+    /// How far its clock is ahead of simulated time, in nanoseconds. It may be negative.
     pub(crate) clock_offset: i64,
-    /// How much faster it runs, in thousandths.
+    /// How much faster its clock runs, in thousandths.
     pub(crate) clock_rate: i64,
-    /// The daemon does nothing before: it was stopped, or its host was, and its containers go on.
-    pub(crate) asleep_until: Timestamp,
-    /// The managers that it knows of, kept on disk.
+    /// The daemon is suspended until this time. Its containers keep running.
+    pub(crate) suspended_until: Timestamp,
+    /// The known manager addresses, which are kept on disk.
     pub(crate) managers: Vec<String>,
-    /// Counts the questions that the node asks of a manager.
+    /// Counts the node's requests to managers.
     pub(crate) attempt: u64,
-    /// The member file: its number in the consensus.
+    /// The Raft ID from the member file.
     pub(crate) raft_id: Option<u64>,
     pub(crate) disk: Disk,
     pub(crate) manager: Option<ManagerProcess>,
@@ -57,7 +56,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// A host that is of no swarm, with its daemon running.
+    /// Creates a host with a running daemon that is not in any swarm.
     pub(crate) fn new(
         id: HostId,
         node: NodeId,
@@ -66,16 +65,16 @@ impl Host {
     ) -> Self {
         Self {
             id,
-            moves: 0,
+            address_changes: 0,
             node,
             description,
             certificate: None,
-            wanted: None,
+            desired_role: None,
             up: true,
             generation: 0,
             clock_offset,
             clock_rate,
-            asleep_until: Timestamp::default(),
+            suspended_until: Timestamp::default(),
             managers: Vec::new(),
             attempt: 0,
             raft_id: None,
@@ -86,33 +85,33 @@ impl Host {
         }
     }
 
-    /// Where it is.
+    /// Returns the host's IP address.
     pub(crate) fn ip(&self) -> IpAddr {
-        // The first are those of examples (RFC 5737); a large swarm goes on behind them.
+        // The first addresses are in the documentation range (RFC 5737). A large swarm continues beyond it.
         let [third, last] = u16::try_from(self.id.0 + 1).unwrap_or(u16::MAX).to_be_bytes();
-        IpAddr::V4(Ipv4Addr::new(192, self.moves, 2 + third, last))
+        IpAddr::V4(Ipv4Addr::new(192, self.address_changes, 2 + third, last))
     }
 
-    /// host:port of its manager part.
+    /// Returns the host:port of its manager.
     pub(crate) fn address(&self) -> String {
         format!("{}:2377", self.ip())
     }
 
-    /// What its own clock says.
+    /// Returns its own clock's reading at simulated time `now`.
     pub(crate) fn clock(&self, now: Timestamp) -> Timestamp {
         Timestamp(now.0 + self.clock_offset + now.0 / 1_000 * self.clock_rate)
     }
 
-    /// When its own clock says `at`.
+    /// Returns the simulated time at which its own clock reads `at`.
     pub(crate) fn world_time(&self, at: Timestamp) -> Timestamp {
         let passed = at.0 - self.clock_offset;
-        // Not a moment too soon: what is planned for then finds that it is time.
+        // Round up, so that an event scheduled for that time finds its deadline reached.
         let late = if self.clock_rate == 0 { 0 } else { 2_000 };
         Timestamp(passed - passed / (1_000 + self.clock_rate) * self.clock_rate + late)
     }
 }
 
-/// Which host has this address, or had it.
+/// Returns the host that has or had this address.
 pub(crate) fn host_at(address: &str) -> Option<HostId> {
     let (ip, _) = address.rsplit_once(':')?;
     let [_, _, third, last] = ip.parse::<Ipv4Addr>().ok()?.octets();
@@ -120,8 +119,8 @@ pub(crate) fn host_at(address: &str) -> Option<HostId> {
     number.checked_sub(1).map(HostId)
 }
 
-/// A pause that doubles, between half and all of it, as the shells'.
-pub(crate) fn spread(pause: Duration, draw: &mut crate::draw::Draw) -> Duration {
+/// Returns a random duration between half of `pause` and all of it, like the real shells' backoff jitter.
+pub(crate) fn jitter(pause: Duration, rng: &mut crate::rng::SimRng) -> Duration {
     let micros = u64::try_from(pause.as_micros()).unwrap_or(u64::MAX).max(2);
-    draw.micros(micros / 2..micros)
+    rng.micros(micros / 2..micros)
 }

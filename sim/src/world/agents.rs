@@ -1,4 +1,4 @@
-//! Workers' processes: start, find the leader, hear and tell it, and keep their files.
+//! Runs the worker processes: startup, finding the leader, the session with it, and persisting worker state.
 
 use std::time::Duration;
 
@@ -9,83 +9,83 @@ use shoal_proto::model::{PathFaults, Timestamp};
 use shoal_worker_core::{Action, Input};
 
 use super::World;
-use crate::event::{Daemon, Event};
-use crate::host::{AgentProcess, Host, LiveSession, host_at, spread};
-use crate::limits::{AGENT_QUEUE, HEARTBEAT, RECONNECT, REDIRECTS, REGISTER_TIMEOUT, SILENCE};
+use crate::event::{DaemonEvent, Event};
+use crate::host::{AgentProcess, Host, LiveSession, host_at, jitter};
+use crate::limits::{AGENT_QUEUE, HEARTBEAT, RECONNECT, REDIRECTS, REGISTER_TIMEOUT, SESSION_TIMEOUT};
 use crate::network::HostId;
-use crate::scene::Scene;
+use crate::scenario::Scenario;
 use crate::stream::{Down, Up};
 
-impl<S: Scene> World<S> {
-    /// Starts a worker's process on what its disk and its kernel hold.
+impl<S: Scenario> World<S> {
+    /// Starts a worker process from the state on its disk and in its kernel.
     pub(crate) fn start_agent(&mut self, host: HostId) {
-        let of = &mut self.hosts[host.0];
-        of.kernel.saved = of.kernel.noted.clone();
-        of.agent = Some(AgentProcess::new(of.node, of.kernel.noted.clone()));
-        let found = self.draw.millis(1..50);
-        self.plan(found, host, Daemon::Adopt);
+        let host_state = &mut self.hosts[host.0];
+        host_state.kernel.saved = host_state.kernel.written.clone();
+        host_state.agent = Some(AgentProcess::new(host_state.node, host_state.kernel.written.clone()));
+        let delay = self.rng.millis(1..50);
+        self.schedule_daemon_event(delay, host, DaemonEvent::Adopt);
     }
 
-    pub(crate) fn adopt(&mut self, host: HostId) {
+    pub(crate) fn adopt_existing(&mut self, host: HostId) {
         let (networks, containers) = self.hosts[host.0].kernel.adopt();
-        containers.iter().for_each(|found| self.plan_health_check(host, found.task));
-        self.tell_guests(host);
-        self.tell_agent(host, Input::NetworksFound(networks));
-        self.tell_agent(host, Input::Adopted(containers));
-        self.plan(Duration::from_millis(1), host, Daemon::Seek { attempt: 0 });
+        containers.iter().for_each(|found| self.schedule_health_check(host, found.task));
+        self.feed_attachments(host);
+        self.feed_agent(host, Input::NetworksFound(networks));
+        self.feed_agent(host, Input::Adopted(containers));
+        self.schedule_daemon_event(Duration::from_millis(1), host, DaemonEvent::Connect { attempt: 0 });
     }
 
-    /// Says to a worker which containers of persons there are.
-    pub(crate) fn tell_guests(&mut self, host: HostId) {
-        let guests = self.hosts[host.0].kernel.guests.clone();
-        self.tell_agent(host, Input::Guests(guests));
+    /// Sends a worker the current network attachments of its standalone containers.
+    pub(crate) fn feed_attachments(&mut self, host: HostId) {
+        let attachments = self.hosts[host.0].kernel.attachments.clone();
+        self.feed_agent(host, Input::AttachmentRequests(attachments));
     }
 
-    /// Gives a worker's core an input.
-    pub(crate) fn tell_agent(&mut self, host: HostId, input: Input) {
-        let of = &mut self.hosts[host.0];
-        let now = of.clock(self.queue.now());
-        let Some(agent) = &mut of.agent else { return };
+    /// Passes an input to a worker's core and starts the resulting actions.
+    pub(crate) fn feed_agent(&mut self, host: HostId, input: Input) {
+        let host_state = &mut self.hosts[host.0];
+        let now = host_state.clock(self.queue.now());
+        let Some(agent) = &mut host_state.agent else { return };
         if agent.operations.len() > AGENT_QUEUE {
             let text = format!("{host:?}: {} operations", agent.operations.len());
-            self.scene.violate("a worker's queues are bounded", text);
+            self.scenario.violate("a worker's queues are bounded", text);
         }
         let actions = agent.core.handle(now, input);
-        self.scene.agent_acts(&agent.core, &actions);
-        let (noted, ready) = agent.ledger.enter(actions);
-        of.kernel.noted.apply(&noted);
-        self.begin_all(host, ready);
-        self.save(host);
+        self.scenario.on_agent_actions(&agent.core, &actions);
+        let (recorded, ready) = agent.write_queue.submit(actions);
+        host_state.kernel.written.apply(&recorded);
+        self.begin_actions(host, ready);
+        self.begin_save(host);
     }
 
-    fn save(&mut self, host: HostId) {
+    fn begin_save(&mut self, host: HostId) {
         let Some(agent) = &mut self.hosts[host.0].agent else { return };
-        if let Some(record) = agent.ledger.begin() {
+        if let Some(record) = agent.write_queue.begin() {
             agent.saving = Some(record);
-            let latency = self.climate.sync_latency(host, &mut self.draw);
-            self.plan(latency, host, Daemon::Saved);
+            let latency = self.fault_rates.sync_latency(host, &mut self.rng);
+            self.schedule_daemon_event(latency, host, DaemonEvent::Saved);
         }
     }
 
-    pub(crate) fn saved(&mut self, host: HostId) {
-        let of = &mut self.hosts[host.0];
-        let Some(agent) = &mut of.agent else { return };
+    pub(crate) fn on_saved(&mut self, host: HostId) {
+        let host_state = &mut self.hosts[host.0];
+        let Some(agent) = &mut host_state.agent else { return };
         if let Some(record) = agent.saving.take() {
-            of.kernel.saved.apply(&record);
+            host_state.kernel.saved.apply(&record);
         }
-        let reports = agent.ledger.saved();
-        self.begin_all(host, reports);
-        self.save(host);
+        let reports = agent.write_queue.saved();
+        self.begin_actions(host, reports);
+        self.begin_save(host);
     }
 
-    fn begin_all(&mut self, host: HostId, actions: Vec<Action>) {
+    fn begin_actions(&mut self, host: HostId, actions: Vec<Action>) {
         for action in actions {
             if !matches!(action, Action::ArmTimer { .. }) {
-                self.trace.note(self.queue.now(), "action", host.0 as u64, || format!("{host:?} {action}"));
+                self.trace.record(self.queue.now(), "action", host.0 as u64, || format!("{host:?} {action}"));
             }
             match action {
                 Action::Report { sequence, reports } => {
-                    self.check_health(host, &reports);
+                    self.check_running_tasks_healthy(host, &reports);
                     let session = self.hosts[host.0].agent.as_mut().and_then(|agent| agent.session.as_mut());
                     if let Some(live) = session {
                         live.last_report = Some(sequence);
@@ -93,19 +93,19 @@ impl<S: Scene> World<S> {
                         self.send_up(id, Up::Reports(reports));
                     }
                 }
-                Action::TellPathFaults(faults) => {
+                Action::ReportPathFaults(faults) => {
                     if let Some(id) = self.session_of(host) {
                         self.send_up(id, Up::PathFaults(faults));
                     }
                 }
-                Action::TellVerified(verification) => {
+                Action::ReportVerification(verification) => {
                     if let Some(id) = self.session_of(host) {
                         self.send_up(id, Up::Verified(verification));
                     }
                 }
-                Action::TellGuests(wishes) => {
+                Action::ReportAttachments(attachments) => {
                     if let Some(id) = self.session_of(host) {
-                        self.send_up(id, Up::Guests(wishes));
+                        self.send_up(id, Up::Attachments(attachments));
                     }
                 }
                 Action::Applied { revision } => {
@@ -119,26 +119,26 @@ impl<S: Scene> World<S> {
                     }
                 }
                 Action::HoldLease { until } => self.hold_lease(host, until),
-                Action::Resync => self.session_ends(host, None),
+                Action::Resync => self.end_session(host, None),
                 Action::ArmTimer { at } => {
-                    let of = &mut self.hosts[host.0];
-                    if let Some(agent) = &mut of.agent {
+                    let host_state = &mut self.hosts[host.0];
+                    if let Some(agent) = &mut host_state.agent {
                         agent.timer = Some(at);
                     }
-                    let (due, generation) = (of.world_time(at), of.generation);
-                    let what = Daemon::Timer { at };
-                    self.queue.plan_at(due, Event::Daemon { host, generation, what });
+                    let (due, generation) = (host_state.world_time(at), host_state.generation);
+                    let daemon_event = DaemonEvent::Timer { at };
+                    self.queue.schedule_at(due, Event::Daemon { host, generation, event: daemon_event });
                 }
                 action => self.begin_operation(host, action),
             }
         }
     }
 
-    pub(crate) fn agent_timer(&mut self, host: HostId, at: Timestamp) {
+    pub(crate) fn on_agent_timer(&mut self, host: HostId, at: Timestamp) {
         let Some(agent) = &mut self.hosts[host.0].agent else { return };
         if agent.timer == Some(at) {
             agent.timer = None;
-            self.tell_agent(host, Input::Tick);
+            self.feed_agent(host, Input::Tick);
         }
     }
 
@@ -146,161 +146,169 @@ impl<S: Scene> World<S> {
         self.hosts[host.0].agent.as_ref()?.session.as_ref().map(|session| session.id)
     }
 
-    /// Asks the next manager for a stream.
-    pub(crate) fn seek(&mut self, host: HostId, attempt: u64) {
-        let of = &mut self.hosts[host.0];
-        let Some(agent) = of.agent.as_mut().filter(|agent| agent.seek.attempt == attempt && agent.session.is_none())
+    /// Tries to open a stream to the next manager.
+    pub(crate) fn connect_to_manager(&mut self, host: HostId, attempt: u64) {
+        let host_state = &mut self.hosts[host.0];
+        let Some(agent) =
+            host_state.agent.as_mut().filter(|agent| agent.leader_search.attempt == attempt && agent.session.is_none())
         else {
             return;
         };
-        agent.seek.attempt += 1;
-        let attempt = agent.seek.attempt;
-        let address = agent.seek.next(&of.managers);
-        let generation = of.generation;
-        self.plan(REGISTER_TIMEOUT, host, Daemon::SeekFailed { attempt });
+        agent.leader_search.attempt += 1;
+        let attempt = agent.leader_search.attempt;
+        let address = agent.leader_search.next(&host_state.managers);
+        let generation = host_state.generation;
+        self.schedule_daemon_event(REGISTER_TIMEOUT, host, DaemonEvent::ConnectFailed { attempt });
         let Some(manager) = address.as_deref().and_then(host_at) else { return };
         if self.network.connects(host, manager) {
-            let after = self.network.delay(&mut self.draw, host, manager);
-            self.queue.plan(after, Event::Opening { agent: host, generation, attempt, manager });
+            let after = self.network.delay(&mut self.rng, host, manager);
+            self.queue.schedule(after, Event::Opening { agent: host, generation, attempt, manager });
         }
     }
 
-    pub(crate) fn seek_failed(&mut self, host: HostId, attempt: u64) {
+    pub(crate) fn on_connect_failed(&mut self, host: HostId, attempt: u64) {
         let Some(agent) = &mut self.hosts[host.0].agent else { return };
-        if agent.seek.attempt != attempt || agent.session.is_some() {
+        if agent.leader_search.attempt != attempt || agent.session.is_some() {
             return;
         }
-        agent.seek.redirects = 0;
-        let opening = agent.seek.opening.take();
-        self.seek_after_pause(host);
+        agent.leader_search.redirects = 0;
+        let opening = agent.leader_search.opening.take();
+        self.reconnect_after_backoff(host);
         if let Some(session) = opening {
             self.close_agent_end(session);
         }
     }
 
-    pub(crate) fn redirected(&mut self, host: HostId, attempt: u64, leader: Option<String>) {
+    pub(crate) fn on_redirected(&mut self, host: HostId, attempt: u64, leader: Option<String>) {
         let Some(agent) = &mut self.hosts[host.0].agent else { return };
-        if agent.seek.attempt != attempt || agent.session.is_some() {
+        if agent.leader_search.attempt != attempt || agent.session.is_some() {
             return;
         }
-        self.follow(host, leader);
+        self.follow_redirect(host, leader);
     }
 
-    /// Asks the leader that was named, or anybody after a pause.
-    fn follow(&mut self, host: HostId, leader: Option<String>) {
+    /// Connects to `leader` at once. If no leader was named or the redirect limit is reached, tries the next manager
+    /// after a backoff.
+    fn follow_redirect(&mut self, host: HostId, leader: Option<String>) {
         let Some(agent) = &mut self.hosts[host.0].agent else { return };
-        let attempt = agent.seek.attempt;
-        if leader.is_some() && agent.seek.redirects < REDIRECTS {
-            agent.seek.redirects += 1;
-            agent.seek.hint = leader;
-            self.plan(Duration::from_micros(10), host, Daemon::Seek { attempt });
+        let attempt = agent.leader_search.attempt;
+        if leader.is_some() && agent.leader_search.redirects < REDIRECTS {
+            agent.leader_search.redirects += 1;
+            agent.leader_search.hint = leader;
+            self.schedule_daemon_event(Duration::from_micros(10), host, DaemonEvent::Connect { attempt });
         } else {
-            agent.seek.redirects = 0;
-            self.seek_after_pause(host);
+            agent.leader_search.redirects = 0;
+            self.reconnect_after_backoff(host);
         }
     }
 
-    fn seek_after_pause(&mut self, host: HostId) {
+    fn reconnect_after_backoff(&mut self, host: HostId) {
         let Some(agent) = &mut self.hosts[host.0].agent else { return };
-        let pause = spread(agent.seek.pause, &mut self.draw);
-        agent.seek.pause = (agent.seek.pause * 2).min(RECONNECT.1);
-        let attempt = agent.seek.attempt;
-        self.plan(pause, host, Daemon::Seek { attempt });
+        let pause = jitter(agent.leader_search.pause, &mut self.rng);
+        agent.leader_search.pause = (agent.leader_search.pause * 2).min(RECONNECT.1);
+        let attempt = agent.leader_search.attempt;
+        self.schedule_daemon_event(pause, host, DaemonEvent::Connect { attempt });
     }
 
-    /// A frame has arrived at a worker.
-    pub(crate) fn agent_hears(&mut self, host: HostId, session: SessionId, frame: Down) {
+    /// Handles a frame that has arrived at a worker.
+    pub(crate) fn on_agent_frame(&mut self, host: HostId, session: SessionId, frame: Down) {
         let now = self.queue.now();
         let Some(agent) = &mut self.hosts[host.0].agent else { return };
-        if agent.seek.opening == Some(session) {
-            return self.opening_answered(host, session, frame);
+        if agent.leader_search.opening == Some(session) {
+            return self.on_first_frame(host, session, frame);
         }
         let Some(live) = agent.session.as_mut().filter(|live| live.id == session) else {
-            // The answer to a call that was given up.
+            // The frame answers a connection attempt that was abandoned.
             return self.close_agent_end(session);
         };
-        live.heard = now;
+        live.last_received = now;
         match frame {
-            Down::Welcome => self.scene.violate("a stream is welcomed once", format!("{host:?}")),
-            Down::Assign(diff) => self.tell_agent(host, Input::Assignments(*diff)),
-            Down::News(news) => self.node_hears(host, news),
-            Down::Renewed(number) => self.tell_agent(host, Input::LeaseRenewed { number }),
+            Down::Welcome => self.scenario.violate("a stream gets only one welcome frame", format!("{host:?}")),
+            Down::Assign(diff) => self.feed_agent(host, Input::Assignments(*diff)),
+            Down::SwarmInfo(swarm_info) => self.on_swarm_info(host, swarm_info),
+            Down::Renewed(number) => self.feed_agent(host, Input::LeaseRenewed { number }),
             Down::HeartbeatReply => {
                 if let Some(sequence) = live.heartbeats.pop_front().flatten() {
-                    self.tell_agent(host, Input::ReportsAcknowledged { sequence });
+                    self.feed_agent(host, Input::ReportsAcknowledged { sequence });
                 }
             }
             Down::Closed { reason, leader } => {
                 if reason == Some(CloseReason::UnknownSession) {
-                    self.climate.tally.unknown_sessions += 1;
+                    self.fault_rates.stats.unknown_sessions += 1;
                 }
-                self.session_ends(host, leader);
+                self.end_session(host, leader);
             }
         }
     }
 
-    fn opening_answered(&mut self, host: HostId, session: SessionId, frame: Down) {
+    fn on_first_frame(&mut self, host: HostId, session: SessionId, frame: Down) {
         let now = self.queue.now();
         let Some(agent) = &mut self.hosts[host.0].agent else { return };
-        agent.seek.opening = None;
+        agent.leader_search.opening = None;
         match frame {
             Down::Welcome => {
-                agent.seek.pause = RECONNECT.0;
-                agent.seek.redirects = 0;
-                // After its loss the same manager is asked first.
-                agent.seek.turn = agent.seek.turn.wrapping_sub(1);
-                agent.session =
-                    Some(LiveSession { id: session, heard: now, heartbeats: Default::default(), last_report: None });
-                self.climate.tally.sessions += 1;
-                self.tell_agent(host, Input::SessionUp);
-                self.plan(HEARTBEAT, host, Daemon::Beat { session });
-                self.plan(SILENCE, host, Daemon::Silence { session });
+                agent.leader_search.pause = RECONNECT.0;
+                agent.leader_search.redirects = 0;
+                // If this session is lost, try the same manager first.
+                agent.leader_search.next_manager = agent.leader_search.next_manager.wrapping_sub(1);
+                agent.session = Some(LiveSession {
+                    id: session,
+                    last_received: now,
+                    heartbeats: Default::default(),
+                    last_report: None,
+                });
+                self.fault_rates.stats.sessions += 1;
+                self.feed_agent(host, Input::SessionUp);
+                self.schedule_daemon_event(HEARTBEAT, host, DaemonEvent::Heartbeat { session });
+                self.schedule_daemon_event(SESSION_TIMEOUT, host, DaemonEvent::SessionTimeout { session });
             }
-            Down::Closed { leader, .. } => self.follow(host, leader),
-            _ => self.scene.violate("the first frame is a welcome", format!("{host:?}")),
+            Down::Closed { leader, .. } => self.follow_redirect(host, leader),
+            _ => self.scenario.violate("the first frame is a welcome", format!("{host:?}")),
         }
     }
 
-    /// The worker's stream has ended, or it ends it.
-    pub(crate) fn session_ends(&mut self, host: HostId, leader: Option<String>) {
+    /// Ends a worker's session, because the stream was closed or because the worker closes it, and reconnects.
+    pub(crate) fn end_session(&mut self, host: HostId, leader: Option<String>) {
         let Some(agent) = &mut self.hosts[host.0].agent else { return };
         let Some(live) = agent.session.take() else { return };
         self.close_agent_end(live.id);
-        self.tell_agent(host, Input::SessionDown);
-        self.follow(host, leader);
+        self.feed_agent(host, Input::SessionDown);
+        self.follow_redirect(host, leader);
     }
 
-    pub(crate) fn beat(&mut self, host: HostId, session: SessionId) {
+    pub(crate) fn send_heartbeat(&mut self, host: HostId, session: SessionId) {
         let Some(agent) = &mut self.hosts[host.0].agent else { return };
         let Some(live) = agent.session.as_mut().filter(|live| live.id == session) else { return };
         live.heartbeats.push_back(live.last_report);
         self.send_up(session, Up::Heartbeat);
-        self.probe(host);
-        S::agent_beats(self, host);
-        self.plan(HEARTBEAT, host, Daemon::Beat { session });
+        self.probe_peers(host);
+        S::on_agent_heartbeat(self, host);
+        self.schedule_daemon_event(HEARTBEAT, host, DaemonEvent::Heartbeat { session });
     }
 
-    /// The worker hears which hosts answer its probes; now and then one that could answers too late.
-    fn probe(&mut self, host: HostId) {
-        let starved = self.scene.is_chaos() && self.draw.happens(20);
+    /// Reports to a worker which hosts fail to answer its probes. During fault injection, reachable hosts occasionally
+    /// answer too late.
+    fn probe_peers(&mut self, host: HostId) {
+        let starved = self.scenario.is_chaos() && self.rng.chance(20);
         let others = self.hosts.iter().filter(|other| other.id != host);
         let answers = |other: &&Host| other.agent.is_some() && self.network.connects(host, other.id);
-        let silent = others.filter(|other| starved || !answers(other)).map(|other| other.node).collect();
-        // A path that takes short packets alone changes nothing but what is said of it.
-        let narrow = if starved { self.hosts.iter().map(|other| other.node).collect() } else { BTreeSet::new() };
-        self.tell_agent(host, Input::PathFaults(PathFaults { silent, narrow, ..PathFaults::default() }));
+        let unreachable = others.filter(|other| starved || !answers(other)).map(|other| other.node).collect();
+        // A path with a low MTU affects only the reported status.
+        let low_mtu = if starved { self.hosts.iter().map(|other| other.node).collect() } else { BTreeSet::new() };
+        self.feed_agent(host, Input::PathFaults(PathFaults { unreachable, low_mtu, ..PathFaults::default() }));
     }
 
-    pub(crate) fn silence(&mut self, host: HostId, session: SessionId) {
+    pub(crate) fn check_session_timeout(&mut self, host: HostId, session: SessionId) {
         let now = self.queue.now();
-        let of = &self.hosts[host.0];
-        let live = of.agent.as_ref().and_then(|agent| agent.session.as_ref());
+        let host_state = &self.hosts[host.0];
+        let live = host_state.agent.as_ref().and_then(|agent| agent.session.as_ref());
         let Some(live) = live.filter(|live| live.id == session) else { return };
-        let limit = live.heard + SILENCE;
+        let limit = live.last_received + SESSION_TIMEOUT;
         if now >= limit {
-            return self.session_ends(host, None);
+            return self.end_session(host, None);
         }
-        let generation = of.generation;
-        self.queue.plan_at(limit, Event::Daemon { host, generation, what: Daemon::Silence { session } });
+        let generation = host_state.generation;
+        self.queue
+            .schedule_at(limit, Event::Daemon { host, generation, event: DaemonEvent::SessionTimeout { session } });
     }
 }

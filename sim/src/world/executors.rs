@@ -1,4 +1,4 @@
-//! What workers' operations come to: how long they take, whether they fail, and what they do to the kernel.
+//! Simulates worker operations: how long they take, whether they fail, and their effect on the kernel.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,147 +7,159 @@ use shoal_proto::model::{Listening, TaskId, Timestamp};
 use shoal_worker_core::{Action, Input, NetworkNamespace, Operation};
 
 use super::World;
-use crate::event::{Daemon, Event};
+use crate::event::{DaemonEvent, Event};
 use crate::host::{Effect, Kernel, Misuse, fatal, temporary};
 use crate::network::HostId;
-use crate::scene::Scene;
+use crate::scenario::Scenario;
 
-impl<S: Scene> World<S> {
+impl<S: Scenario> World<S> {
     pub(crate) fn begin_operation(&mut self, host: HostId, action: Action) {
         let now = self.queue.now();
-        let of = &mut self.hosts[host.0];
-        let Some(agent) = &mut of.agent else { return };
+        let host_state = &mut self.hosts[host.0];
+        let Some(agent) = &mut host_state.agent else { return };
         if let Action::CancelPull { pull } = action {
-            agent.operations.retain(|_, other| !matches!(other, Action::Pull { pull: of, .. } if *of == pull));
+            agent.operations.retain(|_, other| !matches!(other, Action::Pull { pull: other, .. } if *other == pull));
             return;
         }
         let stop = match &action {
             Action::StopContainer { task, grace, .. } => Some((*task, *grace)),
             _ => None,
         };
-        let present = matches!(&action, Action::Pull { image, .. } if of.kernel.images.contains(image));
+        let present = matches!(&action, Action::Pull { image, .. } if host_state.kernel.images.contains(image));
         if let Some((task, _)) = stop {
-            S::task_stops(self, host, task);
+            S::on_task_stop(self, host, task);
         }
-        let of = &mut self.hosts[host.0];
-        let Some(agent) = &mut of.agent else { return };
-        let latency = self.draw.micros(if present { 500..3_000 } else { self.pace.micros(&action) });
+        let host_state = &mut self.hosts[host.0];
+        let Some(agent) = &mut host_state.agent else { return };
+        let latency = self.rng.micros(if present { 500..3_000 } else { self.latencies.micros(&action) });
         let operation = agent.begin(action);
         if let Some((task, grace)) = stop
-            && let Some(container) = of.kernel.containers.get_mut(&task).filter(|container| container.is_running())
+            && let Some(container) =
+                host_state.kernel.containers.get_mut(&task).filter(|container| container.is_running())
         {
-            // The stop is over when the container is.
+            // The stop operation completes when the container exits.
             container.stopping = true;
             let start = container.start;
-            let stubborn = self.draw.happens(self.pace.stubborn);
-            let after = if stubborn { grace } else { self.draw.millis(self.pace.stop_millis.clone()).min(grace) };
-            let code = if stubborn { 137 } else { 143 };
-            if !self.climate.operation_fails(&mut self.draw) {
-                self.queue.plan_at(now + after, Event::Ends { host, task, start, code });
+            let ignores_stop = self.rng.chance(self.latencies.ignores_stop);
+            let after =
+                if ignores_stop { grace } else { self.rng.millis(self.latencies.stop_millis.clone()).min(grace) };
+            let code = if ignores_stop { 137 } else { 143 };
+            if !self.fault_rates.operation_fails(&mut self.rng) {
+                self.queue.schedule_at(now + after, Event::ContainerExits { host, task, start, code });
                 return;
             }
         }
-        self.plan(latency, host, Daemon::Done { operation });
+        self.schedule_daemon_event(latency, host, DaemonEvent::Done { operation });
     }
 
-    /// A container's process ends.
-    pub(crate) fn container_ends(&mut self, host: HostId, task: TaskId, start: u64, code: i32) {
-        let of = &mut self.hosts[host.0];
-        let now = of.clock(self.queue.now());
-        let Some(exit) = of.kernel.end_container(task, start, code, now) else { return };
-        self.trace.note(self.queue.now(), "exit", host.0 as u64, || format!("{host:?} {task} exits with {code}"));
-        self.scene.containers_change();
-        if !of.up {
+    /// Handles the exit of a container's process.
+    pub(crate) fn on_container_exit(&mut self, host: HostId, task: TaskId, start: u64, code: i32) {
+        let host_state = &mut self.hosts[host.0];
+        let now = host_state.clock(self.queue.now());
+        let Some(exit) = host_state.kernel.exit_container(task, start, code, now) else { return };
+        self.trace.record(self.queue.now(), "exit", host.0 as u64, || format!("{host:?} {task} exits with {code}"));
+        self.scenario.on_containers_changed();
+        if !host_state.up {
             return;
         }
-        self.tell_agent(host, Input::ContainerExited { task, exit });
+        self.feed_agent(host, Input::ContainerExited { task, exit });
         let Some(agent) = &mut self.hosts[host.0].agent else { return };
         if let Some(operation) = agent.stop_of(task) {
             agent.operations.remove(&operation);
-            self.tell_agent(host, Input::StopDone { task });
+            self.feed_agent(host, Input::StopDone { task });
         }
     }
 
-    pub(crate) fn operation_done(&mut self, host: HostId, operation: u64) {
+    pub(crate) fn on_operation_done(&mut self, host: HostId, operation: u64) {
         let Some(agent) = &mut self.hosts[host.0].agent else { return };
         let Some(action) = agent.operations.remove(&operation) else { return };
-        let fails = self.climate.operation_fails(&mut self.draw);
-        let input = if fails { self.failed(&action) } else { self.performed(host, &action) };
-        self.trace.note(self.queue.now(), "done", host.0 as u64, || format!("{host:?} {action}: {fails}"));
+        let fails = self.fault_rates.operation_fails(&mut self.rng);
+        let input = if fails { self.fail_operation(&action) } else { self.apply_operation(host, &action) };
+        self.trace.record(self.queue.now(), "done", host.0 as u64, || format!("{host:?} {action}: {fails}"));
         if let Some(input) = input {
-            self.tell_agent(host, input);
+            self.feed_agent(host, input);
         }
     }
 
-    /// The operation's effect on the kernel, and its answer.
-    pub(crate) fn performed(&mut self, host: HostId, action: &Action) -> Option<Input> {
-        let of = &mut self.hosts[host.0];
-        let now = of.clock(self.queue.now());
-        let outcome = perform(&mut of.kernel, action, now);
+    /// Applies an operation to the kernel and returns the input that reports its result.
+    pub(crate) fn apply_operation(&mut self, host: HostId, action: &Action) -> Option<Input> {
+        let host_state = &mut self.hosts[host.0];
+        let now = host_state.clock(self.queue.now());
+        let outcome = perform(&mut host_state.kernel, action, now);
         if let Action::CreateContainer { task, .. } = action
-            && let Some(container) = of.kernel.containers.get_mut(&task.id)
+            && let Some(container) = host_state.kernel.containers.get_mut(&task.id)
         {
-            container.is_job = S::ends_by_itself(task);
+            container.is_job = S::exits_on_its_own(task);
         }
         if let Action::StartContainer { task, .. } = action {
-            self.job_ends(host, *task);
-            self.leased_begins(host, *task);
-            self.plan_health_check(host, *task);
-            self.scene.containers_change();
-            S::task_begins(self, host, *task);
+            self.schedule_job_exit(host, *task);
+            self.schedule_lease_check(host, *task);
+            self.schedule_health_check(host, *task);
+            self.scenario.on_containers_changed();
+            S::on_task_start(self, host, *task);
         }
         match outcome {
             Ok(input) => input,
             Err(Misuse(text)) => {
-                self.scene.violate("a worker asks for what can be done", format!("{host:?}: {text}"));
+                self.scenario.violate("a worker requests only valid operations", format!("{host:?}: {text}"));
                 None
             }
         }
     }
 
-    /// What a job does comes to an end, mostly a good one.
-    fn job_ends(&mut self, host: HostId, task: TaskId) {
+    /// Schedules the exit of a job's container, usually with success.
+    fn schedule_job_exit(&mut self, host: HostId, task: TaskId) {
         let container = self.hosts[host.0].kernel.containers.get(&task);
         if let Some(start) = container.filter(|it| it.is_job && it.is_running()).map(|it| it.start) {
-            let (after, code) =
-                (self.draw.millis(self.pace.job_millis.clone()), i32::from(self.draw.happens(self.pace.job_failures)));
-            self.queue.plan(after, Event::Ends { host, task, start, code });
+            let (after, code) = (
+                self.rng.millis(self.latencies.job_millis.clone()),
+                i32::from(self.rng.chance(self.latencies.job_failures)),
+            );
+            self.queue.schedule(after, Event::ContainerExits { host, task, start, code });
         }
     }
 
-    /// The keeper ends a container that needs the host's lease with that.
-    fn leased_begins(&mut self, host: HostId, task: TaskId) {
+    /// Schedules a lease check if the container needs the host's lease. The container supervisor kills it when the
+    /// lease expires.
+    fn schedule_lease_check(&mut self, host: HostId, task: TaskId) {
         let kernel = &self.hosts[host.0].kernel;
-        if kernel.containers.get(&task).is_some_and(|container| container.is_running() && container.only.is_some()) {
-            self.queue.plan_at(kernel.lease, Event::LeaseEnd { host });
+        if kernel
+            .containers
+            .get(&task)
+            .is_some_and(|container| container.is_running() && container.at_most_one_service.is_some())
+        {
+            self.queue.schedule_at(kernel.lease, Event::LeaseEnd { host });
         }
     }
 
-    /// The worker heard that its lease was renewed.
+    /// Extends the host's lease after the worker has received a renewal.
     pub(crate) fn hold_lease(&mut self, host: HostId, until: Timestamp) {
-        let of = &mut self.hosts[host.0];
-        of.kernel.lease = of.world_time(until);
-        self.queue.plan_at(of.kernel.lease, Event::LeaseEnd { host });
+        let host_state = &mut self.hosts[host.0];
+        host_state.kernel.lease = host_state.world_time(until);
+        self.queue.schedule_at(host_state.kernel.lease, Event::LeaseEnd { host });
     }
 
-    /// The keeper ends what needs the lease, whatever the daemon does.
-    pub(crate) fn lease_ends(&mut self, host: HostId) {
+    /// Kills the containers that need the lease if it has expired. The container supervisor does this regardless of the
+    /// daemon's state.
+    pub(crate) fn check_lease_expiry(&mut self, host: HostId) {
         let kernel = &self.hosts[host.0].kernel;
         if self.queue.now() < kernel.lease {
             return;
         }
-        let leased =
-            kernel.containers.iter().filter(|(_, container)| container.is_running() && container.only.is_some());
+        let leased = kernel
+            .containers
+            .iter()
+            .filter(|(_, container)| container.is_running() && container.at_most_one_service.is_some());
         let leased: Vec<(TaskId, u64)> = leased.map(|(task, container)| (*task, container.start)).collect();
-        self.climate.tally.leases_over += leased.len() as u64;
-        leased.into_iter().for_each(|(task, start)| self.container_ends(host, task, start, 137));
+        self.fault_rates.stats.lease_expiries += leased.len() as u64;
+        leased.into_iter().for_each(|(task, start)| self.on_container_exit(host, task, start, 137));
     }
 
-    fn failed(&mut self, action: &Action) -> Option<Input> {
-        self.climate.tally.failures += 1;
-        let hopeless = self.draw.happens(100);
-        let text = "the simulator wills it".to_owned();
-        let failure = if hopeless { fatal(text) } else { temporary(text) };
+    fn fail_operation(&mut self, action: &Action) -> Option<Input> {
+        self.fault_rates.stats.failures += 1;
+        let is_fatal = self.rng.chance(100);
+        let text = "simulated failure".to_owned();
+        let failure = if is_fatal { fatal(text) } else { temporary(text) };
         let (task, operation) = match action {
             Action::Pull { pull, .. } => return Some(Input::ImageFailed { pull: *pull, failure }),
             Action::EnsureNetwork { network, .. }
@@ -157,11 +169,11 @@ impl<S: Scene> World<S> {
             Action::Verify { number } => {
                 return Some(Input::Verified { number: *number, outcome: Err(failure), traffic: BTreeMap::new() });
             }
-            // Not a failure: a program that is slow.
+            // This simulates a program that is slow to listen, which is not a failure.
             Action::AwaitPorts { task, ports, .. } => {
                 return Some(Input::PortsAwaited {
                     task: *task,
-                    silent: ports.clone(),
+                    closed: ports.clone(),
                     listening: Listening::default(),
                 });
             }
@@ -177,7 +189,7 @@ impl<S: Scene> World<S> {
     }
 }
 
-/// What an action does, and what answers it.
+/// Applies an action to the kernel and returns the input that reports its result.
 fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Option<Input>, Misuse> {
     Ok(Some(match action {
         Action::Pull { pull, image, .. } => {
@@ -202,7 +214,7 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
         }
         Action::CreateEndpoint(plan) => {
             let (task, created) = (plan.task, kernel.create_endpoint(plan));
-            answer(task, Operation::CreateEndpoint, created, |endpoint| Input::EndpointReady { task, endpoint })?
+            result_input(task, Operation::CreateEndpoint, created, |endpoint| Input::EndpointReady { task, endpoint })?
         }
         Action::RemoveEndpoint { task } => {
             kernel.remove_endpoint(*task)?;
@@ -214,23 +226,23 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
             let created = kernel.create_container(id, image, endpoint);
             if let Some(container) = kernel.containers.get_mut(&id) {
                 container.service = Some(task.service);
-                container.is_checked =
+                container.has_health_check =
                     task.spec.container.health_check.as_ref().is_some_and(|check| check.test.len() > 1);
-                container.only = task.is_at_most_one().then(|| task.service_name.clone());
+                container.at_most_one_service = task.is_at_most_one().then(|| task.service_name.clone());
             }
             let container = Kernel::container_id(id);
-            answer(id, Operation::CreateContainer, created, |()| Input::ContainerCreated { task: id, container })?
+            result_input(id, Operation::CreateContainer, created, |()| Input::ContainerCreated { task: id, container })?
         }
         Action::StartContainer { task, .. } => {
             let started = kernel.start_container(*task, now);
             let ready = |(pid, awaits_health)| Input::ContainerStarted { task: *task, pid, awaits_health };
-            answer(*task, Operation::StartContainer, started, ready)?
+            result_input(*task, Operation::StartContainer, started, ready)?
         }
         Action::Verify { number } => {
             Input::Verified { number: *number, outcome: Ok(Vec::new()), traffic: BTreeMap::new() }
         }
         Action::AwaitPorts { task, .. } => {
-            Input::PortsAwaited { task: *task, silent: BTreeSet::new(), listening: Listening::default() }
+            Input::PortsAwaited { task: *task, closed: BTreeSet::new(), listening: Listening::default() }
         }
         Action::StopContainer { task, .. } => {
             if kernel.containers.get(task).is_some_and(|container| container.is_running()) {
@@ -247,7 +259,7 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
     }))
 }
 
-fn answer<T>(
+fn result_input<T>(
     task: TaskId,
     operation: Operation,
     effect: Effect<T>,

@@ -1,5 +1,5 @@
-//! What encryption costs: one connection between containers of two hosts, on a clear network and on an encrypted one, in
-//! turns on the same cores.
+//! Measures the cost of overlay encryption with one connection between containers on two hosts. Runs on a plaintext
+//! network and on an encrypted network alternate on the same cores.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
@@ -8,57 +8,58 @@ use std::time::{Duration, Instant};
 
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::TcpCongestion;
-use shoal_cluster_tests::{Client, Engine, Swarm, wait_for, within};
+use shoal_cluster_tests::{Client, Engine, Swarm, in_netns, wait_for};
 
-use crate::measurement::{Measurement, PATIENCE};
+use crate::measurement::{Measurement, WAIT_TIMEOUT};
 use crate::table::Row;
 
 pub(crate) const ENCRYPTION: Measurement = Measurement { name: "encryption", run: encryption };
 
-const CLEAR: Row = Row { name: "throughput between hosts, clear network", unit: "Gbit/s", wanted: "-" };
-const SEALED: Row = Row { name: "throughput between hosts, encrypted network", unit: "Gbit/s", wanted: "-" };
-const RATIO: Row = Row { name: "encrypted / clear", unit: "", wanted: "at least 0.5, aim 0.6" };
-const RATIO_ON_LINKS: Row = Row { name: "encrypted / clear on links of 10 Gbit/s", ..RATIO };
-const CLEAR_TIME: Row = Row { name: "processor time a byte, clear network", unit: "ns", wanted: "-" };
-const SEALED_TIME: Row = Row { name: "processor time a byte, encrypted network", unit: "ns", wanted: "-" };
-const CLEAR_TRIP: Row = Row { name: "round trip between hosts, clear network, median", unit: "us", wanted: "-" };
-const SEALED_TRIP: Row = Row { name: "round trip between hosts, encrypted network, median", unit: "us", wanted: "-" };
+const PLAINTEXT: Row = Row { name: "throughput between hosts, plaintext network", unit: "Gbit/s", target: "-" };
+const ENCRYPTED: Row = Row { name: "throughput between hosts, encrypted network", unit: "Gbit/s", target: "-" };
+const RATIO: Row = Row { name: "encrypted / plaintext", unit: "", target: "at least 0.5, aim 0.6" };
+const RATIO_ON_LINKS: Row = Row { name: "encrypted / plaintext on 10 Gbit/s links", ..RATIO };
+const PLAINTEXT_CPU: Row = Row { name: "CPU time per byte, plaintext network", unit: "ns", target: "-" };
+const ENCRYPTED_CPU: Row = Row { name: "CPU time per byte, encrypted network", unit: "ns", target: "-" };
+const PLAINTEXT_RTT: Row = Row { name: "round trip between hosts, plaintext network, median", unit: "us", target: "-" };
+const ENCRYPTED_RTT: Row = Row { name: "round trip between hosts, encrypted network, median", unit: "us", target: "-" };
 
-/// Rounds on each network, in turns: what else the machine does falls on both.
+/// Rounds per network. The networks alternate so that background load affects both equally.
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_secs(2);
 const TRIPS: usize = 2000;
 
-/// A service on both networks, and where its two containers are.
-struct Pair {
+/// A service attached to both networks, and the network namespaces of its two containers.
+struct ContainerPair {
     namespaces: [PathBuf; 2],
     swarm: Swarm,
 }
 
 fn encryption(engine: Engine) -> Vec<(Row, f64)> {
-    // The peer's needs IPsec, which not every kernel has; the figure asked for is a ratio of our own.
+    // Docker's encryption needs IPsec, which some kernels lack. The target only compares Shoal with itself.
     if engine == Engine::Docker {
         return Vec::new();
     }
-    let pair = Pair::new();
-    let [clear, sealed] = ["10.8.", "10.7."].map(|prefix| pair.address(prefix));
-    let [(of_clear, clear_time), (of_sealed, sealed_time)] = pair.in_turns([clear, sealed]);
-    let trips = [clear, sealed].map(|address| pair.round_trip(SocketAddr::new(address, 7100)));
+    let pair = ContainerPair::new();
+    let [plaintext, encrypted] = ["10.8.", "10.7."].map(|prefix| pair.address(prefix));
+    let [(plaintext_rate, plaintext_cpu), (encrypted_rate, encrypted_cpu)] =
+        pair.interleaved_throughput([plaintext, encrypted]);
+    let trips = [plaintext, encrypted].map(|address| pair.round_trip(SocketAddr::new(address, 7100)));
     pair.swarm.lan.limit_links(10);
-    let [(clear_on_links, _), (sealed_on_links, _)] = pair.in_turns([clear, sealed]);
+    let [(plaintext_on_links, _), (encrypted_on_links, _)] = pair.interleaved_throughput([plaintext, encrypted]);
     vec![
-        (CLEAR, of_clear),
-        (SEALED, of_sealed),
-        (RATIO, of_sealed / of_clear),
-        (RATIO_ON_LINKS, sealed_on_links / clear_on_links),
-        (CLEAR_TIME, clear_time),
-        (SEALED_TIME, sealed_time),
-        (CLEAR_TRIP, trips[0]),
-        (SEALED_TRIP, trips[1]),
+        (PLAINTEXT, plaintext_rate),
+        (ENCRYPTED, encrypted_rate),
+        (RATIO, encrypted_rate / plaintext_rate),
+        (RATIO_ON_LINKS, encrypted_on_links / plaintext_on_links),
+        (PLAINTEXT_CPU, plaintext_cpu),
+        (ENCRYPTED_CPU, encrypted_cpu),
+        (PLAINTEXT_RTT, trips[0]),
+        (ENCRYPTED_RTT, trips[1]),
     ]
 }
 
-impl Pair {
+impl ContainerPair {
     fn new() -> Self {
         let swarm = Swarm::new(Client::Docker, 1, 1);
         let registry = swarm.start_registry();
@@ -67,10 +68,10 @@ impl Pair {
         for rest in
             [&["--opt", "encrypted", "--subnet", "10.7.0.0/24", "sealed"][..], &["--subnet", "10.8.0.0/24", "clear"]]
         {
-            swarm.ask(0, &[&create[..], rest].concat()).ok();
+            swarm.cli(0, &[&create[..], rest].concat()).ok();
         }
         let create = ["service", "create", "-d", "--name", "idle", "--mode", "global", "--network", "sealed"];
-        swarm.ask(0, &[&create[..], &["--network", "clear", &image]].concat()).ok();
+        swarm.cli(0, &[&create[..], &["--network", "clear", &image]].concat()).ok();
         swarm.wait_running(0, "idle", 2, &[]);
         let namespaces = [0, 1].map(|host: usize| {
             let listed = std::fs::read_dir(swarm.hosts[host].exec_root().join("netns")).into_iter().flatten().flatten();
@@ -79,9 +80,9 @@ impl Pair {
         Self { namespaces, swarm }
     }
 
-    /// The address of the second host's container on a network.
+    /// Returns the address of the second host's container that starts with `prefix`.
     fn address(&self, prefix: &str) -> IpAddr {
-        wait_for("the container has an address", PATIENCE, || {
+        wait_for("the container has an address", WAIT_TIMEOUT, || {
             let list = self.swarm.hosts[1].docker(&["ps", "-q"]);
             let format = "{{range .NetworkSettings.Networks}}{{.IPAddress}} {{end}}";
             let found = self.swarm.hosts[1].docker(&["inspect", "--format", format, list.ok()]);
@@ -90,8 +91,8 @@ impl Pair {
         })
     }
 
-    /// Medians of [`Pair::throughput`].
-    fn in_turns(&self, addresses: [IpAddr; 2]) -> [(f64, f64); 2] {
+    /// Runs [`Self::throughput`] alternately against both addresses and returns the medians for each.
+    fn interleaved_throughput(&self, addresses: [IpAddr; 2]) -> [(f64, f64); 2] {
         let round = |port| addresses.map(|address| self.throughput(SocketAddr::new(address, port)));
         let rounds: Vec<_> = (7000..).take(ROUNDS).map(round).collect();
         [0, 1].map(|side| {
@@ -100,77 +101,81 @@ impl Pair {
         })
     }
 
-    /// Gigabits a second of one connection, and nanoseconds that the machine's processors were busy for each byte.
+    /// Returns the throughput of one connection in Gbit/s, and the machine's CPU time per byte in nanoseconds.
     fn throughput(&self, to: SocketAddr) -> (f64, f64) {
-        self.connected(to, |mut near, mut far| {
+        self.with_connection(to, |mut client, mut server| {
             let busy = busy_seconds();
             let received = std::thread::spawn(move || {
                 let (mut buffer, mut total, begin) = (vec![0; 1 << 20], 0, Instant::now());
-                while let Ok(bytes @ 1..) = far.read(&mut buffer) {
+                while let Ok(bytes @ 1..) = server.read(&mut buffer) {
                     total += bytes;
                 }
                 (total as f64 * 8.0 / begin.elapsed().as_secs_f64() / 1e9, total as f64)
             });
             let (data, begin) = (vec![7; 1 << 18], Instant::now());
-            while begin.elapsed() < ROUND && near.write_all(&data).is_ok() {}
-            drop(near);
+            while begin.elapsed() < ROUND && client.write_all(&data).is_ok() {}
+            drop(client);
             let (rate, bytes) = received.join().unwrap_or_default();
             (rate, (busy_seconds() - busy) * 1e9 / bytes)
         })
     }
 
-    /// Microseconds from a byte to its echo.
+    /// Returns the median round-trip time of one byte, in microseconds.
     fn round_trip(&self, to: SocketAddr) -> f64 {
-        self.connected(to, |mut near, mut far| {
+        self.with_connection(to, |mut client, mut server| {
             let echo = std::thread::spawn(move || {
                 let mut byte = [0];
-                while far.read_exact(&mut byte).and_then(|()| far.write_all(&byte)).is_ok() {}
+                while server.read_exact(&mut byte).and_then(|()| server.write_all(&byte)).is_ok() {}
             });
             let trip = |_| {
                 let begin = Instant::now();
-                let done = near.write_all(&[1]).and_then(|()| near.read_exact(&mut [0]));
+                let done = client.write_all(&[1]).and_then(|()| client.read_exact(&mut [0]));
                 done.map_or(f64::NAN, |()| begin.elapsed().as_secs_f64() * 1e6)
             };
             let trips = (0..TRIPS).map(trip).collect();
-            drop(near);
+            drop(client);
             drop(echo.join());
             median(trips)
         })
     }
 
-    /// Both ends of a connection from the first host's container to the second's.
-    fn connected<T>(&self, to: SocketAddr, work: impl FnOnce(TcpStream, TcpStream) -> T) -> T {
+    /// Connects the first host's container to the second's and passes both ends to `work`.
+    fn with_connection<T>(&self, to: SocketAddr, work: impl FnOnce(TcpStream, TcpStream) -> T) -> T {
         let [first, second] = &self.namespaces;
-        let listener = inside(second, || TcpListener::bind(to));
-        let near = wait_for("the connection is made", PATIENCE, || {
-            within(first, || TcpStream::connect_timeout(&to, Duration::from_secs(2))).map_err(|error| error.to_string())
+        let listener = retry_in_netns(second, || TcpListener::bind(to));
+        let client = wait_for("the connection is established", WAIT_TIMEOUT, || {
+            in_netns(first, || TcpStream::connect_timeout(&to, Duration::from_secs(2)))
+                .map_err(|error| error.to_string())
         });
-        let far = wait_for("it is taken", PATIENCE, || listener.accept().map_err(|error| error.to_string())).0;
-        for end in [&near, &far] {
-            wait_for("small segments leave at once", PATIENCE, || {
-                end.set_nodelay(true).map_err(|error| error.to_string())
-            });
+        let server = wait_for("the connection is accepted", WAIT_TIMEOUT, || {
+            listener.accept().map_err(|error| error.to_string())
+        })
+        .0;
+        for end in [&client, &server] {
+            wait_for("TCP_NODELAY is set", WAIT_TIMEOUT, || end.set_nodelay(true).map_err(|error| error.to_string()));
         }
-        wait_for("congestion is controlled as Linux comes", PATIENCE, || {
-            setsockopt(&near, TcpCongestion, &"cubic".into()).map_err(|error| error.to_string())
+        wait_for("congestion control is set to cubic, the Linux default", WAIT_TIMEOUT, || {
+            setsockopt(&client, TcpCongestion, &"cubic".into()).map_err(|error| error.to_string())
         });
-        work(near, far)
+        work(client, server)
     }
 }
 
-/// Does what must succeed in a namespace.
-fn inside<T: Send>(namespace: &Path, mut work: impl FnMut() -> std::io::Result<T> + Send) -> T {
-    wait_for("the namespace can be used", PATIENCE, || within(namespace, &mut work).map_err(|error| error.to_string()))
+/// Runs `work` in a network namespace, retrying until it succeeds.
+fn retry_in_netns<T: Send>(namespace: &Path, mut work: impl FnMut() -> std::io::Result<T> + Send) -> T {
+    wait_for("the operation succeeds in the namespace", WAIT_TIMEOUT, || {
+        in_netns(namespace, &mut work).map_err(|error| error.to_string())
+    })
 }
 
-/// Of all processors since the boot, without what they waited or were taken away for.
+/// Returns the busy time of all CPUs since boot, excluding idle, iowait and steal time.
 fn busy_seconds() -> f64 {
-    const TICKS_A_SECOND: f64 = 100.0;
-    let counted = std::fs::read_to_string("/proc/stat").unwrap_or_default();
-    let ticks = counted.lines().next().into_iter().flat_map(|line| line.split_whitespace().skip(1));
+    const TICKS_PER_SECOND: f64 = 100.0;
+    let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+    let ticks = stat.lines().next().into_iter().flat_map(|line| line.split_whitespace().skip(1));
     let ticks: Vec<f64> = ticks.filter_map(|word| word.parse().ok()).collect();
-    // User, nice, system; idle and waiting for disks; interrupts, soft interrupts.
-    [0, 1, 2, 5, 6].iter().filter_map(|at| ticks.get(*at)).sum::<f64>() / TICKS_A_SECOND
+    // Sums user, nice, system, irq and softirq. Columns 3 and 4 are idle and iowait.
+    [0, 1, 2, 5, 6].iter().filter_map(|at| ticks.get(*at)).sum::<f64>() / TICKS_PER_SECOND
 }
 
 fn median(mut values: Vec<f64>) -> f64 {

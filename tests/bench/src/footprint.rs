@@ -1,19 +1,20 @@
-//! Memory of processes, as the kernel tells it.
+//! Reads the memory usage of processes from /proc.
 
 use std::fs;
 
-/// Proportional set size of a process, in KiB; zero when it is gone.
+/// Returns the proportional set size of a process in KiB, or zero if it has exited.
 pub(crate) fn proportional_kib(pid: &str) -> u64 {
     let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap_or_default();
     field(&text, "Pss:")
 }
 
-/// Resident set size of a process, in KiB; zero when it is gone.
+/// Returns the resident set size of a process in KiB, or zero if it has exited.
 pub(crate) fn resident_kib(pid: u32) -> u64 {
     field(&fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default(), "VmRSS:")
 }
 
-/// Processes whose command line has all the words: an engine's own, told from others by its folder.
+/// Returns the PIDs of processes whose command line contains all of `words`. Callers identify an engine's processes by
+/// its directory.
 pub(crate) fn processes_with(words: &[&str]) -> Vec<String> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     entries

@@ -1,5 +1,6 @@
-//! Measures Shoal beside Debian's docker.io in swarm mode, as ratios: the same commands of the stock client against
-//! both, in one run; and its data path beside direct connections and HAProxy. See README.md for the tables.
+//! Benchmarks Shoal against Debian's docker.io in swarm mode by running the same Docker CLI commands against both in
+//! one run. Also compares Shoal's data path with direct connections and HAProxy. See docs/performance.md for the
+//! results.
 
 mod data_path;
 mod encryption;
@@ -8,25 +9,28 @@ mod measure;
 mod measurement;
 mod table;
 
-use data_path::Extent;
+use data_path::RunLength;
 use shoal_cluster_tests::Engine;
 use table::Table;
 
 fn main() {
-    let mut wanted: Vec<String> = std::env::args().skip(1).collect();
-    let mut flag = |name| wanted.iter().position(|word| word == name).map(|place| wanted.remove(place)).is_some();
-    let (alone, short) = (flag("--shoal-alone"), flag("--short"));
+    let mut selected: Vec<String> = std::env::args().skip(1).collect();
+    let mut flag =
+        |name| selected.iter().position(|word| word == name).map(|position| selected.remove(position)).is_some();
+    let (shoal_only, short) = (flag("--shoal-alone"), flag("--short"));
     let known: Vec<&str> = measure::ALL.iter().map(|measurement| measurement.name).chain(data_path::names()).collect();
-    if let Some(unknown) = wanted.iter().find(|name| !known.contains(&name.as_str())) {
-        eprintln!("there is no measurement {unknown}; there are {}", known.join(", "));
+    if let Some(unknown) = selected.iter().find(|name| !known.contains(&name.as_str())) {
+        eprintln!("unknown benchmark {unknown}; available benchmarks: {}", known.join(", "));
         std::process::exit(2);
     }
     let mut table = Table::new();
     for measurement in measure::ALL {
-        if !wanted.is_empty() && !wanted.iter().any(|name| name == measurement.name) {
+        if !selected.is_empty() && !selected.iter().any(|name| name == measurement.name) {
             continue;
         }
-        for engine in [Engine::Docker, Engine::Shoal].into_iter().filter(|engine| !alone || *engine == Engine::Shoal) {
+        for engine in
+            [Engine::Docker, Engine::Shoal].into_iter().filter(|engine| !shoal_only || *engine == Engine::Shoal)
+        {
             eprintln!("measuring {} with {engine:?}", measurement.name);
             for (row, value) in (measurement.run)(engine) {
                 table.add(row, engine, value);
@@ -36,5 +40,5 @@ fn main() {
     if !table.is_empty() {
         println!("{table}");
     }
-    data_path::measure(&wanted, if short { Extent::Short } else { Extent::Whole });
+    data_path::measure(&selected, if short { RunLength::Short } else { RunLength::Full });
 }

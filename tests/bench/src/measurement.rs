@@ -6,11 +6,11 @@ use shoal_cluster_tests::Engine;
 
 use crate::table::Row;
 
-/// A measurement, by the name that the command line takes.
+/// A benchmark and its command-line name.
 pub(crate) struct Measurement {
     pub(crate) name: &'static str,
     pub(crate) run: fn(Engine) -> Vec<(Row, f64)>,
 }
 
-/// Longest wait for anything: the peer takes 20 s for some.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
+/// Timeout for every wait. Docker takes 20 s for some steps.
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(180);

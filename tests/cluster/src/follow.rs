@@ -1,4 +1,4 @@
-//! A program that goes on, read line by line: a client that follows logs or events.
+//! Reads the output of a long-running command line by line, for example a client that follows logs or events.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
@@ -10,69 +10,67 @@ use nix::unistd::Pid;
 
 use crate::run::wait_for;
 
-/// A program that goes on; it is killed when this is dropped.
+/// A long-running command that is killed on drop.
 #[derive(Debug)]
-pub struct Follow {
+pub struct Follower {
     child: Child,
     lines: Receiver<String>,
     seen: Vec<String>,
     command: String,
 }
 
-impl Follow {
-    /// Starts it: program, arguments and environment of this command. Lines of both outputs are read as they come.
-    ///
-    /// # Panics
-    /// When it can't be started.
+impl Follower {
+    /// Starts a process with the program, arguments and environment of `command`. Lines from stdout and stderr are read
+    /// as they arrive.
     #[must_use]
     pub fn start(command: &mut Command) -> Self {
         let text = format!("{command:?}");
-        // Tests that run in the background ignore Ctrl-C, and so would their children.
-        let mut heeding = Command::new("env");
-        heeding.arg("--default-signal=INT").arg(command.get_program()).args(command.get_args());
+        // Tests that run in the background ignore SIGINT, and their children would inherit that.
+        let mut wrapper = Command::new("env");
+        wrapper.arg("--default-signal=INT").arg(command.get_program()).args(command.get_args());
         for (key, value) in command.get_envs() {
             match value {
-                Some(value) => heeding.env(key, value),
-                None => heeding.env_remove(key),
+                Some(value) => wrapper.env(key, value),
+                None => wrapper.env_remove(key),
             };
         }
-        let command = heeding.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().expect("the program can be started");
+        let command = wrapper.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().expect("failed to start the program");
         let (sender, lines) = channel();
-        hand_on(child.stdout.take(), sender.clone());
-        hand_on(child.stderr.take(), sender);
+        forward_lines(child.stdout.take(), sender.clone());
+        forward_lines(child.stderr.take(), sender);
         Self { child, lines, seen: Vec::new(), command: text }
     }
 
-    /// Waits until the lines so far, all of them, are as wished, and gives them.
+    /// Waits until the lines read so far satisfy `predicate`, and returns them.
     ///
     /// # Panics
-    /// When they are not in time.
+    /// Panics on timeout.
     #[track_caller]
-    pub fn wait(&mut self, what: &str, limit: Duration, fits: impl Fn(&[String]) -> bool) -> &[String] {
+    pub fn wait(&mut self, what: &str, limit: Duration, predicate: impl Fn(&[String]) -> bool) -> &[String] {
         let until = Instant::now() + limit;
-        while !fits(&self.seen) {
+        while !predicate(&self.seen) {
             let rest = until.saturating_duration_since(Instant::now());
             match self.lines.recv_timeout(rest) {
                 Ok(line) => self.seen.push(line),
-                Err(_) => panic!("{}: no {what} within {limit:?}; it said:\n{}", self.command, self.seen.join("\n")),
+                Err(_) => panic!("{}: no {what} within {limit:?}; output:\n{}", self.command, self.seen.join("\n")),
             }
         }
         &self.seen
     }
 
-    /// Waits for a line that has all of these in it.
+    /// Waits for a line that contains all of `parts`.
     ///
     /// # Panics
-    /// When none comes in time.
+    /// Panics on timeout.
     #[track_caller]
     pub fn wait_line(&mut self, parts: &[&str], limit: Duration) -> String {
-        let is_it = |line: &&String| parts.iter().all(|part| line.contains(part));
-        let seen = self.wait(&format!("line with {parts:?}"), limit, |lines| lines.iter().any(|line| is_it(&line)));
-        seen.iter().find(is_it).cloned().unwrap_or_default()
+        let is_match = |line: &&String| parts.iter().all(|part| line.contains(part));
+        let seen = self.wait(&format!("line with {parts:?}"), limit, |lines| lines.iter().any(|line| is_match(&line)));
+        seen.iter().find(is_match).cloned().unwrap_or_default()
     }
 
-    /// A line that has this in it, when one comes in time.
+    /// Returns a line that contains `part`, or `None` on timeout.
     pub fn try_line(&mut self, part: &str, limit: Duration) -> Option<String> {
         let until = Instant::now() + limit;
         loop {
@@ -84,45 +82,45 @@ impl Follow {
         }
     }
 
-    /// Ctrl-C. The exit status, 128 + signal when that ended it.
+    /// Sends SIGINT and returns the exit status, which is 128 + the signal number if a signal killed the process.
     ///
     /// # Panics
-    /// When it does not end.
+    /// Panics if the process does not exit.
     pub fn interrupt(&mut self) -> i32 {
-        let pid = i32::try_from(self.child.id()).expect("pids are small");
-        kill(Pid::from_raw(pid), Signal::SIGINT).expect("it can be told");
-        self.wait_end(Duration::from_secs(10))
+        let pid = i32::try_from(self.child.id()).expect("a PID fits in an i32");
+        kill(Pid::from_raw(pid), Signal::SIGINT).expect("failed to send SIGINT");
+        self.wait_exit(Duration::from_secs(10))
     }
 
-    /// Waits until it ends by itself, and reads what it said until then.
+    /// Waits for the process to exit, reads its remaining output and returns its exit status.
     ///
     /// # Panics
-    /// When it does not end.
+    /// Panics on timeout.
     #[track_caller]
-    pub fn wait_end(&mut self, limit: Duration) -> i32 {
-        let status = wait_for(&format!("{} ends", self.command), limit, || {
-            self.child.try_wait().ok().flatten().ok_or_else(|| "it runs".to_owned())
+    pub fn wait_exit(&mut self, limit: Duration) -> i32 {
+        let status = wait_for(&format!("{} exits", self.command), limit, || {
+            self.child.try_wait().ok().flatten().ok_or_else(|| "still running".to_owned())
         });
         self.seen.extend(self.lines.iter());
         let signal = std::os::unix::process::ExitStatusExt::signal(&status).unwrap_or(0);
         status.code().unwrap_or(128 + signal)
     }
 
-    /// What it said so far.
+    /// Returns the lines read so far.
     #[must_use]
     pub fn seen(&self) -> &[String] {
         &self.seen
     }
 }
 
-impl Drop for Follow {
+impl Drop for Follower {
     fn drop(&mut self) {
         drop(self.child.kill());
         drop(self.child.wait());
     }
 }
 
-fn hand_on(pipe: Option<impl Read + Send + 'static>, lines: Sender<String>) {
+fn forward_lines(pipe: Option<impl Read + Send + 'static>, lines: Sender<String>) {
     let Some(pipe) = pipe else { return };
     std::thread::spawn(move || {
         for line in BufReader::new(pipe).lines().map_while(Result::ok) {

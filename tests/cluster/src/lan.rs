@@ -1,10 +1,10 @@
-//! A network of test hosts: one bridge in a namespace of its own, a namespace a host, no way out.
+//! An isolated test network: one namespace per host, connected by a bridge (the switch) in its own namespace.
 
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::run::must;
+use crate::run::run_ok;
 
 static LANS: AtomicU32 = AtomicU32::new(0);
 
@@ -13,41 +13,40 @@ static LANS: AtomicU32 = AtomicU32::new(0);
 pub struct Lan {
     tag: String,
     hosts: usize,
-    /// Its hosts have no address of IPv4.
-    ipv6_alone: bool,
+    /// Whether the hosts have no IPv4 addresses.
+    ipv6_only: bool,
 }
 
 impl Lan {
-    /// Makes a bridge with `hosts` namespaces, numbered from 1; host n has the addresses 10.99.0.n/24 and fd99::n/64 on
-    /// eth0.
+    /// Creates a bridge with `hosts` namespaces, numbered from 1. Host n has 10.99.0.n/24 and fd99::n/64 on eth0.
     ///
     /// # Panics
-    /// When not run as root, or without iproute2.
+    /// Panics if not run as root or if iproute2 is missing.
     #[must_use]
     pub fn new(hosts: usize) -> Self {
         Self::with_hosts(hosts, false)
     }
 
-    /// The same with hosts that have IPv6 alone.
-    ///
-    /// # Panics
-    /// As [`Lan::new`].
+    /// Like [`Lan::new`], with IPv6-only hosts.
     #[must_use]
-    pub fn of_ipv6(hosts: usize) -> Self {
+    pub fn new_ipv6_only(hosts: usize) -> Self {
         Self::with_hosts(hosts, true)
     }
 
-    fn with_hosts(hosts: usize, ipv6_alone: bool) -> Self {
-        sweep();
+    fn with_hosts(hosts: usize, ipv6_only: bool) -> Self {
+        remove_stale_namespaces();
         let tag = format!("shoalt{}x{}", std::process::id(), LANS.fetch_add(1, Ordering::Relaxed));
-        let lan = Self { tag, hosts, ipv6_alone };
+        let lan = Self { tag, hosts, ipv6_only };
         let switch = lan.switch();
-        must("ip", &["netns", "add", &switch]);
-        must("ip", &["-n", &switch, "link", "add", "br0", "type", "bridge"]);
-        must("ip", &["-n", &switch, "link", "set", "br0", "up"]);
-        // A switch has no rules of routed packets. Where the kernel can't have bridges obey such, there is nothing to set.
-        let none = ["iptables", "ip6tables", "arptables"].map(|kind| format!("net.bridge.bridge-nf-call-{kind}=0"));
-        must("ip", &[&["netns", "exec", &switch, "sysctl", "-eqw"][..], &none.each_ref().map(String::as_str)].concat());
+        run_ok("ip", &["netns", "add", &switch]);
+        run_ok("ip", &["-n", &switch, "link", "add", "br0", "type", "bridge"]);
+        run_ok("ip", &["-n", &switch, "link", "set", "br0", "up"]);
+        // A real switch does not apply IP firewall rules. These sysctls do not exist without br_netfilter, hence `-e`.
+        let sysctls = ["iptables", "ip6tables", "arptables"].map(|kind| format!("net.bridge.bridge-nf-call-{kind}=0"));
+        run_ok(
+            "ip",
+            &[&["netns", "exec", &switch, "sysctl", "-eqw"][..], &sysctls.each_ref().map(String::as_str)].concat(),
+        );
         for number in 1..=hosts {
             lan.add_host(number);
         }
@@ -56,26 +55,26 @@ impl Lan {
 
     fn add_host(&self, number: usize) {
         let (switch, name, port) = (self.switch(), self.name(number), format!("port{number}"));
-        must("ip", &["netns", "add", &name]);
-        must("ip", &["-n", &switch, "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &name]);
-        must("ip", &["-n", &switch, "link", "set", &port, "master", "br0", "up"]);
-        must("ip", &["-n", &name, "link", "set", "lo", "up"]);
-        if !self.ipv6_alone {
-            must("ip", &["-n", &name, "addr", "add", &format!("10.99.0.{number}/24"), "dev", "eth0"]);
+        run_ok("ip", &["netns", "add", &name]);
+        run_ok("ip", &["-n", &switch, "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &name]);
+        run_ok("ip", &["-n", &switch, "link", "set", &port, "master", "br0", "up"]);
+        run_ok("ip", &["-n", &name, "link", "set", "lo", "up"]);
+        if !self.ipv6_only {
+            run_ok("ip", &["-n", &name, "addr", "add", &format!("10.99.0.{number}/24"), "dev", "eth0"]);
         }
-        // Nobody else has it, so it is good at once.
+        // The address is unique, so skip duplicate address detection to make it usable immediately.
         let ipv6 = format!("{}/64", self.ipv6_address(number));
-        must("ip", &["-n", &name, "addr", "add", &ipv6, "dev", "eth0", "nodad"]);
-        must("ip", &["-n", &name, "link", "set", "eth0", "up"]);
+        run_ok("ip", &["-n", &name, "addr", "add", &ipv6, "dev", "eth0", "nodad"]);
+        run_ok("ip", &["-n", &name, "link", "set", "eth0", "up"]);
     }
 
-    /// How many hosts it has.
+    /// Returns the number of hosts.
     #[must_use]
     pub fn hosts(&self) -> usize {
         self.hosts
     }
 
-    /// Where the namespace of the switch is.
+    /// Returns the path of the switch's network namespace.
     #[must_use]
     pub fn switch_namespace(&self) -> PathBuf {
         PathBuf::from(format!("/run/netns/{}", self.switch()))
@@ -89,25 +88,25 @@ impl Lan {
         format!("{}-{number}", self.tag)
     }
 
-    /// The address of host `number`, as it stands before a port.
+    /// Returns the address of host `number`, in brackets if it is IPv6, so that a port can be appended.
     #[must_use]
     pub fn address(&self, number: usize) -> String {
-        if self.ipv6_alone { format!("[{}]", self.ipv6_address(number)) } else { format!("10.99.0.{number}") }
+        if self.ipv6_only { format!("[{}]", self.ipv6_address(number)) } else { format!("10.99.0.{number}") }
     }
 
-    /// Its IPv6 address.
+    /// Returns the IPv6 address of host `number`.
     #[must_use]
     pub fn ipv6_address(&self, number: usize) -> String {
         format!("fd99::{number:x}")
     }
 
-    /// Where the namespace of host `number` is.
+    /// Returns the path of the network namespace of host `number`.
     #[must_use]
     pub fn namespace(&self, number: usize) -> PathBuf {
         PathBuf::from(format!("/run/netns/{}", self.name(number)))
     }
 
-    /// A program that will run in the namespace of host `number`.
+    /// Returns a command that runs in the namespace of host `number`.
     #[must_use]
     pub fn command(&self, number: usize, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new("nsenter");
@@ -115,71 +114,73 @@ impl Lan {
         command
     }
 
-    /// Pulls the cable of host `number`.
-    pub fn cut(&self, number: usize) {
-        must("ip", &["-n", &self.switch(), "link", "set", &format!("port{number}"), "nomaster", "down"]);
+    /// Disconnects host `number` from the switch.
+    pub fn partition(&self, number: usize) {
+        run_ok("ip", &["-n", &self.switch(), "link", "set", &format!("port{number}"), "nomaster", "down"]);
     }
 
-    /// Has all links take packets of so many bytes, which their hosts know.
+    /// Sets the MTU of all links, on both the hosts and the switch.
     #[must_use]
-    pub fn of_mtu(self, bytes: u32) -> Self {
+    pub fn with_mtu(self, bytes: u32) -> Self {
         for number in 1..=self.hosts {
-            must("ip", &["-n", &self.name(number), "link", "set", "eth0", "mtu", &bytes.to_string()]);
-            self.narrow(number, bytes);
+            run_ok("ip", &["-n", &self.name(number), "link", "set", "eth0", "mtu", &bytes.to_string()]);
+            self.limit_path_mtu(number, bytes);
         }
         self
     }
 
-    /// Lets packets of so many bytes through from and to host `number` and no longer ones; the hosts do not know.
-    pub fn narrow(&self, number: usize, bytes: u32) {
+    /// Limits the MTU of the switch port of host `number`. The hosts' own MTU is unchanged, so larger packets are
+    /// silently dropped.
+    pub fn limit_path_mtu(&self, number: usize, bytes: u32) {
         for host in 1..=self.hosts {
-            // What is cut later than here is taken for short by a switch like this one.
-            must("ip", &["-n", &self.name(host), "link", "set", "eth0", "gso_max_segs", "1"]);
+            // Disable GSO, because a Linux bridge forwards unsegmented GSO packets regardless of the MTU.
+            run_ok("ip", &["-n", &self.name(host), "link", "set", "eth0", "gso_max_segs", "1"]);
         }
-        must("ip", &["-n", &self.switch(), "link", "set", &format!("port{number}"), "mtu", &bytes.to_string()]);
+        run_ok("ip", &["-n", &self.switch(), "link", "set", &format!("port{number}"), "mtu", &bytes.to_string()]);
     }
 
-    /// Has every host send at most so many Gbit/s, as a network card does, until it is [set free](Lan::free_links).
+    /// Limits every host's egress rate to `gigabits` Gbit/s, like a physical NIC, until [`Lan::remove_link_limits`] is
+    /// called.
     pub fn limit_links(&self, gigabits: u32) {
         for number in 1..=self.hosts {
             let rate = format!("{gigabits}gbit");
-            // The kernel sends up to 64 KiB as one; a card's queue holds some milliseconds.
+            // The burst must fit GSO packets of up to 64 KiB. A NIC's queue holds a few milliseconds of traffic.
             let limits = ["rate", &rate, "burst", "256k", "limit", "2mb"];
-            must(
+            run_ok(
                 "tc",
                 &[&["-n", &self.name(number), "qdisc", "add", "dev", "eth0", "root", "tbf"], &limits[..]].concat(),
             );
         }
     }
 
-    /// Lets hosts send as fast as memory is.
-    pub fn free_links(&self) {
+    /// Removes the rate limits set by [`Lan::limit_links`].
+    pub fn remove_link_limits(&self) {
         for number in 1..=self.hosts {
-            must("tc", &["-n", &self.name(number), "qdisc", "del", "dev", "eth0", "root"]);
+            run_ok("tc", &["-n", &self.name(number), "qdisc", "del", "dev", "eth0", "root"]);
         }
     }
 
-    /// Gives host `number` its IPv6 address as a boot does: for some seconds it is nobody's, while the kernel looks whether
-    /// another host has it.
-    pub fn doubt_address(&self, number: usize) {
+    /// Re-adds the IPv6 address of host `number` as at boot: it stays tentative for a few seconds during duplicate
+    /// address detection.
+    pub fn make_address_tentative(&self, number: usize) {
         let (name, address) = (self.name(number), format!("{}/64", self.ipv6_address(number)));
-        must("ip", &["netns", "exec", &name, "sysctl", "-qw", "net.ipv6.conf.eth0.dad_transmits=4"]);
-        must("ip", &["-n", &name, "addr", "del", &address, "dev", "eth0"]);
-        must("ip", &["-n", &name, "addr", "add", &address, "dev", "eth0"]);
+        run_ok("ip", &["netns", "exec", &name, "sysctl", "-qw", "net.ipv6.conf.eth0.dad_transmits=4"]);
+        run_ok("ip", &["-n", &name, "addr", "del", &address, "dev", "eth0"]);
+        run_ok("ip", &["-n", &name, "addr", "add", &address, "dev", "eth0"]);
     }
 
-    /// Gives host `number` another address of IPv4 in place of its own, without a word to anybody.
+    /// Replaces the IPv4 address of host `number` without notifying its daemon or its peers.
     pub fn renumber(&self, number: usize, address: &str) {
         let name = self.name(number);
-        must("ip", &["-n", &name, "-4", "addr", "flush", "dev", "eth0"]);
-        must("ip", &["-n", &name, "addr", "add", &format!("{address}/24"), "dev", "eth0"]);
+        run_ok("ip", &["-n", &name, "-4", "addr", "flush", "dev", "eth0"]);
+        run_ok("ip", &["-n", &name, "addr", "add", &format!("{address}/24"), "dev", "eth0"]);
     }
 
-    /// Loses one in `one_in` packets that hosts send each other to or from a TCP port, at random; zero: none.
+    /// Randomly drops one in `one_in` packets to or from a TCP port between hosts. Zero disables the loss.
     ///
     /// # Panics
-    /// When nft is missing.
-    pub fn lose(&self, port: u16, one_in: u32) {
+    /// Panics if nft is missing.
+    pub fn set_packet_loss(&self, port: u16, one_in: u32) {
         let mut rules = "add table bridge loss; delete table bridge loss; ".to_owned();
         if one_in > 0 {
             rules.push_str("add table bridge loss; ");
@@ -195,12 +196,12 @@ impl Lan {
     /// Runs `nft` on the switch.
     pub fn switch_rules(&self, rules: &str) {
         let namespace = format!("--net={}", self.switch_namespace().display());
-        must("nsenter", &[&namespace, "--", "nft", rules]);
+        run_ok("nsenter", &[&namespace, "--", "nft", rules]);
     }
 
-    /// Puts it back.
+    /// Reconnects host `number` after [`Lan::partition`].
     pub fn heal(&self, number: usize) {
-        must("ip", &["-n", &self.switch(), "link", "set", &format!("port{number}"), "master", "br0", "up"]);
+        run_ok("ip", &["-n", &self.switch(), "link", "set", &format!("port{number}"), "master", "br0", "up"]);
     }
 }
 
@@ -213,8 +214,8 @@ impl Drop for Lan {
     }
 }
 
-/// Takes down namespaces of runs that were killed.
-fn sweep() {
+/// Removes the namespaces left behind by killed runs.
+fn remove_stale_namespaces() {
     let Ok(entries) = std::fs::read_dir("/run/netns") else { return };
     for entry in entries.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -229,6 +230,6 @@ fn sweep() {
 fn remove(name: &str) {
     let removed = Command::new("ip").args(["netns", "del", name]).output();
     if !removed.as_ref().is_ok_and(|removed| removed.status.success()) {
-        eprintln!("the namespace {name} stays: {removed:?}");
+        eprintln!("failed to remove namespace {name}: {removed:?}");
     }
 }

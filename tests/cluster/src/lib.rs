@@ -1,29 +1,29 @@
-//! Test hosts: network namespaces joined by a bridge, each with a real `shoald`, driven by the stock docker client and
-//! by `shoal`.
+//! The cluster test harness. Each host is a network namespace on a shared bridge that runs a real `shoald`, driven by
+//! the Docker CLI or by `shoal`.
 //!
-//! It owns the making and the removal of everything a test uses (namespaces, links, folders, processes) and imports
-//! nothing of ours: it runs the binaries, as a user does. Everything made is taken down when its owner is dropped, also
-//! when a test fails; what a killed run left behind is found by its name and taken down by the next one.
+//! The harness creates and removes everything a test uses: namespaces, interfaces, directories and processes. It
+//! imports no Shoal crate and runs the binaries as a user would. Resources are released on drop, even if the test
+//! fails. Leftovers of a killed run are found by name and removed by the next run.
 
-#![expect(clippy::expect_used, reason = "a test that can't go on has failed")]
+#![expect(clippy::expect_used, reason = "a test panics if its setup fails")]
 
-pub mod caller;
+mod cleanup;
+pub mod clients;
 pub mod follow;
 pub mod host;
 pub mod lan;
+pub mod packets;
 pub mod registry;
 pub mod run;
 pub mod storage;
 pub mod swarm;
-mod sweep;
-pub mod wire;
 
-pub use caller::{Call, Caller, Echo, answer_of, resolve, server_named};
-pub use follow::Follow;
+pub use clients::{EchoConnection, HttpPoller, PollResult, http_get, resolve, resolve_server};
+pub use follow::Follower;
 pub use host::{Client, Engine, Host, binary};
 pub use lan::Lan;
+pub use packets::{CaptureStats, PacketCapture, forged_vxlan, in_netns, send_from};
 pub use registry::Registry;
-pub use run::{Finished, hold_for, must, run, sized, wait_for, wait_until_is};
+pub use run::{CommandOutput, hold_for, run, run_ok, sized, wait_for, wait_until_eq};
 pub use storage::Storage;
 pub use swarm::Swarm;
-pub use wire::{Seen, Wire, forged_vxlan, send_from, within};

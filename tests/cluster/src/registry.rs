@@ -1,4 +1,4 @@
-//! A real registry (Debian's docker-registry) on a host of the test network, and the image that tests run.
+//! A real registry (Debian's docker-registry) on the test network, and the images that tests run.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -14,94 +14,89 @@ pub struct Registry {
     lan: Rc<Lan>,
     number: usize,
     address: String,
-    folder: PathBuf,
+    directory: PathBuf,
     child: Child,
 }
 
 impl Registry {
-    /// Starts it on host `number`, port 5000, with its files below `folder`, and builds the web server that its images
-    /// hold.
+    /// Starts the registry on port 5000 of host `number`, with its files under `directory`, and compiles the programs
+    /// for the test images.
     ///
     /// # Panics
-    /// When docker-registry, cc or curl are missing, or the registry does not answer.
+    /// Panics if docker-registry, cc or curl is missing, or if the registry does not respond.
     #[must_use]
-    pub fn start(lan: &Rc<Lan>, number: usize, folder: &Path) -> Self {
+    pub fn start(lan: &Rc<Lan>, number: usize, directory: &Path) -> Self {
         let address = format!("{}:5000", lan.address(number));
-        let config = folder.join("registry.yml");
+        let config = directory.join("registry.yml");
         let text = format!(
             "version: 0.1\nstorage: {{filesystem: {{rootdirectory: {}}}}}\nhttp: {{addr: \"{address}\"}}\n",
-            folder.join("registry").display()
+            directory.join("registry").display()
         );
-        std::fs::write(&config, text).expect("the configuration can be written");
-        let child = serve(&mut lan.command(number, "docker-registry"), folder);
-        compile(&demo().join("web.c"), &folder.join("web"));
+        std::fs::write(&config, text).expect("failed to write the registry configuration");
+        let child = serve(&mut lan.command(number, "docker-registry"), directory);
+        compile(&demo().join("web.c"), &directory.join("web"));
         for name in ["idle", "payload", "checksums"] {
             let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("src/{name}.c"));
-            compile(&source, &folder.join(name));
+            compile(&source, &directory.join(name));
         }
-        let registry = Self { lan: Rc::clone(lan), number, address, folder: folder.to_owned(), child };
-        registry.wait_answering();
+        let registry = Self { lan: Rc::clone(lan), number, address, directory: directory.to_owned(), child };
+        registry.wait_ready();
         registry
     }
 
-    /// From now on it serves `user` with the password `right`, and nobody else.
+    /// Restarts the registry so that it requires the user name `user` and the password `right`.
     ///
     /// # Panics
-    /// When it does not answer again.
-    pub fn lock(&mut self) {
-        let users = self.folder.join("htpasswd");
+    /// Panics if it does not respond after the restart.
+    pub fn require_auth(&mut self) {
+        let users = self.directory.join("htpasswd");
         let written = std::fs::write(&users, "user:$2b$04$vjXQ6u9LIg959D5WMP4E0OJR2TCKPi8UtJLAULiLFwgZ2YtemxNHu\n");
-        written.and_then(|()| self.child.kill()).and_then(|()| self.child.wait()).expect("the registry can be ended");
+        written
+            .and_then(|()| self.child.kill())
+            .and_then(|()| self.child.wait())
+            .expect("failed to write htpasswd or stop the registry");
         let mut command = self.command("docker-registry");
         command.env("REGISTRY_AUTH_HTPASSWD_REALM", "tests").env("REGISTRY_AUTH_HTPASSWD_PATH", users);
-        self.child = serve(&mut command, &self.folder);
-        self.wait_answering();
+        self.child = serve(&mut command, &self.directory);
+        self.wait_ready();
     }
 
-    fn wait_answering(&self) {
-        wait_for("the registry answers", Duration::from_secs(20), || {
+    fn wait_ready(&self) {
+        wait_for("the registry responds", Duration::from_secs(20), || {
             let url = format!("http://{}/", self.address);
-            let answer = run(self.command("curl").args(["-sf", "--noproxy", "*", &url]), Duration::from_secs(5));
-            if answer.code == 0 { Ok(()) } else { Err(answer.err) }
+            let output = run(self.command("curl").args(["-sf", "--noproxy", "*", &url]), Duration::from_secs(5));
+            if output.code == 0 { Ok(()) } else { Err(output.err) }
         });
     }
 
-    /// Makes `NAME:TAG` of the web server, which answers `HOSTNAME SLOT TAG`, and pushes it.
-    ///
-    /// # Panics
-    /// When the registry refuses.
+    /// Pushes `NAME:TAG` with a web server that responds with `HOSTNAME SLOT TAG`. Returns the image reference.
     pub fn push_web(&self, name: &str, tag: &str) -> String {
         self.push("web", name, tag)
     }
 
-    /// Makes `NAME:TAG` of a program that waits for its end, and pushes it.
-    ///
-    /// # Panics
-    /// When the registry refuses.
+    /// Pushes `NAME:TAG` with a program that idles until it is stopped. Returns the image reference.
     pub fn push_idle(&self, name: &str, tag: &str) -> String {
         self.push("idle", name, tag)
     }
 
-    /// Makes `NAME:TAG` of a program that sends payloads back, or sends some and counts what comes back, and pushes it.
-    ///
-    /// # Panics
-    /// When the registry refuses.
+    /// Pushes `NAME:TAG` with a program that either echoes payloads, or sends them and counts the replies. Returns the
+    /// image reference.
     pub fn push_payload(&self, name: &str, tag: &str) -> String {
         self.push("payload", name, tag)
     }
 
-    /// Makes `NAME:TAG` of Debian's static busybox, with all its commands in /bin, and pushes it.
+    /// Pushes `NAME:TAG` with Debian's static busybox and all its applets in /bin. Returns the image reference.
     ///
     /// # Panics
-    /// When busybox-static is not installed, or the registry refuses.
+    /// Panics if busybox-static is not installed or the push fails.
     pub fn push_shell(&self, name: &str, tag: &str) -> String {
         self.push("/bin/busybox", name, tag)
     }
 
-    /// A program of the folder, or one given by its whole path.
+    /// Builds and pushes an image. `program` is absolute or relative to the registry's directory.
     fn push(&self, program: &str, name: &str, tag: &str) -> String {
         let script = demo().join("image.sh");
-        let program = self.folder.join(program).to_string_lossy().into_owned();
+        let program = self.directory.join(program).to_string_lossy().into_owned();
         let arguments = [program, self.address.clone(), name.into(), tag.into()];
         run(self.command("bash").arg(script).args(&arguments), Duration::from_secs(30)).ok();
         format!("{}/{name}:{tag}", self.address)
@@ -115,19 +110,19 @@ impl Registry {
 impl Drop for Registry {
     fn drop(&mut self) {
         if let Err(error) = self.child.kill().and_then(|()| self.child.wait()) {
-            eprintln!("the registry could not be ended: {error}");
+            eprintln!("failed to stop the registry: {error}");
         }
     }
 }
 
-fn serve(command: &mut Command, folder: &Path) -> Child {
-    let log = std::fs::File::create(folder.join("registry.log")).expect("the log can be made");
-    command.arg("serve").arg(folder.join("registry.yml")).stdin(Stdio::null());
-    command.stdout(log.try_clone().expect("the log can be shared")).stderr(log);
-    command.spawn().expect("docker-registry can be started")
+fn serve(command: &mut Command, directory: &Path) -> Child {
+    let log = std::fs::File::create(directory.join("registry.log")).expect("failed to create the log");
+    command.arg("serve").arg(directory.join("registry.yml")).stdin(Stdio::null());
+    command.stdout(log.try_clone().expect("failed to duplicate the log descriptor")).stderr(log);
+    command.spawn().expect("failed to start docker-registry")
 }
 
-/// The demonstration's image is the tests' too.
+/// Returns the demo's directory. The tests reuse its web server and image script.
 fn demo() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/demo")
 }

@@ -1,59 +1,53 @@
-//! Programs run to their end, and conditions waited for.
+//! Helpers that run commands to completion and poll for conditions.
 
 use std::fmt::Debug;
 use std::io::Read;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// How a program ended, and what it said.
+/// A command's exit status and output.
 #[derive(Debug, Clone)]
-pub struct Finished {
-    /// The exit status; 128 + signal when it was killed.
+pub struct CommandOutput {
+    /// The exit status, or 128 + the signal number if the command was killed.
     pub code: i32,
     /// Standard output.
     pub out: String,
     /// Standard error.
     pub err: String,
-    /// The command, for messages.
+    /// The command line, for error messages.
     pub command: String,
 }
 
-impl Finished {
-    /// Standard output, trimmed.
-    ///
-    /// # Panics
-    /// When the program failed.
+impl CommandOutput {
+    /// Asserts that the command succeeded and returns its trimmed stdout.
     #[track_caller]
     pub fn ok(&self) -> &str {
         assert_eq!(self.code, 0, "{} failed\n{}\n{}", self.command, self.out, self.err);
         self.out.trim()
     }
 
-    /// Both outputs of a program that was meant to fail.
-    ///
-    /// # Panics
-    /// When it did not.
+    /// Asserts that the command failed and returns its stdout and stderr.
     #[must_use]
     #[track_caller]
-    pub fn refused(&self) -> String {
-        assert_ne!(self.code, 0, "{} was meant to fail\n{}", self.command, self.out);
+    pub fn expect_failure(&self) -> String {
+        assert_ne!(self.code, 0, "{} was expected to fail\n{}", self.command, self.out);
         format!("{}{}", self.out, self.err)
     }
 }
 
-/// Runs a program to its end, at most `limit`; it is killed after that and the test fails.
+/// Runs a command to completion.
 ///
 /// # Panics
-/// When it can't be started or does not end.
+/// Panics if it cannot be started. Kills it and panics if it runs longer than `limit`.
 #[track_caller]
-pub fn run(command: &mut Command, limit: Duration) -> Finished {
+pub fn run(command: &mut Command, limit: Duration) -> CommandOutput {
     let text = format!("{command:?}");
     let mut child = command
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .unwrap_or_else(|error| panic!("{text} can't be started: {error}"));
+        .unwrap_or_else(|error| panic!("failed to start {text}: {error}"));
     let (out, err) = (child.stdout.take(), child.stderr.take());
     let out = std::thread::spawn(move || read_all(out));
     let err = std::thread::spawn(move || read_all(err));
@@ -65,14 +59,14 @@ pub fn run(command: &mut Command, limit: Duration) -> Finished {
                 drop(child.kill());
                 drop(child.wait());
                 let (out, err) = (out.join().unwrap_or_default(), err.join().unwrap_or_default());
-                panic!("{text} did not end within {limit:?}\n{out}\n{err}");
+                panic!("{text} did not exit within {limit:?}\n{out}\n{err}");
             }
             Ok(None) => std::thread::park_timeout(Duration::from_millis(3)),
-            Err(error) => panic!("{text} can't be waited for: {error}"),
+            Err(error) => panic!("failed to wait for {text}: {error}"),
         }
     };
     let signal = std::os::unix::process::ExitStatusExt::signal(&status).unwrap_or(0);
-    Finished {
+    CommandOutput {
         code: status.code().unwrap_or(128 + signal),
         out: out.join().unwrap_or_default(),
         err: err.join().unwrap_or_default(),
@@ -80,49 +74,46 @@ pub fn run(command: &mut Command, limit: Duration) -> Finished {
     }
 }
 
-/// Runs a program that must succeed.
-///
-/// # Panics
-/// When it does not.
+/// Runs a program, asserts that it succeeds and returns its trimmed stdout.
 #[track_caller]
-pub fn must(program: &str, arguments: &[&str]) -> String {
+pub fn run_ok(program: &str, arguments: &[&str]) -> String {
     run(Command::new(program).args(arguments), Duration::from_secs(30)).ok().to_owned()
 }
 
-/// Looks again and again until `condition` gives something, for at most `limit`.
+/// Polls `condition` until it returns `Ok`.
 ///
 /// # Panics
-/// When it gave nothing in time, with what it said last.
+/// Panics with the last error if `limit` elapses first.
 #[track_caller]
 pub fn wait_for<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Result<T, String>) -> T {
     let started = Instant::now();
     loop {
         match condition() {
             Ok(found) => return found,
-            Err(last) if started.elapsed() > limit => panic!("{what}: not within {limit:?}; last: {last}"),
+            Err(last) if started.elapsed() > limit => panic!("{what}: timed out after {limit:?}; last error: {last}"),
             Err(_) => std::thread::park_timeout(Duration::from_millis(20)),
         }
     }
 }
 
-/// Waits until what is looked at is `wanted`, for at most `limit`.
+/// Polls `observe` until it returns `expected`.
 ///
 /// # Panics
-/// When it is not in time, with what it was last.
+/// Panics with the last value if `limit` elapses first.
 #[track_caller]
-pub fn wait_until_is<T: PartialEq<W> + Debug, W: Debug>(
+pub fn wait_until_eq<T: PartialEq<W> + Debug, W: Debug>(
     what: &str,
     limit: Duration,
-    wanted: &W,
-    mut look: impl FnMut() -> T,
+    expected: &W,
+    mut observe: impl FnMut() -> T,
 ) {
-    wait_for(&format!("{what} is {wanted:#?}"), limit, || {
-        let found = look();
-        if found == *wanted { Ok(()) } else { Err(format!("{found:#?}")) }
+    wait_for(&format!("{what} is {expected:#?}"), limit, || {
+        let found = observe();
+        if found == *expected { Ok(()) } else { Err(format!("{found:#?}")) }
     });
 }
 
-/// Lets time pass where that is what is tried, and checks some times a second meanwhile.
+/// Calls `check` about ten times per second for `time`, to test that a condition keeps holding.
 pub fn hold_for(time: Duration, mut check: impl FnMut()) {
     let started = Instant::now();
     while started.elapsed() < time {
@@ -131,9 +122,9 @@ pub fn hold_for(time: Duration, mut check: impl FnMut()) {
     }
 }
 
-/// A size of a long test: the short one, unless `SHOAL_WHOLE` is set.
-pub fn sized<T>(short: T, whole: T) -> T {
-    if std::env::var_os("SHOAL_WHOLE").is_some() { whole } else { short }
+/// Selects the size of a long test: `short` by default, or `full` if `SHOAL_WHOLE` is set.
+pub fn sized<T>(short: T, full: T) -> T {
+    if std::env::var_os("SHOAL_WHOLE").is_some() { full } else { short }
 }
 
 fn read_all(pipe: Option<impl Read>) -> String {

@@ -1,6 +1,7 @@
-//! Storage that all hosts reach, by a plugin of the Container Storage Interface on each: folders and loop devices.
+//! Mock shared storage: a Container Storage Interface (CSI) plugin on each host, backed by directories and loop
+//! devices.
 //!
-//! It holds its callers to the specification's "Volume Lifecycle", and keeps what they did against it.
+//! The plugins enforce the "Volume Lifecycle" section of the CSI specification and record any violations.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
@@ -18,31 +19,32 @@ use self::csi::node_server::{Node, NodeServer};
 use self::csi::volume_capability::Mode;
 use self::csi::{Capabilities, Nothing, VolumeAtPath};
 use crate::Swarm;
-use crate::run::must;
+use crate::run::run_ok;
 
 #[allow(unreachable_pub, unused_qualifications, clippy::all, clippy::pedantic, reason = "generated")]
 mod csi {
     tonic::include_proto!("csi.v1");
 }
 
-/// The plugin `san` of a swarm. Host n is in the topology `zone=n`; volumes are made for the secret `key` with the content `open`.
+/// The CSI plugin `san` on every host of a swarm. Host n has the topology `zone=n`. Creating a volume requires the
+/// secret `key` with the value `open`.
 #[derive(Debug)]
 pub struct Storage {
-    shelf: Arc<Mutex<Shelf>>,
+    state: Arc<Mutex<StorageState>>,
     _runtime: Runtime,
 }
 
 #[derive(Debug, Default)]
-struct Shelf {
+struct StorageState {
     disks: BTreeMap<String, Disk>,
-    offences: Vec<String>,
+    violations: Vec<String>,
 }
 
 #[derive(Debug)]
 struct Disk {
-    /// A folder or a device.
+    /// A directory or a block device.
     path: String,
-    is_for_one_host: bool,
+    is_single_node: bool,
     hosts: BTreeMap<String, Stage>,
 }
 
@@ -55,45 +57,44 @@ enum Stage {
 }
 
 impl Storage {
-    /// Starts the plugins, and every daemon again with its own.
-    ///
-    /// # Panics
-    /// When a socket can't be made.
+    /// Starts a plugin for each host and restarts its daemon with that plugin.
     #[must_use]
     pub fn attach(swarm: &mut Swarm) -> Self {
-        let (runtime, shelf) = (Runtime::new().expect("threads can be made"), Arc::default());
-        let folder = swarm.folder().to_owned();
+        let (runtime, state) = (Runtime::new().expect("failed to create a Tokio runtime"), Arc::default());
+        let directory = swarm.directory().to_owned();
         for host in &mut swarm.hosts {
-            let socket = folder.join(format!("san{}.sock", host.number));
-            let plugin = Plugin { host: host.number.to_string(), folder: folder.clone(), shelf: Arc::clone(&shelf) };
-            let _within = runtime.enter();
-            let calls = UnixListenerStream::new(UnixListener::bind(&socket).expect("the socket can be made"));
+            let socket = directory.join(format!("san{}.sock", host.number));
+            let plugin =
+                Plugin { host: host.number.to_string(), directory: directory.clone(), state: Arc::clone(&state) };
+            let _guard = runtime.enter();
+            let connections =
+                UnixListenerStream::new(UnixListener::bind(&socket).expect("failed to bind the plugin socket"));
             let server = Server::builder().add_service(ControllerServer::new(plugin.clone()));
-            runtime.spawn(server.add_service(NodeServer::new(plugin)).serve_with_incoming(calls));
+            runtime.spawn(server.add_service(NodeServer::new(plugin)).serve_with_incoming(connections));
             host.restart_with(format!("--csi-plugin=san={}", socket.display()));
         }
         swarm.wait_ready(swarm.hosts.len());
-        Self { shelf, _runtime: runtime }
+        Self { state, _runtime: runtime }
     }
 
-    /// Each volume with the hosts that it is attached to: `a@1@2 b`.
+    /// Lists each volume with the hosts it is attached to, for example `a@1@2 b`.
     ///
     /// # Panics
-    /// When a call has come out of its turn.
+    /// Panics if any call violated the volume lifecycle.
     #[must_use]
     pub fn attachments(&self) -> String {
-        let shelf = lock(&self.shelf);
-        assert!(shelf.offences.is_empty(), "{:#?}", shelf.offences);
-        let told =
+        let state = lock(&self.state);
+        assert!(state.violations.is_empty(), "{:#?}", state.violations);
+        let describe =
             |(name, disk): (&String, &Disk)| disk.hosts.keys().fold(name.clone(), |text, host| text + "@" + host);
-        shelf.disks.iter().map(told).collect::<Vec<_>>().join(" ")
+        state.disks.iter().map(describe).collect::<Vec<_>>().join(" ")
     }
 }
 
 impl Drop for Disk {
     fn drop(&mut self) {
         if self.path.starts_with("/dev/loop") {
-            must("losetup", &["--detach", &self.path]);
+            run_ok("losetup", &["--detach", &self.path]);
         }
     }
 }
@@ -101,139 +102,147 @@ impl Drop for Disk {
 #[derive(Clone)]
 struct Plugin {
     host: String,
-    folder: PathBuf,
-    shelf: Arc<Mutex<Shelf>>,
+    directory: PathBuf,
+    state: Arc<Mutex<StorageState>>,
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 impl Plugin {
-    /// Takes a volume one stage up or down on a host. Gives its path, unless that was done before.
-    fn step(&self, volume: &str, host: &str, from: Stage, to: Stage) -> Result<Option<String>, Status> {
-        let Shelf { disks, offences } = &mut *lock(&self.shelf);
+    /// Moves a volume one lifecycle stage up or down on a host. Returns its path, or `None` if the transition has
+    /// already happened.
+    fn transition(&self, volume: &str, host: &str, from: Stage, to: Stage) -> Result<Option<String>, Status> {
+        let StorageState { disks, violations } = &mut *lock(&self.state);
         let disk = disks.get_mut(volume).ok_or_else(|| Status::not_found(volume))?;
         let stage = disk.hosts.get(host).copied().unwrap_or(Stage::Detached);
         if stage.cmp(&from) == to.cmp(&from) {
             return Ok(None);
         }
-        if stage != from || (disk.is_for_one_host && disk.hosts.keys().any(|other| other != host)) {
-            offences.push(format!("{volume} is to be {to:?} on {host}, and is {:?}", disk.hosts));
-            return Err(Status::failed_precondition("out of turn"));
+        if stage != from || (disk.is_single_node && disk.hosts.keys().any(|other| other != host)) {
+            violations.push(format!("cannot move {volume} to {to:?} on {host}; current stages: {:?}", disk.hosts));
+            return Err(Status::failed_precondition("call violates the volume lifecycle"));
         }
         disk.hosts.insert(host.to_owned(), to);
         disk.hosts.retain(|_, stage| *stage != Stage::Detached);
         Ok(Some(disk.path.clone()))
     }
 
-    fn make(&self, name: &str, capability: &csi::VolumeCapability) -> std::io::Result<Disk> {
-        let mut path = self.folder.join(format!("disk-{name}")).display().to_string();
+    fn create_disk(&self, name: &str, capability: &csi::VolumeCapability) -> std::io::Result<Disk> {
+        let mut path = self.directory.join(format!("disk-{name}")).display().to_string();
         if capability.block.is_some() {
             File::create(&path)?.set_len(1 << 20)?;
-            path = must("losetup", &["--find", "--show", &path]);
+            path = run_ok("losetup", &["--find", "--show", &path]);
         } else {
             fs::create_dir_all(&path)?;
         }
-        let is_for_one_host = capability.access_mode.is_some_and(|access| access.mode() <= Mode::SingleNodeReaderOnly);
-        Ok(Disk { path, is_for_one_host, hosts: BTreeMap::new() })
+        let is_single_node = capability.access_mode.is_some_and(|access| access.mode() <= Mode::SingleNodeReaderOnly);
+        Ok(Disk { path, is_single_node, hosts: BTreeMap::new() })
     }
 }
 
 #[tonic::async_trait]
 impl Controller for Plugin {
-    async fn controller_get_capabilities(&self, _: Request<Nothing>) -> Answer<Capabilities> {
-        Ok(capable_of(&[1, 2]))
+    async fn controller_get_capabilities(&self, _: Request<Nothing>) -> RpcResult<Capabilities> {
+        Ok(capabilities_response(&[1, 2]))
     }
 
-    async fn create_volume(&self, asked: Request<csi::CreateVolumeRequest>) -> Answer<csi::CreateVolumeResponse> {
-        let asked = asked.into_inner();
-        expect(&asked.secrets, "key", "open")?;
-        let disks = &mut lock(&self.shelf).disks;
-        if !disks.contains_key(&asked.name) {
-            disks.insert(asked.name.clone(), self.make(&asked.name, &asked.volume_capabilities[0])?);
+    async fn create_volume(&self, request: Request<csi::CreateVolumeRequest>) -> RpcResult<csi::CreateVolumeResponse> {
+        let request = request.into_inner();
+        require_entry(&request.secrets, "key", "open")?;
+        let disks = &mut lock(&self.state).disks;
+        if !disks.contains_key(&request.name) {
+            disks.insert(request.name.clone(), self.create_disk(&request.name, &request.volume_capabilities[0])?);
         }
-        let accessible_topology = asked.accessibility_requirements.unwrap_or_default().requisite;
-        let volume = csi::Volume { volume_id: asked.name, accessible_topology, ..csi::Volume::default() };
+        let accessible_topology = request.accessibility_requirements.unwrap_or_default().requisite;
+        let volume = csi::Volume { volume_id: request.name, accessible_topology, ..csi::Volume::default() };
         Ok(csi::CreateVolumeResponse { volume: Some(volume) }.into())
     }
 
-    async fn delete_volume(&self, asked: Request<csi::DeleteVolumeRequest>) -> Answer<Nothing> {
-        let Shelf { disks, offences } = &mut *lock(&self.shelf);
-        let used = disks.remove(&asked.get_ref().volume_id).filter(|disk| !disk.hosts.is_empty());
-        offences.extend(used.map(|disk| format!("{disk:?} is deleted")));
+    async fn delete_volume(&self, request: Request<csi::DeleteVolumeRequest>) -> RpcResult<Nothing> {
+        let StorageState { disks, violations } = &mut *lock(&self.state);
+        let used = disks.remove(&request.get_ref().volume_id).filter(|disk| !disk.hosts.is_empty());
+        violations.extend(used.map(|disk| format!("{disk:?} was deleted while in use")));
         Ok(Nothing {}.into())
     }
 
     async fn controller_publish_volume(
         &self,
-        asked: Request<csi::ControllerPublishVolumeRequest>,
-    ) -> Answer<csi::ControllerPublishVolumeResponse> {
-        let asked = asked.into_inner();
-        self.step(&asked.volume_id, &asked.node_id, Stage::Detached, Stage::Attached)?;
-        Ok(csi::ControllerPublishVolumeResponse { publish_context: [("to".to_owned(), asked.node_id)].into() }.into())
+        request: Request<csi::ControllerPublishVolumeRequest>,
+    ) -> RpcResult<csi::ControllerPublishVolumeResponse> {
+        let request = request.into_inner();
+        self.transition(&request.volume_id, &request.node_id, Stage::Detached, Stage::Attached)?;
+        Ok(csi::ControllerPublishVolumeResponse { publish_context: [("to".to_owned(), request.node_id)].into() }.into())
     }
 
     async fn controller_unpublish_volume(
         &self,
-        asked: Request<csi::ControllerUnpublishVolumeRequest>,
-    ) -> Answer<Nothing> {
-        self.step(&asked.get_ref().volume_id, &asked.get_ref().node_id, Stage::Attached, Stage::Detached)?;
+        request: Request<csi::ControllerUnpublishVolumeRequest>,
+    ) -> RpcResult<Nothing> {
+        self.transition(&request.get_ref().volume_id, &request.get_ref().node_id, Stage::Attached, Stage::Detached)?;
         Ok(Nothing {}.into())
     }
 }
 
 #[tonic::async_trait]
 impl Node for Plugin {
-    async fn node_get_capabilities(&self, _: Request<Nothing>) -> Answer<Capabilities> {
-        Ok(capable_of(&[1]))
+    async fn node_get_capabilities(&self, _: Request<Nothing>) -> RpcResult<Capabilities> {
+        Ok(capabilities_response(&[1]))
     }
 
-    async fn node_get_info(&self, _: Request<Nothing>) -> Answer<csi::NodeGetInfoResponse> {
+    async fn node_get_info(&self, _: Request<Nothing>) -> RpcResult<csi::NodeGetInfoResponse> {
         let accessible_topology = Some(csi::Topology { segments: [("zone".to_owned(), self.host.clone())].into() });
         Ok(csi::NodeGetInfoResponse { node_id: self.host.clone(), max_volumes_per_node: 0, accessible_topology }.into())
     }
 
-    async fn node_stage_volume(&self, asked: Request<csi::NodeStageVolumeRequest>) -> Answer<Nothing> {
-        let asked = asked.into_inner();
-        expect(&asked.secrets, "key", "open").and(expect(&asked.publish_context, "to", &self.host))?;
-        fs::metadata(asked.staging_target_path)?;
-        self.step(&asked.volume_id, &self.host, Stage::Attached, Stage::Staged)?;
+    async fn node_stage_volume(&self, request: Request<csi::NodeStageVolumeRequest>) -> RpcResult<Nothing> {
+        let request = request.into_inner();
+        require_entry(&request.secrets, "key", "open").and(require_entry(
+            &request.publish_context,
+            "to",
+            &self.host,
+        ))?;
+        fs::metadata(request.staging_target_path)?;
+        self.transition(&request.volume_id, &self.host, Stage::Attached, Stage::Staged)?;
         Ok(Nothing {}.into())
     }
 
-    async fn node_unstage_volume(&self, asked: Request<VolumeAtPath>) -> Answer<Nothing> {
-        self.step(&asked.get_ref().volume_id, &self.host, Stage::Staged, Stage::Attached)?;
+    async fn node_unstage_volume(&self, request: Request<VolumeAtPath>) -> RpcResult<Nothing> {
+        self.transition(&request.get_ref().volume_id, &self.host, Stage::Staged, Stage::Attached)?;
         Ok(Nothing {}.into())
     }
 
-    async fn node_publish_volume(&self, asked: Request<csi::NodePublishVolumeRequest>) -> Answer<Nothing> {
-        let target = &asked.get_ref().target_path;
-        if let Some(path) = self.step(&asked.get_ref().volume_id, &self.host, Stage::Staged, Stage::Published)? {
+    async fn node_publish_volume(&self, request: Request<csi::NodePublishVolumeRequest>) -> RpcResult<Nothing> {
+        let target = &request.get_ref().target_path;
+        if let Some(path) =
+            self.transition(&request.get_ref().volume_id, &self.host, Stage::Staged, Stage::Published)?
+        {
             if Path::new(&path).is_dir() { fs::create_dir(target) } else { fs::write(target, "") }?;
-            must("mount", &["--bind", &path, target]);
+            run_ok("mount", &["--bind", &path, target]);
         }
         Ok(Nothing {}.into())
     }
 
-    async fn node_unpublish_volume(&self, asked: Request<VolumeAtPath>) -> Answer<Nothing> {
-        if self.step(&asked.get_ref().volume_id, &self.host, Stage::Published, Stage::Staged)?.is_some() {
-            must("umount", &[&asked.get_ref().path]);
+    async fn node_unpublish_volume(&self, request: Request<VolumeAtPath>) -> RpcResult<Nothing> {
+        if self.transition(&request.get_ref().volume_id, &self.host, Stage::Published, Stage::Staged)?.is_some() {
+            run_ok("umount", &[&request.get_ref().path]);
         }
         Ok(Nothing {}.into())
     }
 }
 
-fn capable_of(numbers: &[i32]) -> Response<Capabilities> {
+fn capabilities_response(numbers: &[i32]) -> Response<Capabilities> {
     let one = |number: &i32| csi::capabilities::Capability { rpc: Some(csi::capabilities::Calls { r#type: *number }) };
     Capabilities { capabilities: numbers.iter().map(one).collect() }.into()
 }
 
-fn expect(told: &HashMap<String, String>, key: &str, value: &str) -> Result<(), Status> {
-    told.get(key)
-        .filter(|told| *told == value)
+fn require_entry(entries: &HashMap<String, String>, key: &str, value: &str) -> Result<(), Status> {
+    entries
+        .get(key)
+        .filter(|entries| *entries == value)
         .map(drop)
         .ok_or_else(|| Status::permission_denied(format!("wrong {key}")))
 }
 
-fn lock(shelf: &Mutex<Shelf>) -> MutexGuard<'_, Shelf> {
-    shelf.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(state: &Mutex<StorageState>) -> MutexGuard<'_, StorageState> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
 }

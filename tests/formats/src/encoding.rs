@@ -1,4 +1,4 @@
-//! The round-trip check: decode a fixture into today's type, encode it again, and require that nothing was lost.
+//! The round-trip check: decode a fixture into the current type, encode it again, and require that nothing was lost.
 
 use std::any::type_name;
 use std::fs::{self, File};
@@ -60,7 +60,7 @@ impl Encoding {
         if let Some(directory) = std::env::var_os(RECORD_VARIABLE) {
             self.record_samples(Path::new(&directory), &file, generate().into_iter().map(build));
         }
-        let versions = fs::read_dir(fixture("")).expect("the fixtures can be listed").flatten();
+        let versions = fs::read_dir(fixture("")).expect("failed to list the fixtures").flatten();
         let paths = versions.map(|version| version.path().join("samples").join(&file)).filter(|path| path.exists());
         let lines: String = paths.map(|path| read_compressed(&path)).collect();
         assert!(!lines.is_empty(), "no format version has samples/{file}");
@@ -75,15 +75,15 @@ impl Encoding {
     /// Parses `bytes` without a Rust type.
     pub fn tree(self, bytes: &[u8]) -> Value {
         match self {
-            Self::Json => serde_json::from_slice(bytes).expect("the bytes are JSON"),
-            Self::MessagePack => rmp_serde::from_slice::<Tree>(bytes).expect("the bytes are MessagePack").0,
+            Self::Json => serde_json::from_slice(bytes).expect("invalid JSON"),
+            Self::MessagePack => rmp_serde::from_slice::<Tree>(bytes).expect("invalid MessagePack").0,
         }
     }
 
     fn encode(self, value: &impl Serialize) -> Vec<u8> {
         match self {
-            Self::Json => serde_json::to_vec(value).expect("the value can be encoded"),
-            Self::MessagePack => codec::encode(value).expect("the value can be encoded"),
+            Self::Json => serde_json::to_vec(value).expect("failed to encode the value"),
+            Self::MessagePack => codec::encode(value).expect("failed to encode the value"),
         }
     }
 
@@ -96,9 +96,10 @@ impl Encoding {
             });
             lines.push(b'\n');
         }
-        fs::create_dir_all(directory).expect("the directory for the samples can be created");
-        let file = File::create_new(directory.join(file)).expect("existing samples are never overwritten");
+        fs::create_dir_all(directory).expect("failed to create the samples directory");
+        let file = File::create_new(directory.join(file))
+            .expect("failed to create the samples file; existing samples are never overwritten");
         let mut encoder = GzEncoder::new(file, Compression::best());
-        encoder.write_all(&lines).and_then(|()| encoder.try_finish()).expect("the samples can be written");
+        encoder.write_all(&lines).and_then(|()| encoder.try_finish()).expect("failed to write the samples");
     }
 }

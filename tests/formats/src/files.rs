@@ -15,7 +15,7 @@ pub fn fixture(path: &str) -> PathBuf {
 /// Returns the label and the bytes of each recorded message. A line of the file is `LABEL HEX`.
 pub fn messages(path: &str) -> Vec<(String, Vec<u8>)> {
     let parse = |line: &str| {
-        let (label, hex) = line.rsplit_once(' ').expect("the line has a label");
+        let (label, hex) = line.rsplit_once(' ').expect("the line has no label");
         (label.to_owned(), from_hex(hex))
     };
     read_compressed(&fixture(path)).lines().map(parse).collect()
@@ -27,8 +27,8 @@ pub struct Host(TempDir);
 
 impl Host {
     pub fn unpack(archive: &str) -> Self {
-        let directory = tempfile::tempdir().expect("a temporary directory can be created");
-        tar::Archive::new(open(&fixture(archive))).unpack(&directory).expect("the archive can be unpacked");
+        let directory = tempfile::tempdir().expect("failed to create a temporary directory");
+        tar::Archive::new(open(&fixture(archive))).unpack(&directory).expect("failed to unpack the archive");
         Self(directory)
     }
 
@@ -46,7 +46,7 @@ impl Host {
         }
         paths.sort();
         assert!(!paths.is_empty(), "no file matches {pattern}");
-        paths.iter().map(|path| fs::read(path).expect("the file can be read")).collect()
+        paths.iter().map(|path| fs::read(path).expect("failed to read the file")).collect()
     }
 
     /// Returns the content of the only file that matches `pattern`.
@@ -70,7 +70,7 @@ fn open(path: &Path) -> GzDecoder<File> {
 
 pub(crate) fn read_compressed(path: &Path) -> String {
     let mut text = String::new();
-    open(path).read_to_string(&mut text).expect("the fixture is compressed text");
+    open(path).read_to_string(&mut text).expect("the fixture is not gzip-compressed text");
     text
 }
 
@@ -79,5 +79,5 @@ pub(crate) fn to_hex(bytes: &[u8]) -> String {
 }
 
 pub(crate) fn from_hex(hex: &str) -> Vec<u8> {
-    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("the text is hex")).collect()
+    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("invalid hex")).collect()
 }

@@ -1,8 +1,7 @@
-//! The house rules that a machine can check, as tests.
+//! Project conventions that are enforced as tests.
 //!
-//! Owns nothing but the rules: who may import whom (the table of ARCHITECTURE.md), how large a file may be, what must
-//! stand at its head, what may not stand in it. A file is excepted from a rule by a line of its own,
-//! `// tidy: allow RULE: reason`.
+//! The rules cover crate dependencies (the table in `tests/imports.rs`), Markdown links, file length, module headers
+//! and forbidden constructs. A file opts out of a rule with a line of the form `// tidy: allow RULE: reason`.
 
 mod rules;
 mod tree;

@@ -1,94 +1,93 @@
-//! The rules for one file each.
+//! Rules that check one file at a time.
 
 use super::Source;
 
-/// A rule, by the name that exceptions use.
+/// A named check of a source file.
 #[derive(Debug)]
 pub struct Rule {
-    /// In `// tidy: allow NAME: reason`.
+    /// The name used in `// tidy: allow NAME: reason`.
     pub name: &'static str,
-    /// What is wrong with the file; empty: nothing.
+    /// Returns the file's violations, or an empty list if it has none.
     pub check: fn(&Source) -> Vec<String>,
 }
 
-/// Every rule.
 pub const RULES: &[Rule] = &[
-    Rule { name: "head", check: head },
-    Rule { name: "length", check: length },
-    Rule { name: "main-length", check: main_length },
-    Rule { name: "names", check: names },
-    Rule { name: "unbounded", check: unbounded },
-    Rule { name: "sleep-in-test", check: sleep_in_test },
-    Rule { name: "unfinished", check: unfinished },
-    Rule { name: "reason", check: reason },
+    Rule { name: "head", check: check_module_doc },
+    Rule { name: "length", check: check_length },
+    Rule { name: "main-length", check: check_main_length },
+    Rule { name: "names", check: check_file_name },
+    Rule { name: "unbounded", check: check_unbounded_channels },
+    Rule { name: "sleep-in-test", check: check_sleep_in_test },
+    Rule { name: "unfinished", check: check_unfinished_markers },
+    Rule { name: "reason", check: check_allow_reasons },
 ];
 
-/// Lines a file may have, its tests left out: one idea fits.
+/// Maximum lines per file, excluding tests, so that each file keeps to one responsibility.
 const LINES_MAX: usize = 500;
-/// Lines of a `main.rs`: a table of contents.
+/// Maximum lines in a `main.rs`, which should only wire modules together.
 const MAIN_LINES_MAX: usize = 80;
 
-fn head(source: &Source) -> Vec<String> {
-    let begins = source.text.lines().find(|line| !line.starts_with("#!")).unwrap_or_default();
-    if begins.starts_with("//!") {
+fn check_module_doc(source: &Source) -> Vec<String> {
+    let first_line = source.text.lines().find(|line| !line.starts_with("#!")).unwrap_or_default();
+    if first_line.starts_with("//!") {
         Vec::new()
     } else {
-        vec!["does not begin with a //! paragraph that says what it owns".to_owned()]
+        vec!["does not start with a //! comment that describes the module".to_owned()]
     }
 }
 
-fn length(source: &Source) -> Vec<String> {
+fn check_length(source: &Source) -> Vec<String> {
     let lines = source.without_tests().lines().count();
     if lines <= LINES_MAX {
         Vec::new()
     } else {
-        vec![format!("has {lines} lines without tests; {LINES_MAX} hold one idea")]
+        vec![format!("has {lines} lines excluding tests; the limit is {LINES_MAX}")]
     }
 }
 
-fn main_length(source: &Source) -> Vec<String> {
+fn check_main_length(source: &Source) -> Vec<String> {
     let lines = source.text.lines().count();
     if !source.path.ends_with("main.rs") || lines <= MAIN_LINES_MAX {
         return Vec::new();
     }
-    vec![format!("has {lines} lines; a main is a table of contents of at most {MAIN_LINES_MAX}")]
+    vec![format!("has {lines} lines; the limit for a main.rs is {MAIN_LINES_MAX}")]
 }
 
-fn names(source: &Source) -> Vec<String> {
+fn check_file_name(source: &Source) -> Vec<String> {
     let stem = source.path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
-    let says_nothing = ["utils", "util", "common", "helpers", "helper", "misc"].contains(&stem);
-    if says_nothing { vec![format!("is called {stem}, which does not say what it owns")] } else { Vec::new() }
+    let is_vague = ["utils", "util", "common", "helpers", "helper", "misc"].contains(&stem);
+    if is_vague { vec![format!("has the vague name {stem}; name it after what it contains")] } else { Vec::new() }
 }
 
-fn unbounded(source: &Source) -> Vec<String> {
+fn check_unbounded_channels(source: &Source) -> Vec<String> {
     lines_with(source, &["unbounded_channel("], "has an unbounded channel")
 }
 
-fn sleep_in_test(source: &Source) -> Vec<String> {
+fn check_sleep_in_test(source: &Source) -> Vec<String> {
     if !source.is_test() && !source.text.contains("#[cfg(test)]") {
         return Vec::new();
     }
     let tests = if source.is_test() { source.text.as_str() } else { &source.text[source.without_tests().len()..] };
-    if tests.contains("sleep(") { vec!["sleeps in a test; wait for the event".to_owned()] } else { Vec::new() }
+    if tests.contains("sleep(") { vec!["sleeps in a test; wait for the event instead".to_owned()] } else { Vec::new() }
 }
 
-fn unfinished(source: &Source) -> Vec<String> {
+fn check_unfinished_markers(source: &Source) -> Vec<String> {
     let marks = [concat!("todo", "!("), concat!("unimplemented", "!("), concat!("FIX", "ME"), concat!("TO", "DO")];
-    lines_with(source, &marks, "looks unfinished")
+    lines_with(source, &marks, "contains a marker for unfinished work")
 }
 
-fn reason(source: &Source) -> Vec<String> {
-    let silent = |line: &str| {
+fn check_allow_reasons(source: &Source) -> Vec<String> {
+    let lacks_reason = |line: &str| {
         let line = line.trim_start();
         (line.starts_with("#[allow(") || line.starts_with("#![allow("))
             && line.ends_with(")]")
             && !line.contains("reason")
     };
-    let found = source.text.lines().enumerate().filter(|(_, line)| silent(line));
-    found.map(|(number, _)| format!("line {}: an allow without a reason", number + 1)).collect()
+    let found = source.text.lines().enumerate().filter(|(_, line)| lacks_reason(line));
+    found.map(|(number, _)| format!("line {}: allow attribute without a reason", number + 1)).collect()
 }
 
-fn lines_with(source: &Source, words: &[&str], complaint: &str) -> Vec<String> {
+fn lines_with(source: &Source, words: &[&str], message: &str) -> Vec<String> {
     let found = source.text.lines().enumerate().filter(|(_, line)| words.iter().any(|word| line.contains(word)));
-    found.map(|(number, _)| format!("line {}: {complaint}", number + 1)).collect()
+    found.map(|(number, _)| format!("line {}: {message}", number + 1)).collect()
 }

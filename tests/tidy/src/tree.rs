@@ -1,32 +1,31 @@
-//! The workspace's Rust files, as text.
+//! Loads the workspace's Rust source files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// One Rust file.
+/// A Rust source file.
 #[derive(Debug)]
 pub struct Source {
-    /// From the workspace's root.
+    /// Relative to the workspace root.
     pub path: PathBuf,
-    /// All of it.
     pub text: String,
 }
 
 impl Source {
-    /// Whether the file says that the rule does not hold for it, and why.
+    /// Returns whether the file opts out of `rule` with a reason.
     #[must_use]
-    pub fn excepts(&self, rule: &str) -> bool {
+    pub fn is_exempt_from(&self, rule: &str) -> bool {
         let mark = format!("// tidy: allow {rule}: ");
         self.text.lines().any(|line| line.trim_start().strip_prefix(&mark).is_some_and(|reason| reason.len() > 10))
     }
 
-    /// The part before the tests.
+    /// Returns the text before the file's test module.
     #[must_use]
     pub fn without_tests(&self) -> &str {
         self.text.split("\n#[cfg(test)]\nmod ").next().unwrap_or_default()
     }
 
-    /// Whether the file belongs to tests, benches or examples.
+    /// Returns whether the file is a test, a benchmark or an example.
     #[must_use]
     pub fn is_test(&self) -> bool {
         let in_tests = |part: &std::ffi::OsStr| part == "tests" || part == "benches" || part == "examples";
@@ -34,34 +33,31 @@ impl Source {
     }
 }
 
-/// The workspace's root.
-///
-/// # Panics
-/// When this crate is not two folders below it.
+/// Returns the workspace root, which is two directories above this crate.
 #[must_use]
 fn root() -> &'static Path {
-    #[expect(clippy::expect_used, reason = "the crate lies at tests/tidy")]
+    #[expect(clippy::expect_used, reason = "this crate is at tests/tidy")]
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("tests/tidy has two parents")
 }
 
-/// Every Rust file that is the workspace's own.
+/// Returns every Rust file in the workspace, excluding `target` and hidden directories.
 ///
 /// # Panics
-/// When a folder can't be read.
+/// Panics if a directory or file cannot be read.
 #[must_use]
-#[expect(clippy::expect_used, reason = "a rule that can't be checked has failed")]
+#[expect(clippy::expect_used, reason = "a rule that cannot be checked has failed")]
 pub fn workspace_sources() -> Vec<Source> {
-    let mut folders = vec![root().to_owned()];
+    let mut directories = vec![root().to_owned()];
     let mut sources = Vec::new();
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).expect("the folder is readable") {
-            let path = entry.expect("the entry is readable").path();
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(&directory).expect("failed to read the directory") {
+            let path = entry.expect("failed to read the directory entry").path();
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
             if path.is_dir() && name != "target" && !name.starts_with('.') {
-                folders.push(path);
+                directories.push(path);
             } else if name.ends_with(".rs") {
-                let text = fs::read_to_string(&path).expect("the file is readable");
-                let path = path.strip_prefix(root()).expect("the file lies below the root").to_owned();
+                let text = fs::read_to_string(&path).expect("failed to read the file");
+                let path = path.strip_prefix(root()).expect("the file is under the workspace root").to_owned();
                 sources.push(Source { path, text });
             }
         }

@@ -1,18 +1,18 @@
-//! Every file keeps every rule, or says why not.
+//! Every file must follow every rule or opt out with a reason.
 
 use shoal_tidy::{RULES, workspace_sources};
 
 #[test]
-fn every_file_keeps_every_rule() {
+fn every_file_follows_every_rule() {
     let sources = workspace_sources();
     assert!(sources.len() > 20, "only {} files were found", sources.len());
-    let mut complaints = Vec::new();
+    let mut violations = Vec::new();
     for source in sources.iter().filter(|source| !source.path.starts_with("tests/tidy")) {
-        for rule in RULES.iter().filter(|rule| !source.excepts(rule.name)) {
+        for rule in RULES.iter().filter(|rule| !source.is_exempt_from(rule.name)) {
             let found = (rule.check)(source);
-            complaints
+            violations
                 .extend(found.into_iter().map(|what| format!("{}: {what} [{}]", source.path.display(), rule.name)));
         }
     }
-    assert!(complaints.is_empty(), "{} complaints:\n{}", complaints.len(), complaints.join("\n"));
+    assert!(violations.is_empty(), "{} violations:\n{}", violations.len(), violations.join("\n"));
 }

@@ -1,4 +1,4 @@
-//! Who may import whom: the table of ARCHITECTURE.md.
+//! Enforces which crates may depend on which, as listed in [`ALLOWED_DEPENDENCIES`].
 
 #![expect(clippy::unwrap_used, reason = "a rule that cannot be checked has failed")]
 
@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-/// Folder, and the crates of ours that it may name.
-const TABLE: &[(&str, &[&str])] = &[
+/// Each crate's directory and the workspace crates that it may depend on.
+const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("fs", &[]),
     ("proto/template", &[]),
     ("proto/syntax", &[]),
@@ -59,15 +59,15 @@ const TABLE: &[(&str, &[&str])] = &[
 /// Crates that may not use `shoal-fs`, because they do no I/O. Every other crate may.
 const WITHOUT_FILES: &[&str] = &["proto", "proto/template", "proto/syntax", "manager/core", "worker/core"];
 
-/// What a core may not name: anything that has effects.
+/// Crates that the sans-I/O cores may not depend on, mostly because they have side effects.
 const BANNED_IN_CORES: &[&str] = &["tokio", "tonic", "hyper", "nix", "rustix", "libc", "rand", "time", "anyhow"];
 
-fn manifest(folder: &str) -> String {
+fn manifest(directory: &str) -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
-    fs::read_to_string(root.join(folder).join("Cargo.toml")).unwrap()
+    fs::read_to_string(root.join(directory).join("Cargo.toml")).unwrap()
 }
 
-/// Names in `[dependencies]` and `[build-dependencies]`; what tests need is their own affair.
+/// Returns the names in `[dependencies]` and `[build-dependencies]`. Dev-dependencies are unrestricted.
 fn dependencies(manifest: &str) -> BTreeSet<String> {
     let mut inside = false;
     let mut names = BTreeSet::new();
@@ -82,29 +82,30 @@ fn dependencies(manifest: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn no_crate_imports_upward() {
-    for (folder, allowed) in TABLE {
-        let is_allowed = |name: &str| allowed.contains(&name) || name == "shoal-fs" && !WITHOUT_FILES.contains(folder);
+fn crates_depend_only_on_allowed_crates() {
+    for (directory, allowed) in ALLOWED_DEPENDENCIES {
+        let is_allowed =
+            |name: &str| allowed.contains(&name) || name == "shoal-fs" && !WITHOUT_FILES.contains(directory);
         let ours = |name: &String| name.starts_with("shoal") && !is_allowed(name);
-        let wrong: Vec<String> = dependencies(&manifest(folder)).into_iter().filter(ours).collect();
-        assert!(wrong.is_empty(), "{folder} may not import {wrong:?}");
+        let wrong: Vec<String> = dependencies(&manifest(directory)).into_iter().filter(ours).collect();
+        assert!(wrong.is_empty(), "{directory} may not depend on {wrong:?}");
     }
 }
 
 #[test]
-fn the_table_is_whole() {
+fn table_lists_every_workspace_member() {
     let members: BTreeSet<String> = manifest(".")
         .split_once("members = [")
         .and_then(|(_, rest)| rest.split_once(']'))
         .map(|(list, _)| list.split(',').map(|name| name.trim().trim_matches('"').to_owned()).collect())
         .unwrap();
     for member in members.iter().filter(|member| !member.is_empty()) {
-        assert!(TABLE.iter().any(|(folder, _)| folder == member), "{member} is not in the table");
+        assert!(ALLOWED_DEPENDENCIES.iter().any(|(directory, _)| directory == member), "{member} is not in the table");
     }
 }
 
 #[test]
-fn cores_have_no_effects() {
+fn cores_have_no_io_dependencies() {
     for core in ["manager/core", "worker/core"] {
         let wrong: Vec<String> =
             dependencies(&manifest(core)).into_iter().filter(|name| BANNED_IN_CORES.contains(&name.as_str())).collect();
@@ -113,9 +114,9 @@ fn cores_have_no_effects() {
 }
 
 #[test]
-fn nothing_below_the_door_uses_anyhow() {
-    for (folder, _) in TABLE {
-        assert!(!dependencies(&manifest(folder)).contains("anyhow"), "{folder} uses anyhow");
+fn no_crate_uses_anyhow() {
+    for (directory, _) in ALLOWED_DEPENDENCIES {
+        assert!(!dependencies(&manifest(directory)).contains("anyhow"), "{directory} uses anyhow");
     }
 }
 

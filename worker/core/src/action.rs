@@ -1,8 +1,9 @@
-//! What the core wants done: data, complete and printable. Whoever performs an action chooses nothing.
+//! The actions that the core requests. They are complete, printable data, so the executor makes no decisions.
 //!
-//! Order matters in one way: what `PersistAssignments` and `PersistEnded` say is noted before any action after them begins,
-//! and how tasks ended is on disk before any `Report` after it, as [`Ledger`](crate::Ledger) has it. Apart from that,
-//! actions run side by side. Each `Pull`, network and task action is answered by one input.
+//! There are two ordering rules, which [`WriteQueue`](crate::WriteQueue) implements. The data of `PersistAssignments`
+//! and `PersistEnded` is recorded before any later action starts, and terminal task states are on disk before any later
+//! `Report`. Otherwise actions run concurrently. Each `Pull`, network action and task action gets one input as its
+//! result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,203 +12,161 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{
-    AssignmentSet, GuestId, GuestWish, HostAttachment, Labels, NetworkAssignment, NetworkAttachment, NetworkId, NodeId,
-    PathFaults, Peers, PortConfig, ProbedHost, PullCredentials, Revision, SensitiveBytes, ServiceSet, Task, TaskId,
-    TaskReport, TaskStatus, Timestamp, Verification,
+    AssignmentSet, AttachmentId, AttachmentSpec, HostAttachment, Labels, NetworkAssignment, NetworkAttachment,
+    NetworkId, NodeId, PathFaults, Peers, PortConfig, ProbedHost, PullCredentials, Revision, SensitiveBytes,
+    ServiceSet, Task, TaskId, TaskReport, TaskStatus, Timestamp, Verification,
 };
 
-/// Names a pull, from its action to its result.
+/// Identifies a pull, to match its result to its action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PullId(pub u64);
 
-/// One thing to be done.
+/// One thing for the shell to do. Each variant names the inputs that report its result.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Action {
-    /// Write the assignments, whole. Only the last of several needs to reach the disk.
+    /// Persist the complete assignments. Only the last of several needs to reach the disk.
     PersistAssignments(Arc<AssignmentSet>),
-    /// Write how tasks ended, whole. Only the last of several needs to reach the disk.
+    /// Persist the terminal states of all tasks. Only the last of several needs to reach the disk.
     PersistEnded(Arc<BTreeMap<TaskId, TaskStatus>>),
-    /// Bring an image to this host. `ImageReady` or `ImageFailed`.
+    /// Pull an image. Result: `ImageReady` or `ImageFailed`.
     Pull {
         /// Echoed by the result.
         pull: PullId,
-        /// Reference as in the spec.
+        /// The image reference from the spec.
         image: String,
-        /// For the registry.
         credentials: Option<PullCredentials>,
     },
-    /// Nobody waits for this pull any more. No result is expected; one that comes is ignored.
-    CancelPull {
-        /// Which.
-        pull: PullId,
-    },
-    /// Make a network on this host, or change it. `NetworkReady` or `NetworkFailed`.
-    EnsureNetwork {
-        /// Which.
-        network: NetworkId,
-        /// How it should be.
-        assignment: NetworkAssignment,
-    },
-    /// Remove a network from this host. `NetworkRemoved` or `NetworkFailed`.
-    RemoveNetwork {
-        /// Which.
-        network: NetworkId,
-    },
-    /// Set all other hosts of a network. `PeersSet` or `NetworkFailed`.
-    SetPeers {
-        /// Which.
-        network: NetworkId,
-        /// All of them.
-        peers: Arc<Peers>,
-    },
-    /// Set where new connections lead: published ports, names and virtual addresses. `ServicesSet` or `ServicesFailed`.
+    /// Cancel a pull that no task needs any more. Any result that still arrives is ignored.
+    CancelPull { pull: PullId },
+    /// Create or update a network on this host. Result: `NetworkReady` or `NetworkFailed`.
+    EnsureNetwork { network: NetworkId, assignment: NetworkAssignment },
+    /// Remove a network from this host. Result: `NetworkRemoved` or `NetworkFailed`.
+    RemoveNetwork { network: NetworkId },
+    /// Set the complete list of other hosts on a network. Result: `PeersSet` or `NetworkFailed`.
+    SetPeers { network: NetworkId, peers: Arc<Peers> },
+    /// Set the backends of published ports, DNS names and virtual IPs. Result: `ServicesSet` or `ServicesFailed`.
     SetServices(Arc<ServiceSet>),
-    /// Ask these hosts again and again whether they can be reached on a network, and by how long packets. `PathFaults`,
-    /// whenever that changes.
+    /// Probe these hosts periodically for reachability and path MTU. Result: `PathFaults`, whenever the faults change.
     Probe {
-        /// Over which; without one, nobody is answered either.
+        /// The network to probe on. Without one, incoming probes are not answered either.
         network: Option<NetworkId>,
-        /// All hosts to ask.
+        /// The complete list of hosts to probe.
         hosts: BTreeMap<NodeId, ProbedHost>,
     },
-    /// Compare what the kernel shows with what it was told, and tell it anew what differs. `Verified`.
+    /// Compare the kernel state with the desired state and repair it. Result: `Verified`.
     Verify {
         /// Echoed by the result.
         number: u64,
     },
-    /// Make a task's network namespace and interfaces. `EndpointReady` or `OperationFailed`.
+    /// Create a task's network namespace and interfaces. Result: `EndpointReady` or `OperationFailed`.
     CreateEndpoint(EndpointPlan),
-    /// Make a task's container, not started. `ContainerCreated` or `OperationFailed`. A container of this task that is
-    /// there already, made before a crash, is the result.
+    /// Create a task's container without starting it. If one already exists from before a crash, use that. Result:
+    /// `ContainerCreated` or `OperationFailed`.
     CreateContainer {
-        /// All of the task: spec, name, labels. Its templates are expanded.
+        /// The complete task, with its templates expanded.
         task: Box<Task>,
-        /// As `ImageReady` named it.
+        /// The image as identified by `ImageReady`.
         image: String,
-        /// Which network namespace it gets.
         namespace: NetworkNamespace,
-        /// Its secrets and configs.
+        /// The container's secrets and configs.
         files: Vec<ContainerFile>,
     },
-    /// Start it. `ContainerStarted` or `OperationFailed`.
-    StartContainer {
-        /// Whose.
-        task: TaskId,
-        /// Which.
-        container: String,
-    },
-    /// Wait until something in a task's network namespace listens on each of these TCP ports. `PortsAwaited`.
+    /// Start a container. Result: `ContainerStarted` or `OperationFailed`.
+    StartContainer { task: TaskId, container: String },
+    /// Wait until each of these TCP ports has a listener in a task's network namespace. Result: `PortsAwaited`.
     AwaitPorts {
-        /// Whose.
         task: TaskId,
-        /// All of them.
         ports: BTreeSet<u16>,
-        /// After this long it goes on without.
+        /// The timeout, after which the task continues regardless.
         limit: Duration,
     },
-    /// Send the signal, and kill when the grace period has passed. `ContainerExited`, then `StopDone`; or
-    /// `OperationFailed`.
+    /// Send the stop signal, and kill the container after the grace period. Result: `ContainerExited` followed by
+    /// `StopDone`, or `OperationFailed`.
     StopContainer {
-        /// Whose.
         task: TaskId,
-        /// Which.
         container: String,
-        /// The spec's; `None`: the image's, else SIGTERM.
+        /// The signal from the spec. If `None`, the image's is used, or else SIGTERM.
         signal: Option<String>,
-        /// From the signal to the kill.
+        /// The time between the signal and the kill.
         grace: Duration,
     },
-    /// Remove interfaces and namespace. `EndpointRemoved` or `OperationFailed`.
-    RemoveEndpoint {
-        /// Whose.
-        task: TaskId,
-    },
-    /// Remove the container, its file system and its logs. `ContainerRemoved` or `OperationFailed`.
+    /// Remove a task's interfaces and namespace. Result: `EndpointRemoved` or `OperationFailed`.
+    RemoveEndpoint { task: TaskId },
+    /// Remove a container with its file system and logs. Result: `ContainerRemoved` or `OperationFailed`.
     RemoveContainer {
-        /// Whose.
         task: TaskId,
-        /// Which.
         container: String,
-        /// Whether the task is forgotten with it; else another container follows and anonymous volumes stay.
+        /// Whether this is the task's last container. If not, another follows and anonymous volumes are kept.
         last: bool,
     },
-    /// Tell the leader. Only while a session is up.
+    /// Send task statuses to the leader. Issued only while a session is up.
     Report {
-        /// Rises by one each; echoed by `ReportsAcknowledged`.
+        /// Increases by one with each report. Echoed by `ReportsAcknowledged`.
         sequence: u64,
-        /// At most one a task.
+        /// At most one per task.
         reports: Vec<TaskReport>,
     },
-    /// Tell the leader that this host's kernel shows the assignments of this revision.
-    Applied {
-        /// Which.
-        revision: Revision,
-    },
-    /// Tell the leader what is wrong with the ways to other hosts: all of it. Only while a session is up.
-    TellPathFaults(PathFaults),
-    /// Tell the leader which containers of persons should be on networks of the swarm: all of them.
-    TellGuests(BTreeMap<GuestId, GuestWish>),
-    /// Tell the leader what came of the comparison that it asked for.
-    TellVerified(Verification),
-    /// Ask the leader to renew this host's lease. Only while a session is up. `LeaseRenewed`, or nothing.
+    /// Report to the leader that this host's kernel reflects the assignments of this revision.
+    Applied { revision: Revision },
+    /// Report all current faults of the paths to other hosts to the leader. Issued only while a session is up.
+    #[serde(rename = "TellPathFaults")]
+    ReportPathFaults(PathFaults),
+    /// Send the leader the complete set of overlay attachments that standalone containers request.
+    #[serde(rename = "TellGuests")]
+    ReportAttachments(BTreeMap<AttachmentId, AttachmentSpec>),
+    /// Send the leader the result of the verification that it requested.
+    #[serde(rename = "TellVerified")]
+    ReportVerification(Verification),
+    /// Ask the leader to renew this host's lease. Issued only while a session is up. Result: `LeaseRenewed`, or none.
     RenewLease {
         /// Echoed by the result.
         number: u64,
     },
-    /// Have the keeper kill all that runs under the lease at this time, unless a later one is named before.
-    HoldLease {
-        /// When.
-        until: Timestamp,
-    },
-    /// A difference did not fit: ask for the whole set, by a new session.
+    /// Make the keeper (the container supervisor) kill all leased containers at this time, unless the deadline is
+    /// extended first.
+    HoldLease { until: Timestamp },
+    /// An incremental update did not apply. Start a new session to get the full assignments.
     Resync,
-    /// Give a `Tick` at this time; replaces the last one asked for.
-    ArmTimer {
-        /// When.
-        at: Timestamp,
-    },
+    /// Deliver a `Tick` at this time. Replaces any earlier timer.
+    ArmTimer { at: Timestamp },
 }
 
-/// A file that a container may read and not change, and that is on no disk.
+/// A read-only file for a container that is never stored on disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerFile {
-    /// Absolute path inside.
+    /// The absolute path in the container.
     pub path: String,
-    /// Its owner.
     pub uid: u32,
-    /// Its group.
     pub gid: u32,
     /// Permission bits.
     pub mode: u32,
-    /// Its content.
     pub data: SensitiveBytes,
 }
 
 /// A task's network namespace and interfaces.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointPlan {
-    /// Whose.
     pub task: TaskId,
-    /// Interfaces on networks of the swarm, in order.
+    /// The interfaces on swarm networks, in order.
     pub attachments: Vec<NetworkAttachment>,
-    /// Then interfaces on networks that each host has for itself.
+    /// The interfaces on node-local networks, which follow those.
     pub per_host: Vec<HostAttachment>,
-    /// What the spec wishes of interfaces, by network.
+    /// The spec's interface options, by network.
     pub options: BTreeMap<NetworkId, Labels>,
-    /// One more on the host's bridge, for the way out.
+    /// Whether to add an interface on the gateway bridge for egress.
     pub bridge: bool,
     /// Ports in host mode.
     pub host_ports: Vec<PortConfig>,
-    /// Who is asked for names from outside; none: whom the host asks.
+    /// The upstream DNS servers. If empty, the host's are used.
     pub nameservers: Vec<String>,
 }
 
 /// Which network namespace a container gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetworkNamespace {
-    /// The host's.
+    /// The host's namespace.
     Host,
-    /// Its endpoint's.
+    /// The namespace of the task's endpoint.
     Endpoint,
 }
 
@@ -217,7 +176,7 @@ impl fmt::Display for PullId {
     }
 }
 
-/// One line, for logs and golden scripts; secrets are left out.
+/// Formats the action on one line for logs and golden scripts. Secrets are omitted.
 impl fmt::Display for Action {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -228,7 +187,7 @@ impl fmt::Display for Action {
                 set.networks.len(),
                 set.services.len()
             ),
-            Self::PersistEnded(ended) => write!(out, "persist {} ended", ended.len()),
+            Self::PersistEnded(ended) => write!(out, "persist {} terminated", ended.len()),
             Self::Pull { pull, image, credentials } => {
                 let with = if credentials.is_some() { " with credentials" } else { "" };
                 write!(out, "pull {pull} {image}{with}")
@@ -249,7 +208,7 @@ impl fmt::Display for Action {
                     let backends = service.backends.values().map(|backend| backend.address);
                     out.debug_list().entries(backends).finish()
                 })?;
-                services.names.values().try_for_each(|service| {
+                services.discovery.values().try_for_each(|service| {
                     write!(out, " {}@", service.name)?;
                     service.vip.map_or(Ok(()), |vip| write!(out, "{vip}"))?;
                     out.debug_list().entries(service.tasks.values().map(|task| task.address)).finish()
@@ -262,14 +221,14 @@ impl fmt::Display for Action {
             Self::Applied { revision } => write!(out, "applied {}", revision.0),
             Self::Probe { hosts, .. } => write!(out, "probe {}", Hosts(hosts.keys())),
             Self::Verify { number } => write!(out, "verify {number}"),
-            Self::TellVerified(Verification { number, outcome, .. }) => match outcome {
-                Ok(differences) => write!(out, "tell verified {number}: {} differences", differences.len()),
-                Err(reason) => write!(out, "tell verified {number}: {reason}"),
+            Self::ReportVerification(Verification { number, outcome, .. }) => match outcome {
+                Ok(differences) => write!(out, "report verification {number}: {} differences", differences.len()),
+                Err(reason) => write!(out, "report verification {number}: {reason}"),
             },
-            Self::TellPathFaults(faults) => write_faults(out, faults),
-            Self::TellGuests(wishes) => {
-                write!(out, "tell guests:")?;
-                wishes.values().try_for_each(|wish| write!(out, " {}@{}", wish.container, wish.network))
+            Self::ReportPathFaults(faults) => write_faults(out, faults),
+            Self::ReportAttachments(requests) => {
+                write!(out, "request attachments:")?;
+                requests.values().try_for_each(|request| write!(out, " {}@{}", request.container, request.network))
             }
             Self::RenewLease { number } => write!(out, "renew lease {number}"),
             Self::HoldLease { until } => write!(out, "hold lease until {} ms", until.0 / 1_000_000),
@@ -281,21 +240,31 @@ impl fmt::Display for Action {
 }
 
 fn write_faults(out: &mut fmt::Formatter<'_>, faults: &PathFaults) -> fmt::Result {
-    let PathFaults { silent, narrow, garbled, stalled, unsealed, detoured, filtered, taken, .. } = faults;
-    write!(out, "tell silent {}", Hosts(silent.iter()))?;
+    let PathFaults {
+        unreachable,
+        low_mtu,
+        bad_checksum,
+        tcp_black_hole,
+        tunnel_unreachable,
+        on_fallback_port,
+        tunnel_filtered,
+        ports_in_use,
+        ..
+    } = faults;
+    write!(out, "report path faults: unreachable {}", Hosts(unreachable.iter()))?;
     let others = [
-        ("narrow", narrow),
-        ("garbled", garbled),
-        ("stalled", stalled),
-        ("unsealed", unsealed),
-        ("detoured", detoured),
+        ("low-mtu", low_mtu),
+        ("bad-checksum", bad_checksum),
+        ("tcp-stalled", tcp_black_hole),
+        ("encrypted-unreachable", tunnel_unreachable),
+        ("fallback-port", on_fallback_port),
     ];
     let mut others = others.iter().filter(|(_, hosts)| !hosts.is_empty());
     others.try_for_each(|(fault, hosts)| write!(out, " {fault} {}", Hosts(hosts.iter())))?;
-    if *filtered {
+    if *tunnel_filtered {
         write!(out, " filtered")?;
     }
-    taken.iter().try_for_each(|port| write!(out, "; {port}"))
+    ports_in_use.iter().try_for_each(|port| write!(out, "; {port}"))
 }
 
 impl Action {
@@ -304,7 +273,7 @@ impl Action {
             Self::CreateEndpoint(plan) => {
                 write!(out, "create endpoint of {}:", plan.task)?;
                 plan.attachments.iter().try_for_each(|attachment| write!(out, " {}", attachment.address))?;
-                plan.per_host.iter().try_for_each(|own| write!(out, " {} {}", own.made.driver.name(), own.name))?;
+                plan.per_host.iter().try_for_each(|own| write!(out, " {} {}", own.config.driver.name(), own.name))?;
                 plan.options.values().flatten().try_for_each(|(key, value)| write!(out, " {key}={value}"))?;
                 if plan.bridge {
                     write!(out, " bridge")?;
@@ -320,18 +289,22 @@ impl Action {
             Self::StartContainer { task, .. } => write!(out, "start {task}"),
             Self::AwaitPorts { task, ports, .. } => write!(out, "await ports of {task}: {ports:?}"),
             Self::StopContainer { task, signal, grace, .. } => {
-                write!(out, "stop {task} by {} within {grace:?}", signal.as_deref().unwrap_or("the image's signal"))
+                write!(
+                    out,
+                    "stop {task} with {} within {grace:?}",
+                    signal.as_deref().unwrap_or("the image's stop signal")
+                )
             }
             Self::RemoveEndpoint { task } => write!(out, "remove endpoint of {task}"),
             Self::RemoveContainer { task, last, .. } => {
-                write!(out, "remove container of {task}{}", if *last { "" } else { ", another follows" })
+                write!(out, "remove container of {task}{}", if *last { "" } else { " to recreate it" })
             }
             _ => Ok(()),
         }
     }
 }
 
-/// How many, and the first: there may be a thousand.
+/// Formats the number of hosts and only the first three, because there may be a thousand.
 struct Hosts<I>(I);
 
 impl<'a, I: Iterator<Item = &'a NodeId> + Clone> fmt::Display for Hosts<I> {

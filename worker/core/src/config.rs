@@ -1,4 +1,4 @@
-//! What a worker core is told once: who it is, and its limits.
+//! The static configuration of a worker core: its identity and its limits.
 
 use std::time::Duration;
 
@@ -6,73 +6,73 @@ use serde::{Deserialize, Serialize};
 
 use shoal_proto::model::{NodeDescription, NodeId};
 
-/// What a worker core is told once.
+/// The static configuration of a worker core.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CoreConfig {
     /// This node.
     pub node: NodeId,
-    /// What it says of itself, for the templates of specs.
+    /// The node's description, used to expand templates in specs.
     pub description: NodeDescription,
-    /// The limits of its decisions.
     pub limits: CoreLimits,
 }
 
 impl CoreConfig {
-    /// The usual limits.
+    /// Creates a configuration with the default limits.
     #[must_use]
     pub fn new(node: NodeId, description: NodeDescription) -> Self {
         Self { node, description, limits: CoreLimits::default() }
     }
 }
 
-/// Limits of a worker's decisions.
+/// The timeouts and retry limits of a worker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CoreLimits {
-    /// From a temporary failure to the next attempt; doubles each time.
+    /// The delay before the first retry after a transient failure. It doubles with each attempt.
     pub retry_first: Duration,
-    /// The longest that it doubles to.
+    /// The maximum retry delay.
     pub retry_max: Duration,
-    /// Temporary failures of one step on the way up before the task is given up. Steps on the way down never give up.
+    /// The number of transient failures of one startup step before the task fails. Shutdown steps are retried
+    /// indefinitely.
     pub retries: u32,
-    /// From the leaving of a task that the managers have forgotten to its stop signal: the other hosts hear of it
-    /// meanwhile.
+    /// For a task that the managers have deleted: the delay between removing it from its service and sending the stop
+    /// signal, during which the other hosts are updated.
     pub drain: Duration,
-    /// How long hosts that do not acknowledge, or a service set that can't be written, may delay a stop.
+    /// The longest that a stop is delayed by hosts that do not acknowledge, or by a service set that cannot be applied.
     pub drain_max: Duration,
-    /// How long a task without a health check may take until something listens on its published ports.
+    /// How long to wait for a task without a health check to listen on its published ports.
     pub listen_max: Duration,
-    /// From a report to its repetition when it is not acknowledged.
+    /// The interval at which an unacknowledged report is resent.
     pub report_repeat: Duration,
-    /// From the stop signal to the kill, when the spec does not say.
+    /// The time between the stop signal and the kill, unless the spec sets it.
     pub stop_grace: Duration,
-    /// Between two renewals of a lease.
+    /// The interval between lease renewals.
     pub lease_renewal: Duration,
-    /// So long before a lease is over tasks are asked to end.
+    /// How long before the lease expires its tasks get the stop signal.
     pub lease_stop: Duration,
 }
 
 impl Default for CoreLimits {
     fn default() -> Self {
         Self {
-            // As swarm mode's agent: soon enough not to be noticed, rare enough not to load a registry.
+            // As in swarm mode's agent: short enough to go unnoticed, and long enough not to overload a registry.
             retry_first: Duration::from_secs(1),
-            // A registry or a disk that comes back is used within half a minute.
+            // A registry or a disk that recovers is used again within half a minute.
             retry_max: Duration::from_secs(30),
-            // With the doubling, about 15 s: then the managers may know a better node.
+            // About 15 s with the backoff. After that, the managers may find a better node.
             retries: 4,
-            // Long enough for a difference to reach the other hosts, short beside a person's patience.
+            // Long enough for an update to reach the other hosts, and short enough that users do not notice.
             drain: Duration::from_millis(300),
-            // A broken data path may not keep a task from ending.
+            // A broken data path must not keep a task from stopping.
             drain_max: Duration::from_secs(3),
-            // What starts slower than this should say by a health check when it is ready.
+            // A task that starts more slowly should use a health check to signal readiness.
             listen_max: Duration::from_secs(10),
             // Well above a round trip and a commit; reports are idempotent.
             report_repeat: Duration::from_secs(5),
-            // Docker's.
+            // Docker's default.
             stop_grace: Duration::from_secs(10),
-            // Three may be lost, or a new leader be elected, and nothing ends.
+            // Tasks survive three lost renewals or a leader election.
             lease_renewal: Duration::from_secs(2),
-            // Most programs end well within it; what does not is killed.
+            // Most programs exit well within this time, and the rest are killed.
             lease_stop: Duration::from_secs(2),
         }
     }

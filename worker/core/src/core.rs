@@ -1,11 +1,11 @@
-//! The core itself: owns the assignments and the machines, routes each input, and collects what is to be done.
+//! The worker core: owns the assignments and the state machines, routes each input, and collects the resulting actions.
 //!
-//! Its parts in files of their own: [`leased`] keeps the lease, [`pulls`] passes on what comes of images, [`services`] says
-//! where new connections may lead.
+//! [`lease`] maintains the lease, [`pulls`] passes pull results to tasks, and [`services`] computes the backends for
+//! new connections.
 //!
-//! Invariant: in the answer of `handle`, what is to be persisted comes before what is to be told.
+//! Invariant: in the result of `handle`, persist actions come before reports.
 
-mod leased;
+mod lease;
 mod pulls;
 mod services;
 
@@ -13,43 +13,43 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    AssignmentDiff, AssignmentSet, NetworkId, PayloadId, Revision, TaskId, TaskReport, TaskStatus, Timestamp,
+    AssignmentDiff, AssignmentSet, NetworkId, Revision, SecretOrConfigId, TaskId, TaskReport, TaskStatus, Timestamp,
 };
 
+use crate::attachments::Attachments;
 use crate::datapath::{DataPath, NetworkOutcome};
-use crate::guests::Guests;
 use crate::images::Images;
 use crate::lease::Lease;
 use crate::outbox::Outbox;
-use crate::payloads::Payloads;
-use crate::reach::Reach;
-use crate::step::{Step, Surroundings, decide};
-use crate::task::{ContainerFact, ImageFact, PortsFact, TaskMachine};
-use crate::turn::Turn;
+use crate::outputs::Outputs;
+use crate::peer_health::PeerHealth;
+use crate::secrets::SecretStore;
+use crate::step::{Step, StepContext, decide};
+use crate::task::{ContainerPhase, ImageStatus, PortsCheck, TaskMachine};
 use crate::verifier::Verifier;
-use crate::{Action, AdoptedContainer, CoreConfig, Input, Operation, Saved};
+use crate::{Action, AdoptedContainer, CoreConfig, Input, Operation, PersistedState};
 
-/// All that a worker decides.
+/// The state machine that makes all of a worker's decisions.
 #[derive(Debug, Clone)]
 pub struct WorkerCore {
     config: CoreConfig,
     assignments: Arc<AssignmentSet>,
-    /// Beside the assignments: never on disk.
-    payloads: Payloads,
-    /// The assignments are a manager's, not only what an empty disk left us with.
-    told: bool,
-    /// Of this session; `None` until its whole set has come.
+    /// Kept apart from the assignments, because they are never written to disk.
+    secrets: SecretStore,
+    /// Whether the assignments came from a manager, as opposed to being the empty default.
+    has_assignments: bool,
+    /// The revision in this session; `None` until the full assignments have arrived.
     revision: Option<Revision>,
-    /// The last that was said to be applied in this session.
+    /// The last revision reported as applied in this session.
     applied: Option<Revision>,
     ended: Arc<BTreeMap<TaskId, TaskStatus>>,
-    /// The containers of this worker are known.
+    /// Whether the existing containers have been adopted.
     adopted: bool,
     tasks: BTreeMap<TaskId, TaskMachine>,
     images: Images,
     datapath: DataPath,
-    reach: Reach,
-    guests: Guests,
+    peer_health: PeerHealth,
+    attachments: Attachments,
     lease: Lease,
     verifier: Verifier,
     outbox: Outbox,
@@ -57,15 +57,15 @@ pub struct WorkerCore {
 }
 
 impl WorkerCore {
-    /// A core that holds what the disk held. It acts on nothing until [`Input::Adopted`].
+    /// Creates a core from the persisted state. It takes no action until [`Input::Adopted`].
     #[must_use]
-    pub fn new(config: CoreConfig, saved: Saved) -> Self {
-        let told = saved.assignments.is_some();
+    pub fn new(config: CoreConfig, saved: PersistedState) -> Self {
+        let has_assignments = saved.assignments.is_some();
         Self {
             config,
             assignments: saved.assignments.unwrap_or_default(),
-            payloads: Payloads::default(),
-            told,
+            secrets: SecretStore::default(),
+            has_assignments,
             revision: None,
             applied: None,
             ended: saved.ended,
@@ -73,8 +73,8 @@ impl WorkerCore {
             tasks: BTreeMap::new(),
             images: Images::default(),
             datapath: DataPath::default(),
-            reach: Reach::default(),
-            guests: Guests::default(),
+            peer_health: PeerHealth::default(),
+            attachments: Attachments::default(),
             lease: Lease::default(),
             verifier: Verifier::default(),
             outbox: Outbox::default(),
@@ -82,112 +82,110 @@ impl WorkerCore {
         }
     }
 
-    /// Takes one input and says what is to be done, in order.
+    /// Handles one input and returns the actions to perform, in order.
     pub fn handle(&mut self, now: Timestamp, input: Input) -> Vec<Action> {
-        let mut turn = Turn { now, ..Turn::default() };
-        self.take(input, &mut turn);
+        let mut out = Outputs { now, ..Outputs::default() };
+        self.dispatch(input, &mut out);
         if self.adopted {
-            self.keep_lease(&mut turn);
-            self.step_tasks(&mut turn);
-            self.step_datapath(&mut turn);
+            self.maintain_lease(&mut out);
+            self.step_tasks(&mut out);
+            self.step_datapath(&mut out);
         }
-        self.tell(&mut turn);
-        self.arm(&mut turn);
-        turn.actions
+        self.emit_reports(&mut out);
+        self.arm_timer(&mut out);
+        out.actions
     }
 
-    /// The secrets and configs that the worker holds.
-    pub fn payloads(&self) -> impl Iterator<Item = PayloadId> {
-        self.payloads.ids()
+    /// Returns the IDs of the secrets and configs that the worker holds.
+    pub fn secret_config_ids(&self) -> impl Iterator<Item = SecretOrConfigId> {
+        self.secrets.ids()
     }
 
-    /// What the worker was last told.
+    /// Returns the latest assignments.
     #[must_use]
     pub fn assignments(&self) -> &AssignmentSet {
         &self.assignments
     }
 
-    /// How far a task is; `None` when it is not this worker's.
+    /// Returns a task's status, or `None` if the task is not assigned to this worker.
     #[must_use]
     pub fn status(&self, task: TaskId) -> Option<&TaskStatus> {
         self.tasks.get(&task).filter(|machine| machine.assigned.is_some()).map(|machine| &machine.status)
     }
 
-    /// Whether nothing is left of any task and any network: all were withdrawn and cleaned up.
+    /// Returns whether all tasks and networks have been unassigned and cleaned up.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.adopted && self.assignments.tasks.is_empty() && self.tasks.is_empty() && self.datapath.is_empty()
     }
 
-    /// Who and within which limits.
     #[must_use]
     pub fn config(&self) -> &CoreConfig {
         &self.config
     }
 
-    fn take(&mut self, input: Input, turn: &mut Turn) {
+    fn dispatch(&mut self, input: Input, out: &mut Outputs) {
         match input {
             Input::SessionUp => {
                 self.revision = None;
                 self.applied = None;
-                self.reach.forget_told();
-                self.guests.forget_told();
-                self.lease.ask_anew();
-                self.verifier.forget();
+                self.peer_health.reset_session();
+                self.attachments.reset_session();
+                self.lease.reset_session();
+                self.verifier.reset_session();
                 self.outbox.connect(self.tasks.values().filter(|m| m.assigned.is_some() && !m.withdrawn).map(|m| m.id));
             }
             Input::SessionDown => {
                 self.revision = None;
                 self.applied = None;
-                self.guests.forget_told();
-                self.verifier.forget();
+                self.attachments.reset_session();
+                self.verifier.reset_session();
                 self.outbox.disconnect();
             }
-            Input::Assignments(diff) => self.assign(diff, turn),
+            Input::Assignments(diff) => self.assign(diff, out),
             Input::LeaseRenewed { number } => {
-                turn.actions.extend(self.lease.renewed(number).map(|until| Action::HoldLease { until }));
-                turn.touched
-                    .extend(self.tasks.values().filter(|machine| machine.is_leased()).map(|machine| machine.id));
+                out.actions.extend(self.lease.renewed(number).map(|until| Action::HoldLease { until }));
+                out.touched.extend(self.tasks.values().filter(|machine| machine.is_leased()).map(|machine| machine.id));
             }
             Input::ReportsAcknowledged { sequence } => self.outbox.acknowledged(sequence),
             Input::NetworksFound(found) => self.datapath.adopt(found),
-            Input::Adopted(found) => self.adopt(found, turn),
-            Input::ImageComes { pull, progress } => self.image_comes(pull, &progress),
-            Input::ImageReady { pull, image } => self.image_ready(pull, &image, turn),
-            Input::ImageFailed { pull, failure } => self.image_failed(pull, &failure, turn),
-            Input::NetworkReady { network } => self.network_done(network, NetworkOutcome::Ready, turn),
-            Input::NetworkRemoved { network } => self.network_done(network, NetworkOutcome::Removed, turn),
-            Input::PeersSet { network } => self.network_done(network, NetworkOutcome::PeersSet, turn),
-            Input::NetworkFailed { network, .. } => self.datapath.failed(network, turn.now, &self.config.limits),
+            Input::Adopted(found) => self.adopt(found, out),
+            Input::ImageProgress { pull, progress } => self.image_progress(pull, &progress),
+            Input::ImageReady { pull, image } => self.image_ready(pull, &image, out),
+            Input::ImageFailed { pull, failure } => self.image_failed(pull, &failure, out),
+            Input::NetworkReady { network } => self.network_done(network, NetworkOutcome::Ready, out),
+            Input::NetworkRemoved { network } => self.network_done(network, NetworkOutcome::Removed, out),
+            Input::PeersSet { network } => self.network_done(network, NetworkOutcome::PeersSet, out),
+            Input::NetworkFailed { network, .. } => self.datapath.failed(network, out.now, &self.config.limits),
             Input::ServicesSet => {
                 self.datapath.services_done();
-                turn.touched.extend(self.tasks.keys());
+                out.touched.extend(self.tasks.keys());
             }
-            Input::ServicesFailed { .. } => self.datapath.services_failed(turn.now, &self.config.limits),
+            Input::ServicesFailed { .. } => self.datapath.services_failed(out.now, &self.config.limits),
             Input::Verified { number, outcome, traffic } => {
                 if let Some(revision) = self.revision {
                     let held = (revision, &*self.assignments);
-                    turn.actions.extend(self.verifier.done(number, (outcome, traffic), held));
+                    out.actions.extend(self.verifier.done(number, (outcome, traffic), held));
                 }
             }
-            Input::PathFaults(faults) => turn.services_changed |= self.reach.set_faults(faults),
-            Input::Guests(wished) => self.guests.wish(wished),
+            Input::PathFaults(faults) => out.services_changed |= self.peer_health.set_faults(faults),
+            Input::AttachmentRequests(requests) => self.attachments.set_requests(requests),
             Input::Tick => {
                 self.armed = None;
-                self.outbox.repeat(turn.now, self.config.limits.report_repeat);
-                turn.touched.extend(self.tasks.keys());
-                turn.services_changed = true;
+                self.outbox.repeat(out.now, self.config.limits.report_repeat);
+                out.touched.extend(self.tasks.keys());
+                out.services_changed = true;
             }
-            observed => self.observe(observed, turn),
+            observed => self.observe(observed, out),
         }
     }
 
-    /// Inputs that concern one task.
-    fn observe(&mut self, input: Input, turn: &mut Turn) {
+    /// Handles an input that concerns a single task.
+    fn observe(&mut self, input: Input, out: &mut Outputs) {
         let Some(id) = input.task() else { return };
         let Some(machine) = self.tasks.get_mut(&id) else { return };
-        turn.touched.insert(id);
-        let (served, told) = (machine.serves(), machine.told());
+        out.touched.insert(id);
+        let (served, reported) = (machine.serves(), machine.reported_details());
         match input {
             Input::EndpointReady { endpoint, .. } if machine.finish(Operation::CreateEndpoint) => {
                 machine.set_endpoint(endpoint);
@@ -206,56 +204,56 @@ impl WorkerCore {
                 machine.exited(None);
             }
             Input::ContainerRemoved { .. } if machine.finish(Operation::RemoveContainer) => {
-                machine.container = ContainerFact::Absent;
+                machine.container = ContainerPhase::Absent;
                 machine.container_id = None;
             }
             Input::OperationFailed { operation, failure, .. } => {
-                machine.failed(operation, &failure, turn.now, &self.config.limits);
+                machine.failed(operation, &failure, out.now, &self.config.limits);
             }
-            Input::PortsAwaited { silent, listening, .. } if machine.ports == PortsFact::Awaited => {
-                machine.set_listeners(silent, listening);
+            Input::PortsAwaited { closed, listening, .. } if machine.ports == PortsCheck::InProgress => {
+                machine.set_listeners(closed, listening);
             }
             Input::Healthy { .. } => {
-                if let ContainerFact::Running { healthy } = &mut machine.container {
+                if let ContainerPhase::Running { healthy } = &mut machine.container {
                     *healthy = true;
                     machine.status.was_healthy = true;
                 }
             }
             Input::Unhealthy { reason, .. } if machine.is_wanted() && machine.is_running() => {
-                machine.condemned = Some(format!("task: unhealthy container: {reason}"));
+                machine.fail_reason = Some(format!("task: unhealthy container: {reason}"));
             }
             _ => {}
         }
-        turn.services_changed |= served != machine.serves();
-        if told != machine.told() && !machine.withdrawn {
+        out.services_changed |= served != machine.serves();
+        if reported != machine.reported_details() && !machine.withdrawn {
             self.outbox.changed(id);
         }
     }
 
-    fn assign(&mut self, mut diff: AssignmentDiff, turn: &mut Turn) {
+    fn assign(&mut self, mut diff: AssignmentDiff, out: &mut Outputs) {
         if diff.base != Revision(0) && self.revision != Some(diff.base) {
             self.revision = None;
-            turn.actions.push(Action::Resync);
+            out.actions.push(Action::Resync);
             return;
         }
         self.revision = Some(diff.result);
-        self.told = true;
+        self.has_assignments = true;
         if let Some(number) = diff.verify {
-            self.verifier.ask(number);
+            self.verifier.request(number);
         }
-        self.payloads.apply(diff.base == Revision(0), std::mem::take(&mut diff.payloads));
+        self.secrets.apply(diff.base == Revision(0), std::mem::take(&mut diff.secrets_and_configs));
         let before = Arc::clone(&self.assignments);
         Arc::make_mut(&mut self.assignments).apply(diff);
         if before != self.assignments {
-            turn.actions.push(Action::PersistAssignments(Arc::clone(&self.assignments)));
+            out.actions.push(Action::PersistAssignments(Arc::clone(&self.assignments)));
         }
         if self.adopted {
-            self.take_over(turn);
+            self.apply_assignments(out);
         }
     }
 
-    /// Brings machines and data path in line with the assignments.
-    fn take_over(&mut self, turn: &mut Turn) {
+    /// Updates the task machines and the data path from the assignments.
+    fn apply_assignments(&mut self, out: &mut Outputs) {
         for (id, machine) in &mut self.tasks {
             machine.withdrawn |= !self.assignments.tasks.contains_key(id);
         }
@@ -263,13 +261,14 @@ impl WorkerCore {
             match self.tasks.get_mut(id) {
                 Some(machine) => {
                     if machine.withdrawn {
-                        // It was found before its task was known, or comes back before all of it was gone.
+                        // The container was adopted before its task was known, or the task was reassigned before
+                        // cleanup finished.
                         self.outbox.changed(*id);
                     }
                     machine.assign(assigned);
                 }
                 None => {
-                    let machine = TaskMachine::assigned(assigned, self.ended.get(id).cloned(), turn.now);
+                    let machine = TaskMachine::assigned(assigned, self.ended.get(id).cloned(), out.now);
                     self.tasks.insert(*id, machine);
                     self.outbox.changed(*id);
                 }
@@ -279,54 +278,54 @@ impl WorkerCore {
             machine.drained = self.assignments.drained.contains_key(id);
         }
         self.datapath.assign(&self.assignments);
-        turn.services_changed = true;
-        turn.touched.extend(self.tasks.keys());
+        out.services_changed = true;
+        out.touched.extend(self.tasks.keys());
     }
 
-    fn adopt(&mut self, found: Vec<AdoptedContainer>, turn: &mut Turn) {
+    fn adopt(&mut self, found: Vec<AdoptedContainer>, out: &mut Outputs) {
         if std::mem::replace(&mut self.adopted, true) {
             return;
         }
         Arc::make_mut(&mut self.ended).retain(|task, _| self.assignments.tasks.contains_key(task));
-        self.take_over(turn);
+        self.apply_assignments(out);
         for container in found {
             let id = container.task;
-            self.tasks.entry(id).or_insert_with(|| TaskMachine::stray(id, turn.now)).adopt(container);
+            self.tasks.entry(id).or_insert_with(|| TaskMachine::stray(id, out.now)).adopt(container);
         }
-        turn.touched.extend(self.tasks.keys());
+        out.touched.extend(self.tasks.keys());
     }
 
-    fn network_done(&mut self, network: NetworkId, outcome: NetworkOutcome, turn: &mut Turn) {
+    fn network_done(&mut self, network: NetworkId, outcome: NetworkOutcome, out: &mut Outputs) {
         self.datapath.done(network, outcome);
-        turn.touched.extend(self.tasks.keys());
+        out.touched.extend(self.tasks.keys());
     }
 
-    fn step_tasks(&mut self, turn: &mut Turn) {
-        for id in std::mem::take(&mut turn.touched) {
-            while self.step_task(id, turn) {}
+    fn step_tasks(&mut self, out: &mut Outputs) {
+        for id in std::mem::take(&mut out.touched) {
+            while self.step_task(id, out) {}
         }
     }
 
-    /// Performs one step of a task. Says whether another may follow.
-    fn step_task(&mut self, id: TaskId, turn: &mut Turn) -> bool {
+    /// Performs one step of a task. Returns whether another may follow.
+    fn step_task(&mut self, id: TaskId, out: &mut Outputs) -> bool {
         let Some(machine) = self.tasks.get(&id) else { return false };
-        if !self.told && machine.assigned.is_none() {
-            // Whose container this is will be known with the first assignments.
+        if !self.has_assignments && machine.assigned.is_none() {
+            // The first assignments will show whether this container is still wanted.
             return false;
         }
-        let around = Surroundings {
-            now: turn.now,
+        let context = StepContext {
+            now: out.now,
             limits: &self.config.limits,
             assignments: &self.assignments,
-            payloads: &self.payloads,
+            secrets: &self.secrets,
             datapath: &self.datapath,
             lease: &self.lease,
         };
-        let step = decide(machine, &around);
-        self.note(id, step, turn)
+        let step = decide(machine, &context);
+        self.apply_step(id, step, out)
     }
 
-    fn note(&mut self, id: TaskId, step: Step, turn: &mut Turn) -> bool {
+    fn apply_step(&mut self, id: TaskId, step: Step, out: &mut Outputs) -> bool {
         let Some(machine) = self.tasks.get_mut(&id) else { return false };
         let served = machine.serves();
         match step {
@@ -338,138 +337,140 @@ impl WorkerCore {
                 machine.wake = Some(at);
                 return false;
             }
-            Step::Reach(state, message) => {
-                machine.raise(state, &message, turn.now);
+            Step::Advance(state, message) => {
+                machine.advance(state, &message, out.now);
                 self.outbox.changed(id);
             }
             Step::End(ending) => {
-                machine.end(ending, turn.now);
+                machine.end(ending, out.now);
                 if !machine.withdrawn {
                     let status = machine.status.clone();
                     Arc::make_mut(&mut self.ended).insert(id, status);
-                    turn.ended_changed = true;
+                    out.ended_changed = true;
                     self.outbox.changed(id);
                 }
             }
-            Step::Lack(why) => {
-                machine.status.error = why;
+            Step::ReportUnavailable(reason) => {
+                machine.status.error = reason;
                 self.outbox.changed(id);
             }
             Step::WantImage => {
                 let Some(task) = machine.task() else { return false };
                 let container = &task.spec.container;
                 let (pull, action) = self.images.want(id, &container.image, container.pull_credentials.as_ref());
-                machine.image = ImageFact::Waiting(pull);
-                turn.actions.extend(action);
+                machine.image = ImageStatus::Waiting(pull);
+                out.actions.extend(action);
             }
             Step::LeaveImage => {
-                if let ImageFact::Waiting(pull) = std::mem::replace(&mut machine.image, ImageFact::Unknown) {
-                    turn.actions.extend(self.images.leave(id, pull));
+                if let ImageStatus::Waiting(pull) = std::mem::replace(&mut machine.image, ImageStatus::Unknown) {
+                    out.actions.extend(self.images.leave(id, pull));
                 }
             }
             Step::AwaitPorts(ports, limit) => {
-                machine.ports = PortsFact::Awaited;
-                turn.actions.push(Action::AwaitPorts { task: id, ports, limit });
+                machine.ports = PortsCheck::InProgress;
+                out.actions.push(Action::AwaitPorts { task: id, ports, limit });
             }
             Step::BeginStop => {
-                let led_to = machine.task().is_some_and(|task| self.datapath.may_serve(task.service, id));
-                if machine.begin_stop(led_to, turn.now) {
+                let is_backend = machine.task().is_some_and(|task| self.datapath.may_serve(task.service, id));
+                if machine.begin_stop(is_backend, out.now) {
                     self.outbox.changed(id);
                 }
-                turn.services_changed = true;
+                out.services_changed = true;
             }
-            Step::NoteLeft => {
+            Step::MarkLocallyDrained => {
                 if let Some(stop) = &mut machine.stop {
-                    stop.left_at = Some(turn.now);
+                    stop.drained_at = Some(out.now);
                 }
             }
             Step::Perform(operation) => {
-                if !self.begin(id, operation, turn) {
+                if !self.begin_operation(id, operation, out) {
                     return false;
                 }
             }
             Step::Forget => {
-                self.forget(id, turn);
+                self.forget(id, out);
                 return false;
             }
         }
-        turn.services_changed |= self.tasks.get(&id).is_some_and(|machine| served != machine.serves());
+        out.services_changed |= self.tasks.get(&id).is_some_and(|machine| served != machine.serves());
         true
     }
 
-    fn forget(&mut self, id: TaskId, turn: &mut Turn) {
+    fn forget(&mut self, id: TaskId, out: &mut Outputs) {
         self.tasks.remove(&id);
         self.outbox.forget(id);
         if self.ended.contains_key(&id) {
             Arc::make_mut(&mut self.ended).remove(&id);
-            turn.ended_changed = true;
+            out.ended_changed = true;
         }
     }
 
-    /// Has an operation performed. Says whether anything has changed.
-    fn begin(&mut self, id: TaskId, operation: Operation, turn: &mut Turn) -> bool {
+    /// Starts an operation. Returns whether anything changed.
+    fn begin_operation(&mut self, id: TaskId, operation: Operation, out: &mut Outputs) -> bool {
         let Some(machine) = self.tasks.get_mut(&id) else { return false };
-        match machine.action_for(operation, &self.config, &self.payloads) {
+        match machine.action_for(operation, &self.config, &self.secrets) {
             Ok(None) => return false,
             Ok(Some(action)) => {
                 machine.operation = Some(operation);
-                turn.actions.push(action);
+                out.actions.push(action);
             }
             Err(failure) => {
-                machine.note_failure(&failure, turn.now, &self.config.limits);
+                machine.record_failure(&failure, out.now, &self.config.limits);
                 self.outbox.changed(id);
             }
         }
         true
     }
 
-    fn step_datapath(&mut self, turn: &mut Turn) {
-        if turn.services_changed {
-            self.datapath.assign_services(self.services_wanted());
+    fn step_datapath(&mut self, out: &mut Outputs) {
+        if out.services_changed {
+            self.datapath.assign_services(self.desired_services());
         }
-        turn.actions.extend(self.reach.probe(self.config.node, self.datapath.mesh()));
-        let (tasks, guests) = (&self.tasks, &self.guests);
-        let in_use = |network| guests.are_on(network) || tasks.values().any(|machine| machine.has_endpoint_on(network));
-        if self.told {
-            turn.actions.extend(self.datapath.step(turn.now, in_use));
+        out.actions.extend(self.peer_health.probe(self.config.node, self.datapath.mesh()));
+        let (tasks, attachments) = (&self.tasks, &self.attachments);
+        let in_use = |network| {
+            attachments.uses_network(network) || tasks.values().any(|machine| machine.has_endpoint_on(network))
+        };
+        if self.has_assignments {
+            out.actions.extend(self.datapath.step(out.now, in_use));
         }
         if let Some(revision) = self.revision
             && self.applied != Some(revision)
             && self.datapath.is_settled()
         {
             self.applied = Some(revision);
-            turn.actions.push(Action::Applied { revision });
+            out.actions.push(Action::Applied { revision });
         }
         if self.revision.is_some() && self.datapath.is_settled() {
-            turn.actions.extend(self.verifier.step());
+            out.actions.extend(self.verifier.step());
         }
     }
 
-    /// Adds what is to be told, after what is to be on disk first.
-    fn tell(&mut self, turn: &mut Turn) {
-        if turn.ended_changed {
-            turn.actions.insert(0, Action::PersistEnded(Arc::clone(&self.ended)));
+    /// Appends the reports, and puts the persist action that they depend on first.
+    fn emit_reports(&mut self, out: &mut Outputs) {
+        if out.ended_changed {
+            out.actions.insert(0, Action::PersistEnded(Arc::clone(&self.ended)));
         }
         if self.outbox.is_connected() {
-            turn.actions.extend(self.reach.tell());
-            // Before its whole set has come it is not known what the leader has.
-            turn.actions.extend(self.revision.and_then(|_| self.guests.tell(&self.assignments.guests)));
+            out.actions.extend(self.peer_health.report());
+            // The leader's attachments are unknown until the full assignments arrive.
+            out.actions.extend(self.revision.and_then(|_| self.attachments.report(&self.assignments.attachments)));
         }
-        if let Some((sequence, tasks)) = self.outbox.take(turn.now) {
+        if let Some((sequence, tasks)) = self.outbox.take(out.now) {
             let statuses = tasks.iter().filter_map(|task| self.tasks.get(task));
             let reports =
                 statuses.map(|machine| TaskReport { task: machine.id, status: machine.status.clone() }).collect();
-            turn.actions.push(Action::Report { sequence, reports });
+            out.actions.push(Action::Report { sequence, reports });
         }
     }
 
-    fn arm(&mut self, turn: &mut Turn) {
+    fn arm_timer(&mut self, out: &mut Outputs) {
         let waits = self.tasks.values().filter_map(|machine| machine.wake);
         let repeat = self.outbox.repeat_at(self.config.limits.report_repeat);
-        let next = waits.chain(self.datapath.wake(turn.now)).chain(repeat).chain(self.lease_wake(turn.now)).min();
+        let next = waits.chain(self.datapath.wake(out.now)).chain(repeat).chain(self.lease_wake(out.now)).min();
         if next != self.armed {
             self.armed = next;
-            turn.actions.extend(next.map(|at| Action::ArmTimer { at }));
+            out.actions.extend(next.map(|at| Action::ArmTimer { at }));
         }
     }
 }

@@ -1,7 +1,8 @@
-//! Networks, peers and published services: what the kernel should show, what it was told, and the next step between.
+//! Reconciles networks, peers and published services: tracks the desired and the applied state, and chooses the next
+//! step.
 //!
-//! Leaves endpoints of tasks to the task machines, which ask here whether their networks stand and whether they still
-//! get new connections. Invariant: one operation a network and one service set are under way.
+//! The task machines own the endpoints. They query this module for whether their networks exist and whether they still
+//! receive new connections. Invariant: at most one operation per network, and one service update, is in progress.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use shoal_proto::model::{
 use crate::retry::Retry;
 use crate::{Action, CoreLimits};
 
-/// What the kernel should show and what it was told.
+/// The desired and the applied state of the data path.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DataPath {
     networks: BTreeMap<NetworkId, NetworkMachine>,
@@ -24,13 +25,13 @@ pub(crate) struct DataPath {
 struct NetworkMachine {
     wanted: Option<NetworkAssignment>,
     wanted_peers: Arc<Peers>,
-    held: Option<NetworkAssignment>,
-    held_peers: Arc<Peers>,
-    /// It was found at start, as nobody knows what.
+    applied: Option<NetworkAssignment>,
+    applied_peers: Arc<Peers>,
+    /// Whether the network was found at startup, with an unknown configuration.
     found: bool,
-    /// Nor which peers it has, until they are set.
-    has_former_peers: bool,
-    under_way: Option<NetworkStep>,
+    /// Whether it may still have unknown peers from the previous run. Cleared once the peers are set.
+    has_stale_peers: bool,
+    in_progress: Option<NetworkStep>,
     retry: Retry,
 }
 
@@ -44,81 +45,83 @@ enum NetworkStep {
 #[derive(Debug, Clone, Default)]
 struct Services {
     wanted: Arc<ServiceSet>,
-    /// `None` until the first set was written: what an earlier process left there is not known.
-    held: Option<Arc<ServiceSet>>,
-    under_way: Option<Arc<ServiceSet>>,
+    /// `None` until the first set is applied, because the previous process's state is unknown.
+    applied: Option<Arc<ServiceSet>>,
+    in_progress: Option<Arc<ServiceSet>>,
     retry: Retry,
 }
 
 impl DataPath {
-    /// Takes over what is wanted of networks and peers.
+    /// Sets the desired networks and peers.
     pub(crate) fn assign(&mut self, set: &AssignmentSet) {
         for id in set.networks.keys() {
             self.networks.entry(*id).or_default();
         }
         for (id, machine) in &mut self.networks {
             machine.wanted = set.networks.get(id).cloned();
-            machine.wanted_peers = set.peers.on(*id).cloned().unwrap_or_default();
-            if machine.held_peers == machine.wanted_peers {
-                // Not only equal but one: that is seen without a look at a thousand hosts.
-                machine.held_peers = Arc::clone(&machine.wanted_peers);
+            machine.wanted_peers = set.peers.on_network(*id).cloned().unwrap_or_default();
+            if machine.applied_peers == machine.wanted_peers {
+                // Share the allocation, so that later comparisons need not look at a thousand hosts.
+                machine.applied_peers = Arc::clone(&machine.wanted_peers);
             }
         }
     }
 
-    /// Takes over which networks an earlier process left in the kernel.
+    /// Records the networks that a previous process left in the kernel.
     pub(crate) fn adopt(&mut self, found: Vec<NetworkId>) {
         for id in found {
             let machine = self.networks.entry(id).or_default();
-            machine.found = machine.held.is_none();
-            machine.has_former_peers |= machine.found;
+            machine.found = machine.applied.is_none();
+            machine.has_stale_peers |= machine.found;
         }
     }
 
-    /// Takes over what is wanted of services: backends of this node that should get no connections are left out already.
+    /// Sets the desired services. Backends that should get no connections must already be filtered out.
     pub(crate) fn assign_services(&mut self, wanted: ServiceSet) {
         if *self.services.wanted != wanted {
             self.services.wanted = Arc::new(wanted);
         }
     }
 
-    /// Whether a network stands, so that endpoints can be attached to it.
+    /// Returns whether a network exists, so that endpoints can be attached to it.
     pub(crate) fn is_ready(&self, network: NetworkId) -> bool {
         self.networks.get(&network).is_some_and(|machine| {
-            // One that was let go and is wanted again goes first: an endpoint on it would lose it.
-            let goes = matches!(machine.under_way, Some(NetworkStep::Remove));
-            machine.held.is_some() && machine.wanted.is_some() && !goes
+            // If the network is wanted again while it is being removed, wait for the removal; a new endpoint would lose
+            // it.
+            let is_removing = matches!(machine.in_progress, Some(NetworkStep::Remove));
+            machine.applied.is_some() && machine.wanted.is_some() && !is_removing
         })
     }
 
-    /// Whether the kernel may still send new connections to a task.
+    /// Returns whether the kernel may still send new connections to a task.
     pub(crate) fn may_serve(&self, service: ServiceId, task: TaskId) -> bool {
-        let names = |set: &Option<Arc<ServiceSet>>| set.as_ref().is_some_and(|set| set.leads_to(service, task));
-        names(&self.services.held) || names(&self.services.under_way)
+        let contains_task =
+            |set: &Option<Arc<ServiceSet>>| set.as_ref().is_some_and(|set| set.routes_to(service, task));
+        contains_task(&self.services.applied) || contains_task(&self.services.in_progress)
     }
 
-    /// Whether the kernel shows all that is wanted.
+    /// Returns whether the desired state is fully applied.
     pub(crate) fn is_settled(&self) -> bool {
-        let networks = self.networks.values().all(|machine| machine.under_way.is_none() && machine.shows_wanted());
+        let networks = self.networks.values().all(|machine| machine.in_progress.is_none() && machine.is_applied());
         let services = &self.services;
-        networks && services.under_way.is_none() && services.held.as_ref() == Some(&services.wanted)
+        networks && services.in_progress.is_none() && services.applied.as_ref() == Some(&services.wanted)
     }
 
-    /// The routing mesh's network, when it stands, and who else is on it.
+    /// Returns the ingress network and its peers, if it exists.
     pub(crate) fn mesh(&self) -> Option<(NetworkId, &Arc<Peers>)> {
         let is_mesh = |machine: &&NetworkMachine| {
-            machine.held.as_ref().is_some_and(|held| held.ingress) && machine.wanted.is_some()
+            machine.applied.as_ref().is_some_and(|applied| applied.ingress) && machine.wanted.is_some()
         };
         let (id, machine) = self.networks.iter().find(|(_, machine)| is_mesh(machine))?;
-        Some((*id, &machine.held_peers))
+        Some((*id, &machine.applied_peers))
     }
 
-    /// Whether no network is left.
+    /// Returns whether no network is left.
     pub(crate) fn is_empty(&self) -> bool {
         self.networks.is_empty()
     }
 
-    /// Names the next steps. `in_use` says whether endpoints are attached to a network.
+    /// Returns the next actions. `in_use` reports whether a network has endpoints attached.
     pub(crate) fn step(&mut self, now: Timestamp, in_use: impl Fn(NetworkId) -> bool) -> Vec<Action> {
         self.networks.retain(|_, machine| !machine.is_gone());
         let mut actions: Vec<Action> =
@@ -127,64 +130,64 @@ impl DataPath {
         actions
     }
 
-    /// When a failed step is due again.
+    /// Returns when the next retry is due.
     pub(crate) fn wake(&self, now: Timestamp) -> Option<Timestamp> {
         let networks = self.networks.values().filter_map(|machine| machine.retry.wait(now));
         networks.chain(self.services.retry.wait(now)).min()
     }
 
-    /// A step on a network is done.
+    /// Records that a step on a network has completed.
     pub(crate) fn done(&mut self, network: NetworkId, outcome: NetworkOutcome) {
         let Some(machine) = self.networks.get_mut(&network) else { return };
-        match (outcome, machine.under_way.take()) {
-            (NetworkOutcome::Ready, Some(NetworkStep::Ensure(held))) => {
-                machine.held = Some(held);
+        match (outcome, machine.in_progress.take()) {
+            (NetworkOutcome::Ready, Some(NetworkStep::Ensure(applied))) => {
+                machine.applied = Some(applied);
                 machine.found = false;
             }
-            (NetworkOutcome::PeersSet, Some(NetworkStep::SetPeers(held))) => {
-                machine.held_peers = held;
-                machine.has_former_peers = false;
+            (NetworkOutcome::PeersSet, Some(NetworkStep::SetPeers(applied))) => {
+                machine.applied_peers = applied;
+                machine.has_stale_peers = false;
             }
             (NetworkOutcome::Removed, Some(NetworkStep::Remove)) => {
-                machine.held = None;
+                machine.applied = None;
                 machine.found = false;
-                machine.held_peers = Arc::default();
+                machine.applied_peers = Arc::default();
             }
             (_, other) => {
-                // A repeated answer to an earlier step.
-                machine.under_way = other;
+                // A duplicate result of an earlier step.
+                machine.in_progress = other;
                 return;
             }
         }
         machine.retry.succeeded();
     }
 
-    /// The step under way on a network failed.
+    /// Records that the step in progress on a network has failed.
     pub(crate) fn failed(&mut self, network: NetworkId, now: Timestamp, limits: &CoreLimits) {
         if let Some(machine) = self.networks.get_mut(&network)
-            && machine.under_way.take().is_some()
+            && machine.in_progress.take().is_some()
         {
             machine.retry.failed(now, limits);
         }
     }
 
-    /// The kernel shows the service set that was under way.
+    /// Records that the service update in progress has been applied.
     pub(crate) fn services_done(&mut self) {
-        if let Some(set) = self.services.under_way.take() {
-            self.services.held = Some(set);
+        if let Some(set) = self.services.in_progress.take() {
+            self.services.applied = Some(set);
             self.services.retry.succeeded();
         }
     }
 
-    /// The kernel kept the old service set.
+    /// Records that the service update has failed and the previous services are still in effect.
     pub(crate) fn services_failed(&mut self, now: Timestamp, limits: &CoreLimits) {
-        if self.services.under_way.take().is_some() {
+        if self.services.in_progress.take().is_some() {
             self.services.retry.failed(now, limits);
         }
     }
 }
 
-/// Which step on a network is done.
+/// The kind of network step that completed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum NetworkOutcome {
     Ready,
@@ -193,23 +196,23 @@ pub(crate) enum NetworkOutcome {
 }
 
 impl NetworkMachine {
-    fn shows_wanted(&self) -> bool {
-        let shows_peers = || !self.has_former_peers && self.wanted_peers == self.held_peers;
-        self.wanted == self.held && !self.found && (self.held.is_none() || shows_peers())
+    fn is_applied(&self) -> bool {
+        let peers_applied = || !self.has_stale_peers && self.wanted_peers == self.applied_peers;
+        self.wanted == self.applied && !self.found && (self.applied.is_none() || peers_applied())
     }
 
     fn is_gone(&self) -> bool {
-        self.wanted.is_none() && self.held.is_none() && !self.found && self.under_way.is_none()
+        self.wanted.is_none() && self.applied.is_none() && !self.found && self.in_progress.is_none()
     }
 
     fn step(&mut self, id: NetworkId, now: Timestamp, in_use: impl Fn(NetworkId) -> bool) -> Option<Action> {
-        if self.under_way.is_some() || self.shows_wanted() || self.retry.wait(now).is_some() {
+        if self.in_progress.is_some() || self.is_applied() || self.retry.wait(now).is_some() {
             return None;
         }
         let (step, action) = match &self.wanted {
             None if in_use(id) => return None,
             None => (NetworkStep::Remove, Action::RemoveNetwork { network: id }),
-            Some(wanted) if self.held.as_ref() != Some(wanted) => {
+            Some(wanted) if self.applied.as_ref() != Some(wanted) => {
                 let action = Action::EnsureNetwork { network: id, assignment: wanted.clone() };
                 (NetworkStep::Ensure(wanted.clone()), action)
             }
@@ -218,17 +221,17 @@ impl NetworkMachine {
                 (NetworkStep::SetPeers(Arc::clone(&peers)), Action::SetPeers { network: id, peers })
             }
         };
-        self.under_way = Some(step);
+        self.in_progress = Some(step);
         Some(action)
     }
 }
 
 impl Services {
     fn step(&mut self, now: Timestamp) -> Option<Action> {
-        if self.under_way.is_some() || self.held.as_ref() == Some(&self.wanted) || self.retry.wait(now).is_some() {
+        if self.in_progress.is_some() || self.applied.as_ref() == Some(&self.wanted) || self.retry.wait(now).is_some() {
             return None;
         }
-        self.under_way = Some(Arc::clone(&self.wanted));
+        self.in_progress = Some(Arc::clone(&self.wanted));
         Some(Action::SetServices(Arc::clone(&self.wanted)))
     }
 }

@@ -1,6 +1,6 @@
-//! One pull for many tasks of one image.
+//! Shares one pull among all tasks that need the same image.
 //!
-//! Owns which pull serves whom. Leaves what follows from its end to the tasks that wait.
+//! Tracks which tasks wait for which pull. The tasks handle the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use shoal_proto::model::{PullCredentials, TaskId};
 
 use crate::{Action, PullId};
 
-/// The pulls under way.
+/// The pulls in progress.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Images {
     pulls: BTreeMap<PullId, Pull>,
@@ -23,16 +23,16 @@ struct Pull {
 }
 
 impl Images {
-    /// Has a task wait for an image: joins the pull under way, or begins one.
+    /// Makes a task wait for an image, by joining the pull in progress or starting one.
     pub(crate) fn want(
         &mut self,
         task: TaskId,
         image: &str,
         credentials: Option<&PullCredentials>,
     ) -> (PullId, Option<Action>) {
-        let under_way =
+        let existing =
             self.pulls.iter_mut().find(|(_, pull)| pull.image == image && pull.credentials.as_ref() == credentials);
-        if let Some((id, pull)) = under_way {
+        if let Some((id, pull)) = existing {
             pull.waiting.insert(task);
             return (*id, None);
         }
@@ -43,7 +43,7 @@ impl Images {
         (id, Some(Action::Pull { pull: id, image, credentials }))
     }
 
-    /// A task waits no longer; the last one to go cancels the pull.
+    /// Removes a task from a pull, and cancels the pull if no task is left.
     pub(crate) fn leave(&mut self, task: TaskId, id: PullId) -> Option<Action> {
         let pull = self.pulls.get_mut(&id)?;
         pull.waiting.remove(&task);
@@ -54,13 +54,13 @@ impl Images {
         Some(Action::CancelPull { pull: id })
     }
 
-    /// Who waits for a pull.
+    /// Returns the tasks that wait for a pull.
     pub(crate) fn waiting(&self, id: PullId) -> BTreeSet<TaskId> {
         self.pulls.get(&id).map(|pull| pull.waiting.clone()).unwrap_or_default()
     }
 
-    /// A pull ended, well or not: who waited for it.
-    pub(crate) fn ended(&mut self, id: PullId) -> BTreeSet<TaskId> {
+    /// Removes a pull that has succeeded or failed, and returns the tasks that waited for it.
+    pub(crate) fn finish(&mut self, id: PullId) -> BTreeSet<TaskId> {
         self.pulls.remove(&id).map(|pull| pull.waiting).unwrap_or_default()
     }
 }

@@ -1,182 +1,128 @@
-//! What the core is told: assignments from the leader, results of its actions, and observations of containers.
+//! The core's inputs: assignments from the leader, results of its actions, and container events.
 //!
-//! Leaves what follows from them to the machines. Every input may come late, twice or never: the core ignores what it
-//! did not wait for. Results name the task or pull that the action named.
+//! The state machines decide how to react. Any input may arrive late, twice or never, and the core ignores results that
+//! it is not waiting for. A result identifies the same task or pull as its action.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{
-    AssignmentDiff, GuestId, GuestWish, Listening, NetworkId, PathFaults, PortConfig, TaskExit, TaskId, TaskTraffic,
-    Timestamp,
+    AssignmentDiff, AttachmentId, AttachmentSpec, Listening, NetworkId, PathFaults, PortConfig, TaskExit, TaskId,
+    TaskTraffic, Timestamp,
 };
 
 use crate::PullId;
 
-/// One thing that the core is told.
+/// One input to the core.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Input {
-    /// A leader answered. Revisions start anew; all statuses are reported again.
+    /// A session with a leader was established. Revisions restart, and all statuses are reported again.
     SessionUp,
-    /// No leader is in reach. The last assignments stay in force.
+    /// No leader is reachable. The last assignments stay in force.
     SessionDown,
-    /// Assignments from the leader of this session, in the order in which it sent them.
+    /// Assignments from this session's leader, in the order in which it sent them.
     Assignments(AssignmentDiff),
-    /// The leader has all reports up to this one.
+    /// The leader has received all reports up to this one.
     ReportsAcknowledged {
         /// The sequence number of a `Report`.
         sequence: u64,
     },
     /// The leader renewed the lease.
     LeaseRenewed {
-        /// Of which action.
+        /// The number from `RenewLease`.
         number: u64,
     },
-    /// Networks that an earlier process left in the kernel; those that nobody wants are removed. Before `Adopted`.
+    /// The networks that a previous process left in the kernel. Unwanted ones are removed. Sent before `Adopted`.
     NetworksFound(Vec<NetworkId>),
-    /// All containers of this worker that were found at start. Comes once; nothing is done to tasks before it.
+    /// All of this worker's containers that were found at startup. Sent once; no task is touched before it.
     Adopted(Vec<AdoptedContainer>),
-    /// A pull goes on.
-    ImageComes {
-        /// Of which action.
+    /// A pull has made progress.
+    #[serde(rename = "ImageComes")]
+    ImageProgress {
         pull: PullId,
-        /// How far it is, for people.
+        /// Human-readable progress.
         progress: String,
     },
-    /// A pull is done; the image is on this host.
+    /// A pull has finished and the image is on this host.
     ImageReady {
-        /// Of which action.
         pull: PullId,
-        /// Names the image on this host for `CreateContainer`.
+        /// Identifies the local image for `CreateContainer`.
         image: String,
     },
-    /// A pull failed, and no local image serves.
-    ImageFailed {
-        /// Of which action.
-        pull: PullId,
-        /// Why.
-        failure: Failure,
-    },
+    /// A pull failed and there is no usable local image.
+    ImageFailed { pull: PullId, failure: Failure },
     /// `EnsureNetwork` is done.
-    NetworkReady {
-        /// Which.
-        network: NetworkId,
-    },
+    NetworkReady { network: NetworkId },
     /// `RemoveNetwork` is done.
-    NetworkRemoved {
-        /// Which.
-        network: NetworkId,
-    },
+    NetworkRemoved { network: NetworkId },
     /// `EnsureNetwork`, `RemoveNetwork` or `SetPeers` failed.
-    NetworkFailed {
-        /// Which.
-        network: NetworkId,
-        /// Why.
-        failure: Failure,
-    },
+    NetworkFailed { network: NetworkId, failure: Failure },
     /// `SetPeers` is done.
-    PeersSet {
-        /// Of which network.
-        network: NetworkId,
-    },
+    PeersSet { network: NetworkId },
     /// `SetServices` is done.
     ServicesSet,
-    /// `SetServices` failed; the old set still serves.
-    ServicesFailed {
-        /// Why.
-        failure: Failure,
-    },
-    /// What probes find wrong with the data path: all of it, whenever it changes, of those that `Probe` named last.
+    /// `SetServices` failed, and the previous services are still in effect.
+    ServicesFailed { failure: Failure },
+    /// All current data path faults for the hosts in the last `Probe`. Sent whenever they change.
     PathFaults(PathFaults),
-    /// The containers of persons on this host that should be on networks of the swarm: all of them, whenever that
-    /// changes, and before `Adopted`.
-    Guests(BTreeMap<GuestId, GuestWish>),
+    /// All overlay attachments that this host's standalone containers request. Sent before `Adopted` and whenever they
+    /// change.
+    #[serde(rename = "Guests")]
+    AttachmentRequests(BTreeMap<AttachmentId, AttachmentSpec>),
     /// `Verify` is done.
     Verified {
-        /// Of which action.
+        /// The number from `Verify`.
         number: u64,
-        /// What differed, a line each, and was told anew; or why it could not be compared.
+        /// One line for each difference that was repaired, or the reason why verification failed.
         outcome: Result<Vec<String>, Failure>,
-        /// What came to each task that has a network of its own.
+        /// The traffic counters of each task that has its own network namespace.
         traffic: BTreeMap<TaskId, TaskTraffic>,
     },
     /// `CreateEndpoint` is done.
-    EndpointReady {
-        /// Whose.
-        task: TaskId,
-        /// What it got.
-        endpoint: EndpointInfo,
-    },
+    EndpointReady { task: TaskId, endpoint: EndpointInfo },
     /// `RemoveEndpoint` is done.
-    EndpointRemoved {
-        /// Whose.
-        task: TaskId,
-    },
+    EndpointRemoved { task: TaskId },
     /// `CreateContainer` is done.
     ContainerCreated {
-        /// Whose.
         task: TaskId,
-        /// The container's id, a function of the task's.
+        /// The container ID, which is derived from the task ID.
         container: String,
     },
     /// `StartContainer` is done.
     ContainerStarted {
-        /// Whose.
         task: TaskId,
-        /// Its first process, in the host's numbering.
+        /// The PID of its init process in the host's PID namespace.
         pid: i32,
-        /// Whether it has a health check, so that it runs only once `Healthy` came.
+        /// Whether it has a health check, in which case the task is running only after `Healthy`.
         awaits_health: bool,
     },
-    /// A container ended, asked or not.
-    ContainerExited {
-        /// Whose.
-        task: TaskId,
-        /// How.
-        exit: ContainerExit,
-    },
-    /// `StopContainer` is done. Comes after `ContainerExited`; alone it says that the container was not there.
-    StopDone {
-        /// Whose.
-        task: TaskId,
-    },
+    /// A container exited, whether or not it was asked to stop.
+    ContainerExited { task: TaskId, exit: ContainerExit },
+    /// `StopContainer` is done. It follows `ContainerExited`; on its own it means that the container did not exist.
+    StopDone { task: TaskId },
     /// `RemoveContainer` is done.
-    ContainerRemoved {
-        /// Whose.
-        task: TaskId,
-    },
+    ContainerRemoved { task: TaskId },
     /// An operation on a task failed.
-    OperationFailed {
-        /// Whose.
-        task: TaskId,
-        /// Which.
-        operation: Operation,
-        /// Why.
-        failure: Failure,
-    },
-    /// `AwaitPorts` is over.
+    OperationFailed { task: TaskId, operation: Operation, failure: Failure },
+    /// `AwaitPorts` is done.
     PortsAwaited {
-        /// Whose.
         task: TaskId,
-        /// Those that nothing listened on when the limit had passed.
-        silent: BTreeSet<u16>,
-        /// Of which addresses the others are listened on.
+        /// The ports that had no listener at the timeout.
+        #[serde(rename = "silent")]
+        closed: BTreeSet<u16>,
+        /// The IP families on which the other ports are open.
         #[serde(default)]
         listening: Listening,
     },
     /// A container passed its health check.
-    Healthy {
-        /// Whose.
-        task: TaskId,
-    },
+    Healthy { task: TaskId },
     /// A container failed its health checks too often.
     Unhealthy {
-        /// Whose.
         task: TaskId,
-        /// What the last check said.
+        /// The output of the last check.
         reason: String,
     },
-    /// The time that `ArmTimer` asked for has come, or any other time: never harmful.
+    /// The time from `ArmTimer` has arrived. Extra ticks are harmless.
     Tick,
 }
 
@@ -187,7 +133,7 @@ impl From<PathFaults> for Input {
 }
 
 impl Input {
-    /// The task that it concerns alone.
+    /// Returns the task, if the input concerns exactly one.
     pub(crate) fn task(&self) -> Option<TaskId> {
         match self {
             Self::EndpointReady { task, .. }
@@ -206,92 +152,81 @@ impl Input {
     }
 }
 
-/// An operation on one task. A task has at most one under way.
+/// An operation on one task, named after its [`Action`](crate::Action). A task has at most one in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
-    /// `CreateEndpoint`.
     CreateEndpoint,
-    /// `CreateContainer`.
     CreateContainer,
-    /// `StartContainer`.
     StartContainer,
-    /// `StopContainer`.
     StopContainer,
-    /// `RemoveEndpoint`.
     RemoveEndpoint,
-    /// `RemoveContainer`.
     RemoveContainer,
 }
 
-/// Why something could not be done.
+/// The reason why an action failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// For people: the whole chain of causes, the outermost first.
+    /// The human-readable chain of causes, outermost first.
     pub message: String,
-    /// Whether trying again may help.
     pub kind: FailureKind,
 }
 
-/// Whether trying again may help.
+/// Whether a retry can succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FailureKind {
-    /// It may: the cause is outside and may pass.
+    /// The cause is external and may go away.
     Temporary,
-    /// It will, when something has come that is under way: attempts are not counted.
+    /// A prerequisite is still in progress. These attempts do not count against the retry limit.
     Early,
-    /// It will not: the request itself can't be served here.
+    /// The request cannot succeed on this node.
     Fatal,
 }
 
-/// A container found at start.
+/// A container that was found at startup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdoptedContainer {
-    /// Whose it is.
     pub task: TaskId,
-    /// Its id.
+    /// The container ID.
     pub container: String,
-    /// How it was found.
     pub state: AdoptedState,
-    /// Its endpoint, when that still stands.
+    /// Its endpoint, if that still exists.
     pub endpoint: Option<EndpointInfo>,
 }
 
-/// How a container was found at start.
+/// The state in which a container was found at startup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdoptedState {
-    /// Made, never started.
+    /// Created but never started.
     Created,
-    /// Running all the while.
+    /// Still running.
     Running {
-        /// Its first process.
+        /// The PID of its init process.
         pid: i32,
-        /// Since when.
         started_at: Timestamp,
-        /// Whether its last known health was good; true without a health check.
+        /// Its last known health; true if it has no health check.
         healthy: bool,
     },
-    /// It ended and the keeper knows how.
+    /// It exited, and the keeper (the container supervisor) recorded its status.
     Exited(ContainerExit),
-    /// It is gone and nobody saw how it ended: the host was restarted. Its task starts again.
+    /// It is gone without a recorded exit, because the host rebooted. Its task is started again.
     Lost,
 }
 
-/// How a container ended.
+/// How a container exited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerExit {
-    /// Exit status, or 128 + signal; and whether the kernel ended it for want of memory.
+    /// The exit code (128 + the signal number if it was killed), and whether it was OOM-killed.
     pub exit: TaskExit,
-    /// The signal that ended it.
+    /// The signal that killed it, if any.
     pub signal: Option<i32>,
-    /// When it started; zero when it did not.
+    /// Zero if it never started.
     pub started_at: Timestamp,
-    /// When it ended.
     pub finished_at: Timestamp,
 }
 
-/// What the core needs to know of a task's endpoint.
+/// The part of a task's endpoint that the core needs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointInfo {
-    /// Ports in host mode, with all numbers chosen.
+    /// The host-mode ports, with all port numbers resolved.
     pub ports: Vec<PortConfig>,
 }

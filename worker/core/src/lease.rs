@@ -1,7 +1,8 @@
-//! The lease under which this host runs tasks of which there may be one at most.
+//! The lease under which this host runs at-most-one tasks.
 //!
-//! Counts from the moment at which a renewal was asked for, not from its answer. Tasks are asked to end a little before it is over, so that most
-//! end well; the keeper kills what is left, also when this process is gone or hangs.
+//! The lease is counted from when a renewal was requested, not from when it was granted. Tasks get the stop signal
+//! shortly before it expires, so that most exit cleanly. The keeper (the container supervisor) kills the rest, even if
+//! this process is dead or hung.
 
 use std::collections::VecDeque;
 
@@ -9,43 +10,44 @@ use shoal_proto::model::{LEASE, Timestamp};
 
 use crate::CoreLimits;
 
-/// Until when it holds, and which renewals are under way.
+/// The lease's expiry and the renewals in flight.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Lease {
-    /// Zero: none was granted since this process started.
+    /// Zero if no lease has been granted since this process started.
     until: Timestamp,
-    asked: VecDeque<(u64, Timestamp)>,
+    requests: VecDeque<(u64, Timestamp)>,
     number: u64,
 }
 
 impl Lease {
-    /// Whether a task may begin, and go on.
-    pub(crate) fn holds(&self, now: Timestamp, limits: &CoreLimits) -> bool {
+    /// Returns whether a leased task may start or keep running.
+    pub(crate) fn is_valid(&self, now: Timestamp, limits: &CoreLimits) -> bool {
         now + limits.lease_stop < self.until
     }
 
-    /// Whether what runs must end. What ran when this process started goes on until the keeper says otherwise.
-    pub(crate) fn is_over(&self, now: Timestamp, limits: &CoreLimits) -> bool {
-        self.until > Timestamp::default() && !self.holds(now, limits)
+    /// Returns whether leased tasks must stop. Before the first grant, tasks from the previous process run until the
+    /// keeper kills them.
+    pub(crate) fn is_expired(&self, now: Timestamp, limits: &CoreLimits) -> bool {
+        self.until > Timestamp::default() && !self.is_valid(now, limits)
     }
 
-    /// Asks for a renewal when that is due; its number.
-    pub(crate) fn ask(&mut self, now: Timestamp, limits: &CoreLimits) -> Option<u64> {
-        if self.asked.back().is_some_and(|(_, at)| now < *at + limits.lease_renewal) {
+    /// Starts a renewal if one is due, and returns its number.
+    pub(crate) fn request_renewal(&mut self, now: Timestamp, limits: &CoreLimits) -> Option<u64> {
+        if self.requests.back().is_some_and(|(_, at)| now < *at + limits.lease_renewal) {
             return None;
         }
         self.number += 1;
-        self.asked.push_back((self.number, now));
-        // An answer to an older one would come too late to be of use.
-        while self.asked.front().is_some_and(|(_, at)| now >= *at + LEASE) {
-            self.asked.pop_front();
+        self.requests.push_back((self.number, now));
+        // A grant for an older request would already have expired.
+        while self.requests.front().is_some_and(|(_, at)| now >= *at + LEASE) {
+            self.requests.pop_front();
         }
         Some(self.number)
     }
 
-    /// A renewal was granted. Until when the lease holds by that, when that is news.
+    /// Records a granted renewal. Returns the new expiry if it extends the lease.
     pub(crate) fn renewed(&mut self, number: u64) -> Option<Timestamp> {
-        let (_, at) = self.asked.iter().find(|(asked, _)| *asked == number)?;
+        let (_, at) = self.requests.iter().find(|(requested, _)| *requested == number)?;
         let until = *at + LEASE;
         (until > self.until).then(|| {
             self.until = until;
@@ -53,14 +55,14 @@ impl Lease {
         })
     }
 
-    /// A session begins: the next renewal is asked for at once.
-    pub(crate) fn ask_anew(&mut self) {
-        self.asked.clear();
+    /// Makes the next renewal due immediately. Called when a session starts.
+    pub(crate) fn reset_session(&mut self) {
+        self.requests.clear();
     }
 
-    /// When to look again.
+    /// Returns when the next renewal is due or leased tasks must stop.
     pub(crate) fn wake(&self, now: Timestamp, limits: &CoreLimits) -> Option<Timestamp> {
-        let next = self.asked.back().map(|(_, at)| *at + limits.lease_renewal);
+        let next = self.requests.back().map(|(_, at)| *at + limits.lease_renewal);
         let end = Timestamp(self.until.0.saturating_sub(i64::try_from(limits.lease_stop.as_nanos()).unwrap_or(0)));
         next.into_iter().chain([end]).filter(|at| *at > now).min()
     }
@@ -73,19 +75,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_from_the_question() {
+    fn counts_from_the_request() {
         let (limits, second) = (CoreLimits::default(), Duration::from_secs(1));
         let at = |seconds: u32| Timestamp(1) + second * seconds;
         let mut lease = Lease::default();
-        assert!(!lease.holds(at(0), &limits) && !lease.is_over(at(0), &limits), "nobody has said anything");
-        assert_eq!(lease.ask(at(0), &limits), Some(1));
-        assert_eq!(lease.ask(at(1), &limits), None);
-        assert_eq!(lease.ask(at(2), &limits), Some(2));
-        // The answers come late, and the older one last.
+        assert!(!lease.is_valid(at(0), &limits) && !lease.is_expired(at(0), &limits), "no lease has been granted yet");
+        assert_eq!(lease.request_renewal(at(0), &limits), Some(1));
+        assert_eq!(lease.request_renewal(at(1), &limits), None);
+        assert_eq!(lease.request_renewal(at(2), &limits), Some(2));
+        // The grants arrive late and out of order.
         assert_eq!(lease.renewed(2), Some(at(12)));
         assert_eq!(lease.renewed(1), None);
         assert_eq!(lease.renewed(7), None);
-        assert!(lease.holds(at(9), &limits) && !lease.is_over(at(9), &limits));
-        assert!(lease.is_over(at(10), &limits), "time is left to end well");
+        assert!(lease.is_valid(at(9), &limits) && !lease.is_expired(at(9), &limits));
+        assert!(lease.is_expired(at(10), &limits), "tasks must get time to exit cleanly");
     }
 }

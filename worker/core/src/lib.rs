@@ -1,43 +1,49 @@
-//! All that a worker decides: which image to pull, which container to start, stop and remove, what to report.
+//! All of a worker's decisions: which images to pull, which containers to start, stop and remove, and what to report.
 //!
-//! Synchronous and deterministic: time comes with each call of [`WorkerCore::handle`], nothing is read or written here.
-//! The shell (shoal-worker) and the simulator perform the [`Action`]s and feed the results back as [`Input`]s.
+//! The core is synchronous and deterministic. It receives the time with each call of [`WorkerCore::handle`] and does no
+//! I/O. The shell (shoal-worker) or the simulator performs the [`Action`]s and feeds the results back as [`Input`]s.
 //!
-//! How it is built: [`core`](WorkerCore) owns the set of assignments and routes inputs; `task` is the machine of one task,
-//! whose `step` looks at what is wanted and what is known and names the next action; `images` shares one pull among
-//! tasks; `datapath` follows networks, peers and published services; `reach` follows which other hosts
-//! answer; `guests` tells of persons' containers on the swarm's networks; `payloads` holds secrets and configs, and makes of a spec's templates what they come to; `lease` bounds how long tasks run of which there may be one at most; `verifier` compares
-//! the kernel with the set when the leader asks; `outbox` numbers the reports; `ledger` says what waits for the disk.
+//! - [`core`](WorkerCore) owns the assignments and routes inputs.
+//! - `task` is the state machine of one task, and `step` chooses its next action from the desired and the known state.
+//! - `images` shares one pull among tasks.
+//! - `datapath` reconciles networks, peers and published services.
+//! - `peer_health` tracks which other hosts are reachable.
+//! - `attachments` reports standalone containers on swarm networks.
+//! - `secrets` holds secrets and configs and expands the templates in specs.
+//! - `lease` limits how long at-most-one tasks run without contact with the leader.
+//! - `verifier` compares the kernel state with the assignments when the leader requests it.
+//! - `outbox` numbers the reports.
+//! - `persistence` decides which actions must wait for a disk write.
 //!
-//! Invariants: one operation a task is under way; a reported state never sinks; a container is started once, unless the
-//! host was restarted; what the managers heard of a task's end is on disk.
+//! Invariants: each task has at most one operation in progress; a reported state never goes backwards; a container is
+//! started only once unless the host rebooted; a task's terminal state is on disk before it is reported to the
+//! managers.
 
 #![forbid(unsafe_code)]
-#![warn(missing_docs)]
 
 mod action;
+mod attachments;
 mod config;
 mod core;
 mod datapath;
-mod guests;
 mod images;
 mod input;
 mod lease;
-mod ledger;
 mod outbox;
-mod payloads;
-mod reach;
+mod outputs;
+mod peer_health;
+mod persisted_state;
+mod persistence;
 mod retry;
-mod saved;
+mod secrets;
 mod step;
 mod task;
-mod turn;
 mod verifier;
 
 pub use self::core::WorkerCore;
 pub use action::{Action, ContainerFile, EndpointPlan, NetworkNamespace, PullId};
 pub use config::{CoreConfig, CoreLimits};
 pub use input::{AdoptedContainer, AdoptedState, ContainerExit, EndpointInfo, Failure, FailureKind, Input, Operation};
-pub use ledger::{Ledger, Record};
-pub use saved::Saved;
+pub use persisted_state::PersistedState;
+pub use persistence::{StateUpdate, WriteQueue};
 pub use shoal_proto::model::ProbedHost;

@@ -1,72 +1,73 @@
-//! Which tasks the leader must hear of: numbers the reports, and repeats them until they are acknowledged.
+//! Tracks which task statuses must be reported to the leader, numbers the reports, and resends them until they are
+//! acknowledged.
 //!
-//! Holds no statuses: a report is made of what is true when it is sent, which is what coalesces changes. Reports are
-//! idempotent, so a session begins by reporting everything.
+//! It stores no statuses. A report contains the status at the time of sending, which coalesces changes. Reports are
+//! idempotent, so each session starts by reporting everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use shoal_proto::model::{TaskId, Timestamp};
 
-/// Which tasks the leader must hear of.
+/// The tasks whose status must be reported.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Outbox {
     connected: bool,
     changed: BTreeSet<TaskId>,
-    /// Sent in this session and not acknowledged, with the number of the report.
+    /// The tasks reported in this session but not acknowledged, with the report's sequence number.
     sent: BTreeMap<TaskId, u64>,
     sent_at: Timestamp,
     sequence: u64,
 }
 
 impl Outbox {
-    /// A leader answered: it hears of all these.
+    /// Starts a session and queues all of these tasks.
     pub(crate) fn connect(&mut self, all: impl Iterator<Item = TaskId>) {
         self.connected = true;
         self.sent.clear();
         self.changed = all.collect();
     }
 
-    /// Whether a leader listens.
+    /// Returns whether a session is up.
     pub(crate) fn is_connected(&self) -> bool {
         self.connected
     }
 
-    /// The session ended; what changes meanwhile is told to the next leader.
+    /// Ends the session. Later changes are reported to the next leader.
     pub(crate) fn disconnect(&mut self) {
         self.connected = false;
         self.sent.clear();
     }
 
-    /// A task's status changed.
+    /// Queues a task whose status changed.
     pub(crate) fn changed(&mut self, task: TaskId) {
         self.changed.insert(task);
     }
 
-    /// The managers forgot a task.
+    /// Drops a task that the managers have deleted.
     pub(crate) fn forget(&mut self, task: TaskId) {
         self.changed.remove(&task);
         self.sent.remove(&task);
     }
 
-    /// The leader has all reports up to `sequence`.
+    /// Records that the leader has received all reports up to `sequence`.
     pub(crate) fn acknowledged(&mut self, sequence: u64) {
         self.sent.retain(|_, sent| *sent > sequence);
     }
 
-    /// Marks what was not acknowledged in time to be sent again.
+    /// Requeues the reports that were not acknowledged in time.
     pub(crate) fn repeat(&mut self, now: Timestamp, after: Duration) {
         if self.repeat_at(after).is_some_and(|at| now >= at) {
             self.changed.extend(std::mem::take(&mut self.sent).into_keys());
         }
     }
 
-    /// When reports should be sent again if nothing is heard.
+    /// Returns when unacknowledged reports are due to be resent.
     pub(crate) fn repeat_at(&self, after: Duration) -> Option<Timestamp> {
         (self.connected && !self.sent.is_empty()).then(|| self.sent_at + after)
     }
 
-    /// Takes what is to be sent now, with its number.
+    /// Takes the tasks to report now, with the report's sequence number.
     pub(crate) fn take(&mut self, now: Timestamp) -> Option<(u64, BTreeSet<TaskId>)> {
         if !self.connected || self.changed.is_empty() {
             return None;

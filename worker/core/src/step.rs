@@ -1,7 +1,7 @@
-//! The next step of a task: from what is wanted and what is known, nothing else.
+//! Chooses a task's next step from its desired and known state alone.
 //!
-//! [`decide`] is a function; it is asked again after every step that needs no answer from outside, so a lost wake-up costs
-//! delay only. Leaves noting and performing to the core.
+//! [`decide`] is a pure function. It is called again after every step that needs no external result, so a lost wake-up
+//! only causes a delay. The core applies the steps.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -11,224 +11,231 @@ use shoal_proto::model::{AssignmentSet, LocalNetwork, PortProtocol, Task, TaskSt
 
 use crate::datapath::DataPath;
 use crate::lease::Lease;
-use crate::payloads::{Payloads, Standing};
-use crate::task::{ContainerFact, Ending, ImageFact, PortsFact, Stop, TaskMachine};
+use crate::secrets::{Availability, SecretStore};
+use crate::task::{ContainerPhase, Ending, ImageStatus, PortsCheck, Stop, TaskMachine};
 use crate::{CoreLimits, EndpointPlan, NetworkNamespace, Operation};
 
 /// The next step of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Nothing until an input comes.
+    /// Wait for an input.
     Wait,
-    /// Nothing until this time, or until an input comes.
+    /// Wait until this time or until an input arrives.
     WaitUntil(Timestamp),
-    /// Note that it came this far.
-    Reach(TaskState, Cow<'static, str>),
-    /// Note how it ended.
+    /// Advance the task to this state, with this status message.
+    Advance(TaskState, Cow<'static, str>),
+    /// Record the task's terminal state.
     End(Ending),
-    /// Note why its secrets are not there yet.
-    Lack(String),
-    /// Wait for its image.
+    /// Record in the status why its secrets are unavailable.
+    ReportUnavailable(String),
+    /// Start or join the pull of its image.
     WantImage,
-    /// Wait for its image no longer.
+    /// Stop waiting for its image.
     LeaveImage,
-    /// Wait until its published ports are listened on, so long at most.
+    /// Wait, up to the timeout, until its published ports have listeners.
     AwaitPorts(BTreeSet<u16>, Duration),
-    /// Note that a stop is wanted.
+    /// Begin draining the task before it is stopped.
     BeginStop,
-    /// Note that this host's kernel sends it no new connections.
-    NoteLeft,
-    /// Do this.
+    /// Record that this host no longer sends it new connections.
+    MarkLocallyDrained,
+    /// Start this operation.
     Perform(Operation),
-    /// Nothing is left of it.
+    /// Drop the task's state, because nothing of it is left.
     Forget,
 }
 
-/// What a decision needs to know beside the task itself.
+/// Everything that a decision needs apart from the task itself.
 #[derive(Debug)]
-pub(crate) struct Surroundings<'a> {
+pub(crate) struct StepContext<'a> {
     pub(crate) now: Timestamp,
     pub(crate) limits: &'a CoreLimits,
     pub(crate) assignments: &'a AssignmentSet,
-    pub(crate) payloads: &'a Payloads,
+    pub(crate) secrets: &'a SecretStore,
     pub(crate) datapath: &'a DataPath,
     pub(crate) lease: &'a Lease,
 }
 
-impl Surroundings<'_> {
-    /// All networks of its endpoint stand.
+impl StepContext<'_> {
+    /// Returns whether all of the task's networks exist.
     fn has_networks(&self, machine: &TaskMachine) -> bool {
         let mut attachments = machine.task().into_iter().flat_map(|task| &task.attachments);
         attachments.all(|attachment| self.datapath.is_ready(attachment.network))
     }
 
-    /// How it stands with its secrets and configs.
-    fn payloads(&self, machine: &TaskMachine) -> Standing<'_> {
-        machine.task().map_or(Standing::Ready, |task| self.payloads.standing(task))
+    /// Returns the availability of the task's secrets and configs.
+    fn secret_availability(&self, machine: &TaskMachine) -> Availability<'_> {
+        machine.task().map_or(Availability::Ready, |task| self.secrets.availability(task))
     }
 
-    /// The kernel may still send it new connections.
+    /// Returns whether the kernel may still send the task new connections.
     fn may_serve(&self, machine: &TaskMachine) -> bool {
         machine.task().is_some_and(|task| self.datapath.may_serve(task.service, task.id))
     }
 
-    /// It needs no lease, or the lease holds.
-    fn may_begin(&self, machine: &TaskMachine) -> bool {
-        !machine.is_leased() || self.lease.holds(self.now, self.limits)
+    /// Returns whether the task needs no lease or the lease is valid.
+    fn may_start(&self, machine: &TaskMachine) -> bool {
+        !machine.is_leased() || self.lease.is_valid(self.now, self.limits)
     }
 
-    /// The TCP ports of its namespace that connections from outside are led to.
+    /// Returns the task's TCP target ports that are published.
     fn published(&self, machine: &TaskMachine) -> BTreeSet<u16> {
         let Some(task) = machine.task() else { return BTreeSet::new() };
-        let by_mesh = self.assignments.services.get(&task.service).map(|service| &service.ports);
-        let ports = by_mesh.into_iter().flatten().chain(&task.host_ports);
+        let ingress_ports = self.assignments.services.get(&task.service).map(|service| &service.ports);
+        let ports = ingress_ports.into_iter().flatten().chain(&task.host_ports);
         ports.filter(|port| port.protocol == PortProtocol::Tcp).map(|port| port.target_port).collect()
     }
 }
 
-/// Names the next step.
-pub(crate) fn decide(machine: &TaskMachine, around: &Surroundings<'_>) -> Step {
+/// Returns the task's next step.
+pub(crate) fn decide(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     if machine.operation.is_some() {
         Step::Wait
     } else if machine.is_wanted() {
-        decide_up(machine, around)
+        decide_up(machine, context)
     } else {
-        decide_down(machine, around)
+        decide_down(machine, context)
     }
 }
 
-fn decide_up(machine: &TaskMachine, around: &Surroundings<'_>) -> Step {
+fn decide_up(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     let state = machine.status.state;
     match &machine.container {
-        ContainerFact::Exited(exit) => return Step::End(machine.ending_by_exit(exit.as_ref())),
-        ContainerFact::Running { .. } if state < TaskState::Starting => {
-            return Step::Reach(TaskState::Starting, "starting".into());
+        ContainerPhase::Exited(exit) => return Step::End(machine.ending_by_exit(exit.as_ref())),
+        ContainerPhase::Running { .. } if state < TaskState::Starting => {
+            return Step::Advance(TaskState::Starting, "starting".into());
         }
-        ContainerFact::Running { healthy: true } if state < TaskState::Running => return decide_ready(machine, around),
-        ContainerFact::Running { .. } => return decide_listeners(machine, around),
-        ContainerFact::Absent | ContainerFact::Created | ContainerFact::Spoilt => {}
+        ContainerPhase::Running { healthy: true } if state < TaskState::Running => {
+            return decide_ready(machine, context);
+        }
+        ContainerPhase::Running { .. } => return decide_listeners(machine, context),
+        ContainerPhase::Absent | ContainerPhase::Created | ContainerPhase::Unusable => {}
     }
-    if let Some(at) = machine.retry.wait(around.now) {
+    if let Some(at) = machine.retry.wait(context.now) {
         return Step::WaitUntil(at);
     }
     if state < TaskState::Preparing {
-        return Step::Reach(TaskState::Preparing, "preparing".into());
+        return Step::Advance(TaskState::Preparing, "preparing".into());
     }
     let lacks_endpoint = machine.needs_endpoint() && machine.endpoint.is_none();
     match &machine.container {
-        ContainerFact::Spoilt => Step::Perform(Operation::RemoveContainer),
-        // Its namespace is gone: it would run without a network.
-        ContainerFact::Created if lacks_endpoint => Step::Perform(Operation::RemoveContainer),
-        ContainerFact::Created => decide_start(machine, around),
+        ContainerPhase::Unusable => Step::Perform(Operation::RemoveContainer),
+        // Its namespace is gone, so it would run without a network.
+        ContainerPhase::Created if lacks_endpoint => Step::Perform(Operation::RemoveContainer),
+        ContainerPhase::Created => decide_start(machine, context),
         _ => match machine.image {
-            ImageFact::Unknown => Step::WantImage,
-            ImageFact::Waiting(_) => Step::Wait,
-            ImageFact::Ready(_) => match around.payloads(machine) {
-                // People see in its status why it waits; the first step after that takes it away.
-                Standing::Lacking(why) if machine.status.error != why => Step::Lack(why.to_owned()),
-                Standing::Lacking(_) | Standing::Awaited => Step::Wait,
-                Standing::Ready if lacks_endpoint && !around.has_networks(machine) => Step::Wait,
-                Standing::Ready if lacks_endpoint => Step::Perform(Operation::CreateEndpoint),
-                Standing::Ready => Step::Perform(Operation::CreateContainer),
+            ImageStatus::Unknown => Step::WantImage,
+            ImageStatus::Waiting(_) => Step::Wait,
+            ImageStatus::Ready(_) => match context.secret_availability(machine) {
+                // Show the reason in the task's status. The next successful step clears it.
+                Availability::Unavailable(reason) if machine.status.error != reason => {
+                    Step::ReportUnavailable(reason.to_owned())
+                }
+                Availability::Unavailable(_) | Availability::Pending => Step::Wait,
+                Availability::Ready if lacks_endpoint && !context.has_networks(machine) => Step::Wait,
+                Availability::Ready if lacks_endpoint => Step::Perform(Operation::CreateEndpoint),
+                Availability::Ready => Step::Perform(Operation::CreateContainer),
             },
         },
     }
 }
 
-/// Connections are led to a task once something answers them: without a health check, once its ports are listened on.
-fn decide_ready(machine: &TaskMachine, around: &Surroundings<'_>) -> Step {
+/// Marks a task as running, and so as a backend, once it can accept connections. Without a health check, that is when
+/// its ports have listeners.
+fn decide_ready(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     let message: Cow<'static, str> = match &machine.ports {
-        PortsFact::Unasked if machine.needs_endpoint() => {
-            let published = around.published(machine);
+        PortsCheck::NotStarted if machine.needs_endpoint() => {
+            let published = context.published(machine);
             if !published.is_empty() {
-                return Step::AwaitPorts(published, around.limits.listen_max);
+                return Step::AwaitPorts(published, context.limits.listen_max);
             }
             "started".into()
         }
-        PortsFact::Awaited => return Step::Wait,
-        PortsFact::Known { silent } if !silent.is_empty() => {
-            let ports: Vec<String> = silent.iter().map(u16::to_string).collect();
-            let waited = around.limits.listen_max.as_secs();
+        PortsCheck::InProgress => return Step::Wait,
+        PortsCheck::Known { closed } if !closed.is_empty() => {
+            let ports: Vec<String> = closed.iter().map(u16::to_string).collect();
+            let waited = context.limits.listen_max.as_secs();
             format!("started; nothing listened on TCP {} within {waited} s", ports.join(", ")).into()
         }
-        PortsFact::Known { .. } if machine.status.ports.listening.alone().is_some() => {
-            let family = machine.status.ports.listening.alone().unwrap_or_default();
-            format!("started; its ports are listened on for {family} alone").into()
+        PortsCheck::Known { .. } if machine.status.ports.listening.only_family().is_some() => {
+            let family = machine.status.ports.listening.only_family().unwrap_or_default();
+            format!("started; listening on {family} only").into()
         }
-        PortsFact::Unasked | PortsFact::Judged | PortsFact::Known { .. } => "started".into(),
+        PortsCheck::NotStarted | PortsCheck::Skipped | PortsCheck::Known { .. } => "started".into(),
     };
-    Step::Reach(TaskState::Running, message)
+    Step::Advance(TaskState::Running, message)
 }
 
-/// Who runs without having been asked is asked once who it can answer: after a restart of the daemon, or with a health check.
-fn decide_listeners(machine: &TaskMachine, around: &Surroundings<'_>) -> Step {
-    let is_known = !matches!(machine.ports, PortsFact::Unasked | PortsFact::Judged);
+/// Checks once which IP families a running task listens on, if that was skipped: after a daemon restart, or with a
+/// health check.
+fn decide_listeners(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
+    let is_known = !matches!(machine.ports, PortsCheck::NotStarted | PortsCheck::Skipped);
     if is_known || machine.status.state != TaskState::Running || !machine.needs_endpoint() {
         return Step::Wait;
     }
-    let published = around.published(machine);
+    let published = context.published(machine);
     if published.is_empty() { Step::Wait } else { Step::AwaitPorts(published, Duration::ZERO) }
 }
 
-fn decide_start(machine: &TaskMachine, around: &Surroundings<'_>) -> Step {
+fn decide_start(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     let desired = machine.task().map_or(TaskState::New, |task| task.desired);
     match machine.status.state {
-        state if state < TaskState::Ready => Step::Reach(TaskState::Ready, "prepared".into()),
-        _ if desired < TaskState::Running || !around.may_begin(machine) => Step::Wait,
-        state if state < TaskState::Starting => Step::Reach(TaskState::Starting, "starting".into()),
+        state if state < TaskState::Ready => Step::Advance(TaskState::Ready, "prepared".into()),
+        _ if desired < TaskState::Running || !context.may_start(machine) => Step::Wait,
+        state if state < TaskState::Starting => Step::Advance(TaskState::Starting, "starting".into()),
         _ => Step::Perform(Operation::StartContainer),
     }
 }
 
-fn decide_down(machine: &TaskMachine, around: &Surroundings<'_>) -> Step {
-    if matches!(machine.image, ImageFact::Waiting(_)) {
+fn decide_down(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
+    if matches!(machine.image, ImageStatus::Waiting(_)) {
         return Step::LeaveImage;
     }
     if machine.is_running() {
-        return decide_stop(machine, around);
+        return decide_stop(machine, context);
     }
     if !machine.status.state.is_terminal() && machine.assigned.is_some() {
-        return Step::End(ending_on_request(machine));
+        return Step::End(ending_after_stop(machine));
     }
-    if let Some(at) = machine.retry.wait(around.now) {
+    if let Some(at) = machine.retry.wait(context.now) {
         return Step::WaitUntil(at);
     }
     if machine.endpoint.is_some() {
         return Step::Perform(Operation::RemoveEndpoint);
     }
     match machine.container {
-        // One that never started has no logs, and keeps its volumes from other hosts.
-        ContainerFact::Created if machine.task().is_some_and(Task::has_cluster_volumes) => {
+        // A container that never started has no logs to keep, and it blocks its cluster volumes on other hosts.
+        ContainerPhase::Created if machine.task().is_some_and(Task::has_cluster_volumes) => {
             Step::Perform(Operation::RemoveContainer)
         }
-        // Kept for its logs until the managers forget the task.
+        // Keep the container for its logs until the managers delete the task.
         _ if !machine.withdrawn => Step::Wait,
-        ContainerFact::Absent => Step::Forget,
+        ContainerPhase::Absent => Step::Forget,
         _ => Step::Perform(Operation::RemoveContainer),
     }
 }
 
-/// Out of the service set first, here and, as the managers say, everywhere; then the signal. What is no task of the
-/// managers any more gets a pause instead, in which the other hosts hear of it.
-fn decide_stop(machine: &TaskMachine, around: &Surroundings<'_>) -> Step {
-    let Some(Stop { since, served, left_at }) = machine.stop else { return Step::BeginStop };
-    let latest = since + around.limits.drain_max;
-    let due = match left_at {
-        _ if !served || around.now >= latest => around.now,
-        _ if around.may_serve(machine) => latest,
-        _ if machine.drained => around.now,
+/// Drains a task before sending the stop signal: first from this host's services, then from all hosts, as confirmed by
+/// the managers. A task that the managers have already deleted gets a fixed delay instead, in which the other hosts are
+/// updated.
+fn decide_stop(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
+    let Some(Stop { since, served, drained_at }) = machine.stop else { return Step::BeginStop };
+    let latest = since + context.limits.drain_max;
+    let due = match drained_at {
+        _ if !served || context.now >= latest => context.now,
+        _ if context.may_serve(machine) => latest,
+        _ if machine.drained => context.now,
         _ if !machine.withdrawn => latest,
-        None => return Step::NoteLeft,
-        Some(at) => (at + around.limits.drain).min(latest),
+        None => return Step::MarkLocallyDrained,
+        Some(at) => (at + context.limits.drain).min(latest),
     };
-    match machine.retry.wait(around.now).max((due > around.now).then_some(due)) {
+    match machine.retry.wait(context.now).max((due > context.now).then_some(due)) {
         Some(at) => Step::WaitUntil(at),
         None => Step::Perform(Operation::StopContainer),
     }
 }
 
-fn ending_on_request(machine: &TaskMachine) -> Ending {
-    match &machine.condemned {
+fn ending_after_stop(machine: &TaskMachine) -> Ending {
+    match &machine.fail_reason {
         None => Ending { state: TaskState::Shutdown, message: "shutdown", error: String::new() },
         Some(error) if machine.status.state < TaskState::Starting => {
             Ending { state: TaskState::Rejected, message: "preparing", error: error.clone() }
@@ -238,7 +245,7 @@ fn ending_on_request(machine: &TaskMachine) -> Ending {
 }
 
 impl TaskMachine {
-    /// Whether it has a network namespace of its own.
+    /// Returns whether the task has its own network namespace.
     pub(crate) fn needs_endpoint(&self) -> bool {
         self.namespace() == NetworkNamespace::Endpoint
     }
@@ -254,12 +261,12 @@ impl TaskMachine {
         self.assigned.as_ref().map(|assigned| assigned.local_network).unwrap_or_default()
     }
 
-    /// Its endpoint as the assignment wishes it: the swarm's networks first, the bridge for the way out last.
+    /// Returns the endpoint that the assignment calls for: swarm networks first and the gateway bridge last.
     pub(crate) fn endpoint_plan(&self) -> EndpointPlan {
         let task = self.task();
-        let wishes = task.iter().flat_map(|task| &task.spec.networks).filter(|wish| !wish.driver_options.is_empty());
-        // The managers write networks of the swarm by their identity.
-        let options = wishes.filter_map(|wish| Some((wish.target.parse().ok()?, wish.driver_options.clone())));
+        let specs = task.iter().flat_map(|task| &task.spec.networks).filter(|spec| !spec.driver_options.is_empty());
+        // The managers refer to swarm networks by ID.
+        let options = specs.filter_map(|spec| Some((spec.target.parse().ok()?, spec.driver_options.clone())));
         EndpointPlan {
             task: self.id,
             attachments: task.map(|task| task.attachments.clone()).unwrap_or_default(),

@@ -1,7 +1,7 @@
-//! What is known of one task and of what it has on this host, and the inputs that change it.
+//! The known state of one task and its resources on this host, and the transitions that inputs cause.
 //!
-//! Leaves what to do about it to `step`, and performing to the shell. Invariants: at most one operation is under way; the
-//! reported state only rises; an ended task never starts again.
+//! `step` decides what to do, and the shell does it. Invariants: at most one operation is in progress; the reported
+//! state only advances; a finished task never starts again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,83 +10,83 @@ use shoal_proto::model::{
     Listening, NetworkId, PortStatus, Task, TaskAssignment, TaskExit, TaskId, TaskState, TaskStatus, Timestamp,
 };
 
-use crate::payloads::Payloads;
 use crate::retry::Retry;
+use crate::secrets::SecretStore;
 use crate::{
     Action, AdoptedContainer, AdoptedState, ContainerExit, CoreConfig, CoreLimits, EndpointInfo, Failure, FailureKind,
     Operation, PullId,
 };
 
-/// One task of this worker.
+/// The state of one task on this worker.
 #[derive(Debug, Clone)]
 pub(crate) struct TaskMachine {
     pub(crate) id: TaskId,
-    /// As last assigned; `None` for a container that was found and belongs to no assigned task.
+    /// The latest assignment; `None` for an adopted container that belongs to no assigned task.
     pub(crate) assigned: Option<Arc<TaskAssignment>>,
-    /// No longer assigned: all of it goes, then the machine.
+    /// Whether the task is no longer assigned. Its resources are then removed, followed by this state.
     pub(crate) withdrawn: bool,
     pub(crate) status: TaskStatus,
-    pub(crate) image: ImageFact,
+    pub(crate) image: ImageStatus,
     pub(crate) endpoint: Option<EndpointInfo>,
-    pub(crate) container: ContainerFact,
+    pub(crate) container: ContainerPhase,
     pub(crate) container_id: Option<String>,
-    pub(crate) ports: PortsFact,
-    /// Why it must end although it is wanted: it is unhealthy, or was given up.
-    pub(crate) condemned: Option<String>,
+    pub(crate) ports: PortsCheck,
+    /// Why the task must fail although it is still assigned: it is unhealthy, ran out of retries, or lost its lease.
+    pub(crate) fail_reason: Option<String>,
     pub(crate) stop: Option<Stop>,
-    /// No host sends it new connections any more, as the managers say.
+    /// Whether the managers have confirmed that no host sends it new connections.
     pub(crate) drained: bool,
     pub(crate) operation: Option<Operation>,
     pub(crate) retry: Retry,
-    /// When the next step is due without an input.
+    /// When the next step is due if no input arrives.
     pub(crate) wake: Option<Timestamp>,
 }
 
-/// What is known of a task's image.
+/// The state of a task's image.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum ImageFact {
+pub(crate) enum ImageStatus {
     Unknown,
     Waiting(PullId),
     Ready(String),
 }
 
-/// What is known of a task's container.
+/// The state of a task's container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum ContainerFact {
+pub(crate) enum ContainerPhase {
     Absent,
     Created,
     Running {
         healthy: bool,
     },
     Exited(Option<ContainerExit>),
-    /// Not to be used: it vanished with a restart of the host, or its start failed half-way.
-    Spoilt,
+    /// The container was lost in a reboot, or its start failed part-way.
+    Unusable,
 }
 
-/// What is known of a task's published ports.
+/// The state of the listener check on a task's published ports.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum PortsFact {
-    Unasked,
-    /// A health check says when they are ready.
-    Judged,
-    Awaited,
+pub(crate) enum PortsCheck {
+    NotStarted,
+    /// Skipped, because a health check determines readiness.
+    Skipped,
+    InProgress,
     Known {
-        silent: BTreeSet<u16>,
+        closed: BTreeSet<u16>,
     },
 }
 
-/// The way to a task's stop signal.
+/// The progress of draining a task before its stop signal.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stop {
     pub(crate) since: Timestamp,
-    /// Hosts may send it new connections.
+    /// Whether any host may be sending it new connections.
     pub(crate) served: bool,
-    /// When this host's kernel no longer sent it new connections.
-    pub(crate) left_at: Option<Timestamp>,
+    /// When this host stopped sending it new connections.
+    pub(crate) drained_at: Option<Timestamp>,
 }
 
 impl TaskMachine {
-    /// A task that was assigned, with how it ended if that is known from before.
+    /// Creates the state of an assigned task. `ended` is its terminal status, if one was persisted.
     pub(crate) fn assigned(assigned: &Arc<TaskAssignment>, ended: Option<TaskStatus>, now: Timestamp) -> Self {
         let task = &assigned.task;
         let known_ended = ended.or_else(|| task.status.state.is_terminal().then(|| task.status.clone()));
@@ -94,7 +94,7 @@ impl TaskMachine {
         Self { assigned: Some(Arc::clone(assigned)), withdrawn: false, ..Self::unassigned(task.id, status) }
     }
 
-    /// A container that was found and belongs to no assigned task.
+    /// Creates the state for an adopted container that belongs to no assigned task.
     pub(crate) fn stray(id: TaskId, now: Timestamp) -> Self {
         Self::unassigned(id, initial_status(now))
     }
@@ -105,12 +105,12 @@ impl TaskMachine {
             assigned: None,
             withdrawn: true,
             status,
-            image: ImageFact::Unknown,
+            image: ImageStatus::Unknown,
             endpoint: None,
-            container: ContainerFact::Absent,
+            container: ContainerPhase::Absent,
             container_id: None,
-            ports: PortsFact::Unasked,
-            condemned: None,
+            ports: PortsCheck::NotStarted,
+            fail_reason: None,
             stop: None,
             drained: false,
             operation: None,
@@ -119,7 +119,7 @@ impl TaskMachine {
         }
     }
 
-    /// Takes over what was found at start.
+    /// Applies the state of a container that was found at startup.
     pub(crate) fn adopt(&mut self, found: AdoptedContainer) {
         self.container_id = Some(found.container.clone());
         self.status.container_id = Some(found.container);
@@ -127,89 +127,90 @@ impl TaskMachine {
             self.set_endpoint(endpoint);
         }
         self.container = match found.state {
-            AdoptedState::Created => ContainerFact::Created,
-            AdoptedState::Exited(exit) => ContainerFact::Exited(Some(exit)),
-            AdoptedState::Lost => ContainerFact::Spoilt,
+            AdoptedState::Created => ContainerPhase::Created,
+            AdoptedState::Exited(exit) => ContainerPhase::Exited(Some(exit)),
+            AdoptedState::Lost => ContainerPhase::Unusable,
             AdoptedState::Running { pid, started_at, healthy } => {
                 self.status.pid = Some(pid);
-                self.raise(if healthy { TaskState::Running } else { TaskState::Starting }, "started", started_at);
-                ContainerFact::Running { healthy }
+                self.advance(if healthy { TaskState::Running } else { TaskState::Starting }, "started", started_at);
+                ContainerPhase::Running { healthy }
             }
         };
     }
 
-    /// Takes over what is wanted now.
+    /// Applies a new assignment.
     pub(crate) fn assign(&mut self, assigned: &Arc<TaskAssignment>) {
         self.assigned = Some(Arc::clone(assigned));
         self.withdrawn = false;
     }
 
-    /// The task as last assigned.
+    /// Returns the task as last assigned.
     pub(crate) fn task(&self) -> Option<&Task> {
         self.assigned.as_ref().map(|assigned| &assigned.task)
     }
 
-    /// Whether hosts may have been told to send it new connections.
+    /// Returns whether other hosts may have it as a backend.
     pub(crate) fn was_announced(&self) -> bool {
         let attached = self.task().is_some_and(|task| !task.attachments.is_empty());
         attached && self.status.state == TaskState::Running
     }
 
-    /// Notes that its stop begins; `led_to`: this host may send it new connections. Says whether its status changed.
-    pub(crate) fn begin_stop(&mut self, led_to: bool, now: Timestamp) -> bool {
-        let served = led_to || self.was_announced();
-        self.stop = Some(Stop { since: now, served, left_at: None });
-        // The managers do not know yet that it goes.
-        self.status.draining |= self.condemned.is_some() && served;
+    /// Starts draining. `is_backend` says whether this host may still send it new connections. Returns whether the
+    /// status needs to be reported.
+    pub(crate) fn begin_stop(&mut self, is_backend: bool, now: Timestamp) -> bool {
+        let served = is_backend || self.was_announced();
+        self.stop = Some(Stop { since: now, served, drained_at: None });
+        // The managers do not know yet that the task is stopping.
+        self.status.draining |= self.fail_reason.is_some() && served;
         self.status.draining
     }
 
-    /// Whether it may run only while this host's lease holds.
+    /// Returns whether the task may run only while this host's lease is valid.
     pub(crate) fn is_leased(&self) -> bool {
         self.task().is_some_and(Task::is_at_most_one)
     }
 
-    /// Whether it has ended, and holds no process.
-    pub(crate) fn is_over(&self) -> bool {
+    /// Returns whether the task is in a terminal state and has no process.
+    pub(crate) fn is_finished(&self) -> bool {
         self.status.state.is_terminal() && !self.is_running()
     }
 
-    /// The lease is about to be over: it ends at once, whoever sends it connections.
+    /// Stops the task immediately, without draining, because the lease is about to expire.
     pub(crate) fn lose_lease(&mut self, now: Timestamp) {
-        let text = "task: no manager renewed its lease: another may begin elsewhere";
-        self.condemned = Some(text.to_owned());
-        self.stop = Some(Stop { since: now, served: false, left_at: None });
+        let text = "task: no manager renewed its lease; a replacement may start on another node";
+        self.fail_reason = Some(text.to_owned());
+        self.stop = Some(Stop { since: now, served: false, drained_at: None });
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        matches!(self.container, ContainerFact::Running { .. })
+        matches!(self.container, ContainerPhase::Running { .. })
     }
 
-    /// Whether new connections may be sent to it.
+    /// Returns whether the task may receive new connections.
     pub(crate) fn serves(&self) -> bool {
-        self.container == (ContainerFact::Running { healthy: true })
+        self.container == (ContainerPhase::Running { healthy: true })
             && self.status.state == TaskState::Running
             && self.is_wanted()
     }
 
-    /// Whether it should go on, as opposed to end or stay ended.
+    /// Returns whether the task should keep starting or running.
     pub(crate) fn is_wanted(&self) -> bool {
         !self.withdrawn
-            && self.condemned.is_none()
+            && self.fail_reason.is_none()
             && !self.status.state.is_terminal()
             && self.task().is_some_and(|task| task.desired < TaskState::Shutdown)
     }
 
-    /// Whether its endpoint stands or may stand, and is attached to this network.
+    /// Returns whether the task's endpoint exists or is being created, and is attached to this network.
     pub(crate) fn has_endpoint_on(&self, network: NetworkId) -> bool {
-        let stands = self.endpoint.is_some() || self.operation == Some(Operation::CreateEndpoint);
+        let exists = self.endpoint.is_some() || self.operation == Some(Operation::CreateEndpoint);
         let mut attachments = self.task().into_iter().flat_map(|task| &task.attachments);
-        // One that was found without its task may be on any.
-        stands && (self.task().is_none() || attachments.any(|attachment| attachment.network == network))
+        // An adopted container without a task may be on any network.
+        exists && (self.task().is_none() || attachments.any(|attachment| attachment.network == network))
     }
 
-    /// Raises the observed state; a state that is not higher is left alone. Says whether it rose.
-    pub(crate) fn raise(&mut self, state: TaskState, message: &str, at: Timestamp) -> bool {
+    /// Advances the observed state, unless it is already at or past `state`. Returns whether it changed.
+    pub(crate) fn advance(&mut self, state: TaskState, message: &str, at: Timestamp) -> bool {
         if state <= self.status.state {
             return false;
         }
@@ -219,14 +220,14 @@ impl TaskMachine {
         true
     }
 
-    /// Ends the task for good.
+    /// Puts the task in its terminal state.
     pub(crate) fn end(&mut self, ending: Ending, now: Timestamp) {
         let exit = match &self.container {
-            ContainerFact::Exited(Some(exit)) => Some(exit.clone()),
+            ContainerPhase::Exited(Some(exit)) => Some(exit.clone()),
             _ => None,
         };
         let at = exit.as_ref().map(|exit| exit.finished_at).filter(|at| *at > Timestamp::default());
-        self.raise(ending.state, ending.message, at.unwrap_or(now));
+        self.advance(ending.state, ending.message, at.unwrap_or(now));
         self.status.error = ending.error;
         self.status.exit = exit.map(|exit| exit.exit);
         self.status.pid = None;
@@ -241,46 +242,46 @@ impl TaskMachine {
         self.endpoint = Some(endpoint);
     }
 
-    /// It is known who listens on its ports.
-    pub(crate) fn set_listeners(&mut self, silent: BTreeSet<u16>, listening: Listening) {
-        self.ports = PortsFact::Known { silent };
+    /// Records the result of the listener check.
+    pub(crate) fn set_listeners(&mut self, closed: BTreeSet<u16>, listening: Listening) {
+        self.ports = PortsCheck::Known { closed };
         self.status.ports.listening = listening;
     }
 
-    /// What the managers hear of it although its state stays.
-    pub(crate) fn told(&self) -> (String, Listening) {
+    /// Returns the status fields whose changes are reported even if the state stays the same.
+    pub(crate) fn reported_details(&self) -> (String, Listening) {
         (self.status.error.clone(), self.status.ports.listening)
     }
 
-    /// The container was made.
+    /// Records that the container was created.
     pub(crate) fn created(&mut self, container: String) {
         self.status.container_id = Some(container.clone());
         self.container_id = Some(container);
-        self.container = ContainerFact::Created;
+        self.container = ContainerPhase::Created;
     }
 
-    /// The container was started. One that has ended meanwhile stays ended.
+    /// Records that the container was started, unless it has exited in the meantime.
     pub(crate) fn started(&mut self, pid: i32, awaits_health: bool) {
-        if self.container == ContainerFact::Created {
+        if self.container == ContainerPhase::Created {
             self.status.pid = Some(pid);
-            self.container = ContainerFact::Running { healthy: !awaits_health };
-            // A health check says better than a socket when it is ready.
-            self.ports = if awaits_health { PortsFact::Judged } else { PortsFact::Unasked };
+            self.container = ContainerPhase::Running { healthy: !awaits_health };
+            // A health check is a better readiness signal than a listening socket.
+            self.ports = if awaits_health { PortsCheck::Skipped } else { PortsCheck::NotStarted };
         }
     }
 
-    /// The container ended. Says whether that was news.
+    /// Records that the container exited. Returns whether this changed anything.
     pub(crate) fn exited(&mut self, exit: Option<ContainerExit>) -> bool {
-        let starting = self.operation == Some(Operation::StartContainer) && self.container == ContainerFact::Created;
+        let starting = self.operation == Some(Operation::StartContainer) && self.container == ContainerPhase::Created;
         let runs = self.is_running() || starting;
         if runs {
-            self.container = ContainerFact::Exited(exit);
+            self.container = ContainerPhase::Exited(exit);
             self.status.pid = None;
         }
         runs
     }
 
-    /// Notes the failure of the operation under way. Says whether there was one.
+    /// Records the failure of the operation in progress. Returns false if `operation` is not that operation.
     pub(crate) fn failed(
         &mut self,
         operation: Operation,
@@ -293,34 +294,34 @@ impl TaskMachine {
         }
         self.operation = None;
         if operation == Operation::CreateContainer {
-            // It may be the image that is gone.
-            self.image = ImageFact::Unknown;
+            // The image may have been removed.
+            self.image = ImageStatus::Unknown;
         }
-        if operation == Operation::StartContainer && self.container == ContainerFact::Created {
-            // What is left of it can't be started again.
-            self.container = ContainerFact::Spoilt;
+        if operation == Operation::StartContainer && self.container == ContainerPhase::Created {
+            // A partially started container cannot be started again.
+            self.container = ContainerPhase::Unusable;
         }
-        self.note_failure(failure, now, limits);
+        self.record_failure(failure, now, limits);
         true
     }
 
-    /// Counts a failure; on the way up one that trying again will not mend, or one too many, condemns the task.
-    pub(crate) fn note_failure(&mut self, failure: &Failure, now: Timestamp, limits: &CoreLimits) {
+    /// Counts a failure. During startup, a fatal failure or one beyond the retry limit fails the task.
+    pub(crate) fn record_failure(&mut self, failure: &Failure, now: Timestamp, limits: &CoreLimits) {
         if failure.kind == FailureKind::Early {
             self.retry.succeeded();
         }
         self.retry.failed(now, limits);
-        let hopeless = failure.kind == FailureKind::Fatal || self.retry.is_exhausted(limits);
-        if self.is_wanted() && hopeless {
-            self.condemned = Some(failure.message.clone());
+        let give_up = failure.kind == FailureKind::Fatal || self.retry.is_exhausted(limits);
+        if self.is_wanted() && give_up {
+            self.fail_reason = Some(failure.message.clone());
             self.retry.succeeded();
         } else if self.is_wanted() {
-            // Seen by people while it is tried again.
+            // Show the error in the status while retrying.
             self.status.error.clone_from(&failure.message);
         }
     }
 
-    /// The step that failed before has succeeded.
+    /// Resets the backoff and clears the error after a step succeeds.
     pub(crate) fn succeeded(&mut self) {
         self.retry.succeeded();
         if !self.status.state.is_terminal() {
@@ -328,7 +329,7 @@ impl TaskMachine {
         }
     }
 
-    /// Whether the answer is to the operation under way, which then is over.
+    /// Completes the operation in progress. Returns false if `operation` is not that operation.
     pub(crate) fn finish(&mut self, operation: Operation) -> bool {
         let finished = self.operation == Some(operation);
         if finished {
@@ -338,17 +339,17 @@ impl TaskMachine {
         finished
     }
 
-    /// The operation as an action, complete. `None` when it makes no sense for what is known: there is no container; an
-    /// error when the spec can't be made into a container here.
+    /// Builds the action for an operation. Returns `None` if it does not apply, for example because there is no
+    /// container. Fails if the spec's templates cannot be expanded.
     pub(crate) fn action_for(
         &self,
         operation: Operation,
         config: &CoreConfig,
-        payloads: &Payloads,
+        secrets: &SecretStore,
     ) -> Result<Option<Action>, Failure> {
         if operation == Operation::CreateContainer {
-            let (ImageFact::Ready(image), Some(task)) = (self.image.clone(), self.task()) else { return Ok(None) };
-            let (task, files) = payloads.prepare(task, &config.description)?;
+            let (ImageStatus::Ready(image), Some(task)) = (self.image.clone(), self.task()) else { return Ok(None) };
+            let (task, files) = secrets.prepare(task, &config.description)?;
             return Ok(Some(Action::CreateContainer { task, image, namespace: self.namespace(), files }));
         }
         Ok(self.plain_action(operation, &config.limits))
@@ -372,7 +373,7 @@ impl TaskMachine {
         })
     }
 
-    /// How a task whose container ended by itself is told.
+    /// Returns the terminal state of a task whose container exited on its own.
     pub(crate) fn ending_by_exit(&self, exit: Option<&ContainerExit>) -> Ending {
         match exit.map(|exit| exit.exit) {
             Some(TaskExit { code: 0, .. }) => {
@@ -380,7 +381,7 @@ impl TaskMachine {
             }
             Some(exit) => Ending { state: TaskState::Failed, message: "started", error: self.exit_text(exit) },
             None => {
-                let error = "task: the container ended and nobody saw how".to_owned();
+                let error = "task: the container exited with an unknown status".to_owned();
                 Ending { state: TaskState::Failed, message: "started", error }
             }
         }
@@ -400,7 +401,7 @@ impl TaskMachine {
     }
 }
 
-/// How a task ends.
+/// A task's terminal state, status message and error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Ending {
     pub(crate) state: TaskState,

@@ -1,4 +1,4 @@
-//! Comparisons that the leader asks for: one at a time, of a set that the kernel should show whole.
+//! Runs the verifications that the leader requests, one at a time and only when the data path is fully applied.
 
 use std::collections::BTreeMap;
 
@@ -6,44 +6,44 @@ use shoal_proto::model::{AssignmentSet, Revision, TaskId, TaskTraffic, Verificat
 
 use crate::{Action, Failure};
 
-/// What was asked and what is under way.
+/// The requested verification and the one in progress.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Verifier {
-    /// The last that the leader of this session asked for, unless it was begun.
-    asked: Option<u64>,
-    under_way: Option<u64>,
+    /// The latest request in this session, until it is started.
+    requested: Option<u64>,
+    in_progress: Option<u64>,
 }
 
 impl Verifier {
-    /// The leader asks; an older question that was not begun is answered with this one.
-    pub(crate) fn ask(&mut self, number: u64) {
-        self.asked = Some(number);
+    /// Records a request. It supersedes an earlier one that has not started.
+    pub(crate) fn request(&mut self, number: u64) {
+        self.requested = Some(number);
     }
 
-    /// A session begins or ends: nobody waits.
-    pub(crate) fn forget(&mut self) {
+    /// Drops all requests when a session starts or ends.
+    pub(crate) fn reset_session(&mut self) {
         *self = Self::default();
     }
 
-    /// Names the next step, when the kernel should show all that was told.
+    /// Starts the requested verification, if any. Call this only when the data path is settled.
     pub(crate) fn step(&mut self) -> Option<Action> {
-        if self.under_way.is_some() {
+        if self.in_progress.is_some() {
             return None;
         }
-        self.under_way = self.asked.take();
-        self.under_way.map(|number| Action::Verify { number })
+        self.in_progress = self.requested.take();
+        self.in_progress.map(|number| Action::Verify { number })
     }
 
-    /// What the leader is told of a comparison, if it waits for that.
+    /// Returns the report for a finished verification, if the leader is still waiting for it.
     pub(crate) fn done(
         &mut self,
         number: u64,
         (outcome, traffic): (Result<Vec<String>, Failure>, BTreeMap<TaskId, TaskTraffic>),
         (revision, set): (Revision, &AssignmentSet),
     ) -> Option<Action> {
-        self.under_way.take_if(|waited| *waited == number)?;
+        self.in_progress.take_if(|waited| *waited == number)?;
         let outcome = outcome.map_err(|failure| failure.message);
         let digest = set.endpoint_digest();
-        Some(Action::TellVerified(Verification { number, revision, digest, outcome, traffic }))
+        Some(Action::ReportVerification(Verification { number, revision, digest, outcome, traffic }))
     }
 }

@@ -1,7 +1,8 @@
-//! Golden scripts: inputs as text, and beneath each the actions that followed. `UPDATE_GOLDEN=1` rewrites them.
+//! Golden scripts: inputs as text, each followed by the resulting actions. `UPDATE_GOLDEN=1` regenerates them.
 //!
-//! A script is told in small numbers: `t1` is a task, `n1` a network. Lines that start with two spaces are the answer;
-//! `#` starts a comment; `at 250` moves the clock to 250 ms; `restart` crashes the core and makes one of what was persisted.
+//! Scripts use short names: `t1` is a task and `n1` a network. Lines that start with two spaces are the expected
+//! actions. `#` starts a comment, `at 250` sets the clock to 250 ms, and `restart` replaces the core with one built
+//! from the persisted state.
 
 #![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test reads its scripts and fails loudly")]
 
@@ -14,69 +15,69 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    AddressFamilies, AssignmentDiff, AssignmentSet, Drained, Listening, PayloadAssignment, PayloadId, Revision,
-    TaskState, Timestamp,
+    AddressFamilies, AssignmentDiff, AssignmentSet, Drained, Listening, Revision, SecretOrConfigAssignment,
+    SecretOrConfigId, TaskState, Timestamp,
 };
 use shoal_worker_core::{
-    Action, AdoptedContainer, AdoptedState, CoreConfig, EndpointInfo, Failure, FailureKind, Input, Operation, PullId,
-    Saved, WorkerCore,
+    Action, AdoptedContainer, AdoptedState, CoreConfig, EndpointInfo, Failure, FailureKind, Input, Operation,
+    PersistedState, PullId, WorkerCore,
 };
 use support::{
-    at, description, exit, me, network, network_id, payload, payload_id, publish, publish_port, refer, service_id,
-    task, task_id,
+    add_secret_reference, at, description, exit, me, network, network_id, publish, publish_port, secret, secret_id,
+    service_id, task, task_id,
 };
 
 #[test]
-fn scripts_give_the_actions_beneath() {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
+fn scripts_produce_the_expected_actions() {
+    let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     let update = std::env::var_os("UPDATE_GOLDEN").is_some();
     let mut played = 0;
-    for entry in fs::read_dir(folder).unwrap() {
+    for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         let text = fs::read_to_string(&path).unwrap();
-        let answer = play(&text);
+        let output = play(&text);
         if update {
-            fs::write(&path, &answer).unwrap();
+            fs::write(&path, &output).unwrap();
         }
-        assert_eq!(answer, if update { answer.clone() } else { text }, "{}", path.display());
+        assert_eq!(output, if update { output.clone() } else { text }, "{}", path.display());
         played += 1;
     }
     assert!(played >= 8, "only {played} scripts were found");
 }
 
-/// A core, its disk and the assignments of its manager.
-struct Stage {
+/// A core, its disk and its manager's assignments.
+struct Harness {
     core: WorkerCore,
-    saved: Saved,
+    saved: PersistedState,
     now: Timestamp,
     set: AssignmentSet,
     revision: Revision,
-    /// Secrets told by the next difference.
-    payloads: BTreeMap<PayloadId, Option<Arc<PayloadAssignment>>>,
+    /// The secrets to send with the next update.
+    secrets: BTreeMap<SecretOrConfigId, Option<Arc<SecretOrConfigAssignment>>>,
 }
 
 fn play(script: &str) -> String {
-    let core = WorkerCore::new(CoreConfig::new(me(), description()), Saved::default());
-    let mut stage = Stage {
+    let core = WorkerCore::new(CoreConfig::new(me(), description()), PersistedState::default());
+    let mut harness = Harness {
         core,
-        saved: Saved::default(),
+        saved: PersistedState::default(),
         now: at(0),
         set: AssignmentSet::default(),
         revision: Revision(0),
-        payloads: BTreeMap::new(),
+        secrets: BTreeMap::new(),
     };
-    let mut answer = String::new();
+    let mut output = String::new();
     for line in script.lines().filter(|line| !line.starts_with("  ")) {
-        writeln!(answer, "{line}").unwrap();
+        writeln!(output, "{line}").unwrap();
         let words: Vec<&str> = line.split_whitespace().collect();
-        for action in stage.play(&words) {
-            writeln!(answer, "  {}", shorten(&action.to_string())).unwrap();
+        for action in harness.play(&words) {
+            writeln!(output, "  {}", shorten(&action.to_string())).unwrap();
         }
     }
-    answer
+    output
 }
 
-/// Writes ids as the script does.
+/// Replaces IDs with the script's short names.
 fn shorten(text: &str) -> String {
     let service = service_id().to_string();
     let mut text = text.replace(" of ", " of\u{1}").replace(&format!("service {service}"), "s1");
@@ -89,7 +90,7 @@ fn shorten(text: &str) -> String {
     text.replace('\u{1}', " ")
 }
 
-impl Stage {
+impl Harness {
     fn play(&mut self, words: &[&str]) -> Vec<Action> {
         match words {
             [] | ["#", ..] => Vec::new(),
@@ -135,15 +136,15 @@ impl Stage {
         actions
     }
 
-    /// `t1=running`, `t1=running@n1`, `t1=running+p1`, `-t1`, `p1`, `lacks=p1`, `-p1`, `n1`, `-n1`, `s=t1,other:t2`, `-s`, `port=80`,
-    /// `drained=t1`.
+    /// Applies changes such as `t1=running`, `t1=running@n1`, `t1=running+p1`, `-t1`, `p1`, `unavailable=p1`, `-p1`,
+    /// `n1`, `-n1`, `s=t1,other:t2`, `-s`, `port=80` and `drained=t1`. `p1` is a secret and `s` is the service.
     fn assign(&mut self, changes: &[&str]) -> Vec<Action> {
         let before = if self.revision == Revision(0) { AssignmentSet::default() } else { self.set.clone() };
         for change in changes {
             self.change(change);
         }
         let mut diff = before.difference(&self.set, self.revision);
-        diff.payloads = std::mem::take(&mut self.payloads);
+        diff.secrets_and_configs = std::mem::take(&mut self.secrets);
         self.revision = diff.result;
         self.handle(Input::Assignments(diff))
     }
@@ -154,7 +155,7 @@ impl Stage {
             match &gone[..1] {
                 "t" => drop(set.tasks.remove(&task_id(number(gone)))),
                 "n" => drop(set.networks.remove(&network_id(number(gone)))),
-                "p" => drop(self.payloads.insert(payload_id(number(gone)), None)),
+                "p" => drop(self.secrets.insert(secret_id(number(gone)), None)),
                 _ => set.services.clear(),
             }
         } else if let Some(backends) = change.strip_prefix("s=") {
@@ -164,20 +165,20 @@ impl Stage {
             publish(set, &backends);
         } else if let Some(port) = change.strip_prefix("port=") {
             publish_port(set, port.parse().unwrap());
-        } else if let Some(name) = change.strip_prefix("lacks=") {
-            let lacking = Some("the vault is sealed".to_owned());
-            let payload = PayloadAssignment { lacking, ..payload(number(name)) };
-            self.payloads.insert(payload_id(number(name)), Some(Arc::new(payload)));
+        } else if let Some(name) = change.strip_prefix("unavailable=") {
+            let unavailable_reason = Some("the vault is sealed".to_owned());
+            let payload = SecretOrConfigAssignment { unavailable_reason, ..secret(number(name)) };
+            self.secrets.insert(secret_id(number(name)), Some(Arc::new(payload)));
         } else if let Some(name) = change.strip_prefix("drained=") {
             set.drained.insert(task_id(number(name)), Drained { index: 1 });
-        } else if let Some((name, wish)) = change.split_once('=') {
-            let (wish, payload) = wish.split_once('+').map_or((wish, None), |(wish, it)| (wish, Some(number(it))));
-            let (desired, at) = wish.split_once('@').map_or((wish, None), |(desired, at)| (desired, Some(number(at))));
+        } else if let Some((name, spec)) = change.split_once('=') {
+            let (spec, payload) = spec.split_once('+').map_or((spec, None), |(spec, it)| (spec, Some(number(it))));
+            let (desired, at) = spec.split_once('@').map_or((spec, None), |(desired, at)| (desired, Some(number(at))));
             let mut assigned = task(number(name), state(desired), at);
-            payload.into_iter().for_each(|payload| refer(&mut assigned, payload));
+            payload.into_iter().for_each(|payload| add_secret_reference(&mut assigned, payload));
             set.tasks.insert(task_id(number(name)), Arc::new(assigned));
         } else if change.starts_with('p') {
-            self.payloads.insert(payload_id(number(change)), Some(Arc::new(payload(number(change)))));
+            self.secrets.insert(secret_id(number(change)), Some(Arc::new(secret(number(change)))));
         } else {
             set.networks.insert(network_id(number(change)), network(number(change)));
         }
@@ -209,7 +210,9 @@ fn input(words: &[&str]) -> Input {
         ["found-network", name] => Input::NetworksFound(vec![network_id(number(name))]),
         ["found", containers @ ..] => Input::Adopted(containers.iter().map(|text| found(text)).collect()),
         ["image", name] => Input::ImageReady { pull: pull(name), image: "sha256:1".to_owned() },
-        ["image", name, "comes", progress @ ..] => Input::ImageComes { pull: pull(name), progress: progress.join(" ") },
+        ["image", name, "progress", progress @ ..] => {
+            Input::ImageProgress { pull: pull(name), progress: progress.join(" ") }
+        }
         ["image", name, "fails", kind, text @ ..] => {
             Input::ImageFailed { pull: pull(name), failure: failure(kind, text) }
         }
@@ -232,11 +235,11 @@ fn input(words: &[&str]) -> Input {
         },
         ["ports", name, "ipv4"] => {
             let listening = Listening(Some(AddressFamilies::Ipv4));
-            Input::PortsAwaited { task: id(name), silent: BTreeSet::new(), listening }
+            Input::PortsAwaited { task: id(name), closed: BTreeSet::new(), listening }
         }
-        ["ports", name, silent @ ..] => {
-            let silent = silent.iter().map(|port| port.parse().unwrap()).collect();
-            Input::PortsAwaited { task: id(name), silent, listening: Listening::default() }
+        ["ports", name, closed @ ..] => {
+            let closed = closed.iter().map(|port| port.parse().unwrap()).collect();
+            Input::PortsAwaited { task: id(name), closed, listening: Listening::default() }
         }
         ["healthy", name] => Input::Healthy { task: id(name) },
         ["unhealthy", name, reason @ ..] => Input::Unhealthy { task: id(name), reason: reason.join(" ") },

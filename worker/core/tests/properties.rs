@@ -1,7 +1,8 @@
-//! Random interleavings of everything that can happen to a worker, with crashes and restarts of the host at any point.
+//! Random interleavings of everything that can happen to a worker, including crashes and reboots at any point.
 //!
-//! The world here performs actions late, out of order and not always well, as the shell may. It checks at every step that
-//! no container is started twice and that no ended task comes back, and at the end that all is as wished.
+//! The simulated shell performs actions late and out of order, and sometimes fails them. At every step it checks that
+//! no container is started twice and no finished task comes back. At the end it checks that the desired state was
+//! reached.
 
 #![expect(clippy::expect_used, reason = "a test fails loudly")]
 
@@ -15,42 +16,43 @@ use shoal_proto::model::{
     AssignmentSet, Listening, NetworkId, NodeId, PathFaults, Revision, TaskAssignment, TaskId, TaskState, Timestamp,
 };
 use shoal_worker_core::{
-    Action, AdoptedContainer, AdoptedState, CoreConfig, EndpointInfo, Failure, FailureKind, Input, Operation, PullId,
-    Saved, WorkerCore,
+    Action, AdoptedContainer, AdoptedState, CoreConfig, EndpointInfo, Failure, FailureKind, Input, Operation,
+    PersistedState, PullId, WorkerCore,
 };
 use support::{
-    at, description, exit, me, network, network_id, payload, payload_id, publish, publish_port, refer, task, task_id,
+    add_secret_reference, at, description, exit, me, network, network_id, publish, publish_port, secret, secret_id,
+    task, task_id,
 };
 
-/// Small, so that everything meets everything.
+/// Kept small so that events collide often.
 const TASKS: u8 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Life {
+enum ContainerLife {
     Created,
     Running,
     Exited(i32),
     Lost,
 }
 
-/// All that is outside of the core.
+/// Everything outside the core: the leader, the shell and the host.
 struct World {
     core: WorkerCore,
-    saved: Saved,
+    saved: PersistedState,
     now: i64,
-    wished: AssignmentSet,
+    desired: AssignmentSet,
     known: AssignmentSet,
     revision: Revision,
-    /// The core was told the one secret.
+    /// Whether the core has received the one secret.
     knows_secret: bool,
     connected: bool,
     applied: Revision,
     todo: Vec<Action>,
     inputs: Vec<Input>,
-    containers: BTreeMap<TaskId, Life>,
+    containers: BTreeMap<TaskId, ContainerLife>,
     endpoints: BTreeSet<TaskId>,
     networks: BTreeSet<NetworkId>,
-    told: BTreeMap<TaskId, TaskState>,
+    reported: BTreeMap<TaskId, TaskState>,
     timer: Option<Timestamp>,
 }
 
@@ -58,9 +60,9 @@ struct World {
 enum Event {
     Perform(usize, bool),
     Deliver(usize),
-    Wish(u8, u8),
-    Tell,
-    ContainerEnds(u8, i32),
+    ChangeDesired(u8, u8),
+    SendAssignments,
+    ContainerExits(u8, i32),
     Unhealthy(u8),
     Crash,
     Reboot,
@@ -70,11 +72,11 @@ enum Event {
 
 fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
-        12 => (any::<usize>(), prop::bool::weighted(0.85)).prop_map(|(n, well)| Event::Perform(n, well)),
+        12 => (any::<usize>(), prop::bool::weighted(0.85)).prop_map(|(n, succeeds)| Event::Perform(n, succeeds)),
         12 => any::<usize>().prop_map(Event::Deliver),
-        4 => (0..TASKS, any::<u8>()).prop_map(|(task, wish)| Event::Wish(task, wish)),
-        4 => Just(Event::Tell),
-        1 => (0..TASKS, prop_oneof![Just(0), Just(1), Just(137)]).prop_map(|(task, code)| Event::ContainerEnds(task, code)),
+        4 => (0..TASKS, any::<u8>()).prop_map(|(task, choice)| Event::ChangeDesired(task, choice)),
+        4 => Just(Event::SendAssignments),
+        1 => (0..TASKS, prop_oneof![Just(0), Just(1), Just(137)]).prop_map(|(task, code)| Event::ContainerExits(task, code)),
         1 => (0..TASKS).prop_map(Event::Unhealthy),
         1 => Just(Event::Crash),
         1 => Just(Event::Reboot),
@@ -85,12 +87,12 @@ fn event() -> impl Strategy<Value = Event> {
 
 impl World {
     fn new() -> Self {
-        let core = WorkerCore::new(CoreConfig::new(me(), description()), Saved::default());
+        let core = WorkerCore::new(CoreConfig::new(me(), description()), PersistedState::default());
         let mut world = Self {
             core,
-            saved: Saved::default(),
+            saved: PersistedState::default(),
             now: 1,
-            wished: AssignmentSet::default(),
+            desired: AssignmentSet::default(),
             known: AssignmentSet::default(),
             revision: Revision(0),
             knows_secret: false,
@@ -101,7 +103,7 @@ impl World {
             containers: BTreeMap::new(),
             endpoints: BTreeSet::new(),
             networks: BTreeSet::new(),
-            told: BTreeMap::new(),
+            reported: BTreeMap::new(),
             timer: None,
         };
         world.handle(Input::Adopted(Vec::new()));
@@ -110,22 +112,22 @@ impl World {
 
     fn play(&mut self, event: Event) {
         match event {
-            Event::Perform(n, well) if !self.todo.is_empty() => {
+            Event::Perform(n, succeeds) if !self.todo.is_empty() => {
                 let action = self.todo.remove(n % self.todo.len());
-                self.perform(action, well);
+                self.perform(action, succeeds);
             }
             Event::Deliver(n) if !self.inputs.is_empty() => self.deliver(n),
-            Event::Wish(n, wish) => self.wish(n, wish),
-            Event::Tell => self.tell(),
-            Event::ContainerEnds(n, code) => self.end_container(task_id(n), code),
+            Event::ChangeDesired(n, choice) => self.change_desired(n, choice),
+            Event::SendAssignments => self.send_assignments(),
+            Event::ContainerExits(n, code) => self.end_container(task_id(n), code),
             Event::Unhealthy(n) => self.inputs.push(Input::Unhealthy { task: task_id(n), reason: String::new() }),
             Event::Crash => self.crash(),
             Event::Reboot => {
                 self.todo.clear();
                 self.containers
                     .values_mut()
-                    .filter(|life| !matches!(life, Life::Exited(_)))
-                    .for_each(|life| *life = Life::Lost);
+                    .filter(|life| !matches!(life, ContainerLife::Exited(_)))
+                    .for_each(|life| *life = ContainerLife::Lost);
                 self.endpoints.clear();
                 self.networks.clear();
                 self.crash();
@@ -142,7 +144,7 @@ impl World {
         }
     }
 
-    /// The timer, as the shell keeps it.
+    /// Fires the timer if it is due, as the shell would.
     fn tick(&mut self) {
         if self.timer.is_some_and(|due| at(self.now) >= due) {
             self.timer = None;
@@ -150,7 +152,7 @@ impl World {
         }
     }
 
-    /// Inputs of one task keep their order; others overtake each other.
+    /// Delivers an input. Inputs of one task stay in order, but others may overtake each other.
     fn deliver(&mut self, n: usize) {
         let n = n % self.inputs.len();
         let subject = subject(&self.inputs[n]);
@@ -160,13 +162,13 @@ impl World {
         self.handle(input);
     }
 
-    fn wish(&mut self, n: u8, wish: u8) {
+    fn change_desired(&mut self, n: u8, choice: u8) {
         let id = task_id(n);
-        let desired = self.wished.tasks.get(&id).map(|assigned| assigned.task.desired);
+        let desired = self.desired.tasks.get(&id).map(|assigned| assigned.task.desired);
         let attached = n.is_multiple_of(2).then_some(1);
-        let next = match (desired, wish % 4) {
-            // Ids are never used twice: a task that was told of does not come anew.
-            (None, _) if self.told.contains_key(&id) => return,
+        let next = match (desired, choice % 4) {
+            // Task IDs are never reused, so a task that was already assigned is not created again.
+            (None, _) if self.reported.contains_key(&id) => return,
             (None, 0) => Some(TaskState::Ready),
             (None, _) => Some(TaskState::Running),
             (Some(TaskState::Ready), 0..=2) => Some(TaskState::Running),
@@ -178,72 +180,72 @@ impl World {
             Some(desired) => {
                 let mut assigned = task(n, desired, attached);
                 if n.is_multiple_of(3) {
-                    refer(&mut assigned, 1);
+                    add_secret_reference(&mut assigned, 1);
                 }
-                self.wished.tasks.insert(id, Arc::new(assigned));
+                self.desired.tasks.insert(id, Arc::new(assigned));
             }
-            None => drop(self.wished.tasks.remove(&id)),
+            None => drop(self.desired.tasks.remove(&id)),
         }
         let running: Vec<_> = (0..TASKS)
             .filter(|n| {
-                self.wished.tasks.get(&task_id(*n)).is_some_and(|assigned| assigned.task.desired == TaskState::Running)
+                self.desired.tasks.get(&task_id(*n)).is_some_and(|assigned| assigned.task.desired == TaskState::Running)
             })
             .filter(|n| n.is_multiple_of(2))
             .collect();
-        self.wished.networks.clear();
-        if self.wished.tasks.keys().any(|id| (0..TASKS).any(|n| n.is_multiple_of(2) && task_id(n) == *id)) {
-            self.wished.networks.insert(network_id(1), network(1));
+        self.desired.networks.clear();
+        if self.desired.tasks.keys().any(|id| (0..TASKS).any(|n| n.is_multiple_of(2) && task_id(n) == *id)) {
+            self.desired.networks.insert(network_id(1), network(1));
         }
         let backends: Vec<_> = running.into_iter().map(|n| (n, true)).collect();
-        publish(&mut self.wished, &backends);
-        publish_port(&mut self.wished, 80);
+        publish(&mut self.desired, &backends);
+        publish_port(&mut self.desired, 80);
     }
 
-    fn tell(&mut self) {
+    fn send_assignments(&mut self) {
         if !self.connected {
             self.connected = true;
             self.revision = Revision(0);
             self.known = AssignmentSet::default();
             self.handle(Input::SessionUp);
         }
-        let mut diff = self.known.difference(&self.wished, self.revision);
-        // The secret comes after the tasks that wait for it.
-        let wants_secret = self.known.tasks.values().any(|assigned| refers(assigned));
+        let mut diff = self.known.difference(&self.desired, self.revision);
+        // The secret arrives after the tasks that wait for it.
+        let wants_secret = self.known.tasks.values().any(|assigned| uses_secret(assigned));
         if diff.base == Revision(0) {
             self.knows_secret = false;
         } else if wants_secret != self.knows_secret {
             self.knows_secret = wants_secret;
-            diff.payloads.insert(payload_id(1), wants_secret.then(|| Arc::new(payload(1))));
+            diff.secrets_and_configs.insert(secret_id(1), wants_secret.then(|| Arc::new(secret(1))));
         }
         if !diff.is_empty() {
             self.revision = diff.result;
-            self.known = self.wished.clone();
-            self.told.extend(
+            self.known = self.desired.clone();
+            self.reported.extend(
                 self.known
                     .tasks
                     .keys()
                     .map(|id| (*id, TaskState::New))
-                    .filter(|(id, _)| !self.told.contains_key(id))
+                    .filter(|(id, _)| !self.reported.contains_key(id))
                     .collect::<Vec<_>>(),
             );
             self.handle(Input::Assignments(diff));
         }
     }
 
-    /// Tasks first, then what they wait for.
-    fn tell_all(&mut self) {
-        self.tell();
-        self.tell();
+    /// Sends the tasks and then the secret that they wait for.
+    fn send_all(&mut self) {
+        self.send_assignments();
+        self.send_assignments();
     }
 
     fn end_container(&mut self, id: TaskId, code: i32) {
-        if let Some(life @ Life::Running) = self.containers.get_mut(&id) {
-            *life = Life::Exited(code);
+        if let Some(life @ ContainerLife::Running) = self.containers.get_mut(&id) {
+            *life = ContainerLife::Exited(code);
             self.inputs.push(Input::ContainerExited { task: id, exit: exit(code, false, self.now) });
         }
     }
 
-    /// The process ends; what it had begun may or may not have been done.
+    /// Crashes the process. Its pending actions may or may not have been performed.
     fn crash(&mut self) {
         for action in std::mem::take(&mut self.todo) {
             if self.now % 2 == 0 {
@@ -258,10 +260,10 @@ impl World {
             task: *id,
             container: format!("c-{id}"),
             state: match life {
-                Life::Created => AdoptedState::Created,
-                Life::Running => AdoptedState::Running { pid: 1, started_at: at(1), healthy: true },
-                Life::Exited(code) => AdoptedState::Exited(exit(*code, false, 1)),
-                Life::Lost => AdoptedState::Lost,
+                ContainerLife::Created => AdoptedState::Created,
+                ContainerLife::Running => AdoptedState::Running { pid: 1, started_at: at(1), healthy: true },
+                ContainerLife::Exited(code) => AdoptedState::Exited(exit(*code, false, 1)),
+                ContainerLife::Lost => AdoptedState::Lost,
             },
             endpoint: self.endpoints.contains(id).then(EndpointInfo::default),
         });
@@ -279,15 +281,16 @@ impl World {
                 Action::Report { sequence, reports } => {
                     assert!(self.connected, "a report without a session");
                     for report in reports {
-                        let before = self.told.entry(report.task).or_insert(TaskState::New);
-                        // Below the end a report may sink after a crash; the managers drop it. An end is an end.
+                        let before = self.reported.entry(report.task).or_insert(TaskState::New);
+                        // After a crash a non-terminal state may go backwards, which the managers ignore. A terminal
+                        // state must never change.
                         assert!(!before.is_terminal() || *before == report.status.state, "{} came back", report.task);
                         *before = report.status.state;
                     }
                     self.inputs.push(Input::ReportsAcknowledged { sequence });
                 }
                 Action::Applied { revision } => self.applied = revision,
-                Action::Resync => panic!("nothing was lost, yet the whole set is wanted"),
+                Action::Resync => panic!("resync requested although no update was lost"),
                 Action::ArmTimer { at } => self.timer = Some(at),
                 Action::CancelPull { pull } => {
                     self.todo.retain(|other| !matches!(other, Action::Pull { pull: id, .. } if *id == pull));
@@ -297,8 +300,8 @@ impl World {
         }
     }
 
-    fn perform(&mut self, action: Action, well: bool) {
-        let result = if well { self.succeed(action) } else { fail(&action) };
+    fn perform(&mut self, action: Action, succeeds: bool) {
+        let result = if succeeds { self.succeed(action) } else { fail(&action) };
         self.inputs.extend(result);
     }
 
@@ -326,55 +329,62 @@ impl World {
                 vec![Input::EndpointReady { task: plan.task, endpoint: EndpointInfo::default() }]
             }
             Action::RemoveEndpoint { task } => {
-                assert!(self.containers.get(&task) != Some(&Life::Running), "a running container lost its network");
+                assert!(
+                    self.containers.get(&task) != Some(&ContainerLife::Running),
+                    "a running container lost its network"
+                );
                 self.endpoints.remove(&task);
                 vec![Input::EndpointRemoved { task }]
             }
             Action::CreateContainer { task, files, .. } => {
-                assert_eq!(files.len(), task.spec.container.payloads.len(), "a container without its secret");
-                self.containers.entry(task.id).or_insert(Life::Created);
+                assert_eq!(
+                    files.len(),
+                    task.spec.container.secrets_and_configs.len(),
+                    "a container without its secret"
+                );
+                self.containers.entry(task.id).or_insert(ContainerLife::Created);
                 vec![Input::ContainerCreated { task: task.id, container: format!("c-{}", task.id) }]
             }
             Action::StartContainer { task, .. } => {
                 let life = self.containers.get_mut(&task).expect("there is a container to start");
-                assert_eq!(*life, Life::Created, "{task} is started twice");
-                *life = Life::Running;
+                assert_eq!(*life, ContainerLife::Created, "{task} is started twice");
+                *life = ContainerLife::Running;
                 vec![Input::ContainerStarted { task, pid: 1, awaits_health: false }]
             }
             Action::AwaitPorts { task, ports, .. } => {
-                vec![Input::PortsAwaited { task, silent: ports, listening: Listening::default() }]
+                vec![Input::PortsAwaited { task, closed: ports, listening: Listening::default() }]
             }
             Action::StopContainer { task, .. } => {
                 let mut results = Vec::new();
-                if let Some(life @ Life::Running) = self.containers.get_mut(&task) {
-                    *life = Life::Exited(143);
+                if let Some(life @ ContainerLife::Running) = self.containers.get_mut(&task) {
+                    *life = ContainerLife::Exited(143);
                     results.push(Input::ContainerExited { task, exit: exit(143, false, self.now) });
                 }
                 results.push(Input::StopDone { task });
                 results
             }
             Action::RemoveContainer { task, .. } => {
-                assert!(self.containers.get(&task) != Some(&Life::Running), "{task} is removed while it runs");
+                assert!(self.containers.get(&task) != Some(&ContainerLife::Running), "{task} is removed while it runs");
                 self.containers.remove(&task);
                 vec![Input::ContainerRemoved { task }]
             }
-            other => panic!("not for the world: {other}"),
+            other => panic!("unexpected action: {other}"),
         }
     }
 
-    /// Serves everything, well, until nothing is left to do and no timer is due within an hour.
+    /// Performs all actions successfully and fires all timers until nothing is left to do.
     fn settle(&mut self) {
-        self.tell_all();
+        self.send_all();
         for _ in 0..10_000 {
             if !self.connected {
-                self.tell_all();
+                self.send_all();
             } else if !self.inputs.is_empty() {
                 self.deliver(0);
             } else if !self.todo.is_empty() {
                 let action = self.todo.remove(0);
                 self.perform(action, true);
-            } else if self.known != self.wished {
-                self.tell();
+            } else if self.known != self.desired {
+                self.send_assignments();
             } else if let Some(due) = self.timer {
                 self.now = self.now.max(due.0 / 1_000_000 + 1);
                 self.tick();
@@ -382,13 +392,13 @@ impl World {
                 return;
             }
         }
-        panic!("does not come to rest");
+        panic!("the core did not converge");
     }
 
-    fn check_rest(&self) {
-        for (id, assigned) in &self.wished.tasks {
+    fn check_converged(&self) {
+        for (id, assigned) in &self.desired.tasks {
             let state = self.core.status(*id).map_or(TaskState::New, |status| status.state);
-            let runs = self.containers.get(id) == Some(&Life::Running);
+            let runs = self.containers.get(id) == Some(&ContainerLife::Running);
             match assigned.task.desired {
                 TaskState::Running => {
                     assert!(runs == (state == TaskState::Running) && state >= TaskState::Running, "{id} is {state:?}")
@@ -396,15 +406,17 @@ impl World {
                 TaskState::Ready => assert!(!runs && state >= TaskState::Ready, "{id} is {state:?}"),
                 _ => assert!(!runs && state.is_terminal(), "{id} is {state:?}"),
             }
-            assert_eq!(self.told.get(id), Some(&state), "the leader knows the last state of {id}");
+            assert_eq!(self.reported.get(id), Some(&state), "the leader knows the last state of {id}");
         }
-        let stray = self.containers.keys().find(|id| !self.wished.tasks.contains_key(id));
-        assert_eq!(stray, None, "a container of no task");
-        let used =
-            self.endpoints.iter().find(|id| !matches!(self.containers.get(id), Some(Life::Running | Life::Created)));
-        assert_eq!(used, None, "an endpoint of no container");
-        assert_eq!(self.networks.is_empty(), self.wished.networks.is_empty());
-        assert_eq!(self.applied, self.revision, "the host shows what it was told");
+        let stray = self.containers.keys().find(|id| !self.desired.tasks.contains_key(id));
+        assert_eq!(stray, None, "a container has no task");
+        let used = self
+            .endpoints
+            .iter()
+            .find(|id| !matches!(self.containers.get(id), Some(ContainerLife::Running | ContainerLife::Created)));
+        assert_eq!(used, None, "an endpoint has no container");
+        assert_eq!(self.networks.is_empty(), self.desired.networks.is_empty());
+        assert_eq!(self.applied, self.revision, "the latest revision must be applied");
     }
 }
 
@@ -423,8 +435,8 @@ fn subject(input: &Input) -> Option<TaskId> {
     }
 }
 
-fn refers(assigned: &TaskAssignment) -> bool {
-    !assigned.task.spec.container.payloads.is_empty()
+fn uses_secret(assigned: &TaskAssignment) -> bool {
+    !assigned.task.spec.container.secrets_and_configs.is_empty()
 }
 
 fn fail(action: &Action) -> Vec<Input> {
@@ -442,10 +454,10 @@ fn fail(action: &Action) -> Vec<Input> {
         Action::Probe { hosts, .. } => {
             let all: BTreeSet<NodeId> = hosts.keys().copied().collect();
             Input::PathFaults(PathFaults {
-                silent: all.clone(),
-                narrow: all.clone(),
-                garbled: all.clone(),
-                unsealed: all,
+                unreachable: all.clone(),
+                low_mtu: all.clone(),
+                bad_checksum: all.clone(),
+                tunnel_unreachable: all,
                 ..PathFaults::default()
             })
         }
@@ -453,24 +465,24 @@ fn fail(action: &Action) -> Vec<Input> {
         Action::RemoveEndpoint { task } => failed(*task, Operation::RemoveEndpoint),
         Action::CreateContainer { task, .. } => failed(task.id, Operation::CreateContainer),
         Action::AwaitPorts { task, ports, .. } => {
-            Input::PortsAwaited { task: *task, silent: ports.clone(), listening: Listening::default() }
+            Input::PortsAwaited { task: *task, closed: ports.clone(), listening: Listening::default() }
         }
         Action::StartContainer { task, .. } => failed(*task, Operation::StartContainer),
         Action::StopContainer { task, .. } => failed(*task, Operation::StopContainer),
         Action::RemoveContainer { task, .. } => failed(*task, Operation::RemoveContainer),
-        other => panic!("not for the world: {other}"),
+        other => panic!("unexpected action: {other}"),
     }]
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
     #[test]
-    fn comes_to_rest_as_wished(events in prop::collection::vec(event(), 0..160)) {
+    fn converges_to_the_desired_state(events in prop::collection::vec(event(), 0..160)) {
         let mut world = World::new();
         for event in events {
             world.play(event);
         }
         world.settle();
-        world.check_rest();
+        world.check_converged();
     }
 }

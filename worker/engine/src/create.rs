@@ -173,7 +173,7 @@ impl Inner {
     /// Kills the container's process, if it has one, and removes it from the keeper.
     pub(crate) fn delete_process(&self, id: &str) -> Result<(), ContainerError> {
         match self.keeper.delete(&runtime_id(id)?) {
-            Ok(()) | Err(KeeperError::Refused(Failure::NotFound { .. })) => Ok(()),
+            Ok(()) | Err(KeeperError::Rejected(Failure::NotFound { .. })) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }

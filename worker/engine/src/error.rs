@@ -79,7 +79,7 @@ impl ContainerError {
     pub fn is_permanent(&self) -> bool {
         match self {
             Self::Invalid { .. } | Self::NoCommand(_) | Self::BindSourceMissing(_) | Self::Unreadable(_) => true,
-            Self::Keeper(KeeperError::Refused(Failure::Invalid { .. } | Failure::Start(_))) => true,
+            Self::Keeper(KeeperError::Rejected(Failure::Invalid { .. } | Failure::Start(_))) => true,
             Self::Volume(error) => !error.is_temporary(),
             _ => false,
         }

@@ -7,7 +7,7 @@ use shoal_proto::model::DnsConfig;
 
 use crate::ContainerError;
 
-/// Refuses control characters in the values that go into these files, where they could add lines. The API checks
+/// Rejects control characters in the values that go into these files, where they could add lines. The API checks
 /// requests too, but templates expand later, and older stored specs were never checked.
 pub(crate) fn check_values(hostname: &str, extra_hosts: &[String], dns: &DnsConfig) -> Result<(), ContainerError> {
     // Tabs are legal separators in a hosts line.
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn control_characters_are_refused() {
+    fn control_characters_are_rejected() {
         let (bad, dns) = (vec!["a\nb".to_owned()], DnsConfig::default);
         for (field, outcome) in [
             ("host name", check_values("a\nb", &[], &dns())),

@@ -227,7 +227,7 @@ impl Engine {
         let keeper_id = self.inner.execs.with(id, |exec| Ok(exec.keeper_id.clone().filter(|_| exec.view.running)))?;
         let Some(keeper_id) = keeper_id else { return Ok(()) };
         self.blocking(move |inner| match inner.keeper.exec_signal(&keeper_id, Signal::KILL) {
-            Err(KeeperError::Refused(Failure::ExecNotFound { .. })) => Ok(()),
+            Err(KeeperError::Rejected(Failure::ExecNotFound { .. })) => Ok(()),
             outcome => Ok(outcome?),
         })
         .await
@@ -339,7 +339,7 @@ impl Inner {
 /// Docker's exit code for a command that could not be run.
 fn exec_code(error: &KeeperError) -> i32 {
     match error {
-        KeeperError::Refused(Failure::Start(failure)) if failure.exit_code() != 128 => i32::from(failure.exit_code()),
+        KeeperError::Rejected(Failure::Start(failure)) if failure.exit_code() != 128 => i32::from(failure.exit_code()),
         // Unlike a container, an exec reports 126 for every other failure.
         _ => 126,
     }

@@ -270,13 +270,13 @@ async fn read_prefix(stream: Option<impl AsyncRead + Unpin>) -> Vec<u8> {
 async fn run_probe(engine: &Engine, id: &str, timeout: Duration) -> Result<(i32, String), ContainerError> {
     let Some(streams) = engine.start_exec(id, false).await? else { return Ok((-1, String::new())) };
     let ExecOutput::Pipes { stdout, stderr } = streams.output else { return Ok((-1, String::new())) };
-    let whole = async {
+    let completion = async {
         let (mut output, errors) = tokio::join!(read_prefix(stdout), read_prefix(stderr));
         streams.finished.await;
         output.extend(errors);
         output
     };
-    match tokio::time::timeout(timeout, whole).await {
+    match tokio::time::timeout(timeout, completion).await {
         Ok(output) => {
             let code = engine.inspect_exec(id)?.exit_code.unwrap_or(-1);
             Ok((code, String::from_utf8_lossy(&output).into_owned()))

@@ -112,7 +112,7 @@ impl Engine {
         });
         match sent.await {
             // The container has just exited.
-            Err(ContainerError::Keeper(KeeperError::Refused(Failure::WrongStatus { .. }))) => {
+            Err(ContainerError::Keeper(KeeperError::Rejected(Failure::WrongStatus { .. }))) => {
                 self.await_state(&id, KILL_WAIT, RunState::is_finished).await;
                 self.kill_exited(id).await
             }
@@ -294,7 +294,7 @@ impl Inner {
         let Err(error) = self.keeper.start(&runtime_id(id)?) else { return Ok(()) };
         self.release_mounts(id);
         let code = match &error {
-            KeeperError::Refused(Failure::Start(failure)) => i32::from(failure.exit_code()),
+            KeeperError::Rejected(Failure::Start(failure)) => i32::from(failure.exit_code()),
             _ => 128,
         };
         let exit = ExitInfo { code, ..ExitInfo::unobserved(&shoal_fs::chain(&error)) };
@@ -307,7 +307,7 @@ impl Inner {
     fn request_stop(&self, id: &str, signal: Option<Signal>, timeout: Duration) -> Result<(), ContainerError> {
         self.publish_kill(id, signal.map_or(libc::SIGTERM, Signal::number));
         match self.keeper.stop(&runtime_id(id)?, signal, Some(timeout)) {
-            Err(KeeperError::Refused(Failure::NotFound { .. })) => {
+            Err(KeeperError::Rejected(Failure::NotFound { .. })) => {
                 self.release_mounts(id);
                 self.index.transition(id, |state| !state.is_finished(), RunState::Lost);
                 Ok(())

@@ -113,8 +113,8 @@ mod tests {
         let seen = fs::metadata(&second).unwrap();
         assert_eq!((seen.uid(), seen.gid(), seen.mode() & 0o7777), (1000, 1001, 0o400));
         assert_ne!(seen.dev(), fs::metadata(root.path()).unwrap().dev(), "on a file system of its own");
-        let refused = fs::write(&first, "two").unwrap_err();
-        assert_eq!(refused.kind(), io::ErrorKind::ReadOnlyFilesystem);
+        let error = fs::write(&first, "two").unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ReadOnlyFilesystem);
         mount_files(&dir, &files[..1]).unwrap();
         assert!(!second.exists(), "earlier files are removed");
         unmount_files(&dir).unwrap();
@@ -126,7 +126,7 @@ mod tests {
     fn each_file_is_bound_to_its_path() {
         let mounts = file_mounts(Path::new("/x"), &[file("/run/secrets/a", 0, 0o444, Vec::new())]);
         assert_eq!(mounts[0].target, Path::new("/run/secrets/a"));
-        let runtime::MountKind::Bind(bind) = &mounts[0].kind else { panic!("it is a bind") };
+        let runtime::MountKind::Bind(bind) = &mounts[0].kind else { panic!("expected a bind mount") };
         assert_eq!((bind.source.as_path(), bind.read_only), (Path::new("/x/0"), true));
     }
 }

@@ -9,7 +9,7 @@ use shoal_proto::model::{
     BindOptions, ContainerKey, Labels, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions,
 };
 use shoal_runtime::spec as runtime;
-use shoal_volume::{Content, DriverOptions, VolumeError, Volumes, Wanted};
+use shoal_volume::{DriverOptions, ImageContent, VolumeError, VolumeRequest, Volumes};
 
 use crate::{ContainerError, ContainerSpec, MountPoint};
 
@@ -111,7 +111,7 @@ fn bind(mount: &Mount, source: &str, options: &BindOptions) -> Result<Mounted, C
     let bind = runtime::BindMount {
         source: source.clone(),
         read_only: mount.read_only,
-        writable_below: options.writable_below,
+        writable_below: options.read_only_non_recursive,
         recursive: !options.non_recursive,
         propagation,
     };
@@ -133,13 +133,13 @@ fn volume(
     context: MountContext<'_>,
 ) -> Result<Mounted, ContainerError> {
     let name = volume_name(context.key, &mount.target, source);
-    let content = Content { layers: context.layers, target: &mount.target };
+    let content = ImageContent { layers: context.layers, target: &mount.target };
     let labels: &Labels = &options.labels;
     let copies = !options.no_copy && options.subpath.is_none();
     let driver_options = &DriverOptions::new(options.driver_options.clone())?;
     let (anonymous, content) = (source.is_empty(), copies.then_some(content));
-    let wanted = Wanted { name: &name, labels, options: driver_options, anonymous, content };
-    let mut data = context.volumes.ensure(wanted)?;
+    let request = VolumeRequest { name: &name, labels, options: driver_options, anonymous, content };
+    let mut data = context.volumes.ensure(request)?;
     if let Some(inner) = &options.subpath {
         data = context.volumes.subpath(&name, inner)?;
     }
@@ -183,8 +183,8 @@ fn at_target(mount: &Mount, kind: runtime::MountKind) -> runtime::Mount {
     runtime::Mount { target: Path::new(&mount.target).to_owned(), kind }
 }
 
-fn propagation(wanted: MountPropagation) -> (runtime::Propagation, &'static str) {
-    match wanted {
+fn propagation(requested: MountPropagation) -> (runtime::Propagation, &'static str) {
+    match requested {
         MountPropagation::RPrivate => (runtime::Propagation::Rprivate, "rprivate"),
         MountPropagation::Private => (runtime::Propagation::Private, "private"),
         MountPropagation::RShared => (runtime::Propagation::Rshared, "rshared"),
@@ -224,9 +224,9 @@ mod tests {
             Mount::new(MountKind::Tmpfs { options: TmpfsOptions { size_bytes: 5, mode: None, exec: false } }, "/tmp");
         let spec = spec(vec![named, tmpfs, bind_of("/etc", "/host")]);
         let mounted = mounts(&spec, &["/db".into(), "/cache".into()], context).unwrap();
-        let shown: Vec<_> =
+        let summary: Vec<_> =
             mounted.iter().map(|mounted| (mounted.point.kind.as_str(), mounted.point.target.as_str())).collect();
-        assert_eq!(shown, [("volume", "/db/"), ("tmpfs", "/tmp"), ("bind", "/host"), ("volume", "/cache")]);
+        assert_eq!(summary, [("volume", "/db/"), ("tmpfs", "/tmp"), ("bind", "/host"), ("volume", "/cache")]);
         assert_eq!(mounted[3].point.name, Some(anonymous_name(ContainerKey::from_random(1), "/cache")));
         assert_eq!(volumes.list().unwrap().len(), 2);
     }
@@ -251,18 +251,17 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let volumes = Volumes::open(root.path()).unwrap();
         let context = MountContext { key: ContainerKey::from_random(1), volumes: &volumes, layers: &[] };
-        let refused =
-            |mounts_wanted| mounts(&spec(mounts_wanted), &["/cache".into()], context).unwrap_err().to_string();
+        let error_for = |requested| mounts(&spec(requested), &["/cache".into()], context).unwrap_err().to_string();
         assert_eq!(
-            refused(vec![bind_of("/no/such", "/x")]),
+            error_for(vec![bind_of("/no/such", "/x")]),
             "invalid mount config for type \"bind\": bind source path does not exist: /no/such"
         );
-        assert!(refused(vec![bind_of("etc", "/x")]).contains("'etc'"));
-        assert!(refused(vec![bind_of("/etc", "x")]).contains("'x'"));
-        assert!(refused(vec![bind_of("/etc", "/x"), bind_of("/etc", "/x/")]).contains("only once"));
+        assert!(error_for(vec![bind_of("etc", "/x")]).contains("'etc'"));
+        assert!(error_for(vec![bind_of("/etc", "x")]).contains("'x'"));
+        assert!(error_for(vec![bind_of("/etc", "/x"), bind_of("/etc", "/x/")]).contains("only once"));
         let options = VolumeOptions { driver: "nfs".into(), ..VolumeOptions::default() };
         let foreign = Mount::new(MountKind::Volume { source: "a".into(), options }, "/a");
-        assert!(refused(vec![foreign]).contains("'nfs'"));
+        assert!(error_for(vec![foreign]).contains("'nfs'"));
         assert_eq!(volumes.list().unwrap(), []);
     }
 }

@@ -214,15 +214,15 @@ mod tests {
     #[test]
     fn errors_name_the_invalid_value() {
         let ulimit = |name: &str, soft, hard| Ulimit { name: name.into(), soft, hard };
-        let refused = |change: &dyn Fn(&mut ContainerSpec)| {
+        let error_for = |change: &dyn Fn(&mut ContainerSpec)| {
             let mut spec = ContainerSpec::default();
             change(&mut spec);
             process(&merge(&image(), &spec, "h"), &spec, &[]).unwrap_err().to_string()
         };
-        assert!(refused(&|spec| spec.capability_add = words(&["CAP_FLY"])).contains("'CAP_FLY'"));
-        assert!(refused(&|spec| spec.ulimits = vec![ulimit("wings", 1, 1)]).contains("'wings'"));
-        assert!(refused(&|spec| spec.ulimits = vec![ulimit("nofile", 2, 1)]).contains("nofile=2:1"));
-        assert!(refused(&|spec| spec.working_dir = Some("srv".into())).contains("'srv'"));
+        assert!(error_for(&|spec| spec.capability_add = words(&["CAP_FLY"])).contains("'CAP_FLY'"));
+        assert!(error_for(&|spec| spec.ulimits = vec![ulimit("wings", 1, 1)]).contains("'wings'"));
+        assert!(error_for(&|spec| spec.ulimits = vec![ulimit("nofile", 2, 1)]).contains("nofile=2:1"));
+        assert!(error_for(&|spec| spec.working_dir = Some("srv".into())).contains("'srv'"));
         let empty = process(&ContainerConfig::default(), &ContainerSpec::default(), &[]);
         assert!(matches!(empty, Err(ContainerError::NoCommand(_))));
     }

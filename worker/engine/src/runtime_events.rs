@@ -57,7 +57,7 @@ impl Inner {
                 self.on_started(id.as_str(), RunState::Running { pid, started_at });
             }
             Event::Exited { id, status } => self.on_exited(id.as_str(), exit_info(&status)),
-            Event::ExecExited { id, exec, ending } => self.on_exec_exited(id.as_str(), &exec, ending.code()),
+            Event::ExecExited { id, exec, termination } => self.on_exec_exited(id.as_str(), &exec, termination.code()),
             Event::OomKilled { id } => self.publish(id.as_str(), "oom", BTreeMap::new()),
             Event::Lagged => self.catch_up(),
         }

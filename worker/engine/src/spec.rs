@@ -1,4 +1,4 @@
-//! [`ContainerSpec`]: everything that a client can say about a container.
+//! [`ContainerSpec`]: all of the settings that a client can specify for a container.
 //!
 //! To support another field of Docker's `Config` or `HostConfig`, add it here, fill it in the API conversion, and apply
 //! it in `plan` or `process`. It is stored without further changes. Serialized field names are part of the disk format.

@@ -41,7 +41,7 @@ struct Entry {
 }
 
 impl UnreadableContainers {
-    /// Finds one by ID, name or unique ID prefix, and returns its ID and the error for requests.
+    /// Finds an unreadable container by ID, name or unique ID prefix, and returns its ID and the error for requests.
     fn find(&self, reference: &str) -> Option<(String, ContainerError)> {
         let reference = reference.strip_prefix('/').unwrap_or(reference);
         let entries = self.lock();
@@ -52,7 +52,7 @@ impl UnreadableContainers {
         Some((id.clone(), entry.error()))
     }
 
-    /// Replaces "no such container" with the real cause if the reference is to an unreadable container.
+    /// Replaces "no such container" with the real cause if the reference names an unreadable container.
     pub(crate) fn explain(&self, error: ContainerError) -> ContainerError {
         let ContainerError::NotFound(reference) = &error else { return error };
         self.find(reference).map_or(error, |(_, cause)| cause)
@@ -79,7 +79,7 @@ impl UnreadableContainers {
         self.lock().get(id).map(|entry| entry.state.subscribe())
     }
 
-    /// The ID, key and state of each one that an owner has claimed.
+    /// Returns the ID, key and state of each unreadable container that an owner has claimed.
     pub(crate) fn claimed(&self) -> Vec<(String, ContainerKey, RunState)> {
         self.lock()
             .iter()
@@ -87,7 +87,7 @@ impl UnreadableContainers {
             .collect()
     }
 
-    /// The IDs of those that have not exited.
+    /// Returns the IDs of the unreadable containers that have not exited.
     pub(crate) fn live(&self) -> Vec<String> {
         self.lock().iter().filter(|(_, entry)| !entry.state.borrow().is_finished()).map(|(id, _)| id.clone()).collect()
     }

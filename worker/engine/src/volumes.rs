@@ -10,7 +10,7 @@ use std::sync::Arc;
 use rustix::fs::{major, minor};
 use shoal_proto::model::MountKind;
 use shoal_runtime::spec::BlockDevice;
-use shoal_volume::{DriverOptions, MountWish, VolumeError, Wanted};
+use shoal_volume::{DriverOptions, MountSpec, VolumeError, VolumeRequest};
 
 use crate::engine::Inner;
 use crate::memory_files::unmount_files;
@@ -26,7 +26,8 @@ impl Engine {
         unfinished.any(|view| view.record.mounts.iter().any(|mount| mount.source.starts_with(directory)))
     }
 
-    /// The file systems stay mounted until the container exits, is removed or fails to start.
+    /// Mounts the file systems of the container's volumes. They stay mounted until the container exits, is removed or
+    /// fails to start.
     pub(crate) async fn mount_volumes(&self, id: &str, stored: &Arc<StoredSpec>) -> Result<(), ContainerError> {
         if !stored.spec.mounts.iter().any(|mount| matches!(mount.kind, MountKind::Volume { .. })) {
             return Ok(());
@@ -46,7 +47,7 @@ impl Engine {
 
 impl Inner {
     /// Creates the volumes that have driver options, in the spec or from their creation, and returns their mounts.
-    fn volumes_to_mount(&self, id: &str, stored: &StoredSpec) -> Result<Vec<MountWish>, ContainerError> {
+    fn volumes_to_mount(&self, id: &str, stored: &StoredSpec) -> Result<Vec<MountSpec>, ContainerError> {
         check(&stored.spec.mounts)?;
         let layers = self.images.layers(&self.images.inspect(&stored.image_id)?.id)?;
         let mut requests = Vec::new();
@@ -58,15 +59,16 @@ impl Inner {
                 continue;
             }
             let (labels, anonymous) = (&options.labels, source.is_empty());
-            self.volumes.ensure(Wanted { name: &volume, labels, options: &wanted, anonymous, content: None })?;
+            self.volumes.ensure(VolumeRequest { name: &volume, labels, options: &wanted, anonymous, content: None })?;
             let copies = !options.no_copy && options.subpath.is_none();
             let content = copies.then(|| (layers.clone(), mount.target.clone()));
-            requests.push(MountWish { volume, container: id.to_owned(), content });
+            requests.push(MountSpec { volume, container: id.to_owned(), content });
         }
         Ok(requests)
     }
 
-    /// Removes the anonymous ones after a failed mount. They hold no local data, and nothing else would remove them.
+    /// Removes the anonymous volumes among `volumes` after a failed mount. They hold no local data, and nothing else
+    /// would remove them.
     fn remove_unmounted_volumes(&self, volumes: &[String]) -> Result<(), ContainerError> {
         let anonymous = |name: &&String| self.volumes.inspect(name).is_ok_and(|volume| volume.anonymous);
         volumes.iter().filter(anonymous).try_for_each(|name| Ok(self.volumes.remove(name)?))

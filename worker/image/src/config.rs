@@ -1,6 +1,7 @@
-//! What the store and its registry client are told from outside: where to live, whom to trust, whom to ask.
+//! Configuration of the image store and registry client: data root, insecure registries, mirrors and credentials.
 //!
-//! Parsed and checked once, here; the rest of the module sees only [`RegistryPolicy`]. Pure but for nothing: no IO.
+//! The registry options are parsed and validated once, here; the rest of the crate sees only [`RegistryPolicy`]. No
+//! I/O.
 
 use std::{fmt, net::IpAddr, path::PathBuf};
 
@@ -13,37 +14,35 @@ use serde::Deserialize;
 
 use super::{error::ImageError, platform::Platform};
 
-/// How the store is opened.
+/// Options for opening the store.
 #[derive(Debug, Clone, Default)]
 pub struct StoreConfig {
-    /// The daemon's data root; the store lives in `image` below it and makes root filesystems in `container`.
+    /// The daemon's data root. The store uses its `image` subdirectory and creates root filesystems in `container`.
     pub root: PathBuf,
-    /// Registries that need no valid certificate and may speak plain HTTP: `host`, `host:port` or a CIDR.
-    /// Addresses of this host itself are always among them, as in Docker.
+    /// Registries that may use an invalid certificate or plain HTTP: `host`, `host:port` or a CIDR. As in Docker,
+    /// loopback addresses are always included.
     pub insecure_registries: Vec<String>,
-    /// Mirrors of docker.io, asked first, in this order: `https://mirror.example`.
+    /// Mirrors of docker.io, such as `https://mirror.example`. They are tried first, in order.
     pub mirrors: Vec<String>,
 }
 
-/// What one pull asks for.
+/// Options for one pull.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct PullOptions {
     /// Credentials for the registry.
     pub auth: Option<RegistryAuth>,
-    /// The platform, when it is not the host's own.
+    /// `None` means the host's platform.
     pub platform: Option<Platform>,
 }
 
 /// Credentials for a registry, as in Docker's `X-Registry-Auth`.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct RegistryAuth {
-    /// User.
     pub username: String,
-    /// Password.
     pub password: String,
-    /// A refresh token that the registry's token service gave earlier.
+    /// A refresh token issued by the registry's token service.
     pub identity_token: String,
-    /// A bearer token to send as it is.
+    /// A bearer token that is sent unchanged.
     pub registry_token: String,
 }
 
@@ -53,7 +52,7 @@ pub struct RegistryAuth {
 struct AuthDocument {
     username: String,
     password: String,
-    /// User and password in one, as docker's configuration file keeps them.
+    /// Base64 of `username:password`, as stored in Docker's configuration file.
     auth: String,
     #[serde(rename = "identitytoken")]
     identity_token: String,
@@ -62,14 +61,14 @@ struct AuthDocument {
 }
 
 impl RegistryAuth {
-    /// Credentials of a user.
+    /// Creates credentials from a username and password.
     #[must_use]
     pub fn basic(username: impl Into<String>, password: impl Into<String>) -> Self {
         Self { username: username.into(), password: password.into(), ..Self::default() }
     }
 
-    /// Reads the value of `X-Registry-Auth` (base64 of JSON), also as a service's spec carries it. As in Docker, a value
-    /// that is empty or cannot be read is no credentials.
+    /// Decodes an `X-Registry-Auth` value (base64-encoded JSON), which service specs also carry. As in Docker, an empty
+    /// or malformed value means no credentials.
     #[must_use]
     pub fn decode(header: &str) -> Option<Self> {
         // Clients differ in alphabet and padding.
@@ -96,7 +95,7 @@ impl RegistryAuth {
         (!auth.is_empty()).then_some(auth)
     }
 
-    /// Whether there is nothing in it to send.
+    /// Returns whether all fields are empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         [&self.username, &self.password, &self.identity_token, &self.registry_token].iter().all(|part| part.is_empty())
@@ -116,11 +115,11 @@ impl fmt::Debug for RegistryAuth {
     }
 }
 
-/// Whom the registry client trusts without a certificate, and whom it asks in place of docker.io.
+/// The validated insecure registries and docker.io mirrors.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RegistryPolicy {
     insecure_hosts: Vec<String>,
-    insecure_networks: Vec<Network>,
+    insecure_networks: Vec<Cidr>,
     pub(super) mirrors: Vec<Mirror>,
 }
 
@@ -130,12 +129,12 @@ pub(super) struct Mirror {
     pub(super) https: bool,
     /// `host` or `host:port`.
     pub(super) authority: String,
-    /// Path before `/v2/`, without a slash at its end.
+    /// Path before `/v2/`, without a trailing slash.
     pub(super) prefix: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Network {
+struct Cidr {
     address: IpAddr,
     bits: u8,
 }
@@ -145,24 +144,24 @@ impl RegistryPolicy {
         let mut policy = Self::default();
         for value in insecure {
             let text = value.trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/');
-            if let Some(network) = Network::parse(text) {
+            if let Some(network) = Cidr::parse(text) {
                 policy.insecure_networks.push(network);
             } else if is_authority(text) {
                 policy.insecure_hosts.push(text.to_ascii_lowercase());
             } else {
-                let remedy = "give host, host:port or a CIDR such as 10.0.0.0/8";
+                let remedy = "use host, host:port or a CIDR such as 10.0.0.0/8";
                 return Err(ImageError::Configuration { field: "insecure registry", value: value.clone(), remedy });
             }
         }
         for value in mirrors {
-            let remedy = "give a URL such as https://mirror.example, without user, query and fragment";
-            let refusal = || ImageError::Configuration { field: "registry mirror", value: value.clone(), remedy };
-            policy.mirrors.push(Mirror::parse(value).ok_or_else(refusal)?);
+            let remedy = "use a URL such as https://mirror.example, without user, query or fragment";
+            let invalid = || ImageError::Configuration { field: "registry mirror", value: value.clone(), remedy };
+            policy.mirrors.push(Mirror::parse(value).ok_or_else(invalid)?);
         }
         Ok(policy)
     }
 
-    /// Whether a registry may be asked without a valid certificate; `addresses` are what its name resolves to.
+    /// Returns whether a registry may be used without a valid certificate. `addresses` are its resolved IP addresses.
     pub(super) fn is_insecure(&self, registry: &str, addresses: &[IpAddr]) -> bool {
         let host = host_of(registry);
         let literal = host.parse::<IpAddr>().ok();
@@ -175,7 +174,7 @@ impl RegistryPolicy {
                 .any(|ip| is_local(ip) || self.insecure_networks.iter().any(|n| n.contains(*ip)))
     }
 
-    /// Whether [`Self::is_insecure`] depends on what a name resolves to.
+    /// Returns whether [`Self::is_insecure`] needs the registry's resolved addresses.
     pub(super) fn needs_addresses(&self) -> bool {
         !self.insecure_networks.is_empty()
     }
@@ -197,7 +196,7 @@ impl Mirror {
     }
 }
 
-impl Network {
+impl Cidr {
     fn parse(text: &str) -> Option<Self> {
         let (address, bits) = text.split_once('/')?;
         let address: IpAddr = address.parse().ok()?;
@@ -243,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn this_host_and_what_was_named_are_insecure() {
+    fn loopback_and_configured_registries_are_insecure() {
         let policy = policy(&["reg.example:5000", "10.1.0.0/16", "fd00::/8", "http://other.example"], &[]).unwrap();
         for registry in [
             "localhost",
@@ -265,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_options_are_named() {
+    fn malformed_options_are_rejected() {
         for bad in ["", "a b", "user@host", "10.0.0.0/33", "host:", "a/b"] {
             let error = policy(&[bad], &[]).unwrap_err().to_string();
             assert!(error.starts_with("invalid insecure registry"), "{bad}: {error}");

@@ -1,7 +1,7 @@
-//! Content digests: parsing, printing, and hashing while bytes stream past.
+//! Content digests: parsing, formatting and streaming hashes.
 //!
-//! Owns the one form in which content is named (`sha256:<hex>`). Knows nothing of files or registries.
-//! Invariant: a [`Digest`] that exists is well formed, so its text may be used as a file name once split at the colon.
+//! Invariant: a [`Digest`] is always well formed (`sha256:<hex>`), so the parts on either side of the colon are safe to
+//! use as file names.
 
 use std::{fmt, str::FromStr, sync::Arc};
 
@@ -22,7 +22,7 @@ impl Digest {
         hasher.finish()
     }
 
-    /// The whole text, `sha256:<hex>`.
+    /// Returns the full digest, `sha256:<hex>`.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -34,7 +34,7 @@ impl Digest {
         self.0.split_once(':').map_or("", |(_, hex)| hex)
     }
 
-    /// The first twelve hexadecimal digits, as shown to people.
+    /// Returns the first 12 hex digits, for display.
     #[must_use]
     pub fn short(&self) -> &str {
         self.hex().get(..12).unwrap_or_default()
@@ -44,7 +44,7 @@ impl Digest {
         if self.0.starts_with("sha512") { Algorithm::Sha512 } else { Algorithm::Sha256 }
     }
 
-    /// Whether `bytes` have this digest.
+    /// Returns whether `bytes` hash to this digest.
     #[must_use]
     pub fn verifies(&self, bytes: &[u8]) -> bool {
         let mut hasher = Hasher::new(self.algorithm());
@@ -53,9 +53,9 @@ impl Digest {
     }
 }
 
-/// Why a text is not a digest.
+/// Error from parsing a digest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid digest {0:?}: it must be sha256: followed by 64 lower-case hexadecimal digits, or sha512: by 128")]
+#[error("invalid digest {0:?}: expected sha256: followed by 64 lowercase hex digits, or sha512: followed by 128")]
 pub struct DigestError(pub String);
 
 impl FromStr for Digest {
@@ -96,7 +96,7 @@ impl<'de> Deserialize<'de> for Digest {
 pub struct ImageId(pub Digest);
 
 impl ImageId {
-    /// The whole text, `sha256:<hex>`.
+    /// Returns the full ID, `sha256:<hex>`.
     #[must_use]
     pub fn as_str(&self) -> &str {
         self.0.as_str()
@@ -117,14 +117,14 @@ impl FromStr for ImageId {
     }
 }
 
-/// The algorithms that content is verified with.
+/// Supported digest algorithms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Algorithm {
     Sha256,
     Sha512,
 }
 
-/// Hashes content as it streams past.
+/// Incremental hasher.
 #[derive(Debug, Clone)]
 pub(super) enum Hasher {
     Sha256(Sha256),
@@ -148,13 +148,13 @@ impl Hasher {
 
     pub(super) fn finish(self) -> Digest {
         match self {
-            Self::Sha256(hasher) => spell("sha256:", &hasher.finalize()),
-            Self::Sha512(hasher) => spell("sha512:", &hasher.finalize()),
+            Self::Sha256(hasher) => encode_digest("sha256:", &hasher.finalize()),
+            Self::Sha512(hasher) => encode_digest("sha512:", &hasher.finalize()),
         }
     }
 }
 
-fn spell(prefix: &str, bytes: &[u8]) -> Digest {
+fn encode_digest(prefix: &str, bytes: &[u8]) -> Digest {
     const HEX: &[u8; 16] = b"0123456789abcdef";
     let mut text = String::with_capacity(prefix.len() + bytes.len() * 2);
     text.push_str(prefix);

@@ -1,7 +1,7 @@
-//! Durable small files and folders of the store.
+//! Paths of the image store, temporary files and atomic writes.
 //!
-//! Owns the order "write beside, sync, rename, sync the folder", so that a crash at any moment leaves the old or the
-//! new content, and the names of unfinished work. Blocking: callers are on blocking threads.
+//! Files are replaced by writing a temporary file, syncing it, renaming it and syncing the directory, so a crash leaves
+//! either the old or the new content. All functions block and must run on a blocking thread.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
@@ -16,7 +16,7 @@ use shoal_fs::state_file::{self, Durability};
 
 use super::{digest::Digest, error::ImageError};
 
-/// Where everything of the store lies.
+/// Directory layout of the store.
 #[derive(Debug, Clone)]
 pub(super) struct Paths {
     /// `<data root>/image`.
@@ -26,14 +26,14 @@ pub(super) struct Paths {
 }
 
 impl Paths {
-    /// Makes the folders that are missing, all for root only.
+    /// Creates any missing directories with mode 0700.
     pub(super) fn create(data_root: &Path) -> Result<Self, ImageError> {
         let paths = Self { root: data_root.join("image"), containers: data_root.join("container") };
-        make_private(data_root, false)?;
-        for folder in [&paths.root, &paths.containers] {
-            make_private(folder, true)?;
+        create_private_directory(data_root, false)?;
+        for directory in [&paths.root, &paths.containers] {
+            create_private_directory(directory, true)?;
         }
-        for folder in [
+        for directory in [
             paths.empty_layer(),
             paths.content().join("sha256"),
             paths.content().join("sha512"),
@@ -41,7 +41,7 @@ impl Paths {
             paths.images(),
             paths.ingest(),
         ] {
-            make_private(&folder, true)?;
+            create_private_directory(&directory, true)?;
         }
         Ok(paths)
     }
@@ -59,7 +59,7 @@ impl Paths {
         self.root.join("layers")
     }
 
-    /// What an image without layers is made of.
+    /// Returns the empty directory that serves as the lower layer of an image without layers.
     pub(super) fn empty_layer(&self) -> PathBuf {
         self.root.join("empty")
     }
@@ -76,47 +76,48 @@ impl Paths {
         self.root.join("ingest")
     }
 
-    /// A name for unfinished work that nothing else of this process uses; the folder is emptied when the store opens.
-    pub(super) fn unfinished(&self, kind: &str) -> PathBuf {
+    /// Returns a temporary path that is unique within this process. It is in `ingest`, which is emptied when the store
+    /// opens.
+    pub(super) fn temp_path(&self, kind: &str) -> PathBuf {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         self.ingest().join(format!("{kind}-{}-{number}", std::process::id()))
     }
 }
 
-/// Unfinished work on disk; removed when dropped, unless it was put in its place.
+/// A temporary file or directory that is removed on drop unless it was persisted.
 #[derive(Debug)]
-pub(super) struct Unfinished {
+pub(super) struct TempPath {
     path: PathBuf,
-    placed: bool,
+    persisted: bool,
 }
 
-impl Unfinished {
+impl TempPath {
     pub(super) fn new(path: PathBuf) -> Self {
-        Self { path, placed: false }
+        Self { path, persisted: false }
     }
 
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Renames it to `target`; a crash of the whole host may undo it or leave it incomplete.
-    pub(super) fn place_unsynced(mut self, target: &Path) -> Result<(), ImageError> {
+    /// Renames the path to `target` without syncing. A host crash may undo the rename or leave the content incomplete.
+    pub(super) fn persist_unsynced(mut self, target: &Path) -> Result<(), ImageError> {
         fs::rename(&self.path, target).map_err(|e| ImageError::storage("create", target, e))?;
-        self.placed = true;
+        self.persisted = true;
         Ok(())
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for TempPath {
     fn drop(&mut self) {
-        if !self.placed {
+        if !self.persisted {
             discard(&self.path);
         }
     }
 }
 
-/// Removes a file or tree that must not stay; what cannot be removed now is removed when the store opens again.
+/// Removes a file or directory tree. If that fails, it is removed when the store next opens.
 pub(super) fn discard(path: &Path) {
     let outcome = match fs::symlink_metadata(path) {
         Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
@@ -125,15 +126,15 @@ pub(super) fn discard(path: &Path) {
     };
     match outcome {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(path = %path.display(), %error, "unfinished image data stays until the next start");
+            tracing::warn!(path = %path.display(), %error, "failed to remove temporary image data; it will be removed at the next start");
         }
         _ => {}
     }
 }
 
-/// Replaces `path` by `bytes`, whole or not at all.
-pub(super) fn replace(path: &Path, bytes: &[u8], unfinished: PathBuf) -> Result<(), ImageError> {
-    let temporary = Unfinished::new(unfinished);
+/// Atomically replaces the content of `path` with `bytes`.
+pub(super) fn replace(path: &Path, bytes: &[u8], temp_path: PathBuf) -> Result<(), ImageError> {
+    let temporary = TempPath::new(temp_path);
     state_file::replace_via(temporary.path(), path, bytes, Durability::Synced)
         .map_err(|e| ImageError::storage("write", path, e))
 }
@@ -142,18 +143,18 @@ pub(super) fn create_private(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)
 }
 
-pub(super) fn sync_folder_of(path: &Path) -> Result<(), ImageError> {
-    let folder = path.parent().unwrap_or(Path::new("/"));
-    shoal_fs::sync_directory(folder).map_err(|e| ImageError::storage("sync", folder, e))
+pub(super) fn sync_parent_directory(path: &Path) -> Result<(), ImageError> {
+    let directory = path.parent().unwrap_or(Path::new("/"));
+    shoal_fs::sync_directory(directory).map_err(|e| ImageError::storage("sync", directory, e))
 }
 
-/// Brings all that was written on this disk to it.
-pub(super) fn sync_disk_of(folder: &Path) -> Result<(), ImageError> {
-    let sync = || rustix::fs::syncfs(File::open(folder)?.as_fd()).map_err(io::Error::from);
-    sync().map_err(|e| ImageError::storage("sync", folder, e))
+/// Flushes the whole filesystem that contains the directory (syncfs).
+pub(super) fn sync_filesystem(directory: &Path) -> Result<(), ImageError> {
+    let sync = || rustix::fs::syncfs(File::open(directory)?.as_fd()).map_err(io::Error::from);
+    sync().map_err(|e| ImageError::storage("sync", directory, e))
 }
 
-/// Removes a file whose absence is as good.
+/// Removes a file. A missing file is not an error.
 pub(super) fn remove_file(path: &Path) -> Result<(), ImageError> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(ImageError::storage("remove", path, error)),
@@ -161,18 +162,18 @@ pub(super) fn remove_file(path: &Path) -> Result<(), ImageError> {
     }
 }
 
-/// Names in a folder.
-pub(super) fn names_in(folder: &Path) -> Result<Vec<String>, ImageError> {
-    let read = || fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>();
-    let names = read().map_err(|e| ImageError::storage("list", folder, e))?;
+/// Returns the names of a directory's entries.
+pub(super) fn list_directory(directory: &Path) -> Result<Vec<String>, ImageError> {
+    let read = || fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>();
+    let names = read().map_err(|e| ImageError::storage("list", directory, e))?;
     Ok(names.into_iter().filter_map(|name| name.into_string().ok()).collect())
 }
 
-fn make_private(folder: &Path, ours: bool) -> Result<(), ImageError> {
-    let failed = |e| ImageError::storage("create", folder, e);
-    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(failed)?;
-    // A data root that someone made beforehand keeps its mode; what is ours within it does not.
-    if ours { fs::set_permissions(folder, fs::Permissions::from_mode(0o700)).map_err(failed) } else { Ok(()) }
+fn create_private_directory(directory: &Path, force_mode: bool) -> Result<(), ImageError> {
+    let failed = |e| ImageError::storage("create", directory, e);
+    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
+    // An existing data root keeps its mode, but the store's own subdirectories are reset to 0700.
+    if force_mode { fs::set_permissions(directory, fs::Permissions::from_mode(0o700)).map_err(failed) } else { Ok(()) }
 }
 
 #[cfg(test)]
@@ -180,26 +181,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_are_private_and_files_are_replaced_whole() {
+    fn directories_are_private_and_files_are_replaced_atomically() {
         let scratch = tempfile::tempdir().unwrap();
         let paths = Paths::create(&scratch.path().join("data")).unwrap();
-        for folder in [&paths.root, &paths.containers, &paths.layers(), &scratch.path().join("data")] {
-            assert_eq!(fs::metadata(folder).unwrap().permissions().mode() & 0o777, 0o700, "{}", folder.display());
+        for directory in [&paths.root, &paths.containers, &paths.layers(), &scratch.path().join("data")] {
+            assert_eq!(fs::metadata(directory).unwrap().permissions().mode() & 0o777, 0o700, "{}", directory.display());
         }
         let file = paths.repositories();
         for text in ["one", "two"] {
-            replace(&file, text.as_bytes(), paths.unfinished("file")).unwrap();
+            replace(&file, text.as_bytes(), paths.temp_path("file")).unwrap();
             assert_eq!(fs::read_to_string(&file).unwrap(), text);
         }
-        assert!(names_in(&paths.ingest()).unwrap().is_empty());
+        assert!(list_directory(&paths.ingest()).unwrap().is_empty());
     }
 
     #[test]
-    fn unfinished_work_vanishes_when_dropped() {
+    fn temp_path_is_removed_on_drop() {
         let scratch = tempfile::tempdir().unwrap();
         let path = scratch.path().join("tree");
         fs::create_dir_all(path.join("a/b")).unwrap();
-        drop(Unfinished::new(path.clone()));
+        drop(TempPath::new(path.clone()));
         assert!(!path.exists());
     }
 }

@@ -1,4 +1,4 @@
-//! Layers and images made in code, for this module's tests. Unlike a tar library it refuses nothing.
+//! Builders for test layers and images. Unlike a tar library, they can produce invalid entries.
 
 use std::io::Write as _;
 
@@ -12,7 +12,7 @@ pub(super) struct LayerBuilder {
     bytes: Vec<u8>,
 }
 
-/// What an entry says beside its path; the default is root's, mode 0644, from 2001.
+/// Tar entry metadata. The default is owner root, mode 0644 and an mtime in 2001.
 #[derive(Debug, Clone)]
 pub(super) struct Meta {
     pub(super) mode: u32,
@@ -40,7 +40,7 @@ impl LayerBuilder {
         self.entry(b'0', path, "", data.as_ref(), &Meta::default())
     }
 
-    pub(super) fn folder(self, path: &str, mode: u32) -> Self {
+    pub(super) fn directory(self, path: &str, mode: u32) -> Self {
         self.entry(b'5', path, "", b"", &Meta::mode(mode))
     }
 
@@ -52,7 +52,7 @@ impl LayerBuilder {
         self.entry(b'1', path, target, b"", &Meta::default())
     }
 
-    #[expect(clippy::too_many_arguments, reason = "an entry has that many parts")]
+    #[expect(clippy::too_many_arguments, reason = "a tar entry has this many fields")]
     pub(super) fn entry(mut self, kind: u8, path: &str, link: &str, data: &[u8], meta: &Meta) -> Self {
         let mut records: Vec<(String, &[u8])> =
             meta.xattrs.iter().map(|(key, value)| (format!("SCHILY.xattr.{key}"), value.as_slice())).collect();
@@ -73,7 +73,7 @@ impl LayerBuilder {
         self.bytes
     }
 
-    #[expect(clippy::too_many_arguments, reason = "an entry has that many parts")]
+    #[expect(clippy::too_many_arguments, reason = "a tar entry has this many fields")]
     fn block(&mut self, kind: u8, path: &[u8], link: &[u8], data: &[u8], meta: &Meta) {
         let mut header = tar::Header::new_ustar();
         header.set_mode(meta.mode);
@@ -109,11 +109,11 @@ pub(super) fn gzip(bytes: &[u8]) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-/// An image of one platform: its blobs, ready to be pushed or put into an archive.
+/// The blobs of a single-platform image, ready to be pushed or archived.
 #[derive(Debug, Clone)]
 pub(super) struct TestImage {
     pub(super) config: Vec<u8>,
-    /// Uncompressed and as stored, bottom first.
+    /// Pairs of uncompressed and stored bytes, bottom layer first.
     pub(super) layers: Vec<(Vec<u8>, Vec<u8>)>,
     pub(super) manifest: Vec<u8>,
 }

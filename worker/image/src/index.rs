@@ -1,8 +1,8 @@
-//! The index of the store: which images are here, by which names, made of which layers.
+//! The store's index of images, their names and their layers.
 //!
-//! Owns `images/*.json` and `repositories.json`, and a snapshot of both in memory that readers take without waiting on
-//! the disk. Writers are serialised by [`Index::write`]. Order on disk: content before an image's file, the file before
-//! its names, and the reverse when removing; so whatever moment a crash picks, what is named is whole.
+//! Owns `images/*.json`, `repositories.json` and an in-memory snapshot of both that readers can use without disk I/O.
+//! [`Index::write`] serializes writers. Content is written before the image record, and the record before its names;
+//! removal uses the reverse order. After a crash, every named image is therefore complete.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,14 +24,14 @@ use super::{
     reference::Reference,
 };
 
-/// One image as its file holds it.
+/// The on-disk record of an image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredImage {
     pub(super) version: u32,
     pub(super) id: ImageId,
-    /// The manifest it was pulled by; kept as a blob when present.
+    /// The manifest that the image was pulled with, if any. Its content is stored as a blob.
     pub(super) manifest: Option<Descriptor>,
-    /// Bottom first.
+    /// Bottom layer first.
     pub(super) layers: Vec<StoredLayer>,
     pub(super) last_tag_time: i64,
 }
@@ -40,11 +40,11 @@ pub(super) struct StoredImage {
 pub(super) struct StoredLayer {
     pub(super) chain_id: Digest,
     pub(super) diff_id: Digest,
-    /// Bytes unpacked.
+    /// Unpacked size in bytes.
     pub(super) size: u64,
 }
 
-/// The form of `images/*.json` and `repositories.json` that this code writes.
+/// Format version of `images/*.json` and `repositories.json`.
 pub(super) const VERSION: u32 = 1;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,7 +60,7 @@ pub(super) struct Image {
     document: ConfigDocument,
 }
 
-/// All that is known of the images, at one moment.
+/// A point-in-time view of the index.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Snapshot {
     pub(super) images: BTreeMap<ImageId, Arc<Image>>,
@@ -71,13 +71,13 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    /// The image that a name stands for.
-    pub(super) fn named(&self, reference: &Reference) -> Option<&ImageId> {
+    /// Returns the image that a reference points to.
+    pub(super) fn lookup(&self, reference: &Reference) -> Option<&ImageId> {
         match reference.digest() {
             Some(digest) => self
                 .names
                 .get(&reference.at_digest(digest.clone()))
-                // An image may be asked for by its id in place of a registry digest, as Docker allows.
+                // As in Docker, an image ID is accepted in place of a registry digest.
                 .or_else(|| self.images.get_key_value(&ImageId(digest.clone())).map(|(id, _)| id)),
             None => self.names.get(reference),
         }
@@ -102,13 +102,13 @@ impl Snapshot {
             return self.contains(&id).then_some((id, None)).ok_or_else(missing);
         }
         if let Ok(reference) = Reference::parse(text)
-            && let Some(id) = self.named(&reference)
+            && let Some(id) = self.lookup(&reference)
         {
             return Ok((id.clone(), Some(reference)));
         }
         let is_prefix = !hex.is_empty() && hex.len() < 64 && hex.bytes().all(super::digest::is_lower_hex);
         if !is_prefix {
-            // Tell a malformed name apart from one that is merely absent.
+            // Distinguish a malformed name from one that does not exist.
             return Err(Reference::parse(text).err().map_or_else(missing, ImageError::from));
         }
         let mut found = self.images.keys().chain(self.unreadable.keys()).filter(|id| id.0.hex().starts_with(hex));
@@ -138,19 +138,18 @@ impl Snapshot {
         Some(record)
     }
 
-    /// All images.
     pub(super) fn records(&self) -> impl Iterator<Item = ImageRecord> {
         self.images.keys().filter_map(|id| self.record(id))
     }
 
-    /// Bytes of all layers, each once however many images share it.
+    /// Returns the total size of all layers in bytes. Shared layers count once.
     pub(super) fn layers_size(&self) -> u64 {
         let layers = self.images.values().flat_map(|image| &image.stored.layers);
         layers.map(|layer| (&layer.chain_id, layer.size)).collect::<BTreeMap<_, _>>().values().sum()
     }
 
-    /// Every blob and layer (by chain id) that some image needs.
-    pub(super) fn needed(&self) -> BTreeSet<Digest> {
+    /// Returns the digests of all blobs, and the chain IDs of all layers, that an image references.
+    pub(super) fn referenced_digests(&self) -> BTreeSet<Digest> {
         let of_image = |image: &Arc<Image>| {
             let stored = &image.stored;
             let manifest = stored.manifest.iter().map(|manifest| manifest.digest.clone());
@@ -166,7 +165,7 @@ impl Image {
         Self { stored, document }
     }
 
-    /// The record but for its names.
+    /// Builds the image's record, without its names.
     fn record(&self) -> ImageRecord {
         let document = self.document.clone();
         ImageRecord {
@@ -188,7 +187,7 @@ impl Image {
     }
 }
 
-/// The index: a snapshot for readers, one writer at a time.
+/// The image index. Readers take snapshots, and writers are serialized.
 #[derive(Debug)]
 pub(super) struct Index {
     paths: Paths,
@@ -200,7 +199,7 @@ impl Index {
     /// Reads the index. An unreadable image is kept and reported; an unreadable `repositories.json` is an error.
     pub(super) fn open(paths: &Paths) -> Result<Self, ImageError> {
         let mut snapshot = Snapshot::default();
-        for name in files::names_in(&paths.images())? {
+        for name in files::list_directory(&paths.images())? {
             let id = name.strip_suffix(".json").and_then(|hex| format!("sha256:{hex}").parse::<ImageId>().ok());
             let Some(id) = id else { continue };
             let path = paths.images().join(&name);
@@ -224,7 +223,7 @@ impl Index {
             if snapshot.contains(&id) {
                 snapshot.names.insert(name, id);
             } else {
-                tracing::warn!(%name, image = %id, "dropping the name of an image that is not here");
+                tracing::warn!(%name, image = %id, "dropping a name that points to a missing image");
             }
         }
         Ok(Self { paths: paths.clone(), snapshot: RwLock::new(Arc::new(snapshot)), writer: Mutex::new(()) })
@@ -234,19 +233,19 @@ impl Index {
         Arc::clone(&self.snapshot.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Becomes the one writer. Blocks; call on blocking threads only.
+    /// Acquires the write lock. This blocks, so call it only on a blocking thread.
     pub(super) fn write(&self) -> Writer<'_> {
-        let turn = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
-        Writer { index: self, next: Snapshot::clone(&self.snapshot()), _turn: turn }
+        let guard = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        Writer { index: self, next: Snapshot::clone(&self.snapshot()), _guard: guard }
     }
 }
 
-/// The right to change the index; each method is durable when it returns.
+/// Exclusive write access to the index. Each change is durable when its method returns.
 #[derive(Debug)]
 pub(super) struct Writer<'a> {
     index: &'a Index,
     next: Snapshot,
-    _turn: MutexGuard<'a, ()>,
+    _guard: MutexGuard<'a, ()>,
 }
 
 impl Writer<'_> {
@@ -254,7 +253,7 @@ impl Writer<'_> {
         &self.next
     }
 
-    /// Adds or replaces an image and gives it names.
+    /// Adds or replaces an image and points `names` at it.
     pub(super) fn add(&mut self, image: Image, names: &[Reference]) -> Result<(), ImageError> {
         let id = image.stored.id.clone();
         let is_new = !self.next.contains(&id);
@@ -273,16 +272,16 @@ impl Writer<'_> {
             self.write_image(&image.stored)?;
             self.next.images.insert(id.clone(), Arc::new(image));
         }
-        let named = self.name(&id, names);
+        let named = self.add_names(&id, names);
         if named.is_err() && is_new {
-            // Nobody would find it, and what it needs is about to be removed.
+            // The record would be unreachable, and its content is about to be garbage-collected.
             files::discard(&self.image_path(&id));
         }
         named
     }
 
-    /// Points names at an image that is here.
-    pub(super) fn name(&mut self, id: &ImageId, names: &[Reference]) -> Result<(), ImageError> {
+    /// Points `names` at an existing image.
+    pub(super) fn add_names(&mut self, id: &ImageId, names: &[Reference]) -> Result<(), ImageError> {
         let mut changed = false;
         for name in names {
             changed |= self.next.names.insert(name.clone(), id.clone()).as_ref() != Some(id);
@@ -294,19 +293,18 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Takes names away.
-    pub(super) fn forget(&mut self, names: &[Reference]) -> Result<(), ImageError> {
+    pub(super) fn remove_names(&mut self, names: &[Reference]) -> Result<(), ImageError> {
         self.next.names.retain(|name, _| !names.contains(name));
         self.write_names()?;
         self.publish();
         Ok(())
     }
 
-    /// Removes an image without names.
+    /// Removes an image that has no names.
     pub(super) fn remove(&mut self, id: &ImageId) -> Result<(), ImageError> {
         let path = self.image_path(id);
         files::remove_file(&path)?;
-        files::sync_folder_of(&path)?;
+        files::sync_parent_directory(&path)?;
         self.next.images.remove(id);
         self.next.unreadable.remove(id);
         self.publish();
@@ -323,13 +321,13 @@ impl Writer<'_> {
 
     fn write_image(&self, stored: &StoredImage) -> Result<(), ImageError> {
         let bytes = to_json(stored)?;
-        files::replace(&self.image_path(&stored.id), &bytes, self.index.paths.unfinished("index"))
+        files::replace(&self.image_path(&stored.id), &bytes, self.index.paths.temp_path("index"))
     }
 
     fn write_names(&self) -> Result<(), ImageError> {
         let names = self.next.names.iter().map(|(name, id)| (name.to_string(), id.clone())).collect();
         let bytes = to_json(&RepositoriesFile { version: VERSION, names })?;
-        files::replace(&self.index.paths.repositories(), &bytes, self.index.paths.unfinished("index"))
+        files::replace(&self.index.paths.repositories(), &bytes, self.index.paths.temp_path("index"))
     }
 }
 
@@ -379,7 +377,7 @@ fn read_image(paths: &Paths, path: &Path, id: &ImageId) -> Result<Image, ImageEr
     }
     let document = ConfigDocument::parse(&config)?;
     if !document.rootfs.diff_ids.iter().eq(stored.layers.iter().map(|layer| &layer.diff_id)) {
-        return Err(damaged("its layers are not those of its configuration".into()));
+        return Err(damaged("its layers do not match its configuration".into()));
     }
     for layer in &stored.layers {
         layers::check(paths, &layer.chain_id)?;

@@ -1,7 +1,7 @@
-//! Making layers and images of the store out of content on disk: what pulling and loading have in common.
+//! Installs layers and images from content on disk. Shared by pull and load.
 //!
-//! Owns the life of one such job: its disk work runs on blocking threads that stop when the job is cancelled, and when a
-//! job fails or is dropped nothing of it stays. Leaves where the content came from to its callers.
+//! Owns the lifecycle of an install job: disk work runs on blocking threads that stop when the job is cancelled, and a
+//! failed or dropped job leaves nothing behind. Callers supply the content.
 
 use std::{
     fs::{self, File},
@@ -16,7 +16,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::{
     digest::{Digest, ImageId},
     error::ImageError,
-    files::{self, Unfinished},
+    files::{self, TempPath},
     index::{Image, StoredImage, StoredLayer, VERSION},
     layers::{self, LayerFile},
     limits,
@@ -26,24 +26,24 @@ use super::{
     unpack::{self, Unpacked},
 };
 
-/// A compressed layer on disk: a file of its own, or a stretch of an archive.
+/// A compressed layer on disk: a whole file or a byte range of an archive.
 #[derive(Debug, Clone)]
 pub(super) struct Blob {
-    pub(super) file: Arc<Unfinished>,
+    pub(super) file: Arc<TempPath>,
     pub(super) offset: u64,
     pub(super) length: u64,
 }
 
-/// A layer unpacked and verified, but not in its place.
+/// An unpacked, verified layer that has not been committed to the store yet.
 #[derive(Debug)]
-pub(super) struct Tree {
-    folder: Unfinished,
+pub(super) struct StagedLayer {
+    directory: TempPath,
     unpacked: Unpacked,
 }
 
-/// An image whose layers are in their places.
+/// An image whose layers are all committed, ready to be added to the index.
 #[derive(Debug)]
-pub(super) struct Finished {
+pub(super) struct StagedImage {
     pub(super) config: Vec<u8>,
     pub(super) document: ConfigDocument,
     pub(super) layers: Vec<StoredLayer>,
@@ -52,7 +52,7 @@ pub(super) struct Finished {
     pub(super) names: Vec<Reference>,
 }
 
-/// One job's way to the disk.
+/// Runs the disk operations of one pull or load job.
 #[derive(Debug, Clone)]
 pub(super) struct Installer {
     pub(super) store: ImageStore,
@@ -60,11 +60,11 @@ pub(super) struct Installer {
     cancel: CancellationToken,
 }
 
-/// How far unpacking a layer is, in compressed bytes.
-pub(super) type Report = Arc<dyn Fn(u64) + Send + Sync>;
+/// Callback that receives unpack progress in compressed bytes.
+pub(super) type ProgressFn = Arc<dyn Fn(u64) + Send + Sync>;
 
 impl Installer {
-    /// Runs a job to its end, or until it is cancelled; what it leaves when it fails is removed before this returns.
+    /// Runs a job until it completes or is cancelled. If it fails, its leftovers are removed before this returns.
     pub(super) async fn run<T, F: Future<Output = Result<T, ImageError>>>(
         store: ImageStore,
         cancel: CancellationToken,
@@ -81,54 +81,58 @@ impl Installer {
         threads.close();
         threads.wait().await;
         if outcome.is_err()
-            && let Err(error) = store.blocking(|inner| inner.sweep()).await
+            && let Err(error) = store.blocking(|inner| inner.collect_garbage()).await
         {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
-                "what a failed image operation left stays until the next start"
+                "failed to clean up after a failed image operation; cleanup will run at the next start"
             );
         }
         outcome
     }
 
-    /// Disk work on a thread that this job waits for.
+    /// Runs disk work on a blocking thread that the job waits for.
     pub(super) async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Inner) -> Result<T, ImageError> + Send + 'static,
     ) -> Result<T, ImageError> {
         let inner = Arc::clone(&self.store.inner);
-        let (reply, answer) = oneshot::channel();
-        // What nobody waits for any more goes on the thread itself, files and all, before it counts as ended.
+        let (reply, result) = oneshot::channel();
+        // If the receiver is gone, the result and its temporary files are dropped on the thread, before it counts as
+        // finished.
         let thread = self.threads.spawn_blocking(move || drop(reply.send(work(&inner))));
         match thread.await {
-            Ok(()) => answer.await.unwrap_or(Err(ImageError::Cancelled)),
+            Ok(()) => result.await.unwrap_or(Err(ImageError::Cancelled)),
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => Err(ImageError::Cancelled),
         }
     }
 
-    /// A new file to write to. It is made on a thread that the job waits for, so that one that is cancelled meanwhile
-    /// leaves none.
-    pub(super) async fn create(&self, kind: &'static str) -> Result<(Unfinished, tokio::fs::File), ImageError> {
+    /// Creates a temporary file. This runs on a thread that the job waits for, so cancellation cannot leak the file.
+    pub(super) async fn create(&self, kind: &'static str) -> Result<(TempPath, tokio::fs::File), ImageError> {
         self.blocking(move |inner| {
-            let unfinished = Unfinished::new(inner.paths.unfinished(kind));
-            let file = files::create_private(unfinished.path())
-                .map_err(|e| ImageError::storage("create", unfinished.path(), e))?;
-            Ok((unfinished, file.into()))
+            let temp = TempPath::new(inner.paths.temp_path(kind));
+            let file = files::create_private(temp.path()).map_err(|e| ImageError::storage("create", temp.path(), e))?;
+            Ok((temp, file.into()))
         })
         .await
     }
 
-    /// Unpacks a layer and compares it with its diff id.
-    pub(super) async fn unpack(&self, blob: Blob, diff_id: Digest, report: Report) -> Result<Tree, ImageError> {
+    /// Unpacks a layer and verifies it against its diff ID.
+    pub(super) async fn unpack(
+        &self,
+        blob: Blob,
+        diff_id: Digest,
+        report: ProgressFn,
+    ) -> Result<StagedLayer, ImageError> {
         let cancel = self.cancel.clone();
         self.blocking(move |inner| {
-            let folder = Unfinished::new(inner.paths.unfinished("layer"));
-            let target = folder.path().join("diff");
+            let directory = TempPath::new(inner.paths.temp_path("layer"));
+            let target = directory.path().join("diff");
             fs::create_dir_all(&target).map_err(|e| ImageError::storage("create", &target, e))?;
-            let source = Source { stream: open(&blob)?, read: 0, reported: 0, report, cancel: cancel.clone() };
+            let source = ProgressReader { stream: open(&blob)?, read: 0, reported: 0, report, cancel: cancel.clone() };
             let unpack = || -> Result<Unpacked, ImageError> {
-                let stream = unpack::decoder(source).map_err(unreadable)?;
+                let stream = unpack::decoder(source).map_err(malformed_layer)?;
                 unpack::unpack(stream, &target, diff_id.algorithm())
             };
             let unpacked =
@@ -137,28 +141,32 @@ impl Installer {
                 let (expected, actual) = (diff_id.to_string(), unpacked.diff_id.to_string());
                 return Err(ImageError::DigestMismatch { what: "unpacked layer", expected, actual });
             }
-            Ok(Tree { folder, unpacked })
+            Ok(StagedLayer { directory, unpacked })
         })
         .await
     }
 
-    /// Puts a layer in its place. `chain` are the chain ids up to and with its own, bottom first; those below are in
-    /// their places already.
-    pub(super) async fn place(&self, tree: Tree, chain: &[Digest]) -> Result<StoredLayer, ImageError> {
+    /// Commits a layer to the store. `chain` lists the chain IDs from the bottom layer up to and including this one.
+    /// The lower layers must already be committed.
+    pub(super) async fn commit_layer(&self, staged: StagedLayer, chain: &[Digest]) -> Result<StoredLayer, ImageError> {
         let chain = chain.to_vec();
         self.blocking(move |inner| {
             let Some((chain_id, below)) = chain.split_last() else { return Err(ImageError::Cancelled) };
             let below: Vec<PathBuf> = below.iter().rev().map(|id| layers::diff(&inner.paths, id)).collect();
-            unpack::adopt(&tree.folder.path().join("diff"), &tree.unpacked.implied, &below)?;
-            let Unpacked { diff_id, size, .. } = tree.unpacked;
+            unpack::inherit_metadata(
+                &staged.directory.path().join("diff"),
+                &staged.unpacked.implicit_directories,
+                &below,
+            )?;
+            let Unpacked { diff_id, size, .. } = staged.unpacked;
             let file = LayerFile { chain_id: chain_id.clone(), diff_id, size };
-            layers::place(&inner.paths, tree.folder, &file)?;
+            layers::commit(&inner.paths, staged.directory, &file)?;
             Ok(StoredLayer { chain_id: file.chain_id, diff_id: file.diff_id, size })
         })
         .await
     }
 
-    /// The layer, if the store has it.
+    /// Returns the layer if it is in the store.
     pub(super) async fn find(&self, chain_id: &Digest) -> Result<Option<StoredLayer>, ImageError> {
         let chain_id = chain_id.clone();
         self.blocking(move |inner| {
@@ -168,29 +176,29 @@ impl Installer {
         .await
     }
 
-    /// Enters an image whose layers are in their places into the index, under its names.
-    pub(super) async fn finish(&self, image: Finished) -> Result<ImageId, ImageError> {
+    /// Adds an image to the index under its names. Its layers must already be committed.
+    pub(super) async fn finish(&self, image: StagedImage) -> Result<ImageId, ImageError> {
         self.blocking(move |inner| {
             let id = ImageId(Digest::sha256(&image.config));
-            let keep = |digest: &Digest, bytes: &[u8]| {
+            let write_blob = |digest: &Digest, bytes: &[u8]| {
                 let path = inner.paths.blob(digest);
                 if fs::read(&path).is_ok_and(|stored| stored == bytes) {
                     Ok(())
                 } else {
-                    files::replace(&path, bytes, inner.paths.unfinished("blob"))
+                    files::replace(&path, bytes, inner.paths.temp_path("blob"))
                 }
             };
-            keep(&id.0, &image.config)?;
+            write_blob(&id.0, &image.config)?;
             let mut manifest = None;
             if let Some((descriptor, bytes)) = image.manifest {
-                keep(&descriptor.digest, &bytes)?;
+                write_blob(&descriptor.digest, &bytes)?;
                 manifest = Some(descriptor);
             }
             image.layers.iter().try_for_each(|layer| layers::check(&inner.paths, &layer.chain_id))?;
-            // Layers that an image names are on the disk already; one call for all files of the others.
-            let known = inner.index.snapshot().needed();
+            // Layers that an image already references are synced. One syncfs call covers all files of the new layers.
+            let known = inner.index.snapshot().referenced_digests();
             if image.layers.iter().any(|layer| !known.contains(&layer.chain_id)) {
-                files::sync_disk_of(&inner.paths.layers())?;
+                files::sync_filesystem(&inner.paths.layers())?;
             }
             let now = time::OffsetDateTime::now_utc().unix_timestamp();
             let stored =
@@ -203,8 +211,8 @@ impl Installer {
 }
 
 impl Blob {
-    /// A file of its own.
-    pub(super) fn whole(file: Unfinished, length: u64) -> Self {
+    /// Creates a blob that spans a whole file.
+    pub(super) fn whole(file: TempPath, length: u64) -> Self {
         Self { file: Arc::new(file), offset: 0, length }
     }
 }
@@ -219,20 +227,20 @@ pub(super) fn open(blob: &Blob) -> Result<impl Read + Send + use<>, ImageError> 
     Ok(open().map_err(|e| ImageError::storage("open", path, e))?.take(blob.length))
 }
 
-fn unreadable(error: io::Error) -> ImageError {
+fn malformed_layer(error: io::Error) -> ImageError {
     ImageError::malformed("layer", error.to_string())
 }
 
-/// Compressed bytes on their way to the decoder: counted, and cut off when the job is cancelled.
-struct Source<R> {
+/// Reader that reports how many compressed bytes were read and fails once the job is cancelled.
+struct ProgressReader<R> {
     stream: R,
     read: u64,
     reported: u64,
-    report: Report,
+    report: ProgressFn,
     cancel: CancellationToken,
 }
 
-impl<R: Read> Read for Source<R> {
+impl<R: Read> Read for ProgressReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.cancel.is_cancelled() {
             return Err(io::Error::other("cancelled"));

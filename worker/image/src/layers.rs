@@ -1,8 +1,8 @@
-//! Unpacked layers on disk: where each lies, and putting one in its place.
+//! Paths of unpacked layers, and committing a layer to the store.
 //!
-//! A layer is known by its chain id (its own digest and those of all layers below it), because folders that a layer
-//! implies without naming them take their owner and mode from the layers below. The folder's name is short, since all
-//! layers of an image must fit into the options of one mount; the whole chain id stands in `layer.json`.
+//! A layer is identified by its chain ID (its own digest plus those of all lower layers), because its implicit parent
+//! directories inherit their owner and mode from the lower layers. Directory names are short so that all layers of an
+//! image fit in the options of one mount. `layer.json` stores the full chain ID.
 
 use std::{
     collections::HashMap,
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     digest::Digest,
     error::ImageError,
-    files::{self, Paths, Unfinished},
+    files::{self, Paths, TempPath},
 };
 
 /// `layer.json`.
@@ -24,11 +24,11 @@ use super::{
 pub(super) struct LayerFile {
     pub(super) chain_id: Digest,
     pub(super) diff_id: Digest,
-    /// Bytes of its files.
+    /// Total size of the layer's files in bytes.
     pub(super) size: u64,
 }
 
-/// The chain ids of layers given bottom first, by the rule of the OCI image specification.
+/// Computes chain IDs as the OCI image specification defines them. `diff_ids` is ordered bottom layer first.
 pub(super) fn chain_ids(diff_ids: &[Digest]) -> Vec<Digest> {
     let mut chain: Vec<Digest> = Vec::with_capacity(diff_ids.len());
     for diff_id in diff_ids {
@@ -40,19 +40,18 @@ pub(super) fn chain_ids(diff_ids: &[Digest]) -> Vec<Digest> {
     chain
 }
 
-/// The folder of a layer.
-pub(super) fn folder(paths: &Paths, chain_id: &Digest) -> PathBuf {
+pub(super) fn directory(paths: &Paths, chain_id: &Digest) -> PathBuf {
     paths.layers().join(short_name(chain_id))
 }
 
-/// The folder of a layer's content, for overlayfs.
+/// Returns the directory with the layer's content, used as an overlayfs lower directory.
 pub(super) fn diff(paths: &Paths, chain_id: &Digest) -> PathBuf {
-    folder(paths, chain_id).join("diff")
+    directory(paths, chain_id).join("diff")
 }
 
-/// The layer, if it is here.
+/// Reads the layer's metadata, or returns `None` if the layer is not in the store.
 pub(super) fn find(paths: &Paths, chain_id: &Digest) -> Result<Option<LayerFile>, ImageError> {
-    let path = folder(paths, chain_id).join("layer.json");
+    let path = directory(paths, chain_id).join("layer.json");
     let bytes = match fs::read(&path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -61,59 +60,60 @@ pub(super) fn find(paths: &Paths, chain_id: &Digest) -> Result<Option<LayerFile>
     let damaged = |reason: String| ImageError::Damaged { path: path.clone(), reason };
     let file: LayerFile = serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
     if file.chain_id != *chain_id {
-        return Err(damaged(format!("it holds layer {} where {chain_id} belongs", file.chain_id)));
+        return Err(damaged(format!("it describes layer {}, expected {chain_id}", file.chain_id)));
     }
     Ok(Some(file))
 }
 
-/// That the layer is here.
+/// Fails if the layer is missing.
 pub(super) fn check(paths: &Paths, chain_id: &Digest) -> Result<(), ImageError> {
-    let missing = || ImageError::Damaged { path: folder(paths, chain_id), reason: "the layer is missing".into() };
+    let missing = || ImageError::Damaged { path: directory(paths, chain_id), reason: "the layer is missing".into() };
     let file = find(paths, chain_id)?;
     if file.is_some() && diff(paths, chain_id).is_dir() { Ok(()) } else { Err(missing()) }
 }
 
-/// Whose turn it is to make which layer: two pulls that share one must not both fetch it.
+/// Per-layer locks, so that two pulls that share a layer do not both download it.
 #[derive(Debug, Default)]
-pub(super) struct Turns {
+pub(super) struct LayerLocks {
     by_chain: Mutex<HashMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
 }
 
-impl Turns {
-    /// Waits for the turn to make a layer; it ends when the value is dropped. Whoever makes a layer may wait for the
-    /// turn of one below it, never of one above, so that nobody waits in a circle.
-    pub(super) async fn take(&self, chain_id: &Digest) -> tokio::sync::OwnedMutexGuard<()> {
-        let turn = {
+impl LayerLocks {
+    /// Acquires the lock for creating a layer. To avoid deadlock, the holder may wait for the lock of a lower layer but
+    /// never of a higher one.
+    pub(super) async fn acquire(&self, chain_id: &Digest) -> tokio::sync::OwnedMutexGuard<()> {
+        let lock = {
             let mut by_chain = self.by_chain.lock().unwrap_or_else(PoisonError::into_inner);
-            by_chain.retain(|_, turn| turn.strong_count() > 0);
+            by_chain.retain(|_, lock| lock.strong_count() > 0);
             let known = by_chain.get(chain_id).and_then(Weak::upgrade);
             known.unwrap_or_else(|| {
-                let turn = Arc::default();
-                by_chain.insert(chain_id.clone(), Arc::downgrade(&turn));
-                turn
+                let lock = Arc::default();
+                by_chain.insert(chain_id.clone(), Arc::downgrade(&lock));
+                lock
             })
         };
-        turn.lock_owned().await
+        lock.lock_owned().await
     }
 }
 
-/// Puts an unpacked tree (`<unfinished>/diff`) in its place. The caller holds the layer's turn, and syncs before an image
-/// names it; what no image names is removed when the store opens.
-pub(super) fn place(paths: &Paths, tree: Unfinished, file: &LayerFile) -> Result<(), ImageError> {
-    let description = tree.path().join("layer.json");
+/// Moves an unpacked tree (`<temp>/diff`) to its final path. The caller holds the layer's lock and must sync before an
+/// image references the layer. Unreferenced layers are removed when the store opens.
+pub(super) fn commit(paths: &Paths, tree: TempPath, file: &LayerFile) -> Result<(), ImageError> {
+    let metadata_path = tree.path().join("layer.json");
     let bytes = serde_json::to_vec(file).map_err(|e| ImageError::malformed("layer file", e.to_string()))?;
-    fs::write(&description, bytes).map_err(|e| ImageError::storage("write", &description, e))?;
-    let target = folder(paths, &file.chain_id);
-    // A folder without a layer.json is not a layer: nothing can be using it.
+    fs::write(&metadata_path, bytes).map_err(|e| ImageError::storage("write", &metadata_path, e))?;
+    let target = directory(paths, &file.chain_id);
+    // A directory without layer.json is not a layer, so nothing can be using it.
     files::discard(&target);
-    tree.place_unsynced(&target)
+    tree.persist_unsynced(&target)
 }
 
-/// Sixteen letters of base 32: 80 bits, so that nobody finds a second layer for a name; collisions are noticed.
+/// Returns 16 base32 characters (80 bits) of the chain ID, which makes a second preimage infeasible. Collisions are
+/// detected.
 pub(super) fn short_name(chain_id: &Digest) -> String {
     const LETTERS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
     let digits = u128::from_str_radix(chain_id.hex().get(..20).unwrap_or_default(), 16).unwrap_or_default();
-    (0..16).rev().map(|place| char::from(LETTERS[((digits >> (place * 5)) & 31) as usize])).collect()
+    (0..16).rev().map(|position| char::from(LETTERS[((digits >> (position * 5)) & 31) as usize])).collect()
 }
 
 #[cfg(test)]

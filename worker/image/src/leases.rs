@@ -1,7 +1,7 @@
-//! Leases: what a running pull or load relies on and no image names yet.
+//! Leases protect content that a running pull or load needs but no image references yet.
 //!
-//! Invariant: a layer or blob is removed only while this lock is held and the lease count is zero, so an operation that
-//! took its lease first and looked second never sees content vanish.
+//! Invariant: a layer or blob is removed only while the lease lock is held and its lease count is zero. An operation
+//! that takes its lease before looking content up never sees that content disappear.
 
 use std::{
     collections::HashMap,
@@ -10,14 +10,14 @@ use std::{
 
 use super::digest::Digest;
 
-/// Counts of leases by digest (a blob's, or a layer's chain id).
+/// Lease counts by blob digest or layer chain ID.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Leases {
     counts: Arc<Mutex<HashMap<Digest, usize>>>,
 }
 
 impl Leases {
-    /// Leases some digests until the value returned is dropped.
+    /// Leases the digests until the returned guard is dropped.
     pub(super) fn take(&self, digests: impl IntoIterator<Item = Digest>) -> Lease {
         let digests: Vec<Digest> = digests.into_iter().collect();
         let mut counts = self.lock();
@@ -28,13 +28,13 @@ impl Leases {
         Lease { leases: self.clone(), digests }
     }
 
-    /// The leased digests; no lease begins or ends while the guard is held.
+    /// Locks the lease table. No lease can start or end while the guard is held.
     pub(super) fn lock(&self) -> MutexGuard<'_, HashMap<Digest, usize>> {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Keeps its digests from being removed.
+/// Guard that protects its digests from garbage collection.
 #[derive(Debug)]
 pub(super) struct Lease {
     leases: Leases,

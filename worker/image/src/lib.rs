@@ -1,22 +1,22 @@
-//! Images: the store on disk, the registry client that fills it, and the folders that containers' root filesystems are
-//! made of.
+//! The on-disk image store, the registry client, and the directories that make up container root filesystems.
 //!
-//! In: names to pull, archives to load, container ids. Out: unpacked layers and image records. Leaves to others: the
-//! overlay mount itself (runtime), when to pull (worker core), and the JSON of the Engine API (node/api).
+//! It takes references to pull, archives to load and container IDs, and produces unpacked layers and image records. The
+//! runtime performs the overlay mount, the worker core decides when to pull, and node/api owns the Engine API's JSON.
 //!
-//! On disk, below the data root (folders 0700):
+//! Layout under the data root (directories have mode 0700):
 //!
 //! ```text
 //! image/content/<algorithm>/<hex>  manifests and configurations, by digest
-//! image/layers/<short id>/         layer.json (chain id, diff id, size) and diff/, unpacked once
-//! image/images/<hex>.json          one small file for each image
-//! image/repositories.json          names to image ids
-//! image/ingest/                    everything unfinished; emptied when the store opens
-//! container/<id>/                  upper, work, merged, and `image`, a symbolic link whose target is the image's id
+//! image/layers/<short id>/         layer.json (chain ID, diff ID, size) and diff/, unpacked once
+//! image/images/<hex>.json          one record per image
+//! image/repositories.json          maps names to image IDs
+//! image/ingest/                    temporary files; emptied when the store opens
+//! container/<id>/                  upper, work, merged, and `image`, a symlink whose target is the image ID
 //! ```
 //!
-//! Invariants: content is never used before its digest was verified; what is in its place is complete (unfinished work
-//! lives in `ingest`, and is renamed when synced); what no image names and no running operation leases is removed.
+//! Invariants: content is never used before its digest is verified. Anything at its final path is complete, because it
+//! is written in `ingest`, synced and then renamed. Content that no image references and no operation leases is
+//! garbage-collected.
 
 mod config;
 mod digest;
@@ -34,6 +34,7 @@ mod load;
 mod manifest;
 mod platform;
 mod progress;
+mod progress_total;
 mod pull;
 mod record;
 mod reference;
@@ -41,23 +42,22 @@ mod registry;
 mod removal;
 mod rootfs;
 mod store;
-mod tally;
 mod unpack;
 
 pub use config::{PullOptions, RegistryAuth, StoreConfig};
 pub use digest::{Digest, DigestError, ImageId};
 pub use error::{ErrorKind, ImageError, SharedSource};
 pub use list::ImageFilters;
-pub use load::Loaded;
+pub use load::LoadedImage;
 pub use platform::{Platform, PlatformError};
 pub use progress::{Counter, Progress, Status};
+pub use progress_total::{PullState, PullTotals};
 pub use pull::{Distribution, PulledImage};
 pub use record::{ContainerConfig, Descriptor, Healthcheck, HistoryEntry, ImageRecord};
 pub use reference::{Reference, ReferenceError};
 pub use removal::{Pruned, Removed};
 pub use rootfs::Rootfs;
 pub use store::ImageStore;
-pub use tally::{PullState, PullTally};
 
 #[cfg(test)]
 mod tests;

@@ -1,50 +1,50 @@
-//! Every bound of the image store and the registry client, each with its reason.
+//! Limits of the image store and the registry client, each with its reason.
 
 use std::time::Duration;
 
-/// Bytes of a manifest or index; the distribution specification lets registries stop at 4 MiB.
+/// Maximum size of a manifest or index. The distribution specification allows registries a 4 MiB limit.
 pub(super) const MANIFEST_BYTES_MAX: u64 = 4 << 20;
-/// Bytes of an image's configuration: it is held in memory, and real ones are a few KiB.
+/// Maximum size of an image configuration. It is held in memory, and real ones are a few KiB.
 pub(super) const CONFIG_BYTES_MAX: u64 = 8 << 20;
-/// Bytes of a token or an error answer: they are held in memory.
-pub(super) const ANSWER_BYTES_MAX: u64 = 1 << 20;
-/// Layers of one image: overlayfs stacks at most 500 lower directories.
+/// Maximum size of a token or error response, which is held in memory.
+pub(super) const RESPONSE_BYTES_MAX: u64 = 1 << 20;
+/// Maximum layers per image. overlayfs supports at most 500 lower directories.
 pub(super) const LAYERS_MAX: usize = 500;
-/// Entries of an index that are looked at.
+/// Maximum entries in an image index.
 pub(super) const INDEX_ENTRIES_MAX: usize = 1000;
-/// Layers that one pull fetches and unpacks at a time; docker's default is 3 as well.
-pub(super) const LAYERS_AT_ONCE: usize = 3;
-/// Pulls that run at a time; more only share the same link and disk.
-pub(super) const PULLS_AT_ONCE: usize = 8;
+/// Layers that one pull downloads and unpacks concurrently. Docker's default is also 3.
+pub(super) const CONCURRENT_LAYERS_MAX: usize = 3;
+/// Maximum concurrent pulls. More would only compete for the same network and disk.
+pub(super) const CONCURRENT_PULLS_MAX: usize = 8;
 
-/// Entries of one layer: the largest real images hold some hundred thousand files.
+/// Maximum entries per layer. The largest real images have a few hundred thousand files.
 pub(super) const LAYER_ENTRIES_MAX: u64 = 4_000_000;
-/// Bytes of one layer when unpacked: larger than any real layer, smaller than a bomb.
+/// Maximum unpacked size of a layer. It exceeds any real layer but stops decompression bombs.
 pub(super) const LAYER_BYTES_MAX: u64 = 256 << 30;
-/// Bytes of one layer's compressed form.
+/// Maximum compressed size of a layer.
 pub(super) const BLOB_BYTES_MAX: u64 = 256 << 30;
-/// Bytes of one extended header: it is held in memory; extended attributes are at most 64 KiB each.
+/// Maximum size of a tar extended header, which is held in memory. Each extended attribute is at most 64 KiB.
 pub(super) const TAR_EXTENSION_BYTES_MAX: u64 = 1 << 20;
-/// Parts of one path: deeper than any real tree, so that a directory chain cannot exhaust the unpacker.
+/// Maximum components in a path. It exceeds any real tree but stops deep nesting from exhausting the unpacker.
 pub(super) const PATH_DEPTH_MAX: usize = 512;
-/// Entries of an archive given to `load`.
+/// Maximum entries in an archive passed to `load`.
 pub(super) const ARCHIVE_ENTRIES_MAX: usize = 100_000;
 
-/// A connection that is not up by then is not coming: a cut-off registry must not hold a task for minutes.
+/// Kept short so that an unreachable registry does not delay a task for minutes.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// An answer's head, or its next bytes, are overdue after this.
+/// Maximum wait for response headers or for the next bytes of a body.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Attempts of one request that failed in a way that may pass.
+/// Maximum attempts for a request that fails with transient errors.
 pub(super) const ATTEMPTS_MAX: u32 = 5;
-/// Attempts to connect to a registry: short, since a local image may serve instead.
+/// Maximum attempts to connect to a registry. It is low because a local image may be used instead.
 pub(super) const CONNECT_ATTEMPTS_MAX: u32 = 2;
-/// Times that corrupt content is asked for: the line may be at fault, but a registry that has it wrong stays wrong.
+/// Maximum downloads of corrupt content. A retry fixes corruption in transit but not in the registry.
 pub(super) const CORRUPT_ATTEMPTS_MAX: u32 = 2;
-/// First pause between attempts; doubled each time.
+/// Initial delay between attempts. It doubles each time.
 pub(super) const BACKOFF_FIRST: Duration = Duration::from_millis(200);
-/// Longest pause between attempts.
+/// Maximum delay between attempts.
 pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(5);
-/// Longest pause that a registry's Retry-After is obeyed for.
+/// Upper bound applied to a registry's Retry-After header.
 pub(super) const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 /// Redirects followed for one request.
 pub(super) const REDIRECTS_MAX: usize = 5;
@@ -52,7 +52,7 @@ pub(super) const REDIRECTS_MAX: usize = 5;
 pub(super) const IDLE_CONNECTIONS_MAX: usize = 4;
 /// How long an idle connection is kept.
 pub(super) const IDLE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
-/// Smallest step of a download or extraction that is reported.
+/// Minimum bytes between progress reports for a download or extraction.
 pub(super) const PROGRESS_STEP_BYTES: u64 = 512 << 10;
-/// Bytes gathered before they are written to disk.
+/// Size of the disk write buffer.
 pub(super) const WRITE_BUFFER_BYTES: usize = 1 << 20;

@@ -1,7 +1,7 @@
-//! Listing images, with Docker's filters.
+//! Lists images with Docker's filters.
 //!
-//! Pure but for taking a snapshot. Values of one filter are alternatives, different filters must all hold, and labels
-//! must all hold, as in Docker.
+//! Works on an index snapshot and does no I/O. As in Docker, values of one filter are ORed, while different filters and
+//! all labels are ANDed.
 
 use super::{error::ImageError, record::ImageRecord, reference::Reference, store::ImageStore};
 
@@ -10,7 +10,7 @@ use super::{error::ImageError, record::ImageRecord, reference::Reference, store:
 pub struct ImageFilters {
     /// Patterns (`*`, `?`, `[a-z]`) of familiar names, with or without a tag.
     pub reference: Vec<String>,
-    /// Whether it must have no tag, or must have one.
+    /// `true` selects only untagged images, `false` only tagged ones.
     pub dangling: Option<bool>,
     /// `key` or `key=value`.
     pub label: Vec<String>,
@@ -18,16 +18,16 @@ pub struct ImageFilters {
     pub before: Option<String>,
     /// Built after this image (name or id).
     pub since: Option<String>,
-    /// Built before this time, in seconds since 1970.
+    /// Built before this Unix time, in seconds.
     pub until: Option<i64>,
 }
 
 impl ImageStore {
-    /// The images that pass the filters, newest first. Of an image whose names a `reference` filter picks, only those
-    /// names are shown.
+    /// Returns the images that match the filters, newest first. With a `reference` filter, each record lists only the
+    /// matching names.
     ///
     /// # Errors
-    /// When `before` or `since` name no image.
+    /// Fails if the image named by `before` or `since` does not exist.
     pub fn list(&self, filters: &ImageFilters) -> Result<Vec<ImageRecord>, ImageError> {
         let created = |name: &Option<String>| -> Result<Option<i64>, ImageError> {
             name.as_deref().map(|name| self.inspect(name).map(|record| record.created_seconds())).transpose()
@@ -42,7 +42,7 @@ impl ImageStore {
                 && filters.until.is_none_or(|limit| built < limit)
                 && filters.dangling.is_none_or(|wanted| wanted == record.repo_tags.is_empty())
                 && filters.label.iter().all(|label| has_label(record, label))
-                && keep_names(record, &filters.reference)
+                && retain_matching_names(record, &filters.reference)
         });
         records.sort_by(|a, b| (b.created_seconds(), &a.id).cmp(&(a.created_seconds(), &b.id)));
         Ok(records)
@@ -56,8 +56,8 @@ fn has_label(record: &ImageRecord, wanted: &str) -> bool {
     }
 }
 
-/// Keeps only the names that a pattern matches; false when patterns were given and none is left.
-fn keep_names(record: &mut ImageRecord, patterns: &[String]) -> bool {
+/// Removes the names that match no pattern. Returns false if there are patterns and no name remains.
+fn retain_matching_names(record: &mut ImageRecord, patterns: &[String]) -> bool {
     if patterns.is_empty() {
         return true;
     }
@@ -74,7 +74,7 @@ fn keep_names(record: &mut ImageRecord, patterns: &[String]) -> bool {
 
 /// Go's `path.Match`: `*` and `?` stop at slashes.
 fn glob(pattern: &[u8], text: &[u8]) -> bool {
-    // Where the last star stands, and how far it has reached: only that one need be tried again.
+    // `star` holds the position of the last `*` and how far it has matched. Only the last one needs backtracking.
     let (mut p, mut t, mut star) = (0, 0, None);
     loop {
         match pattern.get(p) {
@@ -86,7 +86,7 @@ fn glob(pattern: &[u8], text: &[u8]) -> bool {
             None if t == text.len() => return true,
             _ => {}
         }
-        match text.get(t).and_then(|&byte| one(&pattern[p..], byte)) {
+        match text.get(t).and_then(|&byte| match_byte(&pattern[p..], byte)) {
             Some(used) => {
                 p += used;
                 t += 1;
@@ -102,8 +102,8 @@ fn glob(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// How many bytes of the pattern match this one byte of text.
-fn one(pattern: &[u8], byte: u8) -> Option<usize> {
+/// Matches one byte of text and returns how many pattern bytes that consumed.
+fn match_byte(pattern: &[u8], byte: u8) -> Option<usize> {
     match *pattern.first()? {
         b'?' => (byte != b'/').then_some(1),
         b'\\' => (*pattern.get(1)? == byte).then_some(2),
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_match_as_gos_do() {
+    fn patterns_match_like_go_path_match() {
         for (pattern, text, expected) in [
             ("alpine", "alpine", true),
             ("alp*", "alpine", true),
@@ -151,7 +151,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_pattern_ends(pattern in "[ab*?\\[\\]^\\\\/-]{0,24}", text in "[ab/]{0,24}") {
+        fn glob_terminates_for_any_pattern(pattern in "[ab*?\\[\\]^\\\\/-]{0,24}", text in "[ab/]{0,24}") {
             let _ = glob(pattern.as_bytes(), text.as_bytes());
         }
     }

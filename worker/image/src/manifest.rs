@@ -1,13 +1,14 @@
-//! Manifests and indexes: what registries and archives describe images with, parsed once.
+//! Parses image manifests and indexes from registries and archives.
 //!
-//! Pure. OCI's and Docker's forms are one here. A document that could be read as both a manifest and an index is refused.
+//! No I/O. The OCI and Docker formats map to the same types. A document that could be read as both a manifest and an
+//! index is rejected.
 
 use oci_spec::image as oci;
 use serde::Deserialize;
 
 use super::{digest::Digest, error::ImageError, limits, platform::Platform, record::Descriptor};
 
-/// The forms that we ask for, best first.
+/// Accepted media types, in order of preference.
 pub(super) const MEDIA_TYPES: [&str; 4] = [
     "application/vnd.oci.image.index.v1+json",
     "application/vnd.docker.distribution.manifest.list.v2+json",
@@ -15,7 +16,7 @@ pub(super) const MEDIA_TYPES: [&str; 4] = [
     "application/vnd.docker.distribution.manifest.v2+json",
 ];
 
-/// A document that a tag or digest stands for.
+/// The document that a tag or digest resolves to.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Document {
     Index(Vec<IndexEntry>),
@@ -26,7 +27,7 @@ pub(super) enum Document {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Manifest {
     pub(super) config: Descriptor,
-    /// Bottom first.
+    /// Bottom layer first.
     pub(super) layers: Vec<Descriptor>,
 }
 
@@ -42,7 +43,7 @@ pub(super) struct IndexEntry {
 /// and neither it nor `oci::ImageIndex` notices a document that is both.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Wire {
+struct RawDocument {
     #[serde(default)]
     schema_version: u32,
     media_type: Option<String>,
@@ -52,18 +53,18 @@ struct Wire {
 }
 
 impl Document {
-    /// Parses a document; `media_type` is what its bearer called it, empty if nothing.
+    /// Parses a document. `media_type` comes from the Content-Type header or descriptor, and may be empty.
     pub(super) fn parse(bytes: &[u8], media_type: &str) -> Result<Self, ImageError> {
-        let refused = |reason: String| ImageError::malformed("manifest", reason);
-        let wire: Wire = serde_json::from_slice(bytes).map_err(|error| refused(error.to_string()))?;
-        let named = wire.media_type.as_deref().unwrap_or(media_type);
-        if wire.schema_version == 1 || named.contains("manifest.v1+") && named.contains("docker") {
-            return Err(refused(
-                "its form is Docker's schema 1, which is obsolete; push the image again with a current tool".into(),
+        let invalid = |reason: String| ImageError::malformed("manifest", reason);
+        let wire: RawDocument = serde_json::from_slice(bytes).map_err(|error| invalid(error.to_string()))?;
+        let declared_type = wire.media_type.as_deref().unwrap_or(media_type);
+        if wire.schema_version == 1 || declared_type.contains("manifest.v1+") && declared_type.contains("docker") {
+            return Err(invalid(
+                "it uses the obsolete Docker schema 1; push the image again with a current tool".into(),
             ));
         }
         if wire.schema_version != 2 {
-            return Err(refused(format!("its schemaVersion is {}, not 2", wire.schema_version)));
+            return Err(invalid(format!("its schemaVersion is {}, not 2", wire.schema_version)));
         }
         match (wire.config, wire.layers, wire.manifests) {
             (None, None, Some(entries)) => {
@@ -84,7 +85,7 @@ impl Document {
                 let layers = layers.iter().map(descriptor).collect::<Result<_, _>>()?;
                 Ok(Self::Manifest(Manifest { config: descriptor(&config)?, layers }))
             }
-            _ => Err(refused("it is neither an image (config, layers) nor an index (manifests)".into())),
+            _ => Err(invalid("it is neither an image (config, layers) nor an index (manifests)".into())),
         }
     }
 }
@@ -106,10 +107,10 @@ fn index_entry(wire: &oci::Descriptor) -> Result<IndexEntry, ImageError> {
     Ok(IndexEntry { descriptor: descriptor(wire)?, platform, annotations })
 }
 
-/// The entry of an index that serves a platform best.
+/// Returns the index entry that best matches a platform.
 pub(super) fn choose<'a>(entries: &'a [IndexEntry], wanted: &Platform) -> Result<&'a IndexEntry, ImageError> {
     let ranked = entries.iter().filter(|entry| entry.is_image()).filter_map(|entry| {
-        // Archives of one image may leave the platform out.
+        // Single-image archives may omit the platform.
         let rank = entry.platform.as_ref().map_or(Some(u8::MAX), |offered| wanted.rank(offered))?;
         Some((rank, entry))
     });
@@ -117,7 +118,7 @@ pub(super) fn choose<'a>(entries: &'a [IndexEntry], wanted: &Platform) -> Result
 }
 
 impl IndexEntry {
-    /// Whether it is an image, and not something said about one (an attestation).
+    /// Returns whether the entry is an image rather than an attestation.
     pub(super) fn is_image(&self) -> bool {
         let is_attestation = self.annotations.contains_key("vnd.docker.reference.type");
         !is_attestation && MEDIA_TYPES.contains(&self.descriptor.media_type.as_str())
@@ -166,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn ambiguous_and_obsolete_documents_are_refused() {
+    fn ambiguous_and_obsolete_documents_are_rejected() {
         let config = json!({"mediaType": "c", "digest": Digest::sha256(b""), "size": 1});
         for (document, reason) in [
             (json!({"schemaVersion": 2, "config": config, "layers": [], "manifests": []}), "neither"),

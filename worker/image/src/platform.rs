@@ -1,12 +1,12 @@
-//! Platforms of images: the host's own, parsing `os/arch/variant`, and choosing among the entries of an index.
+//! Image platforms: detects the host's, parses `os/arch/variant` and ranks compatibility.
 //!
-//! Pure: no IO. Architecture names are Go's, as everywhere in registries.
+//! No I/O. Architectures use Go's names, as registries do.
 
 use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-/// An operating system and a processor, as registries name them.
+/// An operating system and CPU architecture, as registries name them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Platform {
     /// `linux`.
@@ -28,7 +28,7 @@ impl Platform {
         Self { os: "linux".into(), architecture, variant }
     }
 
-    /// How well an image made for `offered` runs where `self` is wanted: lower is better, `None` is not at all.
+    /// Ranks how well an image built for `offered` fits `self`. Lower is better, and `None` means incompatible.
     #[must_use]
     pub fn rank(&self, offered: &Self) -> Option<u8> {
         if !self.os.eq_ignore_ascii_case(&offered.os) {
@@ -46,7 +46,7 @@ impl Platform {
             return Some(0);
         }
         match (wanted.as_str(), level(&wanted_variant), level(&given_variant)) {
-            // A processor runs what was built for an older one of its family.
+            // A CPU can run code built for an older variant of its architecture.
             ("arm" | "amd64", Some(have), Some(need)) if need <= have => Some(have - need),
             ("amd64", Some(have), None) if given_variant.is_empty() => Some(have),
             _ => None,
@@ -66,7 +66,7 @@ impl fmt::Display for Platform {
     }
 }
 
-/// Why a text is not a platform.
+/// Error from parsing a platform.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid platform {0:?}: write it as os/architecture or os/architecture/variant, for example linux/amd64")]
 pub struct PlatformError(pub String);
@@ -76,17 +76,17 @@ impl FromStr for Platform {
 
     fn from_str(text: &str) -> Result<Self, PlatformError> {
         let parts: Vec<&str> = text.split('/').collect();
-        let sound = |part: &&str| {
+        let is_valid = |part: &&str| {
             !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.'))
         };
-        if parts.len() > 3 || !parts.iter().all(sound) {
+        if parts.len() > 3 || !parts.iter().all(is_valid) {
             return Err(PlatformError(text.into()));
         }
         let host = Self::host();
         let part = |at: usize| parts.get(at).map_or_else(String::new, |part| part.to_ascii_lowercase());
         if parts.len() == 1 {
             let first = part(0);
-            // One word is an operating system, or an architecture of this host's operating system.
+            // A single component is either an operating system or an architecture for the host's operating system.
             return Ok(if matches!(first.as_str(), "linux" | "windows" | "freebsd" | "darwin") {
                 Self { os: first, ..host }
             } else {
@@ -99,7 +99,7 @@ impl FromStr for Platform {
     }
 }
 
-/// Go's name of an architecture, and the variant that it implies.
+/// Returns Go's name for an architecture and the normalized variant.
 fn normalise(architecture: &str, variant: &str) -> (String, String) {
     let architecture = architecture.to_ascii_lowercase();
     let variant = variant.to_ascii_lowercase();
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_variant_serves_a_newer_processor_only() {
+    fn newer_cpu_variant_runs_older_images_but_not_the_reverse() {
         assert_eq!(platform("linux/amd64").rank(&platform("linux/amd64")), Some(0));
         assert_eq!(platform("linux/amd64").rank(&platform("linux/arm64")), None);
         assert_eq!(platform("linux/amd64").rank(&platform("windows/amd64")), None);

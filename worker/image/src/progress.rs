@@ -1,8 +1,8 @@
-//! What a pull tells about itself while it runs, in Docker's words.
+//! Pull progress messages, with Docker's wording.
 //!
-//! Owns the messages and how they reach several listeners of one pull; leaves their JSON form to the API. Invariant:
-//! a slow listener never slows the pull and never loses a final message: counters are coalesced, everything else is
-//! queued, and there are few messages of that kind (a handful for each layer).
+//! Owns the messages and their broadcast to all listeners of a pull. The API layer owns their JSON form. Invariant: a
+//! slow listener never slows the pull and never loses a final message. Byte counters are coalesced; all other messages
+//! (a handful per layer) are queued.
 
 use std::{
     collections::VecDeque,
@@ -17,57 +17,55 @@ use super::digest::Digest;
 /// One progress message; its [`Display`](fmt::Display) is the text that Docker shows as `status`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Progress {
-    /// The layer (twelve hexadecimal digits), or the tag for [`Status::PullingFrom`]; absent for the closing messages.
+    /// The short layer ID (12 hex digits), or the tag for [`Status::PullingFrom`]. `None` for the final messages.
     pub id: Option<String>,
-    /// What happened.
     pub status: Status,
 }
 
-/// What happened.
+/// The state that a progress message reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Status {
-    /// The pull began; the repository's path.
+    /// The pull started. Holds the repository path.
     PullingFrom(String),
-    /// A layer is wanted.
+    /// The layer is queued for download.
     PullingFsLayer,
-    /// A layer waits for its turn.
+    /// The layer is waiting for a download slot.
     Waiting,
-    /// Bytes of the layer that have arrived.
+    /// Bytes downloaded so far.
     Downloading(Counter),
-    /// A failed download is tried again after so many seconds.
+    /// A failed download will be retried.
     Retrying {
         /// Seconds to the next attempt.
         seconds: u64,
     },
-    /// All bytes arrived and are being compared with the digest.
+    /// The download finished and is being verified against its digest.
     VerifyingChecksum,
-    /// The layer's bytes are here and verified.
+    /// The layer is downloaded and verified.
     DownloadComplete,
     /// Compressed bytes of the layer that have been unpacked.
     Extracting(Counter),
     /// The layer is in the store.
     PullComplete,
-    /// The layer was in the store before.
+    /// The layer was already in the store.
     AlreadyExists,
-    /// The digest that the name stands for.
+    /// The digest that the reference resolved to.
     Digest(Digest),
-    /// The pull brought something new; the familiar name.
+    /// A new image was downloaded. Holds the familiar name.
     Downloaded(String),
-    /// The store had it all; the familiar name.
+    /// The image was already up to date. Holds the familiar name.
     UpToDate(String),
 }
 
-/// Bytes done, of bytes in all.
+/// Progress in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Counter {
-    /// Bytes done.
     pub current: u64,
-    /// Bytes in all; 0 when unknown.
+    /// 0 if unknown.
     pub total: u64,
 }
 
 impl Progress {
-    /// The counter that Docker puts into `progressDetail`, when this message has one.
+    /// Returns the counter for Docker's `progressDetail`, if this message has one.
     #[must_use]
     pub fn counter(&self) -> Option<Counter> {
         match self.status {
@@ -76,7 +74,7 @@ impl Progress {
         }
     }
 
-    /// Whether Docker gives this message a `progressDetail`, be it empty.
+    /// Returns whether Docker includes a `progressDetail`, possibly empty, in this message.
     #[must_use]
     pub fn has_detail(&self) -> bool {
         self.id.is_some() && !matches!(self.status, Status::PullingFrom(_))
@@ -104,15 +102,15 @@ impl fmt::Display for Progress {
     }
 }
 
-/// Where a pull reports to: all its listeners, also those that come later.
+/// Broadcasts a pull's progress to all listeners, including those that subscribe later.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Announcer {
-    shared: Arc<Mutex<Audience>>,
+pub(super) struct ProgressSender {
+    shared: Arc<Mutex<Subscribers>>,
 }
 
 #[derive(Debug, Default)]
-struct Audience {
-    /// The latest message of every id, in order of first appearance: what a late listener is told at once.
+struct Subscribers {
+    /// The latest message for each ID, in order of first appearance. New listeners receive these first.
     latest: Vec<Progress>,
     listeners: Vec<Arc<Inbox>>,
 }
@@ -123,33 +121,33 @@ struct Inbox {
     arrived: Notify,
 }
 
-impl Announcer {
+impl ProgressSender {
     pub(super) fn layer(&self, id: &str, status: Status) {
         self.send(Progress { id: Some(id.to_owned()), status });
     }
 
-    pub(super) fn plain(&self, status: Status) {
+    pub(super) fn overall(&self, status: Status) {
         self.send(Progress { id: None, status });
     }
 
     pub(super) fn send(&self, message: Progress) {
-        let mut audience = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        match audience.latest.iter_mut().find(|known| message.id.is_some() && known.id == message.id) {
+        let mut subscribers = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        match subscribers.latest.iter_mut().find(|known| message.id.is_some() && known.id == message.id) {
             Some(known) => *known = message.clone(),
-            None => audience.latest.push(message.clone()),
+            None => subscribers.latest.push(message.clone()),
         }
-        for inbox in &audience.listeners {
+        for inbox in &subscribers.listeners {
             inbox.push(message.clone());
         }
     }
 
     pub(super) fn listen(&self) -> Listener {
-        let mut audience = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut subscribers = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         let inbox =
-            Arc::new(Inbox { queue: Mutex::new(audience.latest.iter().cloned().collect()), ..Inbox::default() });
+            Arc::new(Inbox { queue: Mutex::new(subscribers.latest.iter().cloned().collect()), ..Inbox::default() });
         inbox.arrived.notify_one();
-        audience.listeners.push(Arc::clone(&inbox));
-        Listener { announcer: self.clone(), inbox }
+        subscribers.listeners.push(Arc::clone(&inbox));
+        Listener { sender: self.clone(), inbox }
     }
 }
 
@@ -173,12 +171,12 @@ impl Inbox {
 /// One listener of a pull.
 #[derive(Debug)]
 pub(super) struct Listener {
-    announcer: Announcer,
+    sender: ProgressSender,
     inbox: Arc<Inbox>,
 }
 
 impl Listener {
-    /// The next message. Never ends by itself: the caller races it against the pull's result.
+    /// Waits for the next message. The stream never ends, so the caller races it against the pull's result.
     pub(super) async fn next(&self) -> Progress {
         loop {
             if let Some(message) = self.next_ready() {
@@ -188,7 +186,7 @@ impl Listener {
         }
     }
 
-    /// The next message that has already arrived.
+    /// Returns the next queued message without waiting.
     pub(super) fn next_ready(&self) -> Option<Progress> {
         self.inbox.queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
     }
@@ -196,8 +194,8 @@ impl Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        let mut audience = self.announcer.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        audience.listeners.retain(|inbox| !Arc::ptr_eq(inbox, &self.inbox));
+        let mut subscribers = self.sender.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        subscribers.listeners.retain(|inbox| !Arc::ptr_eq(inbox, &self.inbox));
     }
 }
 
@@ -211,14 +209,14 @@ mod tests {
 
     #[test]
     fn counters_coalesce_and_the_rest_keeps_its_order() {
-        let announcer = Announcer::default();
-        let listener = announcer.listen();
-        announcer.layer("a", Status::PullingFsLayer);
+        let progress_sender = ProgressSender::default();
+        let listener = progress_sender.listen();
+        progress_sender.layer("a", Status::PullingFsLayer);
         for current in 0..5 {
-            announcer.layer("a", downloading(current));
-            announcer.layer("b", downloading(current));
+            progress_sender.layer("a", downloading(current));
+            progress_sender.layer("b", downloading(current));
         }
-        announcer.layer("a", Status::DownloadComplete);
+        progress_sender.layer("a", Status::DownloadComplete);
         let seen: Vec<_> = std::iter::from_fn(|| listener.next_ready()).map(|m| (m.id.unwrap(), m.status)).collect();
         let expected = [
             ("a", Status::PullingFsLayer),
@@ -230,15 +228,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_late_listener_hears_the_state_of_every_layer() {
-        let announcer = Announcer::default();
-        announcer.layer("a", Status::PullingFsLayer);
-        announcer.layer("b", downloading(3));
-        announcer.layer("a", Status::PullComplete);
-        let listener = announcer.listen();
+    async fn late_listener_receives_the_latest_state_of_every_layer() {
+        let progress_sender = ProgressSender::default();
+        progress_sender.layer("a", Status::PullingFsLayer);
+        progress_sender.layer("b", downloading(3));
+        progress_sender.layer("a", Status::PullComplete);
+        let listener = progress_sender.listen();
         assert_eq!(listener.next().await.to_string(), "Pull complete");
         assert_eq!(listener.next().await.counter(), Some(Counter { current: 3, total: 10 }));
         drop(listener);
-        assert!(announcer.shared.lock().unwrap().listeners.is_empty());
+        assert!(progress_sender.shared.lock().unwrap().listeners.is_empty());
     }
 }

@@ -1,8 +1,7 @@
-//! Pulling images: one pull at a time of one name, whoever asks for it, and all its layers at once.
+//! Pulls images. Concurrent requests for the same image share one pull, and its layers download in parallel.
 //!
-//! Owns the order of a pull and what it tells its listeners. A pull runs in a task of its own that ends when its last
-//! caller has gone; [`Installer`] then removes what it left. Leaves the protocol to `registry` and the disk to
-//! `install`.
+//! Owns the steps of a pull and its progress messages. Each pull runs in its own task, which is cancelled when its last
+//! caller drops it; [`Installer`] then cleans up. `registry` implements the protocol and `install` does the disk work.
 
 use std::{
     collections::HashMap,
@@ -18,96 +17,93 @@ use super::{
     digest::{Digest, ImageId},
     error::ImageError,
     index::StoredLayer,
-    install::{Blob, Finished, Installer},
+    install::{Blob, Installer, StagedImage},
     layers, limits,
     manifest::{self, Document, Manifest},
     platform::Platform,
-    progress::{Announcer, Counter, Listener, Progress, Status},
+    progress::{Counter, Listener, Progress, ProgressSender, Status},
     record::{ConfigDocument, Descriptor},
     reference::Reference,
-    registry::{Content, Session, Step},
+    registry::{DownloadEvent, ManifestContent, Session},
     store::ImageStore,
 };
 
 /// A pull's outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PulledImage {
-    /// The image.
     pub id: ImageId,
-    /// What the name stands for in the registry: the digest of its manifest or index.
+    /// Digest of the manifest or index that the reference resolved to.
     pub digest: Digest,
     /// The familiar name that was pulled.
     pub name: String,
-    /// The store had it already.
+    /// The image was already in the store.
     pub up_to_date: bool,
 }
 
-/// What a registry holds under a name.
+/// Registry metadata for a reference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Distribution {
     /// The manifest or index.
     pub descriptor: Descriptor,
-    /// What it runs on; one for a manifest, all entries of an index.
+    /// Supported platforms: one for a manifest, or those of all entries of an index.
     pub platforms: Vec<Platform>,
 }
 
 /// The pulls that are running.
 #[derive(Debug)]
 pub(super) struct Pulls {
-    running: Mutex<HashMap<Wanted, Weak<Running>>>,
-    places: Arc<Semaphore>,
+    running: Mutex<HashMap<PullKey, Weak<RunningPull>>>,
+    slots: Arc<Semaphore>,
 }
 
 impl Default for Pulls {
     fn default() -> Self {
-        Self { running: Mutex::default(), places: Arc::new(Semaphore::new(limits::PULLS_AT_ONCE)) }
+        Self { running: Mutex::default(), slots: Arc::new(Semaphore::new(limits::CONCURRENT_PULLS_MAX)) }
     }
 }
 
-/// What makes two pulls the same. Credentials are part of it: nobody gets an image by another's right.
+/// Key for deduplicating pulls. It includes the credentials so that no caller obtains an image with another caller's
+/// access.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Wanted {
+struct PullKey {
     reference: Reference,
     options: PullOptions,
 }
 
 type Outcome = Option<Result<PulledImage, ImageError>>;
 
-/// A running pull, as its callers hold it; the last one to let go of it cancels it.
+/// Shared handle to a running pull. Dropping the last reference cancels the pull.
 #[derive(Debug)]
-struct Running {
-    announcer: Announcer,
+struct RunningPull {
+    progress: ProgressSender,
     outcome: watch::Receiver<Outcome>,
     _cancel: DropGuard,
 }
 
 impl ImageStore {
-    /// Pulls an image, or joins the pull of it that is running; when every caller has gone, the pull stops and leaves
-    /// nothing. A name with a digest that is here already is not asked for again. Progress is offered to `progress`
-    /// until it is closed.
+    /// Pulls an image, or joins a pull of it that is already running. If all callers drop their futures, the pull stops
+    /// and cleans up. A digest reference that is already in the store causes no registry request. Progress is sent to
+    /// `progress` until that channel closes.
     ///
     /// # Errors
-    /// See [`ImageError`]; [`ImageError::is_unreachable`] tells when a local image may serve instead.
+    /// [`ImageError::is_unreachable`] indicates whether a local image may be used instead.
     pub async fn pull(
         &self,
         reference: &Reference,
         options: PullOptions,
         progress: Option<mpsc::Sender<Progress>>,
     ) -> Result<PulledImage, ImageError> {
-        let running = self.join(Wanted { reference: reference.clone(), options });
+        let running = self.join(PullKey { reference: reference.clone(), options });
         let mut outcome = running.outcome.clone();
         if let Some(progress) = progress {
-            relay(running.announcer.listen(), &mut outcome, &progress).await;
+            relay(running.progress.listen(), &mut outcome, &progress).await;
         }
         let outcome = outcome.wait_for(Option::is_some).await.map(|outcome| outcome.clone());
-        // The task cannot end without an outcome while its callers hold it, unless the runtime stops.
+        // While callers hold the task, it ends without an outcome only if the runtime shuts down.
         outcome.ok().flatten().unwrap_or(Err(ImageError::Cancelled))
     }
 
-    /// What a registry holds under a name, without pulling it.
-    ///
-    /// # Errors
-    /// See [`ImageError`].
+    /// Fetches a reference's descriptor and platforms from the registry without pulling the image.
     pub async fn distribution(
         &self,
         reference: &Reference,
@@ -130,10 +126,10 @@ impl ImageStore {
         })
     }
 
-    /// Shows credentials to the registry of a reference.
+    /// Checks credentials against the reference's registry.
     ///
     /// # Errors
-    /// When it refuses them, or can't be asked.
+    /// Fails if the registry rejects them or is unreachable.
     pub async fn log_in(&self, reference: &Reference, auth: Option<RegistryAuth>) -> Result<(), ImageError> {
         self.session(reference, auth).await.log_in().await
     }
@@ -143,28 +139,30 @@ impl ImageStore {
         Session::new(Arc::clone(&self.inner.transport), self.policy(), reference, auth).await
     }
 
-    /// The running pull of this, or a new one.
-    fn join(&self, wanted: Wanted) -> Arc<Running> {
+    /// Returns the running pull for this key, or starts one.
+    fn join(&self, key: PullKey) -> Arc<RunningPull> {
         let mut pulls = self.inner.pulls.lock();
-        // One that has ended is not joined: whoever asks from now on shall learn what the registry says now.
-        if let Some(running) = pulls.get(&wanted).and_then(Weak::upgrade)
+        // Do not join a finished pull: a new caller must see the registry's current state.
+        if let Some(running) = pulls.get(&key).and_then(Weak::upgrade)
             && running.outcome.borrow().is_none()
         {
             return running;
         }
         pulls.retain(|_, running| running.strong_count() > 0);
-        let running = self.spawn(wanted.clone());
-        pulls.insert(wanted, Arc::downgrade(&running));
+        let running = self.spawn(key.clone());
+        pulls.insert(key, Arc::downgrade(&running));
         running
     }
 
-    fn spawn(&self, wanted: Wanted) -> Arc<Running> {
-        let (announcer, cancel) = (Announcer::default(), self.inner.stop.child_token());
+    fn spawn(&self, key: PullKey) -> Arc<RunningPull> {
+        let (progress_sender, cancel) = (ProgressSender::default(), self.inner.stop.child_token());
         let (sender, outcome) = watch::channel(None);
-        let running = Arc::new(Running { announcer: announcer.clone(), outcome, _cancel: cancel.clone().drop_guard() });
+        let running =
+            Arc::new(RunningPull { progress: progress_sender.clone(), outcome, _cancel: cancel.clone().drop_guard() });
         let store = self.clone();
         self.inner.jobs.spawn(async move {
-            let job = Installer::run(store, cancel, |installer| Pull { installer, announcer, wanted }.run());
+            let job =
+                Installer::run(store, cancel, |installer| Pull { installer, progress: progress_sender, key }.run());
             let result = job.await;
             sender.send_replace(Some(result));
         });
@@ -173,12 +171,12 @@ impl ImageStore {
 }
 
 impl Pulls {
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<Wanted, Weak<Running>>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<PullKey, Weak<RunningPull>>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Passes messages on until the pull has ended and all were passed, or nobody listens any more.
+/// Forwards progress until the pull has finished and the queue is empty, or the receiver is dropped.
 async fn relay(listener: Listener, outcome: &mut watch::Receiver<Outcome>, progress: &mpsc::Sender<Progress>) {
     loop {
         let message = tokio::select! {
@@ -201,15 +199,15 @@ async fn relay(listener: Listener, outcome: &mut watch::Receiver<Outcome>, progr
 /// One pull.
 struct Pull {
     installer: Installer,
-    announcer: Announcer,
-    wanted: Wanted,
+    progress: ProgressSender,
+    key: PullKey,
 }
 
 /// An image as the registry describes it.
-struct Described {
-    /// Of the manifest or index that the name stands for.
+struct ResolvedImage {
+    /// Digest of the manifest or index that the reference resolved to.
     top: Digest,
-    manifest: Content,
+    manifest: ManifestContent,
     layers: Vec<Descriptor>,
     config: bytes::Bytes,
     document: ConfigDocument,
@@ -217,50 +215,49 @@ struct Described {
 
 impl Pull {
     async fn run(self) -> Result<PulledImage, ImageError> {
-        if let Some(known) = self.known_by_digest() {
+        if let Some(known) = self.local_by_digest() {
             return Ok(known);
         }
         let store = &self.installer.store;
-        let _place = store.inner.pulls.places.acquire().await.map_err(|_| ImageError::Cancelled)?;
-        let reference = &self.wanted.reference;
-        let session = store.session(reference, self.wanted.options.auth.clone()).await;
+        let _slot = store.inner.pulls.slots.acquire().await.map_err(|_| ImageError::Cancelled)?;
+        let reference = &self.key.reference;
+        let session = store.session(reference, self.key.options.auth.clone()).await;
         let content = session.manifest(reference).await?;
-        // Not before: an error without a message before it is the request's own.
+        // Send no progress earlier, so that a failure up to here is reported as the request's own error.
         let id = reference.tag().or(reference.digest().map(Digest::as_str)).map(str::to_owned);
-        self.announcer.send(Progress { id, status: Status::PullingFrom(reference.repository().into()) });
-        if let Some(known) = self.known_by_content(&content.digest) {
+        self.progress.send(Progress { id, status: Status::PullingFrom(reference.repository().into()) });
+        if let Some(known) = self.local_if_current(&content.digest) {
             return Ok(known);
         }
-        let described = self.describe(&session, content).await?;
-        self.install(&session, described).await
+        let resolved = self.resolve_image(&session, content).await?;
+        self.install(&session, resolved).await
     }
 
-    /// The image, if the name has a digest and the store has it: content does not change under a digest.
-    fn known_by_digest(&self) -> Option<PulledImage> {
-        let reference = &self.wanted.reference;
+    /// Returns the local image for a digest reference, if there is one. Content under a digest is immutable.
+    fn local_by_digest(&self) -> Option<PulledImage> {
+        let reference = &self.key.reference;
         let digest = reference.digest()?.clone();
         let record = self.installer.store.resolve_local(reference)?;
-        self.serves(&record.platform).then(|| self.done(record.id, digest, true))
+        self.matches_platform(&record.platform).then(|| self.done(record.id, digest, true))
     }
 
-    /// The image, if its name stands here for what it stands for in the registry.
-    fn known_by_content(&self, top: &Digest) -> Option<PulledImage> {
+    /// Returns the local image if the reference already points to the same digest as in the registry.
+    fn local_if_current(&self, top: &Digest) -> Option<PulledImage> {
         let snapshot = self.installer.store.snapshot();
-        let id = snapshot.names.get(&self.wanted.reference.at_digest(top.clone()))?;
-        let is_named =
-            self.wanted.reference.digest().is_some() || snapshot.names.get(&self.wanted.reference) == Some(id);
+        let id = snapshot.names.get(&self.key.reference.at_digest(top.clone()))?;
+        let is_named = self.key.reference.digest().is_some() || snapshot.names.get(&self.key.reference) == Some(id);
         let record = snapshot.record(id)?;
-        (is_named && self.serves(&record.platform)).then(|| self.done(record.id, top.clone(), true))
+        (is_named && self.matches_platform(&record.platform)).then(|| self.done(record.id, top.clone(), true))
     }
 
-    fn serves(&self, platform: &Platform) -> bool {
-        self.wanted.options.platform.as_ref().is_none_or(|wanted| wanted.rank(platform).is_some())
+    fn matches_platform(&self, platform: &Platform) -> bool {
+        self.key.options.platform.as_ref().is_none_or(|wanted| wanted.rank(platform).is_some())
     }
 
     fn done(&self, id: ImageId, digest: Digest, up_to_date: bool) -> PulledImage {
-        let name = self.wanted.reference.familiar();
-        self.announcer.plain(Status::Digest(digest.clone()));
-        self.announcer.plain(if up_to_date {
+        let name = self.key.reference.familiar();
+        self.progress.overall(Status::Digest(digest.clone()));
+        self.progress.overall(if up_to_date {
             Status::UpToDate(name.clone())
         } else {
             Status::Downloaded(name.clone())
@@ -268,10 +265,11 @@ impl Pull {
         PulledImage { id, digest, name, up_to_date }
     }
 
-    /// What the image is made of; `content` is the manifest or index that the name stands for.
-    async fn describe(&self, session: &Session, content: Content) -> Result<Described, ImageError> {
-        let reference = &self.wanted.reference;
-        let wanted = self.wanted.options.platform.clone();
+    /// Fetches the platform's manifest and configuration. `content` is the manifest or index that the reference
+    /// resolved to.
+    async fn resolve_image(&self, session: &Session, content: ManifestContent) -> Result<ResolvedImage, ImageError> {
+        let reference = &self.key.reference;
+        let wanted = self.key.options.platform.clone();
         let top = content.digest.clone();
         let (content, manifest) = match Document::parse(&content.bytes, &content.media_type)? {
             Document::Manifest(manifest) => (content, manifest),
@@ -282,7 +280,7 @@ impl Pull {
                 match Document::parse(&content.bytes, &content.media_type)? {
                     Document::Manifest(manifest) => (content, manifest),
                     Document::Index(_) => {
-                        return Err(ImageError::malformed("manifest list", "its entry is a manifest list again"));
+                        return Err(ImageError::malformed("manifest list", "its entry is another manifest list"));
                     }
                 }
             }
@@ -291,59 +289,62 @@ impl Pull {
         let bytes = session.small_blob("image configuration", &config.digest, config.size).await?;
         let document = ConfigDocument::parse(&bytes)?;
         if document.rootfs.diff_ids.len() != layers.len() {
-            let reason =
-                format!("it has {} layers, its configuration {}", layers.len(), document.rootfs.diff_ids.len());
+            let reason = format!(
+                "it has {} layers but its configuration lists {}",
+                layers.len(),
+                document.rootfs.diff_ids.len()
+            );
             return Err(ImageError::malformed("manifest", reason));
         }
         if let Some(wanted) = wanted.filter(|wanted| wanted.rank(&document.platform).is_none()) {
             let (wanted, actual) = (Box::new(wanted), Box::new(document.platform));
             return Err(ImageError::PlatformMismatch { reference: reference.familiar(), wanted, actual });
         }
-        Ok(Described { top, manifest: content, layers, config: bytes, document })
+        Ok(ResolvedImage { top, manifest: content, layers, config: bytes, document })
     }
 
-    async fn install(&self, session: &Session, described: Described) -> Result<PulledImage, ImageError> {
+    async fn install(&self, session: &Session, resolved: ResolvedImage) -> Result<PulledImage, ImageError> {
         let store = &self.installer.store;
-        let reference = &self.wanted.reference;
-        let chain = layers::chain_ids(&described.document.rootfs.diff_ids);
-        let id = ImageId(Digest::sha256(&described.config));
-        let leased = chain.iter().cloned().chain([id.0.clone(), described.manifest.digest.clone()]);
-        // Taken before anything is looked for: from here on nothing of it is removed.
+        let reference = &self.key.reference;
+        let chain = layers::chain_ids(&resolved.document.rootfs.diff_ids);
+        let id = ImageId(Digest::sha256(&resolved.config));
+        let leased = chain.iter().cloned().chain([id.0.clone(), resolved.manifest.digest.clone()]);
+        // Take the lease before any lookup so that none of this content can be garbage-collected.
         let _lease = store.inner.leases.take(leased);
-        let mut names = vec![reference.at_digest(described.top.clone())];
+        let mut names = vec![reference.at_digest(resolved.top.clone())];
         if reference.digest().is_none() {
             names.push(reference.clone());
         }
-        let layers = self.layers(session, &described, &chain).await?;
-        let manifest = described.manifest;
+        let layers = self.layers(session, &resolved, &chain).await?;
+        let manifest = resolved.manifest;
         let descriptor =
             Descriptor { media_type: manifest.media_type, digest: manifest.digest, size: manifest.bytes.len() as u64 };
-        let finished = Finished {
-            config: described.config.to_vec(),
-            document: described.document,
+        let staged = StagedImage {
+            config: resolved.config.to_vec(),
+            document: resolved.document,
             layers,
             manifest: Some((descriptor, manifest.bytes.to_vec())),
             names,
         };
-        let id = self.installer.finish(finished).await?;
-        Ok(self.done(id, described.top, false))
+        let id = self.installer.finish(staged).await?;
+        Ok(self.done(id, resolved.top, false))
     }
 
-    /// Brings all layers into the store: fetched and unpacked side by side, put in their places from the bottom up.
+    /// Downloads and unpacks all layers concurrently, then commits them from the bottom up.
     async fn layers(
         &self,
         session: &Session,
-        described: &Described,
+        resolved: &ResolvedImage,
         chain: &[Digest],
     ) -> Result<Vec<StoredLayer>, ImageError> {
-        let places = Semaphore::new(limits::LAYERS_AT_ONCE);
+        let slots = Semaphore::new(limits::CONCURRENT_LAYERS_MAX);
         let mut below = None;
         let mut jobs = Vec::with_capacity(chain.len());
-        for (at, descriptor) in described.layers.iter().enumerate() {
+        for (at, descriptor) in resolved.layers.iter().enumerate() {
             let (done, next) = oneshot::channel();
-            let diff_id = &described.document.rootfs.diff_ids[at];
-            let job = Layer { pull: self, session, descriptor, diff_id, chain: &chain[..=at], places: &places };
-            self.announcer.layer(descriptor.digest.short(), Status::PullingFsLayer);
+            let diff_id = &resolved.document.rootfs.diff_ids[at];
+            let job = Layer { pull: self, session, descriptor, diff_id, chain: &chain[..=at], slots: &slots };
+            self.progress.layer(descriptor.digest.short(), Status::PullingFsLayer);
             jobs.push(job.install(below.replace(next), done));
         }
         try_join_all(jobs).await
@@ -356,9 +357,9 @@ struct Layer<'a> {
     session: &'a Session,
     descriptor: &'a Descriptor,
     diff_id: &'a Digest,
-    /// Chain ids up to and with its own, bottom first.
+    /// Chain IDs from the bottom layer up to and including this one.
     chain: &'a [Digest],
-    places: &'a Semaphore,
+    slots: &'a Semaphore,
 }
 
 impl Layer<'_> {
@@ -369,52 +370,53 @@ impl Layer<'_> {
     ) -> Result<StoredLayer, ImageError> {
         let installer = &self.pull.installer;
         let Some(chain_id) = self.chain.last() else { return Err(ImageError::Cancelled) };
-        let _turn = installer.store.inner.turns.take(chain_id).await;
+        let _layer_lock = installer.store.inner.layer_locks.acquire(chain_id).await;
         let found = installer.find(chain_id).await?;
-        let tree = match &found {
+        let staged = match &found {
             Some(_) => None,
             None => Some(self.fetch().await?),
         };
         if let Some(below) = below {
             below.await.map_err(|_| ImageError::Cancelled)?;
         }
-        let (stored, status) = match (found, tree) {
+        let (stored, status) = match (found, staged) {
             (Some(stored), _) => (stored, Status::AlreadyExists),
-            (None, Some(tree)) => (installer.place(tree, self.chain).await?, Status::PullComplete),
+            (None, Some(staged)) => (installer.commit_layer(staged, self.chain).await?, Status::PullComplete),
             (None, None) => return Err(ImageError::Cancelled),
         };
-        self.announce(status);
-        // Nobody waits for the topmost.
+        self.report_status(status);
+        // The top layer has no receiver.
         let _ = done.send(());
         Ok(stored)
     }
 
-    async fn fetch(&self) -> Result<super::install::Tree, ImageError> {
-        let _place = match self.places.try_acquire() {
-            Ok(place) => place,
+    async fn fetch(&self) -> Result<super::install::StagedLayer, ImageError> {
+        let _slot = match self.slots.try_acquire() {
+            Ok(slot) => slot,
             Err(_) => {
-                self.announce(Status::Waiting);
-                self.places.acquire().await.map_err(|_| ImageError::Cancelled)?
+                self.report_status(Status::Waiting);
+                self.slots.acquire().await.map_err(|_| ImageError::Cancelled)?
             }
         };
         let installer = &self.pull.installer;
         let total = self.descriptor.size;
-        let (unfinished, file) = installer.create("blob").await?;
-        let report = |step: Step| {
-            self.announce(match step {
-                Step::Bytes(current) => Status::Downloading(Counter { current, total }),
-                Step::Retrying(seconds) => Status::Retrying { seconds },
-                Step::Verifying => Status::VerifyingChecksum,
+        let (temp, file) = installer.create("blob").await?;
+        let report = |step: DownloadEvent| {
+            self.report_status(match step {
+                DownloadEvent::Bytes(current) => Status::Downloading(Counter { current, total }),
+                DownloadEvent::Retrying(seconds) => Status::Retrying { seconds },
+                DownloadEvent::Verifying => Status::VerifyingChecksum,
             });
         };
-        self.session.fetch(self.descriptor, file, unfinished.path(), &report).await?;
-        self.announce(Status::DownloadComplete);
-        let (announcer, id) = (self.pull.announcer.clone(), self.descriptor.digest.short().to_owned());
-        let report = Arc::new(move |current| announcer.layer(&id, Status::Extracting(Counter { current, total })));
-        installer.unpack(Blob::whole(unfinished, total), self.diff_id.clone(), report).await
+        self.session.fetch(self.descriptor, file, temp.path(), &report).await?;
+        self.report_status(Status::DownloadComplete);
+        let (progress_sender, id) = (self.pull.progress.clone(), self.descriptor.digest.short().to_owned());
+        let report =
+            Arc::new(move |current| progress_sender.layer(&id, Status::Extracting(Counter { current, total })));
+        installer.unpack(Blob::whole(temp, total), self.diff_id.clone(), report).await
     }
 
-    fn announce(&self, status: Status) {
-        self.pull.announcer.layer(self.descriptor.digest.short(), status);
+    fn report_status(&self, status: Status) {
+        self.pull.progress.layer(self.descriptor.digest.short(), status);
     }
 }

@@ -1,7 +1,7 @@
-//! What is known of an image in the store: the model that inspect, list and the container's configuration read.
+//! The model of a stored image, used by inspect, list and container configuration.
 //!
-//! Parsed once from the image's configuration (OCI and Docker share its form); past this door nothing is looked up in
-//! JSON again. Unknown members are ignored, missing ones have the meaning that Docker gives them.
+//! It is parsed once from the image configuration, whose format OCI and Docker share; later code never reads the JSON.
+//! Unknown fields are ignored and missing fields get Docker's defaults.
 
 use std::collections::BTreeMap;
 
@@ -22,66 +22,62 @@ pub struct ImageRecord {
     pub repo_tags: Vec<String>,
     /// Names with digests, familiar form, sorted.
     pub repo_digests: Vec<String>,
-    /// The manifest that it was pulled by; absent for some loaded images.
+    /// The manifest that the image was pulled with. `None` for some loaded images.
     pub manifest: Option<Descriptor>,
-    /// When it was built, RFC 3339 as written by the builder; absent when unknown.
+    /// Build time in RFC 3339 format, as the builder wrote it. `None` if unknown.
     pub created: Option<String>,
-    /// Bytes of all layers when unpacked.
+    /// Total unpacked size of all layers in bytes.
     pub size: u64,
-    /// Of each, bottom first.
+    /// Unpacked size of each layer, bottom first.
     pub layer_sizes: Vec<u64>,
-    /// What it runs on.
     pub platform: Platform,
-    /// Who built it.
     pub author: String,
     /// The builder's comment.
     pub comment: String,
-    /// How its containers run.
+    /// Default configuration for the image's containers.
     pub config: ContainerConfig,
     /// Digests of the uncompressed layers, bottom first.
     pub diff_ids: Vec<Digest>,
-    /// How it was built, oldest first.
+    /// Build history, oldest first.
     pub history: Vec<HistoryEntry>,
-    /// Seconds since 1970 when it last got a name.
+    /// Unix time, in seconds, when the image was last tagged.
     pub last_tag_time: i64,
 }
 
 impl HistoryEntry {
-    /// When, in seconds since 1970; 0 when unknown.
+    /// Returns the creation time in Unix seconds, or 0 if unknown.
     #[must_use]
     pub fn created_seconds(&self) -> i64 {
-        seconds_of(self.created.as_deref().unwrap_or_default())
+        unix_seconds(self.created.as_deref().unwrap_or_default())
     }
 }
 
 impl ImageRecord {
-    /// When it was built, in seconds since 1970; 0 when unknown.
+    /// Returns the build time in Unix seconds, or 0 if unknown.
     #[must_use]
     pub fn created_seconds(&self) -> i64 {
-        seconds_of(self.created.as_deref().unwrap_or_default())
+        unix_seconds(self.created.as_deref().unwrap_or_default())
     }
 }
 
-/// A piece of content in a registry.
+/// An OCI content descriptor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Descriptor {
-    /// Media type.
     pub media_type: String,
-    /// Digest.
     pub digest: Digest,
-    /// Bytes.
+    /// Size in bytes.
     pub size: u64,
 }
 
-/// How containers of an image run: the `config` member of its configuration, serialised under Docker's names.
+/// Container defaults: the `config` field of the image configuration, serialized with Docker's field names.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ContainerConfig {
     /// User and group, by name or number; empty is root.
     #[serde(deserialize_with = "null_is_default")]
     pub user: String,
-    /// Ports that the image says it listens on, as `80/tcp`.
+    /// Exposed ports, such as `80/tcp`.
     #[serde(deserialize_with = "keys_or_null", serialize_with = "keys_as_objects")]
     pub exposed_ports: Vec<String>,
     /// Environment, `NAME=value`.
@@ -99,15 +95,13 @@ pub struct ContainerConfig {
     /// Working directory; empty is `/`.
     #[serde(deserialize_with = "null_is_default")]
     pub working_dir: String,
-    /// Labels.
     #[serde(deserialize_with = "null_is_default")]
     pub labels: BTreeMap<String, String>,
-    /// Signal that asks its process to stop; empty is SIGTERM.
+    /// Signal that stops the container. Empty means SIGTERM.
     #[serde(deserialize_with = "null_is_default")]
     pub stop_signal: String,
-    /// Seconds that it is given to stop.
+    /// Seconds to wait after the stop signal.
     pub stop_timeout: Option<i64>,
-    /// How to tell whether it is well.
     pub healthcheck: Option<Healthcheck>,
     /// Shell of shell-form instructions.
     #[serde(deserialize_with = "words_or_null")]
@@ -117,7 +111,7 @@ pub struct ContainerConfig {
     pub on_build: Option<Vec<String>>,
 }
 
-/// How to tell whether a container is well; times in nanoseconds, 0 is inherited or default.
+/// Health check settings. Times are in nanoseconds; 0 means inherit or use the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Healthcheck {
@@ -126,13 +120,13 @@ pub struct Healthcheck {
     pub test: Vec<String>,
     /// Time between checks.
     pub interval: i64,
-    /// Time that one check may take.
+    /// Timeout for one check.
     pub timeout: i64,
     /// Time after start in which failures do not count.
     pub start_period: i64,
     /// Time between checks while starting.
     pub start_interval: i64,
-    /// Failures in a row that mean unhealthy.
+    /// Consecutive failures after which the container is unhealthy.
     pub retries: i64,
 }
 
@@ -145,17 +139,15 @@ pub struct HistoryEntry {
     /// The instruction.
     #[serde(deserialize_with = "null_is_default")]
     pub created_by: String,
-    /// Who.
     #[serde(deserialize_with = "null_is_default")]
     pub author: String,
-    /// Remark.
     #[serde(deserialize_with = "null_is_default")]
     pub comment: String,
-    /// It made no layer.
+    /// The step did not create a layer.
     pub empty_layer: bool,
 }
 
-/// An image's configuration as registries hold it.
+/// An image configuration as stored in a registry.
 #[derive(Debug, Clone, Deserialize)]
 pub(super) struct ConfigDocument {
     #[serde(default)]
@@ -201,8 +193,8 @@ impl ConfigDocument {
     }
 }
 
-/// Seconds since 1970 of an RFC 3339 text; 0 when it is none, as Docker's zero time.
-pub(super) fn seconds_of(text: &str) -> i64 {
+/// Converts an RFC 3339 timestamp to Unix seconds. Returns 0, like Docker's zero time, if it is invalid.
+pub(super) fn unix_seconds(text: &str) -> i64 {
     time::OffsetDateTime::parse(text, &time::format_description::well_known::Rfc3339)
         .map_or(0, time::OffsetDateTime::unix_timestamp)
 }
@@ -221,17 +213,17 @@ fn keys_as_objects<S: serde::Serializer>(keys: &[String], serializer: S) -> Resu
     serializer.collect_map(keys.iter().map(|key| (key, serde_json::Map::new())))
 }
 
-/// Very old images hold one string where a list is meant.
+/// Accepts a list, null, or a single string as found in very old images.
 fn words_or_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
-    enum Words {
+    enum StringOrList {
         Many(Vec<String>),
         One(String),
     }
-    Ok(Option::<Words>::deserialize(deserializer)?.map(|words| match words {
-        Words::Many(words) => words,
-        Words::One(word) => vec![word],
+    Ok(Option::<StringOrList>::deserialize(deserializer)?.map(|words| match words {
+        StringOrList::Many(words) => words,
+        StringOrList::One(word) => vec![word],
     }))
 }
 
@@ -249,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_docker_configuration_is_read_whole() {
+    fn docker_configuration_is_parsed() {
         let text = r#"{"architecture":"arm64","os":"linux","variant":"v8","created":"2024-05-01T10:00:00.5Z","author":null,
             "config":{"User":"1000:1000","ExposedPorts":{"80/tcp":{},"53/udp":{}},"Env":["A=b"],"Entrypoint":["/e"],"Cmd":null,
             "Volumes":null,"WorkingDir":"/w","Labels":null,"StopSignal":"SIGINT","Unknown":1,
@@ -264,15 +256,15 @@ mod tests {
             (Some(&["/e".to_owned()][..]), None)
         );
         assert_eq!(document.config.healthcheck.as_ref().unwrap().interval, 1_000_000_000);
-        assert_eq!(seconds_of(document.created.as_deref().unwrap()), 1_714_557_600);
+        assert_eq!(unix_seconds(document.created.as_deref().unwrap()), 1_714_557_600);
         assert!(document.history[0].empty_layer);
-        let shown = serde_json::to_value(&document.config).unwrap();
-        assert_eq!(shown["ExposedPorts"], serde_json::json!({"53/udp": {}, "80/tcp": {}}));
-        assert_eq!(shown["StopSignal"], "SIGINT");
+        let json = serde_json::to_value(&document.config).unwrap();
+        assert_eq!(json["ExposedPorts"], serde_json::json!({"53/udp": {}, "80/tcp": {}}));
+        assert_eq!(json["StopSignal"], "SIGINT");
     }
 
     #[test]
-    fn a_configuration_without_a_root_filesystem_is_refused() {
+    fn configuration_without_rootfs_is_rejected() {
         for text in ["", "{}", "[]", r#"{"rootfs":{"diff_ids":["sha256:zz"]}}"#] {
             assert!(matches!(ConfigDocument::parse(text.as_bytes()), Err(ImageError::Malformed { .. })), "{text}");
         }

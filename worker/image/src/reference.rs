@@ -1,7 +1,7 @@
-//! Names of images: Docker's grammar, its normalisation, and the short forms that people see.
+//! Image references: Docker's grammar, normalization and familiar (short) forms.
 //!
-//! Pure: no IO. Invariant: a [`Reference`] that exists is normalised (it has a registry, and a tag or a digest), so no
-//! later code asks whether a name was complete. Messages are Docker's, since clients show and match them.
+//! No I/O. Invariant: a [`Reference`] is always normalized (it has a registry, and a tag or digest), so later code need
+//! not check. Error messages match Docker's because clients display and match them.
 
 use std::{fmt, str::FromStr};
 
@@ -9,7 +9,7 @@ use shoal_syntax::reference::{NAME_BYTES_MAX, Parts, is_tag};
 
 use super::digest::Digest;
 
-/// A normalised name of an image: `docker.io/library/alpine:latest`, `host:5000/team/web@sha256:...`.
+/// A normalized image reference, such as `docker.io/library/alpine:latest` or `host:5000/team/web@sha256:...`.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Reference {
     registry: String,
@@ -19,10 +19,7 @@ pub struct Reference {
 }
 
 impl Reference {
-    /// Reads a name as a person writes it; the tag `latest` is taken when it has neither tag nor digest.
-    ///
-    /// # Errors
-    /// When the text is not a name by Docker's grammar.
+    /// Parses a reference as a user writes it. The tag defaults to `latest` if there is neither a tag nor a digest.
     pub fn parse(text: &str) -> Result<Self, ReferenceError> {
         let mut reference = Self::parse_without_default_tag(text)?;
         if reference.tag.is_none() && reference.digest.is_none() {
@@ -68,13 +65,12 @@ impl Reference {
         &self.repository
     }
 
-    /// The tag, if one was named.
     #[must_use]
     pub fn tag(&self) -> Option<&str> {
         self.tag.as_deref()
     }
 
-    /// The digest, if one was named; it decides when there is a tag as well.
+    /// Returns the digest, if any. It takes precedence over the tag.
     #[must_use]
     pub fn digest(&self) -> Option<&Digest> {
         self.digest.as_ref()
@@ -86,7 +82,7 @@ impl Reference {
         format!("{}/{}", self.registry, self.repository)
     }
 
-    /// The name as people write it, without tag and digest: `alpine`.
+    /// Returns the familiar name without tag or digest, such as `alpine`.
     #[must_use]
     pub fn familiar_name(&self) -> String {
         if self.registry != DEFAULT_REGISTRY {
@@ -98,7 +94,7 @@ impl Reference {
         }
     }
 
-    /// The whole reference as people write it: `alpine:latest`.
+    /// Returns the full familiar reference, such as `alpine:latest`.
     #[must_use]
     pub fn familiar(&self) -> String {
         self.with_suffix(self.familiar_name())
@@ -110,10 +106,7 @@ impl Reference {
         Self { tag: None, digest: Some(digest), ..self.clone() }
     }
 
-    /// The same repository at `tag`, without a digest.
-    ///
-    /// # Errors
-    /// When `tag` is not a tag by Docker's grammar.
+    /// Returns a reference to the same repository with `tag` and no digest. Fails if `tag` is malformed.
     pub fn at_tag(&self, tag: &str) -> Result<Self, ReferenceError> {
         if !is_tag(tag) {
             return Err(ReferenceError::Tag(tag.into()));
@@ -154,19 +147,17 @@ impl fmt::Debug for Reference {
     }
 }
 
-/// Why a text is not the name of an image; the wording is Docker's.
+/// Error from parsing an image reference. The wording is Docker's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReferenceError {
-    /// It breaks the grammar.
     #[error("invalid reference format")]
     Format,
     /// The repository's name has capital letters.
     #[error("invalid reference format: repository name ({0}) must be lowercase")]
     UpperCase(String),
-    /// The repository's name is longer than registries take.
     #[error("invalid reference format: repository name must not be more than {NAME_BYTES_MAX} characters")]
     TooLong,
-    /// It reads as the id of an image.
+    /// The name looks like an image ID.
     #[error("invalid repository name ({0}), cannot specify 64-byte hexadecimal strings")]
     Identifier(String),
     /// A tag alone is malformed.
@@ -209,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn digests_stand_beside_tags() {
+    fn reference_may_have_both_tag_and_digest() {
         let reference = Reference::parse(&format!("web:1@sha256:{HEX}")).unwrap();
         assert_eq!(reference.tag(), Some("1"));
         assert_eq!(reference.digest().unwrap().hex(), HEX);
@@ -220,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_names_are_refused_with_dockers_words() {
+    fn malformed_names_are_rejected_with_docker_messages() {
         for text in [
             "",
             ":1",
@@ -255,7 +246,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_refused_or_round_trips(text in "[a-zA-Z0-9._:/@\\-\\[\\]é ]{0,80}") {
+        fn any_text_is_rejected_or_round_trips(text in "[a-zA-Z0-9._:/@\\-\\[\\]é ]{0,80}") {
             if let Ok(reference) = Reference::parse(&text) {
                 prop_assert_eq!(&Reference::parse(&reference.to_string()).unwrap(), &reference);
                 prop_assert_eq!(&Reference::parse(&reference.familiar()).unwrap(), &reference);
@@ -265,7 +256,7 @@ mod tests {
         }
 
         #[test]
-        fn well_formed_names_are_taken(
+        fn well_formed_names_are_accepted(
             host in "([a-z][a-z0-9]{0,8}\\.[a-z]{2,3}|localhost|10\\.0\\.0\\.[0-9]{1,2})(:[0-9]{1,5})?",
             path in "[a-z0-9]{1,8}([._]|__|-{1,3})[a-z0-9]{1,8}(/[a-z0-9]{1,8}){0,3}",
             tag in "[A-Za-z0-9_][A-Za-z0-9_.-]{0,20}",

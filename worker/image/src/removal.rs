@@ -1,7 +1,8 @@
-//! Removing images and names, by Docker's rules and in Docker's words.
+//! Removes images and their names, following Docker's rules and messages.
 //!
-//! A name goes while others stay; the image goes with its last name; an image in use goes only when forced, and then
-//! only its names: its layers stay until the containers are gone and it is removed again.
+//! Removing one of several names only untags the image; removing the last name deletes it. An image in use can be
+//! removed only with `force`, which removes just its names. Its layers remain until the containers are gone and it is
+//! removed again.
 
 use std::collections::BTreeSet;
 
@@ -14,91 +15,89 @@ use super::{
     store::{ImageStore, Inner},
 };
 
-/// What a removal did.
+/// One effect of a removal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Removed {
-    /// A name is gone; familiar form.
+    /// A name was removed. Holds its familiar form.
     Untagged(String),
-    /// The image is gone.
+    /// The image was deleted.
     Deleted(ImageId),
 }
 
 impl ImageStore {
-    /// Removes a name, and the image with its last name; by id (or the beginning of one), the image with its names.
+    /// Removes a name, and the image too if that was its last name. Given an ID or ID prefix, removes the image and all
+    /// its names.
     ///
     /// # Errors
-    /// When there is no such image, it is in use, or has names in several repositories (the last two unless `force`).
+    /// Fails if the image does not exist. Without `force`, also fails if it is in use or has names in several
+    /// repositories.
     pub async fn remove(&self, image: &str, force: bool) -> Result<Vec<Removed>, ImageError> {
         let image = image.to_owned();
         self.blocking(move |inner| {
             let mut writer = inner.index.write();
             let removed = inner.remove(&mut writer, &image, force)?;
             drop(writer);
-            inner.sweep()?;
+            inner.collect_garbage()?;
             Ok(removed)
         })
         .await
     }
 }
 
-/// What [`ImageStore::prune`] did.
+/// Result of [`ImageStore::prune`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Pruned {
-    /// In order: the names of an image, then the image.
+    /// For each image, its names followed by the image itself.
     pub removed: Vec<Removed>,
-    /// Bytes of the layers that no image needs any more.
+    /// Bytes of layer data reclaimed.
     pub bytes: u64,
 }
 
 impl ImageStore {
-    /// Removes the images that are wanted gone and that no container uses, with all of their names.
-    ///
-    /// # Errors
-    /// When the disk refuses.
+    /// Removes every unused image that matches the predicate, with all its names.
     pub async fn prune(
         &self,
-        is_wanted_gone: impl Fn(&ImageRecord) -> bool + Send + 'static,
+        should_remove: impl Fn(&ImageRecord) -> bool + Send + 'static,
     ) -> Result<Pruned, ImageError> {
         self.blocking(move |inner| {
             let mut writer = inner.index.write();
             let before = writer.snapshot().layers_size();
-            // Held to the end: no container may begin to use one of them meanwhile.
+            // Hold the lock throughout so that no container starts using one of these images.
             let uses = inner.uses.lock();
             let used: BTreeSet<&ImageId> = uses.values().collect();
             let records: Vec<ImageRecord> = writer.snapshot().records().collect();
             let mut removed = Vec::new();
-            for record in records.into_iter().filter(|record| !used.contains(&record.id) && is_wanted_gone(record)) {
+            for record in records.into_iter().filter(|record| !used.contains(&record.id) && should_remove(record)) {
                 let names: Vec<Reference> = writer.snapshot().names_of(&record.id).cloned().collect();
-                removed.extend(forget(&mut writer, &names)?);
+                removed.extend(untag(&mut writer, &names)?);
                 writer.remove(&record.id)?;
                 removed.push(Removed::Deleted(record.id));
             }
             let bytes = before - writer.snapshot().layers_size();
             drop((uses, writer));
-            inner.sweep()?;
+            inner.collect_garbage()?;
             Ok(Pruned { removed, bytes })
         })
         .await
     }
 }
 
-/// Takes names away.
-fn forget(writer: &mut Writer<'_>, names: &[Reference]) -> Result<Vec<Removed>, ImageError> {
+fn untag(writer: &mut Writer<'_>, names: &[Reference]) -> Result<Vec<Removed>, ImageError> {
     if !names.is_empty() {
-        writer.forget(names)?;
+        writer.remove_names(names)?;
     }
     Ok(names.iter().map(|name| Removed::Untagged(name.familiar())).collect())
 }
 
 impl Inner {
     fn remove(&self, writer: &mut Writer<'_>, text: &str, force: bool) -> Result<Vec<Removed>, ImageError> {
-        // Held to the end: no container may begin to use the image meanwhile.
+        // Hold the lock throughout so that no container starts using the image.
         let uses = self.uses.lock();
         let (id, name) = writer.snapshot().resolve_any(text)?;
         let user = uses.iter().filter(|(_, image)| **image == id).map(|(container, _)| container).min();
-        let doomed = plan(writer.snapshot(), &id, name.as_ref(), force, user.map(String::as_str))?;
-        let mut removed = forget(writer, &doomed.names)?;
-        if doomed.image {
+        let removal = plan(writer.snapshot(), &id, name.as_ref(), force, user.map(String::as_str))?;
+        let mut removed = untag(writer, &removal.names)?;
+        if removal.image {
             writer.remove(&id)?;
             removed.push(Removed::Deleted(id));
         }
@@ -106,47 +105,48 @@ impl Inner {
     }
 }
 
-/// What a removal will do.
+/// The names to remove, and whether to delete the image.
 #[derive(Debug, PartialEq, Eq)]
-struct Doomed {
+struct RemovalPlan {
     names: Vec<Reference>,
     image: bool,
 }
 
-/// Decides what goes. `name` is what the caller called it by, if not its id; `user` is a container that uses it.
+/// Decides what to remove. `name` is the caller's reference, or `None` for an ID. `user` is a container that uses the
+/// image.
 fn plan(
     snapshot: &Snapshot,
     id: &ImageId,
     name: Option<&Reference>,
     force: bool,
     user: Option<&str>,
-) -> Result<Doomed, ImageError> {
+) -> Result<RemovalPlan, ImageError> {
     let all: Vec<Reference> = snapshot.names_of(id).cloned().collect();
     let image = id.0.short().to_owned();
     if let Some(name) = name {
-        // A name with tag and digest is kept under its digest.
+        // A reference with both a tag and a digest is stored under its digest.
         let name = name.digest().map_or_else(|| name.clone(), |digest| name.at_digest(digest.clone()));
         let rest: Vec<&Reference> = all.iter().filter(|other| **other != name).collect();
-        // Digests that a pull left beside the tag are not names that anybody gave.
+        // Digest references that a pull added alongside the tag do not count as other names.
         let only_digests = rest.iter().all(|other| other.digest().is_some() && other.name() == name.name());
         if !only_digests {
-            return Ok(Doomed { names: vec![name], image: false });
+            return Ok(RemovalPlan { names: vec![name], image: false });
         }
         if let (Some(container), false) = (user, force) {
             let (reference, container) = (name.familiar(), short(container));
             return Err(ImageError::NameInUse { reference, container, image });
         }
-        return Ok(Doomed { names: all, image: user.is_none() });
+        return Ok(RemovalPlan { names: all, image: user.is_none() });
     }
     let repositories: BTreeSet<String> = all.iter().map(Reference::name).collect();
     let tags = all.iter().filter(|name| name.digest().is_none()).count();
     if !force && (repositories.len() > 1 || tags > 1) {
-        return Err(ImageError::ManyNames(image));
+        return Err(ImageError::MultipleReferences(image));
     }
     if let (Some(container), false) = (user, force) {
         return Err(ImageError::InUse { image, container: short(container) });
     }
-    Ok(Doomed { names: all, image: user.is_none() })
+    Ok(RemovalPlan { names: all, image: user.is_none() })
 }
 
 fn short(container: &str) -> String {

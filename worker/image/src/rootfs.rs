@@ -1,8 +1,8 @@
-//! The folders of containers' root filesystems, and with them which images are in use.
+//! Directories for container root filesystems, and tracking of which images are in use.
 //!
-//! Makes and removes `upper`, `work` and `merged` below `container/<id>`; the runtime mounts. Which image a container
-//! uses is the target of the symbolic link `image` beside them, so that it outlives the daemon. Other files in a
-//! container's folder belong to others and are left alone.
+//! Creates and removes `upper`, `work` and `merged` under `container/<id>`; the runtime mounts them. The `image`
+//! symlink next to them records the container's image so that this survives a daemon restart. Other files in a
+//! container's directory belong to other modules and are left alone.
 
 use std::{
     collections::HashMap,
@@ -13,7 +13,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use shoal_fs::disk::bytes_below;
+use shoal_fs::disk::directory_size;
 
 use super::{
     digest::ImageId,
@@ -22,29 +22,29 @@ use super::{
     store::ImageStore,
 };
 
-/// The folders that overlayfs joins into a container's root filesystem.
+/// The overlayfs directories of a container's root filesystem.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rootfs {
     /// Unpacked layers, top first.
     pub lower: Vec<PathBuf>,
-    /// What the container writes.
+    /// The container's writable layer.
     pub upper: PathBuf,
-    /// Overlayfs' own.
+    /// The overlayfs work directory.
     pub work: PathBuf,
-    /// Where to mount it.
+    /// The mount point.
     pub merged: PathBuf,
 }
 
 /// Which container uses which image.
 #[derive(Debug, Default)]
-pub(super) struct Uses {
+pub(super) struct ImageUsers {
     by_container: Mutex<HashMap<String, ImageId>>,
 }
 
-impl Uses {
+impl ImageUsers {
     pub(super) fn open(paths: &Paths) -> Result<Self, ImageError> {
         let mut by_container = HashMap::new();
-        for name in files::names_in(&paths.containers)? {
+        for name in files::list_directory(&paths.containers)? {
             let link = fs::read_link(paths.containers.join(&name).join(IMAGE_LINK));
             if let Some(id) = link.ok().and_then(|target| target.to_str()?.parse().ok()) {
                 by_container.insert(name, id);
@@ -59,83 +59,82 @@ impl Uses {
 }
 
 impl ImageStore {
-    /// Makes the folders of a container's root filesystem, and counts the container as a user of the image. Folders
-    /// that are there already (the daemon restarted) are kept with what is in them. A few system calls; blocks briefly.
+    /// Creates the directories of a container's root filesystem and marks the image as in use. Existing directories
+    /// (after a daemon restart) keep their content. Blocks briefly.
     ///
     /// # Errors
-    /// When the image is not here, the id cannot be a folder's name, or the disk refuses; then nothing is left.
+    /// Fails, leaving nothing behind, if the image does not exist, the ID is not a valid directory name or a disk
+    /// operation fails.
     pub fn prepare_rootfs(&self, container: &str, image: &ImageId) -> Result<Rootfs, ImageError> {
         check_container_id(container)?;
         let mut uses = self.inner.uses.lock();
-        // Looked up while uses are locked: a removal that holds this lock either sees the use or is seen here.
+        // Look up under the lock, so a concurrent removal either sees this container or has already finished.
         let mut lower = self.layers(image)?;
         if lower.is_empty() {
-            // Overlayfs wants one.
+            // overlayfs requires at least one lower directory.
             lower.push(self.inner.paths.empty_layer());
         }
-        let folder = self.inner.paths.containers.join(container);
-        let existed = folder.exists();
-        let make = || make_folders(&folder, image, lower.first().map(PathBuf::as_path));
-        if let Err(error) = make() {
+        let directory = self.inner.paths.containers.join(container);
+        let existed = directory.exists();
+        let create = || create_directories(&directory, image, lower.first().map(PathBuf::as_path));
+        if let Err(error) = create() {
             if !existed {
-                files::discard(&folder);
+                files::discard(&directory);
             }
-            return Err(ImageError::storage("create", folder, error));
+            return Err(ImageError::storage("create", directory, error));
         }
         uses.insert(container.into(), image.clone());
-        let [upper, work, merged] = FOLDERS.map(|name| folder.join(name));
+        let [upper, work, merged] = DIRECTORIES.map(|name| directory.join(name));
         Ok(Rootfs { lower, upper, work, merged })
     }
 
-    /// Bytes of what a container wrote into its root filesystem. Looks at each of its files; blocks.
-    ///
-    /// # Errors
-    /// When there is no such container, or the disk refuses.
-    pub fn written_by(&self, container: &str) -> Result<u64, ImageError> {
+    /// Returns the size in bytes of a container's writable layer. Blocks while it walks every file.
+    pub fn writable_layer_size(&self, container: &str) -> Result<u64, ImageError> {
         check_container_id(container)?;
-        let upper = self.inner.paths.containers.join(container).join(FOLDERS[0]);
-        bytes_below(&upper).map_err(|error| ImageError::storage("read", upper, error))
+        let upper = self.inner.paths.containers.join(container).join(DIRECTORIES[0]);
+        directory_size(&upper).map_err(|error| ImageError::storage("read", upper, error))
     }
 
-    /// Removes the folders of a container's root filesystem, and the container from the image's users. Removing what
-    /// is not there is no error. Blocks for as long as it takes to remove what the container wrote.
+    /// Removes the directories of a container's root filesystem and releases its image. Idempotent. Blocks while the
+    /// writable layer is deleted.
     ///
     /// # Errors
-    /// When it is still mounted, the id cannot be a folder's name, or the disk refuses.
+    /// Fails if the filesystem is still mounted, the ID is not a valid directory name or a disk operation fails.
     pub fn remove_rootfs(&self, container: &str) -> Result<(), ImageError> {
         check_container_id(container)?;
-        let folder = self.inner.paths.containers.join(container);
-        let [upper, work, merged] = FOLDERS.map(|name| folder.join(name));
-        // First, and not recursively: were it mounted, removing would reach into the image through the mount.
+        let directory = self.inner.paths.containers.join(container);
+        let [upper, work, merged] = DIRECTORIES.map(|name| directory.join(name));
+        // Remove this first and not recursively. If it is still mounted, recursion would reach the image through the
+        // mount.
         match fs::remove_dir(&merged) {
             Err(error) if matches!(error.kind(), io::ErrorKind::ResourceBusy | io::ErrorKind::DirectoryNotEmpty) => {
                 return Err(ImageError::StillMounted(container.into()));
             }
-            outcome => absent_is_fine(outcome).map_err(|e| ImageError::storage("remove", &merged, e))?,
+            outcome => ignore_not_found(outcome).map_err(|e| ImageError::storage("remove", &merged, e))?,
         }
         for tree in [&upper, &work] {
-            absent_is_fine(fs::remove_dir_all(tree)).map_err(|e| ImageError::storage("remove", tree, e))?;
+            ignore_not_found(fs::remove_dir_all(tree)).map_err(|e| ImageError::storage("remove", tree, e))?;
         }
-        files::remove_file(&folder.join(IMAGE_LINK))?;
+        files::remove_file(&directory.join(IMAGE_LINK))?;
         self.inner.uses.lock().remove(container);
-        match fs::remove_dir(&folder) {
+        match fs::remove_dir(&directory) {
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
-            outcome => absent_is_fine(outcome).map_err(|e| ImageError::storage("remove", &folder, e)),
+            outcome => ignore_not_found(outcome).map_err(|e| ImageError::storage("remove", &directory, e)),
         }
     }
 }
 
-fn make_folders(folder: &Path, image: &ImageId, top: Option<&Path>) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    for name in FOLDERS {
-        let path = folder.join(name);
+fn create_directories(directory: &Path, image: &ImageId, top: Option<&Path>) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    for name in DIRECTORIES {
+        let path = directory.join(name);
         match DirBuilder::new().mode(0o700).create(&path) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
         }
     }
-    // The mount's root has the owner and mode of `upper`: those that the image gives its root.
-    let upper = folder.join(FOLDERS[0]);
+    // The mount's root takes its owner and mode from `upper`, so copy them from the image's root.
+    let upper = directory.join(DIRECTORIES[0]);
     let (mode, owner) = match top {
         Some(top) => {
             let metadata = fs::metadata(top)?;
@@ -145,7 +144,7 @@ fn make_folders(folder: &Path, image: &ImageId, top: Option<&Path>) -> io::Resul
     };
     chown(&upper, Some(owner.0), Some(owner.1))?;
     fs::set_permissions(&upper, fs::Permissions::from_mode(mode))?;
-    let link = folder.join(IMAGE_LINK);
+    let link = directory.join(IMAGE_LINK);
     match symlink(image.as_str(), &link) {
         // Replacing the link is not atomic, and without it nothing protects the image from being pruned.
         Err(_) if fs::read_link(&link).is_ok_and(|target| target == Path::new(image.as_str())) => Ok(()),
@@ -157,7 +156,7 @@ fn make_folders(folder: &Path, image: &ImageId, top: Option<&Path>) -> io::Resul
     }
 }
 
-fn absent_is_fine(outcome: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(outcome: io::Result<()>) -> io::Result<()> {
     match outcome {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         outcome => outcome,
@@ -165,12 +164,12 @@ fn absent_is_fine(outcome: io::Result<()>) -> io::Result<()> {
 }
 
 fn check_container_id(id: &str) -> Result<(), ImageError> {
-    let sound = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
-    if id.is_empty() || id.len() > 128 || id.starts_with('.') || !id.bytes().all(sound) {
+    let is_valid = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
+    if id.is_empty() || id.len() > 128 || id.starts_with('.') || !id.bytes().all(is_valid) {
         return Err(ImageError::ContainerId(id.chars().take(160).collect()));
     }
     Ok(())
 }
 
-const FOLDERS: [&str; 3] = ["upper", "work", "merged"];
+const DIRECTORIES: [&str; 3] = ["upper", "work", "merged"];
 const IMAGE_LINK: &str = "image";

@@ -1,7 +1,6 @@
-//! The image store's handle: opening and repairing it, and every question that memory answers.
+//! The image store handle: opening, crash recovery and in-memory queries.
 //!
-//! Longer operations live beside: pulling in `pull`, loading in `load`, removing in `removal`, root filesystems in
-//! `rootfs`.
+//! Longer operations are in `pull`, `load`, `removal` and `rootfs`.
 
 use std::{
     path::PathBuf,
@@ -22,7 +21,7 @@ use super::{
     record::ImageRecord,
     reference::Reference,
     registry::Transport,
-    rootfs::Uses,
+    rootfs::ImageUsers,
 };
 
 /// The image store; clones are handles to the same store.
@@ -36,67 +35,67 @@ pub(super) struct Inner {
     pub(super) paths: Paths,
     pub(super) index: Index,
     pub(super) leases: Leases,
-    pub(super) uses: Uses,
-    pub(super) turns: layers::Turns,
+    pub(super) uses: ImageUsers,
+    pub(super) layer_locks: layers::LayerLocks,
     pub(super) pulls: Pulls,
     pub(super) transport: Arc<Transport>,
-    /// Running pulls and loads, and the end of them all.
+    /// Running pulls and loads. `stop` cancels them all.
     pub(super) jobs: TaskTracker,
     pub(super) stop: CancellationToken,
     policy: RwLock<Arc<RegistryPolicy>>,
 }
 
 impl ImageStore {
-    /// Opens the store below the data root, making it if it is not there, and repairs what a crash left: unfinished
-    /// work is removed, and an unreadable image is kept and reported. Reads and may write the disk: call before serving.
+    /// Opens or creates the store under the data root and recovers from a crash: temporary files are removed, and
+    /// unreadable images are kept and reported. Does blocking I/O, so call it before serving requests.
     ///
     /// # Errors
-    /// When an option is malformed, or the disk refuses.
+    /// Fails if an option is malformed or a disk operation fails.
     pub fn open(config: &StoreConfig) -> Result<Self, ImageError> {
         let policy = RegistryPolicy::parse(&config.insecure_registries, &config.mirrors)?;
         let paths = Paths::create(&config.root)?;
-        for name in files::names_in(&paths.ingest())? {
+        for name in files::list_directory(&paths.ingest())? {
             files::discard(&paths.ingest().join(name));
         }
         let index = Index::open(&paths)?;
-        let uses = Uses::open(&paths)?;
+        let uses = ImageUsers::open(&paths)?;
         let inner = Inner {
             paths,
             index,
             leases: Leases::default(),
             uses,
-            turns: layers::Turns::default(),
+            layer_locks: layers::LayerLocks::default(),
             pulls: Pulls::default(),
             transport: Arc::default(),
             jobs: TaskTracker::new(),
             stop: CancellationToken::new(),
             policy: RwLock::new(Arc::new(policy)),
         };
-        inner.sweep()?;
+        inner.collect_garbage()?;
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Takes new registry options (SIGHUP); running pulls keep the old ones.
+    /// Applies new registry options (on SIGHUP). Running pulls keep the old ones.
     ///
     /// # Errors
-    /// When an option is malformed; then the old ones stay.
+    /// Fails if an option is malformed. The old options then stay in effect.
     pub fn reconfigure(&self, insecure_registries: &[String], mirrors: &[String]) -> Result<(), ImageError> {
         let policy = Arc::new(RegistryPolicy::parse(insecure_registries, mirrors)?);
         *self.inner.policy.write().unwrap_or_else(PoisonError::into_inner) = policy;
         Ok(())
     }
 
-    /// Stops all pulls and loads, and waits until they have removed what they left. Later ones are refused.
+    /// Cancels all pulls and loads and waits for their cleanup. Later ones are rejected.
     pub async fn close(&self) {
         self.inner.stop.cancel();
         self.inner.jobs.close();
         self.inner.jobs.wait().await;
     }
 
-    /// The image of this name, id, or beginning of an id.
+    /// Returns the image with this name, ID or ID prefix.
     ///
     /// # Errors
-    /// When there is none, or several ids begin so, or the name is malformed.
+    /// Fails if there is no such image, the prefix is ambiguous or the name is malformed.
     pub fn inspect(&self, name: &str) -> Result<ImageRecord, ImageError> {
         let snapshot = self.snapshot();
         let (id, _) = snapshot.resolve(name)?;
@@ -109,23 +108,20 @@ impl ImageStore {
         self.snapshot().unreadable.values().cloned().collect()
     }
 
-    /// Bytes of all layers, each once however many images share it.
+    /// Returns the total size of all layers in bytes. Shared layers count once.
     #[must_use]
     pub fn layers_size(&self) -> u64 {
         self.snapshot().layers_size()
     }
 
-    /// The image that is here under this name, without asking any registry.
+    /// Returns the local image for a reference without contacting a registry.
     #[must_use]
     pub fn resolve_local(&self, reference: &Reference) -> Option<ImageRecord> {
         let snapshot = self.snapshot();
-        snapshot.record(snapshot.named(reference)?)
+        snapshot.record(snapshot.lookup(reference)?)
     }
 
-    /// The unpacked layers of an image, top first, as overlayfs takes them.
-    ///
-    /// # Errors
-    /// When the image is not here.
+    /// Returns an image's unpacked layers, top first, in overlayfs order. Fails if the image does not exist.
     pub fn layers(&self, id: &ImageId) -> Result<Vec<PathBuf>, ImageError> {
         let snapshot = self.snapshot();
         snapshot.check_readable(id)?;
@@ -133,10 +129,10 @@ impl ImageStore {
         Ok(image.stored.layers.iter().rev().map(|layer| layers::diff(&self.inner.paths, &layer.chain_id)).collect())
     }
 
-    /// Gives an image (name, id, or beginning of an id) another name.
+    /// Adds a name to an image, which is identified by name, ID or ID prefix.
     ///
     /// # Errors
-    /// When the image is not here, the name has a digest, or the disk refuses.
+    /// Fails if the image does not exist, the new name has a digest or a disk operation fails.
     pub async fn tag(&self, image: &str, name: &Reference) -> Result<(), ImageError> {
         if name.digest().is_some() {
             return Err(ImageError::TagIsDigest);
@@ -145,7 +141,7 @@ impl ImageStore {
         self.blocking(move |inner| {
             let mut writer = inner.index.write();
             let (id, _) = writer.snapshot().resolve(&image)?;
-            writer.name(&id, &[name])
+            writer.add_names(&id, &[name])
         })
         .await
     }
@@ -173,31 +169,31 @@ impl ImageStore {
 }
 
 impl Inner {
-    /// Removes every layer and blob that no image needs and no operation leases.
-    pub(super) fn sweep(&self) -> Result<(), ImageError> {
+    /// Removes every layer and blob that no image references and no operation leases.
+    pub(super) fn collect_garbage(&self) -> Result<(), ImageError> {
         let writer = self.index.write();
         if !writer.snapshot().unreadable.is_empty() {
             // Any layer or blob may belong to an unreadable image.
             return Ok(());
         }
-        let needed = writer.snapshot().needed();
+        let needed = writer.snapshot().referenced_digests();
         let mut trash = Vec::new();
         {
-            // Held while things are moved away, so that no operation can come to rely on them meanwhile.
+            // Hold the lease lock while moving content away so that no operation starts to depend on it.
             let leased = self.leases.lock();
             let keep: Vec<&Digest> = needed.iter().chain(leased.keys()).collect();
             let layers: std::collections::BTreeSet<String> = keep.iter().map(|id| layers::short_name(id)).collect();
-            for name in files::names_in(&self.paths.layers())? {
+            for name in files::list_directory(&self.paths.layers())? {
                 if !layers.contains(&name) {
-                    trash.push(self.throw_away(self.paths.layers().join(name))?);
+                    trash.push(self.move_to_trash(self.paths.layers().join(name))?);
                 }
             }
             for algorithm in ["sha256", "sha512"] {
-                let folder = self.paths.content().join(algorithm);
-                for name in files::names_in(&folder)? {
+                let directory = self.paths.content().join(algorithm);
+                for name in files::list_directory(&directory)? {
                     if !keep.iter().any(|id| id.as_str().strip_prefix(algorithm).is_some_and(|rest| rest[1..] == name))
                     {
-                        trash.push(self.throw_away(folder.join(name))?);
+                        trash.push(self.move_to_trash(directory.join(name))?);
                     }
                 }
             }
@@ -207,9 +203,9 @@ impl Inner {
         Ok(())
     }
 
-    fn throw_away(&self, path: PathBuf) -> Result<files::Unfinished, ImageError> {
-        let aside = self.paths.unfinished("trash");
-        std::fs::rename(&path, &aside).map_err(|e| ImageError::storage("remove", path, e))?;
-        Ok(files::Unfinished::new(aside))
+    fn move_to_trash(&self, path: PathBuf) -> Result<files::TempPath, ImageError> {
+        let trash_path = self.paths.temp_path("trash");
+        std::fs::rename(&path, &trash_path).map_err(|e| ImageError::storage("remove", path, e))?;
+        Ok(files::TempPath::new(trash_path))
     }
 }

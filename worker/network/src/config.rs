@@ -1,6 +1,7 @@
-//! What a daemon says once about its networks, and the tag that keeps several daemons in one namespace apart.
+//! The static network configuration, and the tag that separates several daemons in one network namespace.
 //!
-//! Leaves choosing a bridge subnet to `subnet`. Invariant: every name made here fits the kernel's 15 characters.
+//! `subnet` chooses bridge subnets. Invariant: every interface name generated here fits the kernel's limit of 15
+//! characters.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -12,28 +13,29 @@ use shoal_proto::model::{Id, NodeId};
 
 use super::BridgeSettings;
 
-/// What a daemon says once about its networks.
+/// The network configuration, fixed at startup.
 #[derive(Debug, Clone)]
 pub struct NetworkConfig {
     /// The daemon's bridge settings. `bridge_address` applies only in the local scope.
     pub bridges: BridgeSettings,
     /// The daemon's exec root, which contains the state files and namespace mounts of both scopes.
     pub exec_root: PathBuf,
-    /// Whether tasks see the addresses of clients of published ports. `None`: if the kernel can (Linux 5.16); all hosts
-    /// of a swarm should be alike in this. Without, tasks see the host that the client spoke to.
+    /// Whether tasks see the source addresses of clients on published ports. `None` enables this if the kernel supports
+    /// it (Linux 5.16). All hosts in a swarm should agree. If disabled, tasks see the address of the host that the
+    /// client connected to.
     pub keep_client_addresses: Option<bool>,
-    /// How often the kernel's ruleset is compared with what it was told.
+    /// How often the kernel state is compared with the desired state.
     pub verify_period: Duration,
-    /// How long a published port is left to the host's other processes before it is held against them: one may be starting.
-    pub port_rest: Duration,
-    /// Namespaces made ahead of need; zero makes each when it is asked for.
+    /// How long a published port must be free before it is reserved, in case another process that needs it is starting.
+    pub port_grace_period: Duration,
+    /// The number of pre-created namespaces. With zero, each is created on demand.
     pub spare_namespaces: usize,
-    /// How virtual addresses are translated: by eBPF where a socket is connected, by programs at the root of the cgroup tree
-    /// (Linux 5.18 and cgroup2 mounted), or packet by packet by a table in every namespace.
+    /// How virtual IPs are translated: at connect time by eBPF programs on the root cgroup (requires Linux 5.18 and
+    /// cgroup2), or per packet by an nftables table in each namespace.
     pub vip_translation: Mechanism,
-    /// How packets for published ports are led to tasks: by eBPF on the host's links, past its forwarding filters, or by the
-    /// host's table. Auto: by eBPF where no filter of others would have had a say, and where such a filter drops all
-    /// that it does not know; else by the table.
+    /// How published ports are forwarded to tasks: by eBPF programs on the host's interfaces, which bypass the host
+    /// firewall's forward rules, or by nftables. `Auto` uses eBPF if the host firewall has no forward rules or drops
+    /// forwarded traffic by default, and nftables otherwise.
     pub mesh_forwarding: Mechanism,
 }
 
@@ -71,21 +73,20 @@ pub enum NetworkScope {
     Local,
 }
 
-/// What of the kernel leads packets.
+/// The kernel mechanism that forwards packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Mechanism {
-    /// eBPF where this kernel and host can, else nftables.
+    /// eBPF if the kernel and host support it, otherwise nftables.
     #[default]
     Auto,
-    /// Programs in the kernel; the start fails where that can't be.
+    /// eBPF. Startup fails if it is unavailable.
     Ebpf,
-    /// Rules.
     Nftables,
 }
 
-/// A mechanism that there is not.
+/// The error for an unknown [`Mechanism`] name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' leads no packets: give auto, ebpf or nftables")]
+#[error("unknown mechanism '{0}': use auto, ebpf or nftables")]
 pub struct UnknownMechanism(String);
 
 impl FromStr for Mechanism {
@@ -110,7 +111,7 @@ impl NetworkConfig {
             exec_root,
             keep_client_addresses: None,
             verify_period: super::limits::VERIFY_PERIOD,
-            port_rest: super::limits::PORT_REST,
+            port_grace_period: super::limits::PORT_GRACE_PERIOD,
             spare_namespaces: super::limits::SPARE_NAMESPACES,
             vip_translation: Mechanism::default(),
             mesh_forwarding: Mechanism::default(),
@@ -131,14 +132,14 @@ impl NetworkConfig {
     }
 }
 
-/// The first letters of links' names: what they are.
+/// The interface name prefixes, one for each kind of interface.
 const LINK_KINDS: [&str; 6] = ["sb", "sl", "so", "sx", "sv", "sw"];
 
-/// The last letter of the name of a container's link: which of its interfaces that is.
+/// The last character of a container's veth name, which encodes the interface's index in the container.
 pub(super) const POSITIONS: &[u8; super::limits::ATTACHMENTS_MAX] =
     b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
-/// Whose link this is; `None`: none of shoald's.
+/// Returns the tag of the daemon that owns an interface, or `None` if it is not a Shoal interface.
 #[must_use]
 pub fn tag_of_link(name: &str) -> Option<Tag> {
     let rest = LINK_KINDS.iter().find_map(|kind| name.strip_prefix(kind))?;
@@ -146,74 +147,76 @@ pub fn tag_of_link(name: &str) -> Option<Tag> {
     u32::from_str_radix(digits, 16).ok().map(Tag)
 }
 
-/// Six hexadecimal digits, made from the exec-root's path, in the name of every kernel object of one daemon.
+/// Six hexadecimal digits, derived from the exec root's path, that appear in the name of each of a daemon's kernel
+/// objects.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tag(u32);
 
 impl Tag {
-    /// The tag of a daemon whose exec-root is `path`. The same path gives the same tag in every build.
+    /// Returns the tag of the daemon whose exec root is `path`. The result is stable across builds.
     #[must_use]
     pub fn of_path(path: &Path) -> Self {
         Self((stable_hash(path.as_os_str().as_encoded_bytes()) & 0xff_ffff) as u32)
     }
 
-    /// 24 bits.
+    /// Returns the tag as a 24-bit number.
     pub(super) fn number(self) -> u32 {
         self.0
     }
 
-    /// The bridge for local egress.
+    /// Returns the name of the default or gateway bridge.
     pub(super) fn local_bridge(self) -> String {
         format!("sb{self}")
     }
 
-    /// The bridge of a local network, by a number that no other of this daemon has.
+    /// Returns the bridge name of a local network. `number` must be unique within this daemon.
     pub(super) fn user_bridge(self, number: u32) -> String {
         format!("sl{self}-{:x}", number & 0xf_ffff)
     }
 
-    /// The bridge of an overlay network.
+    /// Returns the bridge name of an overlay network.
     pub(super) fn overlay_bridge(self, vni: u32) -> String {
         format!("so{self}-{vni:x}")
     }
 
-    /// The VXLAN device of an overlay network.
+    /// Returns the VXLAN interface name of an overlay network.
     pub(super) fn vxlan(self, vni: u32) -> String {
         format!("sx{self}-{vni:x}")
     }
 
-    /// The device of the tunnel that encrypted networks go through.
+    /// Returns the name of the WireGuard TAP device.
     pub(super) fn tunnel(self) -> String {
         format!("sw{self}")
     }
 
-    /// The host's end of a container's interface, by a number that no living endpoint of this daemon has.
+    /// Returns the name of the host side of a container's veth pair. `number` must be unique among this daemon's
+    /// endpoints.
     pub(super) fn endpoint_link(self, number: u32, position: usize) -> String {
         format!("sv{self}{:06x}{}", number & 0xff_ffff, char::from(POSITIONS[position]))
     }
 
-    /// The number in the name of a container's link.
+    /// Extracts the endpoint number from a veth name.
     pub(super) fn endpoint_number(self, link: &str) -> Option<u32> {
         u32::from_str_radix(link.strip_prefix(&format!("sv{self}"))?.get(..6)?, 16).ok()
     }
 
-    /// The group of links that are to be deleted.
+    /// Returns the interface group for interfaces that are waiting to be deleted.
     pub(super) fn retired_group(self) -> u32 {
         0x5a00_0000 | self.0
     }
 
-    /// Whether a link carries this daemon's tag.
+    /// Returns whether an interface name contains this daemon's tag.
     pub(super) fn owns_link(self, name: &str) -> bool {
         tag_of_link(name) == Some(self)
     }
 
-    /// The private nftables table.
+    /// Returns the name of the private nftables table.
     pub(super) fn table(self) -> String {
         format!("shoal-{self}")
     }
 
-    /// Metric of this daemon's routes to overlay subnets, so that two daemons' routes to one subnet can stand side by
-    /// side: 1 to 65,536.
+    /// Returns the metric (1 to 65,536) of this daemon's overlay routes, which lets two daemons have routes to the same
+    /// subnet.
     pub(super) fn route_metric(self) -> u32 {
         (self.0 & 0xffff) + 1
     }
@@ -231,7 +234,7 @@ impl fmt::Debug for Tag {
     }
 }
 
-/// FNV-1a: kernel objects outlive the daemon, so their names may not change with the standard library's hasher.
+/// FNV-1a. Kernel objects outlive the daemon, so their names must not depend on the standard library's hasher.
 pub(super) fn stable_hash(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
@@ -241,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_fit_and_tell_daemons_apart() {
+    fn names_fit_and_differ_between_daemons() {
         let (one, other) = (Tag::of_path(Path::new("/run/shoal")), Tag::of_path(Path::new("/run/shoal2")));
         assert_ne!(one, other);
         for name in [

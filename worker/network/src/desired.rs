@@ -1,7 +1,8 @@
-//! What is wished of the data path: networks, endpoints, peers, published services. Plain data, kept by the caller.
+//! The desired state of the data path: networks, endpoints, peers and published services. This is plain data that the
+//! caller owns.
 //!
-//! Leaves to `plan` what has to be done for it. Invariant: a [`MacAddress`] is a function of the address, so hosts
-//! need not tell each other.
+//! `plan` works out the steps to reach it. Invariant: a [`MacAddress`] is derived from the IP address, so hosts do not
+//! need to exchange MAC addresses.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
@@ -10,46 +11,46 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{
-    Cidr, LinkSetting, Listening, NetworkAssignment, NetworkId, NodeId, PortProtocol, ServiceId, TaskId, TunnelKey,
+    Cidr, InterfaceSysctl, Listening, NetworkAssignment, NetworkId, NodeId, PortProtocol, ServiceId, TaskId, TunnelKey,
     address_tail,
 };
 
-use super::sharing::SharedLink;
+use super::macvlan::SharedLink;
 
-/// A network that this host should carry.
+/// An overlay network that should exist on this host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkPlanInput {
-    /// Which.
     pub id: NetworkId,
     /// VXLAN network identifier, 1 to 16,777,215.
     pub vni: u32,
-    /// UDP port of its traffic between hosts, 4789 by custom; the same on all hosts.
+    /// The UDP port for VXLAN traffic, usually 4789. It must be the same on all hosts.
     pub data_path_port: u16,
-    /// All its addresses, or the first part of them: of IPv4 unless it has IPv6 alone.
+    /// The primary subnet. It is IPv4 unless the network is IPv6-only.
     pub subnet: Cidr,
-    /// The other parts. Where one is of IPv6 beside the first, everybody has an address there that ends in the given one.
+    /// Additional subnets. If one is IPv6, each endpoint also gets an address in it that ends in the endpoint's IPv4
+    /// address.
     #[serde(default)]
-    pub further_subnets: Vec<Cidr>,
-    /// What it is for.
+    #[serde(rename = "further_subnets")]
+    pub extra_subnets: Vec<Cidr>,
     pub kind: NetworkKind,
-    /// Largest packet of containers, bytes; `None`: the underlay's less the tunnel's headers.
+    /// The containers' MTU in bytes. If `None`, it is the underlay MTU minus the tunnel overhead.
     pub mtu: Option<u32>,
-    /// This host's own address there. An ingress network needs one.
+    /// This host's own address on the network. Required for an ingress network.
     pub node_address: Option<IpAddr>,
-    /// Its packets go between hosts through the tunnel only.
+    /// Whether traffic between hosts must go through the WireGuard tunnel.
     #[serde(default)]
     pub encrypted: bool,
 }
 
 impl NetworkPlanInput {
-    /// A network of the swarm as the managers assign it.
+    /// Converts a network assignment from the managers.
     #[must_use]
-    pub fn assigned(id: NetworkId, assignment: &NetworkAssignment) -> Self {
+    pub fn from_assignment(id: NetworkId, assignment: &NetworkAssignment) -> Self {
         Self {
             id,
             vni: assignment.vni,
             subnet: assignment.subnet,
-            further_subnets: assignment.further_subnets.clone(),
+            extra_subnets: assignment.extra_subnets.clone(),
             kind: if assignment.ingress { NetworkKind::Ingress } else { NetworkKind::Overlay },
             mtu: assignment.mtu,
             data_path_port: assignment.data_path_port,
@@ -58,118 +59,124 @@ impl NetworkPlanInput {
         }
     }
 
-    /// All its subnets, those of IPv4 first.
+    /// Returns all subnets, IPv4 first.
     pub(super) fn subnets(&self) -> impl Iterator<Item = Cidr> {
-        std::iter::once(self.subnet).chain(self.further_subnets.iter().copied())
+        std::iter::once(self.subnet).chain(self.extra_subnets.iter().copied())
     }
 
-    /// The IPv6 address of whoever has an IPv4 one there.
-    pub(super) fn beside(&self, address: IpAddr) -> Option<Cidr> {
-        Cidr::beside(address, self.subnets())
+    /// Returns the IPv6 address that is paired with an IPv4 address on this network.
+    pub(super) fn paired_ipv6(&self, address: IpAddr) -> Option<Cidr> {
+        Cidr::paired_ipv6(address, self.subnets())
     }
 
-    /// All addresses of whoever was given these.
-    pub(super) fn with_beside(&self, given: impl IntoIterator<Item = IpAddr>) -> impl Iterator<Item = IpAddr> {
-        let both = |address: IpAddr| std::iter::once(address).chain(self.beside(address).map(|cidr| cidr.address));
-        given.into_iter().flat_map(both)
+    /// Returns each address, followed by its paired IPv6 address if there is one.
+    pub(super) fn with_paired_ipv6(&self, addresses: impl IntoIterator<Item = IpAddr>) -> impl Iterator<Item = IpAddr> {
+        let both = |address: IpAddr| std::iter::once(address).chain(self.paired_ipv6(address).map(|cidr| cidr.address));
+        addresses.into_iter().flat_map(both)
     }
 
-    /// Who has an Ethernet address there.
-    pub(super) fn owner_of(&self, mac: MacAddress) -> IpAddr {
+    /// Returns the IP address from which a MAC address on this network was derived.
+    pub(super) fn address_of_mac(&self, mac: MacAddress) -> IpAddr {
         let address = mac.address();
-        let ending = || self.subnets().find_map(|subnet| subnet.ending_as(address));
-        if self.subnet.address.is_ipv4() { address } else { ending().map_or(address, |cidr| cidr.address) }
+        let with_same_tail = || self.subnets().find_map(|subnet| subnet.with_tail_of(address));
+        if self.subnet.address.is_ipv4() { address } else { with_same_tail().map_or(address, |cidr| cidr.address) }
     }
 
-    /// Whether it carries IPv6.
+    /// Returns whether the network has an IPv6 subnet.
     pub(super) fn has_ipv6(&self) -> bool {
         self.subnets().any(|subnet| subnet.address.is_ipv6())
     }
 }
 
-/// What a network is for.
+/// The purpose of an overlay network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetworkKind {
-    /// The routing mesh's: hosts reach tasks over it.
+    /// The routing mesh's network, over which hosts reach tasks.
     Ingress,
-    /// A user's: containers reach each other over it.
+    /// A user-defined network, over which containers reach each other.
     Overlay,
 }
 
-/// A container that should have a network namespace.
+/// A request for a container's network namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointRequest {
-    /// Names the endpoint; no slash.
+    /// Identifies the endpoint. Must not contain a slash.
     pub container_id: String,
-    /// Its interfaces, in order: eth0, eth1... The default route goes through the ingress network when it is among
-    /// them, else through the bridge. None: loopback alone.
+    /// The interfaces in order: eth0, eth1, and so on. The default route uses the ingress network if it is attached,
+    /// and otherwise the bridge. If empty, the container has only loopback.
     pub attachments: Vec<Attachment>,
-    /// Ports answered on this host alone (publish mode host).
+    /// Ports published on this host only (publish mode `host`).
     pub host_ports: Vec<HostPort>,
-    /// Name servers of its own, kept for whoever resolves names for it.
+    /// The container's own DNS servers, stored for its resolver.
     #[serde(default)]
     pub nameservers: Vec<IpAddr>,
-    /// Local networks that are on this host only while such containers are on them: made if need be.
+    /// Local networks that are created on demand and exist only while containers are attached to them.
     #[serde(default)]
-    pub passing: Vec<LocalNetwork>,
+    #[serde(rename = "passing")]
+    pub on_demand_networks: Vec<LocalNetwork>,
 }
 
 impl EndpointRequest {
     /// Whether the container is on the bridge only for external traffic, which is the role of Docker's gateway bridge.
     pub(super) fn uses_bridge_as_gateway(&self) -> bool {
-        self.attachments.iter().any(|one| one.network == AttachmentNetwork::Bridge && one.wish.apart)
+        self.attachments
+            .iter()
+            .any(|attachment| attachment.network == AttachmentNetwork::Bridge && attachment.options.isolated)
     }
 }
 
 /// One interface of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
-    /// Where to.
     pub network: AttachmentNetwork,
-    /// Address and prefix. `None` on the bridge: the next free one, on a local network too; elsewhere it must be given.
+    /// The address and prefix. Required on an overlay network; on the bridge or a local network, `None` allocates the
+    /// next free address.
     pub address: Option<Cidr>,
-    /// What else is wished of it.
     #[serde(default)]
-    pub wish: InterfaceWish,
+    #[serde(rename = "wish")]
+    pub options: InterfaceOptions,
 }
 
 impl Attachment {
-    /// To the host's bridge, for a container whose networks do not lead out.
+    /// Returns an attachment to the gateway bridge, for a container whose networks provide no egress.
     #[must_use]
-    pub fn way_out() -> Self {
-        let wish = InterfaceWish { apart: true, ..InterfaceWish::default() };
-        Self { wish, ..Self::plain(AttachmentNetwork::Bridge, None) }
+    pub fn gateway_bridge() -> Self {
+        let options = InterfaceOptions { isolated: true, ..InterfaceOptions::default() };
+        Self { options, ..Self::plain(AttachmentNetwork::Bridge, None) }
     }
 
-    /// One with nothing else wished of it.
+    /// Returns an attachment with default options.
     #[must_use]
     pub fn plain(network: AttachmentNetwork, address: Option<Cidr>) -> Self {
-        Self { network, address, wish: InterfaceWish::default() }
+        Self { network, address, options: InterfaceOptions::default() }
     }
 }
 
-/// What may be wished of an interface beside its address.
+/// Optional settings of a container interface.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct InterfaceWish {
-    /// On a local network with both families: the IPv6 address; `None`: the next free one.
-    pub beside: Option<IpAddr>,
-    /// Further addresses, which nobody else is asked to keep free.
-    pub further: Vec<IpAddr>,
-    /// Its Ethernet address; `None`: made from the address.
+pub struct InterfaceOptions {
+    /// The IPv6 address on a dual-stack local network. `None` allocates the next free one.
+    #[serde(rename = "beside")]
+    pub ipv6: Option<IpAddr>,
+    /// Additional addresses. They are not reserved in IPAM.
+    #[serde(rename = "further")]
+    pub extra_addresses: Vec<IpAddr>,
+    /// If `None`, the MAC address is derived from the IP address.
     pub mac: Option<MacAddress>,
-    /// Its name inside; `None`: eth0, eth1, ...
+    /// The name inside the container. Defaults to eth0, eth1, and so on.
     pub name: Option<String>,
-    /// Settings of the kernel for it.
-    pub settings: Vec<LinkSetting>,
-    /// On the host's bridge: it is only a way out, and no neighbour is reached by it or reaches it.
-    pub apart: bool,
+    /// Per-interface sysctls.
+    pub settings: Vec<InterfaceSysctl>,
+    /// On the host's bridge: the interface is for egress only, and is isolated from the other containers on the bridge.
+    #[serde(rename = "apart")]
+    pub isolated: bool,
 }
 
 /// What an interface is attached to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum AttachmentNetwork {
-    /// The host's bridge for local egress.
+    /// The default or gateway bridge.
     Bridge,
     /// A network given to `ensure_network`.
     Overlay(NetworkId),
@@ -188,110 +195,109 @@ impl AttachmentNetwork {
     }
 }
 
-/// A bridge of the user's that is on this host alone.
+/// A user-defined network that exists on this host only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalNetwork {
-    /// Which.
     pub id: NetworkId,
-    /// All its addresses, or the first part of them: of IPv4 unless it has IPv6 alone.
+    /// The primary subnet. It is IPv4 unless the network is IPv6-only.
     pub subnet: Cidr,
-    /// The part that containers get addresses from unless they name one.
+    /// The range from which addresses are allocated to containers that do not request one.
     pub range: Option<Cidr>,
-    /// The host's own address there, and the containers' way out.
+    /// The containers' default gateway, which on a bridge is the host's own address.
     pub gateway: IpAddr,
-    /// The other parts; containers have one address of each family.
+    /// Additional subnets. Each container gets one address per IP family.
     #[serde(default)]
-    pub further: Vec<LocalSubnet>,
-    /// Addresses that no container gets unless it names them.
+    #[serde(rename = "further")]
+    pub extra_subnets: Vec<LocalSubnet>,
+    /// Addresses that a container gets only if it requests them.
     #[serde(default)]
     pub reserved: Vec<IpAddr>,
-    /// What carries it.
     #[serde(default)]
     pub medium: LocalMedium,
-    /// No way out, and none in.
+    /// Blocks all traffic to and from outside the network.
     pub internal: bool,
-    /// Containers do not reach each other.
+    /// Blocks traffic between the network's containers.
     pub isolated: bool,
-    /// What leaves bears the host's address.
+    /// Whether outbound traffic is source-NATed to the host's address.
     pub masquerade: bool,
-    /// Largest packet of containers, bytes.
+    /// The containers' MTU in bytes.
     pub mtu: Option<u32>,
-    /// The bridge's name, where it is not to be made up.
+    /// The bridge's name. If `None`, one is generated.
     pub bridge_name: Option<String>,
 }
 
-/// A part of a local network.
+/// A subnet of a local network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalSubnet {
-    /// All its addresses.
     pub subnet: Cidr,
-    /// The part that containers get addresses from unless they name one.
+    /// The range from which addresses are allocated to containers that do not request one.
     pub range: Option<Cidr>,
-    /// The way out.
     pub gateway: IpAddr,
 }
 
-/// What carries a local network.
+/// The device that backs a local network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LocalMedium {
-    /// A bridge on which the host has the gateways' addresses.
+    /// A bridge on which the host has the gateway addresses.
     #[default]
     Bridge,
-    /// A bridge that the host is not on.
-    Apart,
-    /// An interface of the host's: containers are on the network outside, and the gateways are there.
+    /// A bridge on which the host has no address.
+    #[serde(rename = "Apart")]
+    Detached,
+    /// A macvlan or ipvlan parent interface. The containers and the gateways are on the external network.
     Shared(SharedLink),
 }
 
 impl LocalNetwork {
-    /// All its parts, those of IPv4 first.
+    /// Returns all subnets, IPv4 first.
     pub fn subnets(&self) -> impl Iterator<Item = LocalSubnet> {
         let first = LocalSubnet { subnet: self.subnet, range: self.range, gateway: self.gateway };
-        std::iter::once(first).chain(self.further.iter().copied())
+        std::iter::once(first).chain(self.extra_subnets.iter().copied())
     }
 
-    /// Its first part of a family.
+    /// Returns the first subnet of an IP family.
     pub(super) fn subnet_in(&self, ipv4: bool) -> Option<LocalSubnet> {
         self.subnets().find(|part| part.subnet.address.is_ipv4() == ipv4)
     }
 }
 
-/// A port of this host that is one container's.
+/// A host port that is published for a single container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct HostPort {
-    /// Transport.
     pub protocol: PortProtocol,
-    /// On this address of the host only; `None`: on all, loopback included. In a request, `None` takes the default bridge's
-    /// `--ip`, and an unspecified address overrides that.
+    /// The host address to publish on; `None` means all addresses, including loopback. In a request, `None` defaults to
+    /// the default bridge's `--ip`, and an unspecified address overrides that.
     pub host_ip: Option<IpAddr>,
-    /// The host's port; zero: one is chosen.
+    /// The host port. Zero picks a free one.
     pub published: u16,
     /// The container's port.
     pub target: u16,
 }
 
-/// A network namespace that stands.
+/// An existing container network namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
-    /// The namespace, bind-mounted on a file: enter it with `setns`.
+    /// The file on which the namespace is bind-mounted, for use with `setns`.
     pub netns_path: PathBuf,
     /// Addresses in the order of the attachments.
     pub addresses: Vec<(AttachmentNetwork, Cidr)>,
-    /// The IPv6 addresses beside those of IPv4, where networks have both.
+    /// The paired IPv6 addresses on dual-stack networks.
     #[serde(default)]
-    pub beside: Vec<(AttachmentNetwork, Cidr)>,
-    /// As asked for, every port chosen.
+    #[serde(rename = "beside")]
+    pub ipv6_addresses: Vec<(AttachmentNetwork, Cidr)>,
+    /// The requested ports, with any zero port replaced by the chosen one.
     pub host_ports: Vec<HostPort>,
-    /// As asked for.
+    /// The requested DNS servers.
     #[serde(default)]
     pub nameservers: Vec<IpAddr>,
-    /// The host's ends of the interfaces, in the order of the addresses.
+    /// The host-side interface names, in the order of `addresses`.
     #[serde(default)]
     pub links: Vec<String>,
-    /// Nothing leads out.
+    /// Whether the container has no route to the outside.
     #[serde(default)]
-    pub closed: bool,
-    /// An address at which it reached its host when it was made.
+    #[serde(rename = "closed")]
+    pub no_egress: bool,
+    /// An address at which the container could reach its host when the endpoint was created.
     #[serde(default)]
     pub host: Option<IpAddr>,
 }
@@ -299,76 +305,71 @@ pub struct Endpoint {
 /// Another host on a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
-    /// Where its overlay traffic goes.
+    /// The host's underlay address.
     pub host: IpAddr,
-    /// What it has on the network: its tasks' addresses and its own.
+    /// The host's addresses on the network: those of its tasks, and its own.
     pub addresses: Vec<IpAddr>,
-    /// Which of them is its own, on the ingress network.
+    /// On the ingress network, the host's own address.
     pub own: Option<IpAddr>,
-    /// Its end of the tunnel; `None`: not known, so that its tasks on encrypted networks can't be reached.
+    /// The host's WireGuard identity. While it is `None`, the host's tasks on encrypted networks are unreachable.
     pub tunnel: Option<TunnelEnd>,
 }
 
-/// Where another host is in the tunnel.
+/// Another host's WireGuard identity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TunnelEnd {
-    /// Its address there.
+    /// Its address inside the tunnel.
     pub address: Ipv6Addr,
-    /// Its keys, the one in use first.
+    /// Its public keys, the active one first.
     pub keys: Vec<TunnelKey>,
 }
 
 impl TunnelEnd {
-    /// That of a node with these keys, the one in use first.
+    /// Creates the identity of `node`. `keys` lists the active key first.
     #[must_use]
-    pub fn of(node: NodeId, keys: Vec<TunnelKey>) -> Self {
-        Self { address: super::plan::TunnelPlace::address_of(node), keys }
+    pub fn for_node(node: NodeId, keys: Vec<TunnelKey>) -> Self {
+        Self { address: super::plan::TunnelDevice::address_of(node), keys }
     }
 }
 
 /// A service with published ports in ingress mode.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PublishedService {
-    /// Which.
     pub service_id: ServiceId,
-    /// Its ports.
     pub ports: Vec<PublishedPort>,
-    /// All that may get new connections, anywhere in the swarm. None: connections are refused at once.
+    /// All tasks in the swarm that may receive new connections. If empty, connections are refused immediately.
     pub backends: Vec<Backend>,
 }
 
-/// A port answered on every host.
+/// A port that is published on every host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PublishedPort {
-    /// Transport.
     pub protocol: PortProtocol,
-    /// The hosts' port, not zero.
+    /// The port on the hosts. Must not be zero.
     pub published: u16,
     /// The containers' port.
     pub target: u16,
 }
 
-/// A service's virtual address on a network of containers.
+/// A service's virtual IP on one network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VirtualService {
-    /// Where the address is.
     pub network: NetworkId,
-    /// The address.
+    /// The virtual IP.
     pub address: IpAddr,
-    /// Addresses of all tasks that may get new connections. None: connections are refused at once.
+    /// The addresses of all tasks that may receive new connections. If empty, connections are refused immediately.
     pub tasks: Vec<IpAddr>,
 }
 
-/// A task that answers for a service.
+/// A task that receives a service's traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backend {
-    /// Which.
     pub task_id: TaskId,
     /// Its address on the ingress network.
     pub address: IpAddr,
     /// Whether it runs on this host.
     pub local: bool,
-    /// Who can be answered.
+    /// The IP families that the task listens on.
     #[serde(default)]
     pub listening: Listening,
 }
@@ -378,24 +379,24 @@ pub struct Backend {
 pub struct MacAddress(pub [u8; 6]);
 
 impl MacAddress {
-    /// The address of whoever has `address`: 02:42 and its last four bytes, which on one network nobody else has, and
-    /// which are the same in both families.
+    /// Derives the MAC address for an IP address: 02:42 followed by its last four bytes. These are unique within a
+    /// network, and the same for paired IPv4 and IPv6 addresses.
     #[must_use]
-    pub fn of(address: IpAddr) -> Self {
+    pub fn from_ip(address: IpAddr) -> Self {
         let [a, b, c, d] = address_tail(address).to_be_bytes();
         Self([0x02, 0x42, a, b, c, d])
     }
 
-    /// The IPv4 address that it was made from.
+    /// Returns the IPv4 address that this MAC address was derived from.
     pub(super) fn address(self) -> IpAddr {
         let [.., a, b, c, d] = self.0;
         IpAddr::from([a, b, c, d])
     }
 }
 
-/// The text is no Ethernet address.
+/// The error for an invalid MAC address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' is not the Ethernet address of one interface, such as 02:42:ac:11:00:02")]
+#[error("'{0}' is not a unicast MAC address such as 02:42:ac:11:00:02")]
 pub struct MacAddressError(String);
 
 impl FromStr for MacAddress {
@@ -405,9 +406,9 @@ impl FromStr for MacAddress {
         let digits = |part: &str| (part.len() == 2).then(|| u8::from_str_radix(part, 16).ok()).flatten();
         let bytes: Option<Vec<u8>> = text.split([':', '-']).map(digits).collect();
         let bytes: Option<[u8; 6]> = bytes.and_then(|bytes| bytes.try_into().ok());
-        // The lowest bit of the first byte says that it is a group's.
-        let own = bytes.filter(|bytes| bytes[0] & 1 == 0 && *bytes != [0; 6]);
-        own.map(Self).ok_or_else(|| MacAddressError(text.chars().take(64).collect()))
+        // The lowest bit of the first byte marks a multicast address.
+        let unicast = bytes.filter(|bytes| bytes[0] & 1 == 0 && *bytes != [0; 6]);
+        unicast.map(Self).ok_or_else(|| MacAddressError(text.chars().take(64).collect()))
     }
 }
 

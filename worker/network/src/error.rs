@@ -1,4 +1,4 @@
-//! Why the data path could not be made as wished: by cause, with what the reader can do about it.
+//! Errors of the network data path. Each message says what the user can do about it.
 
 use std::io;
 use std::net::IpAddr;
@@ -8,49 +8,46 @@ use shoal_proto::model::{Cidr, NetworkId, PortProtocol};
 
 use crate::NetworkScope;
 
-/// Why the data path could not be made as wished.
+/// An error from configuring the data path.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
-    /// The request itself can't be honoured.
-    #[error("{field} '{value}' is not usable: {remedy}")]
+    /// The request is invalid.
+    #[error("invalid {field} '{value}': {remedy}")]
     Invalid {
-        /// What was wrong.
         field: &'static str,
-        /// Its value.
         value: String,
-        /// What would be right.
+        /// How to fix it.
         remedy: &'static str,
     },
-    /// An endpoint names a network that was never ensured.
-    #[error("network {0} is not on this host: ensure it before attaching to it")]
+    /// An endpoint refers to a network that has not been created on this host.
+    #[error("network {0} does not exist on this host: create it before attaching to it")]
     UnknownNetwork(NetworkId),
-    /// A network has users.
-    #[error("network {network} can't be changed while container {container} is attached to it: remove that first")]
+    /// The network still has containers attached.
+    #[error(
+        "cannot change network {network} while container {container} is attached to it: remove the container first"
+    )]
     Attached {
-        /// Which.
         network: NetworkId,
-        /// One of its users.
+        /// One of the attached containers.
         container: String,
     },
-    /// The host's port is another's.
+    /// The host port is already in use.
     #[error("host port {port}/{} is already in use by {holder}: choose another port or stop the holder", protocol_name(*protocol))]
     PortTaken {
-        /// Which.
         port: u16,
-        /// Transport.
         protocol: PortProtocol,
-        /// Who has it: a container, or a process of the host.
+        /// The container or host process that uses the port.
         holder: String,
     },
-    /// Another network has some of these addresses.
-    #[error("Pool overlaps with other one on this address space: {wanted} meets {taken}")]
+    /// The subnet overlaps another network.
+    #[error("Pool overlaps with other one on this address space: {wanted} overlaps {taken}")]
     Overlap {
-        /// What was asked for.
+        /// The requested subnet.
         wanted: Cidr,
-        /// What is there.
+        /// The existing subnet.
         taken: Cidr,
     },
-    /// A container has that address.
+    /// Another container has the address.
     #[error("Address already in use: {0}")]
     AddressTaken(IpAddr),
     /// Every subnet of the address pools is in use.
@@ -58,21 +55,19 @@ pub enum NetworkError {
         "could not find an available, non-overlapping address pool: every subnet of {0} overlaps a route or a network of this host; remove unused networks or add a --default-address-pool"
     )]
     PoolsExhausted(String),
-    /// The container is there already, or is not.
-    #[error("container {container} is {} network {network}", if *.attached { "already on" } else { "not on" })]
+    /// The container is already connected to the network, or is not connected to it.
+    #[error("container {container} is {} network {network}", if *.attached { "already connected to" } else { "not connected to" })]
     Attachment {
-        /// Which container.
         container: String,
-        /// Which network.
         network: NetworkId,
-        /// Whether it is there.
+        /// Whether the container is connected.
         attached: bool,
     },
-    /// No endpoint of that name stands.
+    /// The container has no endpoint.
     #[error("container {0} has no network endpoint on this host")]
     UnknownEndpoint(String),
-    /// Every address of the bridge is given out.
-    #[error("no address is free in {0}: stop containers or give the bridge a larger subnet")]
+    /// All addresses in the subnet are allocated.
+    #[error("no free addresses in {0}: stop containers or give the bridge a larger subnet")]
     AddressesExhausted(Cidr),
     /// `--bip` changed while containers use the default bridge.
     #[error(
@@ -94,35 +89,23 @@ pub enum NetworkError {
         /// The other network's subnet.
         taken: Cidr,
     },
-    /// The kernel refused a step.
+    /// The kernel rejected a step.
     #[error("failed to {step}")]
     Kernel {
         /// The step, as the plan prints it.
         step: String,
-        /// The kernel's answer.
         source: io::Error,
     },
-    /// A file of the exec-root could not be used.
-    #[error("failed to use {path}")]
-    File {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// The saved state can't be read.
+    /// A file in the exec root could not be accessed.
+    #[error("failed to access {path}")]
+    File { path: PathBuf, source: io::Error },
+    /// The saved state cannot be parsed.
     #[error("failed to read {path}: remove it to start with no saved endpoints")]
-    State {
-        /// Which file.
-        path: PathBuf,
-        /// Why.
-        source: serde_json::Error,
-    },
+    State { path: PathBuf, source: serde_json::Error },
     /// The scope has been removed, which happens to the swarm scope when the node leaves.
     #[error("this host's {} networks have been removed", if *.0 == NetworkScope::Swarm { "swarm" } else { "local" })]
     ScopeClosed(NetworkScope),
-    /// The network thread has ended.
-    #[error("the network thread has ended")]
+    #[error("the network thread has stopped")]
     Stopped,
 }
 

@@ -1,7 +1,7 @@
-//! Performs plans: sends steps to the kernel in the order of the plan, together where it can.
+//! Executes plans: sends their steps to the kernel in order, batching them where possible.
 //!
-//! Chooses nothing. Belongs to the network thread, whose namespace is the host's here. Invariant: after a failed plan
-//! nothing of it is queued.
+//! The executor makes no decisions. It belongs to the network thread, whose namespace counts as the host's. Invariant:
+//! after a plan fails, none of its steps remain queued.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -16,28 +16,29 @@ use nix::libc::{EINVAL, ENOENT, EOPNOTSUPP};
 use nix::sys::statfs::{NSFS_MAGIC, statfs};
 
 use super::ebpf::{FlowTable, MeshFlows};
-use super::firewall::{NAMES_TABLE, REFUSED, Transaction, VIPS, container_rules};
+use super::firewall::{REFUSED, Transaction, VIP_TABLE, VIPS, container_rules};
 use super::limits::{PORT_WAIT, PORT_WAIT_MAX};
 use super::netlink::{
-    Channel, Namespace, Reaper, Refusal, RouteChannel, SparePool, chains, commit, generation, mount_namespace,
+    Channel, Namespace, Reaper, Rejection, RouteChannel, SparePool, chains, commit, generation, mount_namespace,
     translations, unmount_namespace,
 };
-use super::plan::{NetworkPlan, Place, Step};
+use super::plan::{NetworkPlan, Step, StepScope};
 use super::{LinkSharing, NetworkError, NetworkScope};
 
-/// The doors to the kernel.
+/// The netlink sockets and the helper threads that apply plans.
 #[derive(Debug)]
 pub(super) struct Executor {
     pub(super) routes: RouteChannel,
     firewall: Channel,
     spares: SparePool,
     reaper: Reaper,
-    /// Doors to nftables in namespaces of containers, kept because opening one takes longer than a change.
-    inside: HashMap<String, Channel>,
+    /// nftables sockets in container namespaces, cached because opening one takes longer than a change.
+    container_sockets: HashMap<String, Channel>,
 }
 
 impl Executor {
-    /// Opens them in the calling thread's network namespace, and deletes what a former run retired.
+    /// Opens the sockets in the calling thread's network namespace, and deletes the interfaces that a previous run
+    /// retired.
     pub(super) fn open(spare_namespaces: usize, retired_group: u32) -> io::Result<Self> {
         let reaper = Reaper::start(retired_group)?;
         reaper.wait()?;
@@ -46,113 +47,116 @@ impl Executor {
             reaper,
             firewall: Channel::open(NETLINK_NETFILTER)?,
             spares: SparePool::start(spare_namespaces)?,
-            inside: HashMap::new(),
+            container_sockets: HashMap::new(),
         })
     }
 
-    /// Performs a plan; the error names the step.
+    /// Executes a plan. The error names the step that failed.
     pub(super) fn perform(&mut self, plan: &NetworkPlan) -> Result<(), NetworkError> {
-        tracing::trace!(%plan, "performing");
+        tracing::trace!(%plan, "executing plan");
         let mut inside = None;
         let outcome = self.perform_steps(plan, &mut inside);
-        outcome.map_err(|refusal| {
+        outcome.map_err(|failure| {
             self.routes.reset();
-            let step = refusal.position.and_then(|position| plan.steps.get(position));
-            let step = step.map_or_else(|| "reach the kernel".to_owned(), |(_, step)| step.to_string());
-            NetworkError::Kernel { step, source: refusal.error }
+            let step = failure.position.and_then(|position| plan.steps.get(position));
+            let step = step.map_or_else(|| "communicate with the kernel".to_owned(), |(_, step)| step.to_string());
+            NetworkError::Kernel { step, source: failure.error }
         })
     }
 
-    /// Whether a container's answers can be addressed by rule, tried in a namespace that is thrown away.
-    pub(super) fn can_address_answers(&mut self) -> io::Result<bool> {
+    /// Returns whether the kernel supports the rules that route a container's replies. Tests this in a throwaway
+    /// namespace.
+    pub(super) fn supports_return_path(&mut self) -> io::Result<bool> {
         let mut scratch = self.spares.take()?;
-        let tried =
+        let result =
             container_rules("lo", std::iter::empty()).iter().try_for_each(|rules| commit(&mut scratch.firewall, rules));
-        match tried {
+        match result {
             Ok(()) => Ok(true),
-            Err(refusal) => match refusal.error.raw_os_error() {
+            Err(failure) => match failure.error.raw_os_error() {
                 Some(EOPNOTSUPP | ENOENT | EINVAL) => Ok(false),
-                _ => Err(refusal.error),
+                _ => Err(failure.error),
             },
         }
     }
 
-    /// Whether the kernel lets a link of this host be shared so, tried in a namespace that is thrown away.
-    pub(super) fn can_share(&mut self, parent: &str, sharing: LinkSharing, mtu: u32) -> io::Result<()> {
+    /// Checks that a macvlan or ipvlan interface can be created on `parent`. Tests this in a throwaway namespace.
+    pub(super) fn test_parent(&mut self, parent: &str, sharing: LinkSharing, mtu: u32) -> io::Result<()> {
         let mut scratch = self.spares.take()?;
         let (inside, parent) = ("try".to_owned(), parent.to_owned());
-        let step = Step::Share { parent, sharing, inside: inside.clone(), index: 2, mac: None, mtu };
-        let tried = self.routes.queue(&step, 0, Some(&scratch.handle)).and_then(|()| self.routes.flush());
-        tried.map_err(|refusal| {
+        let step = Step::Subinterface { parent, sharing, inside: inside.clone(), index: 2, mac: None, mtu };
+        let result = self.routes.queue(&step, 0, Some(&scratch.handle)).and_then(|()| self.routes.flush());
+        result.map_err(|failure| {
             self.routes.reset();
-            refusal.error
+            failure.error
         })?;
-        // At once: one that has the link for itself would keep others off.
-        let ended = scratch.routes.queue(&Step::LinkRemoved { name: inside }, 0, None);
-        ended.and_then(|()| scratch.routes.flush()).map_err(|refusal| refusal.error)
+        // Delete it immediately, because an interface that uses the parent exclusively would block others.
+        let removed = scratch.routes.queue(&Step::LinkRemoved { name: inside }, 0, None);
+        removed.and_then(|()| scratch.routes.flush()).map_err(|failure| failure.error)
     }
 
     /// Waits until retired links are deleted.
     pub(super) fn wait_for_retired(&mut self) -> Result<(), NetworkError> {
-        self.reaper.wait().map_err(|source| NetworkError::Kernel { step: "delete retired links".to_owned(), source })
+        self.reaper
+            .wait()
+            .map_err(|source| NetworkError::Kernel { step: "delete retired interfaces".to_owned(), source })
     }
 
-    /// Performs a transaction in the namespace of a container, which is kept on a file.
+    /// Commits a transaction in a container's namespace, which is bind-mounted at `namespace`.
     pub(super) fn commit_inside(
         &mut self,
         container: &str,
         namespace: &Path,
         transaction: &Transaction,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         tracing::trace!(%transaction, container, "committing");
-        let done = commit(self.inside(container, namespace)?, transaction);
+        let done = commit(self.container_socket(container, namespace)?, transaction);
         if done.is_err() {
-            // It may be a namespace that was made anew under the same name.
-            self.inside.remove(container);
+            // The namespace may have been recreated under the same name.
+            self.container_sockets.remove(container);
         }
         done
     }
 
-    /// Whether a table of names is in the namespace of a container.
-    pub(super) fn has_names_inside(&mut self, container: &str, namespace: &Path) -> io::Result<bool> {
-        Ok(chains(self.inside(container, namespace)?)?.iter().any(|chain| chain.table == NAMES_TABLE))
+    /// Returns whether a container's namespace has a virtual IP table.
+    pub(super) fn has_vip_table(&mut self, container: &str, namespace: &Path) -> io::Result<bool> {
+        Ok(chains(self.container_socket(container, namespace)?)?.iter().any(|chain| chain.table == VIP_TABLE))
     }
 
-    /// A number that changes whenever anyone changes a table in the namespace of a container.
+    /// Returns the nftables ruleset generation of a container's namespace. It changes with every change to any table.
     pub(super) fn generation_inside(&mut self, container: &str, namespace: &Path) -> io::Result<Option<u32>> {
-        generation(self.inside(container, namespace)?)
+        generation(self.container_socket(container, namespace)?)
     }
 
-    /// What the table of names in the namespace of a container shows.
+    /// Reads the translations from the virtual IP table in a container's namespace.
     pub(super) fn translations_inside(
         &mut self,
         container: &str,
         namespace: &Path,
     ) -> io::Result<BTreeMap<IpAddr, Vec<IpAddr>>> {
-        let channel = self.inside(container, namespace)?;
-        let mut shown = BTreeMap::new();
+        let channel = self.container_socket(container, namespace)?;
+        let mut found = BTreeMap::new();
         for ((_, vips), (_, refused)) in VIPS.into_iter().zip(REFUSED) {
-            shown.extend(translations(channel, NAMES_TABLE, (vips, refused))?);
+            found.extend(translations(channel, VIP_TABLE, (vips, refused))?);
         }
-        Ok(shown)
+        Ok(found)
     }
 
-    /// The door to nftables in a container's namespace.
-    fn inside(&mut self, container: &str, namespace: &Path) -> io::Result<&mut Channel> {
-        Ok(match self.inside.entry(container.to_owned()) {
+    /// Returns the nftables socket of a container's namespace, opening it if necessary.
+    fn container_socket(&mut self, container: &str, namespace: &Path) -> io::Result<&mut Channel> {
+        Ok(match self.container_sockets.entry(container.to_owned()) {
             Entry::Occupied(open) => open.into_mut(),
-            Entry::Vacant(place) => place.insert(Channel::open_inside(namespace, NETLINK_NETFILTER)?),
+            Entry::Vacant(slot) => slot.insert(Channel::open_inside(namespace, NETLINK_NETFILTER)?),
         })
     }
 
-    /// Has flows of datagrams forgotten too whose task is gone.
-    pub(super) fn forget_flows_of(&mut self, flows: FlowTable) {
-        self.reaper.forget_flows_of(flows);
+    /// Registers the eBPF UDP flow map, so that flows to deleted tasks are flushed too.
+    pub(super) fn register_udp_flows(&mut self, flows: FlowTable) {
+        self.reaper.register_udp_flows(flows);
     }
 
-    /// Has connections that programs lead forgotten with the others.
-    pub(super) fn tend_mesh(&mut self, scope: NetworkScope, flows: MeshFlows) -> io::Result<()> {
-        self.reaper.tend_mesh(scope, flows)
+    /// Registers the eBPF flow table of published ports, so that it is flushed along with conntrack.
+    pub(super) fn register_mesh_flows(&mut self, scope: NetworkScope, flows: MeshFlows) -> io::Result<()> {
+        self.reaper.register_mesh_flows(scope, flows)
     }
 
     /// Closes the reaper's handles to a scope's eBPF maps, so that the kernel can free them.
@@ -160,69 +164,70 @@ impl Executor {
         self.reaper.release_flow_maps(scope);
     }
 
-    /// Closes the door to a container's namespace.
+    /// Closes the cached socket of a container's namespace.
     pub(super) fn close_inside(&mut self, container: &str) {
-        self.inside.remove(container);
+        self.container_sockets.remove(container);
     }
 
-    /// Has the connections to addresses that are gone forgotten soon, on the host and in these namespaces.
-    pub(super) fn forget_connections(
+    /// Schedules a flush of the connections to removed addresses, on the host and in the given namespaces.
+    pub(super) fn flush_connections(
         &mut self,
         addresses: impl IntoIterator<Item = IpAddr>,
         namespaces: Vec<PathBuf>,
-        guests: Vec<PathBuf>,
+        attached_namespaces: Vec<PathBuf>,
     ) {
-        if let Err(error) = self.reaper.forget(addresses, namespaces, guests) {
-            tracing::warn!(%error, "connections to addresses that are gone stay until they end");
+        if let Err(error) = self.reaper.flush_connections(addresses, namespaces, attached_namespaces) {
+            tracing::warn!(%error, "failed to flush connections to removed addresses; they remain until they expire");
         }
     }
 
-    /// Has sockets of datagrams in these namespaces led to tasks soon that waited for some at these virtual addresses.
-    pub(super) fn lead_waiting(&mut self, served: Vec<IpAddr>, namespaces: Vec<PathBuf>) {
-        if let Err(error) = self.reaper.lead_waiting(served, namespaces) {
-            tracing::warn!(%error, "sockets that waited for a service are not led to it");
+    /// Schedules reconnection of the UDP sockets in `namespaces` that connected to these virtual IPs while they had no
+    /// backends.
+    pub(super) fn reconnect_waiting(&mut self, vips: Vec<IpAddr>, namespaces: Vec<PathBuf>) {
+        if let Err(error) = self.reaper.reconnect_waiting(vips, namespaces) {
+            tracing::warn!(%error, "failed to reconnect sockets that were waiting for a service");
         }
     }
 
-    /// Performs a transaction on the host's table.
-    pub(super) fn commit(&mut self, transaction: &Transaction) -> Result<(), Refusal> {
+    /// Commits a transaction in the host's namespace.
+    pub(super) fn commit(&mut self, transaction: &Transaction) -> Result<(), Rejection> {
         tracing::trace!(%transaction, "committing");
         commit(&mut self.firewall, transaction)
     }
 
-    /// Asks nftables a question.
+    /// Returns the host's nftables socket, for queries.
     pub(super) fn firewall(&mut self) -> &mut Channel {
         &mut self.firewall
     }
 
-    fn perform_steps(&mut self, plan: &NetworkPlan, inside: &mut Option<Namespace>) -> Result<(), Refusal> {
-        for (position, (place, step)) in plan.steps.iter().enumerate() {
-            let at_step = |error: io::Error| Refusal { position: Some(position), error };
-            match (step, place, &mut *inside) {
+    fn perform_steps(&mut self, plan: &NetworkPlan, inside: &mut Option<Namespace>) -> Result<(), Rejection> {
+        for (position, (step_scope, step)) in plan.steps.iter().enumerate() {
+            let at_step = |error: io::Error| Rejection { position: Some(position), error };
+            match (step, step_scope, &mut *inside) {
                 (Step::Setting { path, value }, ..) => {
                     self.routes.flush()?;
                     write_setting(path, value).map_err(at_step)?;
                 }
-                (Step::RoutesIpv6, ..) => route_ipv6().map_err(at_step)?,
+                (Step::EnableIpv6Forwarding, ..) => enable_ipv6_forwarding().map_err(at_step)?,
                 (Step::Namespace { path }, ..) => {
                     let namespace = self.spares.take().map_err(at_step)?;
                     mount_namespace(&namespace, path).map_err(at_step)?;
                     *inside = Some(namespace);
                 }
-                (Step::Entered { path }, ..) => *inside = Some(Namespace::open(path).map_err(at_step)?),
+                (Step::EnterNamespace { path }, ..) => *inside = Some(Namespace::open(path).map_err(at_step)?),
                 (Step::NamespaceRemoved { path }, ..) => {
                     self.routes.flush()?;
                     unmount_namespace(path).map_err(at_step)?;
                 }
-                (Step::Firewall(transaction), Place::Host, _) => {
-                    commit(&mut self.firewall, transaction).map_err(|refusal| at_step(refusal.error))?;
+                (Step::Firewall(transaction), StepScope::Host, _) => {
+                    commit(&mut self.firewall, transaction).map_err(|failure| at_step(failure.error))?;
                 }
-                (Step::Firewall(transaction), Place::Container, Some(namespace)) => {
-                    // A chain on a device needs the device.
+                (Step::Firewall(transaction), StepScope::Container, Some(namespace)) => {
+                    // A netdev chain requires its device to exist.
                     self.routes.flush()?;
-                    commit(&mut namespace.firewall, transaction).map_err(|refusal| at_step(refusal.error))?;
+                    commit(&mut namespace.firewall, transaction).map_err(|failure| at_step(failure.error))?;
                 }
-                (Step::PortAwaited { name }, ..) => {
+                (Step::AwaitPort { name }, ..) => {
                     self.routes.flush()?;
                     inside.as_mut().map_or(Ok(()), |namespace| namespace.routes.flush())?;
                     await_port(&mut self.routes, name).map_err(at_step)?;
@@ -232,9 +237,11 @@ impl Executor {
                     namespace.routes.flush()?;
                     namespace.set(path, value).map_err(at_step)?;
                 }
-                (Step::ShareEnded { namespace, inside }, ..) => end_share(namespace, inside).map_err(at_step)?,
+                (Step::SubinterfaceRemoved { namespace, inside }, ..) => {
+                    delete_inside(namespace, inside).map_err(at_step)?
+                }
                 (
-                    Step::Pair { inside: name, index, .. } | Step::Share { inside: name, index, .. },
+                    Step::Veth { inside: name, index, .. } | Step::Subinterface { inside: name, index, .. },
                     _,
                     Some(namespace),
                 ) => {
@@ -245,35 +252,36 @@ impl Executor {
                         self.routes.flush()?;
                     }
                 }
-                (step, Place::Host, _) => self.routes.queue(step, position, None)?,
-                (step, Place::Container, Some(namespace)) => namespace.routes.queue(step, position, None)?,
-                (_, Place::Container, None) => return Err(at_step(ErrorKind::InvalidInput.into())),
+                (step, StepScope::Host, _) => self.routes.queue(step, position, None)?,
+                (step, StepScope::Container, Some(namespace)) => namespace.routes.queue(step, position, None)?,
+                (_, StepScope::Container, None) => return Err(at_step(ErrorKind::InvalidInput.into())),
             }
         }
         self.routes.flush()?;
         if plan.steps.iter().any(|(_, step)| matches!(step, Step::PortRetired { .. })) {
-            self.reaper.call()?;
+            self.reaper.wake()?;
         }
         inside.as_mut().map_or(Ok(()), |namespace| namespace.routes.flush())
     }
 }
 
-/// Deletes an interface in the namespace on a file, unless that is gone: with a restart of the host all of them are.
-fn end_share(namespace: &Path, inside: &str) -> io::Result<()> {
+/// Deletes an interface in the namespace mounted at `namespace`. Does nothing if the namespace is gone, as after a
+/// reboot.
+fn delete_inside(namespace: &Path, inside: &str) -> io::Result<()> {
     if !is_namespace(namespace) {
         return Ok(());
     }
     let mut namespace = Namespace::open(namespace)?;
-    let ended = namespace.routes.queue(&Step::LinkRemoved { name: inside.to_owned() }, 0, None);
-    ended.and_then(|()| namespace.routes.flush()).map_err(|refusal| refusal.error)
+    let removed = namespace.routes.queue(&Step::LinkRemoved { name: inside.to_owned() }, 0, None);
+    removed.and_then(|()| namespace.routes.flush()).map_err(|failure| failure.error)
 }
 
-/// Whether a namespace is kept on a file.
+/// Returns whether a namespace is bind-mounted at `path`.
 pub(super) fn is_namespace(path: &Path) -> bool {
     statfs(path).is_ok_and(|found| found.filesystem_type() == NSFS_MAGIC)
 }
 
-/// Looks again and again: the kernel tells of it, but not sooner than it can be seen.
+/// Polls until the bridge port is forwarding. The kernel's notification would not arrive any sooner.
 fn await_port(routes: &mut RouteChannel, name: &str) -> io::Result<()> {
     let begin = Instant::now();
     while !routes.port_forwards(name)? {
@@ -285,24 +293,24 @@ fn await_port(routes: &mut RouteChannel, name: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether this thread's namespace has IPv6: a kernel may be without, or be told to be.
-pub(super) fn knows_ipv6() -> bool {
+/// Returns whether this thread's namespace has IPv6. The kernel may be built or booted without it.
+pub(super) fn ipv6_available() -> bool {
     Path::new(IPV6_SETTINGS).exists()
 }
 
 const IPV6_SETTINGS: &str = "/proc/sys/net/ipv6/conf";
 
-/// Has the host hand on packets of IPv6. On links whose routers it heeds the kernel would then stop heeding them, and
-/// forget their routes, unless it is asked to heed them all the same.
-fn route_ipv6() -> io::Result<()> {
-    if routes_ipv6() {
+/// Enables IPv6 forwarding. First changes `accept_ra` from 1 to 2 on every interface; otherwise the kernel would stop
+/// accepting router advertisements and drop their routes.
+fn enable_ipv6_forwarding() -> io::Result<()> {
+    if ipv6_forwarding_enabled() {
         return Ok(());
     }
     for link in fs::read_dir(IPV6_SETTINGS)? {
-        let heeds = link?.path().join("accept_ra");
-        // A link may be gone by now.
-        if fs::read_to_string(&heeds).is_ok_and(|now| now.trim() == "1")
-            && let Err(error) = fs::write(&heeds, "2")
+        let accept_ra = link?.path().join("accept_ra");
+        // The interface may have been deleted in the meantime.
+        if fs::read_to_string(&accept_ra).is_ok_and(|now| now.trim() == "1")
+            && let Err(error) = fs::write(&accept_ra, "2")
             && error.kind() != ErrorKind::NotFound
         {
             return Err(error);
@@ -311,12 +319,12 @@ fn route_ipv6() -> io::Result<()> {
     fs::write(Path::new(IPV6_SETTINGS).join("all/forwarding"), "1")
 }
 
-/// Whether the host hands on packets of IPv6, as far as it knows any.
-pub(super) fn routes_ipv6() -> bool {
-    !knows_ipv6() || !has_setting("ipv6/conf/all/forwarding", "0")
+/// Returns whether IPv6 forwarding is enabled. Also true if the host has no IPv6.
+pub(super) fn ipv6_forwarding_enabled() -> bool {
+    !ipv6_available() || !has_setting("ipv6/conf/all/forwarding", "0")
 }
 
-/// Whether a setting of this thread's namespace is as a plan would write it.
+/// Returns whether a sysctl in this thread's namespace has the given value, or does not exist.
 pub(super) fn has_setting(path: &str, value: &str) -> bool {
     match fs::read_to_string(Path::new("/proc/sys/net").join(path)) {
         Ok(now) => now.trim() == value,
@@ -324,12 +332,12 @@ pub(super) fn has_setting(path: &str, value: &str) -> bool {
     }
 }
 
-/// Writes a setting of this thread's namespace, if it is not so already: some writes reset other settings.
+/// Writes a sysctl in this thread's namespace unless it already has the value, because some writes reset other sysctls.
 fn write_setting(path: &str, value: &str) -> io::Result<()> {
     let file = Path::new("/proc/sys/net").join(path);
     match fs::read_to_string(&file) {
         Ok(now) if now.trim() == value => Ok(()),
-        // A kernel without IPv6 has none to turn off.
+        // A kernel without IPv6 has no IPv6 sysctls.
         Err(error) if error.kind() == ErrorKind::NotFound && path.starts_with("ipv6/") => Ok(()),
         _ => fs::write(&file, value),
     }

@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use shoal_format_tests::{Host, Json, messages};
 
-use super::state::{NetworkState, PlacedEndpoint};
-use super::tunnel::Keyring;
+use super::state::{EndpointRecord, NetworkState};
+use super::wireguard::Keyring;
 
 #[test]
 fn networks_and_endpoints() {
     Json.check_samples::<NetworkState>("network-state");
-    Json.check_samples::<PlacedEndpoint>("network-endpoint");
+    Json.check_samples::<EndpointRecord>("network-endpoint");
     let host = Host::unpack("v1/manager.tar.gz");
     let swarm: NetworkState = Json.round_trip(&host.file("exec/network.json"));
-    assert!(swarm.networks.values().any(|network| network.wish.encrypted));
+    assert!(swarm.networks.values().any(|network| network.spec.encrypted));
     let local: NetworkState = Json.round_trip(&host.file("exec/local/network.json"));
-    assert!(local.locals.values().any(|network| network.wish.subnet.to_string() == "172.30.0.0/24"));
+    assert!(local.locals.values().any(|network| network.spec.subnet.to_string() == "172.30.0.0/24"));
     for file in [host.files("exec/endpoints/*.json"), host.files("exec/local/endpoints/*.json")].concat() {
-        assert!(Json.round_trip::<PlacedEndpoint>(&file).complete);
+        assert!(Json.round_trip::<EndpointRecord>(&file).complete);
     }
 }
 

@@ -1,25 +1,27 @@
-//! The network data path of a host: bridges, VXLAN, namespaces of containers, published ports.
+//! The network data path of a host: bridges, VXLAN, container network namespaces and published ports.
 //!
-//! Owns every kernel object of this daemon's networks: links, routes, neighbours, forwarding entries, one private
-//! nftables table, the namespaces of endpoints. It is told whole desired sets through [`Networks`], never "what changed",
-//! and leaves to others which addresses, ports and backends those are (manager, worker core) and what runs in a
-//! namespace (runtime).
+//! Owns every kernel object of this daemon's networks: interfaces, routes, neighbour entries, FDB entries, a private
+//! nftables table and the endpoints' namespaces. Callers pass the complete desired state through [`Networks`], never a
+//! diff. The manager and the worker core choose the addresses, ports and backends, and the runtime decides what runs in
+//! a namespace.
 //!
-//! [`HostNetworks`] is the entry point for the daemon. It starts the one network actor and the one DNS resolver, and keeps
-//! the local networks that users created.
+//! [`HostNetworks`] is the entry point for the daemon. It starts the network actor and the DNS resolver, and stores the
+//! local networks that users created.
 //!
-//! How it is built: [`desired`] says what is wished, `plan` turns a wish and what is there into a [`NetworkPlan`] (data,
-//! printable), `executor` performs the plan over netlink and chooses nothing, `actor` owns both on one thread that lives
-//! in the namespace where [`NetworkActor::start`] was called. `netlink` alone knows the kernel's encodings, `ebpf` has the
-//! programs that translate virtual addresses.
+//! Structure: `desired` defines the desired state. `plan` turns the desired and actual state into a printable
+//! `NetworkPlan`. `executor` applies the plan over netlink and makes no decisions. `actor` runs both on one thread,
+//! which stays in the network namespace where [`NetworkActor::start`] was called. Only `netlink` knows the kernel's
+//! encodings, and `ebpf` has the programs that translate virtual IPs.
 //!
-//! Invariants: no object is touched that does not carry this daemon's tag in its name; a change of the ruleset is one
-//! transaction; a removed wish leaves nothing behind; the state on disk names at least what the kernel holds.
+//! Invariants: an object is modified only if its name contains this daemon's tag. Each ruleset change is one
+//! transaction. Removing something from the desired state leaves nothing of it in the kernel. The state on disk lists
+//! at least everything that exists in the kernel.
 
 mod actor;
 mod bridge_settings;
 mod config;
 mod desired;
+mod dns_sockets;
 mod ebpf;
 mod error;
 mod executor;
@@ -27,33 +29,34 @@ mod firewall;
 mod host;
 mod host_routes;
 mod limits;
-mod listening;
+mod macvlan;
 mod netlink;
-mod news;
+mod notifications;
 mod plan;
 mod ports;
 pub mod probe;
 mod probes;
+mod readiness;
 mod resolver;
-mod sharing;
-mod sockets;
 mod state;
 mod subnet;
 mod traffic;
-mod tunnel;
 mod tunnel_keys;
+mod wireguard;
 
 #[cfg(test)]
 mod tests;
 
-pub use actor::{NetworkActor, Networks, ShownVips};
+pub use actor::{NetworkActor, Networks, ProgrammedVips};
 pub use bridge_settings::{AddressPool, BridgeSettings};
 pub use config::{Mechanism, NetworkConfig, NetworkScope, SwarmConfig, Tag, UnknownMechanism, tag_of_link};
 pub use desired::{
-    Attachment, AttachmentNetwork, Backend, Endpoint, EndpointRequest, HostPort, InterfaceWish, LocalMedium,
+    Attachment, AttachmentNetwork, Backend, Endpoint, EndpointRequest, HostPort, InterfaceOptions, LocalMedium,
     LocalNetwork, LocalSubnet, MacAddress, MacAddressError, NetworkKind, NetworkPlanInput, Peer, PublishedPort,
     PublishedService, TunnelEnd, VirtualService,
 };
+pub(crate) use dns_sockets::NetnsHandle;
+pub use dns_sockets::ResolverSockets;
 pub use error::NetworkError;
 pub use host::{
     ContainerEndpoint, ContainerInterface, ContainerRef, EndpointConfig, HostNetworkError, HostNetworks, LocalMember,
@@ -62,16 +65,14 @@ pub use host::{
 };
 pub use host_routes::{host_routes, host_routes_changed_from};
 pub use limits::TUNNEL_KEY_AGE;
-pub use listening::{PortsHeard, await_listeners};
-pub use netlink::{FrameSocket, PathSocket, SpareSocket, SumSocket, Way};
+pub use macvlan::{IpvlanFlag, IpvlanMode, LinkSharing, MacvlanMode, SharedLink};
+pub use netlink::{ChecksumSocket, FallbackSocket, FrameSocket, PathSocket, ProbePort};
 pub use ports::bound_addresses;
-pub use probes::{ProbeSockets, Workarounds};
-pub use sharing::{IpvlanMode, IpvlanReach, LinkSharing, MacvlanMode, SharedLink};
-pub(crate) use sockets::NamespaceDoor;
-pub use sockets::ResolverSockets;
+pub use probes::{Fallbacks, ProbeSockets};
+pub use readiness::{PortReadiness, await_listeners};
 pub use traffic::count_traffic;
-pub use tunnel::check_tunnel_keys;
 pub use tunnel_keys::TunnelKeys;
+pub use wireguard::check_tunnel_keys;
 
 #[cfg(test)]
 mod formats;

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-/// Commands waiting for the network thread. Each waits for one reply, so the bound is the number of tasks that the
-/// worker starts or stops at once, with room.
-pub(super) const COMMANDS_WAITING: usize = 256;
+/// The length of the network thread's command queue. Each caller waits for its reply, so this only needs to exceed the
+/// number of tasks that the worker starts or stops at once.
+pub(super) const COMMAND_QUEUE_LENGTH: usize = 256;
 
-/// Namespaces made ahead of need: a burst of task starts is served from them while more are made.
+/// The number of pre-created namespaces. They absorb a burst of task starts while more are created.
 pub(super) const SPARE_NAMESPACES: usize = 8;
 
-/// Local networks of one host: their default pools hold 31 subnets, and each bridge costs every container's neighbours
-/// a rule or two.
+/// The maximum number of local networks on one host. The default pools hold 31 subnets, and each bridge adds a rule or
+/// two for all containers' traffic.
 pub(super) const LOCAL_NETWORKS_MAX: usize = 1000;
 
 /// Bytes taken by VXLAN over IPv4: outer Ethernet 14, IPv4 20, UDP 8, VXLAN 8.
@@ -19,45 +19,47 @@ pub(super) const VXLAN_OVERHEAD_V4: u32 = 50;
 /// As above, with an outer IPv6 header of 40.
 pub(super) const VXLAN_OVERHEAD_V6: u32 = 70;
 
-/// The least that a link must carry where IPv6 is spoken, bytes (RFC 8200): the kernel has no IPv6 on others.
+/// The minimum MTU for IPv6, in bytes (RFC 8200). The kernel disables IPv6 on interfaces with less.
 pub(super) const IPV6_MTU: u32 = 1280;
 
 /// Elements in one netlink message: an attribute holds at most 65,535 bytes and an element takes at most 64.
-pub(super) const ELEMENTS_A_MESSAGE: usize = 1000;
+pub(super) const ELEMENTS_PER_MESSAGE: usize = 1000;
 
-/// Send buffer of netlink sockets, bytes: a whole ruleset travels as one batch in one datagram.
+/// The send buffer of netlink sockets, in bytes. A whole ruleset is sent as one batch in one datagram.
 pub(super) const SEND_BUFFER: usize = 8 << 20;
 
-/// How often the kernel's ruleset is compared with what it was told.
+/// How often the kernel state is compared with the desired state.
 pub(super) const VERIFY_PERIOD: Duration = Duration::from_secs(5);
 
-/// Requests in one datagram: their refusals must fit the receive buffer, 212,992 bytes by default, about 700 each.
-pub(super) const REQUESTS_A_DATAGRAM: usize = 200;
+/// The number of requests per netlink datagram. Their error replies, about 700 bytes each, must fit the default receive
+/// buffer of 212,992 bytes.
+pub(super) const REQUESTS_PER_DATAGRAM: usize = 200;
 
-/// Seconds that the kernel may take for an answer: a socket that waits longer has lost one.
-pub(super) const ANSWER_SECONDS_MAX: i64 = 10;
+/// The timeout for a netlink reply, in seconds. After this long, the reply is considered lost.
+pub(super) const REPLY_TIMEOUT_SECONDS: i64 = 10;
 
-/// Bytes of a packet where the underlay does not say: what every usual link takes.
-pub(super) const UNDERLAY_MTU_USUAL: u32 = 1500;
+/// The MTU assumed if the underlay's is unknown: the standard Ethernet MTU.
+pub(super) const DEFAULT_UNDERLAY_MTU: u32 = 1500;
 
-/// Characters of a container's id: it names files.
+/// The maximum length of a container ID, which is used in file names.
 pub(super) const CONTAINER_ID_LENGTH_MAX: usize = 128;
 
-/// Interfaces of one container: their place is one letter of a link's name.
+/// The maximum number of interfaces per container. The index is encoded in one character of the veth name.
 pub(super) const ATTACHMENTS_MAX: usize = 62;
 
-/// Between two looks at a bridge's port: the kernel takes well under that when nothing else is going on.
+/// The polling interval for a bridge port's state. An idle kernel takes much less than this.
 pub(super) const PORT_WAIT: Duration = Duration::from_micros(200);
 
-/// How long a bridge may take until it forwards through a new port: the kernel works off such changes at least once a
+/// The timeout for a new bridge port to start forwarding. The kernel processes link state changes at least once a
 /// second.
 pub(super) const PORT_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// The kind of probes' frames: the first EtherType that IEEE 802 leaves to local experiments.
+/// The EtherType of probe frames: the first that IEEE 802 reserves for local experiments.
 pub(super) const PROBE_ETHERTYPE: u16 = 0x88b5;
 
-/// As long as a server of the host takes to start again, or to start with the host.
-pub(super) const PORT_REST: Duration = Duration::from_secs(60);
+/// How long a published port must be free before it is reserved. Long enough for a host server to restart, or to start
+/// at boot.
+pub(super) const PORT_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// Bytes that the tunnel of encrypted networks adds over IPv4: IPv4 20, UDP 8, WireGuard 32.
 pub(super) const TUNNEL_OVERHEAD_V4: u32 = 60;
@@ -65,159 +67,167 @@ pub(super) const TUNNEL_OVERHEAD_V4: u32 = 60;
 /// As above, with an outer IPv6 header of 40.
 pub(super) const TUNNEL_OVERHEAD_V6: u32 = 80;
 
-/// Threads in each direction, a queue of the device each: beyond that hosts have other work for their cores.
+/// The maximum number of tunnel threads per direction, each with its own device queue. Hosts need their remaining cores
+/// for other work.
 pub(super) const TUNNEL_QUEUES_MAX: usize = 4;
 
-/// Send and receive buffer of the tunnel's sockets, bytes: what a 10 Gbit/s link brings while a thread is off its core
-/// for 3 ms.
+/// The send and receive buffer of the tunnel's sockets, in bytes. It holds 3 ms of traffic at 10 Gbit/s while a thread
+/// is descheduled.
 pub(super) const TUNNEL_BUFFER: usize = 4 << 20;
 
-/// How long the tunnel's threads wait for something to carry before they look whether they should end.
+/// How long the tunnel's threads wait for packets before they check for shutdown.
 pub(super) const TUNNEL_STOP_WAIT: Duration = Duration::from_millis(200);
 
-/// How often the tunnel's sessions are tended: a quarter of what their library asks for at most.
-pub(super) const TUNNEL_TEND: Duration = Duration::from_millis(250);
+/// How often the WireGuard session timers run: a quarter of the longest interval that the library allows.
+pub(super) const TUNNEL_TIMER_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Between two tries whether the host's filters let in what comes out of the tunnel: people hear of it after two.
-pub(super) const TUNNEL_KNOCK: Duration = Duration::from_secs(3);
+/// The interval between probes of whether the host firewall accepts packets from the tunnel. A problem is reported
+/// after two.
+pub(super) const TUNNEL_FIREWALL_PROBE_INTERVAL: Duration = Duration::from_secs(3);
 
-/// From the first handshake that was not answered to the next: a daemon that restarts is back within it.
-pub(super) const TUNNEL_HANDSHAKE_FIRST: Duration = Duration::from_millis(500);
+/// The initial handshake retry delay. A restarting daemon is back within this time.
+pub(super) const TUNNEL_HANDSHAKE_RETRY_MIN: Duration = Duration::from_millis(500);
 
-/// The longest that this grows to: a host that was cut off is back within it, and a thousand that are away cost a
-/// twentieth of a core.
-pub(super) const TUNNEL_HANDSHAKE_LATE: Duration = Duration::from_secs(2);
+/// The maximum handshake retry delay. A partitioned host reconnects within this time, and 1,000 unreachable peers cost
+/// 5% of a core.
+pub(super) const TUNNEL_HANDSHAKE_RETRY_MAX: Duration = Duration::from_secs(2);
 
-/// Seconds between words to each peer, whether there is anything to carry or not: a thousand peers cost a hundredth of a core.
+/// The keepalive interval for each peer, in seconds. 1,000 peers cost 1% of a core.
 pub(super) const TUNNEL_KEEPALIVE: u16 = 3;
 
-/// A peer that has not spoken for so long is not reached: two words were lost, and a restarted daemon is back before.
-pub(super) const TUNNEL_SILENCE: Duration = Duration::from_secs(8);
+/// A peer is unreachable after this long without a packet. That is two lost keepalives, and longer than a daemon
+/// restart.
+pub(super) const TUNNEL_PEER_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Handshakes a second before senders must prove their addresses: each costs some 100 microseconds and is counted twice,
-/// and a swarm of 1,000 hosts may begin all at once.
-pub(super) const TUNNEL_HANDSHAKES_A_SECOND: u64 = 2000;
+/// The handshake rate above which senders must prove their address with a cookie. Each handshake costs about 100
+/// microseconds and is counted twice, and a swarm of 1,000 hosts may start all at once.
+pub(super) const TUNNEL_HANDSHAKES_PER_SECOND: u64 = 2000;
 
-/// The least age of a key before the older one is forgotten: by then the managers have passed it on.
+/// The minimum age of a new key before the old one is deleted. By then the managers have distributed it.
 pub(super) const TUNNEL_KEY_SETTLED: Duration = Duration::from_secs(60);
 
-/// Between two sweeps for connections to addresses that are gone: an update of many tasks costs few sweeps, and flows of
-/// datagrams move within a second.
-pub(super) const SWEEP_PAUSE: Duration = Duration::from_secs(1);
-/// For one part of time spent on them, this many without: a sweep reads the whole of the kernel's tables, which on a busy
-/// host takes long, and a twentieth of one processor is what it may cost.
-pub(super) const SWEEP_SHARE: u32 = 20;
+/// The minimum interval between conntrack flushes for removed addresses. An update of many tasks then needs few
+/// flushes, and UDP flows still move within a second.
+pub(super) const CONNTRACK_FLUSH_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// The ratio of idle time to flush time. A flush reads the entire conntrack table, which is slow on a busy host; this
+/// limits it to about 5% of one CPU.
+pub(super) const CONNTRACK_FLUSH_IDLE_RATIO: u32 = 20;
 
-/// From the first look at a container's listening sockets to the second: what most programs take to open theirs.
+/// The initial polling interval for a container's listening sockets. Most programs open theirs within this time.
 pub(super) const LISTEN_PAUSE_FIRST: Duration = Duration::from_millis(2);
 
-/// The longest that it doubles to: a task serves that much later than it could, and 200 that wait cost 2,000 short
-/// questions a second.
+/// The maximum to which that interval doubles. A task receives traffic at most this much late, and 200 waiting tasks
+/// cost 2,000 short queries a second.
 pub(super) const LISTEN_PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// From finding sockets for one family to looking whether those for the other follow: programs open both at once.
+/// How long to wait for sockets of the second IP family after finding the first. Programs open both together.
 pub(super) const LISTEN_SETTLE: Duration = Duration::from_millis(5);
 
-/// Routes of the host that managers are told of: enough for any host that is no router of the internet's, few enough for
-/// each node's record.
+/// The maximum number of host routes reported to the managers: enough for any host but an internet router, and small
+/// enough for a node record.
 pub(super) const HOST_ROUTES_MAX: usize = 256;
 
-/// Between two looks at them: they change when a link or a tunnel comes up.
+/// The polling interval for the host's routes, which change when an interface or a tunnel comes up.
 pub(super) const HOST_ROUTES_PERIOD: Duration = Duration::from_secs(10);
 
-/// Subnets of a set by which another's rule refuses a published port: each is a rule here for each such port, and each is
-/// compared with all. Lists of the world's evil have tens of thousands; they are told of as not understood.
+/// The maximum number of subnets in a host firewall set that is mirrored. Each becomes one rule per published port and
+/// is compared with all the others. Blocklists with tens of thousands of entries are reported as unsupported.
 pub(super) const SUBNETS_IN_SET_MAX: usize = 256;
 
-/// Host interfaces named `br-...` that the forwarding filter tells apart from dockerd's bridges. Each adds two expressions to
-/// a rule, and the kernel allows 128.
+/// The maximum number of host interfaces named `br-...` that the forwarding filter distinguishes from dockerd's
+/// bridges. Each adds two expressions to a rule, and the kernel allows 128.
 pub(super) const DOCKER_LOOKALIKES_MAX: usize = 60;
 
-/// Differences that are told of one comparison: enough to see what is wrong, few enough to be read.
+/// The maximum number of differences that one verification reports: enough to diagnose the problem and few enough to
+/// read.
 pub(super) const DIFFERENCES_MAX: usize = 100;
 
-/// How often connections that nobody uses are looked for: reading a quarter of a million takes some 200 ms.
-pub(super) const FLOW_SWEEP: Duration = Duration::from_secs(10);
+/// How often idle flows are expired. Reading 250,000 entries takes about 200 ms.
+pub(super) const FLOW_EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Half of the entries that the programs' table of connections has room for.
-pub(super) const FLOWS_CROWDED: usize = 262_144;
+/// Half the capacity of the eBPF flow table. Above this, half-open connections expire sooner.
+pub(super) const FLOWS_HIGH_WATERMARK: usize = 262_144;
 
-/// How long a TCP connection may be silent, as the kernel's own table has it: five days.
+/// The idle timeout of an established TCP connection: five days, as in conntrack.
 pub(super) const FLOW_IDLE_TCP: Duration = Duration::from_secs(5 * 24 * 60 * 60);
 
-/// The same when one side has sent its last, as the kernel's own table has it.
-pub(super) const FLOW_IDLE_ENDING: Duration = Duration::from_secs(120);
+/// The idle timeout after one side has closed the connection, as in conntrack.
+pub(super) const FLOW_IDLE_CLOSING: Duration = Duration::from_secs(120);
 
-/// How long a TCP client may take for its second packet: a SYN is sent again for some 60 s.
+/// The timeout for a TCP client's second packet. A SYN is retransmitted for about 60 s.
 pub(super) const FLOW_IDLE_OPENING: Duration = Duration::from_secs(90);
 
-/// The same while the table is crowded, as by a flood of SYNs with forged senders: with the time between two looks, some
-/// 17,000 of those a second find room. Who is slower than this opens anew with the next SYN.
-pub(super) const FLOW_IDLE_OPENING_CROWDED: Duration = Duration::from_secs(5);
+/// The same timeout above the high watermark, for example during a SYN flood. Together with the expiry interval, it
+/// leaves room for about 17,000 SYNs a second. A slower client starts over with its next SYN.
+pub(super) const FLOW_IDLE_OPENING_UNDER_LOAD: Duration = Duration::from_secs(5);
 
-/// How long datagrams of a client keep their task without a packet: RFC 4787, section 4.3, recommends five minutes.
+/// How long an idle UDP flow keeps its backend. RFC 4787, section 4.3, recommends five minutes.
 pub(super) const FLOW_IDLE_UDP: Duration = Duration::from_secs(300);
 
-/// Between two probes of a host: with [`PROBES_MISSED`] a host that is cut off is avoided within half a second.
+/// Interval between probes of a peer (one tick). With [`PROBES_MISSED`], an unreachable peer is avoided within half a
+/// second.
 pub(crate) const PROBE_PERIOD: Duration = Duration::from_millis(100);
-/// Probes that may go unanswered: two lost frames and a pause of the host's processor are borne.
+/// Probes that may go unanswered. This tolerates two lost frames and a CPU stall on the peer.
 pub(crate) const PROBES_MISSED: u64 = 3;
-/// A beat that comes later than this after the one before counts against nobody when nobody was heard meanwhile: this
-/// host was held up itself.
+/// If a tick comes later than this after the previous one and nothing was received meanwhile, this node was stalled
+/// itself, so no peer is charged a miss.
 pub(crate) const PROBE_LATENESS_MAX: Duration = Duration::from_millis(200);
-/// Beats from one look at how long packets to a host may be to the next: two packets of the usual length each two seconds
-/// are 6 kbit/s, and a path that takes less than it did is known within three.
-pub(crate) const PATH_TRIAL_EVERY: u64 = 20;
-/// Such looks a beat, on average at most: with more than 40 hosts each has to wait longer.
-pub(crate) const PATH_TRIALS_A_BEAT: u64 = 2;
-/// Times that a packet is sent unless it is answered: by chance one in ten thousand is lost so where one in twenty is.
-pub(crate) const PATH_TRIAL_REPEATS: u64 = 3;
-/// Beats after which what was not answered counts as lost: half a second takes an answer round the world.
-pub(crate) const PATH_TRIAL_BEATS: u64 = 5;
-/// One look in so many is for a longer packet than the path took: every ten seconds.
-pub(crate) const PATH_LONGER_EVERY: u64 = 5;
-/// Bytes of a packet that every path takes.
+/// Ticks between path MTU checks of a peer. Two full-size packets every two seconds cost 6 kbit/s, and a reduced MTU is
+/// detected within three seconds.
+pub(crate) const PMTU_CHECK_INTERVAL_TICKS: u64 = 20;
+/// Maximum average path MTU checks per tick. With more than 40 peers, each is checked less often.
+pub(crate) const PMTU_CHECKS_PER_TICK: u64 = 2;
+/// Attempts per path MTU probe. At 5% packet loss, all are lost about once in ten thousand checks.
+pub(crate) const PMTU_PROBE_ATTEMPTS: u64 = 3;
+/// Ticks after which a path MTU probe counts as lost. Half a second covers a round trip around the world.
+pub(crate) const PMTU_PROBE_TIMEOUT_TICKS: u64 = 5;
+/// One in this many checks probes for a larger MTU, which is every ten seconds.
+pub(crate) const PMTU_RAISE_INTERVAL_CHECKS: u64 = 5;
+/// A packet size in bytes that every path carries.
 pub(crate) const PATH_MTU_SHORT: u16 = 128;
-/// What paths take at most, as a rule: links, providers' networks, tunnels of several kinds, and some steps between. All
-/// up to 1,500 together are 20 kB.
-pub(crate) const PATH_MTUS_USUAL: [u16; 20] = [
+/// Common MTUs of links, provider networks and tunnels, plus some intermediate values. Probing all of them up to 1,500
+/// sends 20 kB.
+pub(crate) const COMMON_PATH_MTUS: [u16; 20] = [
     576, 1024, 1280, 1300, 1330, 1350, 1370, 1400, 1420, 1438, 1450, 1460, 1476, 1492, 1500, 2800, 4352, 8500, 8896,
     9000,
 ];
-/// What a path must take for IPv6 within networks of the swarm, bytes: 1,280, and the tunnel's headers over IPv4.
+/// Minimum path MTU for IPv6 in overlay networks: 1,280 bytes plus the tunnel headers over IPv4.
 pub(crate) const PATH_MTU_IPV6_V4: u16 = 1330;
 /// As above, over IPv6.
 pub(crate) const PATH_MTU_IPV6_V6: u16 = 1350;
-/// Beats from one round of datagrams with and without checksums to the next.
-pub(crate) const SUMS_EVERY: u64 = 10;
-/// Rounds in which a checksum may be lost alone: a card that writes wrong ones is known within five seconds.
-pub(crate) const SUMS_MISSED: u64 = 2;
-/// Datagrams with a checksum in each of the later of those rounds: where a fifth is lost, all are by chance once in centuries.
-pub(crate) const SUMS_REPEATS: usize = 8;
-/// Beats from one round of trials of TCP to the next.
-pub(crate) const STREAMS_EVERY: u64 = 20;
-/// Trials in a row that fail before that is said: within eight seconds.
-pub(crate) const STREAMS_FAILED: u32 = 3;
-/// How long one may take: a segment that was lost by chance is sent again by then.
-pub(crate) const STREAM_PATIENCE: Duration = Duration::from_millis(1500);
-/// Bytes of one: more than a jumbo frame, so that the card has to cut.
-pub(crate) const STREAM_BYTES: usize = 10_000;
-/// Trials of others that are answered at once: twice as many as may probe this host.
-pub(crate) const STREAMS_SERVED: usize = 64;
-/// Beats from one round of questions by the usual and the spare port to the next.
-pub(crate) const DETOURS_EVERY: u64 = 5;
-/// Answers by the spare port alone after which packets take it: fewer may be chance. That is within four seconds.
-pub(crate) const DETOUR_ANSWERS: u64 = 3;
-/// Rounds that a doubt lasts, or a detour that is not answered: enough for those answers, and some that are lost.
-pub(crate) const DETOUR_MEMORY: u64 = 8;
-/// Further hosts that are tried in a round once there is a detour: a thousand in sixteen seconds.
-pub(crate) const DETOUR_HOSTS_A_ROUND: usize = 32;
-/// From an attempt to open the probes' sockets to the next: a network that is made anew stands again by then.
+/// Ticks between checksum probe rounds, which send datagrams with and without checksums.
+pub(crate) const CHECKSUM_PROBE_INTERVAL_TICKS: u64 = 10;
+/// Rounds tolerated in which only the checksummed datagrams are lost. A NIC that writes bad checksums is detected
+/// within five seconds.
+pub(crate) const CHECKSUM_ROUNDS_MISSED: u64 = 2;
+/// Checksummed datagrams sent in each follow-up round. At 20% loss, all are lost by chance once in centuries.
+pub(crate) const CHECKSUM_PROBE_REPEATS: usize = 8;
+/// Ticks between TCP probe rounds.
+pub(crate) const TCP_PROBE_INTERVAL_TICKS: u64 = 20;
+/// Consecutive failed TCP probes before a fault is reported, which takes up to eight seconds.
+pub(crate) const TCP_PROBE_FAILURES: u32 = 3;
+/// Timeout for one TCP probe. It allows a lost segment to be retransmitted.
+pub(crate) const TCP_PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Size of a TCP probe. It exceeds a jumbo frame so that the NIC must segment it.
+pub(crate) const TCP_PROBE_BYTES: usize = 10_000;
+/// Incoming TCP probes served concurrently: twice the number of peers that may probe this node.
+pub(crate) const TCP_PROBES_SERVED_MAX: usize = 64;
+/// Ticks between probe rounds on the primary and fallback VXLAN ports.
+pub(crate) const FALLBACK_PROBE_INTERVAL_TICKS: u64 = 5;
+/// Replies on the fallback port alone before traffic switches to it, which takes up to four seconds. Fewer could be
+/// chance.
+pub(crate) const FALLBACK_REPLIES_REQUIRED: u64 = 3;
+/// Rounds after which a fallback probe, or a fallback port that gets no replies, expires. It allows for the required
+/// replies plus some loss.
+pub(crate) const FALLBACK_EXPIRY_ROUNDS: u64 = 8;
+/// Additional peers probed per round once any peer uses the fallback port. This covers a thousand in 16 seconds.
+pub(crate) const FALLBACK_PEERS_PER_ROUND: usize = 32;
+/// Delay between attempts to open the probe sockets. A recreated network is back by then.
 pub(crate) const PROBE_REOPEN: Duration = Duration::from_secs(1);
-/// Frames taken before others have their turn: the probes of a second from all who may probe this host.
-pub(crate) const PROBE_FRAMES_A_TURN: usize = 320;
+/// Probe frames read before yielding: one second of probes from all peers that may probe this node.
+pub(crate) const PROBE_FRAMES_PER_ITERATION: usize = 320;
 
-/// Age at which the key of encrypted networks is replaced: dockerd's.
+/// Age at which the key for encrypted networks is rotated, as in dockerd.
 pub const TUNNEL_KEY_AGE: Duration = Duration::from_secs(12 * 60 * 60);
 
 /// How long a standalone container waits for an address on an overlay network. This covers a leader election and the search

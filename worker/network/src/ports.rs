@@ -1,7 +1,8 @@
-//! Ports of the host that are one container's: chosen, held against other processes, and named when taken.
+//! Reserves host ports: picks a free one if asked, keeps other processes from binding it, and names the holder on a
+//! conflict.
 //!
-//! A held port is a bound socket that never listens: the kernel's rules answer the port, the socket keeps others off.
-//! Leaves the rules to `firewall`. Invariant: a port is held as long as its [`HeldPort`] lives.
+//! A reservation is a socket that is bound but never listens. The NAT rules in `firewall` handle the traffic.
+//! Invariant: a port stays reserved as long as its [`HeldPort`] lives.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,23 +18,23 @@ use shoal_proto::model::{HostBinding, PortProtocol};
 
 use super::{HostPort, NetworkError};
 
-/// A port held, on one address, or on all of both families.
+/// A port that is reserved on one address, or on all addresses of both IP families.
 #[derive(Debug)]
 pub(super) struct HeldPort {
     _sockets: Vec<OwnedFd>,
 }
 
-/// Holds a port; a port of zero becomes one that the kernel chooses.
+/// Reserves a port. If `port.published` is zero, the kernel picks one and the field is updated.
 pub(super) fn hold(port: &mut HostPort) -> Result<HeldPort, NetworkError> {
     let address = port.host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
     let held = try_hold(port.protocol, SocketAddr::new(address, port.published)).and_then(|(held, chosen)| {
         let both = port.host_ip.is_none().then(|| SocketAddr::from((Ipv6Addr::UNSPECIFIED, chosen)));
-        let beside = match both.map(|both| try_hold(port.protocol, both)) {
-            // A host may be without IPv6.
+        let ipv6 = match both.map(|both| try_hold(port.protocol, both)) {
+            // The host may have no IPv6.
             None | Some(Err(Errno::EAFNOSUPPORT | Errno::EADDRNOTAVAIL)) => None,
-            Some(beside) => Some(beside?.0),
+            Some(ipv6) => Some(ipv6?.0),
         };
-        Ok((std::iter::once(held).chain(beside).collect(), chosen))
+        Ok((std::iter::once(held).chain(ipv6).collect(), chosen))
     });
     match held {
         Ok((sockets, chosen)) => {
@@ -43,12 +44,12 @@ pub(super) fn hold(port: &mut HostPort) -> Result<HeldPort, NetworkError> {
         Err(Errno::EADDRINUSE) => Err(NetworkError::PortTaken {
             port: port.published,
             protocol: port.protocol,
-            holder: process_with(port.protocol, port.published),
+            holder: describe_holder(port.protocol, port.published),
         }),
         Err(Errno::EADDRNOTAVAIL) => Err(NetworkError::Invalid {
             field: "host ip of a published port",
             value: address.to_string(),
-            remedy: "give an address that this host has, or none",
+            remedy: "use one of this host's addresses, or omit it",
         }),
         Err(error) => {
             Err(NetworkError::Kernel { step: format!("bind {address}:{}", port.published), source: error.into() })
@@ -64,7 +65,8 @@ fn try_hold(protocol: PortProtocol, address: SocketAddr) -> Result<(OwnedFd, u16
     };
     let open = |own: Option<SockProtocol>| socket(family, kind, SockFlag::SOCK_CLOEXEC, own);
     let held = match open((protocol == PortProtocol::Sctp).then_some(SockProtocol::Sctp)) {
-        // Containers may speak it by themselves where the kernel does not: the number is kept among those of TCP.
+        // Containers may implement SCTP in user space if the kernel lacks it. Reserve the TCP port with that number
+        // instead.
         Err(Errno::EPROTONOSUPPORT) => open(None)?,
         opened => opened?,
     };
@@ -72,7 +74,7 @@ fn try_hold(protocol: PortProtocol, address: SocketAddr) -> Result<(OwnedFd, u16
         setsockopt(&held, sockopt::Ipv6V6Only, &true)?;
     }
     if kind == SockType::Stream {
-        // Connections that linger after a former listener are no reason to refuse; a listener is one all the same.
+        // Lingering connections of an earlier listener must not block the bind. An active listener still does.
         setsockopt(&held, sockopt::ReuseAddr, &true)?;
     }
     bind(std::os::fd::AsRawFd::as_raw_fd(&held), &SockaddrStorage::from(address))?;
@@ -87,9 +89,9 @@ fn try_hold(protocol: PortProtocol, address: SocketAddr) -> Result<(OwnedFd, u16
     Ok((held, chosen.unwrap_or(address.port())))
 }
 
-/// The process of this host that has a port, as well as it can be told.
-fn process_with(protocol: PortProtocol, port: u16) -> String {
-    let unknown = || "another process of this host".to_owned();
+/// Describes the process that has bound a port, on a best-effort basis.
+fn describe_holder(protocol: PortProtocol, port: u16) -> String {
+    let unknown = || "another process on this host".to_owned();
     let Some(inode) = socket_with(protocol, port) else { return unknown() };
     let wanted = format!("socket:[{inode}]");
     let Ok(processes) = fs::read_dir("/proc") else { return unknown() };
@@ -110,10 +112,10 @@ fn process_with(protocol: PortProtocol, port: u16) -> String {
     unknown()
 }
 
-/// The addresses that a port is bound to here: those that an interface has now, but for those of its link alone.
+/// Resolves a binding to addresses. For an interface, these are its current addresses except the IPv6 link-local ones.
 ///
 /// # Errors
-/// Fails when this host has no such interface, or that has no address.
+/// Fails if the interface does not exist or has no address.
 pub fn bound_addresses(binding: &HostBinding) -> Result<Vec<IpAddr>, NetworkError> {
     let name = match binding {
         HostBinding::Address(address) => return Ok(vec![*address]),
@@ -121,47 +123,47 @@ pub fn bound_addresses(binding: &HostBinding) -> Result<Vec<IpAddr>, NetworkErro
     };
     let failed = |error: Errno| NetworkError::Kernel { step: "list addresses".to_owned(), source: error.into() };
     let own = nix::ifaddrs::getifaddrs().map_err(failed)?.filter(|found| found.interface_name == *name);
-    let of_ip = |address: SockaddrStorage| {
+    let to_ip = |address: SockaddrStorage| {
         let ipv6 = address.as_sockaddr_in6().map(SockaddrIn6::ip).filter(|own| !own.is_unicast_link_local());
         ipv6.map(IpAddr::V6).or_else(|| address.as_sockaddr_in().map(|own| own.ip().into()))
     };
-    let addresses: Vec<IpAddr> = own.filter_map(|found| of_ip(found.address?)).collect();
+    let addresses: Vec<IpAddr> = own.filter_map(|found| to_ip(found.address?)).collect();
     if addresses.is_empty() {
-        let remedy = "name an address of this host, or an interface that has one";
+        let remedy = "use an address of this host, or an interface that has one";
         return Err(NetworkError::Invalid { field: "host ip of a published port", value: name.clone(), remedy });
     }
     Ok(addresses)
 }
 
-/// Where servers of this host have a port.
+/// The addresses on which the host's own servers have bound a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum ServedAt {
-    /// At all addresses.
+pub(super) enum BoundAt {
+    /// A wildcard address.
     Everywhere,
-    /// At these alone; none of them is unspecified.
+    /// Only these specific addresses.
     Addresses(BTreeSet<IpAddr>),
 }
 
-/// Where servers of this host have a port: root's processes, and whoever was let have a port that not everybody may bind.
-/// Others could take a service's clients away with it.
-pub(super) fn served_at(protocol: PortProtocol, port: u16) -> ServedAt {
-    let is_privileged = port < first_free_port();
+/// Returns where trusted servers have bound a port: processes of root, and any process if the port is privileged. Other
+/// processes are ignored, because they could otherwise steal a service's clients.
+pub(super) fn bound_at(protocol: PortProtocol, port: u16) -> BoundAt {
+    let is_privileged = port < first_unprivileged_port();
     let sockets = sockets_with(protocol, port);
-    let served = sockets.iter().filter(|socket| is_privileged || socket.user == "0");
-    let addresses: BTreeSet<IpAddr> = served.filter_map(|socket| listed_address(&socket.address)).collect();
-    if addresses.iter().any(IpAddr::is_unspecified) { ServedAt::Everywhere } else { ServedAt::Addresses(addresses) }
+    let trusted = sockets.iter().filter(|socket| is_privileged || socket.user == "0");
+    let addresses: BTreeSet<IpAddr> = trusted.filter_map(|socket| parse_proc_address(&socket.address)).collect();
+    if addresses.iter().any(IpAddr::is_unspecified) { BoundAt::Everywhere } else { BoundAt::Addresses(addresses) }
 }
 
-/// The first port that any process may bind.
-fn first_free_port() -> u16 {
-    const USUALLY: u16 = 1024;
-    let told = fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start");
-    told.ok().and_then(|told| told.trim().parse().ok()).unwrap_or(USUALLY)
+/// Returns the lowest port that any process may bind.
+fn first_unprivileged_port() -> u16 {
+    const DEFAULT: u16 = 1024;
+    let setting = fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start");
+    setting.ok().and_then(|setting| setting.trim().parse().ok()).unwrap_or(DEFAULT)
 }
 
-/// An address as the kernel's tables of sockets have it: words of 32 bits in the host's order, each in hexadecimal.
-fn listed_address(listed: &str) -> Option<IpAddr> {
-    let word = |place: usize| u32::from_str_radix(listed.get(place * 8..place * 8 + 8)?, 16).ok().map(u32::to_ne_bytes);
+/// Parses an address from a `/proc/net` socket table: 32-bit words in host byte order, in hexadecimal.
+fn parse_proc_address(listed: &str) -> Option<IpAddr> {
+    let word = |index: usize| u32::from_str_radix(listed.get(index * 8..index * 8 + 8)?, 16).ok().map(u32::to_ne_bytes);
     match listed.len() {
         8 => Some(IpAddr::from(word(0)?)),
         32 => {
@@ -173,19 +175,19 @@ fn listed_address(listed: &str) -> Option<IpAddr> {
     }
 }
 
-/// A socket as the kernel lists it.
+/// A row of a `/proc/net` socket table.
 struct FoundSocket {
     address: String,
     user: String,
     inode: String,
 }
 
-/// The inode of a socket that listens on, or is bound to, a port.
+/// Returns the inode of a socket that listens on, or is bound to, a port.
 fn socket_with(protocol: PortProtocol, port: u16) -> Option<String> {
     sockets_with(protocol, port).into_iter().next().map(|socket| socket.inode)
 }
 
-/// Sockets that listen on, or are bound to, a port.
+/// Returns the sockets that listen on, or are bound to, a port.
 fn sockets_with(protocol: PortProtocol, port: u16) -> Vec<FoundSocket> {
     // TCP sockets that listen, and UDP sockets without a peer.
     const LISTENING: &str = "0A";
@@ -197,14 +199,14 @@ fn sockets_with(protocol: PortProtocol, port: u16) -> Vec<FoundSocket> {
     let suffix = format!(":{port:04X}");
     let mut found = Vec::new();
     for table in tables {
-        // A kernel without IPv6 has no table of it.
+        // A kernel without IPv6 has no IPv6 table.
         let listing = fs::read_to_string(format!("/proc/thread-self/net/{table}")).unwrap_or_default();
         found.extend(listing.lines().skip(1).filter_map(|line| {
             let fields: Vec<&str> = line.split_whitespace().collect();
             let address = fields.get(1)?.strip_suffix(&suffix)?;
             let state = if protocol == PortProtocol::Udp { WITHOUT_PEER } else { LISTENING };
             let holds = fields.get(3) == Some(&state);
-            let field = |place: usize| fields.get(place).map(|field| (*field).to_owned());
+            let field = |index: usize| fields.get(index).map(|field| (*field).to_owned());
             let found = || Some(FoundSocket { address: address.to_owned(), user: field(7)?, inode: field(9)? });
             if holds { found() } else { None }
         }));

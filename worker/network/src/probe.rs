@@ -1,19 +1,19 @@
-//! Asks other hosts again and again whether they can be reached on the data path and how long packets to them may be, and
-//! answers those who ask.
+//! Probes other hosts periodically for data path reachability and path MTU, and replies to their probes.
 //!
-//! Probes are frames on the routing mesh's network: they go through the tunnel as connections to tasks do, and past every
-//! filter of the hosts. `frame` knows their form, `pulse` counts who answered, `path_mtu` finds how long packets may be, `sums`
-//! whether their checksums arrive right, `streams` whether TCP passes, `detours` whether another port does; here is the actor
-//! that owns the sockets and the time, and tells the kernel what paths take and how their faults are got round.
-//! Leaves what follows from silence to the worker core. Invariant: while there are hosts to ask, the sockets are
-//! open, or are tried again.
+//! Probes are Ethernet frames on the ingress network. They use the same VXLAN tunnel as connections to tasks and bypass
+//! the hosts' firewalls. `frame` defines their format, `liveness` tracks replies, `path_mtu` discovers path MTUs,
+//! `checksum_probe` detects broken checksum offload, `tcp_probe` checks that TCP passes, and `fallback_port` tries the
+//! fallback port. This file holds the actor that owns the sockets and the timer, and applies path MTUs and workarounds.
+//!
+//! The worker core decides what to do about unreachable hosts. Invariant: while there are hosts to probe, the sockets
+//! are open or opening them is being retried.
 
-mod detours;
+mod checksum_probe;
+mod fallback_port;
 mod frame;
+mod liveness;
 mod path_mtu;
-mod pulse;
-mod streams;
-mod sums;
+mod tcp_probe;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -27,138 +27,143 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use crate::limits::{DETOURS_EVERY, PROBE_FRAMES_A_TURN, PROBE_PERIOD, PROBE_REOPEN, STREAMS_EVERY, SUMS_EVERY};
-use crate::{FrameSocket, MacAddress, Networks, PathSocket, ProbeSockets, SpareSocket, SumSocket, Way, Workarounds};
-use detours::Detours;
+use crate::limits::{
+    CHECKSUM_PROBE_INTERVAL_TICKS, FALLBACK_PROBE_INTERVAL_TICKS, PROBE_FRAMES_PER_ITERATION, PROBE_PERIOD,
+    PROBE_REOPEN, TCP_PROBE_INTERVAL_TICKS,
+};
+use crate::{
+    ChecksumSocket, FallbackSocket, Fallbacks, FrameSocket, MacAddress, Networks, PathSocket, ProbePort, ProbeSockets,
+};
+use checksum_probe::ChecksumProbes;
+use fallback_port::FallbackPorts;
 use frame::{Frame, FrameKind};
+use liveness::Liveness;
 use path_mtu::{Destination, PathMtus, PathStep};
-use pulse::Pulse;
-use streams::Streams;
-use sums::Sums;
+use tcp_probe::TcpProbes;
 
-/// The prober of this host, from outside.
+/// The handle to this host's prober.
 #[derive(Debug)]
 pub struct Prober {
-    wish: watch::Sender<Wish>,
+    targets: watch::Sender<ProbeTargets>,
 }
 
-/// Whom to probe, over which network; without one, nobody is answered either.
+/// The hosts to probe and the network to use. Without a network, incoming probes are not answered either.
 #[derive(Debug, Clone, Default)]
-struct Wish {
+struct ProbeTargets {
     network: Option<NetworkId>,
     hosts: BTreeMap<NodeId, ProbedHost>,
-    /// How often this host's address has changed: the sockets know it.
-    moves: u32,
+    /// Counts changes of this host's address, each of which requires reopening the sockets.
+    address_changes: u32,
 }
 
 #[derive(Debug)]
 struct Actor<I> {
     networks: Networks,
-    wish: watch::Receiver<Wish>,
+    targets: watch::Receiver<ProbeTargets>,
     inputs: mpsc::Sender<I>,
     sockets: Option<Sockets>,
-    moves: u32,
-    /// When sockets may be opened next.
+    address_changes: u32,
+    /// The earliest time of the next attempt to open the sockets.
     opens_at: Instant,
-    pulse: Pulse,
+    liveness: Liveness,
     path_mtus: PathMtus,
-    sums: Sums,
-    detours: Detours,
-    /// What the kernel was told.
-    workarounds: Workarounds,
-    /// Hosts that answer nothing in the tunnel of encrypted networks, by the tunnel's own word.
-    unheard: watch::Receiver<BTreeSet<IpAddr>>,
-    /// A filter of this host drops what comes out of that tunnel.
-    filtered: watch::Receiver<bool>,
-    /// Published ports that are others' here.
-    taken: watch::Receiver<BTreeSet<String>>,
-    beats: u64,
-    told: PathFaults,
+    checksums: ChecksumProbes,
+    fallback_ports: FallbackPorts,
+    /// The workarounds that are applied in the kernel.
+    fallbacks: Fallbacks,
+    /// The hosts that the WireGuard tunnel reports as unreachable.
+    tunnel_unreachable: watch::Receiver<BTreeSet<IpAddr>>,
+    /// Whether the host firewall drops packets that arrive through that tunnel.
+    tunnel_blocked: watch::Receiver<bool>,
+    /// The published ports that other processes use on this host.
+    port_conflicts: watch::Receiver<BTreeSet<String>>,
+    ticks: u64,
+    reported: PathFaults,
 }
 
-/// The doors to one network.
+/// The probe sockets of one network.
 #[derive(Debug)]
 struct Sockets {
     network: NetworkId,
     frames: AsyncFd<FrameSocket>,
     path: PathSocket,
-    sums: Option<AsyncFd<SumSocket>>,
-    streams: Option<Streams>,
-    spare: Option<AsyncFd<SpareSocket>>,
+    checksum: Option<AsyncFd<ChecksumSocket>>,
+    tcp: Option<TcpProbes>,
+    fallback: Option<AsyncFd<FallbackSocket>>,
 }
 
 impl Prober {
-    /// Starts the actor; it ends when the handle or the receiver of `inputs` is gone.
+    /// Starts the actor. It stops when the handle or the receiver of `inputs` is dropped.
     pub fn spawn<I: From<PathFaults> + Send + 'static>(networks: Networks, inputs: mpsc::Sender<I>) -> Self {
-        let (wish, wishes) = watch::channel(Wish::default());
+        let (targets, receiver) = watch::channel(ProbeTargets::default());
         let token = rand::rng().next_u64();
         let actor = Actor {
-            unheard: networks.unheard(),
-            filtered: networks.filtered(),
-            taken: networks.taken_ports(),
+            tunnel_unreachable: networks.unreachable_peers(),
+            tunnel_blocked: networks.tunnel_blocked(),
+            port_conflicts: networks.port_conflicts(),
             networks,
-            wish: wishes,
+            targets: receiver,
             inputs,
             sockets: None,
-            moves: 0,
+            address_changes: 0,
             opens_at: Instant::now(),
-            pulse: Pulse::new(token),
+            liveness: Liveness::new(token),
             path_mtus: PathMtus::new(token),
-            sums: Sums::new(token),
-            detours: Detours::new(token),
-            workarounds: Workarounds::default(),
-            beats: 0,
-            told: PathFaults::default(),
+            checksums: ChecksumProbes::new(token),
+            fallback_ports: FallbackPorts::new(token),
+            fallbacks: Fallbacks::default(),
+            ticks: 0,
+            reported: PathFaults::default(),
         };
         tokio::spawn(actor.run());
-        Self { wish }
+        Self { targets }
     }
 
-    /// Probes these hosts over a network from now on, and no others; without one, nobody is answered either.
+    /// Sets the hosts to probe and the network to use. Without a network, incoming probes are not answered either.
     pub fn set(&self, network: Option<NetworkId>, hosts: BTreeMap<NodeId, ProbedHost>) {
-        self.wish.send_modify(|wish| (wish.network, wish.hosts) = (network, hosts));
+        self.targets.send_modify(|targets| (targets.network, targets.hosts) = (network, hosts));
     }
 
-    /// This host's address has changed.
-    pub fn moved(&self) {
-        self.wish.send_modify(|wish| wish.moves += 1);
+    /// Notifies the prober that this host's address has changed.
+    pub fn address_changed(&self) {
+        self.targets.send_modify(|targets| targets.address_changes += 1);
     }
 }
 
 impl<I: From<PathFaults>> Actor<I> {
     async fn run(mut self) {
-        let mut beat = interval(PROBE_PERIOD);
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticker = interval(PROBE_PERIOD);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let frames = self.sockets.as_ref().map(|sockets| &sockets.frames);
-            let sums = self.sockets.as_ref().and_then(|sockets| sockets.sums.as_ref());
-            let spare = self.sockets.as_ref().and_then(|sockets| sockets.spare.as_ref());
+            let checksum = self.sockets.as_ref().and_then(|sockets| sockets.checksum.as_ref());
+            let fallback = self.sockets.as_ref().and_then(|sockets| sockets.fallback.as_ref());
             tokio::select! {
-                changed = self.wish.changed() => match changed {
+                changed = self.targets.changed() => match changed {
                     Ok(()) => {
-                        self.take_wish();
-                        self.work_around().await;
+                        self.update_targets();
+                        self.apply_fallbacks().await;
                     }
                     Err(_) => return,
                 },
-                Ok(()) = self.unheard.changed() => {}
-                Ok(()) = self.filtered.changed() => {}
-                Ok(()) = self.taken.changed() => {}
-                _ = beat.tick(), if self.has_work() => {
-                    self.beat().await;
-                    self.try_ways().await;
+                Ok(()) = self.tunnel_unreachable.changed() => {}
+                Ok(()) = self.tunnel_blocked.changed() => {}
+                Ok(()) = self.port_conflicts.changed() => {}
+                _ = ticker.tick(), if self.has_work() => {
+                    self.tick().await;
+                    self.probe_fallback_ports().await;
                 }
-                received = next_frames(spare, SpareSocket::receive) => {
+                received = next_frames(fallback, FallbackSocket::receive) => {
                     for (frame, from) in received.unwrap_or_default() {
-                        self.take_way(frame, Way::Spare, |host| host.host == from);
+                        self.handle_port_probe(frame, ProbePort::Fallback, |host| host.host == from);
                     }
                 }
-                received = next_frames(frames, FrameSocket::receive) => self.take(received),
-                received = next_frames(sums, SumSocket::receive) => self.take_summed(received),
+                received = next_frames(frames, FrameSocket::receive) => self.handle_frames(received),
+                received = next_frames(checksum, ChecksumSocket::receive) => self.handle_checksum_probes(received),
             }
             let faults = self.faults();
-            if faults != self.told {
-                self.told.clone_from(&faults);
+            if faults != self.reported {
+                self.reported.clone_from(&faults);
                 if self.inputs.send(faults.into()).await.is_err() {
                     return;
                 }
@@ -167,152 +172,161 @@ impl<I: From<PathFaults>> Actor<I> {
     }
 
     fn faults(&self) -> PathFaults {
-        let streams = self.sockets.as_ref().and_then(|sockets| sockets.streams.as_ref());
+        let tcp = self.sockets.as_ref().and_then(|sockets| sockets.tcp.as_ref());
         PathFaults {
-            silent: self.pulse.silent(),
-            narrow: self.path_mtus.narrow(),
-            garbled: self.sums.garbled(),
-            stalled: streams.map(Streams::stalled).unwrap_or_default(),
-            unsealed: self.unsealed(),
-            detoured: self.detoured(),
-            sums_itself: self.workarounds.sums_itself,
-            filtered: *self.filtered.borrow(),
-            taken: self.taken.borrow().clone(),
+            unreachable: self.liveness.unreachable_nodes(),
+            low_mtu: self.path_mtus.low_mtu_nodes(),
+            bad_checksum: self.checksums.bad_checksum_nodes(),
+            tcp_black_hole: tcp.map(TcpProbes::black_holed_nodes).unwrap_or_default(),
+            tunnel_unreachable: self.tunnel_unreachable_nodes(),
+            on_fallback_port: self.nodes_on_fallback_port(),
+            software_checksums: self.fallbacks.software_checksums,
+            tunnel_filtered: *self.tunnel_blocked.borrow(),
+            ports_in_use: self.port_conflicts.borrow().clone(),
         }
     }
 
-    /// Those that are watched: of others it is not known whether it helps.
-    fn detoured(&self) -> BTreeSet<NodeId> {
-        let wish = self.wish.borrow();
-        let taken: BTreeSet<IpAddr> = self.detours.taken().collect();
-        let is_taken = |host: &ProbedHost| host.watched && taken.contains(&host.host);
-        wish.hosts.iter().filter(|(_, host)| is_taken(host)).map(|(node, _)| *node).collect()
+    /// Returns the watched nodes that use the fallback port. For other nodes it is not known whether it helps.
+    fn nodes_on_fallback_port(&self) -> BTreeSet<NodeId> {
+        let targets = self.targets.borrow();
+        let active: BTreeSet<IpAddr> = self.fallback_ports.active().collect();
+        let uses_fallback = |host: &ProbedHost| host.watched && active.contains(&host.host);
+        targets.hosts.iter().filter(|(_, host)| uses_fallback(host)).map(|(node, _)| *node).collect()
     }
 
-    fn unsealed(&self) -> BTreeSet<NodeId> {
-        let (wish, unheard) = (self.wish.borrow(), self.unheard.borrow());
-        wish.hosts.iter().filter(|(_, host)| unheard.contains(&host.host)).map(|(node, _)| *node).collect()
+    fn tunnel_unreachable_nodes(&self) -> BTreeSet<NodeId> {
+        let (targets, unreachable) = (self.targets.borrow(), self.tunnel_unreachable.borrow());
+        targets.hosts.iter().filter(|(_, host)| unreachable.contains(&host.host)).map(|(node, _)| *node).collect()
     }
 
-    /// Whether there is anybody to ask, or a network of which the sockets are not open.
+    /// Returns whether there are hosts to probe or sockets to open.
     fn has_work(&self) -> bool {
-        !self.pulse.is_idle() || (self.sockets.is_none() && self.wish.borrow().network.is_some())
+        !self.liveness.is_idle() || (self.sockets.is_none() && self.targets.borrow().network.is_some())
     }
 
-    fn take_wish(&mut self) {
-        let Wish { network, hosts, moves } = self.wish.borrow_and_update().clone();
-        let has_moved = std::mem::replace(&mut self.moves, moves) != moves;
+    fn update_targets(&mut self) {
+        let ProbeTargets { network, hosts, address_changes } = self.targets.borrow_and_update().clone();
+        let has_moved = std::mem::replace(&mut self.address_changes, address_changes) != address_changes;
         if has_moved || self.sockets.as_ref().is_some_and(|sockets| Some(sockets.network) != network) {
             self.sockets = None;
         }
-        self.pulse.set_hosts(watched(&hosts).map(|(node, address)| (node, MacAddress::of(address))).collect());
-        self.sums.set_hosts(watched(&hosts));
-        self.detours.set_hosts(hosts.values().map(|host| host.host).collect());
-        let destination = |host: &ProbedHost| Destination { host: host.host, mac: MacAddress::of(host.address) };
+        self.liveness.set_hosts(watched(&hosts).map(|(node, address)| (node, MacAddress::from_ip(address))).collect());
+        self.checksums.set_hosts(watched(&hosts));
+        self.fallback_ports.set_hosts(hosts.values().map(|host| host.host).collect());
+        let destination = |host: &ProbedHost| Destination { host: host.host, mac: MacAddress::from_ip(host.address) };
         self.path_mtus.set_hosts(hosts.iter().map(|(node, host)| (*node, destination(host))));
     }
 
-    async fn beat(&mut self) {
+    async fn tick(&mut self) {
         self.open().await;
-        let Some(Sockets { frames, path, sums, streams, .. }) = &mut self.sockets else { return };
-        // What could not be sent is not answered.
-        for (to, frame) in self.pulse.beat(Instant::now().into_std()) {
+        let Some(Sockets { frames, path, checksum, tcp, .. }) = &mut self.sockets else { return };
+        // A probe that could not be sent counts as unanswered.
+        for (to, frame) in self.liveness.tick(Instant::now().into_std()) {
             if let Err(error) = frames.get_ref().send(to, &frame.encode()) {
-                tracing::trace!(%to, %error, "a probe was not sent");
+                tracing::trace!(%to, %error, "failed to send a probe");
                 if is_gone(&error) {
                     self.sockets = None;
                     return;
                 }
             }
         }
-        for step in self.path_mtus.beat() {
+        for step in self.path_mtus.tick() {
             let done = match step {
-                PathStep::Ask { to, frame, length } => path.send((to.host, to.mac), &frame.encode(), length),
-                PathStep::Limit { node, host, mtu, is_new } => {
+                PathStep::Probe { to, frame, length } => path.send((to.host, to.mac), &frame.encode(), length),
+                PathStep::SetMtu { node, host, mtu, is_new } => {
                     if is_new {
-                        tracing::info!(%host, mtu, "the path to a host takes shorter packets than the link");
+                        tracing::info!(%host, mtu, "the path MTU to a host is lower than the interface MTU");
                     }
-                    path.limit_node(node, host, mtu)
+                    path.set_node_path_mtu(node, host, mtu)
                 }
             };
             if let Err(error) = done {
-                tracing::trace!(?step, %error, "a path's limit can't be looked for, or told");
+                tracing::trace!(?step, %error, "failed to probe or set a path MTU");
             }
         }
-        self.beats += 1;
-        if let Some(streams) = streams.as_mut().filter(|_| self.beats.is_multiple_of(STREAMS_EVERY)) {
-            streams.round(&watched(&self.wish.borrow().hosts).collect());
+        self.ticks += 1;
+        if let Some(tcp) = tcp.as_mut().filter(|_| self.ticks.is_multiple_of(TCP_PROBE_INTERVAL_TICKS)) {
+            tcp.round(&watched(&self.targets.borrow().hosts).collect());
         }
-        let Some(sums) = sums.as_ref().filter(|_| self.beats.is_multiple_of(SUMS_EVERY)) else { return };
-        for (to, frame, is_summed) in self.sums.round() {
-            if let Err(error) = sums.get_ref().send(sums.get_ref().of_host(to), &frame.encode(), is_summed) {
-                tracing::trace!(%to, is_summed, %error, "a probe was not sent");
-            }
-        }
-    }
-
-    async fn try_ways(&mut self) {
-        if !self.beats.is_multiple_of(DETOURS_EVERY) || self.sockets.is_none() {
+        let Some(checksum) = checksum.as_ref().filter(|_| self.ticks.is_multiple_of(CHECKSUM_PROBE_INTERVAL_TICKS))
+        else {
             return;
-        }
-        for node in self.pulse.silent() {
-            let host = self.wish.borrow().hosts.get(&node).map(|host| host.host);
-            host.into_iter().for_each(|host| self.detours.doubt(host));
-        }
-        for (host, way, frame) in self.detours.round() {
-            self.send_way(host, way, frame);
-        }
-        self.work_around().await;
-    }
-
-    /// By the usual way it goes to each node at that address: it is not known which of them is there.
-    fn send_way(&self, host: IpAddr, way: Way, frame: Frame) {
-        let Some(Sockets { spare: Some(socket), .. }) = &self.sockets else { return };
-        let wish = self.wish.borrow();
-        let nodes = wish.hosts.values().filter(|node| node.host == host);
-        for node in nodes.take(if way == Way::Usual { usize::MAX } else { 1 }) {
-            if let Err(error) = socket.get_ref().send((host, MacAddress::of(node.address)), way, &frame.encode()) {
-                tracing::trace!(%host, ?way, %error, "a probe was not sent");
-            }
-        }
-    }
-
-    /// Strangers are not answered, nor is this host, which asks for a node that it was before.
-    fn take_way(&mut self, frame: Frame, way: Way, is_sender: impl Fn(&ProbedHost) -> bool) {
-        let sender = self.wish.borrow().hosts.values().find(|host| is_sender(host)).map(|host| host.host);
-        let Some(host) = sender else { return };
-        if frame.kind == FrameKind::AnswerWay {
-            return self.detours.answered(host, way, &frame);
-        }
-        if self.detours.is_own(&frame) {
-            return;
-        }
-        if way == Way::Spare {
-            self.detours.doubt(host);
-        }
-        self.send_way(host, way, Frame { kind: FrameKind::AnswerWay, ..frame });
-    }
-
-    /// Has the kernel get round what was found. A card that wrote wrong checksums is not tried again: that would lose packets.
-    async fn work_around(&mut self) {
-        let wished = Workarounds {
-            detours_to: self.detours.taken().collect(),
-            detours_from: self.detours.heard().collect(),
-            sums_itself: self.workarounds.sums_itself || !self.sums.garbled().is_empty(),
         };
-        if wished == self.workarounds {
-            return;
-        }
-        tracing::info!(?wished, "faults of the ways to other hosts are got round");
-        match self.networks.work_around(wished.clone()).await {
-            Ok(()) => self.workarounds = wished,
-            Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "a fault can't be got round"),
+        for (to, frame, with_checksum) in self.checksums.round() {
+            if let Err(error) =
+                checksum.get_ref().send(checksum.get_ref().peer_addr(to), &frame.encode(), with_checksum)
+            {
+                tracing::trace!(%to, with_checksum, %error, "failed to send a probe");
+            }
         }
     }
 
-    /// Opens the sockets where there are none: the network may not stand yet, or was made anew.
+    async fn probe_fallback_ports(&mut self) {
+        if !self.ticks.is_multiple_of(FALLBACK_PROBE_INTERVAL_TICKS) || self.sockets.is_none() {
+            return;
+        }
+        for node in self.liveness.unreachable_nodes() {
+            let host = self.targets.borrow().hosts.get(&node).map(|host| host.host);
+            host.into_iter().for_each(|host| self.fallback_ports.suspect(host));
+        }
+        for (host, port, frame) in self.fallback_ports.round() {
+            self.send_port_probe(host, port, frame);
+        }
+        self.apply_fallbacks().await;
+    }
+
+    /// Sends a port probe. On the standard port it goes to every node at that address, because it is not known which
+    /// one is there.
+    fn send_port_probe(&self, host: IpAddr, port: ProbePort, frame: Frame) {
+        let Some(Sockets { fallback: Some(socket), .. }) = &self.sockets else { return };
+        let targets = self.targets.borrow();
+        let nodes = targets.hosts.values().filter(|node| node.host == host);
+        for node in nodes.take(if port == ProbePort::Standard { usize::MAX } else { 1 }) {
+            if let Err(error) = socket.get_ref().send((host, MacAddress::from_ip(node.address)), port, &frame.encode())
+            {
+                tracing::trace!(%host, ?port, %error, "failed to send a probe");
+            }
+        }
+    }
+
+    /// Handles a port probe or its reply. Ignores unknown hosts, and this host's own probes to a node ID that it had
+    /// before.
+    fn handle_port_probe(&mut self, frame: Frame, port: ProbePort, is_sender: impl Fn(&ProbedHost) -> bool) {
+        let sender = self.targets.borrow().hosts.values().find(|host| is_sender(host)).map(|host| host.host);
+        let Some(host) = sender else { return };
+        if frame.kind == FrameKind::PortReply {
+            return self.fallback_ports.on_reply(host, port, &frame);
+        }
+        if self.fallback_ports.is_own(&frame) {
+            return;
+        }
+        if port == ProbePort::Fallback {
+            self.fallback_ports.suspect(host);
+        }
+        self.send_port_probe(host, port, Frame { kind: FrameKind::PortReply, ..frame });
+    }
+
+    /// Applies the workarounds for the detected faults. Checksum offload is never re-enabled once it has failed,
+    /// because trying it would lose packets.
+    async fn apply_fallbacks(&mut self) {
+        let desired = Fallbacks {
+            fallback_port_to: self.fallback_ports.active().collect(),
+            fallback_port_from: self.fallback_ports.accepted().collect(),
+            software_checksums: self.fallbacks.software_checksums || !self.checksums.bad_checksum_nodes().is_empty(),
+        };
+        if desired == self.fallbacks {
+            return;
+        }
+        tracing::info!(?desired, "applying workarounds for faulty paths to other hosts");
+        match self.networks.set_fallbacks(desired.clone()).await {
+            Ok(()) => self.fallbacks = desired,
+            Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "failed to apply a path workaround"),
+        }
+    }
+
+    /// Opens the sockets if they are closed. The network may not exist yet or may have been recreated.
     async fn open(&mut self) {
-        let Some(network) = self.wish.borrow().network else { return };
+        let Some(network) = self.targets.borrow().network else { return };
         if self.sockets.is_some() || Instant::now() < self.opens_at {
             return;
         }
@@ -323,59 +337,61 @@ impl<I: From<PathFaults>> Actor<I> {
                     self.path_mtus.set_link_mtu(sockets.path.link_mtu());
                     self.sockets = Some(sockets);
                 }
-                Err(error) => tracing::warn!(%error, "hosts can't be probed"),
+                Err(error) => tracing::warn!(%error, "failed to set up the probe sockets"),
             },
             Err(error) => {
-                tracing::debug!(%network, error = &error as &dyn std::error::Error, "hosts can't be probed yet");
+                tracing::debug!(%network, error = &error as &dyn std::error::Error, "cannot open the probe sockets yet");
             }
         }
     }
 
-    /// Takes frames that wait, some at a time so that a flood of them delays nothing else for long.
-    fn take(&mut self, received: io::Result<Vec<(Frame, MacAddress)>>) {
+    /// Handles a batch of received frames. Batches are bounded so that a flood cannot starve other work.
+    fn handle_frames(&mut self, received: io::Result<Vec<(Frame, MacAddress)>>) {
         let frames = match received {
             Ok(frames) => frames,
             Err(error) => {
-                tracing::debug!(%error, "the probes' link can't be read");
+                tracing::debug!(%error, "failed to read from the probe socket");
                 self.sockets = None;
                 return;
             }
         };
         for (frame, from) in frames {
             let kind = match frame.kind {
-                FrameKind::Ask => FrameKind::Answer,
-                FrameKind::AskLength => FrameKind::AnswerLength,
-                FrameKind::Answer => {
-                    self.pulse.answered(from, &frame);
+                FrameKind::Ping => FrameKind::Pong,
+                FrameKind::MtuProbe => FrameKind::MtuReply,
+                FrameKind::Pong => {
+                    self.liveness.on_reply(from, &frame);
                     continue;
                 }
-                FrameKind::AnswerLength => {
-                    self.path_mtus.answered(from, &frame);
+                FrameKind::MtuReply => {
+                    self.path_mtus.on_reply(from, &frame);
                     continue;
                 }
-                FrameKind::AskWay | FrameKind::AnswerWay => {
-                    self.take_way(frame, Way::Usual, |host| MacAddress::of(host.address) == from);
+                FrameKind::PortProbe | FrameKind::PortReply => {
+                    self.handle_port_probe(frame, ProbePort::Standard, |host| {
+                        MacAddress::from_ip(host.address) == from
+                    });
                     continue;
                 }
             };
             let Some(Sockets { frames: socket, .. }) = &self.sockets else { return };
             if let Err(error) = socket.get_ref().send(from, &Frame { kind, ..frame }.encode()) {
-                tracing::trace!(%from, %error, "an answer to a probe was not sent");
+                tracing::trace!(%from, %error, "failed to send a probe reply");
             }
         }
     }
 
-    /// The same with datagrams. Answers bear no checksum: each host tries its own card.
-    fn take_summed(&mut self, received: io::Result<Vec<(Frame, SocketAddr)>>) {
-        let Some(Sockets { sums: Some(socket), .. }) = &self.sockets else { return };
-        // An error is that of a datagram sent before, and is told once.
+    /// Handles a batch of checksum probes. Replies have no checksum, so each host tests only its own NIC.
+    fn handle_checksum_probes(&mut self, received: io::Result<Vec<(Frame, SocketAddr)>>) {
+        let Some(Sockets { checksum: Some(socket), .. }) = &self.sockets else { return };
+        // An error belongs to an earlier datagram and is reported only once.
         for (frame, from) in received.unwrap_or_default() {
-            if frame.kind == FrameKind::Answer {
-                self.sums.answered(from.ip(), &frame);
+            if frame.kind == FrameKind::Pong {
+                self.checksums.on_reply(from.ip(), &frame);
             } else if let Err(error) =
-                socket.get_ref().send(from, &Frame { kind: FrameKind::Answer, ..frame }.encode(), false)
+                socket.get_ref().send(from, &Frame { kind: FrameKind::Pong, ..frame }.encode(), false)
             {
-                tracing::trace!(%from, %error, "an answer to a probe was not sent");
+                tracing::trace!(%from, %error, "failed to send a probe reply");
             }
         }
     }
@@ -383,31 +399,32 @@ impl<I: From<PathFaults>> Actor<I> {
 
 impl Sockets {
     fn watch(network: NetworkId, opened: ProbeSockets) -> io::Result<Self> {
-        let ProbeSockets { frames, path, sums, streams, spare } = opened;
-        let spare = spare.map(SpareSocket::watched).transpose()?;
-        let streams = streams.map(Streams::spawn).transpose()?;
+        let ProbeSockets { frames, path, checksum, tcp, fallback } = opened;
+        let fallback = fallback.map(FallbackSocket::into_async).transpose()?;
+        let tcp = tcp.map(TcpProbes::spawn).transpose()?;
         Ok(Self {
             network,
-            frames: frames.watched()?,
+            frames: frames.into_async()?,
             path,
-            sums: sums.map(SumSocket::watched).transpose()?,
-            streams,
-            spare,
+            checksum: checksum.map(ChecksumSocket::into_async).transpose()?,
+            tcp,
+            fallback,
         })
     }
 }
 
-/// The hosts that are asked all the time, by their addresses on the network.
+/// Returns the hosts that are probed continuously, with their overlay addresses.
 fn watched(hosts: &BTreeMap<NodeId, ProbedHost>) -> impl Iterator<Item = (NodeId, IpAddr)> {
     hosts.iter().filter(|(_, host)| host.watched).map(|(node, host)| (*node, host.address))
 }
 
-/// Whether a socket's link is gone. Whichever call comes first hears of it, and only that one.
+/// Returns whether the error means that the socket's interface is gone. Only the first call afterwards gets this error.
 fn is_gone(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(ENETDOWN | ENODEV | ENXIO))
 }
 
-/// Waits for packets, and gives the frames among them; for ever without a socket. `receive` takes the next, and says who sent it.
+/// Waits for packets and returns the valid frames with their senders. Never returns if there is no socket. `receive`
+/// reads one packet.
 async fn next_frames<S: AsRawFd, A>(
     socket: Option<&AsyncFd<S>>,
     receive: impl Fn(&S, &mut [u8]) -> io::Result<(usize, A)>,
@@ -416,7 +433,7 @@ async fn next_frames<S: AsRawFd, A>(
     let mut ready = socket.readable().await?;
     let mut frames = Vec::new();
     let mut buffer = [0; frame::SIZE];
-    for _ in 0..PROBE_FRAMES_A_TURN {
+    for _ in 0..PROBE_FRAMES_PER_ITERATION {
         match receive(socket.get_ref(), &mut buffer) {
             Ok((size, from)) => {
                 frames.extend(Frame::decode(buffer.get(..size).unwrap_or_default()).map(|frame| (frame, from)));

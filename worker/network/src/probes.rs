@@ -1,4 +1,4 @@
-//! The sockets by which hosts probe each other on a network, and what is done about what they find.
+//! The sockets with which hosts probe each other on a network, and the workarounds that the probes can trigger.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -7,43 +7,40 @@ use std::net::IpAddr;
 use shoal_proto::model::NodeId;
 
 use super::limits::{TUNNEL_OVERHEAD_V4, TUNNEL_OVERHEAD_V6};
-use super::plan::TunnelPlace;
-use super::{FrameSocket, PathSocket, SpareSocket, SumSocket};
+use super::plan::TunnelDevice;
+use super::{ChecksumSocket, FallbackSocket, FrameSocket, PathSocket};
 
-/// Of no use once the network is made anew.
+/// The probe sockets of one network. They must be reopened if the network is recreated.
 #[derive(Debug)]
 pub struct ProbeSockets {
-    /// For frames on the network's bridge, past every filter.
+    /// Sends frames on the network's bridge, bypassing all firewalls.
     pub frames: FrameSocket,
-    /// For packets of any length, in the form of its tunnel.
+    /// Sends VXLAN packets of any size.
     pub path: PathSocket,
-    /// For datagrams with checksums; `None` where this host has no address of IPv4 on the network, or its port is taken.
-    pub sums: Option<SumSocket>,
-    /// For TCP at the same place.
-    pub streams: Option<std::net::TcpListener>,
-    /// For trials of the spare port; `None` where it is taken.
-    pub spare: Option<SpareSocket>,
+    /// Sends datagrams with checksums. `None` if this host has no IPv4 address on the network or the port is in use.
+    pub checksum: Option<ChecksumSocket>,
+    /// Listens for TCP probes on the same address and port.
+    pub tcp: Option<std::net::TcpListener>,
+    /// Probes the fallback port. `None` if that port is in use.
+    pub fallback: Option<FallbackSocket>,
 }
 
-/// How packets of networks that are not encrypted get round faults of their way.
+/// The workarounds that unencrypted networks use for faulty paths.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Workarounds {
-    /// Hosts to which they take the spare port.
-    pub detours_to: BTreeSet<IpAddr>,
-    /// Hosts from which they may.
-    pub detours_from: BTreeSet<IpAddr>,
-    /// No checksum is left to the network card.
-    pub sums_itself: bool,
+pub struct Fallbacks {
+    /// The hosts to which packets are sent on the fallback port.
+    pub fallback_port_to: BTreeSet<IpAddr>,
+    /// The hosts from which packets are accepted on the fallback port.
+    pub fallback_port_from: BTreeSet<IpAddr>,
+    /// Computes checksums in software instead of offloading them to the NIC.
+    pub software_checksums: bool,
 }
 
 impl PathSocket {
-    /// Has the kernel heed what the path to a node takes, also for what goes there encrypted.
-    ///
-    /// # Errors
-    /// As [`limit`](Self::limit).
-    pub fn limit_node(&self, node: NodeId, host: IpAddr, mtu: u16) -> io::Result<()> {
-        self.limit(host, mtu)?;
+    /// Sets the path MTU to a node, for both its underlay address and its WireGuard address.
+    pub fn set_node_path_mtu(&self, node: NodeId, host: IpAddr, mtu: u16) -> io::Result<()> {
+        self.set_path_mtu(host, mtu)?;
         let overhead = if host.is_ipv4() { TUNNEL_OVERHEAD_V4 } else { TUNNEL_OVERHEAD_V6 };
-        self.limit(TunnelPlace::address_of(node).into(), mtu.saturating_sub(overhead as u16))
+        self.set_path_mtu(TunnelDevice::address_of(node).into(), mtu.saturating_sub(overhead as u16))
     }
 }

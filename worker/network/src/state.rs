@@ -1,8 +1,8 @@
-//! What the kernel was told, on disk: bridge subnet, networks, one file an endpoint.
+//! Persists the applied network state: the bridge subnet, the networks, and one file per endpoint.
 //!
-//! Written before the kernel is told, so that after a crash nothing of ours is unknown. Files are replaced by renaming;
-//! they are not synced, because the kernel objects that they name do not outlive a power cut either. Leaves what to do
-//! with them to `actor`.
+//! State is written before the kernel is changed, so no kernel object is unaccounted for after a crash. Files are
+//! replaced atomically but not synced, because the kernel objects that they describe do not survive a power loss
+//! either. `actor` interprets the contents.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use shoal_fs::state_file::{self, Durability};
 use shoal_proto::model::{Cidr, NetworkId};
 
-use super::plan::{EndpointPlace, PlacedLocal, PlacedNetwork};
+use super::plan::{EndpointLayout, LocalRecord, OverlayRecord};
 use super::{AttachmentNetwork, Endpoint, EndpointRequest, NetworkError, NetworkScope};
 
 /// The files of one scope.
@@ -24,40 +24,39 @@ pub(super) struct StateFiles {
     root: PathBuf,
 }
 
-/// The bridge and the networks.
+/// The persisted state of the bridge and the networks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct NetworkState {
-    /// Of the bridge for local egress.
+    /// The address and prefix of the default or gateway bridge.
     pub(super) bridge_subnet: Option<Cidr>,
-    /// Where the tunnels begin.
+    /// The source address of the tunnels.
     #[serde(default)]
     pub(super) data_path_addr: Option<IpAddr>,
     /// Overlay networks on this host.
-    pub(super) networks: BTreeMap<NetworkId, PlacedNetwork>,
-    /// Bridges of this host's own.
+    pub(super) networks: BTreeMap<NetworkId, OverlayRecord>,
+    /// Host-local networks.
     #[serde(default)]
-    pub(super) locals: BTreeMap<NetworkId, PlacedLocal>,
+    pub(super) locals: BTreeMap<NetworkId, LocalRecord>,
 }
 
-/// A container's network.
+/// The persisted state of a container's endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct PlacedEndpoint {
-    /// The wish.
+pub(super) struct EndpointRecord {
     pub(super) request: EndpointRequest,
-    /// What was answered.
+    /// The result that was returned to the caller.
     pub(super) endpoint: Endpoint,
-    /// Where it is.
-    pub(super) place: EndpointPlace,
-    /// The kernel has all of it.
+    #[serde(rename = "place")]
+    pub(super) layout: EndpointLayout,
+    /// Whether the endpoint is fully set up in the kernel.
     pub(super) complete: bool,
-    /// Follows from the directory that the file is in.
+    /// Derived from the directory that contains the file.
     #[serde(skip)]
     pub(super) scope: NetworkScope,
 }
 
-impl PlacedEndpoint {
+impl EndpointRecord {
     pub(super) fn is_on_overlay(&self) -> bool {
-        self.place.interfaces.iter().any(|one| matches!(one.network, AttachmentNetwork::Overlay(_)))
+        self.layout.interfaces.iter().any(|one| matches!(one.network, AttachmentNetwork::Overlay(_)))
     }
 }
 
@@ -73,12 +72,12 @@ impl StateFiles {
         Ok(())
     }
 
-    /// The file that a container's namespace is kept on.
+    /// Returns the mount point of a container's namespace.
     pub(super) fn namespace(&self, container: &str) -> PathBuf {
         self.namespaces().join(container)
     }
 
-    /// All files that namespaces are kept on.
+    /// Lists all namespace mount points.
     pub(super) fn namespace_files(&self) -> Result<Vec<PathBuf>, NetworkError> {
         entries(&self.namespaces())
     }
@@ -91,11 +90,11 @@ impl StateFiles {
         write(&self.root.join("network.json"), state)
     }
 
-    pub(super) fn load_endpoints(&self) -> Result<BTreeMap<String, PlacedEndpoint>, NetworkError> {
+    pub(super) fn load_endpoints(&self) -> Result<BTreeMap<String, EndpointRecord>, NetworkError> {
         let mut endpoints = BTreeMap::new();
         for path in entries(&self.endpoints())? {
             if path.extension().is_some_and(|extension| extension == "json")
-                && let Some(endpoint) = read::<PlacedEndpoint>(&path)?
+                && let Some(endpoint) = read::<EndpointRecord>(&path)?
             {
                 endpoints.insert(endpoint.request.container_id.clone(), endpoint);
             }
@@ -103,7 +102,7 @@ impl StateFiles {
         Ok(endpoints)
     }
 
-    pub(super) fn save_endpoint(&self, endpoint: &PlacedEndpoint) -> Result<(), NetworkError> {
+    pub(super) fn save_endpoint(&self, endpoint: &EndpointRecord) -> Result<(), NetworkError> {
         write(&self.endpoint(&endpoint.request.container_id), endpoint)
     }
 
@@ -111,7 +110,7 @@ impl StateFiles {
         remove(&self.endpoint(container))
     }
 
-    /// Removes everything: for leaving the swarm.
+    /// Removes all state when the node leaves the swarm.
     pub(super) fn remove_all(&self) -> Result<(), NetworkError> {
         for path in entries(&self.endpoints())? {
             remove(&path)?;

@@ -1,6 +1,6 @@
-//! Choosing the bridge's subnet and addresses on it.
+//! Chooses bridge subnets and allocates addresses in them.
 //!
-//! Pure. Leaves finding out which routes and endpoints there are to `actor`.
+//! This module does no I/O. `actor` supplies the existing routes and endpoints.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
@@ -9,39 +9,39 @@ use shoal_proto::model::Cidr;
 
 use super::AddressPool;
 
-/// Addresses of IPv6 on the bridge of every host, beside those of IPv4: a unique local prefix (RFC 4193), drawn once for
-/// Shoal, which no packet bears beyond its host.
+/// The IPv6 subnet of the gateway bridge on every host: a unique local prefix (RFC 4193), randomly generated once for
+/// Shoal. Its addresses never leave the host.
 pub(super) const BRIDGE_IPV6: Cidr =
     Cidr { address: IpAddr::V6(Ipv6Addr::new(0xfd53, 0x9b1c, 0x74e3, 0, 0, 0, 0, 0)), prefix: 64 };
 
-/// The same on the bridge of persons' containers, which stands beside.
+/// The IPv6 subnet of the default bridge for standalone containers.
 pub(super) const LOCAL_BRIDGE_IPV6: Cidr =
     Cidr { address: IpAddr::V6(Ipv6Addr::new(0xfd53, 0x9b1c, 0x74e4, 0, 0, 0, 0, 0)), prefix: 64 };
 
-/// The first subnet of `pools` that shares no address with `taken`.
+/// Returns the first subnet of `pools` that overlaps none of `taken`.
 pub(super) fn free_subnet(pools: &[AddressPool], taken: &[Cidr]) -> Option<Cidr> {
     pools.iter().find_map(|pool| {
         let mut start = pool.base.bounds().0;
         // An IPv6 pool can hold billions of subnets, so each step skips all that one taken range covers.
         loop {
-            let candidate = Cidr { address: pool.base.numbered(start)?, prefix: pool.size };
+            let candidate = Cidr { address: pool.base.address_from_bits(start)?, prefix: pool.size };
             let Some(other) = taken.iter().find(|other| candidate.overlaps(other)) else { return Some(candidate) };
             start = candidate.bounds().1.max(other.bounds().1).checked_add(1)?;
         }
     })
 }
 
-/// The bridge's own address: `subnet` itself if it has host bits, otherwise its first host address. `None` unless that is a
-/// host address in an IPv4 subnet with room for a container.
+/// Returns the bridge's own address: `subnet` itself if it has host bits, otherwise its first host address. Returns
+/// `None` unless that is a host address in an IPv4 subnet with room for a container.
 pub(super) fn gateway(subnet: Cidr) -> Option<Cidr> {
     let (lowest, highest) = subnet.bounds();
     let number = Cidr::host(subnet.address).bounds().0.max(lowest.checked_add(1)?);
     let is_usable = subnet.address.is_ipv4() && (1..=30).contains(&subnet.prefix) && number < highest;
-    Some(Cidr { address: subnet.numbered(number).filter(|_| is_usable)?, prefix: subnet.prefix })
+    Some(Cidr { address: subnet.address_from_bits(number).filter(|_| is_usable)?, prefix: subnet.prefix })
 }
 
-/// The next free address of a part of a subnet after `last`, going round. Addresses are reused late, so that packets for a
-/// former holder do not reach the new one.
+/// Returns the next free address after `last` in a range of a subnet, wrapping around. Addresses are reused as late as
+/// possible, so that packets for a previous owner do not reach the new one.
 pub(super) fn next_in_range(
     subnet: Cidr,
     range: Option<Cidr>,
@@ -49,11 +49,11 @@ pub(super) fn next_in_range(
     last: Option<IpAddr>,
 ) -> Option<IpAddr> {
     let ((lowest, highest), (first, end)) = (subnet.bounds(), range.unwrap_or(subnet).bounds());
-    // Neither the network's own nor the broadcast address.
+    // Exclude the network and broadcast addresses.
     let (first, end) = (first.max(lowest.checked_add(1)?), end.min(highest.checked_sub(1)?).checked_add(1)?);
     let start = last.map_or(first, |last| Cidr::host(last).bounds().0.saturating_add(1));
     let start = if (first..end).contains(&start) { start } else { first };
-    let free = |number: u128| subnet.numbered(number).filter(|address| !taken.contains(address));
+    let free = |number: u128| subnet.address_from_bits(number).filter(|address| !taken.contains(address));
     (start..end).chain(first..start).find_map(free)
 }
 
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_go_round_and_end() {
+    fn allocation_wraps_around_and_runs_out() {
         let subnet = cidr("172.17.0.0/29");
         let address = |last: u8| IpAddr::from([172, 17, 0, last]);
         let mut taken = BTreeSet::from([address(1)]);

@@ -1,4 +1,5 @@
-//! What came to tasks: the kernel counts it in each network namespace anyway, and is read only when somebody asks.
+//! Per-task traffic counters. The kernel already keeps them in each network namespace, and they are read only on
+//! request.
 
 use std::collections::BTreeMap;
 use std::fs::{File, read_to_string};
@@ -8,26 +9,26 @@ use std::path::{Path, PathBuf};
 use nix::sched::{CloneFlags, setns};
 use shoal_proto::model::{TaskId, TaskTraffic};
 
-use super::netlink::in_throw_away_thread;
+use super::netlink::on_temporary_thread;
 
-/// What came to these tasks, whose namespaces are kept on files. One that has gone meanwhile is left out.
+/// Reads the traffic counters of these tasks from their namespaces. Tasks that no longer exist are omitted.
 pub async fn count_traffic(namespaces: BTreeMap<TaskId, PathBuf>) -> BTreeMap<TaskId, TaskTraffic> {
     // One thread visits all of them.
-    let counting = tokio::task::spawn_blocking(move || in_throw_away_thread(|| Ok(count_all(&namespaces))));
+    let counting = tokio::task::spawn_blocking(move || on_temporary_thread(|| Ok(count_all(&namespaces))));
     match counting.await {
         Ok(Ok(counted)) => counted,
         Ok(Err(error)) => {
-            tracing::warn!(%error, "what came to the tasks can't be counted");
+            tracing::warn!(%error, "failed to read task traffic counters");
             BTreeMap::new()
         }
         Err(error) => {
-            tracing::warn!(%error, "what came to the tasks can't be counted");
+            tracing::warn!(%error, "failed to read task traffic counters");
             BTreeMap::new()
         }
     }
 }
 
-/// Of a link of the calling thread's namespace.
+/// Returns the bytes received by an interface in the calling thread's namespace.
 pub(super) fn bytes_received(link: &str) -> io::Result<u64> {
     let links = read_to_string(LINKS)?;
     let (_, received, _) = link_bytes(&links).find(|(name, ..)| *name == link).ok_or(io::ErrorKind::NotFound)?;
@@ -39,13 +40,13 @@ fn count_all(namespaces: &BTreeMap<TaskId, PathBuf>) -> BTreeMap<TaskId, TaskTra
     for (task, namespace) in namespaces {
         match count(namespace) {
             Ok(traffic) => drop(counted.insert(*task, traffic)),
-            Err(error) => tracing::debug!(%task, %error, "what came to a task can't be counted"),
+            Err(error) => tracing::debug!(%task, %error, "failed to read a task's traffic counters"),
         }
     }
     counted
 }
 
-/// Enters the namespace for good.
+/// Reads one namespace's counters. The calling thread stays in that namespace.
 fn count(namespace: &Path) -> io::Result<TaskTraffic> {
     setns(File::open(namespace)?, CloneFlags::CLONE_NEWNET)?;
     let protocols = read_to_string("/proc/thread-self/net/snmp")?;
@@ -54,7 +55,7 @@ fn count(namespace: &Path) -> io::Result<TaskTraffic> {
 }
 
 fn traffic(protocols: &str, links: &str) -> TaskTraffic {
-    // A line of names, then one of values.
+    // The file has a line of names followed by a line of values.
     let mut lines = protocols.lines().filter_map(|line| line.strip_prefix("Tcp:"));
     let names = lines.next().unwrap_or_default().split_whitespace();
     let values = lines.next().unwrap_or_default().split_whitespace().map(|value| value.parse().unwrap_or(0));
@@ -74,18 +75,18 @@ fn traffic(protocols: &str, links: &str) -> TaskTraffic {
     }
 }
 
-/// Each link, with the bytes that it has received and sent.
+/// Parses `/proc/net/dev` into each interface's name, received bytes and sent bytes.
 fn link_bytes(links: &str) -> impl Iterator<Item = (&str, u64, u64)> {
     links.lines().filter_map(|line| {
         let (name, counts) = line.split_once(':')?;
-        let count = |place| counts.split_whitespace().nth(place)?.parse().ok();
+        let count = |column| counts.split_whitespace().nth(column)?.parse().ok();
         Some((name.trim(), count(0)?, count(FIRST_SENT)?))
     })
 }
 
 const LINKS: &str = "/proc/thread-self/net/dev";
 
-/// Counts of what was received come before those of what was sent.
+/// The index of the first transmit column, which follows the receive columns.
 const FIRST_SENT: usize = 8;
 
 #[cfg(test)]
@@ -93,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernels_tables_are_read_by_their_names() {
+    fn parses_the_kernel_counters_by_name() {
         let protocols = "Ip: Forwarding DefaultTTL\nIp: 2 64\n\
                          Tcp: RtoAlgorithm ActiveOpens PassiveOpens AttemptFails EstabResets CurrEstab\n\
                          Tcp: 1 4 100 7 3 9\nUdp: InDatagrams\nUdp: 5\n";

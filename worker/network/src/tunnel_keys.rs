@@ -1,65 +1,65 @@
-//! This node's public keys of the tunnel, from the network thread to the session with the managers; and back, which of
-//! them the managers were told.
+//! Passes this node's public WireGuard keys from the network thread to the manager session, and reports back which keys
+//! the managers have acknowledged.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use shoal_proto::model::TunnelKey;
 use tokio::sync::watch;
 
-/// The public keys, as the network thread wishes them told. Clones are handles to the same.
+/// The session's handle to the public keys. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct TunnelKeys {
-    wished: watch::Receiver<Vec<TunnelKey>>,
-    told: Arc<Mutex<Vec<TunnelKey>>>,
+    current: watch::Receiver<Vec<TunnelKey>>,
+    acknowledged: Arc<Mutex<Vec<TunnelKey>>>,
 }
 
-/// The network thread's end.
+/// The network thread's handle.
 #[derive(Debug, Default)]
-pub(super) struct KeyTeller {
-    wished: watch::Sender<Vec<TunnelKey>>,
-    told: Arc<Mutex<Vec<TunnelKey>>>,
+pub(super) struct KeySender {
+    current: watch::Sender<Vec<TunnelKey>>,
+    acknowledged: Arc<Mutex<Vec<TunnelKey>>>,
 }
 
 impl Default for TunnelKeys {
-    /// None, and none will come: for a worker without networks.
+    /// Returns a handle that never has any keys, for a worker without networks.
     fn default() -> Self {
-        KeyTeller::default().subscribe()
+        KeySender::default().subscribe()
     }
 }
 
 impl TunnelKeys {
-    /// The keys to tell, the one in use first.
+    /// Returns the keys to send to the managers, the active one first.
     #[must_use]
-    pub fn wished(&self) -> Vec<TunnelKey> {
-        self.wished.borrow().clone()
+    pub fn current(&self) -> Vec<TunnelKey> {
+        self.current.borrow().clone()
     }
 
-    /// Waits until the managers should be told other keys than these; for ever once the network thread has ended.
-    pub async fn changed_from(&mut self, told: &[TunnelKey]) {
-        if self.wished.wait_for(|wished| wished != told).await.is_err() {
+    /// Waits until the keys differ from `acknowledged`. Never returns once the network thread has stopped.
+    pub async fn changed_from(&mut self, acknowledged: &[TunnelKey]) {
+        if self.current.wait_for(|current| current != acknowledged).await.is_err() {
             std::future::pending().await
         }
     }
 
-    /// The managers took note of these.
-    pub fn told(&self, keys: Vec<TunnelKey>) {
-        *self.told.lock().unwrap_or_else(PoisonError::into_inner) = keys;
+    /// Records that the managers have acknowledged these keys.
+    pub fn acknowledge(&self, keys: Vec<TunnelKey>) {
+        *self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner) = keys;
     }
 }
 
-impl KeyTeller {
+impl KeySender {
     pub(super) fn subscribe(&self) -> TunnelKeys {
-        TunnelKeys { wished: self.wished.subscribe(), told: Arc::clone(&self.told) }
+        TunnelKeys { current: self.current.subscribe(), acknowledged: Arc::clone(&self.acknowledged) }
     }
 
-    /// Has the managers told these keys.
-    pub(super) fn tell(&self, keys: Vec<TunnelKey>) {
-        self.wished.send_replace(keys);
+    /// Publishes the keys to be sent to the managers.
+    pub(super) fn publish(&self, keys: Vec<TunnelKey>) {
+        self.current.send_replace(keys);
     }
 
-    /// Whether the managers know all that they should.
-    pub(super) fn is_told(&self) -> bool {
-        *self.told.lock().unwrap_or_else(PoisonError::into_inner) == *self.wished.borrow()
+    /// Returns whether the managers have acknowledged the current keys.
+    pub(super) fn is_acknowledged(&self) -> bool {
+        *self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner) == *self.current.borrow()
     }
 }
 
@@ -68,19 +68,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn tells_what_is_wished_and_what_was_told() {
-        let teller = KeyTeller::default();
-        let mut keys = teller.subscribe();
-        assert!(teller.is_told(), "nothing was wished");
+    async fn tracks_published_and_acknowledged_keys() {
+        let sender = KeySender::default();
+        let mut keys = sender.subscribe();
+        assert!(sender.is_acknowledged(), "nothing was published yet");
         let first = vec![TunnelKey([1; 32])];
-        teller.tell(first.clone());
+        sender.publish(first.clone());
         keys.changed_from(&[]).await;
-        assert_eq!(keys.wished(), first);
-        assert!(!teller.is_told());
-        keys.told(first.clone());
-        assert!(teller.is_told());
-        drop(teller);
+        assert_eq!(keys.current(), first);
+        assert!(!sender.is_acknowledged());
+        keys.acknowledge(first.clone());
+        assert!(sender.is_acknowledged());
+        drop(sender);
         let waited = tokio::time::timeout(std::time::Duration::from_millis(1), keys.changed_from(&first)).await;
-        assert!(waited.is_err(), "no other keys will come");
+        assert!(waited.is_err(), "no more keys can arrive");
     }
 }

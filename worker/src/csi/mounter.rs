@@ -1,8 +1,9 @@
-//! Has plugins mount the cluster volumes that the managers say, and unmount the rest.
+//! Mounts the cluster volumes that the managers assign to this node and unmounts all others.
 //!
-//! A volume has a folder from before its plugin is first asked until all is undone, so that the next daemon knows of it.
-//! Until the managers have spoken nothing is mounted or unmounted: the volume may be another host's by then. Invariant: no
-//! volume is unmounted, or said to be, while a container has it or is being made with it.
+//! A volume's directory is created before the first plugin call and removed only after cleanup completes, so a
+//! restarted daemon can find the volume. Nothing is mounted or unmounted until the first assignment arrives, because
+//! the volume may have moved to another node. Invariant: a volume is never unmounted, or reported as released, while a
+//! container uses it or is being created with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
@@ -22,64 +23,66 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::plugins::{CsiError, CsiPlugins, Places};
+use super::plugins::{CsiError, CsiPlugins, MountPaths};
 use crate::executor::chain;
-use crate::limits::{CSI_LOOK, CSI_RETRY, VOLUME_AWAITED};
+use crate::limits::{CSI_POLL_INTERVAL, CSI_RETRY, VOLUME_WAIT_TIMEOUT};
 
-/// The cluster volumes of this host, from outside. Clones share them.
+/// Handle to this node's cluster volumes. Clones share state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClusterVolumes {
-    /// `None` until the managers have spoken.
-    told: watch::Sender<Option<BTreeMap<VolumeId, Arc<VolumeAssignment>>>>,
-    /// Or why the last attempt failed.
-    mounted: watch::Sender<BTreeMap<VolumeId, Result<Arc<Mounted>, String>>>,
+    /// `None` until the first assignment arrives from the managers.
+    assigned: watch::Sender<Option<BTreeMap<VolumeId, Arc<VolumeAssignment>>>>,
+    /// Each volume's mount, or the error from the last attempt.
+    mounted: watch::Sender<BTreeMap<VolumeId, Result<Arc<MountedVolume>, String>>>,
     released: watch::Sender<ReleasedVolumes>,
-    described: watch::Sender<BTreeMap<String, CsiNode>>,
+    node_info: watch::Sender<BTreeMap<String, CsiNode>>,
 }
 
-/// A volume that stays mounted as long as this is held.
+/// Guard that keeps a volume mounted while it is held.
 #[derive(Debug)]
-pub(crate) struct Mounted {
+pub(crate) struct MountedVolume {
     pub(crate) path: PathBuf,
     since: Version,
 }
 
 impl ClusterVolumes {
-    /// Takes what concerns volumes out of a difference.
+    /// Removes the volume changes from an assignment diff and applies them.
     pub(crate) fn take_from(&self, diff: &mut AssignmentDiff) {
-        let is_whole = diff.base == Revision(0);
-        if !is_whole && diff.volumes.is_empty() {
+        let is_full = diff.base == Revision(0);
+        if !is_full && diff.volumes.is_empty() {
             return;
         }
-        self.told.send_modify(|told| {
-            let told = told.get_or_insert_default();
-            told.retain(|id, _| !is_whole && !diff.volumes.contains_key(id));
-            told.extend(std::mem::take(&mut diff.volumes).into_iter().filter_map(|(id, volume)| Some((id, volume?))));
+        self.assigned.send_modify(|assigned| {
+            let assigned = assigned.get_or_insert_default();
+            assigned.retain(|id, _| !is_full && !diff.volumes.contains_key(id));
+            assigned
+                .extend(std::mem::take(&mut diff.volumes).into_iter().filter_map(|(id, volume)| Some((id, volume?))));
         });
     }
 
-    /// This host is in no swarm any more.
+    /// Clears all volume assignments after the node leaves the swarm.
     pub(crate) fn leave(&self) {
-        self.told.send_replace(Some(BTreeMap::new()));
+        self.assigned.send_replace(Some(BTreeMap::new()));
     }
 
-    /// Volumes that this host was told to give up, and has.
+    /// Watches the volumes that this node has released at the managers' request.
     pub(crate) fn released(&self) -> watch::Receiver<ReleasedVolumes> {
         self.released.subscribe()
     }
 
-    /// What plugins say of this host, of those that have answered.
-    pub(crate) fn described(&self) -> watch::Receiver<BTreeMap<String, CsiNode>> {
-        self.described.subscribe()
+    /// Watches the `NodeGetInfo` results of the plugins that have responded.
+    pub(crate) fn node_info(&self) -> watch::Receiver<BTreeMap<String, CsiNode>> {
+        self.node_info.subscribe()
     }
 
-    /// Waits a while for a task's cluster volumes, and turns its mounts of them into binds of where they are.
-    pub(crate) async fn bind(&self, task: &mut Task) -> Result<Vec<Arc<Mounted>>, Failure> {
+    /// Waits, with a timeout, for a task's cluster volumes and rewrites their mounts as bind mounts of the published
+    /// paths.
+    pub(crate) async fn bind(&self, task: &mut Task) -> Result<Vec<Arc<MountedVolume>>, Failure> {
         let mut held = Vec::new();
         for mount in &mut Arc::make_mut(&mut task.spec).container.mounts {
             let MountKind::Cluster { source } = &mount.kind else { continue };
-            let volume = self.await_mounted(source).await.map_err(|(kind, why)| Failure {
-                message: format!("the volume for {} is not mounted: {why}", mount.target),
+            let volume = self.await_mounted(source).await.map_err(|(kind, reason)| Failure {
+                message: format!("the volume for {} is not mounted: {reason}", mount.target),
                 kind,
             })?;
             mount.kind = MountKind::Bind { source: volume.path.display().to_string(), options: BindOptions::default() };
@@ -88,171 +91,174 @@ impl ClusterVolumes {
         Ok(held)
     }
 
-    async fn await_mounted(&self, source: &str) -> Result<Arc<Mounted>, (FailureKind, String)> {
+    async fn await_mounted(&self, source: &str) -> Result<Arc<MountedVolume>, (FailureKind, String)> {
         let id: VolumeId = source.parse().map_err(|_| (FailureKind::Fatal, format!("{source} was removed")))?;
         let mut mounted = self.mounted.subscribe();
-        // How it stands then is the answer, either way.
-        drop(timeout(VOLUME_AWAITED, mounted.wait_for(|all| all.contains_key(&id))).await);
+        // The state after the wait decides the result, whether or not the wait timed out.
+        drop(timeout(VOLUME_WAIT_TIMEOUT, mounted.wait_for(|all| all.contains_key(&id))).await);
         let found = mounted.borrow().get(&id).cloned();
-        let early = (FailureKind::Early, "it is not attached to this host yet; shoal explain says why".to_owned());
-        found.ok_or(early)?.map_err(|why| (FailureKind::Temporary, why))
+        let early =
+            (FailureKind::Early, "it is not attached to this node yet; run 'shoal explain' for the reason".to_owned());
+        found.ok_or(early)?.map_err(|reason| (FailureKind::Temporary, reason))
     }
 }
 
-/// The actor.
+/// Actor that mounts and unmounts cluster volumes.
 #[derive(Debug)]
 pub(crate) struct Mounter {
     volumes: ClusterVolumes,
     plugins: CsiPlugins,
     containers: Engine,
     root: PathBuf,
-    /// Volumes that have a folder.
-    present: BTreeMap<VolumeId, Presence>,
-    /// Each ends with what it mounted; none: it unmounted.
-    calls: JoinSet<(VolumeId, Result<Option<Mounted>, CsiError>)>,
+    /// Volumes that have a directory.
+    present: BTreeMap<VolumeId, MountState>,
+    /// Plugin calls in progress. A mount returns `Some` and an unmount returns `None`.
+    calls: JoinSet<(VolumeId, Result<Option<MountedVolume>, CsiError>)>,
 }
 
 #[derive(Debug, Default)]
-struct Presence {
+struct MountState {
     is_busy: bool,
     failed_at: Option<Instant>,
-    held: Weak<Mounted>,
+    held: Weak<MountedVolume>,
 }
 
 impl Mounter {
-    /// With the volumes that an earlier daemon left below `root`; nothing is done until [`Mounter::run`].
+    /// Creates a mounter that tracks the volumes a previous daemon left under `root`. It does nothing until
+    /// [`Mounter::run`].
     pub(crate) fn new(volumes: ClusterVolumes, plugins: CsiPlugins, containers: Engine, root: PathBuf) -> Self {
-        let left = fs::read_dir(&root).into_iter().flatten().flatten();
+        let leftovers = fs::read_dir(&root).into_iter().flatten().flatten();
         let present =
-            left.filter_map(|it| Some((it.file_name().to_str()?.parse().ok()?, Presence::default()))).collect();
+            leftovers.filter_map(|it| Some((it.file_name().to_str()?.parse().ok()?, MountState::default()))).collect();
         Self { volumes, plugins, containers, root, present, calls: JoinSet::new() }
     }
 
-    /// Serves until it is dropped. What is mounted stays.
+    /// Runs until the future is dropped. Mounted volumes stay mounted.
     pub(crate) async fn run(mut self) {
         let (volumes, plugins) = (self.volumes.clone(), self.plugins.clone());
-        let mut told = volumes.told.subscribe();
+        let mut assigned = volumes.assigned.subscribe();
         let serving = async {
             loop {
-                let is_settled = self.look();
+                let is_settled = self.reconcile();
                 tokio::select! {
-                    _changed = told.changed() => {}
-                    Some(Ok((id, outcome))) = self.calls.join_next() => self.note(id, outcome),
-                    () = sleep(CSI_LOOK), if !is_settled => {}
+                    _changed = assigned.changed() => {}
+                    Some(Ok((id, outcome))) = self.calls.join_next() => self.record_outcome(id, outcome),
+                    () = sleep(CSI_POLL_INTERVAL), if !is_settled => {}
                 }
             }
         };
-        tokio::join!(serving, join_all(plugins.names().map(|name| describe(&volumes, &plugins, name))));
+        tokio::join!(serving, join_all(plugins.names().map(|name| poll_node_info(&volumes, &plugins, name))));
     }
 
-    /// Begins what is to be done. Whether all is as it should be.
-    fn look(&mut self) -> bool {
-        let Some(told) = self.volumes.told.borrow().clone() else { return true };
+    /// Starts any required mounts and unmounts. Returns whether the volumes already match the desired state.
+    fn reconcile(&mut self) -> bool {
+        let Some(assigned) = self.volumes.assigned.borrow().clone() else { return true };
         let (wanted, leaving): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            told.into_iter().partition(|(_, volume)| volume.1.state == PublicationState::Published);
-        let mut stands = BTreeSet::new();
+            assigned.into_iter().partition(|(_, volume)| volume.1.state == PublicationState::Published);
+        let mut up_to_date = BTreeSet::new();
         self.volumes.mounted.send_modify(|all| {
             all.retain(|id, it| {
-                wanted.get(id).is_some_and(|told| !it.as_ref().is_ok_and(|it| it.since != told.1.since))
+                wanted.get(id).is_some_and(|assigned| !it.as_ref().is_ok_and(|it| it.since != assigned.1.since))
             });
-            stands.extend(all.iter().filter(|(_, it)| it.is_ok()).map(|(id, _)| *id));
+            up_to_date.extend(all.iter().filter(|(_, it)| it.is_ok()).map(|(id, _)| *id));
         });
-        let open: BTreeSet<VolumeId> =
-            wanted.keys().chain(self.present.keys()).copied().filter(|id| !stands.contains(id)).collect();
-        open.iter().for_each(|id| self.begin(*id, wanted.get(id).cloned()));
+        let pending: BTreeSet<VolumeId> =
+            wanted.keys().chain(self.present.keys()).copied().filter(|id| !up_to_date.contains(id)).collect();
+        pending.iter().for_each(|id| self.start_operation(*id, wanted.get(id).cloned()));
         let gone = leaving.iter().filter(|(id, _)| !self.present.contains_key(id));
         let released: ReleasedVolumes = gone.map(|(id, volume)| (*id, volume.1.since)).collect();
         self.volumes.released.send_if_modified(|known| std::mem::replace(known, released.clone()) != released);
-        open.is_empty()
+        pending.is_empty()
     }
 
-    /// Mounts a volume that is wanted and unmounts another, unless that has to wait.
-    fn begin(&mut self, id: VolumeId, wanted: Option<Arc<VolumeAssignment>>) {
-        let (presence, folder) = (self.present.entry(id).or_default(), self.root.join(id.to_string()));
-        // In this order: who makes a container lets go when that is listed.
+    /// Starts mounting the volume if `wanted` is set, and unmounting it otherwise. Does nothing if the operation must
+    /// wait.
+    fn start_operation(&mut self, id: VolumeId, wanted: Option<Arc<VolumeAssignment>>) {
+        let (state, directory) = (self.present.entry(id).or_default(), self.root.join(id.to_string()));
+        // Check in this order: the creator of a container drops its guard only after the container is listed.
         let is_used = || {
-            presence.held.strong_count() > 0
-                || self.containers.uses_directory(&folder)
+            state.held.strong_count() > 0
+                || self.containers.uses_directory(&directory)
                 // A container with an unreadable record may use any volume.
                 || !self.containers.live_unreadable().is_empty()
         };
-        let rests = presence.failed_at.is_some_and(|at| at.elapsed() < CSI_RETRY);
-        if presence.is_busy || rests || (wanted.is_none() && is_used()) {
+        let in_backoff = state.failed_at.is_some_and(|at| at.elapsed() < CSI_RETRY);
+        if state.is_busy || in_backoff || (wanted.is_none() && is_used()) {
             return;
         }
-        presence.is_busy = true;
+        state.is_busy = true;
         let plugins = self.plugins.clone();
         self.calls.spawn(async move {
             match wanted {
-                Some(volume) => (id, mount(&plugins, &volume, &folder).await.map(Some)),
-                None => (id, unmount(&plugins, &folder).await.map(|()| None)),
+                Some(volume) => (id, mount(&plugins, &volume, &directory).await.map(Some)),
+                None => (id, unmount(&plugins, &directory).await.map(|()| None)),
             }
         });
     }
 
-    fn note(&mut self, id: VolumeId, outcome: Result<Option<Mounted>, CsiError>) {
+    fn record_outcome(&mut self, id: VolumeId, outcome: Result<Option<MountedVolume>, CsiError>) {
         let Some(outcome) = outcome.transpose() else {
             self.present.remove(&id);
             return;
         };
         let outcome = outcome.map(Arc::new).map_err(|error| chain(&error));
-        let presence = match &outcome {
-            Ok(mounted) => Presence { held: Arc::downgrade(mounted), ..Presence::default() },
+        let state = match &outcome {
+            Ok(mounted) => MountState { held: Arc::downgrade(mounted), ..MountState::default() },
             Err(error) => {
-                tracing::warn!(volume = %id, error, "a cluster volume was not mounted, or not unmounted");
-                Presence { failed_at: Some(Instant::now()), ..Presence::default() }
+                tracing::warn!(volume = %id, error, "failed to mount or unmount a cluster volume");
+                MountState { failed_at: Some(Instant::now()), ..MountState::default() }
             }
         };
-        self.present.insert(id, presence);
+        self.present.insert(id, state);
         self.volumes.mounted.send_modify(|all| drop(all.insert(id, outcome)));
     }
 }
 
-/// Asks a plugin until it answers: it may start later than this daemon.
-async fn describe(volumes: &ClusterVolumes, plugins: &CsiPlugins, name: &str) {
+/// Polls a plugin for its node info until it responds, because it may start after the daemon.
+async fn poll_node_info(volumes: &ClusterVolumes, plugins: &CsiPlugins, name: &str) {
     for attempt in 0_u64.. {
-        match plugins.describe(name).await {
-            Ok(node) => return volumes.described.send_modify(|all| drop(all.insert(name.to_owned(), node))),
-            Err(error) if attempt == 0 => tracing::warn!(name, error = chain(&error), "a CSI plugin is waited for"),
+        match plugins.node_info(name).await {
+            Ok(node) => return volumes.node_info.send_modify(|all| drop(all.insert(name.to_owned(), node))),
+            Err(error) if attempt == 0 => tracing::warn!(name, error = chain(&error), "waiting for a CSI plugin"),
             Err(_) => {}
         }
         sleep(CSI_RETRY).await;
     }
 }
 
-async fn mount(plugins: &CsiPlugins, volume: &VolumeAssignment, folder: &Path) -> Result<Mounted, CsiError> {
-    let (at, (brief, publication)) = (places(folder), volume);
+async fn mount(plugins: &CsiPlugins, volume: &VolumeAssignment, directory: &Path) -> Result<MountedVolume, CsiError> {
+    let (at, (csi_volume, publication)) = (mount_paths(directory), volume);
     DirBuilder::new().recursive(true).mode(0o700).create(&at.staged)?;
-    // A link is made whole or not at all.
-    let owner = format!("{}={}", brief.spec.driver, brief.info.handle);
-    unless(ErrorKind::AlreadyExists, std::os::unix::fs::symlink(owner, folder.join(OWNER)))?;
+    // Use a symlink because it is created atomically.
+    let owner = format!("{}={}", csi_volume.spec.driver, csi_volume.info.handle);
+    ignore_kind(ErrorKind::AlreadyExists, std::os::unix::fs::symlink(owner, directory.join(OWNER)))?;
     plugins.mount(volume, &at).await?;
-    Ok(Mounted { path: at.published, since: publication.since })
+    Ok(MountedVolume { path: at.published, since: publication.since })
 }
 
-async fn unmount(plugins: &CsiPlugins, folder: &Path) -> Result<(), CsiError> {
-    let (at, owner) = (places(folder), folder.join(OWNER));
-    let named = fs::read_link(&owner).unwrap_or_default();
-    if let Some((driver, handle)) = named.to_string_lossy().split_once('=') {
+async fn unmount(plugins: &CsiPlugins, directory: &Path) -> Result<(), CsiError> {
+    let (at, owner) = (mount_paths(directory), directory.join(OWNER));
+    let target = fs::read_link(&owner).unwrap_or_default();
+    if let Some((driver, handle)) = target.to_string_lossy().split_once('=') {
         plugins.unmount(driver, handle, &at).await?;
     }
-    // One by one, and no folder that holds anything: that would be the volume's data.
-    for path in [&at.published, &at.staged, &owner, folder] {
-        unless(ErrorKind::NotFound, if path.is_dir() { fs::remove_dir(path) } else { fs::remove_file(path) })?;
+    // Never remove recursively: anything left in these directories would be the volume's data.
+    for path in [&at.published, &at.staged, &owner, directory] {
+        ignore_kind(ErrorKind::NotFound, if path.is_dir() { fs::remove_dir(path) } else { fs::remove_file(path) })?;
     }
     Ok(())
 }
 
-fn places(folder: &Path) -> Places {
-    Places { staged: folder.join("staged"), published: folder.join("published") }
+fn mount_paths(directory: &Path) -> MountPaths {
+    MountPaths { staged: directory.join("staged"), published: directory.join("published") }
 }
 
-fn unless(harmless: ErrorKind, outcome: io::Result<()>) -> io::Result<()> {
+fn ignore_kind(harmless: ErrorKind, outcome: io::Result<()>) -> io::Result<()> {
     outcome.or_else(|error| if error.kind() == harmless { Ok(()) } else { Err(error) })
 }
 
-/// In a volume's folder: a link to `PLUGIN=HANDLE`.
+/// Name of the symlink in a volume's directory whose target is `PLUGIN=HANDLE`.
 const OWNER: &str = "owner";
 
-/// In the exec-root: holds the folders of volumes.
-pub(crate) const VOLUMES_FOLDER: &str = "csi";
+/// Subdirectory of the exec-root that holds the volume directories.
+pub(crate) const VOLUMES_DIRECTORY: &str = "csi";

@@ -1,4 +1,5 @@
-//! Calls of CSI plugins, each by a connection of its own: a plugin may start again at any time, and any call may be repeated.
+//! gRPC client for CSI plugins. Each call opens a new connection because a plugin may restart at any time. All calls
+//! are idempotent.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,77 +10,79 @@ use shoal_proto::grpc::csi::node_client::NodeClient;
 use shoal_proto::grpc::csi::volume_capability::{AccessMode, Mode, MountVolume};
 use shoal_proto::grpc::csi::{self, Nothing};
 use shoal_proto::model::{
-    CsiNode, Labels, Topology, VolumeAccess, VolumeAssignment, VolumeBrief, VolumeInfo, VolumeOrder, VolumeOutcome,
+    CsiNode, CsiVolume, Labels, Topology, VolumeAccess, VolumeAssignment, VolumeInfo, VolumeOperation, VolumeOutcome,
     VolumeScope, VolumeSharing,
 };
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 
 use crate::executor::chain;
-use crate::limits::{CSI_ANSWER, CSI_ANSWER_BYTES};
+use crate::limits::{CSI_CALL_TIMEOUT, CSI_RESPONSE_BYTES_MAX};
 
-/// The sockets of this host's plugins, by name. Cheap to clone.
+/// Socket paths of this node's CSI plugins, by name. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct CsiPlugins(Arc<BTreeMap<String, PathBuf>>);
 
-/// Why a plugin did not do what it was asked.
+/// Error from a CSI plugin call.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CsiError {
-    #[error("this host has no CSI plugin {0}: start shoald with --csi-plugin {0}=SOCKET")]
+    #[error("this node has no CSI plugin {0}: start shoald with --csi-plugin {0}=SOCKET")]
     Unknown(String),
     #[error("failed to reach the plugin at {}", .0.display())]
     Unreachable(PathBuf, #[source] tonic::transport::Error),
-    #[error("the plugin says {0:?}: {1}")]
-    Refused(Code, String),
-    #[error("failed to use the volume's folder")]
-    Folder(#[from] std::io::Error),
+    #[error("the plugin returned {0:?}: {1}")]
+    Rpc(Code, String),
+    #[error("failed to access the volume directory")]
+    Directory(#[from] std::io::Error),
 }
 
 impl From<Status> for CsiError {
     fn from(status: Status) -> Self {
-        Self::Refused(status.code(), status.message().to_owned())
+        Self::Rpc(status.code(), status.message().to_owned())
     }
 }
 
-/// Where a plugin mounts a volume for the host, and where for containers.
+/// A volume's CSI staging path (per node) and target path (bound into containers).
 #[derive(Debug)]
-pub(super) struct Places {
+pub(super) struct MountPaths {
     pub(super) staged: PathBuf,
     pub(super) published: PathBuf,
 }
 
 impl CsiPlugins {
-    /// These; none needs to run yet.
+    /// Creates the plugin set. The plugins do not have to be running yet.
     pub fn new(sockets: impl IntoIterator<Item = (String, PathBuf)>) -> Self {
         Self(Arc::new(sockets.into_iter().collect()))
     }
 
-    /// Has the controller of a volume's plugin do something.
-    pub async fn control(&self, volume: &VolumeBrief, order: VolumeOrder) -> VolumeOutcome {
-        self.try_control(volume, order).await.unwrap_or_else(|error| match error {
-            CsiError::Refused(code, _) if DOUBTFUL.contains(&code) => VolumeOutcome::Failed(chain(&error)),
-            _ => VolumeOutcome::Refused(chain(&error)),
+    /// Calls the controller service of the volume's plugin.
+    pub async fn control(&self, volume: &CsiVolume, operation: VolumeOperation) -> VolumeOutcome {
+        self.try_control(volume, operation).await.unwrap_or_else(|error| match error {
+            CsiError::Rpc(code, _) if INDETERMINATE_CODES.contains(&code) => VolumeOutcome::Failed(chain(&error)),
+            _ => VolumeOutcome::Rejected(chain(&error)),
         })
     }
 
-    async fn try_control(&self, volume: &VolumeBrief, order: VolumeOrder) -> Result<VolumeOutcome, CsiError> {
+    async fn try_control(&self, volume: &CsiVolume, operation: VolumeOperation) -> Result<VolumeOutcome, CsiError> {
         let channel = self.connect(&volume.spec.driver).await?;
-        let mut plugin = ControllerClient::new(channel).max_decoding_message_size(CSI_ANSWER_BYTES);
-        let attaches = can(plugin.controller_get_capabilities(Nothing {}).await?, PUBLISH_UNPUBLISH_VOLUME);
+        let mut plugin = ControllerClient::new(channel).max_decoding_message_size(CSI_RESPONSE_BYTES_MAX);
+        let attaches = has_capability(plugin.controller_get_capabilities(Nothing {}).await?, PUBLISH_UNPUBLISH_VOLUME);
         let (volume_id, secrets) = (volume.info.handle.clone(), secrets(volume));
-        Ok(match order {
-            VolumeOrder::Create => {
-                let made = plugin.create_volume(request(volume)).await?.into_inner().volume;
-                let made = made.ok_or_else(|| Status::internal("its answer names no volume"))?;
+        Ok(match operation {
+            VolumeOperation::Create => {
+                let created = plugin.create_volume(request(volume)).await?.into_inner().volume;
+                let created = created.ok_or_else(|| Status::internal("the response contains no volume"))?;
                 VolumeOutcome::Created(VolumeInfo {
-                    handle: made.volume_id,
-                    capacity_bytes: made.capacity_bytes,
-                    context: made.volume_context,
-                    topologies: made.accessible_topology.into_iter().map(|place| place.segments).collect(),
+                    handle: created.volume_id,
+                    capacity_bytes: created.capacity_bytes,
+                    context: created.volume_context,
+                    topologies: created.accessible_topology.into_iter().map(|topology| topology.segments).collect(),
                 })
             }
-            VolumeOrder::Publish { node, .. } if !attaches => VolumeOutcome::Published { node, context: Labels::new() },
-            VolumeOrder::Publish { node, handle: node_id } => {
+            VolumeOperation::Publish { node, .. } if !attaches => {
+                VolumeOutcome::Published { node, context: Labels::new() }
+            }
+            VolumeOperation::Publish { node, handle: node_id } => {
                 let (volume_capability, volume_context) =
                     (Some(capability(&volume.spec.access)), volume.info.context.clone());
                 let request = csi::ControllerPublishVolumeRequest {
@@ -92,14 +95,14 @@ impl CsiPlugins {
                 let context = plugin.controller_publish_volume(request).await?.into_inner().publish_context;
                 VolumeOutcome::Published { node, context }
             }
-            VolumeOrder::Unpublish { node, handle: node_id } => {
+            VolumeOperation::Unpublish { node, handle: node_id } => {
                 if attaches {
                     let request = csi::ControllerUnpublishVolumeRequest { volume_id, node_id, secrets };
                     plugin.controller_unpublish_volume(request).await?;
                 }
                 VolumeOutcome::Unpublished { node }
             }
-            VolumeOrder::Delete => {
+            VolumeOperation::Delete => {
                 plugin.delete_volume(csi::DeleteVolumeRequest { volume_id, secrets }).await?;
                 VolumeOutcome::Deleted
             }
@@ -110,22 +113,26 @@ impl CsiPlugins {
         self.0.keys()
     }
 
-    /// What a plugin says of this host.
-    pub(super) async fn describe(&self, driver: &str) -> Result<CsiNode, CsiError> {
-        let told = self.on_node(driver).await?.0.node_get_info(Nothing {}).await?.into_inner();
+    /// Returns the plugin's `NodeGetInfo` result.
+    pub(super) async fn node_info(&self, driver: &str) -> Result<CsiNode, CsiError> {
+        let info = self.node_client(driver).await?.0.node_get_info(Nothing {}).await?.into_inner();
         Ok(CsiNode {
-            handle: told.node_id,
-            volumes_max: u64::try_from(told.max_volumes_per_node).unwrap_or_default(),
-            topology: told.accessible_topology.unwrap_or_default().segments,
+            handle: info.node_id,
+            volumes_max: u64::try_from(info.max_volumes_per_node).unwrap_or_default(),
+            topology: info.accessible_topology.unwrap_or_default().segments,
         })
     }
 
-    pub(super) async fn mount(&self, (volume, publication): &VolumeAssignment, at: &Places) -> Result<(), CsiError> {
-        let (mut plugin, stages) = self.on_node(&volume.spec.driver).await?;
+    pub(super) async fn mount(
+        &self,
+        (volume, publication): &VolumeAssignment,
+        at: &MountPaths,
+    ) -> Result<(), CsiError> {
+        let (mut plugin, stages) = self.node_client(&volume.spec.driver).await?;
         let staging = csi::NodeStageVolumeRequest {
             volume_id: volume.info.handle.clone(),
             publish_context: publication.context.clone(),
-            staging_target_path: if stages { text(&at.staged) } else { String::new() },
+            staging_target_path: if stages { path_string(&at.staged) } else { String::new() },
             volume_capability: Some(capability(&volume.spec.access)),
             secrets: secrets(volume),
             volume_context: volume.info.context.clone(),
@@ -137,7 +144,7 @@ impl CsiPlugins {
             volume_id: staging.volume_id,
             publish_context: staging.publish_context,
             staging_target_path: staging.staging_target_path,
-            target_path: text(&at.published),
+            target_path: path_string(&at.published),
             volume_capability: staging.volume_capability,
             readonly: volume.spec.access.sharing == VolumeSharing::ReadOnly,
             secrets: staging.secrets,
@@ -146,23 +153,23 @@ impl CsiPlugins {
         Ok(plugin.node_publish_volume(publishing).await.map(drop)?)
     }
 
-    pub(super) async fn unmount(&self, driver: &str, handle: &str, at: &Places) -> Result<(), CsiError> {
-        let (mut plugin, stages) = self.on_node(driver).await?;
-        let volume_at = |path| csi::VolumeAtPath { volume_id: handle.to_owned(), path: text(path) };
-        // Whether anything is left of one that the plugin does not know shows when its folder is removed.
-        let unknown =
+    pub(super) async fn unmount(&self, driver: &str, handle: &str, at: &MountPaths) -> Result<(), CsiError> {
+        let (mut plugin, stages) = self.node_client(driver).await?;
+        let volume_at = |path| csi::VolumeAtPath { volume_id: handle.to_owned(), path: path_string(path) };
+        // Ignore NotFound. If anything is left of the volume, removing its directory will fail.
+        let ignore_not_found =
             |status: Status| if status.code() == Code::NotFound { Ok(()) } else { Err(CsiError::from(status)) };
-        plugin.node_unpublish_volume(volume_at(&at.published)).await.map(drop).or_else(unknown)?;
+        plugin.node_unpublish_volume(volume_at(&at.published)).await.map(drop).or_else(ignore_not_found)?;
         if stages {
-            plugin.node_unstage_volume(volume_at(&at.staged)).await.map(drop).or_else(unknown)?;
+            plugin.node_unstage_volume(volume_at(&at.staged)).await.map(drop).or_else(ignore_not_found)?;
         }
         Ok(())
     }
 
-    /// A plugin's part for this host, and whether it stages volumes.
-    async fn on_node(&self, driver: &str) -> Result<(NodeClient<Channel>, bool), CsiError> {
-        let mut plugin = NodeClient::new(self.connect(driver).await?).max_decoding_message_size(CSI_ANSWER_BYTES);
-        let stages = can(plugin.node_get_capabilities(Nothing {}).await?, STAGE_UNSTAGE_VOLUME);
+    /// Returns a client for the plugin's node service and whether the plugin stages volumes.
+    async fn node_client(&self, driver: &str) -> Result<(NodeClient<Channel>, bool), CsiError> {
+        let mut plugin = NodeClient::new(self.connect(driver).await?).max_decoding_message_size(CSI_RESPONSE_BYTES_MAX);
+        let stages = has_capability(plugin.node_get_capabilities(Nothing {}).await?, STAGE_UNSTAGE_VOLUME);
         Ok((plugin, stages))
     }
 
@@ -170,20 +177,23 @@ impl CsiPlugins {
         let socket = self.0.get(driver).ok_or_else(|| CsiError::Unknown(driver.to_owned()))?;
         let unreachable = |error| CsiError::Unreachable(socket.clone(), error);
         let endpoint = Endpoint::from_shared(format!("unix://{}", socket.display())).map_err(unreachable)?;
-        endpoint.connect_timeout(CSI_ANSWER).timeout(CSI_ANSWER).connect().await.map_err(unreachable)
+        endpoint.connect_timeout(CSI_CALL_TIMEOUT).timeout(CSI_CALL_TIMEOUT).connect().await.map_err(unreachable)
     }
 }
 
-fn request(volume: &VolumeBrief) -> csi::CreateVolumeRequest {
+fn request(volume: &CsiVolume) -> csi::CreateVolumeRequest {
     let spec = &volume.spec;
-    let places = |all: &[Topology]| all.iter().map(|place| csi::Topology { segments: place.clone() }).collect();
-    let reach = csi::TopologyRequirement { requisite: places(&spec.requisite), preferred: places(&spec.preferred) };
+    let topologies =
+        |all: &[Topology]| all.iter().map(|topology| csi::Topology { segments: topology.clone() }).collect();
+    let requirement =
+        csi::TopologyRequirement { requisite: topologies(&spec.requisite), preferred: topologies(&spec.preferred) };
     let range = csi::CapacityRange { required_bytes: spec.required_bytes, limit_bytes: spec.limit_bytes };
     csi::CreateVolumeRequest {
         name: spec.name.clone(),
-        // The specification allows neither to be there and say nothing.
+        // The CSI specification does not allow either field to be present but empty.
         capacity_range: Some(range).filter(|range| *range != csi::CapacityRange::default()),
-        accessibility_requirements: Some(reach).filter(|reach| *reach != csi::TopologyRequirement::default()),
+        accessibility_requirements: Some(requirement)
+            .filter(|requirement| *requirement != csi::TopologyRequirement::default()),
         volume_capabilities: vec![capability(&spec.access)],
         parameters: spec.options.clone(),
         secrets: secrets(volume),
@@ -203,7 +213,7 @@ fn capability(access: &VolumeAccess) -> csi::VolumeCapability {
     csi::VolumeCapability { block, mount, access_mode: Some(AccessMode { mode: mode.into() }) }
 }
 
-fn secrets(volume: &VolumeBrief) -> Labels {
+fn secrets(volume: &CsiVolume) -> Labels {
     volume
         .secrets
         .iter()
@@ -211,18 +221,18 @@ fn secrets(volume: &VolumeBrief) -> Labels {
         .collect()
 }
 
-fn can(told: Response<csi::Capabilities>, calls: i32) -> bool {
-    told.into_inner().capabilities.iter().any(|one| one.rpc.is_some_and(|rpc| rpc.r#type == calls))
+fn has_capability(response: Response<csi::Capabilities>, rpc_type: i32) -> bool {
+    response.into_inner().capabilities.iter().any(|one| one.rpc.is_some_and(|rpc| rpc.r#type == rpc_type))
 }
 
-fn text(path: &Path) -> String {
+fn path_string(path: &Path) -> String {
     path.display().to_string()
 }
 
-/// Answers after which a call may have taken effect, or may yet.
-const DOUBTFUL: [Code; 6] =
+/// Status codes after which the call may have taken effect, or still may.
+const INDETERMINATE_CODES: [Code; 6] =
     [Code::Aborted, Code::Cancelled, Code::DeadlineExceeded, Code::Internal, Code::Unavailable, Code::Unknown];
-/// A capability of controllers.
+/// CSI controller service capability.
 const PUBLISH_UNPUBLISH_VOLUME: i32 = 2;
-/// A capability of a plugin's part on a node.
+/// CSI node service capability.
 const STAGE_UNSTAGE_VOLUME: i32 = 1;

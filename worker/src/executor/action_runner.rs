@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use shoal_network::PortsHeard;
+use shoal_network::PortReadiness;
 use shoal_proto::model::{NetworkId, PullCredentials, TaskId};
 use shoal_worker_core::{
     Action, AdoptedContainer, AdoptedState, EndpointPlan, Failure, FailureKind, Input, NetworkNamespace, Operation,
@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::traits::{Containers, CreateRequest, Endpoints, Images, TaskEndpoint};
 use crate::csi::ClusterVolumes;
-use crate::limits::{PULLS_AT_ONCE, REMOVALS_AT_ONCE};
+use crate::limits::{CONCURRENT_PULLS_MAX, CONCURRENT_REMOVALS_MAX};
 
 /// Performs actions. Clones share their state and limits.
 #[derive(Debug, Clone)]
@@ -50,14 +50,15 @@ impl ActionRunner {
         containers: Arc<dyn Containers>,
         volumes: ClusterVolumes,
     ) -> Self {
-        let permits = Permits { removals: Semaphore::new(REMOVALS_AT_ONCE), pulls: Semaphore::new(PULLS_AT_ONCE) };
+        let permits =
+            Permits { removals: Semaphore::new(CONCURRENT_REMOVALS_MAX), pulls: Semaphore::new(CONCURRENT_PULLS_MAX) };
         Self { images, endpoints, containers, volumes, task_endpoints: Arc::default(), permits: Arc::new(permits) }
     }
 
     /// Lists the existing networks and containers, for the core to adopt.
-    pub(super) async fn find(&self) -> Result<(Vec<NetworkId>, Vec<AdoptedContainer>), Failure> {
-        let networks = self.endpoints.networks_found().await?;
-        let found = self.containers.found().await?;
+    pub(super) async fn discover_existing(&self) -> Result<(Vec<NetworkId>, Vec<AdoptedContainer>), Failure> {
+        let networks = self.endpoints.existing_networks().await?;
+        let found = self.containers.existing().await?;
         let alive =
             found.iter().filter(|found| matches!(found.state, AdoptedState::Running { .. } | AdoptedState::Created));
         let mut endpoints: HashMap<String, TaskEndpoint> =
@@ -73,7 +74,7 @@ impl ActionRunner {
     }
 
     /// Extends the lease in the keeper.
-    pub(super) async fn hold_lease(self, until: Duration) -> Vec<Input> {
+    pub(super) async fn extend_lease(self, until: Duration) -> Vec<Input> {
         if let Err(failure) = self.containers.hold_lease(until).await {
             // The previous deadline still applies, so leased containers never run too long.
             tracing::warn!(reason = %failure.message, "failed to extend the lease in the keeper");
@@ -86,7 +87,7 @@ impl ActionRunner {
         let PullRequest { pull, image, credentials } = request;
         let report = |progress: String| {
             // If the queue is full, the next report replaces this one.
-            let _full = inputs.try_send(Input::ImageComes { pull, progress });
+            let _full = inputs.try_send(Input::ImageProgress { pull, progress });
         };
         let permit = match self.permits.pulls.try_acquire() {
             Ok(permit) => Ok(permit),
@@ -129,8 +130,8 @@ impl ActionRunner {
                 }]
             }
             Action::AwaitPorts { task, ports, limit } => {
-                let PortsHeard { silent, listening } = self.await_ports(task, &ports, limit).await;
-                vec![Input::PortsAwaited { task, silent, listening }]
+                let PortReadiness { closed, listening } = self.await_ports(task, &ports, limit).await;
+                vec![Input::PortsAwaited { task, closed, listening }]
             }
             Action::Verify { number } => {
                 let outcome = self.endpoints.verify().await;
@@ -206,13 +207,13 @@ impl ActionRunner {
         Ok(Input::EndpointRemoved { task })
     }
 
-    /// A failed check does not delay the task.
-    async fn await_ports(&self, task: TaskId, ports: &BTreeSet<u16>, limit: Duration) -> PortsHeard {
+    /// Waits for listeners on a task's ports. If the check itself fails, the task is not delayed.
+    async fn await_ports(&self, task: TaskId, ports: &BTreeSet<u16>, limit: Duration) -> PortReadiness {
         let namespace = self.endpoint_of(task).map(|endpoint| endpoint.namespace);
-        let Some(namespace) = namespace else { return PortsHeard::default() };
+        let Some(namespace) = namespace else { return PortReadiness::default() };
         self.endpoints.await_ports(&namespace, ports, limit).await.unwrap_or_else(|failure| {
             tracing::warn!(%task, reason = %failure.message, "failed to check for listeners on the task's ports");
-            PortsHeard::default()
+            PortReadiness::default()
         })
     }
 

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use shoal_engine::events::{LocalEvent, LocalEventKind, LocalEvents, now};
-use shoal_image::{ImageStore, Progress, PullOptions, PullTally, Reference, RegistryAuth};
+use shoal_image::{ImageStore, Progress, PullOptions, PullTotals, Reference, RegistryAuth};
 use shoal_network::probe::Prober;
 use shoal_network::{
-    Attachment, AttachmentNetwork, ContainerInterface, Endpoint, EndpointRequest, HostPort, InterfaceWish,
-    NetworkError, Peer, PortsHeard, SwarmNetworks, TunnelEnd, await_listeners, bound_addresses, count_traffic,
+    Attachment, AttachmentNetwork, ContainerInterface, Endpoint, EndpointRequest, HostPort, InterfaceOptions,
+    NetworkError, Peer, PortReadiness, SwarmNetworks, TunnelEnd, await_listeners, bound_addresses, count_traffic,
 };
 use shoal_proto::model::{
     EndpointOptions, HostBinding, NetworkAssignment, NetworkId, NodeId, Peers, PortConfig, PublishMode,
@@ -24,7 +24,7 @@ use tokio::time::{Instant, interval_at};
 
 use super::failure::{fatal, temporary};
 use super::traits::{Endpoints, Images, TaskEndpoint};
-use crate::limits::{PULL_MESSAGES, PULL_TOLD_EVERY};
+use crate::limits::{PULL_PROGRESS_QUEUE_CAPACITY, PULL_REPORT_INTERVAL};
 
 /// The image store, with the pull policy of services.
 #[derive(Debug, Clone)]
@@ -52,7 +52,7 @@ impl Images for StoreImages {
             return Ok(id);
         }
         let auth = credentials.and_then(|credentials| RegistryAuth::decode(&credentials.registry_auth.0));
-        let (progress, updates) = mpsc::channel(PULL_MESSAGES);
+        let (progress, updates) = mpsc::channel(PULL_PROGRESS_QUEUE_CAPACITY);
         let pull = self.store.pull(&reference, PullOptions { auth, platform: None }, Some(progress));
         let (pulled, ()) = tokio::join!(pull, report_progress(updates, report));
         match pulled {
@@ -77,15 +77,15 @@ impl Images for StoreImages {
 
 /// Reports a pull's progress periodically until it ends.
 async fn report_progress(mut updates: mpsc::Receiver<Progress>, report: &(dyn Fn(String) + Send + Sync)) {
-    let mut tally = PullTally::default();
-    let mut due = interval_at(Instant::now() + PULL_TOLD_EVERY, PULL_TOLD_EVERY);
+    let mut totals = PullTotals::default();
+    let mut due = interval_at(Instant::now() + PULL_REPORT_INTERVAL, PULL_REPORT_INTERVAL);
     loop {
         tokio::select! {
             progress = updates.recv() => match progress {
-                Some(progress) => tally.count(progress),
+                Some(progress) => totals.record(progress),
                 None => return,
             },
-            _ = due.tick() => report(tally.tell(PULL_TOLD_EVERY).to_string()),
+            _ = due.tick() => report(totals.sample(PULL_REPORT_INTERVAL).to_string()),
         }
     }
 }
@@ -114,10 +114,10 @@ impl SwarmEndpoints {
     }
 
     /// Changes this node's data path address.
-    pub(crate) async fn move_to(&self, address: IpAddr) -> Result<(), NetworkError> {
-        self.networks.actor().move_to(address).await?;
+    pub(crate) async fn set_data_path_address(&self, address: IpAddr) -> Result<(), NetworkError> {
+        self.networks.actor().set_data_path_addr(address).await?;
         if let Some(prober) = self.prober.get() {
-            prober.moved();
+            prober.address_changed();
         }
         Ok(())
     }
@@ -125,7 +125,7 @@ impl SwarmEndpoints {
 
 #[async_trait]
 impl Endpoints for SwarmEndpoints {
-    async fn networks_found(&self) -> Result<Vec<NetworkId>, Failure> {
+    async fn existing_networks(&self) -> Result<Vec<NetworkId>, Failure> {
         self.networks.actor().networks().await.map_err(failure)
     }
 
@@ -141,8 +141,8 @@ impl Endpoints for SwarmEndpoints {
         let peers = peers.iter().map(|(node, peer)| Peer {
             host: peer.host,
             addresses: peer.addresses.clone(),
-            own: peer.own,
-            tunnel: (!peer.tunnel_keys.is_empty()).then(|| TunnelEnd::of(*node, peer.tunnel_keys.clone())),
+            own: peer.node_address,
+            tunnel: (!peer.tunnel_keys.is_empty()).then(|| TunnelEnd::for_node(*node, peer.tunnel_keys.clone())),
         });
         let peers = peers.collect();
         self.networks.actor().set_peers(network, peers).await.map_err(failure)
@@ -166,22 +166,22 @@ impl Endpoints for SwarmEndpoints {
         let mut attachments = Vec::new();
         for attachment in &plan.attachments {
             let (network, address) = (AttachmentNetwork::Overlay(attachment.network), Some(attachment.address));
-            attachments.push(Attachment { network, address, wish: interface_options(plan, attachment.network)? });
+            attachments.push(Attachment { network, address, options: interface_options(plan, attachment.network)? });
         }
-        let (mut passing, mut default_ip) = (Vec::new(), None);
+        let (mut on_demand_networks, mut default_ip) = (Vec::new(), None);
         for attachment in &plan.per_host {
             let (instance, host_ip) = self.networks.host().instantiate(attachment).map_err(|error| fatal(&error))?;
-            passing.push(instance);
+            on_demand_networks.push(instance);
             default_ip = default_ip.or(host_ip);
             let (network, address) = (AttachmentNetwork::Local(attachment.network), None);
-            attachments.push(Attachment { network, address, wish: interface_options(plan, attachment.network)? });
+            attachments.push(Attachment { network, address, options: interface_options(plan, attachment.network)? });
         }
         if plan.bridge {
             let is_only_network = attachments.is_empty();
             attachments.push(if is_only_network {
                 Attachment::plain(AttachmentNetwork::Bridge, None)
             } else {
-                Attachment::way_out()
+                Attachment::gateway_bridge()
             });
         }
         let request = EndpointRequest {
@@ -189,7 +189,7 @@ impl Endpoints for SwarmEndpoints {
             attachments,
             host_ports: host_ports(plan, default_ip)?,
             nameservers: plan.nameservers.iter().filter_map(|text| text.parse().ok()).collect(),
-            passing,
+            on_demand_networks,
         };
         let endpoint = self.networks.create_endpoint(request).await.map_err(failure)?;
         let per_host = |id| plan.per_host.iter().find(|one| one.network == id).map(|one| one.name.clone());
@@ -205,7 +205,7 @@ impl Endpoints for SwarmEndpoints {
         namespace: &Path,
         ports: &BTreeSet<u16>,
         limit: Duration,
-    ) -> Result<PortsHeard, Failure> {
+    ) -> Result<PortReadiness, Failure> {
         await_listeners(namespace, ports, limit).await.map_err(|error| temporary(&error))
     }
 
@@ -228,14 +228,14 @@ impl Endpoints for SwarmEndpoints {
     }
 }
 
-/// The driver options that the service specifies for its interface on a network.
-fn interface_options(plan: &EndpointPlan, network: NetworkId) -> Result<InterfaceWish, Failure> {
-    let Some(options) = plan.options.get(&network) else { return Ok(InterfaceWish::default()) };
-    let EndpointOptions { name, settings } = EndpointOptions::read(options).map_err(|error| fatal(&error))?;
-    Ok(InterfaceWish { name, settings, ..InterfaceWish::default() })
+/// Returns the driver options that the service specifies for its interface on a network.
+fn interface_options(plan: &EndpointPlan, network: NetworkId) -> Result<InterfaceOptions, Failure> {
+    let Some(options) = plan.options.get(&network) else { return Ok(InterfaceOptions::default()) };
+    let EndpointOptions { name, sysctls: settings } = EndpointOptions::parse(options).map_err(|error| fatal(&error))?;
+    Ok(InterfaceOptions { name, settings, ..InterfaceOptions::default() })
 }
 
-/// A task's host-mode ports, with one entry for each address that a port is bound to.
+/// Returns a task's host-mode ports, with one entry for each address that a port is bound to.
 fn host_ports(plan: &EndpointPlan, default_ip: Option<IpAddr>) -> Result<Vec<HostPort>, Failure> {
     let mut ports = Vec::new();
     for port in &plan.host_ports {
@@ -260,11 +260,11 @@ fn task_endpoint(endpoint: Endpoint, name_of: impl Fn(NetworkId) -> Option<Strin
         host_address: port.host_ip.map(HostBinding::Address),
     });
     let interfaces = endpoint.addresses.iter().map(|(network, address)| {
-        let beside = endpoint.beside.iter().find(|(one, _)| one == network).map(|(_, address)| *address);
+        let ipv6 = endpoint.ipv6_addresses.iter().find(|(one, _)| one == network).map(|(_, address)| *address);
         let id = network.id().map_or_else(|| "bridge".to_owned(), |id| id.to_string());
         let name = network.id().and_then(&name_of).unwrap_or_else(|| id.clone());
-        let (gateway, gateway_beside, aliases, mac) = (None, None, Vec::new(), None);
-        ContainerInterface { network: id, name, address: *address, beside, gateway, gateway_beside, aliases, mac }
+        let (gateway, ipv6_gateway, aliases, mac) = (None, None, Vec::new(), None);
+        ContainerInterface { network: id, name, address: *address, ipv6, gateway, ipv6_gateway, aliases, mac }
     });
     TaskEndpoint {
         info: EndpointInfo { ports: ports.collect() },

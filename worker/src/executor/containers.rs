@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use super::failure::{fatal, temporary};
 use super::task_spec::{SERVICE_LABEL, container_spec, task_of};
-use super::traits::{Containers, CreateRequest, Found, Started};
+use super::traits::{Containers, CreateRequest, ExistingContainer, Started};
 use crate::session::{Lines, LogSource};
 
 #[async_trait]
@@ -34,7 +34,7 @@ impl Containers for Engine {
         });
     }
 
-    async fn found(&self) -> Result<Vec<Found>, Failure> {
+    async fn existing(&self) -> Result<Vec<ExistingContainer>, Failure> {
         let found = self.owned().into_iter().filter_map(|(container, key, state)| {
             let state = match state {
                 RunState::Created { .. } => AdoptedState::Created,
@@ -46,7 +46,7 @@ impl Containers for Engine {
                 RunState::Lost => AdoptedState::Lost,
                 RunState::Removed { .. } => return None,
             };
-            Some(Found { container, task: task_of(key), state })
+            Some(ExistingContainer { container, task: task_of(key), state })
         });
         Ok(found.collect())
     }
@@ -97,12 +97,12 @@ impl LogSource for Engine {
         matching.map(|view| (view.record.id.clone(), task_of(view.record.key))).collect()
     }
 
-    fn arrivals(&self) -> BoxStream<'static, ()> {
+    fn container_creations(&self) -> BoxStream<'static, ()> {
         let arrivals = unfold(self.events().live, |mut events| async move {
             loop {
                 match events.recv().await {
                     Ok(event) if event.kind == LocalEventKind::Container && event.action == "create" => break,
-                    // One of the missed events may have been a request.
+                    // One of the missed events may have been a container creation.
                     Err(RecvError::Lagged(_)) => break,
                     Ok(_) => {}
                     Err(RecvError::Closed) => return None,

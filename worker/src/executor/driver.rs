@@ -7,14 +7,15 @@ use std::time::Duration;
 use shoal_network::RequestedAttachments;
 use shoal_network::TunnelKeys;
 use shoal_proto::model::{AssignmentDiff, AssignmentSet, NodeDescription, Revision, Timestamp};
-use shoal_worker_core::{Action, CoreConfig, Input, Ledger, PullId, Saved, WorkerCore};
+use shoal_worker_core::{Action, CoreConfig, Input, PersistedState, PullId, WorkerCore, WriteQueue};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::action_runner::{ActionRunner, PullRequest};
 use super::clock::Clock;
 use crate::limits::{
-    INPUTS_A_TURN, INPUTS_WAITING, LEAVE_GRACE, LEAVE_TIMEOUT, LOG_REQUESTS_WAITING, REQUESTS_WAITING,
+    INPUT_QUEUE_CAPACITY, INPUTS_PER_ITERATION, LEAVE_GRACE, LEAVE_TIMEOUT, LOG_REQUEST_QUEUE_CAPACITY,
+    REQUEST_QUEUE_CAPACITY,
 };
 use crate::session::{LogPublisher, LogSource, Outgoing, Session, SessionParts};
 use crate::state::StateFiles;
@@ -30,7 +31,7 @@ pub(crate) struct Driver {
     description: NodeDescription,
     tunnel_keys: TunnelKeys,
     logs: Arc<dyn LogSource>,
-    guests: watch::Receiver<Option<RequestedAttachments>>,
+    attachment_requests: watch::Receiver<Option<RequestedAttachments>>,
     assignments: watch::Sender<Arc<AssignmentSet>>,
     events: mpsc::Sender<WorkerEvent>,
     commands: mpsc::Receiver<Command>,
@@ -40,7 +41,7 @@ pub(crate) struct Driver {
     performing: JoinSet<Vec<Input>>,
     pulls: BTreeMap<PullId, AbortHandle>,
     session: JoinSet<()>,
-    ledger: Ledger,
+    write_queue: WriteQueue,
     saving: JoinSet<Result<(), WorkerError>>,
     /// The last save failed, so the next one waits for `SAVE_RETRY`.
     save_failed: bool,
@@ -60,7 +61,7 @@ pub(crate) struct DriverParts {
     pub(crate) tunnel_keys: TunnelKeys,
     pub(crate) logs: Arc<dyn LogSource>,
     /// The overlay attachments that standalone containers request; `None` until they have been restored.
-    pub(crate) guests: watch::Receiver<Option<RequestedAttachments>>,
+    pub(crate) attachment_requests: watch::Receiver<Option<RequestedAttachments>>,
     /// Publishes the current assignments.
     pub(crate) assignments: watch::Sender<Arc<AssignmentSet>>,
     /// Events for the node.
@@ -87,9 +88,9 @@ struct Leaving {
 
 impl Driver {
     /// Creates the actor from the persisted state. Nothing happens until [`Driver::run`].
-    pub(crate) fn new(parts: DriverParts, saved: Saved) -> (Self, DriverHandle) {
-        let (commands_in, commands) = mpsc::channel(REQUESTS_WAITING);
-        let (inputs, inbox) = mpsc::channel(INPUTS_WAITING);
+    pub(crate) fn new(parts: DriverParts, saved: PersistedState) -> (Self, DriverHandle) {
+        let (commands_in, commands) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
+        let (inputs, inbox) = mpsc::channel(INPUT_QUEUE_CAPACITY);
         parts.assignments.send_replace(saved.assignments.clone().unwrap_or_default());
         let driver = Self {
             core: WorkerCore::new(parts.config, saved),
@@ -99,7 +100,7 @@ impl Driver {
             description: parts.description,
             tunnel_keys: parts.tunnel_keys,
             logs: parts.logs,
-            guests: parts.guests,
+            attachment_requests: parts.attachment_requests,
             assignments: parts.assignments,
             events: parts.events,
             commands,
@@ -109,7 +110,7 @@ impl Driver {
             performing: JoinSet::new(),
             pulls: BTreeMap::new(),
             session: JoinSet::new(),
-            ledger: Ledger::default(),
+            write_queue: WriteQueue::default(),
             saving: JoinSet::new(),
             save_failed: false,
             timer: None,
@@ -131,14 +132,14 @@ impl Driver {
                     Some(command) => self.handle_command(command).await,
                 },
                 Some(input) = self.inbox.recv() => vec![input],
-                Ok(()) = self.guests.changed(), if self.leaving.is_none() => vec![self.requested_attachments()],
+                Ok(()) = self.attachment_requests.changed(), if self.leaving.is_none() => vec![self.requested_attachments()],
                 Some(done) = self.performing.join_next() => self.after_inbox(results(done)),
                 () = until(self.timer, self.clock.now()) => {
                     self.timer = None;
                     vec![Input::Tick]
                 }
                 Some(saved) = self.saving.join_next() => {
-                    self.saved(saved);
+                    self.on_save_finished(saved);
                     Vec::new()
                 }
                 () = tokio::time::sleep(SAVE_RETRY), if self.save_failed => {
@@ -158,12 +159,13 @@ impl Driver {
     /// without them would start containers twice.
     async fn adopt(&mut self) {
         // The core must know the attachments of standalone containers, or it would remove their networks.
-        let _known = self.guests.wait_for(Option::is_some).await.is_ok();
+        let _known = self.attachment_requests.wait_for(Option::is_some).await.is_ok();
         loop {
-            match self.runner.find().await {
+            match self.runner.discover_existing().await {
                 Ok((networks, containers)) => {
-                    let guests = self.requested_attachments();
-                    self.handle_inputs(vec![guests, Input::NetworksFound(networks), Input::Adopted(containers)]).await;
+                    let attachments = self.requested_attachments();
+                    self.handle_inputs(vec![attachments, Input::NetworksFound(networks), Input::Adopted(containers)])
+                        .await;
                     return;
                 }
                 Err(failure) => {
@@ -175,7 +177,7 @@ impl Driver {
     }
 
     fn requested_attachments(&mut self) -> Input {
-        Input::Guests(self.guests.borrow_and_update().as_deref().cloned().unwrap_or_default())
+        Input::AttachmentRequests(self.attachment_requests.borrow_and_update().as_deref().cloned().unwrap_or_default())
     }
 
     async fn handle_command(&mut self, command: Command) -> Vec<Input> {
@@ -183,7 +185,7 @@ impl Driver {
             Command::Serve(session) => {
                 self.session.abort_all();
                 self.outgoing = Arc::default();
-                let (logs, requests) = mpsc::channel(LOG_REQUESTS_WAITING);
+                let (logs, requests) = mpsc::channel(LOG_REQUEST_QUEUE_CAPACITY);
                 let publisher =
                     LogPublisher { source: Arc::clone(&self.logs), connect: Arc::clone(&session.connect), requests };
                 let parts = SessionParts {
@@ -208,8 +210,12 @@ impl Driver {
                 self.session.shutdown().await;
                 let deadline = tokio::time::Instant::now() + LEAVE_TIMEOUT;
                 self.leaving = Some(Leaving { reply, deadline });
-                let nothing = AssignmentDiff { result: Revision(1), ..AssignmentDiff::default() };
-                self.after_inbox(vec![Input::SessionDown, Input::Guests(BTreeMap::new()), Input::Assignments(nothing)])
+                let empty_set = AssignmentDiff { result: Revision(1), ..AssignmentDiff::default() };
+                self.after_inbox(vec![
+                    Input::SessionDown,
+                    Input::AttachmentRequests(BTreeMap::new()),
+                    Input::Assignments(empty_set),
+                ])
             }
         }
     }
@@ -221,7 +227,7 @@ impl Driver {
         for input in inputs {
             actions.extend(self.core.handle(now, input));
         }
-        for _ in 0..INPUTS_A_TURN {
+        for _ in 0..INPUTS_PER_ITERATION {
             if let Ok(input) = self.inbox.try_recv() {
                 actions.extend(self.core.handle(now, input));
             } else if let Some(done) = self.performing.try_join_next() {
@@ -232,13 +238,13 @@ impl Driver {
                 break;
             }
         }
-        let (noted, ready) = self.ledger.enter(actions);
-        if let Some(set) = &noted.assignments {
+        let (update, ready) = self.write_queue.submit(actions);
+        if let Some(set) = &update.assignments {
             self.assignments.send_replace(Arc::clone(set));
         }
-        if !noted.is_empty() {
+        if !update.is_empty() {
             let state = self.state.clone();
-            match tokio::task::spawn_blocking(move || state.note(&noted)).await {
+            match tokio::task::spawn_blocking(move || state.save_volatile(&update)).await {
                 Ok(Ok(())) => {}
                 // This matters only if the daemon is killed before the synced save completes.
                 Ok(Err(error)) => {
@@ -268,24 +274,24 @@ impl Driver {
 
     fn save(&mut self) {
         if !self.save_failed
-            && let Some(record) = self.ledger.begin()
+            && let Some(record) = self.write_queue.begin()
         {
             let state = self.state.clone();
             self.saving.spawn_blocking(move || state.save(&record));
         }
     }
 
-    fn saved(&mut self, outcome: Result<Result<(), WorkerError>, tokio::task::JoinError>) {
+    fn on_save_finished(&mut self, outcome: Result<Result<(), WorkerError>, tokio::task::JoinError>) {
         let reports = match outcome {
-            Ok(Ok(())) => self.ledger.saved(),
+            Ok(Ok(())) => self.write_queue.saved(),
             Ok(Err(error)) => {
                 tracing::error!(error = &error as &dyn std::error::Error, "failed to save the assignments; retrying");
                 self.save_failed = true;
-                self.ledger.failed()
+                self.write_queue.failed()
             }
             Err(error) => {
                 tracing::error!(%error, "saving the assignments was interrupted; retrying");
-                self.ledger.failed()
+                self.write_queue.failed()
             }
         };
         for report in reports {
@@ -301,12 +307,12 @@ impl Driver {
             Action::PersistAssignments(_) | Action::PersistEnded(_) => {}
             Action::Report { sequence, reports } => self.outgoing.report(sequence, reports),
             Action::Applied { revision } => self.outgoing.applied(revision),
-            Action::TellPathFaults(faults) => self.outgoing.path_faults(faults),
-            Action::TellGuests(requests) => self.outgoing.guests(requests),
-            Action::TellVerified(verification) => self.outgoing.verified(verification),
+            Action::ReportPathFaults(faults) => self.outgoing.path_faults(faults),
+            Action::ReportAttachments(requests) => self.outgoing.attachments(requests),
+            Action::ReportVerification(verification) => self.outgoing.verified(verification),
             Action::RenewLease { number } => self.outgoing.renew(number),
             Action::HoldLease { until } => {
-                self.performing.spawn(self.runner.clone().hold_lease(self.clock.boot_time(until)));
+                self.performing.spawn(self.runner.clone().extend_lease(self.clock.boot_time(until)));
             }
             Action::Resync => self.outgoing.resync(),
             Action::Probe { network, hosts } => self.runner.endpoints.probe(network, hosts),
@@ -318,8 +324,8 @@ impl Driver {
             }
             Action::Pull { pull, image, credentials } => {
                 tracing::debug!(image, "pull");
-                let wanted = PullRequest { pull, image, credentials };
-                let running = self.performing.spawn(self.runner.clone().pull(wanted, self.inputs.clone()));
+                let request = PullRequest { pull, image, credentials };
+                let running = self.performing.spawn(self.runner.clone().pull(request, self.inputs.clone()));
                 self.pulls.retain(|_, running| !running.is_finished());
                 self.pulls.insert(pull, running);
             }
@@ -336,10 +342,10 @@ impl Driver {
         // A save in progress would recreate the files after they are deleted.
         let outcome = if self.core.is_empty() && self.saving.is_empty() {
             match self.runner.endpoints.teardown().await {
-                Ok(()) => self.state.forget(),
+                Ok(()) => self.state.clear(),
                 Err(failure) => {
                     tracing::error!(reason = %failure.message, "failed to remove the swarm networks");
-                    self.state.forget()
+                    self.state.clear()
                 }
             }
         } else if tokio::time::Instant::now() >= leaving.deadline {
@@ -364,13 +370,13 @@ impl DriverHandle {
 
     /// Stops all tasks, removes the swarm networks and deletes the assignments.
     pub(crate) async fn leave(&self) -> Result<(), WorkerError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.commands.send(Command::Leave(reply)).await.map_err(|_| WorkerError::Stopped)?;
-        answer.await.map_err(|_| WorkerError::Stopped)?
+        response.await.map_err(|_| WorkerError::Stopped)?
     }
 }
 
-/// The inputs that an operation produced; none if it was cancelled.
+/// Returns the inputs that an operation produced, or none if it was cancelled.
 fn results(done: Result<Vec<Input>, tokio::task::JoinError>) -> Vec<Input> {
     match done {
         Ok(inputs) => inputs,

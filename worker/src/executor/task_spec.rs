@@ -57,7 +57,7 @@ pub(super) fn container_spec(request: CreateRequest) -> ContainerSpec {
     spec
 }
 
-/// The errors that would keep a service's tasks from starting on any host and with any image.
+/// Returns the errors that would keep a service's tasks from starting on any host and with any image.
 #[must_use]
 pub fn process_problems(spec: &model::ContainerSpec) -> Vec<ContainerError> {
     shoal_engine::process_problems(&common_fields(spec.clone()))

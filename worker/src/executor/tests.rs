@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use self::fakes::{FakeContainers, FakeEndpoints, FakeImages, FakeState, node, task};
 use super::{ActionRunner, Driver, DriverHandle, DriverParts};
 use crate::state::StateFiles;
-use crate::testing::{FakeManager, Leading, Plain, task_id};
+use crate::testing::{FakeManager, LeaderSession, PlaintextConnector, task_id};
 use crate::{SwarmSession, WorkerEvent};
 
 /// The state that survives a restart of the daemon.
@@ -61,7 +61,7 @@ impl Host {
             description: Default::default(),
             tunnel_keys: Default::default(),
             logs: Arc::new(crate::testing::NoLogs),
-            guests: tokio::sync::watch::channel(Some(Default::default())).1,
+            attachment_requests: tokio::sync::watch::channel(Some(Default::default())).1,
             assignments: tokio::sync::watch::Sender::default(),
             events: events_in,
         };
@@ -71,7 +71,7 @@ impl Host {
             node: node(),
             managers: managers.iter().map(|manager| manager.address()).collect(),
             data_path_address: "10.0.0.1".parse().unwrap(),
-            connect: Arc::new(Plain),
+            connect: Arc::new(PlaintextConnector),
             certificate: Default::default(),
         };
         handle.serve(session).await.unwrap();
@@ -92,7 +92,7 @@ fn set(tasks: &[(u128, TaskState)]) -> AssignmentSet {
     AssignmentSet { tasks, ..AssignmentSet::default() }
 }
 
-async fn in_time<T>(work: impl Future<Output = T>) -> T {
+async fn with_timeout<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(20), work).await.expect("timed out after 20 s")
 }
 
@@ -101,17 +101,17 @@ async fn a_task_starts_and_stops_as_assigned() {
     let host = Host::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
-    let mut leading = in_time(manager.session()).await;
-    leading.tell(&set(&[(1, TaskState::Running), (2, TaskState::Running)])).await;
-    in_time(leading.until(1, TaskState::Running)).await;
-    in_time(leading.until(2, TaskState::Running)).await;
+    let mut leader = with_timeout(manager.session()).await;
+    leader.send_assignments(&set(&[(1, TaskState::Running), (2, TaskState::Running)])).await;
+    with_timeout(leader.until(1, TaskState::Running)).await;
+    with_timeout(leader.until(2, TaskState::Running)).await;
     assert_eq!(host.images.pulls(), 1, "two tasks of one image need one pull");
-    in_time(leading.until_applied(1)).await;
-    leading.tell(&set(&[(1, TaskState::Shutdown), (2, TaskState::Running)])).await;
-    let status = in_time(leading.until(1, TaskState::Shutdown)).await;
+    with_timeout(leader.until_applied(1)).await;
+    leader.send_assignments(&set(&[(1, TaskState::Shutdown), (2, TaskState::Running)])).await;
+    let status = with_timeout(leader.until(1, TaskState::Shutdown)).await;
     assert_eq!(status.exit.unwrap().code, 143);
-    leading.tell(&set(&[(2, TaskState::Running)])).await;
-    in_time(host.containers.until_gone(task_id(1))).await;
+    leader.send_assignments(&set(&[(2, TaskState::Running)])).await;
+    with_timeout(host.containers.until_gone(task_id(1))).await;
     assert_eq!(host.containers.state(task_id(2)), Some(FakeState::Running));
     worker.kill().await;
 }
@@ -119,12 +119,12 @@ async fn a_task_starts_and_stops_as_assigned() {
 #[tokio::test]
 async fn a_task_that_cannot_run_is_rejected_with_the_reason() {
     let host = Host::new();
-    host.images.refuse("No such image: web:1");
+    host.images.fail_pulls("No such image: web:1");
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
-    let mut leading = in_time(manager.session()).await;
-    leading.tell(&set(&[(1, TaskState::Running)])).await;
-    let status = in_time(leading.until(1, TaskState::Rejected)).await;
+    let mut leader = with_timeout(manager.session()).await;
+    leader.send_assignments(&set(&[(1, TaskState::Running)])).await;
+    let status = with_timeout(leader.until(1, TaskState::Rejected)).await;
     assert_eq!(status.error, "No such image: web:1");
     worker.kill().await;
 }
@@ -134,17 +134,17 @@ async fn an_exit_is_reported_and_the_task_is_never_restarted() {
     let host = Host::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
-    let mut leading = in_time(manager.session()).await;
-    leading.tell(&set(&[(1, TaskState::Running)])).await;
-    in_time(leading.until(1, TaskState::Running)).await;
-    host.containers.end(task_id(1), 3).await;
-    let status = in_time(leading.until(1, TaskState::Failed)).await;
+    let mut leader = with_timeout(manager.session()).await;
+    leader.send_assignments(&set(&[(1, TaskState::Running)])).await;
+    with_timeout(leader.until(1, TaskState::Running)).await;
+    host.containers.exit_container(task_id(1), 3).await;
+    let status = with_timeout(leader.until(1, TaskState::Failed)).await;
     assert_eq!((status.exit.unwrap().code, status.error.as_str()), (3, "task: non-zero exit (3)"));
     worker.kill().await;
     let worker = host.start(&[&manager]).await;
-    let mut leading = in_time(manager.session()).await;
-    leading.tell(&set(&[(1, TaskState::Running)])).await;
-    in_time(leading.until(1, TaskState::Failed)).await;
+    let mut leader = with_timeout(manager.session()).await;
+    leader.send_assignments(&set(&[(1, TaskState::Running)])).await;
+    with_timeout(leader.until(1, TaskState::Failed)).await;
     assert_eq!(host.containers.starts(task_id(1)), 1);
     worker.kill().await;
 }
@@ -155,19 +155,19 @@ async fn containers_are_adopted_after_a_kill() {
     let mut manager = FakeManager::start().await;
     let assignments = set(&[(1, TaskState::Running), (2, TaskState::Running)]);
     let worker = host.start(&[&manager]).await;
-    let mut leading = in_time(manager.session()).await;
-    leading.tell(&assignments).await;
-    in_time(leading.until(1, TaskState::Running)).await;
-    in_time(leading.until(2, TaskState::Running)).await;
+    let mut leader = with_timeout(manager.session()).await;
+    leader.send_assignments(&assignments).await;
+    with_timeout(leader.until(1, TaskState::Running)).await;
+    with_timeout(leader.until(2, TaskState::Running)).await;
     worker.kill().await;
     // One container exits while the daemon is down.
-    host.containers.end(task_id(2), 0).await;
+    host.containers.exit_container(task_id(2), 0).await;
     let worker = host.start(&[&manager]).await;
-    let mut leading = in_time(manager.session()).await;
-    in_time(leading.until(1, TaskState::Running)).await;
-    in_time(leading.until(2, TaskState::Complete)).await;
-    leading.tell(&assignments).await;
-    in_time(leading.until_applied(1)).await;
+    let mut leader = with_timeout(manager.session()).await;
+    with_timeout(leader.until(1, TaskState::Running)).await;
+    with_timeout(leader.until(2, TaskState::Complete)).await;
+    leader.send_assignments(&assignments).await;
+    with_timeout(leader.until_applied(1)).await;
     assert_eq!((host.containers.starts(task_id(1)), host.containers.starts(task_id(2))), (1, 1));
     worker.kill().await;
 }
@@ -177,15 +177,15 @@ async fn the_last_assignments_apply_while_no_manager_is_reachable() {
     let host = Host::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
-    let mut leading = in_time(manager.session()).await;
-    leading.tell(&set(&[(1, TaskState::Running)])).await;
-    in_time(leading.until(1, TaskState::Running)).await;
+    let mut leader = with_timeout(manager.session()).await;
+    leader.send_assignments(&set(&[(1, TaskState::Running)])).await;
+    with_timeout(leader.until(1, TaskState::Running)).await;
     worker.kill().await;
-    drop(leading);
+    drop(leader);
     manager.stop().await;
     host.containers.lose_all();
     let worker = host.start(&[&manager]).await;
-    in_time(host.containers.until(task_id(1), FakeState::Running)).await;
+    with_timeout(host.containers.until(task_id(1), FakeState::Running)).await;
     worker.kill().await;
 }
 
@@ -194,23 +194,23 @@ async fn the_session_follows_the_leader() {
     let host = Host::new();
     let (mut first, mut second) = (FakeManager::start().await, FakeManager::start().await);
     first.redirect(Some(second.address()));
-    second.beat_every(300);
+    second.set_heartbeat_interval(300);
     let mut worker = host.start(&[&first]).await;
-    let mut leading = in_time(second.session()).await;
-    leading.tell_cluster(&[second.address(), first.address()], "manager", "root").await;
+    let mut leader = with_timeout(second.session()).await;
+    leader.send_cluster(&[second.address(), first.address()], "manager", "root").await;
     let managers = WorkerEvent::Managers(vec![second.address(), first.address()]);
-    assert_eq!(in_time(worker.events.recv()).await, Some(managers));
-    assert_eq!(in_time(worker.events.recv()).await, Some(WorkerEvent::RoleWanted(Role::Manager)));
+    assert_eq!(with_timeout(worker.events.recv()).await, Some(managers));
+    assert_eq!(with_timeout(worker.events.recv()).await, Some(WorkerEvent::RoleWanted(Role::Manager)));
     let root = crate::Authority { root_pem: "root".into(), issuer: String::new() };
-    assert_eq!(in_time(worker.events.recv()).await, Some(WorkerEvent::Authority(root)));
-    leading.tell(&set(&[(1, TaskState::Running)])).await;
-    in_time(leading.until(1, TaskState::Running)).await;
+    assert_eq!(with_timeout(worker.events.recv()).await, Some(WorkerEvent::Authority(root)));
+    leader.send_assignments(&set(&[(1, TaskState::Running)])).await;
+    with_timeout(leader.until(1, TaskState::Running)).await;
     // The leader stops responding without closing the connection. The other manager takes over and gets a full report.
     first.redirect(None);
     second.redirect(Some(first.address()));
-    leading.fall_silent();
-    let mut leading_next = in_time(first.session()).await;
-    in_time(leading_next.until(1, TaskState::Running)).await;
+    leader.stop_responding();
+    let mut new_leader = with_timeout(first.session()).await;
+    with_timeout(new_leader.until(1, TaskState::Running)).await;
     worker.kill().await;
 }
 
@@ -221,7 +221,7 @@ async fn a_node_learns_of_its_removal_through_a_follower() {
     follower.redirect(Some(leader.address()));
     leader.forget_nodes();
     let mut worker = host.start(&[&follower]).await;
-    assert_eq!(in_time(worker.events.recv()).await, Some(WorkerEvent::Removed));
+    assert_eq!(with_timeout(worker.events.recv()).await, Some(WorkerEvent::Removed));
     worker.kill().await;
 }
 
@@ -230,13 +230,13 @@ async fn a_diff_with_the_wrong_base_starts_a_new_session() {
     let host = Host::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
-    let mut leading = in_time(manager.session()).await;
-    leading.tell(&set(&[(1, TaskState::Running)])).await;
-    leading.skip_a_revision();
-    leading.tell(&set(&[])).await;
-    let mut leading: Leading = in_time(manager.session()).await;
-    leading.tell(&set(&[(1, TaskState::Shutdown)])).await;
-    in_time(leading.until(1, TaskState::Shutdown)).await;
+    let mut leader = with_timeout(manager.session()).await;
+    leader.send_assignments(&set(&[(1, TaskState::Running)])).await;
+    leader.skip_a_revision();
+    leader.send_assignments(&set(&[])).await;
+    let mut leader: LeaderSession = with_timeout(manager.session()).await;
+    leader.send_assignments(&set(&[(1, TaskState::Shutdown)])).await;
+    with_timeout(leader.until(1, TaskState::Shutdown)).await;
     worker.kill().await;
 }
 
@@ -245,16 +245,16 @@ async fn leaving_removes_all_tasks_networks_and_state() {
     let host = Host::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
-    let mut leading = in_time(manager.session()).await;
-    leading.tell(&set(&[(1, TaskState::Running), (2, TaskState::Running)])).await;
-    in_time(leading.until(1, TaskState::Running)).await;
-    in_time(leading.until(2, TaskState::Running)).await;
-    in_time(worker.handle.leave()).await.unwrap();
-    in_time(worker.running).await.unwrap();
+    let mut leader = with_timeout(manager.session()).await;
+    leader.send_assignments(&set(&[(1, TaskState::Running), (2, TaskState::Running)])).await;
+    with_timeout(leader.until(1, TaskState::Running)).await;
+    with_timeout(leader.until(2, TaskState::Running)).await;
+    with_timeout(worker.handle.leave()).await.unwrap();
+    with_timeout(worker.running).await.unwrap();
     assert_eq!(host.containers.state(task_id(1)), None);
     assert!(host.endpoints.is_torn_down());
     let saved = host.state().load().unwrap();
-    assert_eq!(saved, shoal_worker_core::Saved::default());
+    assert_eq!(saved, shoal_worker_core::PersistedState::default());
 }
 
 #[tokio::test]
@@ -264,10 +264,10 @@ async fn assignments_that_are_still_queued_do_not_block_leaving() {
         let host = Host::new();
         let mut manager = FakeManager::start().await;
         let worker = host.start(&[&manager]).await;
-        let _leading = in_time(manager.session()).await;
+        let _leader = with_timeout(manager.session()).await;
         let whole_set = AssignmentSet::default().difference(&mesh(), shoal_proto::model::Revision(0));
         host.containers.queue(shoal_worker_core::Input::Assignments(whole_set));
-        in_time(worker.handle.leave()).await.unwrap();
+        with_timeout(worker.handle.leave()).await.unwrap();
         assert!(host.endpoints.is_torn_down());
     }
 }
@@ -278,7 +278,7 @@ async fn the_latest_probe_targets_apply() {
     let host = Host::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
-    let mut leading = in_time(manager.session()).await;
+    let mut leader = with_timeout(manager.session()).await;
     let mut assignments = mesh();
     for n in 2..20 {
         let other = NodeId::from_random(n);
@@ -286,13 +286,13 @@ async fn the_latest_probe_targets_apply() {
         let peer = PeerEndpoints {
             host: [192, 168, 77, n as u8].into(),
             addresses: vec![own],
-            own: Some(own),
+            node_address: Some(own),
             tunnel_keys: Vec::new(),
-            guests: BTreeMap::new(),
+            standalone_names: BTreeMap::new(),
         };
         assignments.peers = BTreeMap::from([((NetworkId::from_random(1), other), Arc::new(peer))]).into();
-        leading.tell(&assignments).await;
-        in_time(leading.until_applied(n as u64 - 1)).await;
+        leader.send_assignments(&assignments).await;
+        with_timeout(leader.until_applied(n as u64 - 1)).await;
         assert_eq!(host.endpoints.probed(), [other]);
     }
     worker.kill().await;
@@ -305,7 +305,7 @@ fn mesh() -> AssignmentSet {
         name: "ingress".to_owned(),
         ingress: true,
         subnet,
-        further_subnets: Vec::new(),
+        extra_subnets: Vec::new(),
         vni: 4096,
         data_path_port: 4789,
         node_address: Some(subnet),
@@ -321,17 +321,17 @@ async fn a_hundred_tasks_share_one_pull() {
     let host = Host::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
-    let mut leading = in_time(manager.session()).await;
+    let mut leader = with_timeout(manager.session()).await;
     let assignments: Vec<(u128, TaskState)> = (1..=100).map(|n| (n, TaskState::Running)).collect();
-    leading.tell(&set(&assignments)).await;
+    leader.send_assignments(&set(&assignments)).await;
     for n in 1..=100 {
-        in_time(leading.until(n, TaskState::Running)).await;
+        with_timeout(leader.until(n, TaskState::Running)).await;
     }
     assert_eq!(host.images.pulls(), 1);
     let gone: Vec<(u128, TaskState)> = Vec::new();
-    leading.tell(&set(&gone)).await;
+    leader.send_assignments(&set(&gone)).await;
     for n in 1..=100 {
-        in_time(host.containers.until_gone(task_id(n))).await;
+        with_timeout(host.containers.until_gone(task_id(n))).await;
     }
     worker.kill().await;
 }

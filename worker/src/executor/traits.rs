@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use shoal_network::{ContainerInterface, PortsHeard};
+use shoal_network::{ContainerInterface, PortReadiness};
 use shoal_proto::model::{
     NetworkAssignment, NetworkId, NodeId, Peers, PullCredentials, ServiceSet, Task, TaskId, TaskTraffic,
 };
@@ -31,8 +31,8 @@ pub(crate) trait Images: Debug + Send + Sync {
 /// Manages this host's swarm networks and the endpoints of tasks.
 #[async_trait]
 pub(crate) trait Endpoints: Debug + Send + Sync {
-    /// The networks that an earlier daemon created.
-    async fn networks_found(&self) -> Result<Vec<NetworkId>, Failure>;
+    /// Lists the networks that an earlier daemon created.
+    async fn existing_networks(&self) -> Result<Vec<NetworkId>, Failure>;
     /// Creates or updates a network.
     async fn ensure_network(&self, network: NetworkId, assignment: &NetworkAssignment) -> Result<(), Failure>;
     async fn remove_network(&self, network: NetworkId) -> Result<(), Failure>;
@@ -54,7 +54,7 @@ pub(crate) trait Endpoints: Debug + Send + Sync {
         namespace: &Path,
         ports: &BTreeSet<u16>,
         limit: Duration,
-    ) -> Result<PortsHeard, Failure>;
+    ) -> Result<PortReadiness, Failure>;
     /// Keeps the endpoints of these containers and removes all others. Returns those that exist.
     async fn adopt(&self, containers: Vec<String>) -> Result<Vec<(String, TaskEndpoint)>, Failure>;
     /// Compares the kernel's network state with the desired state and repairs it. Returns one line per difference.
@@ -79,12 +79,13 @@ pub(crate) struct TaskEndpoint {
 /// Runs the containers of tasks.
 #[async_trait]
 pub(crate) trait Containers: Debug + Send + Sync {
-    /// The ID of a task's container. It is derived from the task's ID, so a crash never leads to a second container.
+    /// Returns the ID of a task's container. It is derived from the task's ID, so a crash never leads to a second
+    /// container.
     fn id_of(&self, task: TaskId) -> String;
     /// Sends exits and health changes to the core from now on.
     fn watch(&self, inputs: mpsc::Sender<Input>);
     /// Lists the containers of all tasks.
-    async fn found(&self) -> Result<Vec<Found>, Failure>;
+    async fn existing(&self) -> Result<Vec<ExistingContainer>, Failure>;
     /// Creates a container without starting it. May wait for the file servers of its volumes.
     async fn create(&self, request: CreateRequest) -> Result<(), Failure>;
     async fn start(&self, container: &str) -> Result<Started, Failure>;
@@ -119,7 +120,7 @@ pub(crate) struct Started {
 
 /// A container that an earlier daemon created.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct ExistingContainer {
     /// The container's ID.
     pub(crate) container: String,
     pub(crate) task: TaskId,

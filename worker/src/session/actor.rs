@@ -1,4 +1,4 @@
-//! The actor that keeps a session up: asks one manager after the other, pauses, and begins again.
+//! Actor that maintains the session: tries each manager in turn and reconnects with backoff.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,75 +10,73 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::backoff::Backoff;
-use super::candidates::Candidates;
+use super::connect_warning::NoSessionTimer;
+use super::manager_picker::ManagerPicker;
 use super::outgoing::Outgoing;
-use super::silence::Silence;
 use super::stream::{SessionEnd, Stream};
 use crate::csi::ClusterVolumes;
-use crate::limits::{REDIRECTS_MAX, REMOVALS_BELIEVED, REMOVED_RETRY};
+use crate::limits::{REDIRECTS_MAX, REMOVAL_CONFIRMATIONS, REMOVED_RETRY};
 use crate::{Authority, Connect, WorkerEvent};
 
-/// Keeps a session up.
+/// Maintains the session with the leader.
 #[derive(Debug)]
 pub(crate) struct Session {
     parts: SessionParts,
-    candidates: Candidates,
+    manager_picker: ManagerPicker,
 }
 
-/// What a session stands on.
+/// Dependencies of a session.
 #[derive(Debug)]
 pub(crate) struct SessionParts {
-    /// What this node says of itself.
     pub(crate) description: NodeDescription,
-    /// Its keys of the tunnel, which are told with the description.
+    /// This node's WireGuard keys, sent with the description.
     pub(crate) tunnel_keys: TunnelKeys,
-    /// Its cluster volumes, and their plugins.
     pub(crate) volumes: ClusterVolumes,
-    /// Where the other hosts send overlay traffic for this one.
+    /// The address at which this node receives overlay traffic.
     pub(crate) data_path_address: IpAddr,
-    /// Makes connections.
     pub(crate) connect: Arc<dyn Connect>,
-    /// What is to be told.
+    /// Reports waiting to be sent.
     pub(crate) outgoing: Arc<Outgoing>,
-    /// To the publisher of logs.
+    /// Channel to the log publisher.
     pub(crate) logs: mpsc::Sender<LogRequest>,
-    /// To the core.
+    /// Channel to the core.
     pub(crate) inputs: mpsc::Sender<Input>,
-    /// To the node.
+    /// Channel to the node.
     pub(crate) events: mpsc::Sender<WorkerEvent>,
-    /// What the node was told last, so that it is told changes only.
+    /// The last value sent to the node, so that only changes are sent.
     pub(crate) authority: Mutex<Option<Authority>>,
 }
 
 impl Session {
-    /// The actor; nothing runs until [`Session::run`].
+    /// Creates the actor. It does nothing until [`Session::run`].
     pub(crate) fn new(parts: SessionParts, managers: Vec<String>) -> Self {
-        Self { parts, candidates: Candidates::new(managers) }
+        Self { parts, manager_picker: ManagerPicker::new(managers) }
     }
 
-    /// Keeps a session up until the future is dropped or the driver is gone.
+    /// Maintains a session until the future is dropped or the driver stops.
     pub(crate) async fn run(mut self) {
         let mut backoff = Backoff::new();
-        let mut silence = Silence::begin(Instant::now());
+        let mut no_session = NoSessionTimer::begin(Instant::now());
         let (mut redirects, mut removals) = (0, 0);
         loop {
-            let Some(address) = self.candidates.next() else {
-                tracing::error!("no manager is known: this worker can't join its swarm");
+            let Some(address) = self.manager_picker.next() else {
+                tracing::error!("no manager address is known; this worker cannot connect to its swarm");
                 return;
             };
             let end = match Stream::open(&address, &self.parts).await {
                 Ok(stream) => {
-                    tracing::info!(manager = %address, "session with the leader");
+                    tracing::info!(manager = %address, "session with the leader established");
                     backoff.succeeded();
                     redirects = 0;
                     let end = self.serve(stream).await;
                     if !end.is_removal() {
                         removals = 0;
                     }
-                    silence = Silence::begin(Instant::now());
-                    // Who fell silent may be cut off: another is asked first. Who spoke knows where the leader is.
-                    if !matches!(end, SessionEnd::Silent) {
-                        self.candidates.stay();
+                    no_session = NoSessionTimer::begin(Instant::now());
+                    // After a heartbeat timeout the manager may be unreachable, so try another first. Otherwise it
+                    // knows the leader.
+                    if !matches!(end, SessionEnd::Timeout) {
+                        self.manager_picker.retry_last();
                     }
                     end
                 }
@@ -87,44 +85,46 @@ impl Session {
             if matches!(end, SessionEnd::Stopped) {
                 return;
             }
-            tracing::info!(manager = %address, reason = &end as &dyn std::error::Error, "no session");
+            tracing::info!(manager = %address, reason = &end as &dyn std::error::Error, "no session with the manager");
             if end.is_removal() {
-                // It was the leader that answered.
+                // This rejection came from the leader.
                 (redirects, removals) = (0, removals + 1);
-                if self.take_removal(removals).await.is_err() {
+                if self.handle_removal(removals).await.is_err() {
                     return;
                 }
                 continue;
             }
-            if end.is_about_certificate() && self.parts.event(WorkerEvent::CertificateRefused).await.is_err() {
+            if end.is_certificate_rejected() && self.parts.event(WorkerEvent::CertificateRejected).await.is_err() {
                 return;
             }
             match end.leader() {
                 Some(leader) if redirects < REDIRECTS_MAX => {
                     redirects += 1;
-                    self.candidates.hint(leader);
+                    self.manager_picker.hint(leader);
                 }
                 _ => {
                     redirects = 0;
-                    if silence.is_long(Instant::now()) && self.parts.event(WorkerEvent::NoLeader).await.is_err() {
+                    if no_session.should_report(Instant::now())
+                        && self.parts.event(WorkerEvent::NoLeader).await.is_err()
+                    {
                         return;
                     }
-                    tokio::time::sleep(backoff.pause()).await;
+                    tokio::time::sleep(backoff.next_delay()).await;
                 }
             }
         }
     }
 
-    /// Gives up this node's tasks once the leader said often enough that it is none of the swarm, and pauses.
-    async fn take_removal(&self, removals: u32) -> Result<(), SessionEnd> {
-        if removals == REMOVALS_BELIEVED {
-            tracing::error!("this node was removed from the swarm: its tasks are given up");
-            // A whole set, of nothing.
+    /// Handles a "not a swarm member" rejection, then sleeps. Once enough have arrived, stops all of this node's tasks.
+    async fn handle_removal(&self, removals: u32) -> Result<(), SessionEnd> {
+        if removals == REMOVAL_CONFIRMATIONS {
+            tracing::error!("this node was removed from the swarm; stopping its tasks");
+            // A full assignment set that is empty.
             self.parts.input(Input::Assignments(AssignmentDiff::default())).await?;
             self.parts.event(WorkerEvent::Removed).await?;
         }
         let (soon, late) = REMOVED_RETRY;
-        tokio::time::sleep(if removals < REMOVALS_BELIEVED { soon } else { late }).await;
+        tokio::time::sleep(if removals < REMOVAL_CONFIRMATIONS { soon } else { late }).await;
         Ok(())
     }
 
@@ -133,7 +133,7 @@ impl Session {
         if let Err(end) = self.parts.input(Input::SessionUp).await {
             return end;
         }
-        let end = stream.serve(&self.parts, &mut self.candidates).await;
+        let end = stream.serve(&self.parts, &mut self.manager_picker).await;
         match self.parts.input(Input::SessionDown).await {
             Ok(()) => end,
             Err(stopped) => stopped,
@@ -150,15 +150,16 @@ impl SessionParts {
         self.events.send(event).await.map_err(|_| SessionEnd::Stopped)
     }
 
-    /// ActionRunner a request to the publisher. One that finds no room is made again by the manager, and holds up no session.
-    pub(super) fn want_logs(&self, request: LogRequest) {
+    /// Passes a request to the log publisher without blocking the session. If the queue is full, the request is dropped
+    /// and the manager repeats it.
+    pub(super) fn request_logs(&self, request: LogRequest) {
         if let Err(mpsc::error::TrySendError::Full(request)) = self.logs.try_send(request) {
-            tracing::warn!(manager = %request.manager, "a request for logs was put off: too many wait");
+            tracing::warn!(manager = %request.manager, "log request deferred: the queue is full");
         }
     }
 
-    pub(super) async fn authority_told(&self, told: Authority) -> Result<(), SessionEnd> {
-        let before = self.authority.lock().unwrap_or_else(PoisonError::into_inner).replace(told.clone());
-        if before.as_ref() == Some(&told) { Ok(()) } else { self.event(WorkerEvent::Authority(told)).await }
+    pub(super) async fn update_authority(&self, authority: Authority) -> Result<(), SessionEnd> {
+        let before = self.authority.lock().unwrap_or_else(PoisonError::into_inner).replace(authority.clone());
+        if before.as_ref() == Some(&authority) { Ok(()) } else { self.event(WorkerEvent::Authority(authority)).await }
     }
 }

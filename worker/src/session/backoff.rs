@@ -1,4 +1,4 @@
-//! Pauses between attempts: doubling, bounded, and spread so that workers do not return in step.
+//! Bounded exponential backoff, with jitter so that workers do not reconnect in lockstep.
 
 use std::time::Duration;
 
@@ -6,7 +6,6 @@ use rand::Rng;
 
 use crate::limits::{RECONNECT_FIRST, RECONNECT_MAX};
 
-/// Pauses between attempts.
 #[derive(Debug)]
 pub(super) struct Backoff {
     next: Duration,
@@ -17,13 +16,13 @@ impl Backoff {
         Self { next: RECONNECT_FIRST }
     }
 
-    /// A session was established: the next loss is answered fast again.
+    /// Resets the delay after a session is established.
     pub(super) fn succeeded(&mut self) {
         self.next = RECONNECT_FIRST;
     }
 
-    /// The next pause: between half and all of the present step.
-    pub(super) fn pause(&mut self) -> Duration {
+    /// Returns the next delay, between half and all of the current step.
+    pub(super) fn next_delay(&mut self) -> Duration {
         let step = self.next;
         self.next = (step * 2).min(RECONNECT_MAX);
         step.mul_f64(rand::rng().random_range(0.5..=1.0))
@@ -35,12 +34,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_to_the_limit_and_start_anew() {
+    fn delay_grows_to_the_limit_and_resets() {
         let mut backoff = Backoff::new();
-        assert!((RECONNECT_FIRST / 2..=RECONNECT_FIRST).contains(&backoff.pause()));
-        let longest = (0..20).map(|_| backoff.pause()).max().unwrap();
+        assert!((RECONNECT_FIRST / 2..=RECONNECT_FIRST).contains(&backoff.next_delay()));
+        let longest = (0..20).map(|_| backoff.next_delay()).max().unwrap();
         assert!(longest <= RECONNECT_MAX && longest > RECONNECT_FIRST);
         backoff.succeeded();
-        assert!(backoff.pause() <= RECONNECT_FIRST);
+        assert!(backoff.next_delay() <= RECONNECT_FIRST);
     }
 }

@@ -1,12 +1,12 @@
-//! Publishes what containers of this host wrote, to the managers that were asked for it.
+//! Streams this node's container logs to the managers that request them.
 //!
-//! A request comes through the session with the leader; the lines go straight to the manager that it names, by one call
-//! on a connection of its own, so that a reader that is slow holds up no session. `reading` gathers the lines. What is
-//! not taken is not read: nothing is buffered here but [`LOG_BATCHES_WAITING`] batches of each request.
+//! Requests arrive over the session with the leader. Lines go directly to the manager named in the request, on a
+//! separate connection, so a slow reader cannot block the session. `batcher` groups the lines. Backpressure reaches the
+//! log files: only [`LOG_BATCH_QUEUE_CAPACITY`] batches per request are buffered.
 //!
-//! Invariant: a call that ends without its last batch was broken off; the manager then asks again, from where it was.
+//! Invariant: a call that ends without a `last` batch was interrupted, and the manager requests the rest again.
 
-mod reading;
+mod batcher;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,27 +20,27 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 
-use self::reading::Reading;
+use self::batcher::Batcher;
 use crate::Connect;
-use crate::limits::{LOG_BATCHES_WAITING, PUBLICATIONS_MAX};
+use crate::limits::{LOG_BATCH_QUEUE_CAPACITY, PUBLICATIONS_MAX};
 
 /// Lines of one container.
 pub(crate) type Lines = BoxStream<'static, Result<LogRecord, ContainerError>>;
 
-/// Where lines are read.
+/// Source of container logs.
 #[async_trait::async_trait]
 pub(crate) trait LogSource: std::fmt::Debug + Send + Sync {
-    /// The containers of a target that there are, the oldest first.
+    /// Returns the target's existing containers, oldest first.
     fn containers(&self, target: LogTarget) -> Vec<(String, TaskId)>;
 
-    /// Wakes whenever a container may have come to be.
-    fn arrivals(&self) -> BoxStream<'static, ()>;
+    /// Yields whenever a container may have been created.
+    fn container_creations(&self) -> BoxStream<'static, ()>;
 
-    /// The lines of one.
+    /// Opens a container's log.
     async fn lines(&self, container: &str, query: LogQuery) -> Result<Lines, ContainerError>;
 }
 
-/// The actor that takes requests.
+/// Actor that serves log requests.
 #[derive(Debug)]
 pub(crate) struct LogPublisher {
     pub(crate) source: Arc<dyn LogSource>,
@@ -48,7 +48,7 @@ pub(crate) struct LogPublisher {
     pub(crate) requests: mpsc::Receiver<LogRequest>,
 }
 
-/// Why a publication broke off.
+/// Error that interrupted a log stream.
 #[derive(Debug, thiserror::Error)]
 enum PublishError {
     #[error("failed to connect")]
@@ -58,7 +58,7 @@ enum PublishError {
 }
 
 impl LogPublisher {
-    /// Serves requests until the session that brings them is gone.
+    /// Serves requests until the session closes the request channel.
     pub(crate) async fn run(mut self) {
         let mut publications = JoinSet::new();
         let mut running = BTreeSet::new();
@@ -72,13 +72,13 @@ impl LogPublisher {
                     Ok(id) => {
                         running.remove(&id);
                     }
-                    Err(error) => tracing::error!(%error, "the publication of logs broke"),
+                    Err(error) => tracing::error!(%error, "log publishing task failed"),
                 },
             }
         }
     }
 
-    /// A request that is made again while it is served asks for nothing new.
+    /// Starts serving a request. A duplicate of a request in progress is ignored.
     fn accept(
         &self,
         request: LogRequest,
@@ -86,7 +86,7 @@ impl LogPublisher {
         publications: &mut JoinSet<LogRequestId>,
     ) {
         if publications.len() >= PUBLICATIONS_MAX {
-            tracing::warn!(manager = %request.manager, most = PUBLICATIONS_MAX, "logs are not published: too many read them");
+            tracing::warn!(manager = %request.manager, most = PUBLICATIONS_MAX, "log request dropped: too many log streams");
             return;
         }
         if !running.insert(request.id) {
@@ -96,33 +96,33 @@ impl LogPublisher {
         publications.spawn(async move {
             if let Err(error) = publish(source, connect, &request).await {
                 let reason = &error as &dyn std::error::Error;
-                tracing::debug!(manager = %request.manager, reason, "logs are not published any longer");
+                tracing::debug!(manager = %request.manager, reason, "stopped publishing logs");
             }
             request.id
         });
     }
 }
 
-/// Publishes until all is said, or the manager wants no more.
+/// Publishes until all lines are sent or the manager ends the call.
 async fn publish(
     source: Arc<dyn LogSource>,
     connect: Arc<dyn Connect>,
     request: &LogRequest,
 ) -> Result<(), PublishError> {
     let channel = connect.connect(&request.manager).await.map_err(PublishError::Connect)?;
-    let (batches, outbound) = mpsc::channel::<LogBatch>(LOG_BATCHES_WAITING);
+    let (batches, outbound) = mpsc::channel::<LogBatch>(LOG_BATCH_QUEUE_CAPACITY);
     let mut client = LogsClient::new(channel);
     let call = client.publish(ReceiverStream::new(outbound));
     tokio::pin!(call);
     tokio::select! {
-        answer = &mut call => return answer.map(|_| ()).map_err(ended),
-        // Ends early when the call does, whose answer says why.
-        () = Reading::new(source, request).send(batches) => {}
+        response = &mut call => return response.map(|_| ()).map_err(status_error),
+        // This returns early if the call ends; the call's status gives the reason.
+        () = Batcher::new(source, request).send(batches) => {}
     }
-    call.await.map(|_| ()).map_err(ended)
+    call.await.map(|_| ()).map_err(status_error)
 }
 
-fn ended(status: tonic::Status) -> PublishError {
+fn status_error(status: tonic::Status) -> PublishError {
     PublishError::Status(Box::new(status))
 }
 

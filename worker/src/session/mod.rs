@@ -1,19 +1,19 @@
-//! The session with the leader: one long gRPC stream, renewed for as long as the worker is in the swarm.
+//! The agent's session with the leader: one long-lived gRPC stream that is reopened while the worker is in the swarm.
 //!
-//! In: reports and acknowledgements of assignments from the driver, through [`Outgoing`]. Out: inputs for the core and
-//! [`WorkerEvent`](crate::WorkerEvent)s for the node. Leaves what assignments mean to the core, and how connections are
-//! made to [`Connect`](crate::Connect). Beside it, `logs` publishes what containers wrote. Wire types stop here.
+//! It sends the driver's reports and assignment acknowledgements from [`Outgoing`], and produces inputs for the core
+//! and [`WorkerEvent`](crate::WorkerEvent)s for the node. The core interprets assignments, and
+//! [`Connect`](crate::Connect) opens connections. `logs` publishes container logs. Wire types do not leave this module.
 //!
-//! Invariants: the core hears `SessionUp` before the first assignments of a session and `SessionDown` after its last;
-//! what waits to be sent is bounded by the number of tasks.
+//! Invariants: the core receives `SessionUp` before a session's first assignments and `SessionDown` after its last. The
+//! outgoing backlog is bounded by the number of tasks.
 
 mod actor;
 mod backoff;
-mod candidates;
+mod connect_warning;
 mod logs;
+mod manager_picker;
 mod outgoing;
 mod pressure;
-mod silence;
 mod stream;
 
 pub(crate) use actor::{Session, SessionParts};

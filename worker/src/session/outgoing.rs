@@ -1,99 +1,101 @@
-//! What waits to be told to the leader: the latest status of each task, and the latest revision that is applied.
+//! Reports waiting to be sent to the leader, such as each task's latest status and the latest applied revision.
 //!
-//! The driver puts, the session takes; neither ever waits for the other. A status that is replaced before it was sent is
-//! never sent.
+//! The driver writes and the session reads, and neither blocks the other. A status that is replaced before it is sent
+//! is never sent.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use shoal_proto::model::{GuestId, GuestWish, PathFaults, Revision, TaskId, TaskReport, TaskStatus, Verification};
+use shoal_proto::model::{
+    AttachmentId, AttachmentSpec, PathFaults, Revision, TaskId, TaskReport, TaskStatus, Verification,
+};
 use tokio::sync::Notify;
 
-/// What waits to be told to the leader.
+/// Coalescing buffer of reports for the leader.
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
-    waiting: Mutex<Waiting>,
+    pending: Mutex<PendingReports>,
     changed: Notify,
 }
 
-/// What was taken to be sent.
+/// A batch of pending reports.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Waiting {
+pub(crate) struct PendingReports {
     reports: BTreeMap<TaskId, TaskStatus>,
-    /// The number of the last report that is in it.
+    /// Sequence number of the newest report in the batch.
     pub(crate) sequence: Option<u64>,
     pub(crate) applied: Option<Revision>,
     pub(crate) path_faults: Option<PathFaults>,
     pub(crate) verified: Option<Verification>,
-    pub(crate) guests: Option<BTreeMap<GuestId, GuestWish>>,
-    /// The last renewal of the lease that was asked for.
+    pub(crate) attachments: Option<BTreeMap<AttachmentId, AttachmentSpec>>,
+    /// The most recently requested lease renewal.
     pub(crate) renewal: Option<u64>,
     pub(crate) resync: bool,
 }
 
 impl Outgoing {
-    /// Reports of the core, under its number.
+    /// Queues task reports under the core's sequence number.
     pub(crate) fn report(&self, sequence: u64, reports: Vec<TaskReport>) {
-        self.put(|waiting| {
-            waiting.reports.extend(reports.into_iter().map(|report| (report.task, report.status)));
-            waiting.sequence = Some(sequence);
+        self.put(|pending| {
+            pending.reports.extend(reports.into_iter().map(|report| (report.task, report.status)));
+            pending.sequence = Some(sequence);
         });
     }
 
-    /// The host shows this revision.
+    /// Reports that the node has applied this revision.
     pub(crate) fn applied(&self, revision: Revision) {
-        self.put(|waiting| waiting.applied = Some(revision));
+        self.put(|pending| pending.applied = Some(revision));
     }
 
-    /// What is wrong with the ways to other hosts.
+    /// Reports data-path faults to other nodes.
     pub(crate) fn path_faults(&self, faults: PathFaults) {
-        self.put(|waiting| waiting.path_faults = Some(faults));
+        self.put(|pending| pending.path_faults = Some(faults));
     }
 
-    /// What came of the comparison that the leader asked for.
+    /// Reports the result of the verification that the leader requested.
     pub(crate) fn verified(&self, verification: Verification) {
-        self.put(|waiting| waiting.verified = Some(verification));
+        self.put(|pending| pending.verified = Some(verification));
     }
 
-    /// Which containers of persons should be on networks of the swarm.
-    pub(crate) fn guests(&self, wishes: BTreeMap<GuestId, GuestWish>) {
-        self.put(|waiting| waiting.guests = Some(wishes));
+    /// Reports the overlay attachments that standalone containers request.
+    pub(crate) fn attachments(&self, specs: BTreeMap<AttachmentId, AttachmentSpec>) {
+        self.put(|pending| pending.attachments = Some(specs));
     }
 
-    /// The lease is to be renewed.
+    /// Requests a lease renewal.
     pub(crate) fn renew(&self, number: u64) {
-        self.put(|waiting| waiting.renewal = Some(number));
+        self.put(|pending| pending.renewal = Some(number));
     }
 
-    /// The whole set is wanted.
+    /// Requests a full assignment set.
     pub(crate) fn resync(&self) {
-        self.put(|waiting| waiting.resync = true);
+        self.put(|pending| pending.resync = true);
     }
 
-    /// Forgets all that waits: a session begins, and the core says everything anew.
+    /// Drops all pending reports. Called when a session starts, because the core then resends everything.
     pub(crate) fn clear(&self) {
-        *self.waiting.lock().unwrap_or_else(PoisonError::into_inner) = Waiting::default();
+        *self.pending.lock().unwrap_or_else(PoisonError::into_inner) = PendingReports::default();
     }
 
-    /// Waits until there is something, and takes all of it. Safe to be dropped and called again.
-    pub(crate) async fn take(&self) -> Waiting {
+    /// Waits for pending reports and takes them all. Cancel-safe.
+    pub(crate) async fn take(&self) -> PendingReports {
         loop {
             let changed = self.changed.notified();
-            let waiting = std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
-            if waiting != Waiting::default() {
-                return waiting;
+            let pending = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
+            if pending != PendingReports::default() {
+                return pending;
             }
             changed.await;
         }
     }
 
-    fn put(&self, change: impl FnOnce(&mut Waiting)) {
-        change(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
+    fn put(&self, change: impl FnOnce(&mut PendingReports)) {
+        change(&mut self.pending.lock().unwrap_or_else(PoisonError::into_inner));
         self.changed.notify_one();
     }
 }
 
-impl Waiting {
+impl PendingReports {
     pub(crate) fn reports(self) -> Vec<TaskReport> {
         self.reports.into_iter().map(|(task, status)| TaskReport { task, status }).collect()
     }

@@ -1,59 +1,64 @@
-//! What this host is short of, by the kernel's pressure stall information (Linux 4.20, Documentation/accounting/psi.rst):
-//! how much of the time somebody waited for processors, memory or disk. Memory is short also when nearly all of it is in use.
+//! Detects CPU, memory and disk pressure from the kernel's pressure stall information (PSI; Linux 4.20,
+//! Documentation/accounting/psi.rst). Low available memory also counts as memory pressure.
 
 use std::path::Path;
 
-use shoal_proto::model::Shortage;
+use shoal_proto::model::NodePressure;
 
-/// Where the kernel tells it. A kernel that was built or started without it has no such files: then nobody waits.
+/// Directory of the PSI files. If the kernel has PSI disabled they are missing, and no stalls are reported.
 const PRESSURE: &str = "/proc/pressure";
 
-/// What counts as short: a file, the span of its average, and the percentage of the time from which on somebody waits
-/// too much. It is over at half of that. Processors may be waited for in a busy minute; memory that is waited for is
-/// missing.
+/// Pressure thresholds: PSI file, averaging window, and the percentage of stalled time at which pressure starts. It
+/// clears below half of that. CPU stalls are normal during a busy minute, whereas memory stalls indicate a real
+/// shortage.
 const LIMITS: [(&str, &str, f64); 3] = [("cpu", "avg300=", 90.0), ("memory", "avg60=", 10.0), ("io", "avg60=", 60.0)];
 
-/// The percentage of memory below which what is left is too little. It is over at twice that.
-const MEMORY_LEFT: u64 = 10;
+/// Percentage of available memory below which memory pressure starts. It clears at twice this value.
+const MEMORY_AVAILABLE_PERCENT_MIN: u64 = 10;
 
-/// Tells changes of what this host is short of.
+/// Tracks this node's resource pressure and reports changes.
 #[derive(Debug, Default)]
 pub(super) struct PressureGauge {
-    told: Option<Shortage>,
+    last_reported: Option<NodePressure>,
 }
 
 impl PressureGauge {
-    /// What is to be told now: the first time, and when it has changed since.
-    pub(super) fn news(&mut self) -> Option<Shortage> {
+    /// Returns the current pressure on the first call and whenever it has changed.
+    pub(super) fn poll_change(&mut self) -> Option<NodePressure> {
         let read = |name: &str| std::fs::read_to_string(Path::new(PRESSURE).join(name)).unwrap_or_default();
-        self.judge(LIMITS.map(|(name, ..)| read(name)), &std::fs::read_to_string("/proc/meminfo").unwrap_or_default())
+        self.evaluate(
+            LIMITS.map(|(name, ..)| read(name)),
+            &std::fs::read_to_string("/proc/meminfo").unwrap_or_default(),
+        )
     }
 
-    fn judge(&mut self, texts: [String; 3], memory: &str) -> Option<Shortage> {
-        let before = self.told.unwrap_or_default();
-        let is_short = |place: usize, was_short: bool| {
-            let (_, span, limit) = LIMITS[place];
-            waited(&texts[place], span).is_some_and(|share| share >= if was_short { limit / 2.0 } else { limit })
+    fn evaluate(&mut self, texts: [String; 3], memory: &str) -> Option<NodePressure> {
+        let before = self.last_reported.unwrap_or_default();
+        let under_pressure = |index: usize, was_under_pressure: bool| {
+            let (_, span, limit) = LIMITS[index];
+            stall_percent(&texts[index], span)
+                .is_some_and(|share| share >= if was_under_pressure { limit / 2.0 } else { limit })
         };
-        let least = if before.memory { 2 * MEMORY_LEFT } else { MEMORY_LEFT };
-        let now = Shortage {
-            processors: is_short(0, before.processors),
-            memory: is_short(1, before.memory) || memory_left(memory).is_some_and(|left| left < least),
-            disk: is_short(2, before.disk),
+        let least = if before.memory { 2 * MEMORY_AVAILABLE_PERCENT_MIN } else { MEMORY_AVAILABLE_PERCENT_MIN };
+        let now = NodePressure {
+            cpu: under_pressure(0, before.cpu),
+            memory: under_pressure(1, before.memory)
+                || available_memory_percent(memory).is_some_and(|left| left < least),
+            disk: under_pressure(2, before.disk),
         };
-        (self.told.replace(now) != Some(now)).then_some(now)
+        (self.last_reported.replace(now) != Some(now)).then_some(now)
     }
 }
 
-/// The percentage of memory that programs could still get, by proc_meminfo(5).
-fn memory_left(text: &str) -> Option<u64> {
+/// Returns available memory as a percentage of the total. See proc_meminfo(5).
+fn available_memory_percent(text: &str) -> Option<u64> {
     let amount =
         |name| text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse::<u64>().ok());
     (amount("MemAvailable:")? * 100).checked_div(amount("MemTotal:")?)
 }
 
-/// The percentage of the time that somebody waited, averaged over a span.
-fn waited(text: &str, span: &str) -> Option<f64> {
+/// Returns the percentage of time that some task stalled, averaged over the window.
+fn stall_percent(text: &str, span: &str) -> Option<f64> {
     let some = text.lines().find_map(|line| line.strip_prefix("some "))?;
     some.split(' ').find_map(|word| word.strip_prefix(span))?.parse().ok()
 }
@@ -69,20 +74,27 @@ mod tests {
     }
 
     #[test]
-    fn shortages_are_told_when_they_begin_and_end() {
+    fn pressure_is_reported_when_it_starts_and_clears() {
         let mut gauge = PressureGauge::default();
-        let memory = Shortage { memory: true, ..Shortage::default() };
-        assert_eq!(gauge.judge(texts("89.99", "9.99"), ""), Some(Shortage::default()), "the first word");
-        assert_eq!(gauge.judge(texts("0.00", "0.00"), ""), None);
-        assert_eq!(gauge.judge(texts("50.00", "10.00"), ""), Some(memory));
-        assert_eq!(gauge.judge(texts("50.00", "5.00"), ""), None, "not over yet");
-        assert_eq!(gauge.judge(texts("90.00", "4.99"), ""), Some(Shortage { processors: true, ..Shortage::default() }));
+        let memory = NodePressure { memory: true, ..NodePressure::default() };
         assert_eq!(
-            gauge.judge([String::new(), "garbage".to_owned(), "some avg60=x".to_owned()], ""),
-            Some(Shortage::default())
+            gauge.evaluate(texts("89.99", "9.99"), ""),
+            Some(NodePressure::default()),
+            "the first sample is always reported"
         );
-        let told = [10, 9, 19, 20]
-            .map(|left| gauge.judge(Default::default(), &format!("MemTotal: 100 kB\nMemAvailable: {left} kB")));
-        assert_eq!(told, [None, Some(memory), None, Some(Shortage::default())], "by what is in use");
+        assert_eq!(gauge.evaluate(texts("0.00", "0.00"), ""), None);
+        assert_eq!(gauge.evaluate(texts("50.00", "10.00"), ""), Some(memory));
+        assert_eq!(gauge.evaluate(texts("50.00", "5.00"), ""), None, "not over yet");
+        assert_eq!(
+            gauge.evaluate(texts("90.00", "4.99"), ""),
+            Some(NodePressure { cpu: true, ..NodePressure::default() })
+        );
+        assert_eq!(
+            gauge.evaluate([String::new(), "garbage".to_owned(), "some avg60=x".to_owned()], ""),
+            Some(NodePressure::default())
+        );
+        let reports = [10, 9, 19, 20]
+            .map(|left| gauge.evaluate(Default::default(), &format!("MemTotal: 100 kB\nMemAvailable: {left} kB")));
+        assert_eq!(reports, [None, Some(memory), None, Some(NodePressure::default())], "based on available memory");
     }
 }

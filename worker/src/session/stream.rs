@@ -1,4 +1,4 @@
-//! One session, from `Register` to its end.
+//! One session stream, from `Register` until it ends.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -9,7 +9,7 @@ use shoal_proto::grpc::dispatcher_client::DispatcherClient;
 use shoal_proto::grpc::manager_frame::Kind as FromManager;
 use shoal_proto::grpc::worker_frame::Kind as ToManager;
 use shoal_proto::grpc::{
-    Applied, Cluster, Guests, Heartbeat, ManagerFrame, PathFaults, Register, Shortage, TaskStatuses, Verified,
+    Applied, Attachments, Cluster, Heartbeat, ManagerFrame, PathFaults, Pressure, Register, TaskStatuses, Verified,
     VolumesReleased, WorkerFrame,
 };
 use shoal_proto::model::{self, AssignmentDiff, CsiNode, HostRoute, NodeDescription, ReleasedVolumes, Role, TunnelKey};
@@ -21,11 +21,11 @@ use tonic::Streaming;
 use tonic::transport::Channel;
 
 use super::SessionParts;
-use super::candidates::Candidates;
-use super::outgoing::Waiting;
+use super::manager_picker::ManagerPicker;
+use super::outgoing::PendingReports;
 use super::pressure::PressureGauge;
 use crate::limits::{
-    ASSIGNMENT_BYTES_MAX, FRAMES_WAITING, HEARTBEAT_DEFAULT, HEARTBEAT_RANGE, HEARTBEATS_MISSED, REGISTER_TIMEOUT,
+    ASSIGNMENT_BYTES_MAX, FRAME_QUEUE_CAPACITY, HEARTBEAT_DEFAULT, HEARTBEAT_RANGE, HEARTBEATS_MISSED, REGISTER_TIMEOUT,
 };
 use crate::{Authority, WorkerEvent};
 
@@ -38,143 +38,147 @@ pub(super) enum SessionEnd {
     Status(#[source] Box<tonic::Status>),
     #[error("the manager closed the session")]
     Closed,
-    #[error("the manager did not answer in time")]
-    Silent,
-    #[error("the manager sent what can't be read")]
+    #[error("the manager did not respond in time")]
+    Timeout,
+    #[error("failed to decode a message from the manager")]
     Codec(#[from] codec::CodecError),
-    #[error("the manager broke the protocol: {0}")]
+    #[error("protocol violation by the manager: {0}")]
     Protocol(&'static str),
-    #[error("the assignments did not fit: the whole set is asked for")]
+    #[error("the assignment diff did not apply; requesting the full set")]
     Resync,
-    #[error("this node's keys of the tunnel have changed: the managers are told anew")]
-    Keys,
-    #[error("this host's routes have changed: the managers are told anew")]
-    Routes,
-    #[error("a CSI plugin has come: the managers are told anew")]
-    Plugins,
-    #[error("the worker stops")]
+    #[error("this node's tunnel keys changed; registering again")]
+    KeysChanged,
+    #[error("this node's routes changed; registering again")]
+    RoutesChanged,
+    #[error("a CSI plugin became available; registering again")]
+    PluginsChanged,
+    #[error("the worker is stopping")]
     Stopped,
 }
 
 impl SessionEnd {
-    /// The leader's address, when the manager that was asked is another and knows it.
+    /// Returns the leader's address if the manager redirected to it.
     pub(super) fn leader(&self) -> Option<String> {
         let Self::Status(status) = self else { return None };
         let leader = status.metadata().get(LEADER_METADATA)?.to_str().ok()?;
         (!leader.is_empty()).then(|| leader.to_owned())
     }
 
-    /// Whether the leader said that this node is none of the swarm.
+    /// Returns whether the leader reported that this node is not a swarm member.
     pub(super) fn is_removal(&self) -> bool {
         matches!(self, Self::Status(status) if status.metadata().contains_key(REMOVED_METADATA))
     }
 
-    /// Whether the manager does not take this node's certificate.
-    pub(super) fn is_about_certificate(&self) -> bool {
+    /// Returns whether the manager rejected this node's certificate.
+    pub(super) fn is_certificate_rejected(&self) -> bool {
         matches!(self, Self::Status(status) if status.code() == tonic::Code::Unauthenticated)
     }
 }
 
-/// A session that is registered.
+/// A registered session.
 pub(super) struct Stream {
     frames: mpsc::Sender<WorkerFrame>,
     inbound: Streaming<ManagerFrame>,
     period: Duration,
-    /// For each heartbeat under way, the last report that went before it: its answer acknowledges that.
+    /// For each heartbeat in flight, the last report sent before it. The heartbeat's reply acknowledges that report.
     heartbeats: VecDeque<Option<u64>>,
     last_report: Option<u64>,
-    /// How far this host's clock was ahead of the manager's, at most, when its last answer came, in nanoseconds.
+    /// Upper bound, in nanoseconds, on how far this node's clock was ahead of the manager's at the last reply.
     ahead_ns_max: Option<i64>,
-    /// The keys of the tunnel that this session told.
-    told: Vec<TunnelKey>,
-    /// The host's routes that it told.
+    /// The tunnel keys that this session registered.
+    registered_keys: Vec<TunnelKey>,
+    /// The host routes that this session registered.
     routes: Vec<HostRoute>,
-    /// Has seen what it told of CSI plugins.
+    /// Signals when the CSI plugins change after registration.
     plugins: watch::Receiver<BTreeMap<String, CsiNode>>,
     pressure: PressureGauge,
 }
 
 impl Stream {
-    /// Connects, registers and waits to be welcomed.
+    /// Connects, registers and waits for the welcome frame.
     pub(super) async fn open(address: &str, parts: &SessionParts) -> Result<Self, SessionEnd> {
         let opening = async {
             let channel = parts.connect.connect(address).await.map_err(SessionEnd::Connect)?;
             Self::register(channel, parts).await
         };
-        timeout(REGISTER_TIMEOUT, opening).await.map_err(|_| SessionEnd::Silent)?
+        timeout(REGISTER_TIMEOUT, opening).await.map_err(|_| SessionEnd::Timeout)?
     }
 
     async fn register(channel: Channel, parts: &SessionParts) -> Result<Self, SessionEnd> {
-        let (frames, outbound) = mpsc::channel(FRAMES_WAITING);
-        let told = parts.tunnel_keys.wished();
+        let (frames, outbound) = mpsc::channel(FRAME_QUEUE_CAPACITY);
+        let registered_keys = parts.tunnel_keys.current();
         let routes = tokio::task::spawn_blocking(host_routes).await.map_err(|_| SessionEnd::Stopped)?;
-        let mut plugins = parts.volumes.described();
+        let mut plugins = parts.volumes.node_info();
         let csi = plugins.borrow_and_update().clone();
-        let description =
-            NodeDescription { tunnel_keys: told.clone(), routes: routes.clone(), csi, ..parts.description.clone() };
+        let description = NodeDescription {
+            tunnel_keys: registered_keys.clone(),
+            routes: routes.clone(),
+            csi,
+            ..parts.description.clone()
+        };
         let register = Register {
             description: codec::encode(&description)?.into(),
             data_path_address: parts.data_path_address.to_string(),
         };
         send(&frames, ToManager::Register(register)).await?;
         let mut client = DispatcherClient::new(channel).max_decoding_message_size(ASSIGNMENT_BYTES_MAX);
-        let answer = client.session(ReceiverStream::new(outbound)).await.map_err(refused)?;
+        let response = client.session(ReceiverStream::new(outbound)).await.map_err(status_error)?;
         let mut stream = Self {
             frames,
-            inbound: answer.into_inner(),
+            inbound: response.into_inner(),
             period: HEARTBEAT_DEFAULT,
             heartbeats: VecDeque::new(),
             last_report: None,
             ahead_ns_max: None,
-            told,
+            registered_keys,
             routes,
             plugins,
             pressure: PressureGauge::default(),
         };
         match stream.next().await? {
             FromManager::Welcome(welcome) => {
-                parts.tunnel_keys.told(stream.told.clone());
+                parts.tunnel_keys.acknowledge(stream.registered_keys.clone());
                 stream.set_period(welcome.heartbeat_ms);
             }
-            _ => return Err(SessionEnd::Protocol("the first frame is no welcome")),
+            _ => return Err(SessionEnd::Protocol("the first frame is not a welcome")),
         }
         Ok(stream)
     }
 
     /// Serves the session until it ends.
-    pub(super) async fn serve(mut self, parts: &SessionParts, candidates: &mut Candidates) -> SessionEnd {
-        let mut beat = Instant::now() + self.period;
-        let mut heard = Instant::now();
+    pub(super) async fn serve(mut self, parts: &SessionParts, manager_picker: &mut ManagerPicker) -> SessionEnd {
+        let mut next_heartbeat = Instant::now() + self.period;
+        let mut last_received = Instant::now();
         let mut tunnel_keys = parts.tunnel_keys.clone();
-        let (told, routes) = (self.told.clone(), self.routes.clone());
+        let (registered_keys, routes) = (self.registered_keys.clone(), self.routes.clone());
         let mut other_routes = std::pin::pin!(host_routes_changed_from(&routes));
         let (mut plugins, mut released) = (self.plugins.clone(), parts.volumes.released());
         released.mark_changed();
         loop {
-            let silence = heard + self.period * HEARTBEATS_MISSED;
+            let deadline = last_received + self.period * HEARTBEATS_MISSED;
             let outcome = tokio::select! {
                 frame = self.next() => {
-                    heard = Instant::now();
+                    last_received = Instant::now();
                     match frame {
                         Ok(frame) => {
-                            let taken = self.take(frame, parts, candidates).await;
+                            let handled = self.handle_frame(frame, parts, manager_picker).await;
                             // The period may have become shorter.
-                            beat = beat.min(heard + self.period);
-                            taken
+                            next_heartbeat = next_heartbeat.min(last_received + self.period);
+                            handled
                         }
                         Err(end) => Err(end),
                     }
                 }
-                waiting = parts.outgoing.take() => self.send_waiting(waiting).await,
-                () = tokio::time::sleep_until(beat) => {
-                    beat = Instant::now() + self.period;
-                    self.beat(0).await
+                pending = parts.outgoing.take() => self.send_pending(pending).await,
+                () = tokio::time::sleep_until(next_heartbeat) => {
+                    next_heartbeat = Instant::now() + self.period;
+                    self.send_heartbeat(0).await
                 }
-                () = tokio::time::sleep_until(silence) => Err(SessionEnd::Silent),
-                // A session tells them at its beginning.
-                () = tunnel_keys.changed_from(&told) => Err(SessionEnd::Keys),
-                () = &mut other_routes => Err(SessionEnd::Routes),
-                Ok(()) = plugins.changed() => Err(SessionEnd::Plugins),
+                () = tokio::time::sleep_until(deadline) => Err(SessionEnd::Timeout),
+                // These are sent only at registration, so a change ends the session.
+                () = tunnel_keys.changed_from(&registered_keys) => Err(SessionEnd::KeysChanged),
+                () = &mut other_routes => Err(SessionEnd::RoutesChanged),
+                Ok(()) = plugins.changed() => Err(SessionEnd::PluginsChanged),
                 Ok(()) = released.changed() => {
                     let volumes = released.borrow_and_update().clone();
                     self.send_released(&volumes).await
@@ -186,33 +190,33 @@ impl Stream {
         }
     }
 
-    /// Says that this worker lives, and asks for this renewal of its lease unless that is zero.
-    async fn beat(&mut self, lease: u64) -> Result<(), SessionEnd> {
-        if let Some(model::Shortage { processors, memory, disk }) = self.pressure.news() {
-            send(&self.frames, ToManager::Shortage(Shortage { processors, memory, disk })).await?;
+    /// Sends a heartbeat. A nonzero `lease` also requests that lease renewal.
+    async fn send_heartbeat(&mut self, lease: u64) -> Result<(), SessionEnd> {
+        if let Some(model::NodePressure { cpu, memory, disk }) = self.pressure.poll_change() {
+            send(&self.frames, ToManager::Pressure(Pressure { cpu, memory, disk })).await?;
         }
         self.heartbeats.push_back(self.last_report);
-        let beat = Heartbeat { lease, time_ns: wall_clock_ns(), ahead_ns_max: self.ahead_ns_max };
-        send(&self.frames, ToManager::Heartbeat(beat)).await
+        let heartbeat = Heartbeat { lease, time_ns: wall_clock_ns(), ahead_ns_max: self.ahead_ns_max };
+        send(&self.frames, ToManager::Heartbeat(heartbeat)).await
     }
 
     async fn next(&mut self) -> Result<FromManager, SessionEnd> {
         loop {
             match self.inbound.message().await {
                 Ok(Some(ManagerFrame { kind: Some(kind) })) => return Ok(kind),
-                // A frame of a newer manager: it means nothing here.
+                // Ignore frame types from newer managers.
                 Ok(Some(ManagerFrame { kind: None })) => {}
                 Ok(None) => return Err(SessionEnd::Closed),
-                Err(status) => return Err(refused(status)),
+                Err(status) => return Err(status_error(status)),
             }
         }
     }
 
-    async fn take(
+    async fn handle_frame(
         &mut self,
         frame: FromManager,
         parts: &SessionParts,
-        candidates: &mut Candidates,
+        manager_picker: &mut ManagerPicker,
     ) -> Result<(), SessionEnd> {
         match frame {
             FromManager::Welcome(_) => Err(SessionEnd::Protocol("a second welcome")),
@@ -234,9 +238,9 @@ impl Stream {
                 }
             }
             FromManager::Renewed(renewed) => parts.input(Input::LeaseRenewed { number: renewed.lease }).await,
-            FromManager::Cluster(cluster) => follow(cluster, parts, candidates).await,
+            FromManager::Cluster(cluster) => handle_cluster_update(cluster, parts, manager_picker).await,
             FromManager::Logs(wanted) => {
-                parts.want_logs(codec::decode(&wanted.request)?);
+                parts.request_logs(codec::decode(&wanted.request)?);
                 Ok(())
             }
         }
@@ -250,43 +254,49 @@ impl Stream {
         send(&self.frames, ToManager::VolumesReleased(VolumesReleased { volumes })).await
     }
 
-    async fn send_waiting(&mut self, waiting: Waiting) -> Result<(), SessionEnd> {
-        if waiting.resync {
+    async fn send_pending(&mut self, pending: PendingReports) -> Result<(), SessionEnd> {
+        if pending.resync {
             return Err(SessionEnd::Resync);
         }
-        if let Some(lease) = waiting.renewal {
-            self.beat(lease).await?;
+        if let Some(lease) = pending.renewal {
+            self.send_heartbeat(lease).await?;
         }
-        let (sequence, applied) = (waiting.sequence, waiting.applied);
-        if let Some(faults) = &waiting.path_faults {
-            let kinds =
-                [&faults.silent, &faults.narrow, &faults.garbled, &faults.stalled, &faults.unsealed, &faults.detoured];
+        let (sequence, applied) = (pending.sequence, pending.applied);
+        if let Some(faults) = &pending.path_faults {
+            let kinds = [
+                &faults.unreachable,
+                &faults.low_mtu,
+                &faults.bad_checksum,
+                &faults.tcp_black_hole,
+                &faults.tunnel_unreachable,
+                &faults.on_fallback_port,
+            ];
             let [silent_ids, narrow_ids, garbled_ids, stalled_ids, unsealed_ids, detoured_ids] =
                 kinds.map(|hosts| hosts.iter().map(ToString::to_string).collect());
-            let taken_ports = faults.taken.iter().cloned().collect();
+            let taken_ports = faults.ports_in_use.iter().cloned().collect();
             let faults = PathFaults {
-                silent_ids,
-                narrow_ids,
-                garbled_ids,
-                stalled_ids,
-                detoured_ids,
-                sums_itself: faults.sums_itself,
-                unsealed_ids,
-                taken_ports,
-                filtered: faults.filtered,
+                unreachable_ids: silent_ids,
+                low_mtu_ids: narrow_ids,
+                bad_checksum_ids: garbled_ids,
+                tcp_black_hole_ids: stalled_ids,
+                fallback_port_ids: detoured_ids,
+                software_checksums: faults.software_checksums,
+                tunnel_unreachable_ids: unsealed_ids,
+                ports_in_use: taken_ports,
+                tunnel_filtered: faults.tunnel_filtered,
             };
             send(&self.frames, ToManager::PathFaults(faults)).await?;
         }
-        if let Some(verification) = &waiting.verified {
+        if let Some(verification) = &pending.verified {
             let verification = codec::encode(verification)?.into();
             send(&self.frames, ToManager::Verified(Verified { verification })).await?;
         }
-        if let Some(wishes) = &waiting.guests {
-            let wishes = codec::encode(wishes)?.into();
-            send(&self.frames, ToManager::Guests(Guests { wishes })).await?;
+        if let Some(specs) = &pending.attachments {
+            let specs = codec::encode(specs)?.into();
+            send(&self.frames, ToManager::Attachments(Attachments { requests: specs })).await?;
         }
-        if waiting.has_reports() {
-            let reports = codec::encode(&waiting.reports())?.into();
+        if pending.has_reports() {
+            let reports = codec::encode(&pending.reports())?.into();
             send(&self.frames, ToManager::Statuses(TaskStatuses { reports })).await?;
             self.last_report = sequence.or(self.last_report);
         }
@@ -303,9 +313,13 @@ impl Stream {
     }
 }
 
-/// What the manager says of the swarm, for the node.
-async fn follow(cluster: Cluster, parts: &SessionParts, candidates: &mut Candidates) -> Result<(), SessionEnd> {
-    if candidates.replace(cluster.managers.clone()) {
+/// Applies a cluster update from the manager and forwards it to the node.
+async fn handle_cluster_update(
+    cluster: Cluster,
+    parts: &SessionParts,
+    manager_picker: &mut ManagerPicker,
+) -> Result<(), SessionEnd> {
+    if manager_picker.replace(cluster.managers.clone()) {
         parts.event(WorkerEvent::Managers(cluster.managers)).await?;
     }
     match cluster.role.as_str() {
@@ -314,7 +328,7 @@ async fn follow(cluster: Cluster, parts: &SessionParts, candidates: &mut Candida
         _ => {}
     }
     if !cluster.root_pem.is_empty() {
-        parts.authority_told(Authority { root_pem: cluster.root_pem, issuer: cluster.issuer }).await?;
+        parts.update_authority(Authority { root_pem: cluster.root_pem, issuer: cluster.issuer }).await?;
     }
     Ok(())
 }
@@ -329,12 +343,12 @@ fn wall_clock_ns() -> i64 {
     i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
 }
 
-fn refused(status: tonic::Status) -> SessionEnd {
+fn status_error(status: tonic::Status) -> SessionEnd {
     SessionEnd::Status(Box::new(status))
 }
 
-/// Names the leader in the refusal of a manager that is not.
+/// Metadata key in which a follower's rejection gives the leader's address.
 const LEADER_METADATA: &str = "shoal-leader";
 
-/// Marks a leader's refusal to a node that is none of the swarm.
+/// Metadata key with which the leader rejects a node that is not a swarm member.
 const REMOVED_METADATA: &str = "shoal-removed";

@@ -1,4 +1,4 @@
-//! Containers that wrote nothing.
+//! An empty log source.
 
 use futures_util::stream::{BoxStream, StreamExt, pending};
 use shoal_engine::{ContainerError, LogQuery};
@@ -16,7 +16,7 @@ impl LogSource for NoLogs {
         Vec::new()
     }
 
-    fn arrivals(&self) -> BoxStream<'static, ()> {
+    fn container_creations(&self) -> BoxStream<'static, ()> {
         pending().boxed()
     }
 

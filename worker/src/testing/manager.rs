@@ -1,4 +1,4 @@
-//! A manager that the test plays: it runner each session out, and says what the test has it say.
+//! A mock manager that hands each session to the test and sends the frames that the test asks for.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -23,47 +23,47 @@ pub(crate) fn task_id(n: u128) -> TaskId {
     TaskId::from_random(n)
 }
 
-/// Connections without certificates.
+/// Connects without TLS.
 #[derive(Debug)]
-pub(crate) struct Plain;
+pub(crate) struct PlaintextConnector;
 
 #[async_trait::async_trait]
-impl crate::Connect for Plain {
+impl crate::Connect for PlaintextConnector {
     async fn connect(&self, address: &str) -> Result<Channel, Box<dyn Error + Send + Sync>> {
         Ok(Endpoint::from_shared(format!("http://{address}"))?.connect().await?)
     }
 }
 
-/// A manager that the test plays.
+/// A mock manager controlled by the test.
 #[derive(Debug)]
 pub(crate) struct FakeManager {
     address: String,
     leader: Arc<Mutex<Option<String>>>,
-    knows_nobody: Arc<AtomicBool>,
+    rejects_all_nodes: Arc<AtomicBool>,
     heartbeat_ms: Arc<AtomicU64>,
-    sessions: mpsc::Receiver<Leading>,
+    sessions: mpsc::Receiver<LeaderSession>,
     serving: JoinHandle<()>,
 }
 
-/// One session, seen from the leader.
+/// The leader's side of one session.
 #[derive(Debug)]
-pub(crate) struct Leading {
-    /// All but heartbeats, which are answered as they come.
+pub(crate) struct LeaderSession {
+    /// Frames from the worker, except heartbeats, which are answered automatically.
     frames: mpsc::Receiver<FromWorker>,
-    hearing: JoinHandle<()>,
-    answers: mpsc::Sender<Result<ManagerFrame, Status>>,
+    receiver_task: JoinHandle<()>,
+    replies: mpsc::Sender<Result<ManagerFrame, Status>>,
     known: AssignmentSet,
     revision: Revision,
-    silent: Arc<AtomicBool>,
+    unresponsive: Arc<AtomicBool>,
     applied: u64,
     statuses: BTreeMap<TaskId, TaskStatus>,
 }
 
 struct Service {
     leader: Arc<Mutex<Option<String>>>,
-    knows_nobody: Arc<AtomicBool>,
+    rejects_all_nodes: Arc<AtomicBool>,
     heartbeat_ms: Arc<AtomicU64>,
-    sessions: mpsc::Sender<Leading>,
+    sessions: mpsc::Sender<LeaderSession>,
 }
 
 #[tonic::async_trait]
@@ -73,36 +73,36 @@ impl Dispatcher for Service {
     async fn session(&self, request: Request<Streaming<WorkerFrame>>) -> Result<Response<Self::SessionStream>, Status> {
         let leader = self.leader.lock().unwrap().clone();
         if let Some(leader) = leader {
-            let mut refusal = Status::failed_precondition("not the leader");
-            refusal.metadata_mut().insert("shoal-leader", leader.parse().unwrap());
-            return Err(refusal);
+            let mut status = Status::failed_precondition("not the leader");
+            status.metadata_mut().insert("shoal-leader", leader.parse().unwrap());
+            return Err(status);
         }
-        if self.knows_nobody.load(Ordering::Relaxed) {
-            let mut refusal = Status::not_found("no node of this swarm");
-            refusal.metadata_mut().insert("shoal-removed", "true".parse().unwrap());
-            return Err(refusal);
+        if self.rejects_all_nodes.load(Ordering::Relaxed) {
+            let mut status = Status::not_found("no node of this swarm");
+            status.metadata_mut().insert("shoal-removed", "true".parse().unwrap());
+            return Err(status);
         }
-        let (answers, outbound) = mpsc::channel(64);
-        let (heard, frames) = mpsc::channel(1024);
-        let silent: Arc<AtomicBool> = Arc::default();
-        let hearing = Hearing {
+        let (replies, outbound) = mpsc::channel(64);
+        let (received, frames) = mpsc::channel(1024);
+        let unresponsive: Arc<AtomicBool> = Arc::default();
+        let receiver = FrameReceiver {
             frames: request.into_inner(),
-            heard,
-            answers: answers.clone(),
-            silent: Arc::clone(&silent),
+            received,
+            replies: replies.clone(),
+            unresponsive: Arc::clone(&unresponsive),
             heartbeat_ms: self.heartbeat_ms.load(Ordering::Relaxed),
         };
-        let leading = Leading {
+        let session = LeaderSession {
             frames,
-            hearing: tokio::spawn(hearing.run()),
-            answers,
+            receiver_task: tokio::spawn(receiver.run()),
+            replies,
             known: AssignmentSet::default(),
             revision: Revision(0),
-            silent,
+            unresponsive,
             applied: 0,
             statuses: Default::default(),
         };
-        self.sessions.send(leading).await.map_err(|_| Status::unavailable("the test is over"))?;
+        self.sessions.send(session).await.map_err(|_| Status::unavailable("the test is over"))?;
         Ok(Response::new(ReceiverStream::new(outbound)))
     }
 }
@@ -113,12 +113,12 @@ impl FakeManager {
         let address = listener.local_addr().unwrap().to_string();
         let leader: Arc<Mutex<Option<String>>> = Arc::default();
         let (sessions_in, sessions) = mpsc::channel(16);
-        // As long as real managers take: a crowded host must not look like a silent one.
+        // Use the real managers' interval so that a loaded test host does not time out.
         let heartbeat_ms = Arc::new(AtomicU64::new(1000));
-        let knows_nobody = Arc::default();
+        let rejects_all_nodes = Arc::default();
         let service = Service {
             leader: Arc::clone(&leader),
-            knows_nobody: Arc::clone(&knows_nobody),
+            rejects_all_nodes: Arc::clone(&rejects_all_nodes),
             heartbeat_ms: Arc::clone(&heartbeat_ms),
             sessions: sessions_in,
         };
@@ -126,39 +126,39 @@ impl FakeManager {
         let serving = tokio::spawn(async move {
             server.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap();
         });
-        Self { address, leader, knows_nobody, heartbeat_ms, sessions, serving }
+        Self { address, leader, rejects_all_nodes, heartbeat_ms, sessions, serving }
     }
 
     pub(crate) fn address(&self) -> String {
         self.address.clone()
     }
 
-    /// Names another leader to whoever asks, or leads itself.
+    /// Redirects new sessions to `leader`, or acts as the leader if it is `None`.
     pub(crate) fn redirect(&self, leader: Option<String>) {
         *self.leader.lock().unwrap() = leader;
     }
 
-    /// All nodes were removed from its swarm.
+    /// Rejects every node as removed from the swarm.
     pub(crate) fn forget_nodes(&self) {
-        self.knows_nobody.store(true, Ordering::Relaxed);
+        self.rejects_all_nodes.store(true, Ordering::Relaxed);
     }
 
-    /// The period of heartbeats from the next session on.
-    pub(crate) fn beat_every(&self, milliseconds: u64) {
+    /// Sets the heartbeat interval for subsequent sessions.
+    pub(crate) fn set_heartbeat_interval(&self, milliseconds: u64) {
         self.heartbeat_ms.store(milliseconds, Ordering::Relaxed);
     }
 
-    /// The next session, registered and welcomed.
-    pub(crate) async fn session(&mut self) -> Leading {
-        let mut leading = self.sessions.recv().await.unwrap();
-        let Some(FromWorker::Register(register)) = leading.frames.recv().await else {
-            panic!("the first frame is no registration");
+    /// Accepts the next session, checks its registration and sends the welcome frame.
+    pub(crate) async fn session(&mut self) -> LeaderSession {
+        let mut session = self.sessions.recv().await.unwrap();
+        let Some(FromWorker::Register(register)) = session.frames.recv().await else {
+            panic!("the first frame is not a registration");
         };
         let heartbeat_ms = self.heartbeat_ms.load(Ordering::Relaxed);
         codec::decode::<NodeDescription>(&register.description).unwrap();
         register.data_path_address.parse::<std::net::IpAddr>().unwrap();
-        leading.answer(ToWorker::Welcome(Welcome { session_id: "s".into(), heartbeat_ms })).await;
-        leading
+        session.send_frame(ToWorker::Welcome(Welcome { session_id: "s".into(), heartbeat_ms })).await;
+        session
     }
 
     pub(crate) async fn stop(&mut self) {
@@ -167,48 +167,48 @@ impl FakeManager {
     }
 }
 
-impl Leading {
-    /// Tells the difference between what was told and this.
-    pub(crate) async fn tell(&mut self, set: &AssignmentSet) {
+impl LeaderSession {
+    /// Sends the diff from the previously sent assignments to `set`.
+    pub(crate) async fn send_assignments(&mut self, set: &AssignmentSet) {
         let diff = self.known.difference(set, self.revision);
         self.revision = diff.result;
         self.known = set.clone();
-        self.answer(ToWorker::Assignments(Assignments { diff: codec::encode(&diff).unwrap().into() })).await;
+        self.send_frame(ToWorker::Assignments(Assignments { diff: codec::encode(&diff).unwrap().into() })).await;
     }
 
-    pub(crate) async fn tell_cluster(&mut self, managers: &[String], role: &str, root: &str) {
+    pub(crate) async fn send_cluster(&mut self, managers: &[String], role: &str, root: &str) {
         let cluster =
             Cluster { managers: managers.to_vec(), role: role.into(), root_pem: root.into(), issuer: String::new() };
-        self.answer(ToWorker::Cluster(cluster)).await;
+        self.send_frame(ToWorker::Cluster(cluster)).await;
     }
 
     pub(crate) fn skip_a_revision(&mut self) {
         self.revision = Revision(self.revision.0 + 1);
     }
 
-    /// Neither answers nor closes.
-    pub(crate) fn fall_silent(&mut self) {
-        self.silent.store(true, Ordering::Relaxed);
+    /// Stops responding without closing the stream.
+    pub(crate) fn stop_responding(&mut self) {
+        self.unresponsive.store(true, Ordering::Relaxed);
     }
 
-    /// Hears the worker until a task is reported in this state.
+    /// Processes frames until task `n` is reported in this state.
     pub(crate) async fn until(&mut self, n: u128, state: TaskState) -> TaskStatus {
         loop {
             if let Some(status) = self.statuses.get(&task_id(n)).filter(|status| status.state == state) {
                 return status.clone();
             }
-            self.hear().await;
+            self.receive_frame().await;
         }
     }
 
-    /// Hears the worker until it shows this revision.
+    /// Processes frames until the worker has applied this revision.
     pub(crate) async fn until_applied(&mut self, revision: u64) {
         while self.applied < revision {
-            self.hear().await;
+            self.receive_frame().await;
         }
     }
 
-    async fn hear(&mut self) {
+    async fn receive_frame(&mut self) {
         match self.frames.recv().await.expect("the worker closed the session") {
             FromWorker::Register(_) => panic!("registered twice"),
             FromWorker::Heartbeat(_) => {}
@@ -216,50 +216,53 @@ impl Leading {
                 let reports: Vec<TaskReport> = codec::decode(&statuses.reports).unwrap();
                 for TaskReport { task, status } in reports {
                     let before = self.statuses.insert(task, status.clone());
-                    assert!(before.is_none_or(|before| before.state <= status.state), "{task} fell back");
+                    assert!(
+                        before.is_none_or(|before| before.state <= status.state),
+                        "{task} moved back to an earlier state"
+                    );
                 }
             }
             FromWorker::Applied(applied) => self.applied = applied.revision,
             FromWorker::PathFaults(_)
-            | FromWorker::Shortage(_)
+            | FromWorker::Pressure(_)
             | FromWorker::Verified(_)
-            | FromWorker::Guests(_)
+            | FromWorker::Attachments(_)
             | FromWorker::VolumesReleased(_) => {}
         }
     }
 
-    async fn answer(&self, kind: ToWorker) {
-        if !self.silent.load(Ordering::Relaxed) {
-            self.answers.send(Ok(ManagerFrame { kind: Some(kind) })).await.unwrap();
+    async fn send_frame(&self, kind: ToWorker) {
+        if !self.unresponsive.load(Ordering::Relaxed) {
+            self.replies.send(Ok(ManagerFrame { kind: Some(kind) })).await.unwrap();
         }
     }
 }
 
-impl Drop for Leading {
+impl Drop for LeaderSession {
     fn drop(&mut self) {
-        self.hearing.abort();
+        self.receiver_task.abort();
     }
 }
 
-/// Hears one worker, and answers its heartbeats also while the test does something else.
-struct Hearing {
+/// Receives a worker's frames and answers its heartbeats in the background.
+struct FrameReceiver {
     frames: Streaming<WorkerFrame>,
-    heard: mpsc::Sender<FromWorker>,
-    answers: mpsc::Sender<Result<ManagerFrame, Status>>,
-    silent: Arc<AtomicBool>,
+    received: mpsc::Sender<FromWorker>,
+    replies: mpsc::Sender<Result<ManagerFrame, Status>>,
+    unresponsive: Arc<AtomicBool>,
     heartbeat_ms: u64,
 }
 
-impl Hearing {
+impl FrameReceiver {
     async fn run(mut self) {
         while let Ok(Some(WorkerFrame { kind: Some(kind) })) = self.frames.message().await {
             if !matches!(kind, FromWorker::Heartbeat(_)) {
-                if self.heard.send(kind).await.is_err() {
+                if self.received.send(kind).await.is_err() {
                     return;
                 }
-            } else if !self.silent.load(Ordering::Relaxed) {
+            } else if !self.unresponsive.load(Ordering::Relaxed) {
                 let reply = HeartbeatReply { heartbeat_ms: self.heartbeat_ms, time_ns: 0 };
-                let _gone = self.answers.send(Ok(ManagerFrame { kind: Some(ToWorker::Heartbeat(reply)) })).await;
+                let _gone = self.replies.send(Ok(ManagerFrame { kind: Some(ToWorker::Heartbeat(reply)) })).await;
             }
         }
     }

@@ -1,7 +1,7 @@
-//! What the tests of several modules share: a manager that a test plays, and containers that wrote nothing.
+//! Shared test helpers: a mock manager and an empty log source.
 
 mod logs;
 mod manager;
 
 pub(crate) use logs::NoLogs;
-pub(crate) use manager::{FakeManager, Leading, Plain, task_id};
+pub(crate) use manager::{FakeManager, LeaderSession, PlaintextConnector, task_id};

@@ -1,7 +1,7 @@
-//! Copies a folder of an image into an empty volume: content, owners, modes, times, links and extended attributes.
+//! Copies an image directory into an empty volume, preserving owners, modes, times, links and xattrs.
 //!
-//! The image is read through a detached overlay mount that no other process sees and that ends with its descriptor; paths
-//! are resolved inside of it, so that no link of the image leads out.
+//! The image is read through a detached overlay mount that no other process sees and that disappears when its
+//! descriptor is closed. Paths are resolved within that mount, so symlinks in the image cannot escape it.
 
 use std::fs;
 use std::io;
@@ -20,46 +20,45 @@ use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen,
 };
 
-use rustix::io::Errno;
-
 use super::VolumeError;
 use crate::limits::COPY_DEPTH_MAX;
 
 /// Attempts to open the source directory while the kernel returns EAGAIN.
 const OPEN_ATTEMPTS: usize = 100;
 
-/// Fills `data` with what the image has at `target`; with nothing when it has no folder there.
-pub(super) fn fill(data: &Path, layers: &[PathBuf], target: &str) -> Result<(), VolumeError> {
-    let Some((_image, folder)) = open_source(data, layers, target)? else { return Ok(()) };
-    // Through the descriptor: the mount has no place in the file tree.
-    let source = PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));
-    copy_whole(&source, data)
+/// Copies the image's `target` directory into `data`. Does nothing if the image has no such directory.
+pub(super) fn populate(data: &Path, layers: &[PathBuf], target: &str) -> Result<(), VolumeError> {
+    let Some((_image, directory)) = open_source(data, layers, target)? else { return Ok(()) };
+    // Use the descriptor's path, because the mount is not attached anywhere.
+    let source = PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd()));
+    copy_tree(&source, data)
 }
 
-/// As [`fill`], where containers may write meanwhile, on this host or another: no link that they make leads out of `data`,
-/// which is the root of the thread that copies.
-pub(super) fn fill_shared(data: &Path, layers: &[PathBuf], target: &str) -> Result<(), VolumeError> {
-    let Some((_image, folder)) = open_source(data, layers, target)? else { return Ok(()) };
-    let enter = || unshare(CloneFlags::CLONE_FS).and_then(|()| fchdir(&folder)).and_then(|()| chroot(data));
+/// Like [`populate`], for a volume that containers on any node may write to concurrently. The copying thread chroots
+/// into `data`, so their symlinks cannot escape it.
+pub(super) fn populate_shared(data: &Path, layers: &[PathBuf], target: &str) -> Result<(), VolumeError> {
+    let Some((_image, directory)) = open_source(data, layers, target)? else { return Ok(()) };
+    let enter = || unshare(CloneFlags::CLONE_FS).and_then(|()| fchdir(&directory)).and_then(|()| chroot(data));
     let copy = || {
         enter().map_err(|error| VolumeError::file("enter", data, error.into()))?;
-        copy_whole(Path::new("."), Path::new("/"))
+        copy_tree(Path::new("."), Path::new("/"))
     };
     thread::scope(|scope| {
         let copying = thread::Builder::new().name("volume".to_owned()).spawn_scoped(scope, copy);
-        let copying = copying.map_err(|error| VolumeError::file("start to fill", data, error))?;
+        let copying = copying.map_err(|error| VolumeError::file("start populating", data, error))?;
         copying.join().unwrap_or_else(|panic| resume_unwind(panic))
     })
 }
 
-/// The image, and its folder at `target` when it has one.
+/// Opens the image root and its `target` directory. Returns `None` if there is no such directory.
 fn open_source(data: &Path, layers: &[PathBuf], target: &str) -> Result<Option<(OwnedFd, OwnedFd)>, VolumeError> {
     let root = open_image(layers, &data.with_extension("image"))
         .map_err(|error| VolumeError::file("read the image for", data, error))?;
     let inside = Path::new(target).strip_prefix("/").unwrap_or(Path::new(target));
     let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC;
     // The kernel returns EAGAIN if a mount or rename anywhere on the host races with the lookup of a `..`.
-    let mut attempts = (0..OPEN_ATTEMPTS).map(|_| openat2(root.as_fd(), inside_or_root(inside), flags, Mode::empty(), ResolveFlags::IN_ROOT));
+    let mut attempts = (0..OPEN_ATTEMPTS)
+        .map(|_| openat2(root.as_fd(), inside_or_root(inside), flags, Mode::empty(), ResolveFlags::IN_ROOT));
     match attempts.find(|result| !matches!(result, Err(Errno::AGAIN))).unwrap_or(Err(Errno::AGAIN)) {
         Ok(directory) => Ok(Some((root, directory))),
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => Ok(None),
@@ -67,24 +66,26 @@ fn open_source(data: &Path, layers: &[PathBuf], target: &str) -> Result<Option<(
     }
 }
 
-fn copy_whole(source: &Path, data: &Path) -> Result<(), VolumeError> {
+fn copy_tree(source: &Path, data: &Path) -> Result<(), VolumeError> {
     let metadata = fs::metadata(source).map_err(|error| VolumeError::file("read", source, error))?;
-    copy_folder(source, data, 0)?;
-    dress(source, data, &metadata).map_err(|error| VolumeError::file("write", data, error))
+    copy_directory(source, data, 0)?;
+    copy_metadata(source, data, &metadata).map_err(|error| VolumeError::file("write", data, error))
 }
 
 fn inside_or_root(path: &Path) -> &Path {
     if path.as_os_str().is_empty() { Path::new(".") } else { path }
 }
 
-/// The image's root, read-only. `aside` is a place for a folder that goes again at once.
-fn open_image(layers: &[PathBuf], aside: &Path) -> io::Result<OwnedFd> {
+/// Opens the image root read-only. `mount_point` is a path for a temporary mount point.
+fn open_image(layers: &[PathBuf], mount_point: &Path) -> io::Result<OwnedFd> {
     if let [only] = layers {
-        return Ok(openat(CWD, only, FOLDER, Mode::empty())?);
+        return Ok(openat(CWD, only, DIRECTORY, Mode::empty())?);
     }
     match open_layers(layers) {
-        // Before Linux 6.5 there is no lowerdir+, only the old call.
-        Err(error) if error.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => open_layers_aside(layers, aside),
+        // `lowerdir+` needs Linux 6.5, so fall back to mount(2).
+        Err(error) if error.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => {
+            open_layers_legacy(layers, mount_point)
+        }
         outcome => outcome,
     }
 }
@@ -99,28 +100,28 @@ fn open_layers(layers: &[PathBuf]) -> io::Result<OwnedFd> {
     Ok(fsmount(context.as_fd(), FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::MOUNT_ATTR_RDONLY)?)
 }
 
-/// Mounted on a folder and let go of there: the mount lives as long as its descriptor. One page holds all options, so the
-/// layers are named by descriptors.
-fn open_layers_aside(layers: &[PathBuf], aside: &Path) -> io::Result<OwnedFd> {
+/// Mounts the layers with mount(2) and detaches the mount, which then lives as long as its descriptor. Mount options
+/// must fit in one page, so layers are referenced by descriptor.
+fn open_layers_legacy(layers: &[PathBuf], mount_point: &Path) -> io::Result<OwnedFd> {
     let path = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let held = layers.iter().map(|layer| openat(CWD, layer, path, Mode::empty()));
     let held: Vec<OwnedFd> = held.collect::<Result<_, _>>()?;
     let names: Vec<String> = held.iter().map(|layer| format!("/proc/self/fd/{}", layer.as_raw_fd())).collect();
     let options = format!("lowerdir={}", names.join(":"));
-    fs::create_dir_all(aside)?;
-    let mounted = mount(Some("overlay"), aside, Some("overlay"), MsFlags::MS_RDONLY, Some(options.as_str()));
+    fs::create_dir_all(mount_point)?;
+    let mounted = mount(Some("overlay"), mount_point, Some("overlay"), MsFlags::MS_RDONLY, Some(options.as_str()));
     let opened = mounted.map_err(io::Error::from).and_then(|()| {
-        let opened = openat(CWD, aside, FOLDER, Mode::empty());
-        umount2(aside, MntFlags::MNT_DETACH)?;
+        let opened = openat(CWD, mount_point, DIRECTORY, Mode::empty());
+        umount2(mount_point, MntFlags::MNT_DETACH)?;
         Ok(opened?)
     });
-    fs::remove_dir(aside)?;
+    fs::remove_dir(mount_point)?;
     opened
 }
 
-const FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::RDONLY).union(OFlags::CLOEXEC);
+const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::RDONLY).union(OFlags::CLOEXEC);
 
-fn copy_folder(source: &Path, target: &Path, depth: usize) -> Result<(), VolumeError> {
+fn copy_directory(source: &Path, target: &Path, depth: usize) -> Result<(), VolumeError> {
     if depth > COPY_DEPTH_MAX {
         return Err(VolumeError::TooDeep(target.to_owned()));
     }
@@ -131,11 +132,11 @@ fn copy_folder(source: &Path, target: &Path, depth: usize) -> Result<(), VolumeE
         let metadata = entry.metadata().map_err(|error| VolumeError::file("read", &from, error))?;
         if metadata.is_dir() {
             fs::create_dir(&to).map_err(|error| VolumeError::file("create", &to, error))?;
-            copy_folder(&from, &to, depth + 1)?;
+            copy_directory(&from, &to, depth + 1)?;
         } else {
             copy_file(&from, &to, &metadata).map_err(|error| VolumeError::file("copy", &from, error))?;
         }
-        dress(&from, &to, &metadata).map_err(|error| VolumeError::file("write", &to, error))?;
+        copy_metadata(&from, &to, &metadata).map_err(|error| VolumeError::file("write", &to, error))?;
     }
     Ok(())
 }
@@ -155,12 +156,12 @@ fn copy_file(from: &Path, to: &Path, metadata: &fs::Metadata) -> io::Result<()> 
     }
 }
 
-/// Owner first: changing it clears the set-id bits of the mode.
-fn dress(from: &Path, to: &Path, metadata: &fs::Metadata) -> io::Result<()> {
+/// Copies owner, mode, xattrs and times. The owner comes first because chown clears the setuid and setgid bits.
+fn copy_metadata(from: &Path, to: &Path, metadata: &fs::Metadata) -> io::Result<()> {
     let is_link = metadata.file_type().is_symlink();
     let change = if is_link { lchown } else { chown };
     match change(to, Some(metadata.uid()), Some(metadata.gid())) {
-        // A server that lets nobody be root names the owners itself.
+        // A server with root squashing assigns owners itself.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
         outcome => outcome?,
     }
@@ -171,7 +172,7 @@ fn dress(from: &Path, to: &Path, metadata: &fs::Metadata) -> io::Result<()> {
     for name in xattr::list(from)?.filter(|name| !name.as_encoded_bytes().starts_with(b"trusted.overlay.")) {
         if let Some(value) = xattr::get(from, &name)? {
             match xattr::set(to, &name, &value) {
-                // A file system without them keeps the file all the same.
+                // Keep the file even if the filesystem does not support xattrs.
                 Err(error) if error.raw_os_error() == Some(Errno::OPNOTSUPP.raw_os_error()) => {}
                 outcome => outcome?,
             }
@@ -189,37 +190,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_ways_to_read_an_image_show_the_same() {
-        let folder = tempfile::tempdir().unwrap();
-        let layers = ["upper", "middle", "lower"].map(|name| folder.path().join(name));
+    fn both_mount_apis_show_the_same_image() {
+        let directory = tempfile::tempdir().unwrap();
+        let layers = ["upper", "middle", "lower"].map(|name| directory.path().join(name));
         for (number, layer) in layers.iter().enumerate() {
             fs::create_dir_all(layer.join("data")).unwrap();
             fs::write(layer.join("data/shared"), format!("{number}")).unwrap();
             fs::write(layer.join(format!("data/own{number}")), "").unwrap();
         }
-        let aside = folder.path().join("aside");
-        for root in [open_image(&layers, &aside).unwrap(), open_layers_aside(&layers, &aside).unwrap()] {
+        let mount_point = directory.path().join("aside");
+        for root in [open_image(&layers, &mount_point).unwrap(), open_layers_legacy(&layers, &mount_point).unwrap()] {
             let inside = PathBuf::from(format!("/proc/self/fd/{}/data", root.as_raw_fd()));
             assert_eq!(fs::read_to_string(inside.join("shared")).unwrap(), "0");
             assert_eq!(fs::read_dir(&inside).unwrap().count(), 4);
-            assert!(!aside.exists());
+            assert!(!mount_point.exists());
         }
     }
 
     #[test]
-    fn links_in_what_is_filled_do_not_lead_out() {
-        let folder = tempfile::tempdir().unwrap();
-        let [layer, data, outside] = ["layer", "data", "outside"].map(|name| folder.path().join(name));
+    fn symlinks_in_the_volume_cannot_escape_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let [layer, data, outside] = ["layer", "data", "outside"].map(|name| directory.path().join(name));
         fs::create_dir_all(layer.join("srv")).unwrap();
-        for folder in [&data, &outside] {
-            fs::create_dir(folder).unwrap();
+        for directory in [&data, &outside] {
+            fs::create_dir(directory).unwrap();
         }
         fs::write(layer.join("srv/file"), "image").unwrap();
         symlink(outside.join("file"), data.join("file")).unwrap();
-        fill_shared(&data, std::slice::from_ref(&layer), "/srv").unwrap_err();
+        populate_shared(&data, std::slice::from_ref(&layer), "/srv").unwrap_err();
         assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
         fs::remove_file(data.join("file")).unwrap();
-        fill_shared(&data, &[layer], "/srv").unwrap();
+        populate_shared(&data, &[layer], "/srv").unwrap();
         assert_eq!(fs::read_to_string(data.join("file")).unwrap(), "image");
     }
 }

@@ -1,52 +1,41 @@
-//! Why something could not be done with a volume.
+//! Volume errors.
 
 use std::io;
 use std::path::PathBuf;
 
 use super::DriverOptions;
 
-/// Why something could not be done with a volume.
+/// Error from a volume operation.
 #[derive(Debug, thiserror::Error)]
 pub enum VolumeError {
-    /// The name can't be a folder's.
+    /// The name is not valid as a directory name.
     #[error("invalid volume name '{0}': use letters, digits, '_', '.' and '-', beginning with a letter or digit")]
     Name(String),
-    /// Only the local driver is here.
+    /// Only the local driver is supported.
     #[error("volume driver '{0}' is not available: use 'local'")]
     Driver(String),
-    /// An option that can't be honoured.
+    /// An invalid or unsupported option.
     #[error("invalid volume option '{option}={value}': {remedy}")]
     Option {
-        /// Which.
         option: String,
-        /// What it says; hidden where it may be a secret.
+        /// Redacted if it may contain a secret.
         value: String,
-        /// What would be right.
+        /// How to fix the option.
         remedy: &'static str,
     },
-    /// The volume is there, and is something else.
-    #[error("volume {name} exists with other options ({options}): remove it first, or give this one another name")]
+    /// A volume with this name exists with different options.
+    #[error("volume {name} already exists with different options ({options}): remove it first or use another name")]
     OtherOptions {
-        /// Which.
         name: String,
-        /// Those that it has.
+        /// The existing volume's options.
         options: DriverOptions,
     },
-    /// Containers use it.
     #[error("remove {0}: volume is in use")]
     InUse(String),
-    /// Its file system can't be mounted.
     #[error("failed to mount volume {name} ({options})")]
-    Mount {
-        /// Which.
-        name: String,
-        /// What was tried.
-        options: DriverOptions,
-        /// The kernel's reason.
-        source: io::Error,
-    },
-    /// The subpath leads nowhere, or out of the volume.
-    #[error("volume subpath '{0}' is no directory inside the volume: make it first, and leave out '..'")]
+    Mount { name: String, options: DriverOptions, source: io::Error },
+    /// The subpath does not exist or escapes the volume.
+    #[error("volume subpath '{0}' is not a directory inside the volume: create it first and do not use '..'")]
     Subpath(String),
     /// No volume has this name.
     #[error("get {0}: no such volume")]
@@ -65,25 +54,17 @@ pub enum VolumeError {
         /// The I/O or parse error.
         reason: io::Error,
     },
-    /// A mounted volume that was empty can't be filled.
-    #[error("failed to fill volume {name} from the image; with the option nocopy it stays empty")]
-    Fill {
-        /// Which.
-        name: String,
-        /// Why not.
-        source: Box<VolumeError>,
-    },
-    /// Folders nest too deep to be copied.
-    #[error("failed to copy {0} from the image: folders nest too deep")]
+    /// An empty mounted volume could not be populated.
+    #[error("failed to populate volume {name} from the image; use the nocopy option to leave it empty")]
+    Populate { name: String, source: Box<VolumeError> },
+    #[error("failed to copy {0} from the image: directories are nested too deeply")]
     TooDeep(PathBuf),
-    /// The file system.
+    /// A filesystem operation failed.
     #[error("failed to {action} {}", path.display())]
     File {
-        /// What was being done.
+        /// The operation, as a verb phrase.
         action: &'static str,
-        /// With what.
         path: PathBuf,
-        /// Why not.
         source: io::Error,
     },
 }
@@ -97,15 +78,15 @@ impl VolumeError {
         Self::Option { option: option.to_owned(), value: value.to_owned(), remedy }
     }
 
-    /// Whether trying again may help.
+    /// Returns whether a retry may succeed.
     pub fn is_temporary(&self) -> bool {
         match self {
             Self::File { .. } => true,
-            Self::Fill { source, .. } => source.is_temporary(),
-            // What the options name is not there, or the kernel does not know them.
+            Self::Populate { source, .. } => source.is_temporary(),
+            // These errors are permanent: the source is missing or the kernel rejects the options.
             Self::Mount { source, .. } => {
-                let lasting = [libc::ENOENT, libc::ENOTDIR, libc::ENODEV, libc::EINVAL, libc::EACCES, libc::EPERM];
-                !source.raw_os_error().is_some_and(|code| lasting.contains(&code))
+                let permanent = [libc::ENOENT, libc::ENOTDIR, libc::ENODEV, libc::EINVAL, libc::EACCES, libc::EPERM];
+                !source.raw_os_error().is_some_and(|code| permanent.contains(&code))
             }
             _ => false,
         }

@@ -1,4 +1,4 @@
-//! A file system that a volume's options name: mounted on a folder, and unmounted.
+//! Mounts and unmounts the filesystem that a volume's options specify.
 
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -7,43 +7,44 @@ use std::path::Path;
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
-/// What is mounted, in the words of mount(2).
+/// Arguments for mount(2).
 pub(super) struct FileSystem {
     pub(super) kind: String,
     pub(super) device: String,
     pub(super) flags: MsFlags,
-    /// May hold a password.
+    /// May contain a password.
     pub(super) data: String,
 }
 
 impl FileSystem {
-    /// Mounts it. Waits for its server, as long as the kernel does.
-    pub(super) fn mount(&self, folder: &Path) -> io::Result<()> {
+    /// Mounts the filesystem. Blocks on a remote server for as long as the kernel does.
+    pub(super) fn mount(&self, directory: &Path) -> io::Result<()> {
         if self.flags.contains(MsFlags::MS_BIND) {
-            return self.bind(folder);
+            return self.bind(directory);
         }
         let (device, data) = self.resolved()?;
-        Ok(mount(Some(device.as_str()), folder, Some(self.kind.as_str()), self.flags, Some(data.as_str()))?)
+        Ok(mount(Some(device.as_str()), directory, Some(self.kind.as_str()), self.flags, Some(data.as_str()))?)
     }
 
-    /// The kernel binds first, and takes other flags in a second step.
-    fn bind(&self, folder: &Path) -> io::Result<()> {
-        let how = MsFlags::MS_BIND | MsFlags::MS_REC;
-        mount(Some(self.device.as_str()), folder, None::<&str>, self.flags & how, None::<&str>)?;
-        let change = |flags| mount(None::<&str>, folder, None::<&str>, flags, None::<&str>);
-        // Else what is mounted below the source would go there too when the volume is unmounted.
-        let mut settled = change(MsFlags::MS_SLAVE | MsFlags::MS_REC);
-        let others = self.flags - how;
-        if settled.is_ok() && !others.is_empty() {
-            settled = change(MsFlags::MS_REMOUNT | MsFlags::MS_BIND | others);
+    /// Creates a bind mount. The kernel applies other flags only in a separate remount.
+    fn bind(&self, directory: &Path) -> io::Result<()> {
+        let bind_flags = MsFlags::MS_BIND | MsFlags::MS_REC;
+        mount(Some(self.device.as_str()), directory, None::<&str>, self.flags & bind_flags, None::<&str>)?;
+        let change = |flags| mount(None::<&str>, directory, None::<&str>, flags, None::<&str>);
+        // Without slave propagation, unmounting the volume would also unmount the source's submounts.
+        let mut result = change(MsFlags::MS_SLAVE | MsFlags::MS_REC);
+        let others = self.flags - bind_flags;
+        if result.is_ok() && !others.is_empty() {
+            result = change(MsFlags::MS_REMOUNT | MsFlags::MS_BIND | others);
         }
-        if settled.is_err() {
-            unmount(folder)?;
+        if result.is_err() {
+            unmount(directory)?;
         }
-        Ok(settled?)
+        Ok(result?)
     }
 
-    /// Its device and data. The kernel looks up no names: a server's address takes the place of its name.
+    /// Returns the device and mount data with server names resolved to addresses, because the kernel does no DNS
+    /// lookups.
     fn resolved(&self) -> io::Result<(String, String)> {
         let host_of_device = match self.kind.as_str() {
             "nfs" | "nfs4" => self.device.split_once(":/").map(|(host, _)| host.trim_matches(['[', ']'])),
@@ -52,7 +53,7 @@ impl FileSystem {
         };
         let Some(host_of_device) = host_of_device else { return Ok((self.device.clone(), self.data.clone())) };
         let resolved = |word: &str| match word.split_once('=') {
-            Some((name @ ("addr" | "ip"), host)) => Ok(format!("{name}={}", address_of(host)?)),
+            Some((name @ ("addr" | "ip"), host)) => Ok(format!("{name}={}", resolve_host(host)?)),
             _ => Ok(word.to_owned()),
         };
         let data = self.data.split(',').map(resolved).collect::<io::Result<Vec<String>>>()?.join(",");
@@ -60,7 +61,7 @@ impl FileSystem {
         if host_of_device.is_empty() || self.data.split(',').any(is_address) {
             return Ok((self.device.clone(), data));
         }
-        let address = address_of(host_of_device)?;
+        let address = resolve_host(host_of_device)?;
         if self.device.starts_with("//") {
             return Ok((self.device.replacen(host_of_device, &address.to_string(), 1), data));
         }
@@ -68,8 +69,8 @@ impl FileSystem {
     }
 }
 
-/// An IPv4 address where there is one, as dockerd has it.
-fn address_of(host: &str) -> io::Result<IpAddr> {
+/// Resolves a host name, preferring IPv4 as dockerd does.
+fn resolve_host(host: &str) -> io::Result<IpAddr> {
     if let Ok(address) = host.parse() {
         return Ok(address);
     }
@@ -78,9 +79,9 @@ fn address_of(host: &str) -> io::Result<IpAddr> {
     addresses.first().copied().ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the server has no address"))
 }
 
-/// Takes what is mounted on a folder from it; containers that see it keep it. No error when nothing is.
-pub(super) fn unmount(folder: &Path) -> io::Result<()> {
-    match umount2(folder, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
+/// Lazily unmounts a directory. Containers that use the mount keep it. Succeeds if nothing is mounted.
+pub(super) fn unmount(directory: &Path) -> io::Result<()> {
+    match umount2(directory, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
         Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => Ok(()),
         Err(error) => Err(error.into()),
     }
@@ -91,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_servers_become_addresses() {
+    fn server_names_are_resolved_to_addresses() {
         let resolved = |kind: &str, device: &str, data: &str| {
             let (kind, device, data) = (kind.to_owned(), device.to_owned(), data.to_owned());
             let (device, data) = FileSystem { kind, device, flags: MsFlags::empty(), data }.resolved().unwrap();

@@ -3,14 +3,14 @@
 use shoal_format_tests::{Host, Json};
 
 use super::Volumes;
-use super::store::Description;
+use super::store::VolumeMetadata;
 
 #[test]
 fn volume_records() {
-    Json.check_samples::<Description>("volume-record");
+    Json.check_samples::<VolumeMetadata>("volume-record");
     let host = Host::unpack("v1/manager.tar.gz");
     for file in host.files("data/volumes/*/volume.json") {
-        Json.round_trip::<Description>(&file);
+        Json.round_trip::<VolumeMetadata>(&file);
     }
     let volume = Volumes::open(&host.path("data")).unwrap().inspect("scratch").unwrap();
     assert_eq!(volume.labels["tier"], "back");

@@ -1,9 +1,10 @@
-//! Volumes of the local driver: folders `<data-root>/volumes/<name>/_data` that outlive containers.
+//! The local volume driver. Volumes are directories at `<data-root>/volumes/<name>/_data` that outlive containers.
 //!
-//! Makes, fills from an image, lists and removes them, and mounts on their folder what their options name. Leaves mounting
-//! in containers to the runtime and what is in them to their users.
-//! Invariants: a volume is filled once, while it is empty, and before any container sees it; no name leads out of the
-//! folder; nothing here waits for a server but the threads that mount and unmount.
+//! Creates, lists and removes volumes, populates them from images, and mounts the filesystems that their options
+//! specify. The runtime mounts volumes into containers.
+//!
+//! Invariants: a volume is populated once, while it is empty and before any container sees it. No volume name escapes
+//! the volumes directory. Only the mount and unmount threads ever wait for a remote server.
 
 mod copy;
 mod error;
@@ -14,9 +15,9 @@ mod options;
 mod store;
 
 pub use error::VolumeError;
-pub use mounts::MountWish;
+pub use mounts::MountSpec;
 pub use options::DriverOptions;
-pub use store::{Content, Wanted};
+pub use store::{ImageContent, VolumeRequest};
 pub use store::{Volume, Volumes};
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Volumes' folders nest no deeper than this while they are copied from an image; the kernel's paths end before.
+/// Maximum directory depth when copying image content into a volume. The kernel's path limit is reached first.
 pub(crate) const COPY_DEPTH_MAX: usize = 256;
-/// For a volume's file system to be mounted and, when it is empty, filled: a server that starts again is back by then.
-/// What takes longer goes on, and serves the next attempt.
+/// Timeout for mounting a volume and, if it is empty, populating it. It covers a file server restart. A slower mount
+/// continues in the background, and the next attempt reuses it.
 pub(crate) const VOLUME_MOUNT_TIMEOUT: Duration = Duration::from_secs(60);

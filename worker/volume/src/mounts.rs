@@ -1,8 +1,10 @@
-//! Mounts the file systems of volumes that have options: each when the first container needs it, until the last has ended.
+//! Mounts the filesystems of volumes with driver options. A volume is mounted when its first container needs it and
+//! unmounted after the last one exits.
 //!
-//! A server that is away may keep the kernel waiting for minutes. So each mount is a thread's, whose caller waits for a
-//! limited time, and a volume has one thread at a time; one that comes too late unmounts what nobody needs any more.
-//! What is mounted the kernel knows, also after a restart of the daemon; who needs it follows from the containers.
+//! An unreachable server can block mount(2) for minutes, so each mount runs on its own thread and the caller waits with
+//! a timeout. A volume has at most one such thread at a time. A thread that finishes late unmounts the volume if it is
+//! no longer needed. After a daemon restart, mounts are read from the kernel and their users are derived from the
+//! containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -21,70 +23,70 @@ use super::store::{DATA, Volumes, is_empty};
 use super::{VolumeError, copy};
 use crate::limits::VOLUME_MOUNT_TIMEOUT;
 
-/// The containers that need volumes' file systems.
+/// The containers that use each mounted volume.
 #[derive(Debug, Default)]
-pub(super) struct Needs(Mutex<BTreeMap<String, Need>>);
+pub(super) struct MountUsers(Mutex<BTreeMap<String, VolumeUsers>>);
 
 #[derive(Debug, Default)]
-struct Need {
+struct VolumeUsers {
     containers: BTreeSet<String>,
-    /// Held while the volume is mounted, filled or unmounted.
-    turn: Arc<tokio::sync::Mutex<()>>,
+    /// Held while the volume is being mounted, populated or unmounted.
+    lock: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// A volume that a container needs mounted.
+/// A request to mount a volume for a container.
 #[derive(Debug)]
-pub struct MountWish {
+pub struct MountSpec {
     pub volume: String,
     pub container: String,
-    /// What fills it while it is empty: layers of the image, top first, and the path there.
+    /// Source for populating an empty volume: the image's layers, top first, and the path in the image.
     pub content: Option<(Vec<PathBuf>, String)>,
 }
 
 impl Volumes {
-    /// Has a volume's file system mounted until the container is [released](Self::release).
-    pub async fn mount(&self, wish: MountWish) -> Result<(), VolumeError> {
-        self.mount_within(VOLUME_MOUNT_TIMEOUT, wish).await
+    /// Mounts a volume's filesystem and keeps it mounted until the container is [released](Self::release).
+    pub async fn mount(&self, spec: MountSpec) -> Result<(), VolumeError> {
+        self.mount_within(VOLUME_MOUNT_TIMEOUT, spec).await
     }
 
-    async fn mount_within(&self, limit: Duration, wish: MountWish) -> Result<(), VolumeError> {
-        let (volume, container) = (wish.volume.clone(), wish.container.clone());
-        let turn = {
-            let mut needs = self.needs();
-            let need = needs.entry(volume.clone()).or_default();
-            need.containers.insert(container.clone());
-            Arc::clone(&need.turn)
+    async fn mount_within(&self, limit: Duration, spec: MountSpec) -> Result<(), VolumeError> {
+        let (volume, container) = (spec.volume.clone(), spec.container.clone());
+        let lock = {
+            let mut users = self.mount_users();
+            let usage = users.entry(volume.clone()).or_default();
+            usage.containers.insert(container.clone());
+            Arc::clone(&usage.lock)
         };
-        let mounted = timeout(limit, async { self.mount_aside(wish, turn.lock_owned().await).await });
-        let too_late = |_| {
-            let reason = format!("it takes longer than {limit:?}; does its server answer?");
+        let mounted = timeout(limit, async { self.mount_on_thread(spec, lock.lock_owned().await).await });
+        let timed_out = |_| {
+            let reason = format!("timed out after {limit:?}; check that its server is responding");
             Err(self.failed_mount(&volume, io::Error::new(io::ErrorKind::TimedOut, reason)))
         };
-        let outcome = mounted.await.unwrap_or_else(too_late);
+        let outcome = mounted.await.unwrap_or_else(timed_out);
         if outcome.is_err() {
             self.release(&container);
         }
         outcome
     }
 
-    /// A container needs no file system any more. Those that nobody else needs are unmounted soon.
+    /// Releases a container's volumes. Those with no other users are unmounted in the background.
     pub fn release(&self, container: &str) {
         let released: Vec<String> = {
-            let mut needs = self.needs();
+            let mut users = self.mount_users();
             let used =
-                needs.iter_mut().filter_map(|(volume, need)| need.containers.remove(container).then_some(volume));
+                users.iter_mut().filter_map(|(volume, usage)| usage.containers.remove(container).then_some(volume));
             used.cloned().collect()
         };
-        released.into_iter().for_each(|volume| self.unmount_aside(volume));
+        released.into_iter().for_each(|volume| self.unmount_on_thread(volume));
     }
 
-    /// Takes over what a former daemon left mounted, for these volumes of containers that live on.
+    /// Recovers the mounts of a previous daemon. `used` lists the (volume, container) pairs of surviving containers.
     pub fn adopt(&self, used: impl Iterator<Item = (String, String)>) -> Result<(), VolumeError> {
         let mounted = self.mounted_by_daemon()?;
         for (volume, container) in used.filter(|(volume, _)| mounted.contains(volume)) {
-            self.needs().entry(volume).or_default().containers.insert(container);
+            self.mount_users().entry(volume).or_default().containers.insert(container);
         }
-        // Before anyone uses them: a daemon that was killed may have bound one and not yet made it read-only.
+        // Unmount before any new use: a killed daemon may have bind-mounted a volume without making it read-only yet.
         mounted.iter().for_each(|volume| self.unmount_unneeded(volume));
         Ok(())
     }
@@ -92,30 +94,30 @@ impl Volumes {
     /// Keeps every mounted volume mounted until `container` is released. Call it before [`Self::adopt`].
     pub fn hold_all_mounted(&self, container: &str) -> Result<(), VolumeError> {
         for volume in self.mounted_by_daemon()? {
-            self.needs().entry(volume).or_default().containers.insert(container.to_owned());
+            self.mount_users().entry(volume).or_default().containers.insert(container.to_owned());
         }
         Ok(())
     }
 
-    /// Leaves out file systems that the user mounted on a volume without options.
+    /// Returns the mounted volumes, excluding filesystems that the user mounted on a volume without options.
     fn mounted_by_daemon(&self) -> Result<BTreeSet<String>, VolumeError> {
         let mut mounted = self.mounted()?;
         mounted.retain(|volume| self.inspect(volume).is_ok_and(|volume| !volume.options.is_empty()));
         Ok(mounted)
     }
 
-    /// Whether a container needs its file system.
+    /// Returns whether any container needs the volume mounted.
     pub(super) fn is_needed(&self, volume: &str) -> bool {
-        self.needs().get(volume).is_some_and(|need| !need.containers.is_empty())
+        self.mount_users().get(volume).is_some_and(|usage| !usage.containers.is_empty())
     }
 
-    async fn mount_aside(&self, wish: MountWish, turn: OwnedMutexGuard<()>) -> Result<(), VolumeError> {
+    async fn mount_on_thread(&self, spec: MountSpec, lock: OwnedMutexGuard<()>) -> Result<(), VolumeError> {
         let (reply, outcome) = oneshot::channel();
-        let (volumes, volume) = (self.clone(), wish.volume.clone());
+        let (volumes, volume) = (self.clone(), spec.volume.clone());
         let work = move || {
-            let outcome = volumes.mount_now(&wish);
-            drop(turn);
-            volumes.unmount_unneeded(&wish.volume);
+            let outcome = volumes.mount_now(&spec);
+            drop(lock);
+            volumes.unmount_unneeded(&spec.volume);
             let _gave_up = reply.send(outcome);
         };
         let started = thread::Builder::new().name("volume".to_owned()).spawn(work);
@@ -123,61 +125,61 @@ impl Volumes {
         outcome.await.unwrap_or_else(|_| Err(self.failed_mount(&volume, io::ErrorKind::Interrupted.into())))
     }
 
-    fn mount_now(&self, wish: &MountWish) -> Result<(), VolumeError> {
-        let volume = self.inspect(&wish.volume)?;
+    fn mount_now(&self, spec: &MountSpec) -> Result<(), VolumeError> {
+        let volume = self.inspect(&spec.volume)?;
         let (data, file_system) = (&volume.mountpoint, volume.options.file_system());
-        if !self.mounted()?.contains(&wish.volume) {
-            file_system.mount(data).map_err(|error| self.failed_mount(&wish.volume, error))?;
+        if !self.mounted()?.contains(&spec.volume) {
+            file_system.mount(data).map_err(|error| self.failed_mount(&spec.volume, error))?;
         }
-        // Looked at in any case: its server may have gone since it was mounted, and the container would wait for it.
+        // Always read the directory: if the server has gone since it was mounted, the container would hang on it.
         let empty = is_empty(data).map_err(|error| VolumeError::file("read", data, error))?;
-        match &wish.content {
+        match &spec.content {
             Some((layers, target)) if empty && !file_system.flags.contains(MsFlags::MS_RDONLY) => {
-                let filled = copy::fill_shared(data, layers, target);
-                filled.map_err(|error| VolumeError::Fill { name: wish.volume.clone(), source: Box::new(error) })
+                let populated = copy::populate_shared(data, layers, target);
+                populated.map_err(|error| VolumeError::Populate { name: spec.volume.clone(), source: Box::new(error) })
             }
             _ => Ok(()),
         }
     }
 
-    fn unmount_aside(&self, volume: String) {
+    fn unmount_on_thread(&self, volume: String) {
         if self.is_needed(&volume) {
             return;
         }
         let volumes = self.clone();
         let started = thread::Builder::new().name("volume".to_owned()).spawn(move || volumes.unmount_unneeded(&volume));
         if let Err(error) = started {
-            tracing::warn!(%error, "a volume that nobody uses stays mounted");
+            tracing::warn!(%error, "failed to unmount an unused volume");
         }
     }
 
     fn unmount_unneeded(&self, volume: &str) {
-        let turn = {
-            let mut needs = self.needs();
-            let need = needs.entry(volume.to_owned()).or_default();
-            if !need.containers.is_empty() {
+        let lock = {
+            let mut users = self.mount_users();
+            let usage = users.entry(volume.to_owned()).or_default();
+            if !usage.containers.is_empty() {
                 return;
             }
-            // Whoever has the turn sees to it afterwards.
-            let Ok(turn) = Arc::clone(&need.turn).try_lock_owned() else { return };
-            turn
+            // If the lock is held, its holder unmounts the volume afterwards.
+            let Ok(lock) = Arc::clone(&usage.lock).try_lock_owned() else { return };
+            lock
         };
         let data = self.root().join(volume).join(DATA);
         if let Err(error) = unmount(&data) {
-            tracing::warn!(volume, %error, "a volume that nobody uses stays mounted");
+            tracing::warn!(volume, %error, "failed to unmount an unused volume");
         }
-        let mut needs = self.needs();
-        if needs.get(volume).is_some_and(|need| need.containers.is_empty()) {
-            needs.remove(volume);
+        let mut users = self.mount_users();
+        if users.get(volume).is_some_and(|usage| usage.containers.is_empty()) {
+            users.remove(volume);
         }
-        drop(turn);
+        drop(lock);
     }
 
-    /// Volumes whose folder has something mounted on it.
+    /// Returns the volumes whose data directory is a mount point.
     fn mounted(&self) -> Result<BTreeSet<String>, VolumeError> {
         let root = self.root();
-        let look = || Ok(volumes_in(&fs::read_to_string("/proc/self/mountinfo")?, &root.canonicalize()?));
-        look().map_err(|error| VolumeError::file("look for mounts below", root, error))
+        let read_mounts = || Ok(volumes_in(&fs::read_to_string("/proc/self/mountinfo")?, &root.canonicalize()?));
+        read_mounts().map_err(|error| VolumeError::file("list mounts under", root, error))
     }
 
     fn failed_mount(&self, volume: &str, source: io::Error) -> VolumeError {
@@ -185,19 +187,19 @@ impl Volumes {
         VolumeError::Mount { name: volume.to_owned(), options, source }
     }
 
-    fn needs(&self) -> MutexGuard<'_, BTreeMap<String, Need>> {
-        self.shared.needs.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn mount_users(&self) -> MutexGuard<'_, BTreeMap<String, VolumeUsers>> {
+        self.shared.mount_users.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Volumes in the kernel's list of mounts.
+/// Returns the volumes that appear in mountinfo.
 fn volumes_in(mountinfo: &str, root: &Path) -> BTreeSet<String> {
-    // As the kernel writes paths there.
+    // Escape the path as the kernel does in mountinfo.
     let escapes = [("\\", "\\134"), (" ", "\\040"), ("\t", "\\011"), ("\n", "\\012")];
     let root = escapes.iter().fold(root.display().to_string(), |path, (from, to)| path.replace(from, to));
     let volume = |line: &str| {
-        let folder = line.split(' ').nth(4)?.strip_prefix(&root)?.strip_prefix('/')?;
-        folder.strip_suffix(DATA)?.strip_suffix('/').filter(|name| !name.contains('/')).map(str::to_owned)
+        let directory = line.split(' ').nth(4)?.strip_prefix(&root)?.strip_prefix('/')?;
+        directory.strip_suffix(DATA)?.strip_suffix('/').filter(|name| !name.contains('/')).map(str::to_owned)
     };
     mountinfo.lines().filter_map(volume).collect()
 }
@@ -212,7 +214,7 @@ mod tests {
     use super::*;
     use crate::DriverOptions;
 
-    /// A host with these volumes; what is mounted there goes with it.
+    /// A test volume store that unmounts its volumes on drop.
     struct Host {
         volumes: Volumes,
         root: TempDir,
@@ -237,14 +239,14 @@ mod tests {
 
         async fn mount(&self, volume: &str, container: &str) -> Result<(), VolumeError> {
             let content = Some((vec![self.root.path().join("layer")], "/srv".to_owned()));
-            self.volumes.mount(MountWish { volume: volume.to_owned(), container: container.to_owned(), content }).await
+            self.volumes.mount(MountSpec { volume: volume.to_owned(), container: container.to_owned(), content }).await
         }
 
-        /// Until only these are mounted: unmounting is a thread's.
+        /// Waits until exactly these volumes are mounted. Unmounting happens on another thread.
         fn await_mounted(&self, expected: &[&str]) {
-            let begun = std::time::Instant::now();
+            let start = std::time::Instant::now();
             while self.volumes.mounted().unwrap().iter().ne(expected) {
-                assert!(begun.elapsed() < VOLUME_MOUNT_TIMEOUT, "{:?}", self.volumes.mounted());
+                assert!(start.elapsed() < VOLUME_MOUNT_TIMEOUT, "{:?}", self.volumes.mounted());
                 thread::yield_now();
             }
         }
@@ -259,7 +261,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_system_is_there_from_the_first_container_to_the_last() {
+    async fn filesystem_stays_mounted_from_the_first_container_to_the_last() {
         let host = Host::new(&[("scratch", &[("type", "tmpfs"), ("device", "tmpfs"), ("o", "size=1m,noexec")])]);
         fs::create_dir_all(host.root.path().join("layer/srv")).unwrap();
         fs::write(host.root.path().join("layer/srv/seed"), "seed").unwrap();
@@ -271,14 +273,14 @@ mod tests {
         assert_eq!(fs::write(data.join("much"), vec![1; 2 << 20]).unwrap_err().kind(), io::ErrorKind::StorageFull);
         assert!(matches!(host.volumes.remove("scratch"), Err(VolumeError::InUse(_))));
 
-        // A daemon that comes after one that was killed.
+        // Simulate a daemon restart after a kill.
         let next = Volumes::open(host.root.path()).unwrap();
         next.adopt([("scratch".to_owned(), "two".to_owned()), ("other".to_owned(), "one".to_owned())].into_iter())
             .unwrap();
         let host = Host { volumes: next, root: tempfile::tempdir().unwrap() };
         host.volumes.release("one");
         host.mount("scratch", "three").await.unwrap();
-        assert!(data.join("seed").exists(), "neither unmounted nor mounted anew");
+        assert!(data.join("seed").exists(), "neither unmounted nor remounted");
         host.volumes.release("two");
         host.await_mounted(&["scratch"]);
         host.volumes.release("three");
@@ -287,7 +289,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_killed_daemon_left_is_gone_before_anyone_uses_it() {
+    async fn unused_mounts_of_a_killed_daemon_are_removed_at_startup() {
         let host = Host::new(&[("left", &[("type", "tmpfs"), ("device", "tmpfs")])]);
         host.mount("left", "one").await.unwrap();
         let next = Volumes::open(host.root.path()).unwrap();
@@ -300,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_path_of_the_host_is_bound_and_outlives_the_volume() {
+    async fn bind_mounted_host_path_outlives_the_volume() {
         let source = tempfile::tempdir().unwrap();
         fs::write(source.path().join("kept"), "kept").unwrap();
         let device = source.path().to_str().unwrap();
@@ -311,15 +313,15 @@ mod tests {
         ]);
         host.mount("read", "one").await.unwrap();
         host.mount("write", "one").await.unwrap();
-        let refused = fs::write(host.data("read").join("new"), "").unwrap_err();
-        assert_eq!(refused.kind(), io::ErrorKind::ReadOnlyFilesystem);
+        let error = fs::write(host.data("read").join("new"), "").unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ReadOnlyFilesystem);
         fs::write(host.data("write").join("new"), "").unwrap();
         let failure = host.mount("lost", "two").await.unwrap_err();
         assert!(!failure.is_temporary());
         let text = "failed to mount volume lost (device=/no/such/path o=bind type=none): No such file or directory (os error 2)";
         assert_eq!(shoal_fs::chain(&failure), text);
 
-        // Removed by one who does not know that it is mounted.
+        // Remove through a second store that does not know the volume is mounted.
         let other = Volumes::open(host.root.path()).unwrap();
         other.remove("write").unwrap();
         other.remove("lost").unwrap();
@@ -328,7 +330,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_is_away_holds_up_nobody_else() {
+    async fn unresponsive_server_does_not_block_other_volumes() {
         let server = fs::File::options().read(true).write(true).open("/dev/fuse");
         let server = server.expect("this test needs /dev/fuse: run 'modprobe fuse'");
         let connection = format!("fd={},rootmode=40000,user_id=0,group_id=0", server.as_raw_fd());
@@ -337,10 +339,10 @@ mod tests {
             ("fast", &[("type", "tmpfs"), ("device", "tmpfs")]),
         ]);
         for container in ["one", "two"] {
-            let wish = MountWish { volume: "away".to_owned(), container: container.to_owned(), content: None };
-            let failure = host.volumes.mount_within(Duration::from_millis(100), wish).await.unwrap_err();
+            let spec = MountSpec { volume: "away".to_owned(), container: container.to_owned(), content: None };
+            let failure = host.volumes.mount_within(Duration::from_millis(100), spec).await.unwrap_err();
             assert!(failure.is_temporary());
-            assert!(shoal_fs::chain(&failure).contains("longer than 100ms"), "{failure:?}");
+            assert!(shoal_fs::chain(&failure).contains("timed out after 100ms"), "{failure:?}");
         }
         host.mount("fast", "three").await.unwrap();
         assert_eq!(host.volumes.list().unwrap().len(), 2);
@@ -350,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kernels_list_names_volumes() {
+    fn volumes_are_parsed_from_mountinfo() {
         let list = "36 35 98:0 / /a\\040b/volumes/db/_data rw,noatime shared:1 - ext3 /dev/root rw\n\
                     37 35 98:0 / /a\\040b/volumes/db/_data/deep/_data rw - ext3 /dev/root rw\n\
                     38 35 98:0 / /a\\040b/volumes rw - ext3 /dev/root rw\n";

@@ -1,7 +1,7 @@
-//! The options of a volume, as dockerd's local driver takes them: `type`, `device` and `o` name a file system that is
-//! mounted on the volume's folder.
+//! Volume options, as in dockerd's local driver. `type`, `device` and `o` specify a filesystem to mount on the volume's
+//! directory.
 //!
-//! `o` may hold a password, so neither text nor `Debug` of options show more of it than what is known to be harmless.
+//! `o` may contain a password, so `Display` and `Debug` show only its known-safe parts.
 
 use std::fmt;
 
@@ -12,29 +12,29 @@ use shoal_proto::model::Labels;
 use super::VolumeError;
 use super::file_system::FileSystem;
 
-/// The options of a volume; none for a folder of the host.
+/// A volume's driver options. Empty for a plain local directory.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct DriverOptions(Labels);
 
 impl DriverOptions {
-    /// Takes options that can be mounted.
+    /// Validates the options.
     ///
     /// # Errors
-    /// When one is unknown, missing, or can't be what it says.
+    /// Fails if an option is unknown, missing or invalid.
     pub fn new(options: Labels) -> Result<Self, VolumeError> {
         let options = Self(options);
         options.check()?;
         Ok(options)
     }
 
-    /// Whether the volume is a folder of the host.
+    /// Returns whether the volume is a plain local directory.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// As they were given, secrets too.
+    /// Returns the options unredacted, including secrets.
     #[must_use]
     pub fn into_labels(self) -> Labels {
         self.0
@@ -45,7 +45,7 @@ impl DriverOptions {
             return Ok(());
         }
         if let Some(unknown) = self.0.keys().find(|name| !["type", "device", "o", "size"].contains(&name.as_str())) {
-            return Err(VolumeError::option(unknown, HIDDEN, "the local driver takes 'type', 'device' and 'o'"));
+            return Err(VolumeError::option(unknown, REDACTED, "the local driver takes 'type', 'device' and 'o'"));
         }
         if let Some(size) = self.0.get("size") {
             return Err(VolumeError::option(
@@ -56,33 +56,37 @@ impl DriverOptions {
         }
         let FileSystem { kind, device, flags, data } = self.file_system();
         if !self.0.contains_key("type") {
-            return Err(VolumeError::option("type", "", "name the file system, as nfs; for a path of the host, none"));
+            return Err(VolumeError::option(
+                "type",
+                "",
+                "specify a filesystem type such as nfs, or none for a host path",
+            ));
         }
         if device.is_empty() {
-            return Err(VolumeError::option("device", "", "name what is mounted, as :/export, a path, or tmpfs"));
+            return Err(VolumeError::option("device", "", "specify what to mount, such as :/export, a path or tmpfs"));
         }
         if flags.contains(MsFlags::MS_BIND) {
             if !device.starts_with('/') {
-                return Err(VolumeError::option("device", &device, "give an absolute path of the host"));
+                return Err(VolumeError::option("device", &device, "use an absolute host path"));
             }
         } else if matches!(kind.as_str(), "" | "none" | "bind") {
             return Err(VolumeError::option(
                 "type",
                 &kind,
-                "for a path of the host add o=bind, else name a file system",
+                "for a host path add o=bind; otherwise specify a filesystem type",
             ));
         }
         let host = device.trim_start_matches('/').split('/').next().unwrap_or_default();
         if kind == "cifs" && host.matches(':').count() == 1 {
-            return Err(VolumeError::option("device", &device, "give the port in 'o': port=..."));
+            return Err(VolumeError::option("device", &device, "specify the port in 'o': port=..."));
         }
         if data.len() > DATA_BYTES_MAX {
-            return Err(VolumeError::option("o", HIDDEN, "it is longer than the kernel takes, 4095 bytes"));
+            return Err(VolumeError::option("o", REDACTED, "it exceeds the kernel's limit of 4095 bytes"));
         }
         Ok(())
     }
 
-    /// What is mounted; words of `o` that are no flags are the file system's.
+    /// Builds the mount arguments. Parts of `o` that are not mount flags become filesystem data.
     pub(super) fn file_system(&self) -> FileSystem {
         let option = |name: &str| self.0.get(name).cloned().unwrap_or_default();
         let mut flags = MsFlags::empty();
@@ -106,7 +110,7 @@ impl fmt::Display for DriverOptions {
         }
         for (number, (name, value)) in self.0.iter().enumerate() {
             let space = if number == 0 { "" } else { " " };
-            let value = if name == "o" { &value.split(',').map(harmless).collect::<Vec<_>>().join(",") } else { value };
+            let value = if name == "o" { &value.split(',').map(redact).collect::<Vec<_>>().join(",") } else { value };
             write!(formatter, "{space}{name}={value}")?;
         }
         Ok(())
@@ -119,26 +123,26 @@ impl fmt::Debug for DriverOptions {
     }
 }
 
-/// A word of `o`, unless it may hold a secret. A password may have commas, so that its rest looks like a word too.
-fn harmless(word: &str) -> &str {
+/// Redacts one part of `o` unless it is known to be safe. This is an allowlist because a password may contain commas.
+fn redact(word: &str) -> &str {
     let name = word.split('=').next().unwrap_or_default();
-    let is_known = SHOWN.contains(&name) || FLAGS.iter().any(|(flag, ..)| *flag == word);
-    if is_known { word } else { HIDDEN }
+    let is_known = SAFE_OPTIONS.contains(&name) || FLAGS.iter().any(|(flag, ..)| *flag == word);
+    if is_known { word } else { REDACTED }
 }
 
-const HIDDEN: &str = "***";
+const REDACTED: &str = "***";
 
-/// The kernel takes a page of them, with a zero at its end.
+/// The kernel accepts one page of mount data, including the trailing NUL.
 const DATA_BYTES_MAX: usize = 4095;
 
-/// Words of `o` that are shown to people.
-const SHOWN: [&str; 18] = [
+/// Options in `o` that are safe to display.
+const SAFE_OPTIONS: [&str; 18] = [
     "addr", "ip", "port", "proto", "tcp", "udp", "vers", "nfsvers", "sec", "hard", "soft", "nolock", "timeo",
     "retrans", "size", "mode", "uid", "gid",
 ];
 
-/// Words of mount(8) that are flags, and whether they set or clear them. Containers see volumes without propagation, so
-/// words for that change nothing.
+/// mount(8) options that map to flags, and whether each sets or clears its flag. Propagation options have no effect
+/// because containers mount volumes without propagation.
 const FLAGS: [(&str, MsFlags, bool); 30] = [
     ("defaults", MsFlags::empty(), true),
     ("ro", MsFlags::MS_RDONLY, true),
@@ -194,23 +198,23 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_mounted_is_refused_with_a_remedy() {
-        let refused = |text| options(text).unwrap_err().to_string();
+    fn invalid_options_are_rejected_with_a_remedy() {
+        let error_for = |text| options(text).unwrap_err().to_string();
         assert_eq!(
-            refused("password=secret"),
+            error_for("password=secret"),
             "invalid volume option 'password=***': the local driver takes 'type', 'device' and 'o'"
         );
-        assert!(refused("size=5g").contains("'size=5g': only a tmpfs"));
-        assert!(refused("type=nfs o=addr=1.1.1.1").contains("'device=': name what"));
-        assert!(refused("device=/x o=bind").contains("'type=': name the"));
-        assert!(refused("type=none device=/x").contains("'type=none': for a path"));
-        assert!(refused("type=none device=x o=bind").contains("'device=x': give an absolute"));
-        assert!(refused("type=cifs device=//host:445/x").contains("'device=//host:445/x': give the port"));
-        assert!(refused(&format!("type=nfs device=:/x o={}", "x".repeat(4096))).contains("'o=***': it is longer"));
+        assert!(error_for("size=5g").contains("'size=5g': only a tmpfs"));
+        assert!(error_for("type=nfs o=addr=1.1.1.1").contains("'device=': specify what"));
+        assert!(error_for("device=/x o=bind").contains("'type=': specify a"));
+        assert!(error_for("type=none device=/x").contains("'type=none': for a host path"));
+        assert!(error_for("type=none device=x o=bind").contains("'device=x': use an absolute"));
+        assert!(error_for("type=cifs device=//host:445/x").contains("'device=//host:445/x': specify the port"));
+        assert!(error_for(&format!("type=nfs device=:/x o={}", "x".repeat(4096))).contains("'o=***': it exceeds"));
     }
 
     #[test]
-    fn secrets_are_kept_and_not_shown() {
+    fn secrets_are_kept_but_not_displayed() {
         let cifs = options("type=cifs device=//host/share o=addr=host,username=u,password=top,,secret,ro").unwrap();
         assert_eq!(cifs.file_system().data, "addr=host,username=u,password=top,,secret");
         let shown = "device=//host/share o=addr=host,***,***,***,***,ro type=cifs";

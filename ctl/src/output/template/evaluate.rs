@@ -12,26 +12,27 @@ use super::{TemplateError, functions, show};
 use crate::output::console::is_terminal;
 use crate::output::escape;
 
-/// What becomes of a field that a value has not.
+/// How a missing field is treated.
 #[derive(Clone, Copy)]
-pub(super) enum Missing {
-    /// It has no value.
-    Passes,
-    Fails,
-    /// It is empty where the type knows it, and has no value below what is no longer the whole value.
-    PassesWhere(EmptyField),
+pub(super) enum MissingFieldPolicy {
+    /// It evaluates to null.
+    Allow,
+    Fail,
+    /// On a path from the root value, it evaluates to its empty value if the type has the field, and is an error
+    /// otherwise. On any other path it evaluates to null.
+    CheckType(EmptyField),
 }
 
-pub(super) fn render(template: &Template, value: &Value, missing: Missing) -> Result<String, TemplateError> {
-    let mut renderer = Renderer { text: String::new(), whole: value, missing, on_terminal: is_terminal() };
+pub(super) fn render(template: &Template, value: &Value, missing: MissingFieldPolicy) -> Result<String, TemplateError> {
+    let mut renderer = Renderer { text: String::new(), root: value, missing, on_terminal: is_terminal() };
     template.execute(&mut renderer, value)?;
     Ok(renderer.text)
 }
 
 struct Renderer<'a> {
     text: String,
-    whole: &'a Value,
-    missing: Missing,
+    root: &'a Value,
+    missing: MissingFieldPolicy,
     on_terminal: bool,
 }
 
@@ -60,7 +61,7 @@ impl Host for Renderer<'_> {
             Value::Object(map) => show::sorted(&map).map(|(key, item)| (key.clone().into(), item.clone())).collect(),
             Value::Null => Vec::new(),
             other => {
-                let reason = format!("cannot walk over {}", show::plain(&other));
+                let reason = format!("cannot iterate over {}", show::plain(&other));
                 return Err(TemplateError::Argument { function: "range", reason });
             }
         };
@@ -93,31 +94,35 @@ impl Host for Renderer<'_> {
             let wants_number = before.first().and_then(Value::as_str).is_some_and(|format| format.contains("%d"));
             function.starts_with("print") && !wants_number
         });
-        let is_swarm_object = self.whole.get("Version").is_some_and(Value::is_object);
+        let is_swarm_object = self.root.get("Version").is_some_and(Value::is_object);
         let field = path.last().filter(|_| is_printed && is_swarm_object && !path.iter().any(|name| name == "Labels"));
         field.and_then(|field| printed(field, &value)).map_or(value, Value::from)
     }
 }
 
 impl Renderer<'_> {
-    /// A field of an object by its name; `path` leads there from the whole value, where that is known.
+    /// Looks up a field by name. `path` is its path from the root value, if known.
     fn field(&self, value: &Value, name: &str, path: Option<&[String]>) -> Result<Value, TemplateError> {
         let Value::Object(map) = value else {
-            return if matches!(self.missing, Missing::Fails) { Err(no_field(name, "none")) } else { Ok(Value::Null) };
+            return if matches!(self.missing, MissingFieldPolicy::Fail) {
+                Err(no_field(name, "none"))
+            } else {
+                Ok(Value::Null)
+            };
         };
         if let Some(value) = key(map, name).and_then(|key| map.get(key)) {
             return Ok(value.clone());
         }
         let empty = match (self.missing, path) {
-            (Missing::Fails, _) => None,
-            (Missing::PassesWhere(empty_field), Some(path)) => empty_field(self.whole, path),
+            (MissingFieldPolicy::Fail, _) => None,
+            (MissingFieldPolicy::CheckType(empty_field), Some(path)) => empty_field(self.root, path),
             _ => Some(Value::Null),
         };
         empty.ok_or_else(|| no_field(name, &map.keys().map(String::as_str).collect::<Vec<_>>().join(", ")))
     }
 }
 
-/// The key of a field; where case alone differs (`.ID` for `Id`) it is still found.
+/// Returns the key for a field name, falling back to a case-insensitive match (`.ID` for `Id`).
 pub(super) fn key<'a>(map: &'a Map<String, Value>, name: &str) -> Option<&'a str> {
     let exact = map.get_key_value(name).map(|(key, _)| key);
     exact.or_else(|| map.keys().find(|key| key.eq_ignore_ascii_case(name))).map(String::as_str)

@@ -1,4 +1,4 @@
-//! The functions of templates: Go's own and those that docker adds.
+//! Template functions: Go's built-ins and Docker's additions.
 
 use std::cmp::Ordering;
 
@@ -32,7 +32,7 @@ pub(super) fn call(name: &str, arguments: &[Value]) -> Result<Value, TemplateErr
 
 fn one_argument(name: &str, arguments: &[Value]) -> Result<Value, TemplateError> {
     let function = named(name).unwrap_or("function");
-    let [value] = arguments else { return Err(refusal(function, "wants one argument")) };
+    let [value] = arguments else { return Err(argument_error(function, "expected one argument")) };
     Ok(match (name, value) {
         ("not", value) => (!is_true(value)).into(),
         ("json", value) => json(value).into(),
@@ -40,7 +40,7 @@ fn one_argument(name: &str, arguments: &[Value]) -> Result<Value, TemplateError>
         ("len", Value::Array(items)) => items.len().into(),
         ("len", Value::Object(map)) => map.len().into(),
         ("len", Value::Null) => 0.into(),
-        ("len", _) => return Err(refusal("len", "wants text, a list or a map")),
+        ("len", _) => return Err(argument_error("len", "expected a string, a list or a map")),
         ("upper", value) => plain(value).to_uppercase().into(),
         ("lower", value) => plain(value).to_lowercase().into(),
         (_, value) => plain(value).split(' ').map(capitalised).collect::<Vec<_>>().join(" ").into(),
@@ -48,14 +48,15 @@ fn one_argument(name: &str, arguments: &[Value]) -> Result<Value, TemplateError>
 }
 
 fn logic(all: bool, arguments: &[Value]) -> Result<Value, TemplateError> {
-    let (last, first) = arguments.split_last().ok_or_else(|| refusal("and, or", "want an argument"))?;
+    let (last, first) = arguments.split_last().ok_or_else(|| argument_error("and, or", "expected an argument"))?;
     Ok(first.iter().find(|value| is_true(value) != all).unwrap_or(last).clone())
 }
 
 fn compare(name: &str, arguments: &[Value]) -> Result<Value, TemplateError> {
-    let (first, others) = arguments.split_first().ok_or_else(|| refusal("comparison", "wants two arguments"))?;
+    let (first, others) =
+        arguments.split_first().ok_or_else(|| argument_error("comparison", "expected two arguments"))?;
     if others.is_empty() {
-        return Err(refusal("comparison", "wants two arguments"));
+        return Err(argument_error("comparison", "expected two arguments"));
     }
     let order = |other: &Value| match (first, other) {
         (Value::Number(left), Value::Number(right)) => left.as_f64().partial_cmp(&right.as_f64()),
@@ -74,35 +75,35 @@ fn compare(name: &str, arguments: &[Value]) -> Result<Value, TemplateError> {
 }
 
 fn index(arguments: &[Value]) -> Result<Value, TemplateError> {
-    let (first, keys) = arguments.split_first().ok_or_else(|| refusal("index", "wants a list or a map"))?;
+    let (first, keys) = arguments.split_first().ok_or_else(|| argument_error("index", "expected a list or a map"))?;
     keys.iter().try_fold(first.clone(), |value, key| match (&value, key) {
         (Value::Array(items), Value::Number(at)) => at
             .as_u64()
             .and_then(|at| items.get(usize::try_from(at).ok()?).cloned())
-            .ok_or_else(|| refusal("index", &format!("{at} is outside a list of {}", items.len()))),
+            .ok_or_else(|| argument_error("index", &format!("{at} is out of range for a list of {}", items.len()))),
         (Value::Object(map), Value::String(key)) => Ok(map.get(key).cloned().unwrap_or_default()),
         (Value::Null, _) => Ok(Value::Null),
-        _ => Err(refusal("index", &format!("cannot take {} of {}", plain(key), plain(&value)))),
+        _ => Err(argument_error("index", &format!("cannot look up {} in {}", plain(key), plain(&value)))),
     })
 }
 
 fn slice(arguments: &[Value]) -> Result<Value, TemplateError> {
-    let wrong = || refusal("slice", "wants text or a list, and where to begin and end");
-    let (value, bounds) = arguments.split_first().ok_or_else(wrong)?;
+    let invalid = || argument_error("slice", "expected a string or a list, a start and an end");
+    let (value, bounds) = arguments.split_first().ok_or_else(invalid)?;
     let bound = |at: usize, default: usize| match bounds.get(at) {
         None => Some(default),
         Some(value) => value.as_u64().and_then(|bound| usize::try_from(bound).ok()),
     };
     match value {
         Value::String(text) => {
-            let (start, end) = (bound(0, 0).ok_or_else(wrong)?, bound(1, text.len()).ok_or_else(wrong)?);
-            text.get(start..end).map(Value::from).ok_or_else(|| refusal("slice", "outside the text"))
+            let (start, end) = (bound(0, 0).ok_or_else(invalid)?, bound(1, text.len()).ok_or_else(invalid)?);
+            text.get(start..end).map(Value::from).ok_or_else(|| argument_error("slice", "out of range for the string"))
         }
         Value::Array(items) => {
-            let (start, end) = (bound(0, 0).ok_or_else(wrong)?, bound(1, items.len()).ok_or_else(wrong)?);
-            items.get(start..end).map(Value::from).ok_or_else(|| refusal("slice", "outside the list"))
+            let (start, end) = (bound(0, 0).ok_or_else(invalid)?, bound(1, items.len()).ok_or_else(invalid)?);
+            items.get(start..end).map(Value::from).ok_or_else(|| argument_error("slice", "out of range for the list"))
         }
-        _ => Err(wrong()),
+        _ => Err(invalid()),
     }
 }
 
@@ -110,7 +111,7 @@ fn join(arguments: &[Value]) -> Result<Value, TemplateError> {
     let [Value::Array(items), Value::String(separator)] = arguments else {
         return match arguments {
             [Value::Null, Value::String(_)] => Ok("".into()),
-            _ => Err(refusal("join", "wants a list and a separator")),
+            _ => Err(argument_error("join", "expected a list and a separator")),
         };
     };
     Ok(items.iter().map(plain).collect::<Vec<_>>().join(separator).into())
@@ -118,49 +119,49 @@ fn join(arguments: &[Value]) -> Result<Value, TemplateError> {
 
 fn split(arguments: &[Value]) -> Result<Value, TemplateError> {
     let [Value::String(text), Value::String(separator)] = arguments else {
-        return Err(refusal("split", "wants text and a separator"));
+        return Err(argument_error("split", "expected a string and a separator"));
     };
     Ok(text.split(separator.as_str()).map(Value::from).collect())
 }
 
 fn pad(arguments: &[Value]) -> Result<Value, TemplateError> {
     let [Value::String(text), before, after] = arguments else {
-        return Err(refusal("pad", "wants text and two numbers of blanks"));
+        return Err(argument_error("pad", "expected a string and two padding widths"));
     };
-    let blanks = |count: &Value| " ".repeat(count.as_u64().unwrap_or(0).min(WIDTH_MAX) as usize);
-    Ok(format!("{}{text}{}", blanks(before), blanks(after)).into())
+    let spaces = |count: &Value| " ".repeat(count.as_u64().unwrap_or(0).min(WIDTH_MAX) as usize);
+    Ok(format!("{}{text}{}", spaces(before), spaces(after)).into())
 }
 
 fn truncate(arguments: &[Value]) -> Result<Value, TemplateError> {
     let [Value::String(text), Value::Number(length)] = arguments else {
-        return Err(refusal("truncate", "wants text and a length"));
+        return Err(argument_error("truncate", "expected a string and a length"));
     };
     Ok(text.chars().take(length.as_u64().unwrap_or(0) as usize).collect::<String>().into())
 }
 
-/// The verbs of `printf` that make sense for JSON: `%s %v %d %q %t %f %x %%`, with width, `-` and `0`.
+/// Implements the `printf` verbs that apply to JSON: `%s %v %d %q %t %f %x %%`, with a width and the `-` and `0` flags.
 fn printf(arguments: &[Value]) -> Result<Value, TemplateError> {
     let Some((Value::String(format), mut values)) = arguments.split_first() else {
-        return Err(refusal("printf", "wants a format"));
+        return Err(argument_error("printf", "expected a format string"));
     };
     let mut text = String::new();
-    let mut letters = format.chars().peekable();
-    while let Some(letter) = letters.next() {
-        if letter != '%' {
-            text.push(letter);
+    let mut chars = format.chars().peekable();
+    while let Some(character) = chars.next() {
+        if character != '%' {
+            text.push(character);
             continue;
         }
         let mut flags = String::new();
-        while let Some(flag) = letters.next_if(|next| "-+0123456789.".contains(*next)) {
+        while let Some(flag) = chars.next_if(|next| "-+0123456789.".contains(*next)) {
             flags.push(flag);
         }
-        let verb = letters.next().ok_or_else(|| refusal("printf", "the format ends after %"))?;
+        let verb = chars.next().ok_or_else(|| argument_error("printf", "the format ends after %"))?;
         if verb == '%' {
             text.push('%');
             continue;
         }
         let (value, left) =
-            values.split_first().ok_or_else(|| refusal("printf", "too few arguments for the format"))?;
+            values.split_first().ok_or_else(|| argument_error("printf", "too few arguments for the format"))?;
         values = left;
         text.push_str(&padded(&verb_text(verb, &flags, value)?, &flags));
     }
@@ -178,7 +179,7 @@ fn verb_text(verb: char, flags: &str, value: &Value) -> Result<String, TemplateE
             let places = flags.split_once('.').and_then(|(_, places)| places.parse().ok()).unwrap_or(6);
             format!("{:.*}", places, number.as_f64().unwrap_or(0.0))
         }
-        (verb, value) => return Err(refusal("printf", &format!("cannot print {} with %{verb}", plain(value)))),
+        (verb, value) => return Err(argument_error("printf", &format!("cannot print {} with %{verb}", plain(value)))),
     })
 }
 
@@ -195,7 +196,7 @@ fn padded(text: &str, flags: &str) -> String {
     }
 }
 
-fn refusal(function: &'static str, reason: &str) -> TemplateError {
+fn argument_error(function: &'static str, reason: &str) -> TemplateError {
     TemplateError::Argument { function, reason: reason.to_owned() }
 }
 
@@ -204,5 +205,5 @@ const NAMES: [&str; 23] = [
     "json", "join", "split", "upper", "lower", "title", "pad", "truncate",
 ];
 
-/// Blanks that one padding may ask for: no terminal is wider, and memory stays bounded.
+/// The maximum padding width. No terminal is wider, and it bounds memory use.
 const WIDTH_MAX: u64 = 4096;

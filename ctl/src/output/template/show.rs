@@ -1,8 +1,8 @@
-//! How values of a template print and what counts as true, by Go's rules.
+//! Go's rules for printing template values and for truthiness.
 
 use serde_json::{Map, Value};
 
-/// A value as `{{.}}` prints it: `map[a:1 b:2]`, `[x y]`, `<no value>`.
+/// Formats a value as `{{.}}` prints it: `map[a:1 b:2]`, `[x y]`, `<no value>`.
 pub(super) fn plain(value: &Value) -> String {
     match value {
         Value::Null => "<no value>".into(),
@@ -10,7 +10,7 @@ pub(super) fn plain(value: &Value) -> String {
     }
 }
 
-/// JSON with the keys of objects in order.
+/// Formats a value as JSON with sorted object keys.
 pub(super) fn json(value: &Value) -> String {
     fn ordered(value: &Value) -> Value {
         match value {
@@ -24,7 +24,7 @@ pub(super) fn json(value: &Value) -> String {
     ordered(value).to_string()
 }
 
-/// The pairs of an object in the order of their keys.
+/// Returns an object's entries in key order.
 pub(super) fn sorted(map: &Map<String, Value>) -> impl Iterator<Item = (&String, &Value)> {
     let mut pairs: Vec<_> = map.iter().collect();
     pairs.sort_by_key(|(key, _)| *key);

@@ -1,5 +1,5 @@
-//! Which fields an object's type has, and how Go prints them. The object itself does not tell: it leaves out those that are
-//! empty, and has times and bytes as JSON does.
+//! Determines which fields an object's type has, and how Go prints them. The JSON alone is not enough: it omits empty
+//! fields, and encodes times and bytes differently from Go's output.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -9,27 +9,29 @@ use shoal_api::types::{Timestamp, decode_exact};
 
 use super::evaluate::key;
 use crate::flags::duration::Nanoseconds;
-use crate::output::human::moment;
+use crate::output::human::timestamp;
 
-/// Tells of a path in an object what its type has there when nothing is said. `None`: no field, nor a map, which may have any.
+/// Returns the zero value of the field at `path` in the object's type. Returns `None` if the type has no such field and
+/// the parent is not a map, which may have any key.
 pub(super) type EmptyField = fn(object: &Value, path: &[String]) -> Option<Value>;
 
-/// Tries values there: a field refuses at least one of them, and what is no field is passed over.
+/// Probes the type by decoding test values at `path`. A real field rejects at least one of them, and an unknown field
+/// is ignored.
 pub(super) fn empty_field<T: DeserializeOwned>(object: &Value, path: &[String]) -> Option<Value> {
-    let takes = |path: &[String], value: &Value| {
-        decode_exact::<T>(with(object, path, value.clone()).to_string().as_bytes()).is_ok()
+    let accepts = |path: &[String], value: &Value| {
+        decode_exact::<T>(with_value_at(object, path, value.clone()).to_string().as_bytes()).is_ok()
     };
-    let is_there = |path: &[String]| [json!(0.5), json!(true)].iter().any(|value| !takes(path, value));
-    let is_in_map = is_there(&[path.split_last()?.1, &["-".to_owned()]].concat());
-    let zero = [json!(false), json!(0), json!("")].into_iter().find(|zero| !is_in_map && takes(path, zero));
-    is_there(path).then(|| zero.unwrap_or_default())
+    let exists = |path: &[String]| [json!(0.5), json!(true)].iter().any(|value| !accepts(path, value));
+    let is_in_map = exists(&[path.split_last()?.1, &["-".to_owned()]].concat());
+    let zero = [json!(false), json!(0), json!("")].into_iter().find(|zero| !is_in_map && accepts(path, zero));
+    exists(path).then(|| zero.unwrap_or_default())
 }
 
-/// A field of an object of the swarm as Go prints it, where that is not as JSON has it.
+/// Formats a swarm object's field as Go prints it, if that differs from its JSON form.
 pub(super) fn printed(field: &str, value: &Value) -> Option<String> {
     match field {
         "CreatedAt" | "UpdatedAt" | "StartedAt" | "CompletedAt" | "Timestamp" | "LastExecution" => {
-            serde_json::from_value(value.clone()).ok().map(|Timestamp(at)| moment(at))
+            serde_json::from_value(value.clone()).ok().map(|Timestamp(at)| timestamp(at))
         }
         "Delay" | "Monitor" | "Window" | "StopGracePeriod" | "Interval" | "Timeout" | "StartPeriod"
         | "StartInterval" => value.as_i64().map(|nanoseconds| Nanoseconds(nanoseconds).to_string()),
@@ -38,16 +40,16 @@ pub(super) fn printed(field: &str, value: &Value) -> Option<String> {
     }
 }
 
-/// The object with a value at a path whose last part it has not.
-fn with(object: &Value, path: &[String], value: Value) -> Value {
+/// Returns a copy of the object with `value` inserted at `path`.
+fn with_value_at(object: &Value, path: &[String], value: Value) -> Value {
     let mut changed = object.clone();
-    let mut place = &mut changed;
+    let mut slot = &mut changed;
     for name in path {
-        let Value::Object(members) = place else { return changed };
+        let Value::Object(members) = slot else { return changed };
         let key = key(members, name).unwrap_or(name).to_owned();
-        place = members.entry(key).or_insert(Value::Null);
+        slot = members.entry(key).or_insert(Value::Null);
     }
-    *place = value;
+    *slot = value;
     changed
 }
 
@@ -59,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_printed_as_their_types_are() {
+    fn values_are_printed_according_to_their_go_types() {
         let spec = json!({"Data": "aGk=", "TaskTemplate": {"ContainerSpec": {}}, "UpdateConfig": {"Monitor": 5_000_000_000_i64}});
         let service = json!({"Version": {}, "CreatedAt": "2026-01-02T03:04:05Z", "Spec": spec});
         for (template, text) in [
@@ -73,13 +75,13 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_the_type_has_not_is_refused() {
+    fn rejects_fields_that_the_type_does_not_have() {
         let service = json!({"ID": "s1", "Spec": {"Name": "web", "Labels": {"a": "1"}, "Mode": {"Global": {}}}});
-        let shown = |template: &str| {
+        let render = |template: &str| {
             Template::parse(template).unwrap().render_as::<Service>(&service).map_err(|error| error.to_string())
         };
         for template in ["{{.Nope}}", "{{.Spec.Nope}}", "{{$.spec.Nope}}", "{{if .ID}}{{.Spec.Mode.Nope}}{{end}}"] {
-            assert!(shown(template).unwrap_err().starts_with("there is no field .Nope; "), "{template}");
+            assert!(render(template).unwrap_err().starts_with("unknown field .Nope; "), "{template}");
         }
         let empty = [
             "{{.PreviousSpec}}",
@@ -90,8 +92,8 @@ mod tests {
             "{{.Spec.UpdateConfig}}",
         ];
         for template in empty {
-            assert_eq!(shown(template).as_deref(), Ok("<no value>"), "{template}");
+            assert_eq!(render(template).as_deref(), Ok("<no value>"), "{template}");
         }
-        assert_eq!(shown("{{.Spec.Name}} {{.spec.labels.a}}").as_deref(), Ok("web 1"));
+        assert_eq!(render("{{.Spec.Name}} {{.spec.labels.a}}").as_deref(), Ok("web 1"));
     }
 }

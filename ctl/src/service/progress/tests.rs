@@ -1,4 +1,4 @@
-//! Verdicts and lines of progress over made-up answers of the API.
+//! Tests of progress lines and verdicts, using synthetic API responses.
 
 use shoal_api::types::{
     Empty, JobStatus, ReplicatedJob, ReplicatedService, ServiceMode, TaskStatus, Timestamp, UpdateStatus, Version,
@@ -19,73 +19,76 @@ fn task(slot: u64, state: TaskState) -> Task {
     Task { id, slot, node_id: "node1".into(), desired_state: desired, status, ..Task::default() }
 }
 
-fn look(service: Service, tasks: Vec<Task>) -> Look {
-    Look { service, tasks, nodes: BTreeSet::from(["node1".to_owned()]) }
+fn poll_of(service: Service, tasks: Vec<Task>) -> ServicePoll {
+    ServicePoll { service, tasks, nodes: BTreeSet::from(["node1".to_owned()]) }
 }
 
 fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-fn shown(lines: &[Line]) -> String {
+fn render(lines: &[Line]) -> String {
     lines.iter().map(|line| format!("{}: {} {:?}\n", line.id, line.text, line.bar)).collect()
 }
 
 #[test]
 fn converges_when_stable_for_the_monitor_period() {
-    let mut progress = Progress::new(Goal::Forward);
-    let (lines, verdict) = progress.observe(seconds(0), &look(service(2), vec![task(1, TaskState::Preparing)]));
+    let mut progress = Progress::new(Goal::Update);
+    let (lines, verdict) = progress.observe(seconds(0), &poll_of(service(2), vec![task(1, TaskState::Preparing)]));
     assert_eq!(verdict, Verdict::Wait);
-    assert_eq!(shown(&lines), "overall progress: 0 out of 2 tasks None\n1/2: preparing Some((6, 9))\n2/2:  None\n");
+    assert_eq!(render(&lines), "overall progress: 0 out of 2 tasks None\n1/2: preparing Some((6, 9))\n2/2:  None\n");
 
-    let running = || look(service(2), vec![task(1, TaskState::Running), task(2, TaskState::Running)]);
+    let running = || poll_of(service(2), vec![task(1, TaskState::Running), task(2, TaskState::Running)]);
     let (lines, verdict) = progress.observe(seconds(1), &running());
     assert_eq!(verdict, Verdict::Wait);
     assert_eq!(lines.last().unwrap().text, "Waiting 5 seconds to verify that tasks are stable...");
     assert!(progress.is_converged());
 
-    let (lines, verdict) = progress.observe(seconds(3), &look(service(2), vec![task(1, TaskState::Running)]));
+    let (lines, verdict) = progress.observe(seconds(3), &poll_of(service(2), vec![task(1, TaskState::Running)]));
     assert_eq!((verdict, lines.last().unwrap().text.as_str()), (Verdict::Wait, "Detected task failure"));
     assert_eq!(progress.observe(seconds(4), &running()).1, Verdict::Wait);
     assert_eq!(progress.observe(seconds(9), &running()).1, Verdict::Converged);
 }
 
 #[test]
-fn an_update_that_the_manager_completed_needs_no_second_watch() {
+fn completed_update_is_not_monitored_again() {
     let mut service = service(1);
     service.update_status = Some(UpdateStatus { state: Some(UpdateState::Completed), ..UpdateStatus::default() });
-    let mut progress = Progress::new(Goal::Forward);
-    let waiting = look(service.clone(), vec![task(1, TaskState::Starting)]);
+    let mut progress = Progress::new(Goal::Update);
+    let waiting = poll_of(service.clone(), vec![task(1, TaskState::Starting)]);
     assert_eq!(progress.observe(seconds(0), &waiting).1, Verdict::Wait);
-    assert_eq!(progress.observe(seconds(1), &look(service, vec![task(1, TaskState::Running)])).1, Verdict::Converged);
+    assert_eq!(
+        progress.observe(seconds(1), &poll_of(service, vec![task(1, TaskState::Running)])).1,
+        Verdict::Converged
+    );
 }
 
 #[test]
-fn a_pause_is_a_failure_and_so_is_a_rollback_that_nobody_asked_for() {
+fn pause_and_unrequested_rollback_are_failures() {
     let with_status = |state| {
         let mut service = service(1);
         let status = UpdateStatus { state: Some(state), message: "because".into(), ..UpdateStatus::default() };
         service.update_status = Some(status);
-        look(service, vec![task(1, TaskState::Running)])
+        poll_of(service, vec![task(1, TaskState::Running)])
     };
     let verdict = |goal, state| Progress::new(goal).observe(seconds(0), &with_status(state)).1;
     let paused = |operation| Verdict::Paused { operation, message: "because".into() };
-    assert_eq!(verdict(Goal::Forward, UpdateState::Paused), paused("update"));
+    assert_eq!(verdict(Goal::Update, UpdateState::Paused), paused("update"));
     assert_eq!(verdict(Goal::Rollback, UpdateState::RollbackPaused), paused("rollback"));
     assert_eq!(verdict(Goal::Rollback, UpdateState::RollbackCompleted), Verdict::Converged);
-    let rolled_back = verdict(Goal::Forward, UpdateState::RollbackCompleted);
+    let rolled_back = verdict(Goal::Update, UpdateState::RollbackCompleted);
     assert_eq!(rolled_back, Verdict::RolledBack { message: "because".into() });
-    let mut progress = Progress::new(Goal::Forward);
+    let mut progress = Progress::new(Goal::Update);
     let (lines, verdict) = progress.observe(seconds(0), &with_status(UpdateState::RollbackStarted));
     assert_eq!(verdict, Verdict::Wait);
     assert_eq!(
-        shown(&lines[..2]),
+        render(&lines[..2]),
         "rollback: because None\noverall progress: rolling back update: 1 out of 1 tasks None\n"
     );
 }
 
 #[test]
-fn tasks_that_fail_again_and_again_end_the_watch_with_their_error() {
+fn repeated_task_failures_end_the_watch_with_their_error() {
     let failed = |id: &str, age: i128| {
         let mut task = task(1, TaskState::Rejected);
         task.id = id.into();
@@ -93,39 +96,39 @@ fn tasks_that_fail_again_and_again_end_the_watch_with_their_error() {
         task.status.err = "No such image: nope:1".into();
         task
     };
-    let mut progress = Progress::new(Goal::Forward);
+    let mut progress = Progress::new(Goal::Update);
     let mut tasks = vec![failed("before", 0)];
     for (index, id) in ["a", "b", "c"].into_iter().enumerate() {
-        assert_eq!(progress.observe(seconds(1), &look(service(1), tasks.clone())).1, Verdict::Wait);
+        assert_eq!(progress.observe(seconds(1), &poll_of(service(1), tasks.clone())).1, Verdict::Wait);
         tasks.push(failed(id, index as i128 + 1));
     }
-    let (lines, verdict) = progress.observe(seconds(2), &look(service(1), tasks.clone()));
+    let (lines, verdict) = progress.observe(seconds(2), &poll_of(service(1), tasks.clone()));
     assert_eq!(lines[1].text, "No such image: nope:1");
-    let reason = "0 of 1 tasks running; slot 1 failed 3 times, the last time because: No such image: nope:1 (task c, desired shutdown, actual rejected)";
+    let reason = "0 of 1 tasks running; slot 1 failed 3 times, most recently with: No such image: nope:1 (task c, desired shutdown, actual rejected)";
     assert_eq!(verdict, Verdict::Failed { reason: reason.into() });
 
-    let mut progress = Progress::new(Goal::Forward);
+    let mut progress = Progress::new(Goal::Update);
     tasks.push(task(1, TaskState::Running));
-    assert_eq!(progress.observe(seconds(0), &look(service(1), tasks)).1, Verdict::Wait);
+    assert_eq!(progress.observe(seconds(0), &poll_of(service(1), tasks)).1, Verdict::Wait);
 }
 
 #[test]
 fn tasks_on_nodes_that_are_down_do_not_count() {
-    let mut gone = task(1, TaskState::Running);
-    gone.node_id = "node2".into();
-    let (lines, _) = Progress::new(Goal::Forward).observe(seconds(0), &look(service(1), vec![gone]));
-    assert_eq!(shown(&lines), "overall progress: 0 out of 1 tasks None\n1/1:  None\n");
+    let mut on_down_node = task(1, TaskState::Running);
+    on_down_node.node_id = "node2".into();
+    let (lines, _) = Progress::new(Goal::Update).observe(seconds(0), &poll_of(service(1), vec![on_down_node]));
+    assert_eq!(render(&lines), "overall progress: 0 out of 1 tasks None\n1/1:  None\n");
 }
 
 #[test]
 fn a_replacement_hides_the_task_that_it_replaces() {
     let tasks = vec![task(1, TaskState::Shutdown), task(1, TaskState::Starting)];
-    let (lines, _) = Progress::new(Goal::Forward).observe(seconds(0), &look(service(1), tasks));
+    let (lines, _) = Progress::new(Goal::Update).observe(seconds(0), &poll_of(service(1), tasks));
     assert_eq!(lines[1].text, "starting");
 }
 
 #[test]
-fn a_global_service_wants_what_it_has_tasks_for() {
+fn global_service_desires_as_many_tasks_as_it_has() {
     let service = || Service {
         spec: shoal_api::types::ServiceSpec {
             mode: ServiceMode { global: Some(Empty {}), ..ServiceMode::default() },
@@ -133,11 +136,11 @@ fn a_global_service_wants_what_it_has_tasks_for() {
         },
         ..Service::default()
     };
-    let mut progress = Progress::new(Goal::Forward);
-    let (lines, verdict) = progress.observe(seconds(0), &look(service(), Vec::new()));
-    assert_eq!((shown(&lines), verdict), ("overall progress: waiting for new tasks None\n".into(), Verdict::Wait));
-    let (lines, _) = progress.observe(seconds(0), &look(service(), vec![task(0, TaskState::Running)]));
-    assert_eq!(shown(&lines[..2]), "overall progress: 1 out of 1 tasks None\nnode1: running Some((9, 9))\n");
+    let mut progress = Progress::new(Goal::Update);
+    let (lines, verdict) = progress.observe(seconds(0), &poll_of(service(), Vec::new()));
+    assert_eq!((render(&lines), verdict), ("overall progress: waiting for new tasks None\n".into(), Verdict::Wait));
+    let (lines, _) = progress.observe(seconds(0), &poll_of(service(), vec![task(0, TaskState::Running)]));
+    assert_eq!(render(&lines[..2]), "overall progress: 1 out of 1 tasks None\nnode1: running Some((9, 9))\n");
 }
 
 #[test]
@@ -150,15 +153,15 @@ fn a_job_is_complete_when_all_its_tasks_of_this_run_are() {
         task.job_iteration = Some(Version { index });
         task
     };
-    let mut progress = Progress::new(Goal::Forward);
-    let (lines, verdict) = progress.observe(seconds(0), &look(service.clone(), vec![run(0, 7), run(1, 6)]));
+    let mut progress = Progress::new(Goal::Update);
+    let (lines, verdict) = progress.observe(seconds(0), &poll_of(service.clone(), vec![run(0, 7), run(1, 6)]));
     assert_eq!((lines[0].text.as_str(), verdict), ("1 out of 2 complete", Verdict::Wait));
-    let done = look(service, vec![run(0, 7), run(1, 7)]);
+    let done = poll_of(service, vec![run(0, 7), run(1, 7)]);
     assert_eq!(progress.observe(seconds(0), &done).1, Verdict::JobComplete);
 }
 
 #[test]
-fn a_job_that_was_rolled_back_is_complete_whatever_its_update_status_says() {
+fn rolled_back_job_is_complete_regardless_of_update_status() {
     let mut service = Service::default();
     service.spec.mode.replicated_job = Some(ReplicatedJob { max_concurrent: Some(1), total_completions: Some(1) });
     service.job_status = Some(JobStatus::default());
@@ -166,32 +169,36 @@ fn a_job_that_was_rolled_back_is_complete_whatever_its_update_status_says() {
     service.update_status = Some(UpdateStatus { state, ..UpdateStatus::default() });
     let mut done = task(0, TaskState::Complete);
     done.job_iteration = Some(Version::default());
-    let verdict = Progress::new(Goal::Rollback).observe(seconds(0), &look(service, vec![done])).1;
+    let verdict = Progress::new(Goal::Rollback).observe(seconds(0), &poll_of(service, vec![done])).1;
     assert_eq!(verdict, Verdict::JobComplete);
 }
 
 #[test]
-fn what_ended_while_tasks_are_lacking_is_asked_about() {
+fn finds_ended_tasks_while_the_service_is_short_of_tasks() {
     let at = |id: &str, second: i128, state| {
         let created_at = Timestamp::from_unix_nanos(second).unwrap();
         Task { id: id.into(), created_at, ..task(1, state) }
     };
     let found = |replicas, tasks: Vec<Task>| {
-        ended(&look(service(replicas), tasks)).map(|ended| (ended.task.id.clone(), ended.is_all))
+        ended_tasks(&poll_of(service(replicas), tasks)).map(|ended| (ended.task.id.clone(), ended.all_ended))
     };
     let both = || vec![at("first", 1, TaskState::Complete), at("second", 2, TaskState::Failed)];
     let with = |task| [both(), vec![task]].concat();
-    assert_eq!(found(1, both()), Some(("second".into(), true)), "the newest of its place");
-    assert_eq!(found(1, with(at("third", 3, TaskState::Starting))), None, "another takes its place");
-    assert_eq!(found(1, with(task(2, TaskState::Running))), None, "nothing is lacking");
+    assert_eq!(found(1, both()), Some(("second".into(), true)), "the newest task in the slot");
+    assert_eq!(found(1, with(at("third", 3, TaskState::Starting))), None, "a replacement is starting");
+    assert_eq!(found(1, with(task(2, TaskState::Running))), None, "no task is missing");
     assert_eq!(found(2, with(task(2, TaskState::Complete))), Some(("second".into(), true)), "failures come first");
-    assert_eq!(found(2, with(task(2, TaskState::Starting))), Some(("second".into(), false)), "another is on its way");
-    assert_eq!(found(1, vec![task(1, TaskState::Shutdown)]), None, "a task that was stopped did not end by itself");
+    assert_eq!(
+        found(2, with(task(2, TaskState::Starting))),
+        Some(("second".into(), false)),
+        "another task is still starting"
+    );
+    assert_eq!(found(1, vec![task(1, TaskState::Shutdown)]), None, "a stopped task did not exit on its own");
 
-    let mut updating = look(service(1), both());
+    let mut updating = poll_of(service(1), both());
     updating.service.update_status =
         Some(UpdateStatus { state: Some(UpdateState::Updating), ..UpdateStatus::default() });
-    assert!(ended(&updating).is_none(), "the update decides");
+    assert!(ended_tasks(&updating).is_none(), "the update decides");
 }
 
 #[test]
@@ -203,31 +210,31 @@ fn a_job_between_two_runs_is_not_waited_for() {
     let status =
         |state| UpdateStatus { state: Some(state), message: "next run soon".into(), ..UpdateStatus::default() };
     service.update_status = Some(status(UpdateState::Updating));
-    let mut progress = Progress::new(Goal::Forward);
-    assert_eq!(progress.observe(seconds(0), &look(service.clone(), Vec::new())).1, Verdict::Wait);
+    let mut progress = Progress::new(Goal::Update);
+    assert_eq!(progress.observe(seconds(0), &poll_of(service.clone(), Vec::new())).1, Verdict::Wait);
     service.update_status = Some(status(UpdateState::Completed));
-    let verdict = progress.observe(seconds(1), &look(service, Vec::new())).1;
+    let verdict = progress.observe(seconds(1), &poll_of(service, Vec::new())).1;
     assert_eq!(verdict, Verdict::Scheduled { message: "next run soon".into() });
 }
 
 #[test]
-fn many_tasks_show_only_their_sum() {
-    let (lines, _) = Progress::new(Goal::Forward).observe(seconds(0), &look(service(21), Vec::new()));
-    assert_eq!(shown(&lines), "overall progress: 0 out of 21 tasks None\n");
+fn many_tasks_show_only_the_total() {
+    let (lines, _) = Progress::new(Goal::Update).observe(seconds(0), &poll_of(service(21), Vec::new()));
+    assert_eq!(render(&lines), "overall progress: 0 out of 21 tasks None\n");
 }
 
 #[test]
-fn a_global_job_that_loses_a_node_is_cut_short() {
+fn global_job_that_loses_a_node_is_interrupted() {
     let mut service = Service::default();
     service.spec.mode.global_job = Some(Empty::default());
     service.job_status = Some(JobStatus::default());
-    let of_run = |state| Task { job_iteration: Some(Version::default()), ..task(0, state) };
-    let lost = Task { node_id: "node2".into(), desired_state: TaskState::Shutdown, ..of_run(TaskState::Running) };
+    let job_task = |state| Task { job_iteration: Some(Version::default()), ..task(0, state) };
+    let lost = Task { node_id: "node2".into(), desired_state: TaskState::Shutdown, ..job_task(TaskState::Running) };
     let verdict = |state| {
-        let look = look(service.clone(), vec![of_run(state), lost.clone()]);
-        Progress::new(Goal::Forward).observe(seconds(0), &look).1
+        let poll = poll_of(service.clone(), vec![job_task(state), lost.clone()]);
+        Progress::new(Goal::Update).observe(seconds(0), &poll).1
     };
     assert_eq!(verdict(TaskState::Running), Verdict::Wait);
-    let reason = "1 out of 2 complete: it was cut short where a node was drained or lost: node2".to_owned();
-    assert_eq!(verdict(TaskState::Complete), Verdict::CutShort { reason });
+    let reason = "1 out of 2 complete: the job was interrupted on drained or lost nodes: node2".to_owned();
+    assert_eq!(verdict(TaskState::Complete), Verdict::JobInterrupted { reason });
 }

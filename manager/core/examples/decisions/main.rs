@@ -1,7 +1,7 @@
-//! Measures what a manager decides, alone: no disk, no network, one member. `tests/bench/run.sh decisions` runs it; `--short`
-//! leaves the larger swarms out.
+//! Benchmarks a manager's decision logic in isolation: no disk, no network, one member. `tests/bench/run.sh decisions`
+//! runs it; `--short` skips the larger swarms.
 
-#![expect(clippy::unwrap_used, reason = "it measures, and fails where it breaks")]
+#![expect(clippy::unwrap_used, reason = "a benchmark may panic")]
 
 mod host;
 mod measures;
@@ -9,13 +9,13 @@ mod shapes;
 
 use measures::{change, schedule, snapshot};
 
-/// As in the daemon.
+/// The same allocator as the daemon.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
     let mut wanted: Vec<String> = std::env::args().skip(1).collect();
-    let short = wanted.iter().position(|word| word == "--short").map(|place| wanted.remove(place)).is_some();
+    let short = wanted.iter().position(|word| word == "--short").map(|index| wanted.remove(index)).is_some();
     let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|word| word == name);
     println!("| figure | unit | Shoal |\n|---|---|---|");
     if is_wanted("pass") {
@@ -25,9 +25,9 @@ fn main() {
         snapshot(if short { &shapes::SMALL } else { &shapes::LARGE });
     }
     if is_wanted("scheduler") {
-        let most = if short { 100_000 } else { u64::MAX };
-        shapes::PENDING.iter().filter(|shape| shape.tasks() <= most).for_each(schedule);
+        let max_tasks = if short { 100_000 } else { u64::MAX };
+        shapes::PENDING.iter().filter(|shape| shape.tasks() <= max_tasks).for_each(schedule);
     }
-    // One shape alone, by its whole name.
+    // Run a single shape selected by its full name.
     shapes::PENDING.iter().filter(|shape| wanted.contains(&shape.to_string())).for_each(schedule);
 }

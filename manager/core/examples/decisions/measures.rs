@@ -1,56 +1,56 @@
-//! What is measured, and printed as rows of a table.
+//! The benchmarks. Each prints rows of a table.
 
-use shoal_manager_core::store::Image;
+use shoal_manager_core::store::StoreSnapshot;
 
-use crate::host::{Host, processor_time, resident_bytes};
+use crate::host::{Host, cpu_time, resident_bytes};
 use crate::shapes::Shape;
 
-/// From a new leader's first look at the swarm to the last task's placement in the committed tables.
+/// Measures the time from a new leader's first reconcile until the last placement is committed.
 pub(crate) fn schedule(shape: &Shape) {
     let mut host = Host::start(shape.tables());
-    let begun = processor_time();
-    host.lead();
+    let started = cpu_time();
+    host.run_until_leader();
     while host.plane.tables().unplaced_tasks().next().is_some() {
-        host.go_on();
+        host.step();
     }
-    let took = processor_time() - begun;
-    println!("| {shape}: all placed | s | {:.3} |", took.as_secs_f64());
-    println!("| {shape}: longest turn | ms | {:.1} |", millis(host.longest));
+    let took = cpu_time() - started;
+    println!("| {shape}: schedule all tasks | s | {:.3} |", took.as_secs_f64());
+    println!("| {shape}: longest event-loop iteration | ms | {:.1} |", millis(host.longest));
 }
 
-/// A task ends: all that a leader decides by that.
+/// Measures a new leader's first iteration, a full resync, and the handling of one task failure.
 pub(crate) fn change(shape: &Shape) {
     let before = resident_bytes();
     let mut host = Host::start(shape.tables());
-    host.lead();
-    println!("| {shape}: a new leader's first turn | ms | {:.1} |", millis(host.leading));
-    // The look at everything goes on from tick to tick.
-    host.rest(600);
-    println!("| {shape}: longest turn of a look at everything | ms | {:.1} |", millis(host.longest));
-    println!("| {shape}: memory a task | KiB | {:.2} |", (resident_bytes() - before) / 1024.0 / shape.tasks() as f64);
+    host.run_until_leader();
+    println!("| {shape}: new leader's first iteration | ms | {:.1} |", millis(host.election_time));
+    // The full resync advances on each tick.
+    host.run_ticks(600);
+    println!("| {shape}: longest iteration of a full reconcile | ms | {:.1} |", millis(host.longest));
+    println!("| {shape}: memory per task | KiB | {:.2} |", (resident_bytes() - before) / 1024.0 / shape.tasks() as f64);
     let mut times: Vec<_> = (0..101).map(|number| host.fail_task(number)).collect();
     times.sort_unstable();
-    println!("| {shape}: a pass after one task's end, median of 101 | ms | {:.2} |", millis(times[50]));
+    println!("| {shape}: reconcile after one task fails, median of 101 | ms | {:.2} |", millis(times[50]));
 }
 
-/// How long a snapshot stops the leader, and what it is to write and read it.
+/// Measures how long a snapshot blocks the leader, and how long it takes to encode and decode.
 pub(crate) fn snapshot(shape: &Shape) {
     let tables = shape.tables();
-    let begun = processor_time();
-    let image = Image::of(&tables, vec![1], Vec::new());
-    println!("| {shape}: a snapshot taken | ms | {:.2} |", millis(processor_time() - begun));
-    let begun = processor_time();
-    let bytes = image.encode().unwrap();
+    let started = cpu_time();
+    let store_snapshot = StoreSnapshot::new(&tables, vec![1], Vec::new());
+    println!("| {shape}: take a snapshot | ms | {:.2} |", millis(cpu_time() - started));
+    let started = cpu_time();
+    let bytes = store_snapshot.encode().unwrap();
     println!(
-        "| {shape}: written down, {} MB | s | {:.2} |",
+        "| {shape}: encode the snapshot, {} MB | s | {:.2} |",
         bytes.len() / 1_000_000,
-        (processor_time() - begun).as_secs_f64()
+        (cpu_time() - started).as_secs_f64()
     );
-    drop((image, tables));
-    let begun = processor_time();
-    let read = Image::decode(&bytes).unwrap();
-    println!("| {shape}: read | s | {:.2} |", (processor_time() - begun).as_secs_f64());
-    assert_eq!(read.into_tables().task_count() as u64, shape.tasks());
+    drop((store_snapshot, tables));
+    let started = cpu_time();
+    let decoded = StoreSnapshot::decode(&bytes).unwrap();
+    println!("| {shape}: decode the snapshot | s | {:.2} |", (cpu_time() - started).as_secs_f64());
+    assert_eq!(decoded.into_tables().task_count() as u64, shape.tasks());
 }
 
 fn millis(time: std::time::Duration) -> f64 {

@@ -1,9 +1,9 @@
-//! Swarms of the sizes that are measured.
+//! The swarm sizes that are benchmarked.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use shoal_manager_core::store::{Draft, Tables};
+use shoal_manager_core::store::{PendingState, Tables};
 use shoal_proto::model::{
     Availability, Cluster, ClusterId, ClusterSpec, Endpoint, GenericResources, Id as _, JoinTokens, Meta, Network,
     NetworkAttachmentSpec, NetworkDriver, NetworkId, NetworkSpec, Node, NodeDescription, NodeId, NodeSpec, NodeState,
@@ -11,24 +11,24 @@ use shoal_proto::model::{
     Task, TaskId, TaskState, TaskStatus, Timestamp, Version,
 };
 
-/// A swarm: every third node has a network plugin.
+/// The size of a swarm. Every third node has the network plugin.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Shape {
     pub(crate) nodes: u64,
     pub(crate) services: u64,
-    /// Of each service.
+    /// The replicas per service.
     pub(crate) replicas: u64,
     /// Whether the tasks need the plugin.
     pub(crate) needs_plugin: bool,
-    /// Whether the tasks run; else they wait for a node.
-    pub(crate) runs: bool,
+    /// Whether the tasks are running rather than pending.
+    pub(crate) running: bool,
 }
 
 const fn pending(nodes: u64, services: u64, needs_plugin: bool) -> Shape {
-    Shape { nodes, services, replicas: 1, needs_plugin, runs: false }
+    Shape { nodes, services, replicas: 1, needs_plugin, running: false }
 }
 
-/// As swarmkit measures its scheduler: tasks of services of their own.
+/// The shapes of swarmkit's scheduler benchmark, with one service per task.
 pub(crate) const PENDING: &[Shape] = &[
     pending(1_000, 1_000, false),
     pending(1_000, 10_000, false),
@@ -42,10 +42,11 @@ pub(crate) const PENDING: &[Shape] = &[
     pending(100_000, 1_000_000, true),
 ];
 
-/// Services at work.
+/// Swarms with running services.
 pub(crate) const LARGE: Shape =
-    Shape { nodes: 10_000, services: 1_000, replicas: 1_000, needs_plugin: false, runs: true };
-pub(crate) const SMALL: Shape = Shape { nodes: 1_000, services: 1_000, replicas: 100, needs_plugin: false, runs: true };
+    Shape { nodes: 10_000, services: 1_000, replicas: 1_000, needs_plugin: false, running: true };
+pub(crate) const SMALL: Shape =
+    Shape { nodes: 1_000, services: 1_000, replicas: 100, needs_plugin: false, running: true };
 
 impl fmt::Display for Shape {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -66,38 +67,45 @@ impl Shape {
         self.services * self.replicas
     }
 
-    /// The swarm, all of its nodes ready.
+    /// Builds the store, with all nodes ready.
     pub(crate) fn tables(&self) -> Tables {
-        let mut draft = Draft::new(Tables::default(), 10, NOW);
-        draft.put_cluster(cluster());
-        self.fill(&mut draft);
-        draft.tables().clone()
+        let mut pending_state = PendingState::new(Tables::default(), 10, NOW);
+        pending_state.put_cluster(cluster());
+        self.fill(&mut pending_state);
+        pending_state.tables().clone()
     }
 
-    /// Adds the swarm's nodes, services and tasks to what there is.
-    pub(crate) fn fill(&self, draft: &mut Draft) {
-        if self.needs_plugin && draft.tables().network_named(PLUGIN).is_none() {
+    /// Adds the swarm's nodes, services and tasks.
+    pub(crate) fn fill(&self, pending_state: &mut PendingState) {
+        if self.needs_plugin && pending_state.tables().network_named(PLUGIN).is_none() {
             let spec = NetworkSpec { name: PLUGIN.to_owned(), driver: NetworkDriver::Bridge, ..NetworkSpec::default() };
-            let (meta, subnet, further_subnets, vni) = Default::default();
-            draft.put_network(Network { id: NetworkId::from_random(4), meta, spec, subnet, further_subnets, vni });
+            let (meta, subnet, extra_subnets, vni) = Default::default();
+            pending_state.put_network(Network {
+                id: NetworkId::from_random(4),
+                meta,
+                spec,
+                subnet,
+                extra_subnets,
+                vni,
+            });
         }
         for number in 0..self.nodes {
-            draft.put_node(node(number));
+            pending_state.put_node(node(number));
         }
         for number in 0..self.services {
             let service = self.service(number);
             let id = service.id;
-            draft.put_service(service);
+            pending_state.put_service(service);
             for slot in 1..=self.replicas {
-                let task = self.task(draft.tables(), id, number * self.replicas + slot);
-                draft.put_task(task);
+                let task = self.task(pending_state.tables(), id, number * self.replicas + slot);
+                pending_state.put_task(task);
             }
             if number.is_multiple_of(1000) {
-                draft.seal();
-                draft.take_news();
+                pending_state.prepare();
+                pending_state.take_changes();
             }
         }
-        draft.seal();
+        pending_state.prepare();
     }
 
     fn service(&self, number: u64) -> Service {
@@ -117,14 +125,14 @@ impl Shape {
             previous_spec_version: None,
             endpoint: Endpoint::default(),
             update_status: None,
-            timetable: None,
+            cron_state: None,
             job_iteration: None,
         }
     }
 
     fn task(&self, tables: &Tables, service: ServiceId, number: u64) -> Task {
-        let node = self.runs.then(|| NodeId::from_random(scattered(1, number % self.nodes)));
-        let state = if self.runs { TaskState::Running } else { TaskState::Pending };
+        let node = self.running.then(|| NodeId::from_random(scattered(1, number % self.nodes)));
+        let state = if self.running { TaskState::Running } else { TaskState::Pending };
         let stored = tables.service(service).unwrap();
         Task {
             id: TaskId::from_random(scattered(3, number)),
@@ -137,9 +145,9 @@ impl Shape {
             slot: (number - 1) % self.replicas + 1,
             node,
             status: TaskStatus {
-                container_id: self.runs.then(|| format!("{number:064x}")),
-                pid: self.runs.then_some(4711),
-                ..TaskStatus::new(state, if self.runs { "started" } else { "pending task scheduling" }, NOW)
+                container_id: self.running.then(|| format!("{number:064x}")),
+                pid: self.running.then_some(4711),
+                ..TaskStatus::new(state, if self.running { "started" } else { "pending task scheduling" }, NOW)
             },
             desired: TaskState::Running,
             host_ports: Vec::new(),
@@ -185,16 +193,16 @@ fn node(number: u64) -> Node {
             address: String::new(),
             since: NOW,
             leased_until: NOW,
-            shortage: Default::default(),
+            pressure: Default::default(),
         },
         manager: None,
         data_path_address: String::new(),
         ingress_address: None,
-        guests: BTreeMap::default(),
+        attachments: BTreeMap::default(),
     }
 }
 
-/// An identifier that looks as if it were drawn (splitmix64, twice).
+/// Returns a deterministic ID that looks random (splitmix64, twice).
 fn scattered(kind: u64, number: u64) -> u128 {
     let mix = |seed: u64| {
         let mut value = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);

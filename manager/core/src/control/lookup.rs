@@ -1,11 +1,13 @@
-//! What people write for an object: its id, its name, or an unambiguous prefix of its id.
+//! Resolves a user's reference to an object: an ID, a name, or an unambiguous ID prefix.
 
 use std::sync::Arc;
 
-use shoal_proto::model::{ControlError, ControlErrorKind, Network, Node, Payload, PayloadKind, Service, Task, Volume};
+use shoal_proto::model::{
+    ControlError, ControlErrorKind, Network, Node, SecretOrConfig, SecretOrConfigKind, Service, Task, Volume,
+};
 
-use crate::admit::brief;
-use crate::deciders::condition::{is_live, node_name};
+use crate::admission::truncate_middle;
+use crate::reconcile::predicates::{is_live, node_name};
 use crate::store::Tables;
 
 pub(crate) fn find_service<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Service>, ControlError> {
@@ -26,31 +28,32 @@ pub(crate) fn find_network<'a>(tables: &'a Tables, reference: &str) -> Result<&'
     }
 }
 
-pub(crate) fn find_payload<'a>(
+pub(crate) fn find_secret_or_config<'a>(
     tables: &'a Tables,
-    kind: PayloadKind,
+    kind: SecretOrConfigKind,
     reference: &str,
-) -> Result<&'a Arc<Payload>, ControlError> {
-    let exact = reference.parse().ok().and_then(|id| tables.payload(id)).filter(|payload| payload.kind == kind);
-    let named = || tables.payload_named(kind, reference);
+) -> Result<&'a Arc<SecretOrConfig>, ControlError> {
+    let exact = reference.parse().ok().and_then(|id| tables.secret_or_config(id)).filter(|object| object.kind == kind);
+    let named = || tables.secret_or_config_named(kind, reference);
     match exact.or_else(named) {
-        Some(payload) => Ok(payload),
+        Some(object) => Ok(object),
         None => {
-            let all = tables.payloads().filter(|payload| payload.kind == kind);
+            let all = tables.secrets_and_configs().filter(|object| object.kind == kind);
             by_prefix(&kind.to_string(), reference, all.map(|it| (it.id.to_string(), it)))
         }
     }
 }
 
-/// Not by a prefix: a name that a host's own volume had must not come to mean another's data.
+/// Does not match ID prefixes: the name of a local volume must never resolve to an unrelated cluster volume.
 pub(super) fn find_volume<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Volume>, ControlError> {
     let exact = reference.parse().ok().and_then(|id| tables.volume(id));
-    let named = || tables.volumes_called(reference).find(|volume| volume.spec.name == reference);
-    let unknown = || ControlError::new(ControlErrorKind::NotFound, brief(format!("get {reference}: no such volume")));
+    let named = || tables.volumes_by_source(reference).find(|volume| volume.spec.name == reference);
+    let unknown =
+        || ControlError::new(ControlErrorKind::NotFound, truncate_middle(format!("get {reference}: no such volume")));
     exact.or_else(named).ok_or_else(unknown)
 }
 
-/// A node's name is its host's, unless it was given one; several may have the same.
+/// Matches the hostname or the name in the spec. Node names need not be unique.
 pub(crate) fn find_node<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Node>, ControlError> {
     if let Some(node) = reference.parse().ok().and_then(|id| tables.node(id)) {
         return Ok(node);
@@ -74,16 +77,16 @@ pub(crate) fn find_task<'a>(tables: &'a Tables, reference: &str) -> Result<&'a A
     }
 }
 
-/// Also by `service.slot`: the last task that was made there, or the one that is wanted.
+/// Like `find_task`, but also accepts `service.slot`. That selects the slot's live task, or else its newest one.
 pub(crate) fn find_task_in_slot<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Task>, ControlError> {
     let found = find_task(tables, reference);
-    let Some((service, place)) = reference.rsplit_once('.').filter(|_| found.is_err()) else { return found };
+    let Some((service, slot)) = reference.rsplit_once('.').filter(|_| found.is_err()) else { return found };
     let Some(service) = tables.service_named(service) else { return found };
-    let is_there = |task: &&Arc<Task>| match task.slot {
-        0 => task.node.is_some_and(|node| node.to_string() == place || node_name(tables, node) == place),
-        _ => task.shown_slot().to_string() == place,
+    let is_in_slot = |task: &&Arc<Task>| match task.slot {
+        0 => task.node.is_some_and(|node| node.to_string() == slot || node_name(tables, node) == slot),
+        _ => task.display_slot().to_string() == slot,
     };
-    let tasks = tables.service_tasks(service.id).filter(is_there);
+    let tasks = tables.service_tasks(service.id).filter(is_in_slot);
     tasks.max_by_key(|task| (is_live(task), task.meta.created_at, task.id)).map_or(found, Ok)
 }
 
@@ -92,16 +95,18 @@ fn by_prefix<'a, T>(
     reference: &str,
     all: impl Iterator<Item = (String, &'a Arc<T>)>,
 ) -> Result<&'a Arc<T>, ControlError> {
-    let fits: Vec<&Arc<T>> =
+    let candidates: Vec<&Arc<T>> =
         all.filter(|(id, _)| !reference.is_empty() && id.starts_with(reference)).map(|(_, object)| object).collect();
-    match fits.as_slice() {
+    match candidates.as_slice() {
         [object] => Ok(object),
-        [] => Err(ControlError::new(ControlErrorKind::NotFound, brief(format!("{kind} {reference} not found")))),
+        [] => {
+            Err(ControlError::new(ControlErrorKind::NotFound, truncate_middle(format!("{kind} {reference} not found"))))
+        }
         several => Err(ambiguous(kind, reference, several.len())),
     }
 }
 
 fn ambiguous(kind: &str, reference: &str, count: usize) -> ControlError {
-    let text = format!("{kind} {reference} is ambiguous ({count} matches found): write more of its ID");
-    ControlError::new(ControlErrorKind::Ambiguous, brief(text))
+    let text = format!("{kind} {reference} is ambiguous ({count} matches found): use a longer ID prefix");
+    ControlError::new(ControlErrorKind::Ambiguous, truncate_middle(text))
 }

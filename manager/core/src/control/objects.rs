@@ -4,22 +4,23 @@ use shoal_proto::model::{ControlError, ControlErrorKind, Id, Version};
 
 use crate::ObjectKey;
 use crate::random::Random;
-use crate::store::Draft;
+use crate::store::PendingState;
 
-/// Whether the writer has seen all that people did to the object. What the managers did since then does not matter:
-/// their writes and people's do not touch.
-pub(super) fn check_version(draft: &Draft, key: ObjectKey, seen: Version) -> Result<(), ControlError> {
-    let tables = draft.tables();
+/// Checks that the client has seen every user change to the object. Later changes by the managers do not conflict,
+/// because they write different fields.
+pub(super) fn check_version(pending_state: &PendingState, key: ObjectKey, seen: Version) -> Result<(), ControlError> {
+    let tables = pending_state.tables();
     let newest = tables.version(key).unwrap_or_default();
     if seen >= tables.spec_written(key) && seen <= newest {
         return Ok(());
     }
-    let text = format!("update out of sequence: version {} was changed to {} since; read it again", seen.0, newest.0);
+    let text =
+        format!("update out of sequence: the version changed from {} to {}; read the object again", seen.0, newest.0);
     Err(ControlError::new(ControlErrorKind::OutOfSequence, text))
 }
 
-/// An identifier that no object has.
-pub(super) fn fresh<T: Id>(random: &mut Random, is_free: impl Fn(&T) -> bool) -> T {
+/// Returns a random ID that is not in use.
+pub(super) fn unused_id<T: Id>(random: &mut Random, is_free: impl Fn(&T) -> bool) -> T {
     loop {
         let id = random.id();
         if is_free(&id) {

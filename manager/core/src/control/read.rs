@@ -1,4 +1,4 @@
-//! Reads, from the committed tables of a leader.
+//! Serves read requests from the leader's committed state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,58 +8,58 @@ use shoal_proto::model::{
     ServiceId, ServiceMode, ServiceStatus, ServiceView, Task, TaskFilter, TaskState, Timestamp,
 };
 
-use super::{find_network, find_node, find_payload, find_service, find_task, find_task_in_slot, payloads};
-use crate::admit::check_service;
-use crate::deciders::condition::{is_current, is_gone};
-use crate::deciders::membership::MembersView;
-use crate::deciders::volumes;
+use super::{find_network, find_node, find_secret_or_config, find_service, find_task, find_task_in_slot, secrets};
+use crate::admission::check_service;
+use crate::cron::schedule_status;
 use crate::explain;
-use crate::schedule::outlook;
+use crate::reconcile::membership::MembersView;
+use crate::reconcile::predicates::{is_current, is_down_or_removed};
+use crate::reconcile::volumes;
 use crate::store::{Slot, Tables};
 
-/// Whether the request changes nothing.
+/// Returns whether `Reader` serves the request.
 pub(crate) fn is_read(request: &ControlRequest) -> bool {
-    use ControlRequest as Ask;
+    use ControlRequest as Request;
     match request {
-        Ask::GetCluster
-        | Ask::ListNodes
-        | Ask::GetNode { .. }
-        | Ask::ListServices
-        | Ask::GetService { .. }
-        | Ask::CheckService { .. }
-        | Ask::ListTasks { .. }
-        | Ask::GetTask { .. }
-        | Ask::ExplainTask { .. }
-        | Ask::ExplainService { .. }
-        | Ask::ListNetworks
-        | Ask::GetNetwork { .. }
-        | Ask::ListVolumes
-        | Ask::ListVolumeOrders
-        | Ask::ListPayloads { .. }
-        | Ask::GetPayload { .. } => true,
-        Ask::UpdateCluster { .. }
-        | Ask::UpdateNode { .. }
-        | Ask::RemoveNode { .. }
-        | Ask::CreateService { .. }
-        | Ask::UpdateService { .. }
-        | Ask::RemoveService { .. }
-        | Ask::CreateNetwork { .. }
-        | Ask::RemoveNetwork { .. }
-        | Ask::VerifyNetworks
-        | Ask::ListEndpoints { .. }
-        | Ask::Plan { .. }
-        | Ask::Survive { .. }
-        | Ask::CreateVolume { .. }
-        | Ask::UpdateVolume { .. }
-        | Ask::RemoveVolume { .. }
-        | Ask::ReportVolume { .. }
-        | Ask::CreatePayload { .. }
-        | Ask::UpdatePayload { .. }
-        | Ask::RemovePayload { .. } => false,
+        Request::GetCluster
+        | Request::ListNodes
+        | Request::GetNode { .. }
+        | Request::ListServices
+        | Request::GetService { .. }
+        | Request::CheckService { .. }
+        | Request::ListTasks { .. }
+        | Request::GetTask { .. }
+        | Request::ExplainTask { .. }
+        | Request::ExplainService { .. }
+        | Request::ListNetworks
+        | Request::GetNetwork { .. }
+        | Request::ListVolumes
+        | Request::ListVolumeOperations
+        | Request::ListSecretsOrConfigs { .. }
+        | Request::GetSecretOrConfig { .. } => true,
+        Request::UpdateCluster { .. }
+        | Request::UpdateNode { .. }
+        | Request::RemoveNode { .. }
+        | Request::CreateService { .. }
+        | Request::UpdateService { .. }
+        | Request::RemoveService { .. }
+        | Request::CreateNetwork { .. }
+        | Request::RemoveNetwork { .. }
+        | Request::VerifyNetworks
+        | Request::ListEndpoints { .. }
+        | Request::Plan { .. }
+        | Request::Survive { .. }
+        | Request::CreateVolume { .. }
+        | Request::UpdateVolume { .. }
+        | Request::RemoveVolume { .. }
+        | Request::ReportVolume { .. }
+        | Request::CreateSecretOrConfig { .. }
+        | Request::UpdateSecretOrConfig { .. }
+        | Request::RemoveSecretOrConfig { .. } => false,
     }
 }
 
-/// Answers reads.
+/// Serves read requests.
 pub(crate) struct Reader<'a> {
     pub(crate) tables: &'a Tables,
     pub(crate) members: &'a MembersView,
@@ -109,17 +109,19 @@ impl Reader<'_> {
             ControlRequest::GetNetwork { reference } => {
                 ControlReply::Network(Box::new((**find_network(tables, reference)?).clone()))
             }
-            ControlRequest::ListPayloads { kind } => {
-                let all = tables.payloads().filter(|payload| payload.kind == *kind);
-                ControlReply::Payloads(all.map(|payload| payloads::shown(payload)).collect())
+            ControlRequest::ListSecretsOrConfigs { kind } => {
+                let all = tables.secrets_and_configs().filter(|object| object.kind == *kind);
+                ControlReply::SecretsOrConfigs(all.map(|object| secrets::redacted(object)).collect())
             }
-            ControlRequest::GetPayload { kind, reference } => {
-                ControlReply::Payload(Box::new(payloads::shown(find_payload(tables, *kind, reference)?)))
-            }
+            ControlRequest::GetSecretOrConfig { kind, reference } => ControlReply::SecretOrConfig(Box::new(
+                secrets::redacted(find_secret_or_config(tables, *kind, reference)?),
+            )),
             ControlRequest::ListVolumes => ControlReply::Volumes(tables.volumes().map(|it| (**it).clone()).collect()),
-            ControlRequest::ListVolumeOrders => ControlReply::VolumeOrders(volumes::orders(tables)),
+            ControlRequest::ListVolumeOperations => {
+                ControlReply::VolumeOperations(volumes::controller_operations(tables))
+            }
             write => {
-                debug_assert!(is_read(write), "writes go elsewhere");
+                debug_assert!(is_read(write), "Reader received a write request");
                 ControlReply::Done
             }
         })
@@ -137,7 +139,7 @@ impl Reader<'_> {
     }
 
     fn service(&self, service: &Service) -> ServiceView {
-        let (status, schedule) = (status(self.tables, service), outlook(service));
+        let (status, schedule) = (status(self.tables, service), schedule_status(service));
         ServiceView { service: service.clone(), status, schedule }
     }
 
@@ -148,20 +150,20 @@ impl Reader<'_> {
         let nodes = filter.nodes.iter().map(|it| find_node(tables, it).map(|node| node.id));
         let nodes: BTreeSet<NodeId> = nodes.collect::<Result<_, _>>()?;
         let is_up_to_date = |task: &Task| tables.service(task.service).map(|service| is_current(tables, service, task));
-        let fits = |task: &&Arc<Task>| {
+        let matches_filter = |task: &&Arc<Task>| {
             (services.is_empty() || services.contains(&task.service))
                 && (nodes.is_empty() || task.node.is_some_and(|node| nodes.contains(&node)))
                 && (filter.desired.is_empty() || filter.desired.contains(&task.desired))
                 && filter.up_to_date.is_none_or(|wanted| is_up_to_date(task) == Some(wanted))
-                && any_begins(&filter.ids, || task.id.to_string())
-                && any_begins(&filter.names, || task.name())
+                && matches_any_prefix(&filter.ids, || task.id.to_string())
+                && matches_any_prefix(&filter.names, || task.name())
         };
         let all: Box<dyn Iterator<Item = &Arc<Task>>> = if services.is_empty() {
             Box::new(tables.tasks())
         } else {
             Box::new(services.iter().flat_map(|service| tables.service_tasks(*service)))
         };
-        Ok(all.filter(fits).cloned().collect())
+        Ok(all.filter(matches_filter).cloned().collect())
     }
 }
 
@@ -170,30 +172,30 @@ pub(crate) fn status(tables: &Tables, service: &Service) -> ServiceStatus {
     let tasks = || tables.service_tasks(service.id);
     let count = |wanted: &dyn Fn(&Task) -> bool| tasks().filter(|task| wanted(task)).count() as u64;
     let current = |task: &Task| task.job_iteration == service.job_iteration;
-    // What a lost node was last heard to run is nobody's service.
-    let is_lost = |task: &Task| task.node.is_some_and(|node| is_gone(tables, node));
+    // The last reported state of a task on a lost node is stale, so the task is not counted.
+    let is_lost = |task: &Task| task.node.is_some_and(|node| is_down_or_removed(tables, node));
     let desired = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::Global => count(&|task| task.desired == TaskState::Running && !is_lost(task)),
         ServiceMode::ReplicatedJob { max_concurrent, .. } => {
-            max_concurrent.saturating_mul(service.executions().count() as u64)
+            max_concurrent.saturating_mul(service.active_iterations().count() as u64)
         }
         ServiceMode::GlobalJob => count(&|task| {
             current(task) && task.desired == TaskState::Complete && task.status.state != TaskState::Complete
         }),
     };
-    // Where a silent node's task and its successor both ended, the slot was completed once.
+    // If both a task on an unreachable node and its replacement completed, the slot counts once.
     let is_done = |task: &&Arc<Task>| current(task) && task.status.state == TaskState::Complete;
     let done: BTreeSet<Slot> =
         tasks().filter(|_| service.spec.mode.is_job()).filter(is_done).map(|task| Slot::of(task)).collect();
     ServiceStatus {
-        running: count(&|task| task.status.present_state() == TaskState::Running && !is_lost(task)),
+        running: count(&|task| task.status.effective_state() == TaskState::Running && !is_lost(task)),
         desired,
         completed: done.len() as u64,
     }
 }
 
-fn any_begins(prefixes: &[String], text: impl FnOnce() -> String) -> bool {
+fn matches_any_prefix(prefixes: &[String], text: impl FnOnce() -> String) -> bool {
     if prefixes.is_empty() {
         return true;
     }

@@ -1,4 +1,4 @@
-//! Cluster volumes as people change them, and as their plugins do.
+//! Applies user requests and CSI plugin results to cluster volumes.
 
 use shoal_proto::model::{
     Availability, ControlError, ControlReply, PublicationState, Version, Volume, VolumeId, VolumeOutcome, VolumeSpec,
@@ -7,46 +7,55 @@ use shoal_proto::model::{
 use super::lookup::find_volume;
 use super::objects::check_version;
 use crate::ObjectKey;
-use crate::admit::{brief, check_volume, check_volume_removal};
+use crate::admission::{check_volume, check_volume_removal, truncate_middle};
 use crate::random::Random;
-use crate::store::Draft;
+use crate::store::PendingState;
 
-pub(super) fn create(draft: &mut Draft, random: &mut Random, spec: VolumeSpec) -> Result<ControlReply, ControlError> {
-    check_volume(draft.tables(), &spec)?;
+pub(super) fn create(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    spec: VolumeSpec,
+) -> Result<ControlReply, ControlError> {
+    check_volume(pending_state.tables(), &spec)?;
     let name = spec.name.clone();
-    draft.put_volume(Volume::new(random.id(), spec));
-    Ok(ControlReply::Volume(Box::new(Volume::clone(find_volume(draft.tables(), &name)?))))
+    pending_state.put_volume(Volume::new(random.id(), spec));
+    Ok(ControlReply::Volume(Box::new(Volume::clone(find_volume(pending_state.tables(), &name)?))))
 }
 
 pub(super) fn update(
-    draft: &mut Draft,
+    pending_state: &mut PendingState,
     reference: &str,
     version: Version,
     availability: Availability,
 ) -> Result<ControlReply, ControlError> {
-    let id = find_volume(draft.tables(), reference)?.id;
-    check_version(draft, ObjectKey::Volume(id), version)?;
-    draft.change_volume(id, |volume| volume.spec.availability = availability);
+    let id = find_volume(pending_state.tables(), reference)?.id;
+    check_version(pending_state, ObjectKey::Volume(id), version)?;
+    pending_state.change_volume(id, |volume| volume.spec.availability = availability);
     Ok(ControlReply::Done)
 }
 
-pub(super) fn remove(draft: &mut Draft, reference: &str, force: bool) -> Result<ControlReply, ControlError> {
-    let volume = find_volume(draft.tables(), reference)?;
-    check_volume_removal(draft.tables(), volume)?;
-    let (id, was_refused) = (volume.id, !volume.may_exist && !volume.error.is_empty());
-    if force || was_refused {
-        draft.remove(ObjectKey::Volume(id));
+pub(super) fn remove(
+    pending_state: &mut PendingState,
+    reference: &str,
+    force: bool,
+) -> Result<ControlReply, ControlError> {
+    let volume = find_volume(pending_state.tables(), reference)?;
+    check_volume_removal(pending_state.tables(), volume)?;
+    let (id, was_rejected) = (volume.id, !volume.may_exist && !volume.error.is_empty());
+    if force || was_rejected {
+        pending_state.remove(ObjectKey::Volume(id));
     } else {
-        draft.change_volume(id, |volume| volume.removed = true);
+        pending_state.change_volume(id, |volume| volume.removed = true);
     }
     Ok(ControlReply::Done)
 }
 
-/// Notes what a plugin has done, unless something else is wanted by now: that is ordered next.
-pub(super) fn report(draft: &mut Draft, id: VolumeId, outcome: VolumeOutcome) {
-    let Some(mut volume) = draft.tables().volume(id).map(|volume| Volume::clone(volume)) else { return };
+/// Records a plugin's result. A result that no longer matches the desired state is ignored; the next controller
+/// operation corrects it.
+pub(super) fn report(pending_state: &mut PendingState, id: VolumeId, outcome: VolumeOutcome) {
+    let Some(mut volume) = pending_state.tables().volume(id).map(|volume| Volume::clone(volume)) else { return };
     volume.error.clear();
-    volume.may_exist |= !matches!(outcome, VolumeOutcome::Refused(_));
+    volume.may_exist |= !matches!(outcome, VolumeOutcome::Rejected(_));
     match outcome {
         VolumeOutcome::Created(info) => volume.info = Some(info),
         VolumeOutcome::Published { node, context } => {
@@ -57,11 +66,15 @@ pub(super) fn report(draft: &mut Draft, id: VolumeId, outcome: VolumeOutcome) {
             }
         }
         VolumeOutcome::Unpublished { node } => {
-            volume.publications.retain(|at, it| (*at, it.state) != (node, PublicationState::PendingUnpublish));
+            volume
+                .publications
+                .retain(|published_node, it| (*published_node, it.state) != (node, PublicationState::PendingUnpublish));
         }
-        VolumeOutcome::Failed(why) => volume.error = brief(why),
-        VolumeOutcome::Refused(why) if volume.may_exist || !volume.removed => volume.error = brief(why),
-        VolumeOutcome::Deleted | VolumeOutcome::Refused(_) => return draft.remove(ObjectKey::Volume(id)),
+        VolumeOutcome::Failed(reason) => volume.error = truncate_middle(reason),
+        VolumeOutcome::Rejected(reason) if volume.may_exist || !volume.removed => {
+            volume.error = truncate_middle(reason)
+        }
+        VolumeOutcome::Deleted | VolumeOutcome::Rejected(_) => return pending_state.remove(ObjectKey::Volume(id)),
     }
-    draft.put_volume(volume);
+    pending_state.put_volume(volume);
 }

@@ -1,79 +1,83 @@
-//! Writes, to a leader's draft: checked first, then made whole or not at all.
+//! Applies write requests to the leader's pending state. A request is validated first and then applied atomically.
 
 use std::collections::BTreeMap;
 
 use shoal_proto::model::{
-    Cluster, ClusterSpec, ContainerSpec, ControlError, ControlErrorKind, ControlReply, ControlRequest, Endpoint, Meta,
-    Network, NetworkId, NetworkSpec, NodeId, NodeSpec, Role, Rollback, Rotation, Service, ServiceId, ServiceSpec,
-    Timestamp, Timetable, UpdateState, UpdateStatus, Version,
+    Cluster, ClusterSpec, ContainerSpec, ControlError, ControlErrorKind, ControlReply, ControlRequest, CronState,
+    Endpoint, Meta, Network, NetworkId, NetworkSpec, NodeId, NodeSpec, Role, Rollback, Rotation, Service, ServiceId,
+    ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
 };
 
-use super::objects::{check_version, fresh};
-use super::{edits, find_network, find_node, find_service, payloads, volumes};
+use super::objects::{check_version, unused_id};
+use super::{conflict_diff, find_network, find_node, find_service, secrets, volumes};
 use crate::ObjectKey;
-use crate::admit::{
-    check_cluster, check_network_removal, check_node_removal, check_node_update, check_only_tasks, check_service,
-    check_service_change, place_network,
+use crate::admission::{
+    admit_network, check_at_most_one_tasks, check_cluster, check_network_removal, check_node_removal,
+    check_node_update, check_service, check_service_change,
 };
-use crate::deciders::allocator::lack_of_ports;
-use crate::deciders::membership::MembersView;
+use crate::cron::SCHEDULE;
 use crate::random::Random;
-use crate::schedule::SCHEDULE;
-use crate::store::{Draft, Tables};
+use crate::reconcile::allocator::port_allocation_error;
+use crate::reconcile::membership::MembersView;
+use crate::store::{PendingState, Tables};
 use crate::versions::{check_managers, check_new_manager, in_use, required};
 
-/// Makes what was asked for.
+/// Validates and applies a write request.
 pub(crate) fn write(
-    draft: &mut Draft,
+    pending_state: &mut PendingState,
     random: &mut Random,
     members: &MembersView,
     request: ControlRequest,
 ) -> Result<ControlReply, ControlError> {
-    check_managers(draft.tables(), in_use(draft.tables()), required::for_request(&request))?;
+    check_managers(pending_state.tables(), in_use(pending_state.tables()), required::for_request(&request))?;
     match request {
-        ControlRequest::UpdateCluster { version, spec, rotation } => update_cluster(draft, version, *spec, rotation),
-        ControlRequest::UpdateNode { node, version, spec } => update_node(draft, members, (node, version), spec),
+        ControlRequest::UpdateCluster { version, spec, rotation } => {
+            update_cluster(pending_state, version, *spec, rotation)
+        }
+        ControlRequest::UpdateNode { node, version, spec } => {
+            update_node(pending_state, members, (node, version), spec)
+        }
         ControlRequest::RemoveNode { reference, force } => {
-            let node = find_node(draft.tables(), &reference)?;
+            let node = find_node(pending_state.tables(), &reference)?;
             check_node_removal(node, force)?;
-            check_only_tasks(draft.tables(), node, draft.now())?;
+            check_at_most_one_tasks(pending_state.tables(), node, pending_state.now())?;
             let id = node.id;
-            draft.remove(ObjectKey::Node(id));
+            pending_state.remove(ObjectKey::Node(id));
             Ok(ControlReply::Done)
         }
-        ControlRequest::CreateService { spec } => create_service(draft, random, *spec),
+        ControlRequest::CreateService { spec } => create_service(pending_state, random, *spec),
         ControlRequest::UpdateService { service, version, spec, rollback } => {
-            update_service(draft, (service, version), *spec, rollback)
+            update_service(pending_state, (service, version), *spec, rollback)
         }
         ControlRequest::RemoveService { reference } => {
-            let id = find_service(draft.tables(), &reference)?.id;
-            draft.remove(ObjectKey::Service(id));
+            let id = find_service(pending_state.tables(), &reference)?.id;
+            pending_state.remove(ObjectKey::Service(id));
             Ok(ControlReply::ServiceRemoved { warnings: Vec::new() })
         }
-        ControlRequest::CreateNetwork { spec } => create_network(draft, random, *spec),
+        ControlRequest::CreateNetwork { spec } => create_network(pending_state, random, *spec),
         ControlRequest::RemoveNetwork { reference } => {
-            let network = find_network(draft.tables(), &reference)?;
-            check_network_removal(draft.tables(), network)?;
+            let network = find_network(pending_state.tables(), &reference)?;
+            check_network_removal(pending_state.tables(), network)?;
             let id = network.id;
-            draft.remove(ObjectKey::Network(id));
+            pending_state.remove(ObjectKey::Network(id));
             Ok(ControlReply::Done)
         }
-        ControlRequest::CreatePayload { kind, spec } => payloads::create(draft, random, kind, *spec),
-        ControlRequest::UpdatePayload { kind, reference, version, spec } => {
-            payloads::update(draft, random, (kind, &reference), version, *spec)
+        ControlRequest::CreateSecretOrConfig { kind, spec } => secrets::create(pending_state, random, kind, *spec),
+        ControlRequest::UpdateSecretOrConfig { kind, reference, version, spec } => {
+            secrets::update(pending_state, random, (kind, &reference), version, *spec)
         }
-        ControlRequest::RemovePayload { kind, reference } => payloads::remove(draft, kind, &reference),
-        ControlRequest::CreateVolume { spec } => volumes::create(draft, random, *spec),
+        ControlRequest::RemoveSecretOrConfig { kind, reference } => secrets::remove(pending_state, kind, &reference),
+        ControlRequest::CreateVolume { spec } => volumes::create(pending_state, random, *spec),
         ControlRequest::UpdateVolume { reference, version, availability } => {
-            volumes::update(draft, &reference, version, availability)
+            volumes::update(pending_state, &reference, version, availability)
         }
-        ControlRequest::RemoveVolume { reference, force } => volumes::remove(draft, &reference, force),
+        ControlRequest::RemoveVolume { reference, force } => volumes::remove(pending_state, &reference, force),
         ControlRequest::ReportVolume { volume, outcome } => {
-            volumes::report(draft, volume, *outcome);
+            volumes::report(pending_state, volume, *outcome);
             Ok(ControlReply::Done)
         }
         read => {
-            debug_assert!(!super::is_read(&read), "reads go elsewhere");
+            debug_assert!(!super::is_read(&read), "write received a read request");
             Ok(ControlReply::Done)
         }
     }
@@ -84,14 +88,14 @@ fn not_found(kind: &str, id: impl std::fmt::Display) -> ControlError {
 }
 
 fn update_cluster(
-    draft: &mut Draft,
+    pending_state: &mut PendingState,
     version: Version,
     spec: ClusterSpec,
     rotation: Rotation,
 ) -> Result<ControlReply, ControlError> {
-    let cluster = draft.tables().cluster().ok_or_else(|| not_found("cluster", "default"))?;
+    let cluster = pending_state.tables().cluster().ok_or_else(|| not_found("cluster", "default"))?;
     let mut cluster = Cluster::clone(cluster);
-    check_version(draft, ObjectKey::Cluster, version)?;
+    check_version(pending_state, ObjectKey::Cluster, version)?;
     check_cluster(&spec)?;
     cluster.spec = spec;
     if let Some(token) = rotation.worker {
@@ -102,79 +106,88 @@ fn update_cluster(
     }
     if let Some(change) = rotation.root {
         if change.from != cluster.root_ca.certificate_pem {
-            let text = "update out of sequence: the root certificate was replaced meanwhile; read the swarm again";
+            let text = "update out of sequence: the root certificate has been replaced; read the swarm again";
             return Err(ControlError::new(ControlErrorKind::OutOfSequence, text));
         }
-        cluster.root_ca.successor = change.to;
+        cluster.root_ca.next_root = change.to;
     }
     cluster.unlock_key = match (cluster.spec.autolock_managers, rotation.unlock_key) {
         (false, _) => None,
         (true, Some(fresh)) => Some(fresh),
         (true, None) if cluster.unlock_key.is_none() => {
-            let text = "managers were unlocked for good meanwhile: read the swarm again and repeat the update";
+            let text = "autolock has since been disabled: read the swarm again and repeat the update";
             return Err(ControlError::new(ControlErrorKind::OutOfSequence, text));
         }
         (true, None) => cluster.unlock_key,
     };
-    draft.put_cluster(cluster);
+    pending_state.put_cluster(cluster);
     Ok(ControlReply::Done)
 }
 
 fn update_node(
-    draft: &mut Draft,
+    pending_state: &mut PendingState,
     members: &MembersView,
     (id, version): (NodeId, Version),
     spec: NodeSpec,
 ) -> Result<ControlReply, ControlError> {
-    let node = draft.tables().node(id).ok_or_else(|| not_found("node", id))?;
+    let node = pending_state.tables().node(id).ok_or_else(|| not_found("node", id))?;
     if node.spec == spec {
         return Ok(ControlReply::Done);
     }
-    check_version(draft, ObjectKey::Node(id), version)
-        .map_err(|refusal| with_fields(refusal, &edits::of_node(&node.spec, &spec)))?;
+    check_version(pending_state, ObjectKey::Node(id), version)
+        .map_err(|error| with_fields(error, &conflict_diff::node_conflict(&node.spec, &spec)))?;
     check_node_update(node, &spec, members)?;
     if (node.spec.role, spec.role) == (Role::Worker, Role::Manager) {
-        check_new_manager(draft.tables(), node, node.description.format_version)?;
+        check_new_manager(pending_state.tables(), node, node.description.format_version)?;
     }
-    draft.change_node(id, |node| node.spec = spec);
+    pending_state.change_node(id, |node| node.spec = spec);
     Ok(ControlReply::Done)
 }
 
-fn create_network(draft: &mut Draft, random: &mut Random, spec: NetworkSpec) -> Result<ControlReply, ControlError> {
-    let (subnets, vni) = place_network(draft.tables(), &spec, draft.index())?;
+fn create_network(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    spec: NetworkSpec,
+) -> Result<ControlReply, ControlError> {
+    let (subnets, vni) = admit_network(pending_state.tables(), &spec, pending_state.index())?;
     let mut subnets = subnets.into_iter();
-    let id = fresh(random, |id: &NetworkId| draft.tables().network(*id).is_none());
-    let meta = Meta { created_at: draft.now(), ..Meta::default() };
-    let (subnet, further_subnets) = (subnets.next(), subnets.collect());
+    let id = unused_id(random, |id: &NetworkId| pending_state.tables().network(*id).is_none());
+    let meta = Meta { created_at: pending_state.now(), ..Meta::default() };
+    let (subnet, extra_subnets) = (subnets.next(), subnets.collect());
     if spec.ingress {
-        // Addresses on the one before it are none here. Passes take them back, and may not have come to all.
-        let left: Vec<NodeId> = draft.tables().addressed_nodes().collect();
-        left.into_iter().for_each(|node| draft.change_node(node, |node| node.ingress_address = None));
+        // Addresses on the previous ingress network are invalid on the new one. Reconciliation releases them, but may
+        // not have reached every node yet.
+        let stale: Vec<NodeId> = pending_state.tables().addressed_nodes().collect();
+        stale.into_iter().for_each(|node| pending_state.change_node(node, |node| node.ingress_address = None));
     }
-    draft.put_network(Network { id, meta, spec, subnet, further_subnets, vni });
+    pending_state.put_network(Network { id, meta, spec, subnet, extra_subnets, vni });
     Ok(ControlReply::NetworkCreated { network: id })
 }
 
-/// Names of networks become their identifiers, which stay right when a name becomes another network's.
-fn name_networks(tables: &Tables, spec: &mut ServiceSpec) {
-    for wish in &mut spec.task.networks {
-        let network = tables.network_wished(&wish.target);
-        if let Some(network) = network.filter(|network| network.is_users()) {
-            wish.target = network.id.to_string();
+/// Replaces network names with IDs, which stay correct if a name is later reused by another network.
+fn resolve_network_names(tables: &Tables, spec: &mut ServiceSpec) {
+    for attachment in &mut spec.task.networks {
+        let network = tables.resolve_network(&attachment.target);
+        if let Some(network) = network.filter(|network| network.is_user_defined()) {
+            attachment.target = network.id.to_string();
         }
     }
 }
 
-fn create_service(draft: &mut Draft, random: &mut Random, mut spec: ServiceSpec) -> Result<ControlReply, ControlError> {
-    check_service(draft.tables(), None, &spec)?;
-    name_networks(draft.tables(), &mut spec);
-    let id = fresh(random, |id: &ServiceId| draft.tables().service(*id).is_none());
-    let version = draft.version();
-    draft.put_service(Service {
+fn create_service(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    mut spec: ServiceSpec,
+) -> Result<ControlReply, ControlError> {
+    check_service(pending_state.tables(), None, &spec)?;
+    resolve_network_names(pending_state.tables(), &mut spec);
+    let id = unused_id(random, |id: &ServiceId| pending_state.tables().service(*id).is_none());
+    let version = pending_state.version();
+    pending_state.put_service(Service {
         id,
-        meta: Meta { created_at: draft.now(), ..Meta::default() },
+        meta: Meta { created_at: pending_state.now(), ..Meta::default() },
         job_iteration: spec.mode.is_job().then_some(version),
-        timetable: spec.labels.contains_key(SCHEDULE).then(Timetable::default),
+        cron_state: spec.labels.contains_key(SCHEDULE).then(CronState::default),
         spec,
         spec_version: version,
         previous_spec: None,
@@ -186,110 +199,113 @@ fn create_service(draft: &mut Draft, random: &mut Random, mut spec: ServiceSpec)
 }
 
 fn update_service(
-    draft: &mut Draft,
+    pending_state: &mut PendingState,
     (id, version): (ServiceId, Version),
     spec: ServiceSpec,
     rollback: Rollback,
 ) -> Result<ControlReply, ControlError> {
-    let mut service = Service::clone(draft.tables().service(id).ok_or_else(|| not_found("service", id))?);
-    let mut named = spec.clone();
-    name_networks(draft.tables(), &mut named);
-    keep_orders(&mut named.task.container, &service.spec.task.container);
-    let seen = check_version(draft, ObjectKey::Service(id), version);
-    if service.spec == named && matches!(rollback, Rollback::No) {
-        // Nothing changes, whoever said it before; but what waits for a word of the user's has it now, and who asks for what
-        // a rollback went back to is no longer told of that.
-        if seen.is_ok() && awaits_word(&service) {
-            draft.change_service(id, |service| service.update_status = None);
+    let mut service = Service::clone(pending_state.tables().service(id).ok_or_else(|| not_found("service", id))?);
+    let mut resolved = spec.clone();
+    resolve_network_names(pending_state.tables(), &mut resolved);
+    preserve_list_order(&mut resolved.task.container, &service.spec.task.container);
+    let version_check = check_version(pending_state, ObjectKey::Service(id), version);
+    if service.spec == resolved && matches!(rollback, Rollback::No) {
+        // A no-op update succeeds regardless of the version. With a current version it also acknowledges a paused
+        // update or a completed rollback, which clears the update status.
+        if version_check.is_ok() && needs_acknowledgement(&service) {
+            pending_state.change_service(id, |service| service.update_status = None);
         }
         return Ok(ControlReply::Done);
     }
-    seen.map_err(|refusal| with_fields(refusal, &edits::of_service(&service, &named, version)))?;
+    version_check
+        .map_err(|error| with_fields(error, &conflict_diff::service_conflict(&service, &resolved, version)))?;
     check_service_change(&service, &spec)?;
-    check_service(draft.tables(), Some(&service), &spec)?;
-    let fresh = draft.version();
+    check_service(pending_state.tables(), Some(&service), &spec)?;
+    let new_version = pending_state.version();
     let before = service.spec.clone();
     match rollback {
-        // The update goes on, and what it would go back to stays.
-        Rollback::No if scales_an_update(&service, &named) => {
+        // Scaling lets the update continue and keeps its rollback target.
+        Rollback::No if is_scaling_during_update(&service, &resolved) => {
             service
                 .previous_spec
                 .iter_mut()
                 .filter(|previous| !previous.is_at_most_one())
-                .for_each(|previous| previous.mode = named.mode.clone());
-            service.spec = named;
+                .for_each(|previous| previous.mode = resolved.mode.clone());
+            service.spec = resolved;
         }
         Rollback::No => {
-            service.previous_spec = Some(Box::new(std::mem::replace(&mut service.spec, named)));
-            service.previous_spec_version = Some(std::mem::replace(&mut service.spec_version, fresh));
+            service.previous_spec = Some(Box::new(std::mem::replace(&mut service.spec, resolved)));
+            service.previous_spec_version = Some(std::mem::replace(&mut service.spec_version, new_version));
             service.update_status = None;
         }
-        Rollback::Previous => roll_back(&mut service, draft)?,
+        Rollback::Previous => roll_back(&mut service, pending_state)?,
     }
-    // Tasks that run stay as they are, so that no status would tell of it.
-    let is_published_anew = matches!(rollback, Rollback::No) && before.endpoint != service.spec.endpoint;
-    if is_published_anew && let Some(lack) = lack_of_ports(draft.tables(), &service) {
-        return Err(ControlError::new(ControlErrorKind::Invalid, lack));
+    // Running tasks are not replaced for a port change, so no task status would report the shortage. Reject the request
+    // instead.
+    let endpoint_changed = matches!(rollback, Rollback::No) && before.endpoint != service.spec.endpoint;
+    if endpoint_changed && let Some(problem) = port_allocation_error(pending_state.tables(), &service) {
+        return Err(ControlError::new(ControlErrorKind::Invalid, problem));
     }
     if service.spec.mode.is_job() {
-        execute_anew(&mut service, &before, fresh);
+        rerun_job(&mut service, &before, new_version);
     }
-    draft.put_service(service);
+    pending_state.put_service(service);
     Ok(ControlReply::Done)
 }
 
-/// Docker's client sorts or shuffles these lists as it updates a service, which is no reason to replace its tasks.
-fn keep_orders(wished: &mut ContainerSpec, present: &ContainerSpec) {
-    fn keep<T: PartialEq + Clone>(wished: &mut Vec<T>, present: &[T], key: fn(&T) -> &str) {
-        // Of two with one key the last counts.
+/// Keeps the stored order of lists that the Docker CLI reorders during an update, so that reordering does not replace
+/// tasks.
+fn preserve_list_order(requested: &mut ContainerSpec, current: &ContainerSpec) {
+    fn keep<T: PartialEq + Clone>(requested: &mut Vec<T>, current: &[T], key: fn(&T) -> &str) {
+        // If two entries have the same key, the last one wins.
         let [one, other] =
-            [wished, present].map(|list| list.iter().map(|it| (key(it), it)).collect::<BTreeMap<_, _>>());
-        if wished.len() == present.len() && one == other {
-            present.clone_into(wished);
+            [requested, current].map(|list| list.iter().map(|it| (key(it), it)).collect::<BTreeMap<_, _>>());
+        if requested.len() == current.len() && one == other {
+            current.clone_into(requested);
         }
     }
-    keep(&mut wished.env, &present.env, |entry| entry.split_once('=').map_or(entry, |(name, _)| name));
-    keep(&mut wished.mounts, &present.mounts, |mount| &mount.target);
-    keep(&mut wished.ulimits, &present.ulimits, |ulimit| &ulimit.name);
+    keep(&mut requested.env, &current.env, |entry| entry.split_once('=').map_or(entry, |(name, _)| name));
+    keep(&mut requested.mounts, &current.mounts, |mount| &mount.target);
+    keep(&mut requested.ulimits, &current.ulimits, |ulimit| &ulimit.name);
 }
 
-/// Whether an update is under way, and the spec asks for the same tasks in another number.
-fn scales_an_update(service: &Service, spec: &ServiceSpec) -> bool {
-    let present = &service.spec;
+/// Returns whether an update is in progress and `spec` changes only the replica count (and possibly labels).
+fn is_scaling_during_update(service: &Service, spec: &ServiceSpec) -> bool {
+    let current = &service.spec;
     service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Updating)
-        && spec.mode != present.mode
-        && *present == ServiceSpec { mode: present.mode.clone(), labels: present.labels.clone(), ..spec.clone() }
+        && spec.mode != current.mode
+        && *current == ServiceSpec { mode: current.mode.clone(), labels: current.labels.clone(), ..spec.clone() }
 }
 
-/// A changed job is executed again. One with a schedule waits for its time, unless the update is forced.
-fn execute_anew(service: &mut Service, before: &ServiceSpec, version: Version) {
+/// Reruns an updated job. A scheduled job waits for its next run, unless the update is forced.
+fn rerun_job(service: &mut Service, before: &ServiceSpec, version: Version) {
     if !service.spec.labels.contains_key(SCHEDULE) {
         service.job_iteration = Some(version);
-        service.timetable = None;
+        service.cron_state = None;
         return;
     }
-    let timetable = service.timetable.get_or_insert_default();
-    let about = |spec: &ServiceSpec| {
-        let said = spec.labels.iter().filter(|(key, _)| key.starts_with(SCHEDULE));
-        said.map(|(key, value)| (key.clone(), value.clone())).collect::<Vec<_>>()
+    let cron_state = service.cron_state.get_or_insert_default();
+    let schedule_labels = |spec: &ServiceSpec| {
+        let labels = spec.labels.iter().filter(|(key, _)| key.starts_with(SCHEDULE));
+        labels.map(|(key, value)| (key.clone(), value.clone())).collect::<Vec<_>>()
     };
-    if about(before) != about(&service.spec) {
-        // From now on, not from the last run on.
-        timetable.settled = Timestamp::default();
+    if schedule_labels(before) != schedule_labels(&service.spec) {
+        // Compute the next run from now rather than from the last run.
+        cron_state.processed_until = Timestamp::default();
     }
-    timetable.asked |= before.task.force_update != service.spec.task.force_update;
+    cron_state.run_requested |= before.task.force_update != service.spec.task.force_update;
 }
 
-fn awaits_word(service: &Service) -> bool {
+fn needs_acknowledgement(service: &Service) -> bool {
     let state = service.update_status.as_ref().map(|status| status.state);
     matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::RollbackCompleted))
 }
 
-fn with_fields(refusal: ControlError, fields: &str) -> ControlError {
-    ControlError { message: format!("{}{fields}", refusal.message), ..refusal }
+fn with_fields(error: ControlError, fields: &str) -> ControlError {
+    ControlError { message: format!("{}{fields}", error.message), ..error }
 }
 
-fn roll_back(service: &mut Service, draft: &Draft) -> Result<(), ControlError> {
+fn roll_back(service: &mut Service, pending_state: &PendingState) -> Result<(), ControlError> {
     let (Some(spec), Some(version)) = (service.previous_spec.take(), service.previous_spec_version) else {
         let text = format!(
             "service {} does not have a previous spec: it was not updated, or was rolled back since",
@@ -297,15 +313,15 @@ fn roll_back(service: &mut Service, draft: &Draft) -> Result<(), ControlError> {
         );
         return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
     };
-    // The ports of the previous spec may be another service's by now.
-    check_service(draft.tables(), Some(service), &spec)?;
+    // Another service may have taken the previous spec's ports in the meantime.
+    check_service(pending_state.tables(), Some(service), &spec)?;
     let abandoned_image = service.spec.task.container.image.clone();
     service.previous_spec = Some(Box::new(std::mem::replace(&mut service.spec, *spec)));
     service.previous_spec_version = Some(std::mem::replace(&mut service.spec_version, version));
-    // A job is executed anew, which is no update of tasks that run.
+    // A job is rerun rather than updated in place, so it has no update status.
     service.update_status = (!service.spec.mode.is_job()).then(|| UpdateStatus {
         abandoned_image,
-        ..UpdateStatus::new(UpdateState::RollbackStarted, "manually requested rollback", draft.now())
+        ..UpdateStatus::new(UpdateState::RollbackStarted, "manually requested rollback", pending_state.now())
     });
     Ok(())
 }

@@ -1,136 +1,136 @@
-//! Tasks on their way out of balancing: who has still to acknowledge, until nobody sends them new connections.
+//! Connection draining: tracks which nodes have yet to acknowledge that a stopping task gets no new connections.
 //!
-//! A task leaves the endpoints of its service when it is not wanted any more, or its worker says that it goes; the worker gives it no stop signal before
-//! every host that is heard of has said that its kernel shows so, or its own deadline has passed. Derived from the
-//! tables and from what sessions said: a new leader asks everybody again.
+//! A task leaves its service's endpoints when it is told to stop, or when its worker reports that it is draining. The
+//! worker sends the stop signal only after every reachable node has confirmed the change in its kernel, or its own
+//! deadline has passed. This state is derived from the store and from acknowledgements, so a new leader asks every node
+//! again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use shoal_proto::model::{Drained, NodeId, Revision, ServiceId, Task, TaskId, TaskState};
 
-use super::assemble::{can_answer, is_backend};
+use super::assignments::{can_serve, is_backend};
 use crate::output::Difference;
 use crate::store::Tables;
 
-/// All tasks on their way out.
+/// All draining tasks.
 #[derive(Debug, Default)]
 pub(super) struct Drains {
-    leaving: BTreeMap<TaskId, Leaving>,
+    tasks: BTreeMap<TaskId, DrainingTask>,
 }
 
-/// One of them.
 #[derive(Debug)]
-struct Leaving {
+struct DrainingTask {
     service: ServiceId,
     node: NodeId,
-    /// The log's index by which it left.
+    /// The log index at which the task left the endpoints.
     index: u64,
-    /// Which set each host has still to acknowledge.
-    owed: BTreeMap<NodeId, Revision>,
+    /// The revision that each node has yet to acknowledge.
+    pending_acks: BTreeMap<NodeId, Revision>,
     progress: Progress,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Progress {
-    /// The hosts are about to be told.
+    /// The change has not been sent to the nodes yet.
     Decided,
-    Told,
+    Sent,
     Drained,
 }
 
 impl Drains {
-    /// Those that the tables show. Who has heard of them is not known.
-    pub(super) fn of(tables: &Tables) -> Self {
-        let entry = |task: &Arc<Task>| Some((task.id, Leaving::of(task, tables.index(), Progress::Told)?));
-        Self { leaving: tables.leaving_tasks().filter(|task| is_leaving(task)).filter_map(entry).collect() }
+    /// Loads the draining tasks from the store. Which nodes have acknowledged them is unknown.
+    pub(super) fn from_tables(tables: &Tables) -> Self {
+        let entry = |task: &Arc<Task>| Some((task.id, DrainingTask::new(task, tables.index(), Progress::Sent)?));
+        Self { tasks: tables.leaving_tasks().filter(|task| is_draining(task)).filter_map(entry).collect() }
     }
 
-    /// Takes note of a task's change; names a task and its node whose worker's knowledge is stale by that.
-    pub(super) fn follow(&mut self, task: &Difference<Task>, index: u64) -> Option<(TaskId, NodeId)> {
+    /// Handles a task change. Returns the task and its node if that worker's drain state is now stale.
+    pub(super) fn on_task_change(&mut self, task: &Difference<Task>, index: u64) -> Option<(TaskId, NodeId)> {
         let (before, after) = (task.before.as_deref(), task.after.as_deref());
         if let Some(after) = after
-            && is_leaving(after)
+            && is_draining(after)
         {
             if before.is_some_and(is_backend) {
-                self.leaving.extend(Leaving::of(after, index, Progress::Decided).map(|leaving| (after.id, leaving)));
+                self.tasks.extend(DrainingTask::new(after, index, Progress::Decided).map(|drain| (after.id, drain)));
             }
             return None;
         }
         let id = task.id(|task| task.id)?;
-        self.leaving.remove(&id).map(|leaving| (id, leaving.node))
+        self.tasks.remove(&id).map(|drain| (id, drain.node))
     }
 
-    /// A host's stream begins: it will be told a set without those that are leaving.
+    /// Handles a new session, whose first revision will exclude the draining tasks.
     pub(super) fn opened(&mut self, node: NodeId) {
-        for leaving in self.open() {
-            leaving.owed.insert(node, Revision(1));
+        for drain in self.in_progress() {
+            drain.pending_acks.insert(node, Revision(1));
         }
     }
 
-    /// A host's stream has ended: what it was told by it will never be acknowledged.
+    /// Handles a closed session, which will never acknowledge what it was sent.
     pub(super) fn closed(&mut self, node: NodeId) {
-        for leaving in self.open() {
-            leaving.owed.remove(&node);
+        for drain in self.in_progress() {
+            drain.pending_acks.remove(&node);
         }
     }
 
-    /// A host's kernel shows this set.
+    /// Records that a node has applied this revision in its kernel.
     pub(super) fn acknowledged(&mut self, node: NodeId, revision: Revision) {
-        for leaving in self.open() {
-            if leaving.owed.get(&node).is_some_and(|owed| *owed <= revision) {
-                leaving.owed.remove(&node);
+        for drain in self.in_progress() {
+            if drain.pending_acks.get(&node).is_some_and(|pending| *pending <= revision) {
+                drain.pending_acks.remove(&node);
             }
         }
     }
 
-    /// The hosts were told of all that was decided; `owed` says what they have not acknowledged of a service.
-    pub(super) fn told(&mut self, owed: impl Fn(ServiceId) -> BTreeMap<NodeId, Revision>) {
-        for leaving in self.open().filter(|leaving| leaving.progress == Progress::Decided) {
-            leaving.owed = owed(leaving.service);
-            leaving.progress = Progress::Told;
+    /// Records that all changes have been sent. `pending_acks` returns the unacknowledged revisions for a service.
+    pub(super) fn mark_sent(&mut self, pending_acks: impl Fn(ServiceId) -> BTreeMap<NodeId, Revision>) {
+        for drain in self.in_progress().filter(|drain| drain.progress == Progress::Decided) {
+            drain.pending_acks = pending_acks(drain.service);
+            drain.progress = Progress::Sent;
         }
     }
 
-    /// Those that every host has acknowledged by now, and their nodes. A host that is heard of and has no stream could
-    /// send connections anywhere.
+    /// Completes the drains that every node has acknowledged, and returns their tasks and nodes. None completes while a
+    /// reachable node has no session, because it could forward connections anywhere.
     pub(super) fn settle(
         &mut self,
-        has_stream: impl Fn(NodeId) -> bool,
-        hosts: impl Iterator<Item = NodeId>,
+        has_session: impl Fn(NodeId) -> bool,
+        nodes: impl Iterator<Item = NodeId>,
     ) -> Vec<(TaskId, NodeId)> {
-        if self.open().next().is_none() {
+        if self.in_progress().next().is_none() {
             return Vec::new();
         }
-        let all_heard = hosts.into_iter().all(has_stream);
+        let all_connected = nodes.into_iter().all(has_session);
         let mut settled = Vec::new();
-        for (id, leaving) in &mut self.leaving {
-            if all_heard && leaving.progress == Progress::Told && leaving.owed.is_empty() {
-                leaving.progress = Progress::Drained;
-                settled.push((*id, leaving.node));
+        for (id, drain) in &mut self.tasks {
+            if all_connected && drain.progress == Progress::Sent && drain.pending_acks.is_empty() {
+                drain.progress = Progress::Drained;
+                settled.push((*id, drain.node));
             }
         }
         settled
     }
 
-    /// Whether, and since which change, no host sends the task new connections.
+    /// Returns the log index of the drain if no node sends the task new connections any more.
     pub(super) fn drained(&self, task: TaskId) -> Option<Drained> {
-        let leaving = self.leaving.get(&task).filter(|leaving| leaving.progress == Progress::Drained)?;
-        Some(Drained { index: leaving.index })
+        let drain = self.tasks.get(&task).filter(|drain| drain.progress == Progress::Drained)?;
+        Some(Drained { index: drain.index })
     }
 
-    fn open(&mut self) -> impl Iterator<Item = &mut Leaving> {
-        self.leaving.values_mut().filter(|leaving| leaving.progress != Progress::Drained)
-    }
-}
-
-impl Leaving {
-    fn of(task: &Task, index: u64, progress: Progress) -> Option<Self> {
-        Some(Self { service: task.service, node: task.node?, index, owed: BTreeMap::new(), progress })
+    fn in_progress(&mut self) -> impl Iterator<Item = &mut DrainingTask> {
+        self.tasks.values_mut().filter(|drain| drain.progress != Progress::Drained)
     }
 }
 
-/// Whether the task runs, answers for its service in some kernels perhaps, and should not any more.
-fn is_leaving(task: &Task) -> bool {
-    can_answer(task) && (task.desired >= TaskState::Shutdown || task.status.draining)
+impl DrainingTask {
+    fn new(task: &Task, index: u64, progress: Progress) -> Option<Self> {
+        Some(Self { service: task.service, node: task.node?, index, pending_acks: BTreeMap::new(), progress })
+    }
+}
+
+/// Returns whether the task is running and may still be a backend on some nodes, but should no longer be one.
+fn is_draining(task: &Task) -> bool {
+    can_serve(task) && (task.desired >= TaskState::Shutdown || task.status.draining)
 }

@@ -1,22 +1,22 @@
-//! How the tasks of a service stand in balancing, for people.
+//! Reports the load-balancing state of a service's tasks to users.
 
 use std::collections::BTreeMap;
 
 use shoal_proto::model::{EndpointState, ServiceId, Task, TaskEndpoint, TaskId, TaskState, TaskTraffic};
 
 use super::Dispatcher;
-use crate::deciders::condition::{is_gone, node_name};
 use crate::explain;
+use crate::reconcile::predicates::{is_down_or_removed, node_name};
 use crate::store::Tables;
 
-/// Whether the task is on its node, or about to be, and has not ended.
+/// Returns whether the task is assigned to a node and not terminal.
 pub(crate) fn is_placed(task: &Task) -> bool {
     let state = task.status.state;
     task.node.is_some() && state >= TaskState::Assigned && !state.is_terminal()
 }
 
 impl Dispatcher {
-    /// All tasks of a service that are somewhere, with what their hosts counted.
+    /// Returns the service's assigned tasks with the traffic counters from their nodes.
     pub(crate) fn endpoints(
         &self,
         service: ServiceId,
@@ -27,11 +27,11 @@ impl Dispatcher {
             let node = task.node?;
             Some(TaskEndpoint {
                 task: task.id,
-                name: explain::name(task),
+                name: explain::task_name(task),
                 node,
                 hostname: node_name(tables, node),
                 state: self.endpoint_state(task, tables),
-                addresses: task.attachments.iter().map(|held| held.address.address).collect(),
+                addresses: task.attachments.iter().map(|attachment| attachment.address.address).collect(),
                 listening: task.status.ports.listening,
                 traffic: traffic.get(&task.id).copied(),
             })
@@ -40,6 +40,9 @@ impl Dispatcher {
     }
 
     fn endpoint_state(&self, task: &Task, tables: &Tables) -> EndpointState {
-        EndpointState::of(task, !task.node.is_some_and(|node| self.suspects.contains(&node) || is_gone(tables, node)))
+        EndpointState::for_task(
+            task,
+            !task.node.is_some_and(|node| self.suspects.contains(&node) || is_down_or_removed(tables, node)),
+        )
     }
 }

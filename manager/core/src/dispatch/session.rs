@@ -1,66 +1,67 @@
-//! One worker's session: what it was told, and what of that is stale.
+//! One worker's session: what it has been sent, and which parts of that are stale.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AssignmentDiff, Drained, Guest, GuestId, NetworkAssignment, NetworkAttachment, NetworkId, NodeId,
-    PayloadAssignment, PayloadId, Revision, ServiceId, Task, TaskId, TaskState, VolumeAssignment, VolumeId,
+    AssignmentDiff, AttachmentId, Drained, NetworkAssignment, NetworkAttachment, NetworkId, NodeId, Revision,
+    SecretOrConfigAssignment, SecretOrConfigId, ServiceId, StandaloneAttachment, Task, TaskId, TaskState,
+    VolumeAssignment, VolumeId,
 };
 
-use super::assemble::{self, is_assigned};
-use super::directory::{Directory, News};
+use super::assignments::{self, is_assigned};
+use super::discovery::{Discovery, DiscoveryChanges};
 use super::drain::Drains;
-use super::inquiries::Inquiries;
-use super::payloads::PayloadsTold;
+use super::secret_driver::DriverRequests;
+use super::secrets::SessionSecrets;
 use crate::store::Tables;
 use crate::versions::required::withhold_unreadable;
 use crate::{CloseReason, Output, SessionId};
 
-/// A worker's stream.
+/// The dispatcher's state for one worker stream.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) id: SessionId,
     /// The version that the worker reported for this session. The committed node record may still hold an older one.
     format_version: FormatVersion,
-    pub(super) stale: Stale,
+    pub(super) stale: StaleAssignments,
     applied: Revision,
     revision: Revision,
-    /// Services whose endpoints the worker was told and has not acknowledged, and by which revision.
+    /// The services whose endpoints were sent but not acknowledged, each with the revision that carried them.
     unacknowledged: BTreeMap<ServiceId, Revision>,
     drained: BTreeMap<TaskId, Drained>,
     tasks: BTreeMap<TaskId, SentTask>,
     networks: BTreeMap<NetworkId, NetworkAssignment>,
-    payloads: PayloadsTold,
+    secrets: SessionSecrets,
     volumes: BTreeMap<VolumeId, Arc<VolumeAssignment>>,
-    guests: BTreeMap<GuestId, Guest>,
+    attachments: BTreeMap<AttachmentId, StandaloneAttachment>,
     attachable: Arc<BTreeMap<NetworkId, String>>,
 }
 
-/// What may differ from what the worker was told, beside what is common to all.
+/// The worker-specific assignments that may have changed. The shared records are tracked in `discovery`.
 #[derive(Debug, Default)]
-pub(super) struct Stale {
+pub(super) struct StaleAssignments {
     pub(super) tasks: BTreeSet<TaskId>,
     pub(super) drained: BTreeSet<TaskId>,
     pub(super) networks: bool,
     pub(super) volumes: bool,
-    /// A comparison that the worker is to be asked for.
+    /// The sequence number of a data-path verification to request from the worker.
     pub(super) verify: Option<u64>,
 }
 
-/// What all sessions look at while they are flushed.
+/// The state that all sessions share during a flush.
 #[derive(Debug)]
-pub(super) struct Flush<'a> {
+pub(super) struct FlushContext<'a> {
     pub(super) tables: &'a Tables,
     pub(super) suspects: &'a BTreeSet<NodeId>,
     pub(super) drains: &'a Drains,
-    pub(super) directory: &'a mut Directory,
-    pub(super) inquiries: &'a mut Inquiries,
-    pub(super) news: News,
+    pub(super) discovery: &'a mut Discovery,
+    pub(super) driver_requests: &'a mut DriverRequests,
+    pub(super) changes: DiscoveryChanges,
 }
 
-/// The part of a task that can change while the worker has it and that the worker does not know better.
+/// The manager-owned fields of a task that can change after it has been assigned.
 #[derive(Debug, PartialEq)]
 struct SentTask {
     desired: TaskState,
@@ -68,7 +69,7 @@ struct SentTask {
 }
 
 impl SentTask {
-    fn of(task: &Task) -> Self {
+    fn from_task(task: &Task) -> Self {
         Self { desired: task.desired, attachments: task.attachments.clone() }
     }
 }
@@ -78,21 +79,21 @@ impl Session {
         Self {
             id,
             format_version,
-            stale: Stale::default(),
+            stale: StaleAssignments::default(),
             applied: Revision(0),
             revision: Revision(0),
             unacknowledged: BTreeMap::new(),
             drained: BTreeMap::new(),
             tasks: BTreeMap::new(),
             networks: BTreeMap::new(),
-            payloads: PayloadsTold::default(),
+            secrets: SessionSecrets::default(),
             volumes: BTreeMap::new(),
-            guests: BTreeMap::new(),
+            attachments: BTreeMap::new(),
             attachable: Arc::default(),
         }
     }
 
-    pub(super) fn told(&self) -> Revision {
+    pub(super) fn sent(&self) -> Revision {
         self.revision
     }
 
@@ -100,52 +101,52 @@ impl Session {
         self.applied
     }
 
-    /// The networks that the worker was told of.
+    /// Returns the networks that the worker has been sent.
     pub(super) fn networks(&self) -> impl Iterator<Item = &NetworkId> + Clone {
         self.networks.keys()
     }
 
-    /// The worker's kernel shows this set.
+    /// Records that the worker has applied this revision in its kernel.
     pub(super) fn acknowledge(&mut self, revision: Revision) {
         self.applied = self.applied.max(revision.min(self.revision));
-        self.unacknowledged.retain(|_, told| *told > self.applied);
+        self.unacknowledged.retain(|_, sent| *sent > self.applied);
     }
 
-    /// What came of a question to a driver of secrets.
-    pub(super) fn driver_answered(&mut self, id: PayloadId, answer: PayloadAssignment) {
-        self.payloads.answered(id, answer);
+    /// Records the result of a secret driver request.
+    pub(super) fn on_driver_response(&mut self, id: SecretOrConfigId, response: SecretOrConfigAssignment) {
+        self.secrets.on_driver_response(id, response);
     }
 
-    /// By which revision the worker was told of a service's endpoints, unless it has acknowledged that.
+    /// Returns the revision that carried the service's endpoints, unless the worker has acknowledged it.
     pub(super) fn unacknowledged(&self, service: ServiceId) -> Option<Revision> {
-        // Before the whole set is acknowledged nothing is known of what the kernel shows.
-        let whole = (self.applied == Revision(0)).then_some(Revision(1));
-        self.unacknowledged.get(&service).copied().or(whole)
+        // The kernel state is unknown until the initial full set has been acknowledged.
+        let initial = (self.applied == Revision(0)).then_some(Revision(1));
+        self.unacknowledged.get(&service).copied().or(initial)
     }
 
     pub(super) fn close(self, node: NodeId, reason: CloseReason) -> Output {
         Output::CloseSession { node, session: self.id, reason }
     }
 
-    /// What is new to the worker; at first, everything. More than one difference only for secrets and configs that are
-    /// large: tasks wait for theirs.
-    pub(super) fn flush(&mut self, flush: &mut Flush<'_>, node: NodeId) -> Vec<Output> {
+    /// Returns the worker's pending changes; the first flush sends everything. Only large secrets and configs need more
+    /// than one diff, and tasks wait for theirs.
+    pub(super) fn flush(&mut self, flush: &mut FlushContext<'_>, node: NodeId) -> Vec<Output> {
         let tables = flush.tables;
-        let mut diff = self.next_difference(tables);
+        let mut diff = self.next_diff(tables);
         if self.revision == Revision(0) {
-            self.stale = Stale { verify: self.stale.verify, ..everything(flush, node) };
-            flush.directory.tell_services((tables, flush.suspects), &mut diff);
+            self.stale = StaleAssignments { verify: self.stale.verify, ..all_stale(flush, node) };
+            flush.discovery.add_services((tables, flush.suspects), &mut diff);
         }
-        self.tell_stale(flush, node, &mut diff);
+        self.add_stale(flush, node, &mut diff);
         let mut outputs = Vec::new();
         loop {
-            let is_more = self.payloads.tell(tables, &mut diff);
+            let is_more = self.secrets.add_to_diff(tables, &mut diff);
             withhold_unreadable(&mut diff, self.format_version);
             if !diff.is_empty() {
                 self.revision = diff.result;
-                let told = diff.services.keys().copied().chain(diff.names.keys().map(|(_, service)| *service));
-                self.unacknowledged.extend(told.map(|service| (service, diff.result)));
-                let next = self.next_difference(tables);
+                let sent = diff.services.keys().copied().chain(diff.discovery.keys().map(|(_, service)| *service));
+                self.unacknowledged.extend(sent.map(|service| (service, diff.result)));
+                let next = self.next_diff(tables);
                 let diff = std::mem::replace(&mut diff, next);
                 outputs.push(Output::Assign { node, session: self.id, diff });
             }
@@ -155,7 +156,7 @@ impl Session {
         }
     }
 
-    fn next_difference(&self, tables: &Tables) -> AssignmentDiff {
+    fn next_diff(&self, tables: &Tables) -> AssignmentDiff {
         AssignmentDiff {
             base: self.revision,
             result: Revision(self.revision.0 + 1),
@@ -165,19 +166,19 @@ impl Session {
         }
     }
 
-    fn tell_stale(&mut self, flush: &mut Flush<'_>, node: NodeId, diff: &mut AssignmentDiff) {
+    fn add_stale(&mut self, flush: &mut FlushContext<'_>, node: NodeId, diff: &mut AssignmentDiff) {
         let stale = std::mem::take(&mut self.stale);
-        if stale.networks || flush.news.networks {
-            self.tell_networks(flush, node, diff);
+        if stale.networks || flush.changes.networks {
+            self.add_networks(flush, node, diff);
         } else {
-            flush.news.tell(node, |network| self.networks.contains_key(network), diff);
+            flush.changes.add_to_diff(node, |network| self.networks.contains_key(network), diff);
         }
         if stale.volumes {
-            let before = std::mem::replace(&mut self.volumes, assemble::volumes(flush.tables, node));
+            let before = std::mem::replace(&mut self.volumes, assignments::volumes(flush.tables, node));
             diff.volumes = changes(&before, &self.volumes);
         }
         for id in stale.tasks {
-            self.tell_task(flush, (node, id), diff);
+            self.add_task(flush, (node, id), diff);
         }
         for id in stale.drained {
             let now = flush.drains.drained(id).filter(|_| self.tasks.contains_key(&id));
@@ -191,60 +192,60 @@ impl Session {
         }
     }
 
-    fn tell_task(&mut self, flush: &mut Flush<'_>, (node, id): (NodeId, TaskId), diff: &mut AssignmentDiff) {
+    fn add_task(&mut self, flush: &mut FlushContext<'_>, (node, id): (NodeId, TaskId), diff: &mut AssignmentDiff) {
         let tables = flush.tables;
-        let task = assemble::task(tables, node, id);
-        self.payloads.refer((node, id), task.map(|task| &**task), (tables, flush.inquiries));
+        let task = assignments::task(tables, node, id);
+        self.secrets.update_references((node, id), task.map(|task| &**task), (tables, flush.driver_requests));
         let Some(task) = task else {
             if self.tasks.remove(&id).is_some() {
                 diff.tasks.insert(id, None);
             }
             return;
         };
-        let sent = SentTask::of(task);
+        let sent = SentTask::from_task(task);
         if self.tasks.get(&id) != Some(&sent) {
             self.tasks.insert(id, sent);
-            diff.tasks.insert(id, Some(Arc::new(assemble::assignment(tables, task))));
+            diff.tasks.insert(id, Some(Arc::new(assignments::assignment(tables, task))));
         }
     }
 
-    /// A network that comes brings its peers and names; one that goes takes them along.
-    fn tell_networks(&mut self, flush: &mut Flush<'_>, node: NodeId, diff: &mut AssignmentDiff) {
+    /// Updates the worker's networks. Peers and names are added and removed along with their network.
+    fn add_networks(&mut self, flush: &mut FlushContext<'_>, node: NodeId, diff: &mut AssignmentDiff) {
         let tables = flush.tables;
-        let needed = assemble::networks_needed(tables, node);
+        let needed = assignments::networks_needed(tables, node);
         let stored = tables.node(node);
         let now: BTreeMap<NetworkId, NetworkAssignment> =
-            needed.into_iter().filter_map(|id| Some((id, assemble::network(tables, id, stored?)?))).collect();
+            needed.into_iter().filter_map(|id| Some((id, assignments::network(tables, id, stored?)?))).collect();
         let before = std::mem::replace(&mut self.networks, now);
         let stays = |id: &NetworkId| before.contains_key(id) && self.networks.contains_key(id);
-        flush.news.tell(node, stays, diff);
+        flush.changes.add_to_diff(node, stays, diff);
         for id in before.keys().filter(|id| !self.networks.contains_key(id)) {
-            flush.directory.retract_network((*id, node), &flush.news, diff);
+            flush.discovery.retract_network((*id, node), &flush.changes, diff);
         }
         for id in self.networks.keys().filter(|id| !before.contains_key(id)) {
-            flush.directory.tell_network((*id, node), (tables, flush.suspects), diff);
+            flush.discovery.add_network((*id, node), (tables, flush.suspects), diff);
         }
         diff.networks = changes(&before, &self.networks);
-        let guests = stored.map(|node| node.guests.clone()).unwrap_or_default();
-        diff.guests.placed = changes(&self.guests, &guests);
-        self.guests = guests;
-        let attachable = flush.directory.attachable(tables);
+        let attachments = stored.map(|node| node.attachments.clone()).unwrap_or_default();
+        diff.attachments.allocated = changes(&self.attachments, &attachments);
+        self.attachments = attachments;
+        let attachable = flush.discovery.attachable(tables);
         if self.attachable != attachable {
-            diff.guests.attachable = changes(&self.attachable, &attachable);
+            diff.attachments.attachable = changes(&self.attachable, &attachable);
             self.attachable = attachable;
         }
     }
 }
 
 fn changes<K: Ord + Copy, V: PartialEq + Clone>(was: &BTreeMap<K, V>, is: &BTreeMap<K, V>) -> BTreeMap<K, Option<V>> {
-    let gone = was.keys().filter(|key| !is.contains_key(key)).map(|key| (*key, None));
+    let removed = was.keys().filter(|key| !is.contains_key(key)).map(|key| (*key, None));
     let new = is.iter().filter(|(key, value)| was.get(key) != Some(value));
-    gone.chain(new.map(|(key, value)| (*key, Some(value.clone())))).collect()
+    removed.chain(new.map(|(key, value)| (*key, Some(value.clone())))).collect()
 }
 
-fn everything(flush: &Flush<'_>, node: NodeId) -> Stale {
+fn all_stale(flush: &FlushContext<'_>, node: NodeId) -> StaleAssignments {
     let assigned = flush.tables.node_tasks(node).filter(|task| is_assigned(task, node));
     let tasks: BTreeSet<TaskId> = assigned.map(|task| task.id).collect();
     let drained = tasks.iter().copied().filter(|task| flush.drains.drained(*task).is_some()).collect();
-    Stale { tasks, drained, networks: true, volumes: true, verify: None }
+    StaleAssignments { tasks, drained, networks: true, volumes: true, verify: None }
 }

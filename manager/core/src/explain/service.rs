@@ -1,72 +1,78 @@
-//! Where the tasks of a service stand that do not run.
+//! Explains the tasks of a service that are not running.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Id, NodeId, NodeVerdict, Service, ServiceExplanation, ServiceMode, Task, TaskId, TaskState, Timestamp, UpdateState,
-    Version,
+    Id, NodeFilterResult, NodeId, Service, ServiceExplanation, ServiceMode, Task, TaskId, TaskState, Timestamp,
+    UpdateState, Version,
 };
 
 use super::task::task;
 use crate::control::status;
-use crate::deciders::condition::{ended_by_itself, is_current, is_eligible, is_gone, is_live, is_stuck, takes_tasks};
-use crate::deciders::new_task;
-use crate::deciders::scheduler::verdicts;
-use crate::limits::{EXPLANATIONS_MAX, REFUSED_TASKS_MAX};
-use crate::schedule::outlook;
+use crate::cron::schedule_status;
+use crate::limits::{BLOCKED_TASKS_MAX, EXPLANATIONS_MAX};
+use crate::reconcile::new_task;
+use crate::reconcile::predicates::{
+    accepts_tasks, exited_on_its_own, is_current, is_down_or_removed, is_eligible, is_live, is_stuck,
+};
+use crate::reconcile::scheduler::evaluate_filters;
 use crate::store::{Slot, Tables};
 
-/// Where the tasks of `service` stand at `now`.
+/// Explains the state of the service's tasks at `now`.
 #[must_use]
 pub fn service(tables: &Tables, service: &Service, now: Timestamp) -> ServiceExplanation {
     let counts = status(tables, service);
-    let mut groups: BTreeMap<Place<'_>, Vec<&Arc<Task>>> = BTreeMap::new();
+    let mut groups: BTreeMap<GroupKey<'_>, Vec<&Arc<Task>>> = BTreeMap::new();
     let mut order = Vec::new();
     for (_, tasks) in tables.service_slots(service.id) {
-        if let Some(told) = told(tables, service, &tasks) {
-            let place = Place::of(told);
-            let group = groups.entry(place).or_default();
+        if let Some(candidate) = task_to_explain(tables, service, &tasks) {
+            let key = GroupKey::for_task(candidate);
+            let group = groups.entry(key).or_default();
             if group.is_empty() {
-                order.push(place);
+                order.push(key);
             }
-            group.push(told);
+            group.push(candidate);
         }
     }
-    let left_out = order.len().saturating_sub(EXPLANATIONS_MAX) as u64;
-    let explained = order.iter().take(EXPLANATIONS_MAX).filter_map(|place| {
-        let group = groups.get(place)?;
+    let omitted = order.len().saturating_sub(EXPLANATIONS_MAX) as u64;
+    let explained = order.iter().take(EXPLANATIONS_MAX).filter_map(|key| {
+        let group = groups.get(key)?;
         let mut explanation = task(tables, group.first()?, now);
-        explanation.alike = group.len() as u64 - 1;
+        explanation.similar_count = group.len() as u64 - 1;
         Some(explanation)
     });
     ServiceExplanation {
         service: service.id,
         name: service.spec.name.clone(),
-        wanted: counts.desired,
+        desired: counts.desired,
         running: counts.running,
         notes: notes(tables, service, counts.completed),
         tasks: explained.collect(),
-        left_out,
-        verdicts: unserved(tables, service, now),
+        omitted,
+        filter_results: filter_results_without_task(tables, service, now),
     }
 }
 
-/// What every node says of a global service that has no task to ask for.
-fn unserved(tables: &Tables, service: &Service, now: Timestamp) -> Vec<NodeVerdict> {
-    let any = new_task((tables, now), TaskId::from_random(0), (service.id, Slot::FIRST, None), TaskState::Running);
-    any.filter(|_| has_no_node(tables, service)).map(|task| verdicts(tables, &task).nodes).unwrap_or_default()
+/// Returns the per-node filter results for a global service that has no task to explain.
+fn filter_results_without_task(tables: &Tables, service: &Service, now: Timestamp) -> Vec<NodeFilterResult> {
+    let sample_task =
+        new_task((tables, now), TaskId::from_random(0), (service.id, Slot::FIRST, None), TaskState::Running);
+    sample_task
+        .filter(|_| has_no_node(tables, service))
+        .map(|task| evaluate_filters(tables, &task).nodes)
+        .unwrap_or_default()
 }
 
 fn has_no_node(tables: &Tables, service: &Service) -> bool {
     matches!(service.spec.mode, ServiceMode::Global | ServiceMode::GlobalJob)
         && !tables.service_tasks(service.id).any(|task| is_live(task))
-        && !tables.nodes().any(|node| takes_tasks(node) && is_eligible(service, node))
+        && !tables.nodes().any(|node| accepts_tasks(node) && is_eligible(service, node))
 }
 
-/// What is the same for tasks that stand alike: looked at before each is explained, because there may be many.
+/// Groups tasks with the same explanation, so that a large service needs only one explanation per group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Place<'a> {
+struct GroupKey<'a> {
     state: TaskState,
     desired: TaskState,
     node: Option<NodeId>,
@@ -74,8 +80,8 @@ struct Place<'a> {
     error: &'a str,
 }
 
-impl<'a> Place<'a> {
-    fn of(task: &'a Task) -> Self {
+impl<'a> GroupKey<'a> {
+    fn for_task(task: &'a Task) -> Self {
         Self {
             state: task.status.state,
             desired: task.desired,
@@ -86,21 +92,22 @@ impl<'a> Place<'a> {
     }
 }
 
-/// The task of a slot that is to be told of: the one that is wanted and does not run, or the last that ended by itself
-/// where none is wanted any more; of a job, also one that was cut short.
-fn told<'a>(tables: &Tables, service: &Service, tasks: &[&'a Arc<Task>]) -> Option<&'a Arc<Task>> {
+/// Picks the task to explain for a slot: the live task if it is not running, or else the last one if it exited on its
+/// own. For a job, a task that was shut down early also counts.
+fn task_to_explain<'a>(tables: &Tables, service: &Service, tasks: &[&'a Arc<Task>]) -> Option<&'a Arc<Task>> {
     let runs = |task: &Task| {
-        task.status.present_state() == TaskState::Running && !task.node.is_some_and(|node| is_gone(tables, node))
+        task.status.effective_state() == TaskState::Running
+            && !task.node.is_some_and(|node| is_down_or_removed(tables, node))
     };
     let newest = tasks.last()?;
-    let is_of_now = newest.job_iteration == service.job_iteration;
-    let has_done_its_job = newest.status.state == TaskState::Complete && service.spec.mode.is_job();
-    if newest.desired == TaskState::Remove || !is_of_now || has_done_its_job {
+    let is_current_run = newest.job_iteration == service.job_iteration;
+    let is_completed_job = newest.status.state == TaskState::Complete && service.spec.mode.is_job();
+    if newest.desired == TaskState::Remove || !is_current_run || is_completed_job {
         return None;
     }
     match tasks.iter().rev().find(|task| is_live(task)) {
         Some(live) => (!runs(live)).then_some(*live),
-        None => (ended_by_itself(newest) || service.spec.mode.is_job()).then_some(*newest),
+        None => (exited_on_its_own(newest) || service.spec.mode.is_job()).then_some(*newest),
     }
 }
 
@@ -114,21 +121,21 @@ fn notes(tables: &Tables, service: &Service, completed: u64) -> Vec<String> {
         let (current, all) = live.fold((0u64, 0u64), |(current, all), task| {
             (current + u64::from(is_current(tables, service, task)), all + 1)
         });
-        notes.push(format!("{}: {current} of {all} tasks are as the spec wants them", update.text()));
+        notes.push(format!("{}: {current} of {all} tasks are up to date", update.text()));
     }
     if is_stuck(tables, service) {
-        notes.push(format!("while {REFUSED_TASKS_MAX} of its tasks wait for a node or an address, no more are made"));
+        notes.push(format!("no more tasks are created while {BLOCKED_TASKS_MAX} are waiting for a node or an address"));
     }
-    notes.extend(outlook(service).map(|told| told.message));
+    notes.extend(schedule_status(service).map(|cron_status| cron_status.message));
     match service.spec.mode {
-        ServiceMode::ReplicatedJob { .. } if service.executions().next().is_none() => {}
+        ServiceMode::ReplicatedJob { .. } if service.active_iterations().next().is_none() => {}
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } if completed < total_completions => {
             notes.push(format!(
-                "{completed} of {total_completions} have ended well; at most {max_concurrent} run at once, the others wait for their turn"
+                "{completed} of {total_completions} completed; at most {max_concurrent} run at once, and the others are queued"
             ));
         }
         _ if has_no_node(tables, service) => {
-            notes.push("no node is there for it: one that is active and meets its constraints".to_owned());
+            notes.push("no node is active and meets the service's constraints".to_owned());
         }
         _ => {}
     }

@@ -1,64 +1,64 @@
-//! Where one task stands.
+//! Explains the state of one task.
 
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    NodeId, NodeState, NodeVerdict, RestartCondition, Stage, Task, TaskExplanation, TaskId, TaskState, Timestamp,
+    NodeFilterResult, NodeId, NodeState, RestartCondition, Stage, Task, TaskExplanation, TaskId, TaskState, Timestamp,
     UpdateState,
 };
 
-use crate::deciders::condition::{ended_by_itself, is_current, is_gone, is_live, node_name};
-use crate::deciders::restart::hold;
-use crate::deciders::restart_policy::is_settled;
-use crate::deciders::scheduler::{crowding, verdicts};
-use crate::deciders::volumes;
+use crate::reconcile::predicates::{exited_on_its_own, is_current, is_down_or_removed, is_live, node_name};
+use crate::reconcile::restart::start_hold;
+use crate::reconcile::restart_policy::is_finished;
+use crate::reconcile::scheduler::{capacity_conflict, evaluate_filters};
+use crate::reconcile::volumes;
 use crate::store::{Slot, Tables};
 use crate::versions::required;
 
-/// Where `task` stands at `now`.
+/// Explains the state of `task` at `now`.
 #[must_use]
 pub fn task(tables: &Tables, task: &Task, now: Timestamp) -> TaskExplanation {
-    let stand = stand(tables, task, now);
+    let diagnosis = diagnose(tables, task, now);
     TaskExplanation {
         task: task.id,
-        name: name(task),
+        name: task_name(task),
         service: task.service,
         node: task.node,
-        state: task.status.present_state(),
+        state: task.status.effective_state(),
         since: task.status.timestamp,
         desired: task.desired,
-        stage: stand.stage,
-        reason: stand.reason,
-        is_final: stand.is_final,
-        remedy: stand.remedy,
-        until: stand.until,
-        verdicts: stand.verdicts,
-        alike: 0,
+        stage: diagnosis.stage,
+        reason: diagnosis.reason,
+        is_final: diagnosis.is_final,
+        remedy: diagnosis.remedy,
+        until: diagnosis.until,
+        filter_results: diagnosis.filter_results,
+        similar_count: 0,
     }
 }
 
-/// `service.slot`, or `service.node` in a global service, as lists of tasks name them.
-pub(crate) fn name(task: &Task) -> String {
+/// Returns the name used in task lists: `service.slot`, or `service.node` for a global service.
+pub(crate) fn task_name(task: &Task) -> String {
     match (task.slot, task.node) {
         (0, Some(node)) => format!("{}.{node}", task.service_name),
-        _ => format!("{}.{}", task.service_name, task.shown_slot()),
+        _ => format!("{}.{}", task.service_name, task.display_slot()),
     }
 }
 
-/// What is said of a task beyond what it is.
-struct Stand {
+/// The explanatory part of a `TaskExplanation`.
+struct Diagnosis {
     stage: Stage,
     reason: String,
     is_final: bool,
     remedy: String,
     until: Option<Timestamp>,
-    verdicts: Vec<NodeVerdict>,
+    filter_results: Vec<NodeFilterResult>,
 }
 
-impl Stand {
+impl Diagnosis {
     fn new(stage: Stage, reason: impl Into<String>) -> Self {
-        let (is_final, remedy, until, verdicts) = (false, String::new(), None, Vec::new());
-        Self { stage, reason: reason.into(), is_final, remedy, until, verdicts }
+        let (is_final, remedy, until, filter_results) = (false, String::new(), None, Vec::new());
+        Self { stage, reason: reason.into(), is_final, remedy, until, filter_results }
     }
 
     fn with_remedy(self, remedy: impl Into<String>) -> Self {
@@ -66,210 +66,226 @@ impl Stand {
     }
 }
 
-fn stand(tables: &Tables, task: &Task, now: Timestamp) -> Stand {
+fn diagnose(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
     let state = task.status.state;
     if state.is_terminal() {
         return ended(tables, task, now);
     }
-    if let Some(node) = task.node.filter(|node| state >= TaskState::Assigned && is_gone(tables, *node)) {
+    if let Some(node) = task.node.filter(|node| state >= TaskState::Assigned && is_down_or_removed(tables, *node)) {
         return lost(tables, task, node);
     }
     if !is_live(task) {
-        return leaving(tables, task);
+        return stopping(tables, task);
     }
-    if let Some(stand) = withheld(tables, task) {
-        return stand;
+    if let Some(diagnosis) = withheld(tables, task) {
+        return diagnosis;
     }
     match state {
-        TaskState::New => unaddressed(task),
-        TaskState::Pending => unplaced(tables, task),
+        TaskState::New => awaiting_allocation(task),
+        TaskState::Pending => awaiting_placement(tables, task),
         TaskState::Running if !task.status.is_restarting() => running(tables, task),
         _ => held(tables, task, now).unwrap_or_else(|| starting(tables, task)),
     }
 }
 
 /// Explains a task that the dispatcher does not send, because its node was downgraded after the task was placed.
-fn withheld(tables: &Tables, task: &Task) -> Option<Stand> {
+fn withheld(tables: &Tables, task: &Task) -> Option<Diagnosis> {
     let node = tables.node(task.node.filter(|_| task.status.state >= TaskState::Assigned)?)?;
     let required = required::for_task(&task.spec);
     (node.description.format_version < required).then(|| {
         let name = node_name(tables, node.id);
-        Stand::new(Stage::Start, format!("requires format version {required}, which {name} does not support"))
+        Diagnosis::new(Stage::Start, format!("requires format version {required}, which {name} does not support"))
             .with_remedy(format!("upgrade {name}"))
     })
 }
 
-fn unaddressed(task: &Task) -> Stand {
+fn awaiting_allocation(task: &Task) -> Diagnosis {
     match task.status.error.as_str() {
-        "" => Stand::new(Stage::Allocation, "waits for its addresses, which are given in the next pass"),
-        // The allocator says what is short, and after a semicolon or colon what helps.
+        "" => Diagnosis::new(
+            Stage::Allocation,
+            "waiting for its addresses, which will be allocated in the next reconcile pass",
+        ),
+        // Allocator errors give the problem, then a semicolon or colon, then the fix.
         error => match error.rsplit_once("; ").or_else(|| error.rsplit_once(": ")) {
-            Some((reason, remedy)) => Stand::new(Stage::Allocation, reason).with_remedy(remedy),
-            None => Stand::new(Stage::Allocation, error),
+            Some((reason, remedy)) => Diagnosis::new(Stage::Allocation, reason).with_remedy(remedy),
+            None => Diagnosis::new(Stage::Allocation, error),
         },
     }
 }
 
-fn unplaced(tables: &Tables, task: &Task) -> Stand {
-    let found = verdicts(tables, task);
-    if let Some(reason) = &found.refusal
-        && let Some((crowded, remedy)) = crowded(tables, task)
+fn awaiting_placement(tables: &Tables, task: &Task) -> Diagnosis {
+    let found = evaluate_filters(tables, task);
+    if let Some(reason) = &found.rejection
+        && let Some((conflict, remedy)) = blocked_by_old_task(tables, task)
     {
-        let stand = Stand::new(Stage::Placement, format!("{reason}; {crowded}")).with_remedy(remedy);
-        return Stand { verdicts: found.nodes, ..stand };
+        let diagnosis = Diagnosis::new(Stage::Placement, format!("{reason}; {conflict}")).with_remedy(remedy);
+        return Diagnosis { filter_results: found.nodes, ..diagnosis };
     }
-    let reason = match found.refusal {
-        None => "a node can have it: it is placed in the next pass".to_owned(),
+    let reason = match found.rejection {
+        None => "a node fits; the task will be placed in the next reconcile pass".to_owned(),
         Some(reason) if tables.nodes().next().is_some() => reason,
         Some(_) => "there is no node".to_owned(),
     };
-    Stand { verdicts: found.nodes, ..Stand::new(Stage::Placement, reason).with_remedy(found.remedy) }
+    Diagnosis { filter_results: found.nodes, ..Diagnosis::new(Stage::Placement, reason).with_remedy(found.remedy) }
 }
 
-/// That the task which this one is to replace holds what it lacks, and what helps: so it is where new tasks start first.
-fn crowded(tables: &Tables, task: &Task) -> Option<(String, String)> {
-    let of_slot = tables.slot_tasks((task.service, Slot::of(task)));
-    let mut others = of_slot.iter().filter(|other| other.id != task.id && is_live(other));
-    let (holder, lacking) = others.find_map(|other| Some((other, crowding(tables, task, other)?)))?;
+/// Detects a start-first replacement that lacks resources held by the task it replaces. Returns the reason and a
+/// suggested fix.
+fn blocked_by_old_task(tables: &Tables, task: &Task) -> Option<(String, String)> {
+    let slot_tasks = tables.slot_tasks((task.service, Slot::of(task)));
+    let mut others = slot_tasks.iter().filter(|other| other.id != task.id && is_live(other));
+    let (holder, lacking) = others.find_map(|other| Some((other, capacity_conflict(tables, task, other)?)))?;
     let (node, name) = (node_name(tables, holder.node?), &task.service_name);
-    let crowded = format!("task {} on {node} holds enough, but goes on until this one runs", holder.id);
+    let conflict =
+        format!("task {} on {node} holds enough resources, but keeps running until this one runs", holder.id);
     let remedy = format!(
-        "free another {lacking} on {node}, or have the old task stop first: service update --update-order stop-first {name}"
+        "free another {lacking} on {node}, or stop the old task first: service update --update-order stop-first {name}"
     );
-    Some((crowded, remedy))
+    Some((conflict, remedy))
 }
 
-fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Stand> {
+fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
     if task.desired != TaskState::Ready {
         return None;
     }
     let service = tables.service(task.service)?;
-    let hold = hold(tables, service, task, now)?;
-    let grows = hold.stopping.is_empty() && task.spec.restart.delay.is_none() && task.failures > 1;
-    let mut reason = if grows {
-        format!("{} tasks before it ended too soon, so that the delay before a restart grows", task.failures)
+    let hold = start_hold(tables, service, task, now)?;
+    let is_backing_off = hold.stopping.is_empty() && task.spec.restart.delay.is_none() && task.failures > 1;
+    let mut reason = if is_backing_off {
+        format!("backing off: the previous {} tasks exited too soon", task.failures)
     } else if hold.stopping.is_empty() {
-        "waits for the delay before a restart".to_owned()
+        "waiting for the restart delay".to_owned()
     } else {
         let names: Vec<String> = hold.stopping.iter().map(|id| format!("task {id}")).collect();
-        format!("waits until what was before it in its slot has stopped: {}", names.join(", "))
+        format!("waiting for earlier tasks in its slot to stop: {}", names.join(", "))
     };
     let before = tables.slot_tasks((service.id, Slot::of(task))).into_iter().rev().find(|other| other.id != task.id);
     let failed = before.filter(|_| hold.stopping.is_empty()).and_then(|before| failure(before, ""));
     if let Some(failure) = &failed {
-        reason = format!("{reason}; the task before it {failure}");
+        reason = format!("{reason}; the previous task {failure}");
     }
-    // That of one that is held back says what it waits for.
+    // For a held at-most-one task, the error field only repeats what it is waiting for.
     let is_held_back = task.is_at_most_one() && !hold.stopping.is_empty();
     if !task.status.error.is_empty() && !is_held_back {
         reason = format!("{reason}; meanwhile its preparation failed: {}", task.status.error);
     }
     let name = &service.spec.name;
-    let remedy = format!("see why they ended (service logs {name}); to start at once: service update --force {name}");
-    let stand =
-        Stand::new(Stage::Held, reason).with_remedy(if grows || failed.is_some() { remedy } else { String::new() });
-    Some(Stand { until: Some(hold.until), ..stand })
+    let remedy =
+        format!("check why they exited (service logs {name}); to start at once: service update --force {name}");
+    let diagnosis = Diagnosis::new(Stage::Held, reason).with_remedy(if is_backing_off || failed.is_some() {
+        remedy
+    } else {
+        String::new()
+    });
+    Some(Diagnosis { until: Some(hold.until), ..diagnosis })
 }
 
-fn starting(tables: &Tables, task: &Task) -> Stand {
+fn starting(tables: &Tables, task: &Task) -> Diagnosis {
     let node = task.node.map_or_else(String::new, |node| node_name(tables, node));
-    let is_heard = task.node.and_then(|node| tables.node(node)).is_some_and(|it| it.status.state == NodeState::Ready);
-    if let Some(missing) = task.spec.container.payloads.iter().find(|one| tables.payload(one.id).is_none()) {
+    let is_ready = task.node.and_then(|node| tables.node(node)).is_some_and(|it| it.status.state == NodeState::Ready);
+    if let Some(missing) =
+        task.spec.container.secrets_and_configs.iter().find(|reference| tables.secret_or_config(reference.id).is_none())
+    {
         let (kind, name) = (missing.kind, &missing.name);
-        let remedy = format!("update the service to a {kind} that is there: service update --{kind}-rm {name} ...");
-        return Stand::new(Stage::Start, format!("{kind} {name}, which it refers to, is not there"))
+        let remedy = format!("update the service to use an existing {kind}: service update --{kind}-rm {name} ...");
+        return Diagnosis::new(Stage::Start, format!("{kind} {name}, which it refers to, does not exist"))
             .with_remedy(remedy);
     }
-    if let Some((reason, remedy)) = volumes::delay(tables, task) {
-        return Stand::new(Stage::Start, reason).with_remedy(remedy);
+    if let Some((reason, remedy)) = volumes::publish_delay(tables, task) {
+        return Diagnosis::new(Stage::Start, reason).with_remedy(remedy);
     }
     let mut reason = match task.status.state {
-        TaskState::Running => format!("{node} makes it again: its host has restarted"),
-        TaskState::Assigned => format!("was given to {node}, which has not taken it up yet"),
+        TaskState::Running => format!("{node} is recreating it after a host restart"),
+        TaskState::Assigned => format!("assigned to {node}, which has not accepted it yet"),
         TaskState::Accepted | TaskState::Preparing => {
             let progress =
                 task.status.message.strip_prefix("preparing: ").map_or_else(String::new, |it| format!(" ({it})"));
-            format!("{node} prepares it: image {}{progress}, networks, secrets and configs", task.spec.container.image)
+            format!(
+                "{node} is preparing it: image {}{progress}, networks, secrets and configs",
+                task.spec.container.image
+            )
         }
         TaskState::Ready => format!("is prepared on {node} and about to start"),
         _ if task.spec.container.health_check.is_some() => format!("was started on {node} and is not healthy yet"),
-        _ => format!("was started on {node}, and nothing answers on its ports yet"),
+        _ => format!("was started on {node}, but its ports accept no connections yet"),
     };
-    if !is_heard {
-        let remedy = format!("see whether the daemon on {node} runs and reaches the managers");
-        return Stand::new(Stage::Start, format!("{reason}; {node} is not heard of")).with_remedy(remedy);
+    if !is_ready {
+        let remedy = format!("check that the daemon on {node} is running and can reach the managers");
+        return Diagnosis::new(Stage::Start, format!("{reason}; {node} is unreachable")).with_remedy(remedy);
     }
     match task.status.error.as_str() {
-        "" => Stand::new(Stage::Start, reason),
+        "" => Diagnosis::new(Stage::Start, reason),
         error => {
             reason = format!("{reason}; the last attempt failed: {error}");
-            Stand::new(Stage::Start, reason).with_remedy("mend what the error names: the node tries again by itself")
+            Diagnosis::new(Stage::Start, reason)
+                .with_remedy("fix the cause of the error; the node retries automatically")
         }
     }
 }
 
-fn running(tables: &Tables, task: &Task) -> Stand {
+fn running(tables: &Tables, task: &Task) -> Diagnosis {
     let node = task.node.map_or_else(String::new, |node| node_name(tables, node));
     let service = tables.service(task.service);
     let Some(service) = service.filter(|service| !is_current(tables, service, task)) else {
-        return Stand::new(Stage::Running, format!("runs on {node}"));
+        return Diagnosis::new(Stage::Running, format!("running on {node}"));
     };
     let update = service.update_status.as_ref();
-    let text = format!("runs on {node}, by an earlier spec of its service");
+    let text = format!("running on {node} with an earlier service spec");
     match update.map(|update| update.state) {
         Some(UpdateState::Paused | UpdateState::RollbackPaused) => {
             let message = update.map_or("", |update| update.message.as_str());
             let name = &service.spec.name;
-            Stand::new(Stage::Running, format!("{text}: {message}"))
-                .with_remedy(format!("go on with: service update {name}; or back with: service rollback {name}"))
+            Diagnosis::new(Stage::Running, format!("{text}: {message}"))
+                .with_remedy(format!("to resume: service update {name}; to roll back: service rollback {name}"))
         }
-        _ => Stand::new(Stage::Running, format!("{text}: the update has not come to it yet")),
+        _ => Diagnosis::new(Stage::Running, format!("{text}: the update has not reached it yet")),
     }
 }
 
-fn lost(tables: &Tables, task: &Task, node: NodeId) -> Stand {
+fn lost(tables: &Tables, task: &Task, node: NodeId) -> Diagnosis {
     let name = node_name(tables, node);
-    let since = tables.node(node).map(|node| node.status.message.clone()).filter(|message| !message.is_empty());
-    let why = since.map_or_else(String::new, |message| format!(" ({message})"));
-    let next = successor(tables, task).map_or_else(String::new, |id| format!("; task {id} takes its place"));
+    let status_message =
+        tables.node(node).map(|node| node.status.message.clone()).filter(|message| !message.is_empty());
+    let why = status_message.map_or_else(String::new, |message| format!(" ({message})"));
+    let next = replacement(tables, task).map_or_else(String::new, |id| format!("; task {id} replaces it"));
     let remedy = if next.is_empty() { format!("bring {name} back") } else { String::new() };
-    Stand::new(Stage::Lost, format!("{name} is down{why}{next}")).with_remedy(remedy)
+    Diagnosis::new(Stage::Lost, format!("{name} is down{why}{next}")).with_remedy(remedy)
 }
 
-fn leaving(tables: &Tables, task: &Task) -> Stand {
+fn stopping(tables: &Tables, task: &Task) -> Diagnosis {
     if task.status.state < TaskState::Assigned {
-        return Stand::new(Stage::Stopping, "is wanted no more; it had no node");
+        return Diagnosis::new(Stage::Stopping, "shut down before it was assigned to a node");
     }
     let node = task.node.map_or_else(String::new, |node| node_name(tables, node));
-    let drains = if task.status.draining { "; connections to it end first" } else { "" };
-    let next = successor(tables, task).map_or_else(String::new, |id| format!("; task {id} takes its place"));
-    Stand::new(Stage::Stopping, format!("is wanted no more: {node} stops it{drains}{next}"))
+    let drains = if task.status.draining { "; its connections are being drained first" } else { "" };
+    let next = replacement(tables, task).map_or_else(String::new, |id| format!("; task {id} replaces it"));
+    Diagnosis::new(Stage::Stopping, format!("no longer needed: {node} is stopping it{drains}{next}"))
 }
 
-fn ended(tables: &Tables, task: &Task, now: Timestamp) -> Stand {
+fn ended(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
     let status = &task.status;
     let node = task.node.map_or_else(String::new, |node| format!(" on {}", node_name(tables, node)));
     let how = match status.state {
-        TaskState::Complete => format!("ended well{node}"),
-        TaskState::Orphaned => format!("was given up: {}", status.message),
+        TaskState::Complete => format!("completed{node}"),
+        TaskState::Orphaned => format!("was orphaned: {}", status.message),
         _ => failure(task, &node).unwrap_or_else(|| format!("was stopped{node}")),
     };
-    if let Some(next) = successor(tables, task) {
-        return Stand::new(Stage::Ended, format!("{how}; task {next} took its place"));
+    if let Some(next) = replacement(tables, task) {
+        return Diagnosis::new(Stage::Ended, format!("{how}; task {next} replaced it"));
     }
     let Some(service) = tables.service(task.service) else {
-        return Stand::new(Stage::Ended, format!("{how}; its service was removed"));
+        return Diagnosis::new(Stage::Ended, format!("{how}; its service was removed"));
     };
     let tasks = tables.slot_tasks((service.id, Slot::of(task)));
     let is_last = tasks.last().is_some_and(|newest| newest.id == task.id);
-    if !is_last || !ended_by_itself(task) || status.state == TaskState::Complete && service.spec.mode.is_job() {
-        return Stand::new(Stage::Ended, how);
+    if !is_last || !exited_on_its_own(task) || status.state == TaskState::Complete && service.spec.mode.is_job() {
+        return Diagnosis::new(Stage::Ended, how);
     }
-    if !is_settled(service, &tasks) {
-        let waits = hold(tables, service, task, now).filter(|_| task.desired == TaskState::Ready);
-        let when = if waits.is_some() { "after the delay before a restart" } else { "in the next pass" };
-        let stand = Stand::new(Stage::Ended, format!("{how}; a task that takes its place is made {when}"));
-        return Stand { until: waits.map(|hold| hold.until), ..stand };
+    if !is_finished(service, &tasks) {
+        let waits = start_hold(tables, service, task, now).filter(|_| task.desired == TaskState::Ready);
+        let when = if waits.is_some() { "after the restart delay" } else { "in the next reconcile pass" };
+        let diagnosis = Diagnosis::new(Stage::Ended, format!("{how}; a replacement will be created {when}"));
+        return Diagnosis { until: waits.map(|hold| hold.until), ..diagnosis };
     }
     let policy = &task.spec.restart;
     let why = match policy.condition {
@@ -280,32 +296,32 @@ fn ended(tables: &Tables, task: &Task, now: Timestamp) -> Stand {
         _ => format!("all {} restarts that its policy allows are used up", policy.max_attempts),
     };
     let remedy = format!(
-        "see why it ended (service logs {name}), then: service update --force {name}",
+        "check why it exited (service logs {name}), then: service update --force {name}",
         name = service.spec.name
     );
-    let stand = Stand::new(Stage::Ended, format!("{how}; no other takes its place: {why}")).with_remedy(remedy);
-    Stand { is_final: true, ..stand }
+    let diagnosis = Diagnosis::new(Stage::Ended, format!("{how}; it will not be replaced: {why}")).with_remedy(remedy);
+    Diagnosis { is_final: true, ..diagnosis }
 }
 
-/// How a task ended by itself that should not have; `node` is said behind that.
+/// Describes a failed or rejected task. `node` is inserted after the verb.
 fn failure(task: &Task, node: &str) -> Option<String> {
     let how = match task.status.state {
         TaskState::Failed => "failed",
         TaskState::Rejected => "could not start",
         _ => return None,
     };
-    Some(match said(&task.status.error, &task.status.message) {
+    Some(match error_or_message(&task.status.error, &task.status.message) {
         "" => format!("{how}{node}"),
         why => format!("{how}{node}: {why}"),
     })
 }
 
-fn said<'a>(error: &'a str, message: &'a str) -> &'a str {
+fn error_or_message<'a>(error: &'a str, message: &'a str) -> &'a str {
     if error.is_empty() { message } else { error }
 }
 
-/// The task that is wanted in the same place, made after this one.
-fn successor(tables: &Tables, task: &Task) -> Option<TaskId> {
+/// Returns the newer live task in the same slot, if any.
+fn replacement(tables: &Tables, task: &Task) -> Option<TaskId> {
     let tasks = tables.slot_tasks((task.service, Slot::of(task)));
     let newer = |other: &&&Arc<Task>| {
         let is_later = (other.meta.created_at, other.id) > (task.meta.created_at, task.id);

@@ -1,43 +1,45 @@
-//! Requests whose effect is committed, and whose answer waits until every host shows it.
+//! Delays the reply to a committed request until every node has applied its effect.
 //!
-//! Asked after the hosts were told, at every turn; a host that does not acknowledge in time is named in the answer.
+//! Barriers are checked on every iteration, after assignments have been sent. The reply names any node that did not
+//! acknowledge in time.
 
 use shoal_proto::model::{ControlReply, ControlRequest, NodeId, Rollback, ServiceId, Timestamp};
 
-use super::Reign;
+use super::LeaderState;
 use crate::control::find_service;
-use crate::deciders::condition::node_names;
 use crate::limits::BARRIER_MAX;
+use crate::reconcile::predicates::node_names;
 use crate::store::Tables;
 use crate::{Answer, Output, RequestId};
 
-/// An answer that waits for the hosts.
+/// A reply that waits for the nodes' acknowledgements.
 #[derive(Debug)]
 pub(super) struct Barrier {
     id: RequestId,
     service: ServiceId,
-    change: Awaited,
+    change: AwaitedChange,
     deadline: Timestamp,
 }
 
-/// What hosts are to show. An update that replaces tasks waits for them at its own end.
+/// The change that nodes must apply. An update that replaces tasks has no barrier; it waits for the nodes when it
+/// completes.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Awaited {
+pub(super) enum AwaitedChange {
     Removal,
     Ports,
 }
 
-impl Awaited {
-    /// What a request changes in every host's kernel, and of which service.
-    pub(super) fn of(request: &ControlRequest, tables: &Tables) -> Option<(ServiceId, Self)> {
+impl AwaitedChange {
+    /// Returns the service and the data-path change, if the request causes one on every node.
+    pub(super) fn for_request(request: &ControlRequest, tables: &Tables) -> Option<(ServiceId, Self)> {
         match request {
             ControlRequest::RemoveService { reference } => {
                 Some((find_service(tables, reference).ok()?.id, Self::Removal))
             }
             ControlRequest::UpdateService { service, spec, rollback, .. } => {
-                let present = tables.service(*service)?;
-                let next = if *rollback == Rollback::No { spec } else { present.previous_spec.as_ref()? };
-                (present.spec.endpoint != next.endpoint).then_some((*service, Self::Ports))
+                let existing = tables.service(*service)?;
+                let next = if *rollback == Rollback::No { spec } else { existing.previous_spec.as_ref()? };
+                (existing.spec.endpoint != next.endpoint).then_some((*service, Self::Ports))
             }
             _ => None,
         }
@@ -45,37 +47,38 @@ impl Awaited {
 }
 
 impl Barrier {
-    pub(super) fn new(id: RequestId, service: ServiceId, change: Awaited, now: Timestamp) -> Self {
+    pub(super) fn new(id: RequestId, service: ServiceId, change: AwaitedChange, now: Timestamp) -> Self {
         Self { id, service, change, deadline: now + BARRIER_MAX }
     }
 
-    /// `lagging` names the hosts that were not waited for.
-    pub(super) fn answer(self, index: u64, lagging: Option<String>) -> Output {
-        let warning =
-            |done, risk| lagging.map(|names| format!("the service is {done}, but {names} did not say so yet: {risk}"));
+    /// Builds the reply. `lagging` names the nodes that did not acknowledge.
+    pub(super) fn into_reply(self, index: u64, lagging: Option<String>) -> Output {
+        let warning = |done, risk| {
+            lagging.map(|names| format!("the service is {done}, but {names} did not confirm it yet: {risk}"))
+        };
         let reply = match self.change {
-            Awaited::Removal => {
-                let warning = warning("removed", "connections there may still be led to its tasks");
+            AwaitedChange::Removal => {
+                let warning = warning("removed", "connections there may still be routed to its tasks");
                 ControlReply::ServiceRemoved { warnings: Vec::from_iter(warning) }
             }
-            Awaited::Ports => warning("updated", "its ports may still be as before there")
+            AwaitedChange::Ports => warning("updated", "the old ports may still be in effect there")
                 .map_or(ControlReply::Done, |warning| ControlReply::Lagging { warning }),
         };
         Output::Reply { id: self.id, outcome: Ok(Answer::Control(reply)), index }
     }
 }
 
-impl Reign {
-    /// Answers those that every host shows, and those that have waited for long enough.
-    pub(crate) fn barriers(&mut self, tables: &Tables) -> Vec<Output> {
+impl LeaderState {
+    /// Replies for the barriers that every node has acknowledged or that have timed out.
+    pub(crate) fn poll_barriers(&mut self, tables: &Tables) -> Vec<Output> {
         let mut outputs = Vec::new();
         for barrier in std::mem::take(&mut self.barriers) {
             let mut lagging = self.dispatcher.lagging(barrier.service, tables).peekable();
             if lagging.peek().is_none() {
-                outputs.push(barrier.answer(tables.index(), None));
+                outputs.push(barrier.into_reply(tables.index(), None));
             } else if self.now >= barrier.deadline {
                 let lagging: Vec<NodeId> = lagging.collect();
-                outputs.push(barrier.answer(tables.index(), Some(node_names(tables, &lagging))));
+                outputs.push(barrier.into_reply(tables.index(), Some(node_names(tables, &lagging))));
             } else {
                 self.barriers.push(barrier);
             }

@@ -1,33 +1,34 @@
-//! The swarm's time: the leader's clock, and never behind what leaders before it have written.
+//! Swarm time: the leader's clock, but never earlier than the last write of a previous leader.
 //!
-//! Clocks of managers may differ by hours. What waits for a time that stands in the tables waits by the clock of whoever led
-//! then: were the next leader's behind it, nothing would start for hours. So time goes on from the last write, a little
-//! slower than it passes, until the leader's clock has caught up.
+//! Managers' clocks may differ by hours. Deadlines in the store were computed with an earlier leader's clock, so if the
+//! new leader's clock were behind, nothing would start for hours. Swarm time therefore continues from the last write
+//! and runs slightly slow until the leader's clock has caught up.
 
 use shoal_proto::model::Timestamp;
 
-/// What is left out of the time that passes, while it is ahead of the leader's clock: as little as no deadline notices.
-const SLOWER: i64 = 16;
+/// While swarm time is ahead of the leader's clock, it runs slow by one part in this many. That is too little to affect
+/// deadlines.
+const SLEW_DIVISOR: i64 = 16;
 
-/// The time of a reign.
+/// The swarm time during one leader's term.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Clock {
+pub(super) struct SwarmClock {
     now: Timestamp,
-    /// What the leader's clock says.
+    /// The leader's own clock.
     own: Timestamp,
 }
 
-impl Clock {
-    /// `written` is when the tables were written last.
+impl SwarmClock {
+    /// Creates a clock. `written` is the time of the last write to the store.
     pub(super) fn new(own: Timestamp, written: Timestamp) -> Self {
         Self { now: own.max(written), own }
     }
 
-    /// The leader's clock says this now; it never goes back. Answers the swarm's time.
+    /// Takes a reading of the leader's clock, which must not go backwards. Returns the swarm time.
     pub(super) fn set(&mut self, own: Timestamp) -> Timestamp {
         let passed = own.0 - self.own.0;
         self.own = own;
-        self.now = own.max(Timestamp(self.now.0.saturating_add(passed - passed / SLOWER)));
+        self.now = own.max(Timestamp(self.now.0.saturating_add(passed - passed / SLEW_DIVISOR)));
         self.now
     }
 
@@ -35,7 +36,7 @@ impl Clock {
         self.now
     }
 
-    /// How far the swarm's time is ahead of the leader's clock, in nanoseconds.
+    /// Returns how far swarm time is ahead of the leader's clock, in nanoseconds.
     pub(super) fn ahead(&self) -> i64 {
         self.now.0 - self.own.0
     }
@@ -46,11 +47,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn goes_on_from_what_was_written_until_the_clock_is_there() {
-        let mut clock = Clock::new(Timestamp(1_000), Timestamp(1_100));
+    fn continues_from_last_write_until_own_clock_catches_up() {
+        let mut clock = SwarmClock::new(Timestamp(1_000), Timestamp(1_100));
         assert_eq!((clock.now(), clock.ahead()), (Timestamp(1_100), 100));
-        assert_eq!(clock.set(Timestamp(1_800)), Timestamp(1_850), "a little slower than it passes");
+        assert_eq!(clock.set(Timestamp(1_800)), Timestamp(1_850), "swarm time runs slightly slow");
         assert_eq!(clock.set(Timestamp(3_400)), Timestamp(3_400));
-        assert_eq!(Clock::new(Timestamp(1_000), Timestamp(900)).set(Timestamp(1_010)), Timestamp(1_010));
+        assert_eq!(SwarmClock::new(Timestamp(1_000), Timestamp(900)).set(Timestamp(1_010)), Timestamp(1_010));
     }
 }

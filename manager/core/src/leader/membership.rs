@@ -1,32 +1,32 @@
-//! Members come and go: one change at a time, each together with what it means for the node's record.
+//! Adds and removes Raft members one at a time, each in the same entry as the change to the node's record.
 
 use std::collections::VecDeque;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ControlError, ControlErrorKind, ManagerStatus, NodeId, Role};
 
-use super::{Lost, PendingAnswer, Reign};
-use crate::deciders::membership::{self, MembersView, MembershipStep};
-use crate::replica::{MembershipChange, Replica};
+use super::{LeaderState, LeadershipLost, PendingReply};
+use crate::raft::{MembershipChange, RaftNode};
+use crate::reconcile::membership::{self, MembersView, MembershipStep};
 use crate::versions::check_new_manager;
 use crate::{Answer, Member, Output, RequestId};
 
-/// A request to become a member, or to be one no longer.
+/// A queued request to join or leave Raft.
 #[derive(Debug)]
-pub(super) struct MemberWish {
+pub(super) struct PendingConfChange {
     pub(super) id: RequestId,
     node: NodeId,
-    kind: WishKind,
+    kind: ConfChangeKind,
 }
 
 #[derive(Debug)]
-enum WishKind {
+enum ConfChangeKind {
     Join { address: String, format_version: FormatVersion },
     Leave,
 }
 
-impl Reign {
-    /// A manager wants to take part.
+impl LeaderState {
+    /// Queues a manager's request to join Raft.
     pub(crate) fn join(
         &mut self,
         id: RequestId,
@@ -34,52 +34,53 @@ impl Reign {
         address: String,
         format_version: FormatVersion,
     ) -> Option<Output> {
-        self.wish(MemberWish { id, node, kind: WishKind::Join { address, format_version } })
+        self.queue_conf_change(PendingConfChange { id, node, kind: ConfChangeKind::Join { address, format_version } })
     }
 
-    /// A manager is to take part no longer.
+    /// Queues a request to remove a manager from Raft.
     pub(crate) fn leave(&mut self, id: RequestId, node: NodeId) -> Option<Output> {
-        self.wish(MemberWish { id, node, kind: WishKind::Leave })
+        self.queue_conf_change(PendingConfChange { id, node, kind: ConfChangeKind::Leave })
     }
 
-    /// A manager says where it is reached now. Who is none any longer, or again under another number, is passed over.
+    /// Updates a manager's address. It is ignored if the node is no longer a member, or has rejoined with a different
+    /// Raft ID.
     pub(crate) fn member_address(&mut self, member: Member) {
         let Member { raft_id, node, address } = member;
-        let known = self.draft.tables().node(node).and_then(|node| node.manager.as_ref());
+        let known = self.pending_state.tables().node(node).and_then(|node| node.manager.as_ref());
         if known.is_some_and(|known| known.raft_id == raft_id && known.address != address) {
-            self.draft.change_node(node, |node| node.manager = Some(ManagerStatus { raft_id, address }));
+            self.pending_state.change_node(node, |node| node.manager = Some(ManagerStatus { raft_id, address }));
         }
     }
 
-    fn wish(&mut self, wish: MemberWish) -> Option<Output> {
-        let refusal = self.refuse_overload(wish.id, self.draft.tables().index());
-        if refusal.is_none() {
-            self.wishes.push_back(wish);
+    fn queue_conf_change(&mut self, change: PendingConfChange) -> Option<Output> {
+        let rejection = self.reject_if_overloaded(change.id, self.pending_state.tables().index());
+        if rejection.is_none() {
+            self.conf_changes.push_back(change);
         }
-        refusal
+        rejection
     }
 
-    /// Does the next change of membership, if one can be done now.
+    /// Proposes the next membership change, if one is possible now.
     pub(super) fn step_membership(
         &mut self,
-        replica: &mut Replica,
+        raft_node: &mut RaftNode,
         members: &MembersView,
-    ) -> Result<Vec<Output>, Lost> {
+    ) -> Result<Vec<Output>, LeadershipLost> {
         let mut outputs = Vec::new();
-        while replica.accepts_membership() {
-            let Some(wish) = self.wishes.pop_front() else {
-                self.follow_roles(replica, members)?;
+        while raft_node.accepts_membership() {
+            let Some(change) = self.conf_changes.pop_front() else {
+                self.reconcile_roles(raft_node, members)?;
                 break;
             };
-            let (id, node) = (wish.id, wish.node);
-            let granted = match wish.kind {
-                WishKind::Join { address, format_version } => {
-                    self.grant_join(replica, (id, node), address, format_version)?
+            let (id, node) = (change.id, change.node);
+            let granted = match change.kind {
+                ConfChangeKind::Join { address, format_version } => {
+                    self.grant_join(raft_node, (id, node), address, format_version)?
                 }
-                WishKind::Leave => self.grant_leave(replica, (id, node), members)?,
+                ConfChangeKind::Leave => self.grant_leave(raft_node, (id, node), members)?,
             };
             if let Err(error) = granted {
-                outputs.push(Output::Reply { id, outcome: Err(error), index: self.draft.tables().index() });
+                outputs.push(Output::Reply { id, outcome: Err(error), index: self.pending_state.tables().index() });
             }
         }
         Ok(outputs)
@@ -87,52 +88,52 @@ impl Reign {
 
     fn grant_join(
         &mut self,
-        replica: &mut Replica,
+        raft_node: &mut RaftNode,
         (id, node): (RequestId, NodeId),
         address: String,
         format_version: FormatVersion,
-    ) -> Result<Result<(), ControlError>, Lost> {
-        let Some(stored) = self.draft.tables().node(node) else {
+    ) -> Result<Result<(), ControlError>, LeadershipLost> {
+        let Some(stored) = self.pending_state.tables().node(node) else {
             return Ok(Err(ControlError::new(ControlErrorKind::NotFound, format!("node {node} not found"))));
         };
         if stored.spec.role != Role::Manager {
             let text = format!("node {node} is a worker: promote it before it joins the managers");
             return Ok(Err(ControlError::new(ControlErrorKind::FailedPrecondition, text)));
         }
-        if let Err(error) = check_new_manager(self.draft.tables(), stored, format_version) {
+        if let Err(error) = check_new_manager(self.pending_state.tables(), stored, format_version) {
             return Ok(Err(error));
         }
         if let Some(manager) = stored.manager.clone() {
             let raft_id = manager.raft_id;
-            self.draft.change_node(node, |node| node.manager = Some(ManagerStatus { address, ..manager }));
-            self.answer_when_committed(id, PendingAnswer::Joined { raft_id });
-            // When the address is as it was there is nothing to propose, and what is applied is enough.
-            if self.draft.is_clean() {
-                let last = self.draft.index() - 1;
-                let answers = self.pending.remove(&self.draft.index()).unwrap_or_default();
-                self.pending.entry(last).or_default().extend(answers);
+            self.pending_state.change_node(node, |node| node.manager = Some(ManagerStatus { address, ..manager }));
+            self.reply_when_committed(id, PendingReply::Joined { raft_id });
+            // If the address is unchanged there is nothing to propose, so reply once the previous entry is applied.
+            if self.pending_state.is_clean() {
+                let last = self.pending_state.index() - 1;
+                let replies = self.pending.remove(&self.pending_state.index()).unwrap_or_default();
+                self.pending.entry(last).or_default().extend(replies);
             }
-            self.propose(replica)?;
+            self.propose(raft_node)?;
             return Ok(Ok(()));
         }
         let raft_id = self.fresh_raft_id();
-        self.propose(replica)?;
-        self.draft.change_node(node, |node| node.manager = Some(ManagerStatus { raft_id, address }));
-        let index = self.propose_membership(replica, MembershipChange::AddLearner(raft_id))?;
-        self.answer_at(index, id, PendingAnswer::Joined { raft_id });
+        self.propose(raft_node)?;
+        self.pending_state.change_node(node, |node| node.manager = Some(ManagerStatus { raft_id, address }));
+        let index = self.propose_membership(raft_node, MembershipChange::AddLearner(raft_id))?;
+        self.reply_at(index, id, PendingReply::Joined { raft_id });
         Ok(Ok(()))
     }
 
     fn grant_leave(
         &mut self,
-        replica: &mut Replica,
+        raft_node: &mut RaftNode,
         (id, node): (RequestId, NodeId),
         members: &MembersView,
-    ) -> Result<Result<(), ControlError>, Lost> {
-        let manager = self.draft.tables().node(node).and_then(|node| node.manager.clone());
+    ) -> Result<Result<(), ControlError>, LeadershipLost> {
+        let manager = self.pending_state.tables().node(node).and_then(|node| node.manager.clone());
         let Some(manager) = manager else {
-            let last = self.draft.index() - 1;
-            self.answer_at(last, id, PendingAnswer::Ready(Answer::Left));
+            let last = self.pending_state.index() - 1;
+            self.reply_at(last, id, PendingReply::Ready(Answer::Left));
             return Ok(Ok(()));
         };
         if let Err(error) = members.can_remove(manager.raft_id) {
@@ -140,46 +141,51 @@ impl Reign {
             return Ok(Err(ControlError::new(ControlErrorKind::FailedPrecondition, text)));
         }
         if manager.raft_id == members.own {
-            // The next leader removes this one: the request is to be made again there.
-            self.wishes.push_front(MemberWish { id, node, kind: WishKind::Leave });
-            if let Some(successor) = members.successor() {
-                replica.transfer_to(successor);
+            // The leader cannot remove itself. Transfer leadership, and let the caller retry at the next leader.
+            self.conf_changes.push_front(PendingConfChange { id, node, kind: ConfChangeKind::Leave });
+            if let Some(target) = members.transfer_target() {
+                raft_node.transfer_to(target);
             }
-            return Err(Lost);
+            return Err(LeadershipLost);
         }
-        let index = self.remove_member(replica, manager.raft_id, Some(node))?;
-        self.answer_at(index, id, PendingAnswer::Ready(Answer::Left));
+        let index = self.remove_member(raft_node, manager.raft_id, Some(node))?;
+        self.reply_at(index, id, PendingReply::Ready(Answer::Left));
         Ok(Ok(()))
     }
 
-    fn follow_roles(&mut self, replica: &mut Replica, members: &MembersView) -> Result<(), Lost> {
-        match membership::decide(self.draft.tables(), members) {
+    fn reconcile_roles(&mut self, raft_node: &mut RaftNode, members: &MembersView) -> Result<(), LeadershipLost> {
+        match membership::decide(self.pending_state.tables(), members) {
             None => Ok(()),
             Some(MembershipStep::Promote(raft_id)) => {
-                self.propose(replica)?;
-                self.propose_membership(replica, MembershipChange::AddVoter(raft_id)).map(drop)
+                self.propose(raft_node)?;
+                self.propose_membership(raft_node, MembershipChange::AddVoter(raft_id)).map(drop)
             }
-            Some(MembershipStep::Remove { raft_id, node }) => self.remove_member(replica, raft_id, node).map(drop),
-            // Who asked for it hears that it is decided, before there is another leader.
+            Some(MembershipStep::Remove { raft_id, node }) => self.remove_member(raft_node, raft_id, node).map(drop),
+            // Send the pending replies, including the one for this demotion, before leadership moves.
             Some(MembershipStep::Transfer(_)) if !self.pending.is_empty() => Ok(()),
             Some(MembershipStep::Transfer(raft_id)) => {
-                replica.transfer_to(raft_id);
+                raft_node.transfer_to(raft_id);
                 Ok(())
             }
         }
     }
 
-    fn remove_member(&mut self, replica: &mut Replica, raft_id: u64, node: Option<NodeId>) -> Result<u64, Lost> {
-        self.propose(replica)?;
+    fn remove_member(
+        &mut self,
+        raft_node: &mut RaftNode,
+        raft_id: u64,
+        node: Option<NodeId>,
+    ) -> Result<u64, LeadershipLost> {
+        self.propose(raft_node)?;
         if let Some(node) = node {
-            self.draft.change_node(node, |node| node.manager = None);
+            self.pending_state.change_node(node, |node| node.manager = None);
         }
-        self.propose_membership(replica, MembershipChange::Remove(raft_id))
+        self.propose_membership(raft_node, MembershipChange::Remove(raft_id))
     }
 
-    /// Random, so that none is used twice even after its node is forgotten.
+    /// Returns a random Raft ID, so that none is reused even after its node has been removed.
     fn fresh_raft_id(&mut self) -> u64 {
-        let taken: VecDeque<u64> = self.draft.tables().members().iter().map(|member| member.raft_id).collect();
+        let taken: VecDeque<u64> = self.pending_state.tables().members().iter().map(|member| member.raft_id).collect();
         loop {
             let id = self.random.next() >> 1;
             if id != 0 && !taken.contains(&id) {

@@ -1,24 +1,24 @@
-//! The way of decisions into the log, and back as committed.
+//! Proposes the leader's changes to the Raft log, and handles their commit.
 
 use shoal_proto::codec;
 
 use super::barrier::Barrier;
-use super::{Lost, PendingAnswer, Reign};
+use super::{LeaderState, LeadershipLost, PendingReply};
 use crate::limits::BATCH_WEIGHT;
 use crate::output::{Change, Difference};
-use crate::replica::{Committed, MembershipChange, Replica};
-use crate::store::{Sealed, Tables};
+use crate::raft::{Committed, MembershipChange, RaftNode};
+use crate::store::{PreparedCommand, Tables};
 use crate::versions::check_managers;
 use crate::{Answer, Output, RequestId, RestoreError};
 
-/// A proposal under way.
+/// A proposal that has not been committed yet.
 #[derive(Debug)]
 pub(super) struct Inflight {
     index: u64,
     changes: Vec<Change>,
 }
 
-/// What an entry that is not applied yet will do to the tables.
+/// Applies a log entry that is not yet applied to a copy of the store.
 pub(super) fn apply_entry(tables: &mut Tables, entry: &Committed) -> Result<(), RestoreError> {
     match entry.decode()? {
         Some(command) => drop(tables.apply(entry.index, command)),
@@ -27,100 +27,106 @@ pub(super) fn apply_entry(tables: &mut Tables, entry: &Committed) -> Result<(), 
     Ok(())
 }
 
-impl Reign {
-    /// Closes the open command once it is as large as an entry should be, however much came at once.
-    pub(crate) fn close_if_large(&mut self) {
-        if self.draft.weight() >= BATCH_WEIGHT {
-            self.close();
+impl LeaderState {
+    /// Prepares the open command once it reaches the target entry size, however many inputs arrived at once.
+    pub(crate) fn prepare_if_large(&mut self) {
+        if self.pending_state.weight() >= BATCH_WEIGHT {
+            self.prepare_command();
         }
     }
 
-    fn close(&mut self) {
-        let index = self.draft.index();
-        self.closed.extend(self.draft.seal().map(|sealed| (index, sealed)));
+    fn prepare_command(&mut self) {
+        let index = self.pending_state.index();
+        self.prepared.extend(self.pending_state.prepare().map(|prepared| (index, prepared)));
     }
 
-    /// Puts all that was written into the log.
-    pub(super) fn propose(&mut self, replica: &mut Replica) -> Result<(), Lost> {
-        self.close();
-        while let Some((index, sealed)) = self.closed.pop_front() {
-            let bytes = self.encode(&sealed)?;
-            let found = replica.propose(bytes).ok_or(Lost)?;
+    /// Proposes all pending writes.
+    pub(super) fn propose(&mut self, raft_node: &mut RaftNode) -> Result<(), LeadershipLost> {
+        self.prepare_command();
+        while let Some((index, prepared)) = self.prepared.pop_front() {
+            let bytes = self.encode(&prepared)?;
+            let found = raft_node.propose(bytes).ok_or(LeadershipLost)?;
             if found != index {
-                return Err(Lost);
+                return Err(LeadershipLost);
             }
-            self.inflight.push_back(Inflight { index, changes: sealed.changes });
+            self.inflight.push_back(Inflight { index, changes: prepared.changes });
         }
         Ok(())
     }
 
-    /// Puts a change of membership into the log, with what the draft holds beside it.
-    pub(super) fn propose_membership(&mut self, replica: &mut Replica, change: MembershipChange) -> Result<u64, Lost> {
-        assert!(self.closed.is_empty(), "what was written before comes before it");
-        let index = self.draft.index();
-        let sealed = self.draft.seal();
-        let command = match &sealed {
-            Some(sealed) => self.encode(sealed)?,
+    /// Proposes a membership change together with the pending writes.
+    pub(super) fn propose_membership(
+        &mut self,
+        raft_node: &mut RaftNode,
+        change: MembershipChange,
+    ) -> Result<u64, LeadershipLost> {
+        assert!(self.prepared.is_empty(), "earlier writes must be proposed first");
+        let index = self.pending_state.index();
+        let prepared = self.pending_state.prepare();
+        let command = match &prepared {
+            Some(prepared) => self.encode(prepared)?,
             None => Vec::new(),
         };
-        let found = replica.propose_membership(change, command).ok_or(Lost)?;
+        let found = raft_node.propose_membership(change, command).ok_or(LeadershipLost)?;
         if found != index {
-            return Err(Lost);
+            return Err(LeadershipLost);
         }
-        if sealed.is_none() {
-            self.draft.skip_to(index + 1);
+        if prepared.is_none() {
+            self.pending_state.skip_to(index + 1);
         }
-        self.inflight.push_back(Inflight { index, changes: sealed.map(|sealed| sealed.changes).unwrap_or_default() });
+        self.inflight
+            .push_back(Inflight { index, changes: prepared.map(|prepared| prepared.changes).unwrap_or_default() });
         Ok(index)
     }
 
     /// Encodes a command for the log, unless a manager is too old to read it. Requests are checked at admission, so this
     /// fails only if a reconciler writes something new without checking first. The leader then discards its pending writes.
-    fn encode(&self, sealed: &Sealed) -> Result<Vec<u8>, Lost> {
-        for change in &sealed.changes {
+    fn encode(&self, prepared: &PreparedCommand) -> Result<Vec<u8>, LeadershipLost> {
+        for change in &prepared.changes {
             if let Change::Cluster(Difference { before: Some(before), after: Some(after) }) = change {
-                check_managers(self.draft.tables(), before.format_version, after.format_version).map_err(|_| Lost)?;
+                check_managers(self.pending_state.tables(), before.format_version, after.format_version)
+                    .map_err(|_| LeadershipLost)?;
             }
         }
-        codec::encode(&sealed.command).map_err(|_| Lost)
+        codec::encode(&prepared.command).map_err(|_| LeadershipLost)
     }
 
-    /// What the entry changes, when it is one of this reign.
+    /// Returns the changes of a committed entry if this leader proposed it in this term.
     pub(crate) fn committed(&mut self, index: u64, term: u64) -> Option<Vec<Change>> {
         let own = term == self.term && self.inflight.front().is_some_and(|first| first.index == index);
         if own { self.inflight.pop_front().map(|first| first.changes) } else { None }
     }
 
-    /// An answer that waits for what the draft holds now.
-    pub(super) fn answer_when_committed(&mut self, id: RequestId, answer: PendingAnswer) {
-        self.answer_at(self.draft.index(), id, answer);
+    /// Queues a reply until the current pending writes are committed.
+    pub(super) fn reply_when_committed(&mut self, id: RequestId, answer: PendingReply) {
+        self.reply_at(self.pending_state.index(), id, answer);
     }
 
-    pub(super) fn answer_at(&mut self, index: u64, id: RequestId, answer: PendingAnswer) {
+    pub(super) fn reply_at(&mut self, index: u64, id: RequestId, answer: PendingReply) {
         self.pending.entry(index).or_default().push((id, answer));
     }
 
-    /// How many requests wait.
+    /// Returns the number of requests awaiting a reply.
     pub(super) fn pending_count(&self) -> usize {
         self.pending.values().map(Vec::len).sum::<usize>()
-            + self.wishes.len()
+            + self.conf_changes.len()
             + self.barriers.len()
             + self.verifications.len()
-            + self.looks.len()
-            + self.majority.requests().count()
+            + self.dry_runs.len()
+            + self.read_index.requests().count()
     }
 
-    /// Answers all that waited for entries up to the tables'.
-    pub(crate) fn answers(&mut self, tables: &Tables) -> Vec<Output> {
+    /// Returns the replies for all entries up to the store's index.
+    pub(crate) fn take_committed_replies(&mut self, tables: &Tables) -> Vec<Output> {
         let index = tables.index();
         let rest = self.pending.split_off(&(index + 1));
         let due = std::mem::replace(&mut self.pending, rest);
         let mut outputs = Vec::new();
         for (id, answer) in due.into_values().flatten() {
             let answer = match answer {
-                PendingAnswer::Ready(answer) => answer,
-                PendingAnswer::Joined { raft_id } => Answer::Joined { raft_id, members: tables.members() },
-                PendingAnswer::Shown { service, change } => {
+                PendingReply::Ready(answer) => answer,
+                PendingReply::Joined { raft_id } => Answer::Joined { raft_id, members: tables.members() },
+                PendingReply::AfterBarrier { service, change } => {
                     self.barriers.push(Barrier::new(id, service, change, self.now));
                     continue;
                 }

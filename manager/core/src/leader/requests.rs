@@ -1,22 +1,22 @@
-//! Requests to a leader: of the doors, the certificate authority, and other managers.
+//! Handles requests to the leader from the control API, the CA and other managers.
 
 use shoal_proto::model::{
     Availability, ControlError, ControlErrorKind, ControlRequest, Meta, Node, NodeDescription, NodeId, NodeSpec,
     NodeState, NodeStatus, Role,
 };
 
-use super::barrier::Awaited;
-use super::majority::Owed;
-use super::{PendingAnswer, Reign};
+use super::barrier::AwaitedChange;
+use super::read_index::PendingRead;
+use super::{LeaderState, PendingReply};
 use crate::control::{self, is_read};
-use crate::deciders::liveness::grace;
-use crate::deciders::membership::MembersView;
 use crate::limits::REQUESTS_PENDING;
+use crate::reconcile::liveness::heartbeat_timeout;
+use crate::reconcile::membership::MembersView;
 use crate::store::Tables;
 use crate::{Answer, Output, RequestId};
 
-impl Reign {
-    /// A door asks. `tables` are the committed ones.
+impl LeaderState {
+    /// Handles a control API request. `tables` is the committed state.
     pub(crate) fn request(
         &mut self,
         (id, request): (RequestId, ControlRequest),
@@ -24,16 +24,16 @@ impl Reign {
         members: &MembersView,
     ) -> Option<Output> {
         let index = tables.index();
-        if let Some(refusal) = self.refuse_overload(id, index) {
-            return Some(refusal);
+        if let Some(rejection) = self.reject_if_overloaded(id, index) {
+            return Some(rejection);
         }
-        self.pace.asked(self.now);
+        self.throttle.on_request(self.now);
         if is_read(&request) {
-            self.majority.answer(id, Owed::Read(request));
+            self.read_index.queue_reply(id, PendingRead::Read(request));
             return None;
         }
-        if let Some(begun) = self.look_ahead(id, &request, members) {
-            return begun.err().map(|refusal| Output::Reply { id, outcome: Err(refusal), index });
+        if let Some(started) = self.start_dry_run(id, &request, members) {
+            return started.err().map(|rejection| Output::Reply { id, outcome: Err(rejection), index });
         }
         match &request {
             ControlRequest::VerifyNetworks => {
@@ -49,11 +49,11 @@ impl Reign {
             },
             _ => {}
         }
-        let awaited = Awaited::of(&request, self.draft.tables());
-        match control::write(&mut self.draft, &mut self.random, members, request) {
+        let awaited = AwaitedChange::for_request(&request, self.pending_state.tables());
+        match control::write(&mut self.pending_state, &mut self.random, members, request) {
             Ok(reply) => {
-                if let Some((service, change)) = awaited.filter(|_| !self.draft.is_clean()) {
-                    self.answer_when_committed(id, PendingAnswer::Shown { service, change });
+                if let Some((service, change)) = awaited.filter(|_| !self.pending_state.is_clean()) {
+                    self.reply_when_committed(id, PendingReply::AfterBarrier { service, change });
                     return None;
                 }
                 self.reply(id, Answer::Control(reply), index);
@@ -63,7 +63,7 @@ impl Reign {
         }
     }
 
-    /// The certificate authority admits a node.
+    /// Creates the record of a node that the CA admits.
     pub(crate) fn admit_node(
         &mut self,
         id: RequestId,
@@ -71,42 +71,43 @@ impl Reign {
         tables: &Tables,
     ) {
         let index = tables.index();
-        if let Some(known) = self.draft.tables().node(node) {
+        if let Some(known) = self.pending_state.tables().node(node) {
             let answer = Answer::Admitted { node, role: known.spec.role };
             return self.reply(id, answer, index);
         }
-        self.silences.expect(node, grace(tables.cluster().map(AsRef::as_ref)));
-        self.draft.put_node(new_node(node, role, availability, self.now));
+        self.heartbeats.expect(node, heartbeat_timeout(tables.cluster().map(AsRef::as_ref)));
+        self.pending_state.put_node(new_node(node, role, availability, self.now));
         self.reply(id, Answer::Admitted { node, role }, index);
     }
 
-    /// The node's certificate says so now.
+    /// Records the role in a node's new certificate.
     pub(crate) fn certificate_role(&mut self, node: NodeId, role: Role) {
-        self.draft.change_node(node, |node| node.role = role);
+        self.pending_state.change_node(node, |node| node.role = role);
     }
 
-    /// Once what the draft holds is committed. When nothing is under way there, this manager must lead still: see
-    /// [`super::majority`].
+    /// Replies once the pending writes are committed. If there are none, waits for a quorum to confirm leadership: see
+    /// [`super::read_index`].
     fn reply(&mut self, id: RequestId, answer: Answer, index: u64) {
-        let at = if self.draft.is_clean() { self.draft.index() - 1 } else { self.draft.index() };
-        // Entries of former leaders, too, may be in the draft and not committed yet.
+        let at =
+            if self.pending_state.is_clean() { self.pending_state.index() - 1 } else { self.pending_state.index() };
+        // The pending state may also contain uncommitted entries from previous leaders.
         if at <= index {
-            self.majority.answer(id, Owed::Ready(answer));
+            self.read_index.queue_reply(id, PendingRead::Ready(answer));
         } else {
-            self.answer_at(at, id, PendingAnswer::Ready(answer));
+            self.reply_at(at, id, PendingReply::Ready(answer));
         }
     }
 
-    pub(super) fn refuse_overload(&self, id: RequestId, index: u64) -> Option<Output> {
+    pub(super) fn reject_if_overloaded(&self, id: RequestId, index: u64) -> Option<Output> {
         let overloaded = self.pending_count() >= REQUESTS_PENDING;
         overloaded.then(|| {
-            let text = "the leader has too many requests under way: try again in a moment";
+            let text = "the leader has too many requests in progress: try again in a moment";
             Output::Reply { id, outcome: Err(ControlError::new(ControlErrorKind::Unavailable, text)), index }
         })
     }
 }
 
-/// A node that was admitted and not heard of yet.
+/// Creates the record of a node that has been admitted but has not connected yet.
 pub(crate) fn new_node(id: NodeId, role: Role, availability: Availability, now: shoal_proto::model::Timestamp) -> Node {
     Node {
         id,
@@ -120,11 +121,11 @@ pub(crate) fn new_node(id: NodeId, role: Role, availability: Availability, now: 
             address: String::new(),
             since: now,
             leased_until: shoal_proto::model::Timestamp::default(),
-            shortage: Default::default(),
+            pressure: Default::default(),
         },
         manager: None,
         data_path_address: String::new(),
         ingress_address: None,
-        guests: Default::default(),
+        attachments: Default::default(),
     }
 }

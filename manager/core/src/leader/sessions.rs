@@ -1,19 +1,20 @@
-//! Workers' streams: who is there, and what they report.
+//! Handles worker sessions and the reports that arrive on them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use shoal_proto::model::{
-    Guest, GuestId, GuestPlace, GuestWish, NodeDescription, NodeId, NodeState, PathFaults, PublicationState,
-    ReleasedVolumes, Revision, Shortage, Task, TaskReport, TaskState, TaskStatus, Timestamp,
+    AttachmentAllocation, AttachmentId, AttachmentSpec, NodeDescription, NodeId, NodePressure, NodeState, PathFaults,
+    PublicationState, ReleasedVolumes, Revision, StandaloneAttachment, Task, TaskReport, TaskState, TaskStatus,
+    Timestamp,
 };
 
-use super::{Reign, claims};
-use crate::deciders::liveness::grace;
-use crate::deciders::suspicion;
+use super::{LeaderState, sanitize};
+use crate::reconcile::failure_detector;
+use crate::reconcile::liveness::heartbeat_timeout;
 use crate::{CloseReason, Output, SessionId};
 
-/// What a worker says when it opens its stream.
+/// The data that a worker sends when it opens a session.
 pub(crate) struct Hello {
     pub(crate) node: NodeId,
     pub(crate) session: SessionId,
@@ -22,21 +23,21 @@ pub(crate) struct Hello {
     pub(crate) data_path_address: Option<IpAddr>,
 }
 
-impl Reign {
-    /// A worker has opened its stream.
+impl LeaderState {
+    /// Handles a new worker session.
     pub(crate) fn session_opened(&mut self, hello: Hello) -> Option<Output> {
         let Hello { node, session, description, observed_address, data_path_address } = hello;
-        if self.draft.tables().node(node).is_none() {
+        if self.pending_state.tables().node(node).is_none() {
             return Some(Output::CloseSession { node, session, reason: CloseReason::UnknownNode });
         }
-        self.silences.came(node, grace(self.draft.tables().cluster().map(AsRef::as_ref)));
-        // It says anew whom it can't reach, and nothing when that is nobody. So it is with its clock.
-        self.complaints.remove(node);
-        self.clocks.remove(node);
-        self.suspect();
+        self.heartbeats.on_connect(node, heartbeat_timeout(self.pending_state.tables().cluster().map(AsRef::as_ref)));
+        // The worker reports its faults and clock offset again in the new session, and sends nothing if there are none.
+        self.fault_reports.remove(node);
+        self.clock_offsets.remove(node);
+        self.update_suspects();
         let (now, format_version) = (self.now, description.format_version);
-        self.draft.change_node(node, |node| {
-            node.description = claims::description(*description);
+        self.pending_state.change_node(node, |node| {
+            node.description = sanitize::description(*description);
             if node.status.state != NodeState::Ready {
                 node.status.since = now;
             }
@@ -48,67 +49,67 @@ impl Reign {
         self.dispatcher.open(node, session, format_version)
     }
 
-    /// A worker is alive.
+    /// Handles a heartbeat. Returns an output that closes the session if it is not the node's current one.
     pub(crate) fn heartbeat(&mut self, node: NodeId, session: SessionId) -> Option<Output> {
         if !self.dispatcher.is_open(node, session) {
             return Some(Output::CloseSession { node, session, reason: CloseReason::UnknownSession });
         }
-        self.heard(node);
+        self.record_heartbeat(node);
         None
     }
 
-    /// A worker's kernel shows a set.
+    /// Records that a worker has applied a revision in its kernel.
     pub(crate) fn applied(&mut self, node: NodeId, session: SessionId, revision: Revision) -> Option<Output> {
-        let refusal = self.heartbeat(node, session);
-        if refusal.is_none() {
+        let rejection = self.heartbeat(node, session);
+        if rejection.is_none() {
             self.dispatcher.applied(node, revision);
         }
-        refusal
+        rejection
     }
 
-    /// A worker tells of its tasks.
+    /// Handles task status reports.
     pub(crate) fn reports(&mut self, node: NodeId, session: SessionId, reports: Vec<TaskReport>) -> Option<Output> {
-        let refusal = self.heartbeat(node, session);
-        if refusal.is_none() {
+        let rejection = self.heartbeat(node, session);
+        if rejection.is_none() {
             for report in reports {
                 self.report(node, report);
-                self.close_if_large();
+                self.prepare_if_large();
             }
         }
-        refusal
+        rejection
     }
 
-    /// What is wrong with the ways from a worker to others.
+    /// Handles a worker's report of data-path faults.
     pub(crate) fn path_faults(&mut self, node: NodeId, session: SessionId, faults: PathFaults) -> Option<Output> {
-        let refusal = self.heartbeat(node, session);
-        if refusal.is_none() {
-            let faults = claims::faults(faults, self.draft.tables());
-            self.complaints.set(node, faults, self.now);
-            self.suspect();
+        let rejection = self.heartbeat(node, session);
+        if rejection.is_none() {
+            let faults = sanitize::faults(faults, self.pending_state.tables());
+            self.fault_reports.set(node, faults, self.now);
+            self.update_suspects();
         }
-        refusal
+        rejection
     }
 
-    /// What a worker's host is short of.
-    pub(crate) fn shortage(&mut self, node: NodeId, session: SessionId, shortage: Shortage) -> Option<Output> {
-        let refusal = self.heartbeat(node, session);
-        let known = self.draft.tables().node(node).map(|node| node.status.shortage);
-        if refusal.is_none() && known != Some(shortage) {
-            self.draft.change_node(node, |node| node.status.shortage = shortage);
+    /// Handles a worker's report of resource pressure.
+    pub(crate) fn shortage(&mut self, node: NodeId, session: SessionId, pressure: NodePressure) -> Option<Output> {
+        let rejection = self.heartbeat(node, session);
+        let known = self.pending_state.tables().node(node).map(|node| node.status.pressure);
+        if rejection.is_none() && known != Some(pressure) {
+            self.pending_state.change_node(node, |node| node.status.pressure = pressure);
         }
-        refusal
+        rejection
     }
 
-    /// A worker has unmounted cluster volumes: they may be detached.
+    /// Records that a worker has unmounted cluster volumes, so that they can be detached.
     pub(crate) fn volumes_released(
         &mut self,
         node: NodeId,
         session: SessionId,
         volumes: ReleasedVolumes,
     ) -> Option<Output> {
-        let refusal = self.heartbeat(node, session);
-        for (id, since) in volumes.into_iter().filter(|_| refusal.is_none()) {
-            self.draft.change_volume(id, |volume| {
+        let rejection = self.heartbeat(node, session);
+        for (id, since) in volumes.into_iter().filter(|_| rejection.is_none()) {
+            self.pending_state.change_volume(id, |volume| {
                 if let Some(publication) = volume.publications.get_mut(&node)
                     && (publication.state, publication.since) == (PublicationState::PendingNodeUnpublish, since)
                 {
@@ -116,88 +117,89 @@ impl Reign {
                 }
             });
         }
-        refusal
+        rejection
     }
 
-    /// How far a worker's clock is ahead of this manager's.
+    /// Records how far a worker's clock is ahead of this manager's.
     pub(crate) fn clock(&mut self, node: NodeId, session: SessionId, ahead_ms: i64) -> Option<Output> {
-        let refusal = self.heartbeat(node, session);
-        if refusal.is_none() {
-            self.clocks.set(node, ahead_ms);
+        let rejection = self.heartbeat(node, session);
+        if rejection.is_none() {
+            self.clock_offsets.set(node, ahead_ms);
             self.dirty.liveness = true;
         }
-        refusal
+        rejection
     }
 
-    /// A worker tells which containers of persons should be on networks of the swarm: all of them.
-    pub(crate) fn guests(
+    /// Replaces a node's standalone attachments with the complete set that its worker requests.
+    pub(crate) fn set_attachments(
         &mut self,
         node: NodeId,
         session: SessionId,
-        wishes: BTreeMap<GuestId, GuestWish>,
+        requests: BTreeMap<AttachmentId, AttachmentSpec>,
     ) -> Option<Output> {
-        let refusal = self.heartbeat(node, session);
-        if refusal.is_none() {
-            self.draft.change_node(node, |node| {
-                let mut known = std::mem::take(&mut node.guests);
-                let wishes = claims::guests(wishes);
-                node.guests = wishes.map(|(id, wish)| (id, guest(known.remove(&id), wish))).collect();
+        let rejection = self.heartbeat(node, session);
+        if rejection.is_none() {
+            self.pending_state.change_node(node, |node| {
+                let mut known = std::mem::take(&mut node.attachments);
+                let requests = sanitize::attachments(requests);
+                node.attachments =
+                    requests.map(|(id, request)| (id, updated_attachment(known.remove(&id), request))).collect();
             });
         }
-        refusal
+        rejection
     }
 
-    /// A worker's stream has ended.
+    /// Handles the end of a worker's stream.
     pub(crate) fn session_closed(&mut self, node: NodeId, session: SessionId) {
         if self.dispatcher.is_open(node, session) {
             self.dispatcher.ended(node, session);
-            self.complaints.remove(node);
-            self.clocks.remove(node);
-            self.suspect();
+            self.fault_reports.remove(node);
+            self.clock_offsets.remove(node);
+            self.update_suspects();
         }
     }
 
-    /// Takes the hosts that too many others can't reach out of balancing, and puts back those that answer.
-    pub(super) fn suspect(&mut self) {
-        let suspects = suspicion::decide(self.draft.tables(), &self.complaints.silent());
-        self.dispatcher.suspect(suspects, self.draft.tables());
+    /// Removes nodes that too many peers cannot reach from load balancing, and restores those that respond again.
+    pub(super) fn update_suspects(&mut self) {
+        let suspects = failure_detector::decide(self.pending_state.tables(), &self.fault_reports.unreachable_peers());
+        self.dispatcher.set_suspects(suspects, self.pending_state.tables());
     }
 
     fn report(&mut self, node: NodeId, mut report: TaskReport) {
-        let Some(task) = self.draft.tables().task(report.task) else { return };
-        claims::bound_status(&mut report.status, task);
-        if task.status.state == TaskState::Running && is_on_its_way(report.status.state) {
+        let Some(task) = self.pending_state.tables().task(report.task) else { return };
+        sanitize::bound_status(&mut report.status, task);
+        if task.status.state == TaskState::Running && is_starting(report.status.state) {
             report.status = restarting(report.status);
         }
-        // A worker speaks for its own tasks only, and no observed state sinks.
-        if task.node != Some(node) || !is_news(task, &report.status) {
+        // A worker may report only its own tasks, and the observed state never goes backwards.
+        if task.node != Some(node) || !is_status_update(task, &report.status) {
             return;
         }
         let timestamp = timestamp(task, &report.status, self.now);
         let ran_from = task.status.running_since().filter(|_| report.status.state.is_terminal());
-        // A worker that has restarted no longer knows.
+        // A restarted worker does not know that the task was healthy before.
         let was_healthy = task.status.was_healthy || report.status.was_healthy;
         let status = TaskStatus { timestamp, ran_from, was_healthy, ..report.status };
-        self.draft.change_task(report.task, |task| task.status = status);
+        self.pending_state.change_task(report.task, |task| task.status = status);
     }
 
-    fn heard(&mut self, node: NodeId) {
-        let cluster = self.draft.tables().cluster().map(AsRef::as_ref);
-        self.silences.heard(node, grace(cluster));
+    fn record_heartbeat(&mut self, node: NodeId) {
+        let cluster = self.pending_state.tables().cluster().map(AsRef::as_ref);
+        self.heartbeats.on_heartbeat(node, heartbeat_timeout(cluster));
     }
 }
 
-/// Keeps its address as long as that is what it wishes for.
-fn guest(known: Option<Guest>, wish: GuestWish) -> Guest {
-    let stays = |known: &Guest| {
+/// Updates an attachment, keeping its address if that still satisfies the request.
+fn updated_attachment(known: Option<StandaloneAttachment>, request: AttachmentSpec) -> StandaloneAttachment {
+    let stays = |known: &StandaloneAttachment| {
         let address = known.address().map(|address| address.address);
-        known.wish.network == wish.network && (wish.address.is_none() || wish.address == address)
+        known.spec.network == request.network && (request.address.is_none() || request.address == address)
     };
-    let place = known.filter(stays).map_or(GuestPlace::Awaited, |known| known.place);
-    Guest { wish, place }
+    let allocation = known.filter(stays).map_or(AttachmentAllocation::Pending, |known| known.allocation);
+    StandaloneAttachment { spec: request, allocation }
 }
 
-fn is_news(task: &Task, status: &TaskStatus) -> bool {
+fn is_status_update(task: &Task, status: &TaskStatus) -> bool {
     let known = &task.status;
     if known.state.is_terminal() || status.state <= TaskState::Assigned {
         return false;
@@ -206,19 +208,19 @@ fn is_news(task: &Task, status: &TaskStatus) -> bool {
     status.state > known.state || (status.state == known.state && !same)
 }
 
-fn is_on_its_way(state: TaskState) -> bool {
+fn is_starting(state: TaskState) -> bool {
     (TaskState::Accepted..TaskState::Running).contains(&state)
 }
 
-/// How a task stands that ran, when its worker is on the way to that again. Whatever comes of it, clients have nobody there
-/// until it runs.
-fn restarting(told: TaskStatus) -> TaskStatus {
+/// Returns the status of a running task that its worker is starting again. It is marked as draining so that it gets no
+/// traffic until it runs.
+fn restarting(reported: TaskStatus) -> TaskStatus {
     let message = "starting again: its host has restarted".to_owned();
-    TaskStatus { state: TaskState::Running, draining: true, pid: None, message, ..told }
+    TaskStatus { state: TaskState::Running, draining: true, pid: None, message, ..reported }
 }
 
-/// When the task came into its state: the worker's word, within what this manager's clock allows. Clocks of workers may
-/// be wrong, and restarts and updates are reckoned from here.
+/// Returns when the task entered its state: the worker's timestamp if it is plausible, otherwise `now`. Workers' clocks
+/// may be wrong, and restart and update delays are measured from this time.
 fn timestamp(task: &Task, status: &TaskStatus, now: Timestamp) -> Timestamp {
     let known = &task.status;
     if status.state == known.state && status.is_restarting() == known.is_restarting() {

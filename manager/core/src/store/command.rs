@@ -1,51 +1,74 @@
-//! What the log holds: commands, each a list of writes that the leader decided, made as one or not at all.
+//! The commands in the Raft log. Each is a list of writes that the leader decided, applied atomically.
 //!
-//! A write names the version that it replaces. A command of which one write expects another version than there is does
-//! nothing at all, on every manager alike. Specs of tasks are left out where the service has them.
+//! A write names the version that it replaces. If any write expects a different version than the stored one, the whole
+//! command does nothing, on every manager alike. A task's spec is omitted if its service has the same spec.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{
-    Cluster, GenericResources, Labels, Meta, Network, NetworkAttachment, Node, NodeId, Payload, PortConfig, Service,
-    ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version, Volume,
+    Cluster, GenericResources, Labels, Meta, Network, NetworkAttachment, Node, NodeId, PortConfig, SecretOrConfig,
+    Service, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version, Volume,
 };
 
 use super::{Slot, Tables};
 use crate::ObjectKey;
 use crate::output::{Change, Difference};
 
-/// Made as one.
+/// A list of writes that is applied atomically.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Command {
     /// The leader's time.
     pub at: Timestamp,
-    /// In the order of their making: removals, then what others rest on first.
+    /// In application order: removals first, then objects before those that depend on them.
     pub writes: Vec<Write>,
 }
 
-/// One write. `expected` is the version that is replaced; `None`: there must be none.
+/// One write. `expected` is the version that it replaces; `None` means that the object must not exist.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "fields are the objects' own")]
 pub enum Write {
-    Remove { key: ObjectKey, expected: Option<Version> },
-    Cluster { expected: Option<Version>, object: Arc<Cluster> },
-    Network { expected: Option<Version>, object: Arc<Network> },
-    Node { expected: Option<Version>, object: Arc<Node> },
-    Payload { expected: Option<Version>, object: Arc<Payload> },
-    Volume { expected: Option<Version>, object: Arc<Volume> },
-    Service { expected: Option<Version>, object: Arc<Service> },
-    Task { expected: Option<Version>, record: Box<TaskRecord> },
+    Remove {
+        key: ObjectKey,
+        expected: Option<Version>,
+    },
+    Cluster {
+        expected: Option<Version>,
+        object: Arc<Cluster>,
+    },
+    Network {
+        expected: Option<Version>,
+        object: Arc<Network>,
+    },
+    Node {
+        expected: Option<Version>,
+        object: Arc<Node>,
+    },
+    #[serde(rename = "Payload")]
+    SecretOrConfig {
+        expected: Option<Version>,
+        object: Arc<SecretOrConfig>,
+    },
+    Volume {
+        expected: Option<Version>,
+        object: Arc<Volume>,
+    },
+    Service {
+        expected: Option<Version>,
+        object: Arc<Service>,
+    },
+    Task {
+        expected: Option<Version>,
+        record: Box<TaskRecord>,
+    },
     TaskPatch(Box<TaskPatch>),
 }
 
-/// A task without the spec that it shares.
+/// A task as stored in the log, without its spec if that is shared.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "fields are the task's own")]
 pub struct TaskRecord {
     pub id: TaskId,
     pub meta: Meta,
-    /// `None`: that of the service's version `spec_version`.
+    /// `None` if the spec is that of the service at `spec_version`.
     pub spec: Option<Arc<TaskSpec>>,
     pub spec_version: Version,
     pub service: ServiceId,
@@ -64,9 +87,8 @@ pub struct TaskRecord {
     pub generic: GenericResources,
 }
 
-/// What a task's life changes. `None` stays as it is.
+/// A change to the mutable fields of a task. `None` leaves a field unchanged.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "fields are the task's own")]
 pub struct TaskPatch {
     pub id: TaskId,
     pub expected: Option<Version>,
@@ -81,14 +103,14 @@ pub struct TaskPatch {
 }
 
 impl TaskRecord {
-    /// Leaves the spec out when `tables` share it.
+    /// Creates a record, omitting the spec if the service in `tables` has it.
     #[must_use]
     pub fn new(task: &Task, tables: &Tables) -> Self {
         let shared = tables.service(task.service).is_some_and(|service| is_spec_of(service, task));
         Self { spec: (!shared).then(|| task.spec.clone()), ..Self::without_spec(task) }
     }
 
-    /// Leaves the spec out: it is written elsewhere.
+    /// Creates a record without the spec, which is stored elsewhere.
     pub(super) fn without_spec(task: &Task) -> Self {
         Self {
             id: task.id,
@@ -110,7 +132,7 @@ impl TaskRecord {
         }
     }
 
-    /// The task, with its spec; `None` when the spec was left out and `tables` do not have it.
+    /// Rebuilds the task. Returns `None` if the spec was omitted and `tables` does not have it.
     #[must_use]
     pub fn into_task(self, tables: &Tables) -> Option<Task> {
         let spec = match self.spec {
@@ -138,7 +160,7 @@ impl TaskRecord {
     }
 }
 
-/// Whether the service itself still has the spec that the task was made from.
+/// Returns whether the service's current or previous spec is the one that the task was created from.
 fn is_spec_of(service: &Service, task: &Task) -> bool {
     let current = service.spec_version == task.spec_version && service.spec.task == *task.spec;
     let previous = || {
@@ -149,10 +171,10 @@ fn is_spec_of(service: &Service, task: &Task) -> bool {
 }
 
 impl TaskPatch {
-    /// What leads from one version of a task to the next, when a patch can.
+    /// Returns the patch from one version of a task to the next, or `None` if a patch cannot express the change.
     #[must_use]
     pub fn between(before: &Task, after: &Task) -> Option<Self> {
-        // Taken apart whole, so that nobody forgets what comes to a task.
+        // Destructure fully so that a new field causes a compile error here.
         let Task {
             id,
             meta: _,
@@ -211,7 +233,7 @@ impl Write {
             Write::Cluster { .. } => ObjectKey::Cluster,
             Write::Network { object, .. } => ObjectKey::Network(object.id),
             Write::Node { object, .. } => ObjectKey::Node(object.id),
-            Write::Payload { object, .. } => ObjectKey::Payload(object.id),
+            Write::SecretOrConfig { object, .. } => ObjectKey::SecretOrConfig(object.id),
             Write::Volume { object, .. } => ObjectKey::Volume(object.id),
             Write::Service { object, .. } => ObjectKey::Service(object.id),
             Write::Task { record, .. } => ObjectKey::Task(record.id),
@@ -225,7 +247,7 @@ impl Write {
             | Write::Cluster { expected, .. }
             | Write::Network { expected, .. }
             | Write::Node { expected, .. }
-            | Write::Payload { expected, .. }
+            | Write::SecretOrConfig { expected, .. }
             | Write::Volume { expected, .. }
             | Write::Service { expected, .. }
             | Write::Task { expected, .. } => *expected,
@@ -235,7 +257,7 @@ impl Write {
 }
 
 impl Tables {
-    /// Makes the writes of the command at `index`, all or none, and says what changed.
+    /// Applies the command at `index` atomically and returns what changed.
     pub fn apply(&mut self, index: u64, command: Command) -> Vec<Change> {
         self.index = index;
         let stale = command.writes.iter().any(|write| self.version(write.key()) != write.expected());
@@ -246,7 +268,7 @@ impl Tables {
         command.writes.into_iter().filter_map(|write| self.write(write, stamp)).collect()
     }
 
-    /// Takes over what a draft has worked out for the command at `index`: the same as applying it.
+    /// Applies the changes that the leader precomputed for the command at `index`. The result equals that of `apply`.
     pub fn install(&mut self, index: u64, changes: &[Change]) {
         self.index = index;
         for change in changes {
@@ -254,7 +276,9 @@ impl Tables {
                 Change::Cluster(it) => drop(self.set_cluster(it.after.clone())),
                 Change::Network(it) => drop(it.id(|n| n.id).map(|id| self.set_network(id, it.after.clone()))),
                 Change::Node(it) => drop(it.id(|n| n.id).map(|id| self.set_node(id, it.after.clone()))),
-                Change::Payload(it) => drop(it.id(|p| p.id).map(|id| self.set_payload(id, it.after.clone()))),
+                Change::SecretOrConfig(it) => {
+                    drop(it.id(|object| object.id).map(|id| self.set_secret_or_config(id, it.after.clone())))
+                }
                 Change::Volume(it) => drop(it.id(|v| v.id).map(|id| self.set_volume(id, it.after.clone()))),
                 Change::Service(it) => drop(it.id(|s| s.id).map(|id| self.set_service(id, it.after.clone()))),
                 Change::Task(it) => drop(it.id(|t| t.id).map(|id| self.set_task(id, it.after.clone()))),
@@ -266,38 +290,38 @@ impl Tables {
         Some(match write {
             Write::Remove { key, .. } => self.remove(key),
             Write::Cluster { object, .. } => {
-                let after = Some(stamp.on(object, |object| &mut object.meta));
+                let after = Some(stamp.apply(object, |object| &mut object.meta));
                 Change::Cluster(Difference { before: self.set_cluster(after.clone()), after })
             }
             Write::Network { object, .. } => {
-                let (id, after) = (object.id, Some(stamp.on(object, |object| &mut object.meta)));
+                let (id, after) = (object.id, Some(stamp.apply(object, |object| &mut object.meta)));
                 Change::Network(Difference { before: self.set_network(id, after.clone()), after })
             }
             Write::Node { object, .. } => {
-                let (id, after) = (object.id, Some(stamp.on(object, |object| &mut object.meta)));
+                let (id, after) = (object.id, Some(stamp.apply(object, |object| &mut object.meta)));
                 Change::Node(Difference { before: self.set_node(id, after.clone()), after })
             }
-            Write::Payload { object, .. } => {
-                let (id, after) = (object.id, Some(stamp.on(object, |object| &mut object.meta)));
-                Change::Payload(Difference { before: self.set_payload(id, after.clone()), after })
+            Write::SecretOrConfig { object, .. } => {
+                let (id, after) = (object.id, Some(stamp.apply(object, |object| &mut object.meta)));
+                Change::SecretOrConfig(Difference { before: self.set_secret_or_config(id, after.clone()), after })
             }
             Write::Volume { object, .. } => {
-                let (id, after) = (object.id, Some(stamp.on(object, |object| &mut object.meta)));
+                let (id, after) = (object.id, Some(stamp.apply(object, |object| &mut object.meta)));
                 Change::Volume(Difference { before: self.set_volume(id, after.clone()), after })
             }
             Write::Service { object, .. } => {
-                let (id, after) = (object.id, Some(stamp.on(object, |object| &mut object.meta)));
+                let (id, after) = (object.id, Some(stamp.apply(object, |object| &mut object.meta)));
                 Change::Service(Difference { before: self.set_service(id, after.clone()), after })
             }
             Write::Task { record, .. } => {
                 let task = record.into_task(self)?;
-                let (id, after) = (task.id, Some(stamp.on(Arc::new(task), |task| &mut task.meta)));
+                let (id, after) = (task.id, Some(stamp.apply(Arc::new(task), |task| &mut task.meta)));
                 Change::Task(Difference { before: self.set_task(id, after.clone()), after })
             }
             Write::TaskPatch(patch) => {
                 let mut task = (**self.task(patch.id)?).clone();
                 patch.apply_to(&mut task);
-                let after = Some(stamp.on(Arc::new(task), |task| &mut task.meta));
+                let after = Some(stamp.apply(Arc::new(task), |task| &mut task.meta));
                 Change::Task(Difference { before: self.set_task(patch.id, after.clone()), after })
             }
         })
@@ -308,7 +332,9 @@ impl Tables {
             ObjectKey::Cluster => Change::Cluster(Difference { before: self.set_cluster(None), after: None }),
             ObjectKey::Node(id) => Change::Node(Difference { before: self.set_node(id, None), after: None }),
             ObjectKey::Network(id) => Change::Network(Difference { before: self.set_network(id, None), after: None }),
-            ObjectKey::Payload(id) => Change::Payload(Difference { before: self.set_payload(id, None), after: None }),
+            ObjectKey::SecretOrConfig(id) => {
+                Change::SecretOrConfig(Difference { before: self.set_secret_or_config(id, None), after: None })
+            }
             ObjectKey::Volume(id) => Change::Volume(Difference { before: self.set_volume(id, None), after: None }),
             ObjectKey::Service(id) => Change::Service(Difference { before: self.set_service(id, None), after: None }),
             ObjectKey::Task(id) => Change::Task(Difference { before: self.set_task(id, None), after: None }),
@@ -317,13 +343,13 @@ impl Tables {
 }
 
 impl<T> Difference<T> {
-    /// What identifies the object.
+    /// Returns the ID of the changed object.
     pub(crate) fn id<I>(&self, id: impl Fn(&T) -> I) -> Option<I> {
         self.after.as_ref().or(self.before.as_ref()).map(|object| id(object))
     }
 }
 
-/// What a write leaves on its object.
+/// The version and time that a write records on its object.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Stamp {
     pub(super) version: Version,
@@ -331,8 +357,8 @@ pub(super) struct Stamp {
 }
 
 impl Stamp {
-    /// The object with the mark of its write.
-    pub(super) fn on<T: Clone>(self, mut object: Arc<T>, meta: impl Fn(&mut T) -> &mut Meta) -> Arc<T> {
+    /// Returns the object with this version and update time.
+    pub(super) fn apply<T: Clone>(self, mut object: Arc<T>, meta: impl Fn(&mut T) -> &mut Meta) -> Arc<T> {
         let meta = meta(Arc::make_mut(&mut object));
         meta.version = self.version;
         meta.updated_at = self.at;
@@ -340,9 +366,8 @@ impl Stamp {
     }
 }
 
-/// The place that a record fills; for the order of commands in print.
 impl TaskRecord {
-    /// Its slot.
+    /// Returns the slot that the task fills.
     #[must_use]
     pub fn slot(&self) -> Slot {
         match (self.slot, self.node) {

@@ -1,27 +1,27 @@
-//! The last changes, so that a watcher can resume from an index.
+//! Retains recent changes so that a watcher can resume from a log index.
 
 use std::collections::VecDeque;
 
-use crate::limits::{HISTORY_CHANGES, HISTORY_ENTRIES, HISTORY_PAYLOADS};
+use crate::limits::{HISTORY_CHANGES, HISTORY_ENTRIES, HISTORY_SECRETS_AND_CONFIGS};
 use crate::{Change, ChangeSet};
 
-/// Change sets in the order of the log, without gaps.
+/// Change sets in log order, without gaps.
 #[derive(Debug, Default)]
 pub struct History {
     sets: VecDeque<ChangeSet>,
     changes: usize,
-    /// All changes after this index are held.
+    /// All changes after this index are retained.
     since: u64,
 }
 
 impl History {
-    /// Holds everything after `index`, so far nothing.
+    /// Creates an empty history that starts after `index`.
     #[must_use]
     pub fn since(index: u64) -> Self {
         Self { since: index, ..Self::default() }
     }
 
-    /// Takes the next set; old ones go when there are too many.
+    /// Appends a change set, evicting the oldest ones beyond the limits.
     pub fn push(&mut self, set: &ChangeSet) {
         if set.resynced {
             *self = Self::since(set.index);
@@ -36,21 +36,22 @@ impl History {
         }
     }
 
-    /// The sets after `index`, in order; `None` when some of them are forgotten: the watcher reads the tables anew.
+    /// Returns the sets after `index`, in order. Returns `None` if some were evicted; the watcher must then reread the
+    /// store.
     #[must_use]
     pub fn after(&self, index: u64) -> Option<Vec<ChangeSet>> {
-        let held = index >= self.since;
-        held.then(|| self.sets.iter().filter(|set| set.index > index).cloned().collect())
+        let is_retained = index >= self.since;
+        is_retained.then(|| self.sets.iter().filter(|set| set.index > index).cloned().collect())
     }
 }
 
-/// How much of the room a set takes up.
+/// Returns how much a set counts toward `HISTORY_CHANGES`.
 fn weight(set: &ChangeSet) -> usize {
-    let of_one = |change: &Change| match change {
-        Change::Payload(_) => HISTORY_CHANGES / HISTORY_PAYLOADS,
+    let change_weight = |change: &Change| match change {
+        Change::SecretOrConfig(_) => HISTORY_CHANGES / HISTORY_SECRETS_AND_CONFIGS,
         _ => 1,
     };
-    set.changes.iter().map(of_one).sum()
+    set.changes.iter().map(change_weight).sum()
 }
 
 #[cfg(test)]
@@ -62,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn resumes_or_says_that_it_cannot() {
+    fn resumes_only_from_retained_indexes() {
         let mut history = History::since(5);
         let total = HISTORY_ENTRIES as u64 + 10;
         (6..6 + total).for_each(|index| history.push(&set(index)));

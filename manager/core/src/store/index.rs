@@ -1,64 +1,64 @@
-//! Tasks by what passes ask for: service and slot, node, state of their way to a node; and what they take up.
+//! Indexes tasks by service and slot, by node and by scheduling state, and tracks the resources that they use.
 //!
-//! Derived from the tasks and nothing else: [`TaskIndex::follow`] is told every version of every task, and changes what
-//! differs between two of them.
+//! The indexes are derived only from the tasks. [`TaskIndex::update`] sees every version of every task and applies the
+//! difference between two versions.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use shoal_proto::model::{NetworkId, NodeId, ServiceId, Task, TaskId, TaskSpec, TaskState, Version};
 
-use super::load::is_active;
-use super::shared::SharedMap;
-use super::standing::Standings;
+use super::cow_map::CowMap;
+use super::node_usage::is_active;
+use super::slot_status::SlotStatusIndex;
 use super::{NodeLoad, Slot, SlotKey, occupies};
 
-/// What is known of all tasks together.
+/// All indexes over tasks.
 #[derive(Debug, Clone, Default)]
 #[cfg_attr(test, derive(PartialEq))]
 pub(super) struct TaskIndex {
-    pub(super) slots: SharedMap<(SlotKey, TaskId), Arc<Task>>,
-    pub(super) standings: Standings,
-    pub(super) by_node: SharedMap<(NodeId, TaskId), ()>,
-    /// In state new.
-    pub(super) fresh: SharedMap<TaskId, Arc<Task>>,
-    /// In state pending and wanted, on a node that is given.
-    pub(super) bound: SharedMap<TaskId, Arc<Task>>,
-    /// In state pending and wanted, on any node; as they are placed together.
-    pub(super) unplaced: SharedMap<(ServiceId, Version, u64, TaskId), Arc<Task>>,
-    /// Running, and about to be stopped.
-    pub(super) leaving: SharedMap<TaskId, Arc<Task>>,
-    /// Under a lease and not ended, by the name of their service.
-    pub(super) leased: SharedMap<(String, TaskId), Arc<Task>>,
-    pub(super) loads: SharedMap<NodeId, NodeLoad>,
-    /// Active tasks of a service on a node.
-    pub(super) active: SharedMap<(ServiceId, NodeId), u64>,
-    /// Those that hold an address there.
-    pub(super) by_network: SharedMap<(NetworkId, TaskId), ()>,
+    pub(super) slots: CowMap<(SlotKey, TaskId), Arc<Task>>,
+    pub(super) slot_status: SlotStatusIndex,
+    pub(super) by_node: CowMap<(NodeId, TaskId), ()>,
+    /// The tasks in state `New`.
+    pub(super) fresh: CowMap<TaskId, Arc<Task>>,
+    /// The live `Pending` tasks with a preassigned node.
+    pub(super) bound: CowMap<TaskId, Arc<Task>>,
+    /// The live `Pending` tasks without a node, ordered so that each scheduling batch is contiguous.
+    pub(super) unplaced: CowMap<(ServiceId, Version, u64, TaskId), Arc<Task>>,
+    /// The running tasks that are about to be stopped.
+    pub(super) leaving: CowMap<TaskId, Arc<Task>>,
+    /// The non-terminal at-most-one tasks, by service name.
+    pub(super) leased: CowMap<(String, TaskId), Arc<Task>>,
+    pub(super) loads: CowMap<NodeId, NodeLoad>,
+    /// The number of active tasks of each service on each node.
+    pub(super) active: CowMap<(ServiceId, NodeId), u64>,
+    /// The tasks that hold an address on each network.
+    pub(super) by_network: CowMap<(NetworkId, TaskId), ()>,
     pub(super) addresses: Addresses,
-    /// One value for all tasks made from one version of a spec, and how many there are.
-    pub(super) specs: SharedMap<(ServiceId, Version), (Arc<TaskSpec>, usize)>,
+    /// The shared spec for each service version, with the number of tasks that use it.
+    pub(super) specs: CowMap<(ServiceId, Version), (Arc<TaskSpec>, usize)>,
 }
 
-/// Two versions of a task, either of which may be missing.
+/// A task before and after a change. Either may be absent.
 type Versions<'a> = [Option<&'a Arc<Task>>; 2];
 
-/// Where a task stands in an index, if it does.
+/// Returns a task's key in an index, or `None` if it does not belong in that index.
 type Key<K> = fn(&Task) -> Option<K>;
 
 impl TaskIndex {
-    /// Takes up tasks where there is none yet: the same as to follow each, but sooner.
+    /// Builds empty indexes in bulk. It is equivalent to calling `update` for each task, but faster.
     pub(super) fn fill(&mut self, tasks: &[Arc<Task>]) {
-        fn those_with<K: Ord + Clone>(tasks: &[Arc<Task>], key: Key<K>) -> SharedMap<K, Arc<Task>> {
+        fn index_by<K: Ord + Clone>(tasks: &[Arc<Task>], key: Key<K>) -> CowMap<K, Arc<Task>> {
             tasks.iter().filter_map(|task| Some((key(task)?, Arc::clone(task)))).collect()
         }
-        self.slots = those_with(tasks, |task| Some(((task.service, Slot::of(task)), task.id)));
-        self.standings = Standings::of(&self.slots);
-        self.fresh = those_with(tasks, if_fresh);
-        self.bound = those_with(tasks, if_bound);
-        self.unplaced = those_with(tasks, if_unplaced);
-        self.leaving = those_with(tasks, if_leaving);
-        self.leased = those_with(tasks, if_leased);
+        self.slots = index_by(tasks, |task| Some(((task.service, Slot::of(task)), task.id)));
+        self.slot_status = SlotStatusIndex::build(&self.slots);
+        self.fresh = index_by(tasks, if_fresh);
+        self.bound = index_by(tasks, if_bound);
+        self.unplaced = index_by(tasks, if_unplaced);
+        self.leaving = index_by(tasks, if_leaving);
+        self.leased = index_by(tasks, if_leased);
         self.by_node = tasks.iter().filter_map(|task| Some(((task.node?, task.id), ()))).collect();
         for (task, node) in tasks.iter().filter(|task| occupies(task)).filter_map(|task| Some((task, task.node?))) {
             self.loads.entry(node).add(task);
@@ -68,14 +68,14 @@ impl TaskIndex {
         active.sort_unstable();
         self.active = active.chunk_by(|one, next| one == next).map(|same| (same[0], same.len() as u64)).collect();
         for task in tasks {
-            self.hold([None, Some(task)]);
-            self.share([None, Some(task)]);
+            self.update_addresses([None, Some(task)]);
+            self.update_specs([None, Some(task)]);
         }
     }
 
-    /// A task has gone from one version to another; `None`: it was not there before, or is not any more.
-    pub(super) fn follow(&mut self, versions: Versions<'_>) {
-        self.seat(versions);
+    /// Updates the indexes for a task that was created, changed or removed.
+    pub(super) fn update(&mut self, versions: Versions<'_>) {
+        self.update_slot(versions);
         move_task(&mut self.fresh, versions, if_fresh);
         move_task(&mut self.bound, versions, if_bound);
         move_task(&mut self.unplaced, versions, if_unplaced);
@@ -90,13 +90,13 @@ impl TaskIndex {
                 self.by_node.insert(key, ());
             }
         }
-        self.weigh(versions);
-        self.hold(versions);
-        self.share(versions);
+        self.update_load(versions);
+        self.update_addresses(versions);
+        self.update_specs(versions);
     }
 
-    /// What it takes up on its node.
-    fn weigh(&mut self, versions: Versions<'_>) {
+    /// Updates the resources that the task uses on its node.
+    fn update_load(&mut self, versions: Versions<'_>) {
         let weight = |task: &Task| (task.node, is_active(task), task.spec.resources.reservations);
         let [was, is] = versions.map(|task| task.filter(|task| occupies(task)));
         if let (Some(was), Some(is)) = (was, is)
@@ -134,8 +134,8 @@ impl TaskIndex {
         }
     }
 
-    /// Its addresses, until it has ended.
-    fn hold(&mut self, versions: Versions<'_>) {
+    /// Updates the addresses that the task holds until it is terminal.
+    fn update_addresses(&mut self, versions: Versions<'_>) {
         let held = |task: &'_ Arc<Task>| !task.status.state.is_terminal() && !task.attachments.is_empty();
         let [was, is] = versions.map(|task| task.filter(|task| held(task)));
         if was.map(|task| &task.attachments) == is.map(|task| &task.attachments) {
@@ -151,8 +151,8 @@ impl TaskIndex {
         }
     }
 
-    /// The spec that it was made from.
-    fn share(&mut self, versions: Versions<'_>) {
+    /// Updates the reference count of the task's shared spec.
+    fn update_specs(&mut self, versions: Versions<'_>) {
         let [was, is] = versions.map(|task| task.map(|task| (task.service, task.spec_version)));
         if was == is {
             return;
@@ -179,14 +179,14 @@ fn if_fresh(task: &Task) -> Option<TaskId> {
 }
 
 fn if_bound(task: &Task) -> Option<TaskId> {
-    (waits(task) && task.node.is_some()).then_some(task.id)
+    (awaits_scheduling(task) && task.node.is_some()).then_some(task.id)
 }
 
 fn if_unplaced(task: &Task) -> Option<(ServiceId, Version, u64, TaskId)> {
-    (waits(task) && task.node.is_none()).then_some((task.service, task.spec_version, task.slot, task.id))
+    (awaits_scheduling(task) && task.node.is_none()).then_some((task.service, task.spec_version, task.slot, task.id))
 }
 
-fn waits(task: &Task) -> bool {
+fn awaits_scheduling(task: &Task) -> bool {
     task.status.state == TaskState::Pending && task.desired <= TaskState::Complete
 }
 
@@ -199,8 +199,8 @@ fn if_leased(task: &Task) -> Option<(String, TaskId)> {
     (task.is_at_most_one() && !task.status.state.is_terminal()).then(|| (task.service_name.clone(), task.id))
 }
 
-/// Has the newer version of a task where its key says, and the older one nowhere.
-fn move_task<K: Ord + Clone>(index: &mut SharedMap<K, Arc<Task>>, versions: Versions<'_>, key: Key<K>) {
+/// Removes the old version of a task from an index, and inserts the new one under its key.
+fn move_task<K: Ord + Clone>(index: &mut CowMap<K, Arc<Task>>, versions: Versions<'_>, key: Key<K>) {
     let [was, is] = versions.map(|task| task.and_then(|task| key(task)));
     if let Some(was) = was.filter(|was| is.as_ref() != Some(was)) {
         index.remove(&was);
@@ -213,7 +213,7 @@ fn move_task<K: Ord + Clone>(index: &mut SharedMap<K, Arc<Task>>, versions: Vers
 /// Addresses in use, by network.
 #[derive(Debug, Clone, Default)]
 #[cfg_attr(test, derive(PartialEq))]
-pub struct Addresses(SharedMap<(NetworkId, IpAddr), u32>);
+pub struct Addresses(CowMap<(NetworkId, IpAddr), u32>);
 
 impl Addresses {
     pub(super) fn hold(&mut self, network: NetworkId, address: IpAddr) {
@@ -228,21 +228,21 @@ impl Addresses {
         }
     }
 
-    /// Whether somebody has it.
+    /// Returns whether the address is in use.
     #[must_use]
     pub fn is_held(&self, network: NetworkId, address: IpAddr) -> bool {
         self.0.contains_key(&(network, address))
     }
 
-    /// How many are in use on a network.
+    /// Returns how many addresses are in use on a network.
     #[must_use]
     pub fn count(&self, network: NetworkId) -> usize {
         // IPv4 comes before IPv6.
         let of_network = self.0.iter_from((network, IpAddr::from([0, 0, 0, 0])));
-        of_network.take_while(|((of, _), _)| *of == network).count()
+        of_network.take_while(|((owner, _), _)| *owner == network).count()
     }
 
-    /// Addresses that more than one has: a defect, for checkers.
+    /// Returns the addresses that have more than one holder. That indicates a bug; invariant checkers use this.
     pub fn held_twice(&self) -> impl Iterator<Item = (NetworkId, IpAddr)> {
         self.0.iter().filter(|(_, count)| **count > 1).map(|(key, _)| *key)
     }
@@ -250,15 +250,15 @@ impl Addresses {
 
 #[cfg(test)]
 mod tests {
-    use super::super::columns::some_task;
+    use super::super::task_snapshot::sample_task;
     use super::*;
 
     #[test]
-    fn takes_up_all_at_once_what_it_would_follow() {
-        let tasks: Vec<Arc<Task>> = (0..1000).map(|number| Arc::new(some_task(number))).collect();
-        let (mut filled, mut followed) = (TaskIndex::default(), TaskIndex::default());
+    fn bulk_fill_matches_incremental_updates() {
+        let tasks: Vec<Arc<Task>> = (0..1000).map(|number| Arc::new(sample_task(number))).collect();
+        let (mut filled, mut updated) = (TaskIndex::default(), TaskIndex::default());
         filled.fill(&tasks);
-        tasks.iter().for_each(|task| followed.follow([None, Some(task)]));
-        assert_eq!(filled, followed);
+        tasks.iter().for_each(|task| updated.update([None, Some(task)]));
+        assert_eq!(filled, updated);
     }
 }

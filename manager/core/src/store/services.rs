@@ -1,40 +1,40 @@
-//! Services by identity, by name, by published port; and those that are to run on every node.
+//! Services by ID, by name and by published port, with an index of the global services.
 
 use std::sync::Arc;
 
 use shoal_proto::model::{PortProtocol, PublishMode, Service, ServiceId};
 
-use super::folded;
-use super::shared::SharedMap;
+use super::cow_map::CowMap;
+use super::fold_case;
 
 /// The table of services.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Services {
-    pub(super) by_id: SharedMap<ServiceId, Arc<Service>>,
-    by_name: SharedMap<String, ServiceId>,
-    /// Ports in ingress mode.
-    pub(super) published: SharedMap<(PortProtocol, u16), ServiceId>,
-    pub(super) global: SharedMap<ServiceId, ()>,
+    pub(super) by_id: CowMap<ServiceId, Arc<Service>>,
+    by_name: CowMap<String, ServiceId>,
+    /// The ingress ports.
+    pub(super) published: CowMap<(PortProtocol, u16), ServiceId>,
+    pub(super) global: CowMap<ServiceId, ()>,
 }
 
 impl Services {
     pub(super) fn named(&self, name: &str) -> Option<&Arc<Service>> {
-        self.by_name.get(&folded(name)).and_then(|id| self.by_id.get(id))
+        self.by_name.get(&fold_case(name)).and_then(|id| self.by_id.get(id))
     }
 
-    /// Answers what was there before.
+    /// Sets or removes a service and returns the previous value.
     pub(super) fn set(&mut self, id: ServiceId, service: Option<Arc<Service>>) -> Option<Arc<Service>> {
         let before = match service.clone() {
             Some(service) => self.by_id.insert(id, service),
             None => self.by_id.remove(&id),
         };
         if let Some(before) = &before {
-            self.by_name.release(&folded(&before.spec.name), &id);
+            self.by_name.release(&fold_case(&before.spec.name), &id);
             ingress_ports(before).for_each(|key| self.published.release(&key, &id));
             self.global.remove(&id);
         }
         if let Some(service) = &service {
-            self.by_name.insert(folded(&service.spec.name), id);
+            self.by_name.insert(fold_case(&service.spec.name), id);
             ingress_ports(service).for_each(|key| {
                 self.published.insert(key, id);
             });
@@ -58,7 +58,7 @@ mod tests {
 
     use super::*;
 
-    /// A service named web, with port 80.
+    /// Creates a service named web that publishes port 80.
     fn web(number: u128) -> Arc<Service> {
         let (protocol, mode) = (PortProtocol::Tcp, PublishMode::Ingress);
         let port =
@@ -73,18 +73,18 @@ mod tests {
             endpoint: Endpoint { ports: vec![port], ..Endpoint::default() },
             update_status: None,
             job_iteration: None,
-            timetable: None,
+            cron_state: None,
         })
     }
 
     #[test]
-    fn what_changes_hands_in_one_entry_is_the_next_service_s() {
-        let (gone, next) = (web(2), web(1));
+    fn name_and_port_handed_over_within_one_entry_go_to_the_new_service() {
+        let (removed, next) = (web(2), web(1));
         let mut services = Services::default();
-        services.set(gone.id, Some(gone.clone()));
-        // An entry goes by identities: the next may be first.
+        services.set(removed.id, Some(removed.clone()));
+        // An entry may apply the new service before it removes the old one.
         services.set(next.id, Some(next.clone()));
-        services.set(gone.id, None);
+        services.set(removed.id, None);
         assert_eq!(services.named("web"), Some(&next));
         assert_eq!(services.published.get(&(PortProtocol::Tcp, 80)), Some(&next.id));
         services.set(next.id, None);

@@ -1,27 +1,27 @@
-//! A place that a task fills: a number in a replicated service, a node in a global one.
+//! Slots, the positions that tasks fill: a number in a replicated service, or a node in a global one.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{NodeId, ServiceId, Task};
 
-/// A place in a service.
+/// A position within a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Slot {
-    /// Of a replicated service, from 1; of a replicated job, from 0 to people and from 1 here.
+    /// A slot of a replicated service or job, numbered from 1. Job slots are shown to users from 0.
     Number(u64),
-    /// Of a global service.
+    /// A slot of a global service.
     Node(NodeId),
 }
 
-/// A place in the swarm.
+/// Identifies a slot across the swarm.
 pub type SlotKey = (ServiceId, Slot);
 
 impl Slot {
-    /// Before all others.
+    /// Sorts before all other slots.
     pub(crate) const FIRST: Self = Self::Number(0);
 
-    /// The place that a task fills.
+    /// Returns the slot that a task fills.
     #[must_use]
     pub fn of(task: &Task) -> Slot {
         match (task.slot, task.node) {
@@ -30,7 +30,7 @@ impl Slot {
         }
     }
 
-    /// As [`Task::slot`] has it.
+    /// Returns the value stored in [`Task::slot`].
     #[must_use]
     pub fn number(self) -> u64 {
         match self {

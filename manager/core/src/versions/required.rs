@@ -7,7 +7,7 @@
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AssignmentDiff, ClusterSpec, ContainerSpec, ControlRequest, MountKind, NetworkSpec, NodeSpec, PayloadSpec,
+    AssignmentDiff, ClusterSpec, ContainerSpec, ControlRequest, MountKind, NetworkSpec, NodeSpec, SecretOrConfigSpec,
     ServiceMode, ServiceSpec, TaskSpec, VolumeSpec,
 };
 
@@ -24,14 +24,16 @@ pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
         Request::UpdateNode { spec, .. } => for_node(spec),
         Request::CreateService { spec } | Request::UpdateService { spec, .. } => for_service(spec),
         Request::CreateNetwork { spec } => for_network(spec),
-        Request::CreatePayload { spec, .. } | Request::UpdatePayload { spec, .. } => for_secret_or_config(spec),
+        Request::CreateSecretOrConfig { spec, .. } | Request::UpdateSecretOrConfig { spec, .. } => {
+            for_secret_or_config(spec)
+        }
         Request::CreateVolume { spec } => for_volume(spec),
         Request::UpdateVolume { .. }
         | Request::ReportVolume { .. }
         | Request::RemoveNode { .. }
         | Request::RemoveService { .. }
         | Request::RemoveNetwork { .. }
-        | Request::RemovePayload { .. }
+        | Request::RemoveSecretOrConfig { .. }
         | Request::RemoveVolume { .. } => V1,
         // These write nothing.
         Request::GetCluster
@@ -50,10 +52,10 @@ pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
         | Request::VerifyNetworks
         | Request::Plan { .. }
         | Request::Survive { .. }
-        | Request::ListPayloads { .. }
-        | Request::GetPayload { .. }
+        | Request::ListSecretsOrConfigs { .. }
+        | Request::GetSecretOrConfig { .. }
         | Request::ListVolumes
-        | Request::ListVolumeOrders => V1,
+        | Request::ListVolumeOperations => V1,
     }
 }
 
@@ -64,7 +66,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::Node { object, .. } => for_node(&object.spec),
         Write::Service { object, .. } => for_service(&object.spec),
         Write::Network { object, .. } => for_network(&object.spec),
-        Write::Payload { object, .. } => for_secret_or_config(&object.spec),
+        Write::SecretOrConfig { object, .. } => for_secret_or_config(&object.spec),
         Write::Volume { object, .. } => for_volume(&object.spec),
         // The task's spec was written with its service.
         Write::Task { .. } | Write::TaskPatch(_) => V1,
@@ -74,7 +76,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
             | ObjectKey::Network(_)
             | ObjectKey::Service(_)
             | ObjectKey::Task(_)
-            | ObjectKey::Payload(_)
+            | ObjectKey::SecretOrConfig(_)
             | ObjectKey::Volume(_) => V1,
         },
     }
@@ -84,7 +86,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
 #[rustfmt::skip]
 pub(crate) fn withhold_unreadable(diff: &mut AssignmentDiff, supported: FormatVersion) {
     let AssignmentDiff {
-        tasks, base: _, result: _, networks: _, peers: _, services: _, names: _, drained: _, guests: _, payloads: _,
+        tasks, base: _, result: _, networks: _, peers: _, services: _, discovery: _, drained: _, attachments: _, secrets_and_configs: _,
         volumes: _, index: _, verify: _,
     } = diff;
     tasks.retain(|_, assignment| assignment.as_ref().is_none_or(|it| for_task(&it.task.spec) <= supported));
@@ -103,7 +105,7 @@ fn for_container(spec: &ContainerSpec) -> FormatVersion {
         mounts, image: _, labels: _, command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _,
         privileges: _, init: _, stop_signal: _, tty: _, open_stdin: _, read_only: _, stop_grace_period: _,
         health_check: _, hosts: _, dns: _, sysctls: _, capability_add: _, capability_drop: _, ulimits: _,
-        oom_score_adj: _, pull_credentials: _, payloads: _,
+        oom_score_adj: _, pull_credentials: _, secrets_and_configs: _,
     } = spec;
     mounts.iter().map(|mount| for_mount(&mount.kind)).fold(V1, Ord::max)
 }
@@ -148,8 +150,8 @@ fn for_network(spec: &NetworkSpec) -> FormatVersion {
     V1
 }
 
-fn for_secret_or_config(spec: &PayloadSpec) -> FormatVersion {
-    let PayloadSpec { name: _, labels: _, data: _, template: _, driver: _ } = spec;
+fn for_secret_or_config(spec: &SecretOrConfigSpec) -> FormatVersion {
+    let SecretOrConfigSpec { name: _, labels: _, data: _, template: _, driver: _ } = spec;
     V1
 }
 

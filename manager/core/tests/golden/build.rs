@@ -1,61 +1,62 @@
-//! Builds tables from a script's lines, and asks deciders about them.
+//! Builds a store from the lines of a script, and runs reconcilers on it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_manager_core::deciders::allocator::{self, Cursor};
-use shoal_manager_core::deciders::clocks::Clocks;
-use shoal_manager_core::deciders::memory::Memory;
-use shoal_manager_core::deciders::paths::Complaints;
-use shoal_manager_core::deciders::{
-    Plan, Step, enforcer, global, job, liveness, reaper, remarks, replicated, restart, scheduler, timetable, update,
-};
 use shoal_manager_core::limits::PLAN_STEPS;
-use shoal_manager_core::store::{Draft, Slot, Tables};
-use shoal_manager_core::{explain, foresight};
+use shoal_manager_core::reconcile::allocator::{self, AllocatorCursor};
+use shoal_manager_core::reconcile::clock_skew::ClockOffsets;
+use shoal_manager_core::reconcile::leader_cache::LeaderCache;
+use shoal_manager_core::reconcile::network_faults::FaultReports;
+use shoal_manager_core::reconcile::{
+    Plan, Step, constraint_enforcer, cron, global, job, liveness, node_status, reaper, replicated, restart, scheduler,
+    update,
+};
+use shoal_manager_core::store::{PendingState, Slot, Tables};
+use shoal_manager_core::{dry_run, explain};
 use shoal_proto::model::{
-    Availability, Cluster, ClusterId, ClusterSpec, Endpoint, Guest, GuestId, GuestPlace, GuestWish, Id as _,
-    IpamConfig, JoinTokens, ManagerStatus, Meta, Network, NetworkAttachment, NetworkId, NetworkSpec, Node,
-    NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, Platform, Plugin, PortConfig, PortStatus, PublishMode,
-    ResourceReservations, Role, RootCa, Sensitive, Service, ServiceId, ServiceMode, Shortage, Task, TaskId, TaskState,
-    TaskStatus, Timestamp, Timetable, UpdateState, UpdateStatus, Version, WhatIf,
+    AttachmentAllocation, AttachmentId, AttachmentSpec, Availability, Cluster, ClusterId, ClusterSpec, CronState,
+    Endpoint, Id as _, IpamConfig, JoinTokens, ManagerStatus, Meta, Network, NetworkAttachment, NetworkId, NetworkSpec,
+    Node, NodeDescription, NodeId, NodePressure, NodeSpec, NodeState, NodeStatus, Platform, Plugin, PortConfig,
+    PortStatus, PublishMode, ResourceReservations, Role, RootCa, Sensitive, Service, ServiceId, ServiceMode,
+    StandaloneAttachment, Task, TaskId, TaskState, TaskStatus, Timestamp, UpdateState, UpdateStatus, Version, WhatIf,
 };
 
 use super::spec::{generic, service_spec};
 use super::words::Words;
-use super::{explained, foreseen};
+use super::{dry_run_output, explain_output};
 
-/// Tables under construction, and who is called what.
-pub(crate) struct Stage {
-    draft: Draft,
-    seen: Seen,
+/// The store that a script builds, and the names that it gives to objects.
+pub(crate) struct Fixture {
+    pending_state: PendingState,
+    leader: LeaderView,
     now: Timestamp,
-    /// Nicknames, by the text of the identifier.
+    /// The script's name for each ID.
     names: BTreeMap<String, String>,
     count: u128,
 }
 
-/// What the script says that a leader has seen.
+/// The leader-local state that the script sets up.
 #[derive(Default)]
-struct Seen {
-    memory: Memory,
+struct LeaderView {
+    cache: LeaderCache,
     lagging: Vec<NodeId>,
 }
 
 const START: i64 = 100;
-/// Of what the scripts write: above the versions that they give to specs.
+/// The log index of the scripts' writes. It is above the versions that they give to specs.
 const FIRST_INDEX: u64 = 1000;
 
 fn at(seconds: f64) -> Timestamp {
     Timestamp(0) + Duration::from_secs_f64(seconds)
 }
 
-impl Stage {
+impl Fixture {
     pub(crate) fn new() -> Self {
         let now = Timestamp(START * 1_000_000_000);
-        let mut draft = Draft::new(Tables::default(), FIRST_INDEX, now);
-        draft.put_cluster(Cluster {
+        let mut pending_state = PendingState::new(Tables::default(), FIRST_INDEX, now);
+        pending_state.put_cluster(Cluster {
             id: ClusterId::from_random(1),
             meta: Meta::default(),
             spec: ClusterSpec::default(),
@@ -67,92 +68,93 @@ impl Stage {
             data_path_port: 4789,
             format_version: Default::default(),
         });
-        Self { draft, seen: Seen::default(), now, names: BTreeMap::new(), count: 0 }
+        Self { pending_state, leader: LeaderView::default(), now, names: BTreeMap::new(), count: 0 }
     }
 
-    /// Does what a line says, and tells what came of it.
-    pub(crate) fn obey(&mut self, line: &str) -> Result<String, String> {
+    /// Executes one line and returns its output.
+    pub(crate) fn execute(&mut self, line: &str) -> Result<String, String> {
         let words = Words::new(line);
         match words.verb {
             "now" => {
                 self.now = at(words.name.parse().map_err(|_| "a time is missing")?);
-                self.draft.set_now(self.now);
+                self.pending_state.set_now(self.now);
                 Ok(String::new())
             }
             "history" => {
-                let mut cluster = self.draft.tables().cluster().map(|it| (**it).clone()).ok_or("no cluster")?;
+                let mut cluster = self.pending_state.tables().cluster().map(|it| (**it).clone()).ok_or("no cluster")?;
                 cluster.spec.task_history_retention_limit = words.name.parse().map_err(|_| "no number")?;
-                self.draft.put_cluster(cluster);
+                self.pending_state.put_cluster(cluster);
                 Ok(String::new())
             }
             "node" => self.put_node(&words).map(|()| String::new()),
             "ingress" => self.put_ingress(&words).map(|()| String::new()),
             "network" => self.put_network(&words).map(|()| String::new()),
-            "guest" => self.put_guest(&words).map(|()| String::new()),
+            "attachment" => self.put_attachment(&words).map(|()| String::new()),
             "service" => self.put_service(&words).map(|()| String::new()),
             "task" => self.put_task(&words).map(|()| String::new()),
             "update-status" => self.put_status(&words).map(|()| String::new()),
             "lagging" => {
-                self.seen.lagging = words.all("node").iter().map(|node| self.id_of(node)).collect::<Result<_, _>>()?;
+                self.leader.lagging =
+                    words.all("node").iter().map(|node| self.id_of(node)).collect::<Result<_, _>>()?;
                 Ok(String::new())
             }
-            "serve" => self.serve(&words).map(|()| String::new()),
-            "plan" => self.plan(&words).map(|text| self.nicknames(&text)),
-            "survive" => self.survive(words.name).map(|text| self.nicknames(&text)),
-            "explain" => self.explain(words.name).map(|text| self.nicknames(&text)),
-            "keep" => self.keep(words.name).map(|text| self.nicknames(&text)),
-            "decide" => self.decide(&words).map(|plan| self.nicknames(&plan.to_string())),
+            "allocate-endpoint" => self.allocate_ports(&words).map(|()| String::new()),
+            "plan" => self.plan(&words).map(|text| self.replace_ids(&text)),
+            "survive" => self.survive(words.name).map(|text| self.replace_ids(&text)),
+            "explain" => self.explain(words.name).map(|text| self.replace_ids(&text)),
+            "apply-cron" => self.run_cron(words.name).map(|text| self.replace_ids(&text)),
+            "decide" => self.decide(&words).map(|plan| self.replace_ids(&plan.to_string())),
             other => Err(format!("unknown verb {other}")),
         }
     }
 
-    /// Where a task, or every task of a service, stands.
+    /// Explains a task, or all tasks of a service.
     fn explain(&self, name: &str) -> Result<String, String> {
-        let tables = self.draft.tables();
+        let tables = self.pending_state.tables();
         if let Some(task) = self.id_of(name).ok().and_then(|id| tables.task(id)) {
-            return Ok(explained::task(&explain::task(tables, task, self.now)));
+            return Ok(explain_output::task(&explain::task(tables, task, self.now)));
         }
         let service = tables.service(self.id_of(name)?).ok_or("no task and no service")?;
-        Ok(explained::service(&explain::service(tables, service, self.now)))
+        Ok(explain_output::service(&explain::service(tables, service, self.now)))
     }
 
-    /// `plan SERVICE WORDS drain=NODE lose=NODE`; of no service: `plan -`.
+    /// `plan SERVICE WORDS drain=NODE lose=NODE`, or `plan -` without a service.
     fn plan(&mut self, words: &Words<'_>) -> Result<String, String> {
         let spec = if words.name == "-" { None } else { Some(Box::new(service_spec(words)?)) };
         let nodes = |key: &str| words.all(key).iter().map(|node| (*node).to_owned()).collect();
         let what_if = WhatIf { spec, drain: nodes("drain"), lose: nodes("lose") };
-        self.draft.seal();
-        let tables = self.draft.tables();
-        let told = foresight::plan(tables, &foreseen::members(tables), self.now, &what_if);
-        Ok(told.map_or_else(|refusal| format!("refused: {refusal}"), |told| foreseen::forecast(&told)))
+        self.pending_state.prepare();
+        let tables = self.pending_state.tables();
+        let result = dry_run::plan(tables, &dry_run_output::members(tables), self.now, &what_if);
+        Ok(result.map_or_else(|error| format!("rejected: {error}"), |result| dry_run_output::forecast(&result)))
     }
 
-    /// `survive LABEL`; each host for itself: `survive -`.
+    /// `survive LABEL`, or `survive -` for one domain per node.
     fn survive(&self, by: &str) -> Result<String, String> {
-        let tables = self.draft.tables();
-        let told = foresight::survive(tables, &foreseen::members(tables), self.now, by.trim_matches('-'));
-        Ok(told.map_or_else(|refusal| format!("refused: {refusal}"), |told| foreseen::survival(&told)))
+        let tables = self.pending_state.tables();
+        let result = dry_run::survive(tables, &dry_run_output::members(tables), self.now, by.trim_matches('-'));
+        Ok(result.map_or_else(|error| format!("rejected: {error}"), |result| dry_run_output::survival(&result)))
     }
 
-    fn fresh(&mut self, name: &str, id: impl FnOnce(u128) -> String) -> u128 {
+    fn register_name(&mut self, name: &str, id: impl FnOnce(u128) -> String) -> u128 {
         self.count += 1;
         self.names.insert(id(self.count), name.to_owned());
         self.count
     }
 
-    fn nicknames(&self, text: &str) -> String {
+    fn replace_ids(&self, text: &str) -> String {
         self.names.iter().fold(text.to_owned(), |text, (id, name)| text.replace(id, name))
     }
 
     fn id_of<T: shoal_proto::model::Id>(&self, name: &str) -> Result<T, String> {
         let found = self.names.iter().find(|(_, nickname)| *nickname == name);
-        found.and_then(|(id, _)| id.parse().ok()).ok_or_else(|| format!("nobody is called {name}"))
+        found.and_then(|(id, _)| id.parse().ok()).ok_or_else(|| format!("unknown name {name}"))
     }
 
     fn put_node(&mut self, words: &Words<'_>) -> Result<(), String> {
         let id = match self.id_of(words.name) {
             Ok(id) => id,
-            Err(_) => NodeId::from_random(self.fresh(words.name, |n| NodeId::from_random(n).to_string())),
+            Err(_) => NodeId::from_random(self.register_name(words.name, |n| NodeId::from_random(n).to_string())),
         };
         let pairs = |key: &str| words.all(key).iter().filter_map(|text| text.split_once(':'));
         let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
@@ -170,7 +172,7 @@ impl Stage {
             memory_bytes: i64::try_from(words.number("mib")?.unwrap_or(4096)).unwrap_or(0) << 20,
         };
         let architecture = words.get("arch").unwrap_or("x86_64").to_owned();
-        self.draft.put_node(Node {
+        self.pending_state.put_node(Node {
             id,
             meta: Meta::default(),
             spec: NodeSpec { labels: pairs("label").map(owned).collect(), role, availability, name: String::new() },
@@ -190,34 +192,34 @@ impl Stage {
                 address: words.get("address").unwrap_or_default().to_owned(),
                 leased_until: words.seconds("leased")?.map_or(Timestamp(0), |time| Timestamp(0) + time),
                 since: words.seconds("since")?.map_or(self.now, |time| Timestamp(0) + time),
-                shortage: Shortage { memory: words.has("short"), ..Shortage::default() },
+                pressure: NodePressure { memory: words.has("pressure"), ..NodePressure::default() },
             },
             manager: words
                 .has("manager")
                 .then(|| ManagerStatus { raft_id: u64::try_from(self.count).unwrap_or(0), address: String::new() }),
             data_path_address: String::new(),
             ingress_address: words.get("ingress").and_then(|text| text.parse().ok()),
-            guests: BTreeMap::new(),
+            attachments: BTreeMap::new(),
         });
         Ok(())
     }
 
     fn put_ingress(&mut self, words: &Words<'_>) -> Result<(), String> {
-        let subnet = words.name.parse().map_err(|_| format!("{} is no subnet", words.name))?;
-        self.draft.put_network(Network {
+        let subnet = words.name.parse().map_err(|_| format!("{} is not a subnet", words.name))?;
+        self.pending_state.put_network(Network {
             id: NetworkId::from_random(1),
             meta: Meta::default(),
             spec: NetworkSpec { name: "ingress".to_owned(), ingress: true, ..NetworkSpec::default() },
             subnet: Some(subnet),
-            further_subnets: Vec::new(),
+            extra_subnets: Vec::new(),
             vni: Some(4096),
         });
         Ok(())
     }
 
-    /// `network NAME subnet=SUBNET... gateway=ADDRESS range=SUBNET`, the last two of the first subnet
+    /// `network NAME subnet=SUBNET... gateway=ADDRESS range=SUBNET`. The last two apply to the first subnet.
     fn put_network(&mut self, words: &Words<'_>) -> Result<(), String> {
-        let id = NetworkId::from_random(self.fresh(words.name, |n| NetworkId::from_random(n).to_string()));
+        let id = NetworkId::from_random(self.register_name(words.name, |n| NetworkId::from_random(n).to_string()));
         let mut subnets = words.all("subnet").iter().filter_map(|text| text.parse().ok());
         let subnet = subnets.next().ok_or("subnet= is missing")?;
         let ipam = IpamConfig {
@@ -227,36 +229,39 @@ impl Stage {
         };
         let attachable = words.has("attachable");
         let spec = NetworkSpec { name: words.name.to_owned(), attachable, ipam: vec![ipam], ..NetworkSpec::default() };
-        self.draft.put_network(Network {
+        self.pending_state.put_network(Network {
             id,
             meta: Meta::default(),
             spec,
             subnet: Some(subnet),
-            further_subnets: subnets.collect(),
+            extra_subnets: subnets.collect(),
             vni: Some(5000),
         });
         Ok(())
     }
 
-    /// `guest NAME at=NODE on=NETWORK address=ADDRESS has=ADDRESS/PREFIX`
-    fn put_guest(&mut self, words: &Words<'_>) -> Result<(), String> {
-        let id = GuestId::from_random(self.fresh(words.name, |n| GuestId::from_random(n).to_string()));
+    /// `attachment NAME at=NODE on=NETWORK address=ADDRESS has=ADDRESS/PREFIX`
+    fn put_attachment(&mut self, words: &Words<'_>) -> Result<(), String> {
+        let id =
+            AttachmentId::from_random(self.register_name(words.name, |n| AttachmentId::from_random(n).to_string()));
         let (node, network) = (words.get("at").ok_or("at= is missing")?, words.get("on").ok_or("on= is missing")?);
-        let wish = GuestWish {
+        let request = AttachmentSpec {
             network: self.id_of(network)?,
             container: words.name.to_owned(),
             names: vec![words.name.to_owned()],
             address: words.get("address").and_then(|text| text.parse().ok()),
         };
-        let given = words.get("has").and_then(|text| text.parse().ok());
-        let place = given.map_or(GuestPlace::Awaited, GuestPlace::Given);
+        let allocated = words.get("has").and_then(|text| text.parse().ok());
+        let allocation = allocated.map_or(AttachmentAllocation::Pending, AttachmentAllocation::Allocated);
         let node = self.id_of(node)?;
-        self.draft.change_node(node, |node| drop(node.guests.insert(id, Guest { wish, place })));
+        self.pending_state.change_node(node, |node| {
+            drop(node.attachments.insert(id, StandaloneAttachment { spec: request, allocation }))
+        });
         Ok(())
     }
 
     fn put_service(&mut self, words: &Words<'_>) -> Result<(), String> {
-        let before = self.id_of(words.name).ok().and_then(|id| self.draft.tables().service(id).cloned());
+        let before = self.id_of(words.name).ok().and_then(|id| self.pending_state.tables().service(id).cloned());
         let spec = service_spec(words)?;
         let (version, old_version) = match &before {
             Some(before) => (Version(before.spec_version.0 + 1), Some(before.spec_version)),
@@ -264,9 +269,9 @@ impl Stage {
         };
         let id = match &before {
             Some(before) => before.id,
-            None => ServiceId::from_random(self.fresh(words.name, |n| ServiceId::from_random(n).to_string())),
+            None => ServiceId::from_random(self.register_name(words.name, |n| ServiceId::from_random(n).to_string())),
         };
-        self.draft.put_service(Service {
+        self.pending_state.put_service(Service {
             id,
             meta: Meta::default(),
             job_iteration: spec.mode.is_job().then_some(version),
@@ -276,19 +281,19 @@ impl Stage {
             previous_spec_version: old_version,
             endpoint: before.as_ref().map_or_else(Endpoint::default, |before| before.endpoint.clone()),
             update_status: None,
-            timetable: before.as_ref().map_or_else(
-                || words.all("label").iter().any(|text| text.starts_with("shoal.schedule:")).then(Timetable::default),
-                |before| before.timetable.clone(),
+            cron_state: before.as_ref().map_or_else(
+                || words.all("label").iter().any(|text| text.starts_with("shoal.schedule:")).then(CronState::default),
+                |before| before.cron_state.clone(),
             ),
         });
         Ok(())
     }
 
-    /// `task NAME of=SERVICE slot=N on=NODE STATE desired=STATE made=SECONDS since=SECONDS ran=SECONDS version=N
+    /// `task NAME of=SERVICE slot=N on=NODE STATE desired=STATE created=SECONDS since=SECONDS ran=SECONDS version=N
     /// failures=N`
     fn put_task(&mut self, words: &Words<'_>) -> Result<(), String> {
         let known: Result<TaskId, String> = self.id_of(words.name);
-        let before = known.clone().ok().and_then(|id| self.draft.tables().task(id).cloned());
+        let before = known.clone().ok().and_then(|id| self.pending_state.tables().task(id).cloned());
         let service: ServiceId = match (&before, words.get("of")) {
             (_, Some(name)) => self.id_of(name)?,
             (Some(before), None) => before.service,
@@ -297,17 +302,17 @@ impl Stage {
         let node = words.get("on").map(|name| self.id_of::<NodeId>(name)).transpose()?;
         let id = match known {
             Ok(id) => id,
-            Err(_) => TaskId::from_random(self.fresh(words.name, |n| TaskId::from_random(n).to_string())),
+            Err(_) => TaskId::from_random(self.register_name(words.name, |n| TaskId::from_random(n).to_string())),
         };
-        let stored = self.draft.tables().service(service).cloned();
+        let stored = self.pending_state.tables().service(service).cloned();
         let version = words.number("version")?.map(Version).or(stored.as_ref().map(|it| it.spec_version));
         let version = version.unwrap_or_default();
-        let spec = self.draft.tables().shared_spec(service, version).unwrap_or_default();
+        let spec = self.pending_state.tables().shared_spec(service, version).unwrap_or_default();
         let states: Vec<TaskState> =
             STATES.iter().filter(|(word, _)| words.has(word)).map(|(_, state)| *state).collect();
         let kept = before.as_ref().map_or(TaskState::Running, |it| it.desired);
         let desired = words.get("desired").and_then(state_named).unwrap_or(kept);
-        let made = words.seconds("made")?.map(|time| Timestamp(0) + time);
+        let created_at = words.seconds("created")?.map(|time| Timestamp(0) + time);
         let attachment = |text: &&str| {
             text.parse().ok().map(|address| NetworkAttachment {
                 network: NetworkId::from_random(1),
@@ -320,7 +325,7 @@ impl Stage {
         let task = Task {
             id,
             meta: Meta {
-                created_at: made.or(before.as_ref().map(|it| it.meta.created_at)).unwrap_or(self.now),
+                created_at: created_at.or(before.as_ref().map(|it| it.meta.created_at)).unwrap_or(self.now),
                 ..Meta::default()
             },
             spec,
@@ -352,8 +357,8 @@ impl Stage {
             failures: u32::try_from(words.number("failures")?.unwrap_or(0)).unwrap_or(u32::MAX),
             generic: generic(words),
         };
-        self.seen.memory.observe(before.as_deref(), Some(&task), self.now);
-        self.draft.put_task(task);
+        self.leader.cache.observe(before.as_deref(), Some(&task), self.now);
+        self.pending_state.put_task(task);
         Ok(())
     }
 
@@ -367,51 +372,51 @@ impl Stage {
         ];
         let state = states.iter().find(|(word, _)| words.has(word)).map(|(_, state)| *state).ok_or("no state")?;
         let started_at = words.seconds("since")?.map_or(self.now, |time| Timestamp(0) + time);
-        self.draft.change_service(id, |service| {
+        self.pending_state.change_service(id, |service| {
             service.update_status = Some(UpdateStatus::new(state, state_text(state), started_at));
         });
         Ok(())
     }
 
-    /// Does what is due of a job's schedule.
-    fn keep(&mut self, name: &str) -> Result<String, String> {
-        let service = self.draft.tables().service(self.id_of(name)?).cloned().ok_or("no such service")?;
-        let plan = timetable::decide(self.draft.tables(), &service, self.now);
-        let told = plan.to_string();
-        self.draft.seal();
-        let version = self.draft.version();
+    /// Runs the cron reconciler for a job and applies its plan.
+    fn run_cron(&mut self, name: &str) -> Result<String, String> {
+        let service = self.pending_state.tables().service(self.id_of(name)?).cloned().ok_or("no such service")?;
+        let plan = cron::decide(self.pending_state.tables(), &service, self.now);
+        let result = plan.to_string();
+        self.pending_state.prepare();
+        let version = self.pending_state.version();
         for step in plan.steps {
-            let Step::Schedule { service, mut timetable } = step else {
-                return Err("a schedule has other steps".into());
+            let Step::Schedule { service, mut cron_state } = step else {
+                return Err("unexpected step in a cron plan".into());
             };
-            self.draft.change_service(service, |service| {
-                if let Some(run) = timetable.runs.last_mut().filter(|run| run.iteration == Version::default()) {
+            self.pending_state.change_service(service, |service| {
+                if let Some(run) = cron_state.runs.last_mut().filter(|run| run.iteration == Version::default()) {
                     (run.iteration, service.job_iteration) = (version, Some(version));
                 }
-                service.timetable = Some(*timetable);
+                service.cron_state = Some(*cron_state);
             });
         }
-        Ok(told)
+        Ok(result)
     }
 
-    /// Gives a service its ports.
-    fn serve(&mut self, words: &Words<'_>) -> Result<(), String> {
-        let service = self.draft.tables().service(self.id_of(words.name)?).cloned().ok_or("no such service")?;
-        let plan = allocator::decide_service(self.draft.tables(), &service, &mut Cursor::default());
+    /// Allocates a service's ports.
+    fn allocate_ports(&mut self, words: &Words<'_>) -> Result<(), String> {
+        let service = self.pending_state.tables().service(self.id_of(words.name)?).cloned().ok_or("no such service")?;
+        let plan = allocator::decide_service(self.pending_state.tables(), &service, &mut AllocatorCursor::default());
         for step in plan.steps {
             if let Step::Publish { service, endpoint } = step {
-                self.draft.change_service(service, |service| service.endpoint = *endpoint);
+                self.pending_state.change_service(service, |service| service.endpoint = *endpoint);
             }
         }
         Ok(())
     }
 
     fn decide(&self, words: &Words<'_>) -> Result<Plan, String> {
-        let tables = self.draft.tables();
+        let tables = self.pending_state.tables();
         let subject = words.plain_subject();
         let service = || -> Result<Arc<Service>, String> {
             let id = self.id_of(subject)?;
-            tables.service(id).cloned().ok_or_else(|| format!("{subject} is no service"))
+            tables.service(id).cloned().ok_or_else(|| format!("{subject} is not a service"))
         };
         Ok(match words.name {
             "replicated" => {
@@ -429,29 +434,29 @@ impl Stage {
                     _ => job::decide_global(tables, &service),
                 }
             }
-            "timetable" => timetable::decide(tables, &*service()?, self.now),
+            "cron" => cron::decide(tables, &*service()?, self.now),
             "restart" => restart::decide(tables, &*service()?, self.now),
-            "update" => update::decide(tables, &*service()?, &|| self.seen.lagging.clone(), self.now),
+            "update" => update::decide(tables, &*service()?, &|| self.leader.lagging.clone(), self.now),
             "reap" => {
                 let slot = Slot::Number(words.number("slot")?.unwrap_or(1));
                 reaper::decide(tables, (self.id_of(subject)?, slot))
             }
             "enforce" => {
                 let node = tables.node(self.id_of(subject)?).ok_or("no such node")?;
-                enforcer::decide(tables, node)
+                constraint_enforcer::decide(tables, node)
             }
             "liveness" => {
                 let deadline = words.seconds("deadline")?.map_or(self.now, |time| Timestamp(0) + time);
                 liveness::decide(tables, |_| self.now >= deadline, self.now)
             }
-            "ports" => allocator::decide_service(tables, &*service()?, &mut Cursor::default()),
-            "node-addresses" => allocator::decide_nodes(tables, &mut Cursor::default()),
-            "guest-addresses" => allocator::decide_guests(tables, &mut Cursor::default()),
-            "task-addresses" => allocator::decide_tasks(tables, &mut Cursor::default()),
-            "placement" => scheduler::decide(tables, &self.seen.memory, self.now),
-            "balance" => scheduler::rebalance(tables, &self.seen.memory, self.now),
-            "remarks" => remarks::decide(tables, &Complaints::default(), &Clocks::default(), self.now),
-            other => return Err(format!("unknown decider {other}")),
+            "ports" => allocator::decide_service(tables, &*service()?, &mut AllocatorCursor::default()),
+            "node-addresses" => allocator::decide_nodes(tables, &mut AllocatorCursor::default()),
+            "attachment-addresses" => allocator::decide_attachments(tables, &mut AllocatorCursor::default()),
+            "task-addresses" => allocator::decide_tasks(tables, &mut AllocatorCursor::default()),
+            "placement" => scheduler::decide(tables, &self.leader.cache, self.now),
+            "rebalance" => scheduler::rebalance(tables, &self.leader.cache, self.now),
+            "node-status" => node_status::decide(tables, &FaultReports::default(), &ClockOffsets::default(), self.now),
+            other => return Err(format!("unknown reconciler {other}")),
         })
     }
 }
@@ -471,7 +476,7 @@ const STATES: [(&str, TaskState); 12] = [
     ("orphaned", TaskState::Orphaned),
 ];
 
-/// As the updater says it.
+/// Returns the status message that the updater uses for a state.
 fn state_text(state: UpdateState) -> String {
     match state {
         UpdateState::Paused => "update paused".to_owned(),

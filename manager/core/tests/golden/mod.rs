@@ -1,44 +1,45 @@
-//! Scripts: text in, text out. A line builds the tables or asks a decider; lines with `>` are what it answered.
+//! Runs golden scripts. Each line either modifies the store or runs a reconciler; lines starting with `>` are the
+//! expected output.
 //!
-//! `UPDATE_GOLDEN=1 cargo test -p shoal-manager-core --test deciders` writes the answers anew.
+//! `UPDATE_GOLDEN=1 cargo test -p shoal-manager-core --test reconcile` rewrites the expected output.
 
 mod build;
-mod explained;
-mod foreseen;
+mod dry_run_output;
+mod explain_output;
 mod spec;
 mod words;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use build::Stage;
+use build::Fixture;
 
-/// Runs a script; with `UPDATE_GOLDEN` set, writes its answers into it.
+/// Runs a script and compares its output. With `UPDATE_GOLDEN` set, writes the output into the script instead.
 pub(crate) fn run_script(name: &str) {
     let path: PathBuf = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts").join(name);
     let script = fs::read_to_string(&path).unwrap();
-    let mut stage = Stage::new();
-    let mut told = String::new();
+    let mut fixture = Fixture::new();
+    let mut actual = String::new();
     for (number, line) in script.lines().enumerate() {
         if line.starts_with('>') {
             continue;
         }
-        told.push_str(line);
-        told.push('\n');
+        actual.push_str(line);
+        actual.push('\n');
         let command = line.split('#').next().unwrap_or_default().trim();
         if command.is_empty() {
             continue;
         }
-        let answer = stage.obey(command).unwrap_or_else(|error| panic!("{name}:{}: {error}", number + 1));
-        for line in answer.lines() {
-            told.push_str("> ");
-            told.push_str(line);
-            told.push('\n');
+        let output = fixture.execute(command).unwrap_or_else(|error| panic!("{name}:{}: {error}", number + 1));
+        for line in output.lines() {
+            actual.push_str("> ");
+            actual.push_str(line);
+            actual.push('\n');
         }
     }
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        fs::write(&path, told).unwrap();
+        fs::write(&path, actual).unwrap();
     } else {
-        assert_eq!(told, script, "{name} tells another story; UPDATE_GOLDEN=1 writes it anew");
+        assert_eq!(actual, script, "the output of {name} differs; run with UPDATE_GOLDEN=1 to update it");
     }
 }

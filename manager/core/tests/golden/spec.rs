@@ -1,4 +1,4 @@
-//! A service's spec, and what a node has, from the words of a line.
+//! Parses a service spec, and a node's generic resources, from the words of a line.
 
 use std::time::Duration;
 
@@ -10,7 +10,6 @@ use shoal_proto::model::{
 
 use super::words::Words;
 
-/// What the line wishes for.
 pub(crate) fn service_spec(words: &Words<'_>) -> Result<ServiceSpec, String> {
     let mut spec = ServiceSpec { name: words.name.to_owned(), ..ServiceSpec::default() };
     spec.mode = match (words.has("global"), words.number("completions")?) {
@@ -25,10 +24,10 @@ pub(crate) fn service_spec(words: &Words<'_>) -> Result<ServiceSpec, String> {
     }
     spec.task.container.image = words.get("image").unwrap_or("web:1").to_owned();
     spec.task.container.stop_grace_period = words.seconds("grace")?;
-    let driven = words.all("volume-driver");
+    let with_driver = words.all("volume-driver");
     let named = words.all("volume");
-    let driven = driven.iter().map(|driver| volume("data", driver));
-    spec.task.container.mounts = driven.chain(named.iter().map(|name| volume(name, ""))).collect();
+    let with_driver = with_driver.iter().map(|driver| volume("data", driver));
+    spec.task.container.mounts = with_driver.chain(named.iter().map(|name| volume(name, ""))).collect();
     spec.task.restart.condition = match words.get("restart") {
         Some("none") => RestartCondition::None,
         Some("on-failure") => RestartCondition::OnFailure,
@@ -53,7 +52,7 @@ pub(crate) fn service_spec(words: &Words<'_>) -> Result<ServiceSpec, String> {
     for (key, mode) in [("publish", PublishMode::Ingress), ("host-port", PublishMode::Host)] {
         for text in words.all(key) {
             let (published, target) = text.split_once(':').ok_or("a port is written PUBLISHED:TARGET")?;
-            let number = |text: &str| text.parse::<u16>().map_err(|_| format!("{text} is no port"));
+            let number = |text: &str| text.parse::<u16>().map_err(|_| format!("{text} is not a port"));
             let (published_port, target_port) = (number(published)?, number(target)?);
             let port = PortConfig {
                 name: String::new(),
@@ -66,12 +65,12 @@ pub(crate) fn service_spec(words: &Words<'_>) -> Result<ServiceSpec, String> {
             spec.endpoint.ports.push(port);
         }
     }
-    let wish = |name: &&str| NetworkAttachmentSpec {
+    let attachment = |name: &&str| NetworkAttachmentSpec {
         target: (*name).to_owned(),
         aliases: Vec::new(),
         driver_options: Labels::new(),
     };
-    spec.task.networks = words.all("on-network").iter().map(wish).collect();
+    spec.task.networks = words.all("on-network").iter().map(attachment).collect();
     if words.has("dnsrr") {
         spec.endpoint.mode = EndpointMode::DnsRoundRobin;
     }
@@ -105,7 +104,7 @@ fn update_config(words: &Words<'_>) -> Result<UpdateConfig, String> {
     })
 }
 
-/// `has=gpu:4` are four alike, `has=gpu:a+b` two with names.
+/// Parses generic resources: `has=gpu:4` is a count, and `has=gpu:a+b` is two named resources.
 pub(crate) fn generic(words: &Words<'_>) -> GenericResources {
     let amount = |text: &str| {
         let names = || GenericAmount::Names(text.split('+').map(str::to_owned).collect());

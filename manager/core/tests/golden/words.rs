@@ -1,9 +1,9 @@
-//! The words of a script's line: `verb name key=value ...`.
+//! Parses a script line of the form `verb name key=value ...`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A line, taken apart.
+/// A parsed line.
 pub(crate) struct Words<'a> {
     pub(crate) verb: &'a str,
     pub(crate) name: &'a str,
@@ -30,7 +30,7 @@ impl<'a> Words<'a> {
         self.plain.contains(&word)
     }
 
-    /// The first word without a value: who is asked about.
+    /// Returns the first word without a value, which names the subject of the command.
     pub(crate) fn plain_subject(&self) -> &'a str {
         self.plain.first().copied().unwrap_or_default()
     }
@@ -44,14 +44,15 @@ impl<'a> Words<'a> {
     }
 
     pub(crate) fn number(&self, key: &str) -> Result<Option<u64>, String> {
-        let parse = |text: &str| text.parse().map_err(|_| format!("{key}={text} is no number"));
+        let parse = |text: &str| text.parse().map_err(|_| format!("{key}={text} is not a number"));
         self.get(key).map(parse).transpose()
     }
 
-    /// Seconds, with a fraction.
+    /// Parses a value as fractional seconds.
     pub(crate) fn seconds(&self, key: &str) -> Result<Option<Duration>, String> {
-        let parse =
-            |text: &str| text.parse().map(Duration::from_secs_f64).map_err(|_| format!("{key}={text} is no time"));
+        let parse = |text: &str| {
+            text.parse().map(Duration::from_secs_f64).map_err(|_| format!("{key}={text} is not a duration"))
+        };
         self.get(key).map(parse).transpose()
     }
 }

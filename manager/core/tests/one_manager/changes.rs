@@ -1,5 +1,4 @@
-//! What a change of a service comes to when nothing or somebody else stands against it, and how long a slot waits that
-//! can't be served.
+//! Tests of service updates, version conflicts and restart backoff.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -12,9 +11,9 @@ use shoal_proto::model::{
 
 use super::host::{Host, get, web};
 
-fn serving(spec: ServiceSpec) -> Host {
+fn host_with_running(spec: ServiceSpec) -> Host {
     let mut host = Host::swarm();
-    host.ask(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
     host.report(TaskState::Running);
     host
 }
@@ -28,12 +27,12 @@ pub(super) fn change(host: &mut Host, edit: impl FnOnce(&mut ServiceSpec)) {
     let mut service = get(host).service;
     edit(&mut service.spec);
     let request = update(host, service.spec, service.meta.version);
-    host.ask(request).unwrap();
+    host.request(request).unwrap();
 }
 
 #[test]
-fn scaling_leaves_an_update_its_way_back() {
-    let mut host = serving(web(2));
+fn scaling_during_an_update_keeps_the_rollback_target() {
+    let mut host = host_with_running(web(2));
     change(&mut host, |spec| spec.task.force_update = 1);
     let before = get(&mut host).service;
     change(&mut host, |spec| spec.mode = web(3).mode);
@@ -41,63 +40,63 @@ fn scaling_leaves_an_update_its_way_back() {
     assert_eq!((after.previous_spec, after.update_status), (Some(Box::new(web(3))), before.update_status));
     assert!(host.plane.tables().tasks().any(|task| task.slot == 3));
     let late = update(&mut host, web(5), before.meta.version);
-    assert_eq!(host.ask(late).unwrap_err().kind, ControlErrorKind::OutOfSequence);
+    assert_eq!(host.request(late).unwrap_err().kind, ControlErrorKind::OutOfSequence);
 }
 
 #[test]
-fn a_port_that_is_not_to_be_had_is_refused() {
-    let mut host = serving(web(1));
+fn update_is_rejected_when_no_dynamic_port_is_free() {
+    let mut host = host_with_running(web(1));
     let port = |published_port| PortConfig { published_port, ..web(0).endpoint.ports.remove(0) };
     let mut all = ServiceSpec { name: "all".to_owned(), ..web(0) };
     all.endpoint.ports = (30_000..=32_767).map(port).collect();
-    host.ask(ControlRequest::CreateService { spec: Box::new(all) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(all) }).unwrap();
     let mut service = get(&mut host).service;
     service.spec.endpoint.ports.push(port(0));
     let request = update(&mut host, service.spec, service.meta.version);
-    assert!(host.ask(request).unwrap_err().to_string().contains("no free port"));
+    assert!(host.request(request).unwrap_err().to_string().contains("no free port"));
 }
 
 #[test]
-fn a_slot_remembers_its_volume_until_its_service_goes() {
+fn slot_keeps_its_volume_record_until_the_service_is_removed() {
     let (mut host, mut spec) = (Host::swarm(), web(1));
     let volume = MountKind::Volume { source: "data{{.Task.Slot}}".to_owned(), options: VolumeOptions::default() };
     spec.task.container.mounts.push(Mount::new(volume, "/data"));
-    host.ask(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
     host.report(TaskState::Running);
     for replicas in [0, 1, 0] {
         change(&mut host, |spec| spec.mode = web(replicas).mode);
         host.report(TaskState::Running);
-        host.pass(Duration::from_secs(60));
+        host.advance(Duration::from_secs(60));
         assert_eq!((host.plane.tables().task_count(), host.running() as u64), (1, replicas));
     }
-    host.ask(ControlRequest::RemoveService { reference: "web".to_owned() }).unwrap();
+    host.request(ControlRequest::RemoveService { reference: "web".to_owned() }).unwrap();
     assert_eq!(host.plane.tables().task_count(), 0);
 }
 
 #[test]
-fn the_only_task_waits_for_that_of_a_removed_service_of_its_name() {
+fn at_most_one_task_waits_for_task_of_removed_service_with_same_name() {
     let (mut host, mut spec) = (Host::swarm(), Box::new(web(1)));
     spec.labels.insert(AT_MOST_ONE.to_owned(), "true".to_owned());
-    host.ask(ControlRequest::CreateService { spec: spec.clone() }).unwrap();
+    host.request(ControlRequest::CreateService { spec: spec.clone() }).unwrap();
     host.report(TaskState::Running);
-    host.ask(ControlRequest::RemoveService { reference: "web".to_owned() }).unwrap();
-    host.ask(ControlRequest::CreateService { spec }).unwrap();
-    let begins = |host: &mut Host| {
-        host.pass(Duration::from_secs(2));
+    host.request(ControlRequest::RemoveService { reference: "web".to_owned() }).unwrap();
+    host.request(ControlRequest::CreateService { spec }).unwrap();
+    let starts = |host: &mut Host| {
+        host.advance(Duration::from_secs(2));
         host.plane.tables().tasks().any(|task| task.desired == TaskState::Running)
     };
-    assert!(!begins(&mut host));
+    assert!(!starts(&mut host));
     host.report(TaskState::Ready);
-    assert!(begins(&mut host));
+    assert!(starts(&mut host));
 }
 
 #[test]
-fn an_unchanged_spec_changes_nothing_and_a_late_one_hears_what_others_changed() {
-    let mut host = serving(web(2));
+fn unchanged_spec_is_a_no_op_and_stale_update_lists_changed_fields() {
+    let mut host = host_with_running(web(2));
     let seen = get(&mut host).service.meta.version;
     let index = host.plane.tables().index();
     let same = update(&mut host, web(2), seen);
-    host.ask(same).unwrap();
+    host.request(same).unwrap();
     assert_eq!(host.plane.tables().index(), index, "nothing is written");
     assert_eq!(get(&mut host).service.previous_spec, None, "there is still nothing to roll back to");
 
@@ -105,128 +104,128 @@ fn an_unchanged_spec_changes_nothing_and_a_late_one_hears_what_others_changed() 
     other.task.container.image = "reg.example/web:2".to_owned();
     other.task.force_update = 1;
     let changed = update(&mut host, other.clone(), seen);
-    host.ask(changed).unwrap();
+    host.request(changed).unwrap();
     let late = update(&mut host, web(5), seen);
-    let refusal = host.ask(late).unwrap_err();
-    assert_eq!(refusal.kind, ControlErrorKind::OutOfSequence);
-    let fields = "; somebody else has changed ContainerSpec.Image, ForceUpdate";
-    assert!(refusal.message.starts_with("update out of sequence") && refusal.message.ends_with(fields), "{refusal:?}");
+    let error = host.request(late).unwrap_err();
+    assert_eq!(error.kind, ControlErrorKind::OutOfSequence);
+    let fields = "; another client changed ContainerSpec.Image, ForceUpdate";
+    assert!(error.message.starts_with("update out of sequence") && error.message.ends_with(fields), "{error:?}");
     let again = update(&mut host, other, seen);
-    host.ask(again).unwrap();
+    host.request(again).unwrap();
 }
 
 #[test]
-fn a_service_keeps_its_name_and_its_mode() {
+fn service_name_and_mode_cannot_change() {
     let mut host = Host::swarm();
-    host.ask(ControlRequest::CreateService { spec: Box::new(web(1)) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(web(1)) }).unwrap();
     let renamed = ServiceSpec { name: "other".to_owned(), ..web(1) };
     let global = ServiceSpec { mode: ServiceMode::Global, ..web(1) };
-    for (spec, words) in
+    for (spec, expected) in
         [(renamed, "renaming services is not supported"), (global, "service mode change is not allowed")]
     {
         let seen = get(&mut host).service.meta.version;
         let change = update(&mut host, spec, seen);
-        let refusal = host.ask(change).unwrap_err();
-        assert_eq!(refusal.kind, ControlErrorKind::Unimplemented);
-        assert!(refusal.message.starts_with(words), "{refusal}");
+        let error = host.request(change).unwrap_err();
+        assert_eq!(error.kind, ControlErrorKind::Unimplemented);
+        assert!(error.message.starts_with(expected), "{error}");
     }
 }
 
-/// How long it takes until as many tasks of the service's last spec run as are wanted.
+/// Applies an update and returns how long it takes until `replicas` tasks with the new spec are running.
 fn time_to_update(host: &mut Host, spec: ServiceSpec, replicas: usize) -> Duration {
     let seen = get(host).service.meta.version;
     let newer = update(host, spec, seen);
-    host.ask(newer).unwrap();
+    host.request(newer).unwrap();
     let (began, version) = (host.now, get(host).service.spec_version);
     let is_new = |task: &Task| task.spec_version == version && task.desired == TaskState::Running;
     let runs = |task: &Task| is_new(task) && task.status.state == TaskState::Running;
     while host.plane.tables().tasks().filter(|task| runs(task)).count() < replicas {
-        // Some stop before others run, each heard of by itself.
+        // Old tasks stop before new ones run, and each change is reported separately.
         for reached in [TaskState::Preparing, TaskState::Running] {
-            host.pass(Duration::from_millis(50));
+            host.advance(Duration::from_millis(50));
             host.report(reached);
         }
-        assert!(host.now.since(began) < Duration::from_secs(60), "it never ends");
+        assert!(host.now.since(began) < Duration::from_secs(60), "the update never finished");
     }
     host.now.since(began)
 }
 
 #[test]
-fn the_first_published_port_costs_no_more_than_another_change() {
+fn publishing_the_first_port_skips_the_restart_delay() {
     let mut host = Host::swarm();
     let ports = web(1).endpoint.ports;
     let mut spec = web(1);
     spec.endpoint.ports.clear();
-    host.ask(ControlRequest::CreateService { spec: Box::new(spec.clone()) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(spec.clone()) }).unwrap();
     host.report(TaskState::Running);
     spec.endpoint.ports = ports;
     let took = time_to_update(&mut host, spec, 1);
-    assert!(took < Duration::from_secs(1), "the delay before a restart is for tasks that failed: {took:?}");
+    assert!(took < Duration::from_secs(1), "the restart delay applies only to failed tasks: {took:?}");
 }
 
 #[test]
-fn a_node_that_is_full_is_made_free_at_once() {
+fn start_first_update_stops_old_task_promptly_on_a_full_node() {
     let mut host = Host::swarm();
     let mut spec = web(3);
     spec.task.placement.max_replicas = 3;
     spec.update.parallelism = 1;
     spec.update.order = UpdateOrder::StartFirst;
-    host.ask(ControlRequest::CreateService { spec: Box::new(spec.clone()) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(spec.clone()) }).unwrap();
     host.report(TaskState::Running);
-    // So that no look at everything comes by chance.
-    host.pass(Duration::from_secs(31));
+    // Let the periodic full resync pass first, so that it cannot hide a missed change.
+    host.advance(Duration::from_secs(31));
     spec.task.force_update = 1;
     let took = time_to_update(&mut host, spec, 3);
-    assert!(took < Duration::from_secs(3), "the tasks before were asked to stop after {took:?}");
+    assert!(took < Duration::from_secs(3), "the old tasks were stopped only after {took:?}");
 }
 
 #[test]
-fn a_job_is_rolled_back_without_an_update() {
+fn job_rollback_reruns_it_without_an_update_status() {
     let mut host = Host::swarm();
     let mut spec = web(1);
     spec.endpoint.ports.clear();
     spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
-    host.ask(ControlRequest::CreateService { spec: Box::new(spec.clone()) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(spec.clone()) }).unwrap();
     spec.task.force_update = 1;
     let seen = get(&mut host).service.meta.version;
     let newer = update(&mut host, spec.clone(), seen);
-    host.ask(newer).unwrap();
+    host.request(newer).unwrap();
     let service = get(&mut host).service;
     let (id, version, spec) = (service.id, service.meta.version, Box::new(spec));
-    host.ask(ControlRequest::UpdateService { service: id, version, spec, rollback: Rollback::Previous }).unwrap();
+    host.request(ControlRequest::UpdateService { service: id, version, spec, rollback: Rollback::Previous }).unwrap();
     let after = get(&mut host).service;
     assert_eq!((after.update_status, after.spec.task.force_update), (None, 0));
-    assert!(after.job_iteration > service.job_iteration, "it is executed anew");
+    assert!(after.job_iteration > service.job_iteration, "the job is run again");
 }
 
 #[test]
-fn a_slot_whose_tasks_keep_ending_waits_longer_each_time() {
+fn restart_backoff_grows_and_resets() {
     let mut host = Host::swarm();
-    host.ask(ControlRequest::CreateService { spec: Box::new(web(1)) }).unwrap();
-    let mut fails = |waits: RangeInclusive<u64>| {
+    host.request(ControlRequest::CreateService { spec: Box::new(web(1)) }).unwrap();
+    let mut fails = |expected_ms: RangeInclusive<u64>| {
         host.report(TaskState::Failed);
         let failed = host.now;
         let tables = |host: &Host| host.plane.tables().clone();
         let is_up = |task: &Task| task.desired == TaskState::Running && !task.status.state.is_terminal();
         while !tables(&host).tasks().any(|task| is_up(task)) {
-            host.pass(Duration::from_millis(50));
-            assert!(host.now.since(failed) < Duration::from_secs(400), "it is never tried again");
+            host.advance(Duration::from_millis(50));
+            assert!(host.now.since(failed) < Duration::from_secs(400), "the task was never restarted");
         }
         let waited = host.now.since(failed).as_millis();
-        assert!(waits.contains(&u64::try_from(waited).unwrap()), "{waited} ms instead of {waits:?}");
-        // As long as it may take to be well.
+        assert!(expected_ms.contains(&u64::try_from(waited).unwrap()), "{waited} ms instead of {expected_ms:?}");
+        // The task runs too briefly to reset the backoff.
         host.report(TaskState::Running);
         host.now
     };
     fails(3_750..=5_100);
     fails(7_500..=10_100);
     fails(15_000..=20_100);
-    host.pass(Duration::from_secs(61));
+    host.advance(Duration::from_secs(61));
     host.report(TaskState::Failed);
     let failures = host.plane.tables().tasks().max_by_key(|task| task.meta.created_at).unwrap().failures;
     assert_eq!(failures, 0, "it ran for a while");
 
-    host.pass(Duration::from_secs(6));
+    host.advance(Duration::from_secs(6));
     host.report_status(&TaskStatus { was_healthy: true, ..TaskStatus::new(TaskState::Running, "", host.now) });
     host.report(TaskState::Failed);
     let failures = host.plane.tables().tasks().max_by_key(|task| task.meta.created_at).unwrap().failures;
@@ -234,44 +233,44 @@ fn a_slot_whose_tasks_keep_ending_waits_longer_each_time() {
 }
 
 #[test]
-fn an_update_ends_when_hosts_show_what_it_took_away() {
+fn update_completes_only_after_nodes_apply_the_removal() {
     let mut host = Host::swarm();
     let mut spec = web(1);
     spec.update.order = UpdateOrder::StartFirst;
     spec.update.monitor = Duration::from_millis(1);
-    host.ask(ControlRequest::CreateService { spec: Box::new(spec.clone()) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(spec.clone()) }).unwrap();
     host.report(TaskState::Running);
     spec.task.force_update = 1;
     let seen = get(&mut host).service.meta.version;
     let newer = update(&mut host, spec, seen);
-    host.ask(newer).unwrap();
-    host.pass(Duration::from_millis(200));
-    // Its passes run ahead of a disk that is held up, and of what the host is told.
-    (host.is_slow, host.held_up) = (true, Some(Vec::new()));
+    host.request(newer).unwrap();
+    host.advance(Duration::from_millis(200));
+    // With the disk stalled, reconciliation runs ahead of the log and of the worker's assignments.
+    (host.is_slow, host.stalled_disk) = (true, Some(Vec::new()));
     host.report(TaskState::Running);
-    host.pass(Duration::from_millis(500));
-    host.catch_up();
+    host.advance(Duration::from_millis(500));
+    host.resume_disk();
     let state = |host: &mut Host| get(host).service.update_status.map(|status| status.state);
-    assert_eq!(state(&mut host), Some(UpdateState::Updating), "the host was told, and has not answered");
+    assert_eq!(state(&mut host), Some(UpdateState::Updating), "the worker has not acknowledged the change");
     host.is_slow = false;
-    host.show();
-    host.pass(Duration::from_millis(500));
+    host.acknowledge();
+    host.advance(Duration::from_millis(500));
     assert_eq!(state(&mut host), Some(UpdateState::Completed));
 }
 
 #[test]
-fn an_update_says_what_it_waits_for() {
-    let mut host = serving(web(2));
+fn update_status_reports_what_blocks_it() {
+    let mut host = host_with_running(web(2));
     change(&mut host, |spec| spec.task.placement.constraints.push("node.labels.room==yes".to_owned()));
-    let said = get(&mut host).service.update_status.unwrap().text();
-    assert!(said.starts_with("update in progress; a new task waits: no suitable node (scheduling"), "{said}");
+    let status = get(&mut host).service.update_status.unwrap().text();
+    assert!(status.starts_with("update in progress; a new task is pending: no suitable node (scheduling"), "{status}");
     host.label("room", "yes");
     assert_eq!(get(&mut host).service.update_status.unwrap().text(), "update in progress");
 }
 
 #[test]
-fn another_order_of_variables_is_no_change_unless_it_decides() {
-    let mut host = serving(web(1));
+fn reordering_env_is_a_no_op_unless_it_changes_a_value() {
+    let mut host = host_with_running(web(1));
     for (env, is_same) in [(["A=1", "B=2"], true), (["A=1", "A=2"], false)] {
         change(&mut host, |spec| spec.task.container.env = env.map(str::to_owned).into());
         let before = get(&mut host).service.spec_version;
@@ -281,28 +280,30 @@ fn another_order_of_variables_is_no_change_unless_it_decides() {
 }
 
 #[test]
-fn a_new_constraint_costs_no_more_tasks_than_any_update() {
+fn new_constraint_replaces_tasks_at_the_update_pace() {
     for (constraint, running, up_to_date) in [("node.role==manager", 3, 3), ("node.labels.mistyped==yes", 2, 1)] {
-        let mut host = serving(web(3));
+        let mut host = host_with_running(web(3));
         change(&mut host, |spec| spec.task.placement.constraints.push(constraint.to_owned()));
-        host.pass(Duration::from_secs(40));
+        host.advance(Duration::from_secs(40));
         host.report(TaskState::Running);
         let filter = TaskFilter { up_to_date: Some(true), ..TaskFilter::default() };
-        let Ok(ControlReply::Tasks(tasks)) = host.ask(ControlRequest::ListTasks { filter }) else { panic!("no list") };
+        let Ok(ControlReply::Tasks(tasks)) = host.request(ControlRequest::ListTasks { filter }) else {
+            panic!("expected a task list")
+        };
         assert_eq!((host.running(), tasks.len()), (running, up_to_date), "{constraint}");
     }
 }
 
 #[test]
-fn a_change_of_ports_names_the_host_that_lags() {
-    let mut host = serving(web(1));
+fn port_change_warns_about_a_lagging_node() {
+    let mut host = host_with_running(web(1));
     let service = get(&mut host).service;
     let (version, mut spec) = (service.meta.version, Box::new(web(1)));
     spec.endpoint.ports[0].published_port = 9090;
     host.is_slow = true;
     let request = ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No };
     host.input(Input::Request { id: RequestId(77), request });
-    host.pass(Duration::from_secs(3));
-    let answer = format!("{:?}", host.replies.last());
-    assert!(answer.contains("did not say so yet: its ports may still be as before"), "{answer}");
+    host.advance(Duration::from_secs(3));
+    let reply = format!("{:?}", host.replies.last());
+    assert!(reply.contains("did not confirm it yet: the old ports may still be in effect"), "{reply}");
 }

@@ -32,12 +32,12 @@ fn each_field_is_rejected_by_name() {
     ];
     let mut host = Host::swarm();
     let network = NetworkSpec { name: "net".to_owned(), ..NetworkSpec::default() };
-    host.ask(ControlRequest::CreateNetwork { spec: Box::new(network) }).unwrap();
+    host.request(ControlRequest::CreateNetwork { spec: Box::new(network) }).unwrap();
     for (field, set) in fields {
         for value in ["a\nb", "a\rb", "a\0b", "a\u{1b}b"] {
             let mut spec = Box::new(web(1));
             set(&mut spec.task, value.to_owned());
-            let error = host.ask(ControlRequest::CreateService { spec }).unwrap_err();
+            let error = host.request(ControlRequest::CreateService { spec }).unwrap_err();
             assert_eq!(error.kind, ControlErrorKind::Invalid);
             assert!(error.message.starts_with(&format!("invalid {field} {value:?}: remove the control")), "{error}");
         }
@@ -47,7 +47,7 @@ fn each_field_is_rejected_by_name() {
     let mut spec = Box::new(cluster.spec.clone());
     spec.log_driver = syslog("a\nb".to_owned());
     let update = ControlRequest::UpdateCluster { version: cluster.meta.version, spec, rotation: Rotation::default() };
-    assert!(host.ask(update).unwrap_err().message.starts_with("invalid TaskDefaults.LogDriver.Options.tag"));
+    assert!(host.request(update).unwrap_err().message.starts_with("invalid TaskDefaults.LogDriver.Options.tag"));
 
     let error = check_node_description(&NodeDescription { hostname: "a\nb".to_owned(), ..description() }).unwrap_err();
     assert_eq!(error.message, r#"invalid Description.Hostname "a\nb": remove the control character '\n'"#);
@@ -59,19 +59,19 @@ fn a_hostname_template_is_checked_after_expansion() {
     let mut spec = Box::new(web(1));
     spec.task.container.hostname = Some("{{.Service.Labels.host}}".to_owned());
     spec.labels.insert("host".to_owned(), "a\nb".to_owned());
-    let error = host.ask(ControlRequest::CreateService { spec: spec.clone() }).unwrap_err();
+    let error = host.request(ControlRequest::CreateService { spec: spec.clone() }).unwrap_err();
     assert!(error.message.starts_with("invalid ContainerSpec.Hostname"), "{error}");
     spec.labels.insert("host".to_owned(), "a".to_owned());
-    host.ask(ControlRequest::CreateService { spec }).unwrap();
+    host.request(ControlRequest::CreateService { spec }).unwrap();
 }
 
 #[test]
 fn a_stored_service_with_a_control_character_runs_and_can_be_scaled() {
     let mut host = Host::swarm();
-    host.ask(ControlRequest::CreateService { spec: Box::new(web(0)) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(web(0)) }).unwrap();
     let id = get(&mut host).service.id;
-    let mut host = host.restart_with(|draft| {
-        draft.change_service(id, |service| service.spec.task.container.dns.options.push("a\nb".to_owned()));
+    let mut host = host.restart_with(|pending_state| {
+        pending_state.change_service(id, |service| service.spec.task.container.dns.options.push("a\nb".to_owned()));
     });
     host.open();
     let update = |host: &mut Host, option: Option<&str>| {
@@ -80,7 +80,7 @@ fn a_stored_service_with_a_control_character_runs_and_can_be_scaled() {
         spec.mode = ServiceMode::Replicated { replicas: 2 };
         spec.task.container.dns.options.extend(option.map(str::to_owned));
         let version = service.meta.version;
-        host.ask(ControlRequest::UpdateService { service: id, version, spec, rollback: Rollback::No })
+        host.request(ControlRequest::UpdateService { service: id, version, spec, rollback: Rollback::No })
     };
     update(&mut host, None).unwrap();
     host.report(TaskState::Running);

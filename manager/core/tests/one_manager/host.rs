@@ -1,40 +1,41 @@
-//! The host that the tests drive: a plane, a disk, and one worker.
+//! The test harness: a control plane, an in-memory disk, and one worker.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_manager_core::store::{Draft, Image};
+use shoal_manager_core::store::{PendingState, StoreSnapshot};
 use shoal_manager_core::{
-    Answer, ControlPlane, DriverQuestion, Input, NewSwarm, Output, PlaneConfig, RequestId, Restored, SessionId,
+    Answer, ControlPlane, DriverRequest, Input, NewSwarm, Output, PlaneConfig, RequestId, Restored, SessionId,
     SnapshotRecord,
 };
 use shoal_proto::model::{
     AssignmentSet, Availability, ClusterId, ClusterSpec, ControlError, ControlReply, ControlRequest, Id, JoinTokens,
-    NodeDescription, NodeId, PayloadAssignment, PayloadId, PortConfig, PortProtocol, PublishMode, ResourceReservations,
-    Revision, RootCa, Sensitive, ServiceMode, ServiceSpec, TaskReport, TaskState, TaskStatus, Timestamp,
+    NodeDescription, NodeId, PortConfig, PortProtocol, PublishMode, ResourceReservations, Revision, RootCa,
+    SecretOrConfigAssignment, SecretOrConfigId, Sensitive, ServiceMode, ServiceSpec, TaskReport, TaskState, TaskStatus,
+    Timestamp,
 };
 
-/// A plane, a disk, and one worker that does what it is told.
+/// A control plane, an in-memory disk, and one worker that follows its assignments.
 pub(crate) struct Host {
     pub(crate) plane: ControlPlane,
     pub(crate) now: Timestamp,
     pub(crate) disk: Restored,
     pub(crate) replies: Vec<(RequestId, Result<Answer, ControlError>)>,
-    pub(crate) told: AssignmentSet,
-    /// Secrets and configs that it was told.
-    pub(crate) payloads: BTreeMap<PayloadId, Arc<PayloadAssignment>>,
-    /// What drivers of secrets were asked.
-    pub(crate) questions: Vec<DriverQuestion>,
-    /// The last set it was told.
-    pub(crate) shown: Revision,
-    /// The comparison that it was asked for last.
-    pub(crate) asked: Option<u64>,
-    /// Its kernel shows nothing until it is told to.
+    pub(crate) assignments: AssignmentSet,
+    /// The secrets and configs that the worker has received.
+    pub(crate) secrets: BTreeMap<SecretOrConfigId, Arc<SecretOrConfigAssignment>>,
+    /// The requests made to secret drivers.
+    pub(crate) driver_requests: Vec<DriverRequest>,
+    /// The last revision that the worker received.
+    pub(crate) last_revision: Revision,
+    /// The number of the last verification request.
+    pub(crate) last_verification: Option<u64>,
+    /// The worker acknowledges revisions only when `acknowledge` is called.
     pub(crate) is_slow: bool,
-    /// What the disk would answer, while it does not.
-    pub(crate) held_up: Option<Vec<Input>>,
+    /// While set, the disk is stalled and its completions queue up here.
+    pub(crate) stalled_disk: Option<Vec<Input>>,
     pub(crate) next_request: u64,
 }
 
@@ -63,13 +64,13 @@ impl Host {
             now,
             disk,
             replies: Vec::new(),
-            told: AssignmentSet::default(),
-            payloads: BTreeMap::new(),
-            questions: Vec::new(),
-            shown: Revision(0),
-            asked: None,
+            assignments: AssignmentSet::default(),
+            secrets: BTreeMap::new(),
+            driver_requests: Vec::new(),
+            last_revision: Revision(0),
+            last_verification: None,
             is_slow: false,
-            held_up: None,
+            stalled_disk: None,
             next_request: 0,
         }
     }
@@ -96,15 +97,16 @@ impl Host {
     }
 
     /// Restarts from a snapshot of the current state with `edit` applied, bypassing admission, and waits for the election.
-    pub(crate) fn restart_with(&self, edit: impl FnOnce(&mut Draft)) -> Self {
+    pub(crate) fn restart_with(&self, edit: impl FnOnce(&mut PendingState)) -> Self {
         let index = self.plane.tables().index();
-        let mut draft = Draft::new(self.plane.tables().clone(), index, self.now);
-        edit(&mut draft);
-        let bytes = Image::of(draft.tables(), self.plane.voters(), Vec::new()).encode().unwrap().into();
+        let mut pending_state = PendingState::new(self.plane.tables().clone(), index, self.now);
+        edit(&mut pending_state);
+        let bytes =
+            StoreSnapshot::new(pending_state.tables(), self.plane.voters(), Vec::new()).encode().unwrap().into();
         let snapshot = Some(SnapshotRecord { index, term: 1, bytes });
         let mut host = Self::start(Restored { snapshot, ..Restored::default() }, 2);
         host.now = self.now;
-        host.pass(Duration::from_secs(1));
+        host.advance(Duration::from_secs(1));
         host
     }
 
@@ -113,8 +115,8 @@ impl Host {
     }
 
     pub(crate) fn open_with(&mut self, description: NodeDescription) {
-        self.told = AssignmentSet::default();
-        self.payloads.clear();
+        self.assignments = AssignmentSet::default();
+        self.secrets.clear();
         let observed_address = IpAddr::from([10, 0, 0, 1]);
         let description = Box::new(description);
         self.input(Input::SessionOpened {
@@ -142,8 +144,8 @@ impl Host {
                         }
                         self.disk.entries.extend(persist.entries);
                         self.disk.hard_state = persist.hard_state.or(self.disk.hard_state.take());
-                        match &mut self.held_up {
-                            Some(answers) => answers.push(Input::Persisted { number }),
+                        match &mut self.stalled_disk {
+                            Some(completions) => completions.push(Input::Persisted { number }),
                             None => inputs.push(Input::Persisted { number }),
                         }
                     }
@@ -153,19 +155,19 @@ impl Host {
                         self.disk.snapshot = Some(record);
                     }
                     Output::Compact { through } => self.disk.entries.retain(|entry| entry.index > through),
-                    Output::AskDriver(question) => self.questions.push(question),
+                    Output::AskDriver(request) => self.driver_requests.push(request),
                     Output::Reply { id, outcome, .. } => self.replies.push((id, outcome)),
                     Output::Assign { node: to, session, mut diff } if to == node() => {
-                        for (id, payload) in std::mem::take(&mut diff.payloads) {
-                            match payload {
-                                Some(payload) => self.payloads.insert(id, payload),
-                                None => self.payloads.remove(&id),
+                        for (id, assignment) in std::mem::take(&mut diff.secrets_and_configs) {
+                            match assignment {
+                                Some(assignment) => self.secrets.insert(id, assignment),
+                                None => self.secrets.remove(&id),
                             };
                         }
                         let revision = diff.result;
-                        self.asked = diff.verify.or(self.asked);
-                        self.told.apply(diff);
-                        self.shown = revision;
+                        self.last_verification = diff.verify.or(self.last_verification);
+                        self.assignments.apply(diff);
+                        self.last_revision = revision;
                         if !self.is_slow {
                             inputs.push(Input::Applied { node: to, session, revision });
                         }
@@ -176,49 +178,50 @@ impl Host {
         }
     }
 
-    /// The disk answers again.
-    pub(crate) fn catch_up(&mut self) {
-        self.held_up.take().into_iter().flatten().for_each(|answer| self.input(answer));
+    /// Delivers the queued disk completions.
+    pub(crate) fn resume_disk(&mut self) {
+        self.stalled_disk.take().into_iter().flatten().for_each(|completion| self.input(completion));
     }
 
-    /// The worker's kernel shows all that it was told.
-    pub(crate) fn show(&mut self) {
-        self.input(Input::Applied { node: node(), session: SESSION, revision: self.shown });
+    /// Acknowledges the last revision as applied.
+    pub(crate) fn acknowledge(&mut self) {
+        self.input(Input::Applied { node: node(), session: SESSION, revision: self.last_revision });
     }
 
-    pub(crate) fn ask(&mut self, request: ControlRequest) -> Result<ControlReply, ControlError> {
+    pub(crate) fn request(&mut self, request: ControlRequest) -> Result<ControlReply, ControlError> {
         self.next_request += 1;
         let id = RequestId(self.next_request);
         self.input(Input::Request { id, request });
-        let place = self.replies.iter().position(|(of, _)| *of == id).unwrap();
-        self.replies.swap_remove(place).1.map(|answer| match answer {
+        let position = self.replies.iter().position(|(request_id, _)| *request_id == id).unwrap();
+        self.replies.swap_remove(position).1.map(|answer| match answer {
             Answer::Control(reply) => reply,
-            other => panic!("answered {other:?}"),
+            other => panic!("unexpected reply {other:?}"),
         })
     }
 
     pub(crate) fn label(&mut self, key: &str, value: &str) {
         let mut known = (**self.plane.tables().node(node()).unwrap()).clone();
         known.spec.labels.insert(key.to_owned(), value.to_owned());
-        self.ask(ControlRequest::UpdateNode { node: node(), version: known.meta.version, spec: known.spec }).unwrap();
+        self.request(ControlRequest::UpdateNode { node: node(), version: known.meta.version, spec: known.spec })
+            .unwrap();
     }
 
     pub(crate) fn report(&mut self, state: TaskState) {
         self.report_status(&TaskStatus::new(state, "", self.now));
     }
 
-    /// Of all tasks but those that are to stop, which have.
+    /// Reports this status for all tasks, except that those told to stop are reported as shut down.
     pub(crate) fn report_status(&mut self, status: &TaskStatus) {
         let status = |task: &shoal_proto::model::Task| TaskStatus {
             state: if task.desired > TaskState::Running { TaskState::Shutdown } else { status.state },
             ..status.clone()
         };
-        let tasks = self.told.tasks.values();
+        let tasks = self.assignments.tasks.values();
         let reports = tasks.map(|it| TaskReport { task: it.task.id, status: status(&it.task) }).collect();
         self.input(Input::Reports { node: node(), session: SESSION, reports });
     }
 
-    pub(crate) fn pass(&mut self, time: Duration) {
+    pub(crate) fn advance(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
             self.now = self.now + Duration::from_millis(50);
@@ -249,8 +252,8 @@ pub(crate) fn web(replicas: u64) -> ServiceSpec {
 }
 
 pub(crate) fn get(host: &mut Host) -> shoal_proto::model::ServiceView {
-    match host.ask(ControlRequest::GetService { reference: "web".to_owned() }).unwrap() {
+    match host.request(ControlRequest::GetService { reference: "web".to_owned() }).unwrap() {
         ControlReply::Service(view) => *view,
-        other => panic!("answered {other:?}"),
+        other => panic!("unexpected reply {other:?}"),
     }
 }

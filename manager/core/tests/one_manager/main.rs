@@ -1,4 +1,4 @@
-//! A swarm of one manager, driven by hand: what the shell sees.
+//! Tests of a single-manager swarm, driven through the same inputs and outputs as the shell uses.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
@@ -6,11 +6,11 @@ mod changes;
 mod control;
 mod control_characters;
 mod cycles;
-mod foresight;
+mod dry_run;
 mod host;
 mod limits;
 mod networks;
-mod payloads;
 mod recovery;
+mod secrets;
 mod unreadable_log;
 mod versions;

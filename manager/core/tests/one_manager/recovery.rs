@@ -1,9 +1,11 @@
-//! A swarm that goes on from what one manager's disk holds.
+//! Tests of disaster recovery from one manager's disk or from a backup.
 
 use std::time::Duration;
 
-use shoal_manager_core::store::Image;
-use shoal_manager_core::{ControlPlane, Founder, Input, PlaneConfig, RequestId, Restored, Survivor, recover, refound};
+use shoal_manager_core::store::StoreSnapshot;
+use shoal_manager_core::{
+    ControlPlane, Input, PlaneConfig, RecoveryNode, RequestId, RestoreNode, Restored, recover, restore_backup,
+};
 use shoal_manager_core::{Recovery, RecoveryError};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Availability, ControlRequest, Id, NodeDescription, NodeId, NodeState, Role, TaskState};
@@ -12,15 +14,15 @@ use super::host::{Host, description, node, web};
 
 const OTHER: u128 = 8;
 
-fn survivor() -> Survivor {
-    Survivor { raft_id: 77, node: node(), address: "10.0.0.9:2377".to_owned() }
+fn recovery_node() -> RecoveryNode {
+    RecoveryNode { raft_id: 77, node: node(), address: "10.0.0.9:2377".to_owned() }
 }
 
-/// A swarm with a service that runs and a second manager that never answers.
-fn with_another() -> Host {
+/// Creates a swarm with a running service and a second manager that never responds.
+fn swarm_with_second_manager() -> Host {
     let mut host = Host::swarm();
     let spec = Box::new(web(2));
-    host.ask(ControlRequest::CreateService { spec }).unwrap();
+    host.request(ControlRequest::CreateService { spec }).unwrap();
     host.report(TaskState::Running);
     let other = NodeId::from_random(OTHER);
     let availability = Availability::Active;
@@ -37,13 +39,13 @@ fn plane(recovery: &Recovery) -> ControlPlane {
 }
 
 #[test]
-fn everything_in_the_log_is_taken_and_the_others_are_dismissed() {
-    let mut host = with_another();
+fn recovery_applies_the_whole_log_and_demotes_other_managers() {
+    let mut host = swarm_with_second_manager();
     let before = host.plane.tables().clone();
-    // No commit index on disk: what the log holds counts all the same.
+    // Entries count even without a commit index on disk.
     host.disk.hard_state = None;
-    let recovery = recover(&host.disk, &survivor(), host.now).unwrap();
-    assert_eq!(recovery.dismissed, [NodeId::from_random(OTHER)]);
+    let recovery = recover(&host.disk, &recovery_node(), host.now).unwrap();
+    assert_eq!(recovery.demoted, [NodeId::from_random(OTHER)]);
     let plane = plane(&recovery);
     let tables = plane.tables();
     assert_eq!(tables.index(), before.index() + 1);
@@ -58,17 +60,17 @@ fn everything_in_the_log_is_taken_and_the_others_are_dismissed() {
 }
 
 #[test]
-fn the_survivor_leads_alone_and_its_tasks_run_on() {
-    let host = with_another();
+fn recovered_manager_leads_alone_and_tasks_keep_running() {
+    let host = swarm_with_second_manager();
     let tasks: Vec<_> = host.plane.tables().tasks().map(|task| task.id).collect();
-    let recovery = recover(&host.disk, &survivor(), host.now).unwrap();
+    let recovery = recover(&host.disk, &recovery_node(), host.now).unwrap();
     let mut after = Host::start(Restored::default(), 1);
     (after.plane, after.disk, after.now) = (plane(&recovery), recovery.restored(), host.now);
-    after.pass(Duration::from_secs(2));
+    after.advance(Duration::from_secs(2));
     assert!(after.plane.is_leader());
     after.open();
     after.report(TaskState::Running);
-    after.pass(Duration::from_secs(20));
+    after.advance(Duration::from_secs(20));
     let tables = after.plane.tables();
     assert_eq!(tables.tasks().map(|task| task.id).collect::<Vec<_>>(), tasks);
     assert_eq!(after.running(), 2);
@@ -76,10 +78,10 @@ fn the_survivor_leads_alone_and_its_tasks_run_on() {
 }
 
 #[test]
-fn a_recovery_that_was_cut_off_is_made_again() {
-    let host = with_another();
-    let first = recover(&host.disk, &survivor(), host.now).unwrap();
-    let again = recover(&first.restored(), &survivor(), host.now).unwrap();
+fn interrupted_recovery_can_be_repeated() {
+    let host = swarm_with_second_manager();
+    let first = recover(&host.disk, &recovery_node(), host.now).unwrap();
+    let again = recover(&first.restored(), &recovery_node(), host.now).unwrap();
     let (first, again) = (plane(&first), plane(&again));
     assert_eq!(first.tables().index() + 1, again.tables().index());
     assert_eq!(first.tables().nodes().collect::<Vec<_>>(), again.tables().nodes().collect::<Vec<_>>());
@@ -87,33 +89,36 @@ fn a_recovery_that_was_cut_off_is_made_again() {
 }
 
 #[test]
-fn a_log_without_the_swarm_or_the_node_is_refused() {
-    let host = with_another();
+fn log_without_the_swarm_or_the_node_is_rejected() {
+    let host = swarm_with_second_manager();
     let now = host.now;
-    assert!(matches!(recover(&Restored::default(), &survivor(), now), Err(RecoveryError::NoSwarm)));
-    let stranger = Survivor { node: NodeId::from_random(99), ..survivor() };
-    assert!(matches!(recover(&host.disk, &stranger, now), Err(RecoveryError::NotMember(_))));
+    assert!(matches!(recover(&Restored::default(), &recovery_node(), now), Err(RecoveryError::NoSwarm)));
+    let unknown_node = RecoveryNode { node: NodeId::from_random(99), ..recovery_node() };
+    assert!(matches!(recover(&host.disk, &unknown_node, now), Err(RecoveryError::NotMember(_))));
     let mut gap = host.disk.clone();
     gap.entries.remove(0);
-    assert!(matches!(recover(&gap, &survivor(), now), Err(RecoveryError::Restore(_))));
+    assert!(matches!(recover(&gap, &recovery_node(), now), Err(RecoveryError::Restore(_))));
 }
 
 #[test]
-fn a_backup_goes_on_under_another_node() {
-    let host = with_another();
-    let image = Image::of(host.plane.tables(), Vec::new(), Vec::new()).encode().unwrap();
+fn backup_is_restored_on_a_new_node() {
+    let host = swarm_with_second_manager();
+    let snapshot = StoreSnapshot::new(host.plane.tables(), Vec::new(), Vec::new()).encode().unwrap();
     let fresh = NodeId::from_random(55);
-    let founder = Founder {
-        manager: Survivor { node: fresh, ..survivor() },
+    let restore_node = RestoreNode {
+        manager: RecoveryNode { node: fresh, ..recovery_node() },
         description: NodeDescription { hostname: "fresh".to_owned(), ..description() },
         availability: Availability::Active,
         data_path_address: "10.0.0.9".to_owned(),
     };
-    let recovery = refound(&image, &founder, host.now).unwrap();
+    let recovery = restore_backup(&snapshot, &restore_node, host.now).unwrap();
     let tables = plane(&recovery).tables().clone();
     let states: Vec<_> = tables.nodes().map(|node| (node.id == fresh, node.status.state, node.spec.role)).collect();
     assert_eq!(states.iter().filter(|state| **state == (false, NodeState::Down, Role::Worker)).count(), 2);
     assert!(states.contains(&(true, NodeState::Ready, Role::Manager)));
     assert_eq!(tables.members().len(), 1);
-    assert!(matches!(refound(&image[..image.len() / 2], &founder, host.now), Err(RecoveryError::Image(_))));
+    assert!(matches!(
+        restore_backup(&snapshot[..snapshot.len() / 2], &restore_node, host.now),
+        Err(RecoveryError::Snapshot(_))
+    ));
 }

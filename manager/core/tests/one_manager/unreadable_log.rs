@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use shoal_manager_core::store::{Draft, Image};
-use shoal_manager_core::{RecoveryError, RestoreError, Restored, Survivor, recover};
+use shoal_manager_core::store::{PendingState, StoreSnapshot};
+use shoal_manager_core::{RecoveryError, RecoveryNode, RestoreError, Restored, recover};
 use shoal_proto::model::{ControlErrorKind, ControlRequest, NetworkSpec};
 
 use super::host::{Host, node, web};
@@ -25,14 +25,15 @@ fn rename_variant(disk: &mut Restored, from: &[u8], to: &[u8]) -> u64 {
 /// A log with a service, followed by a network. Its snapshot interval makes a snapshot due after every entry.
 fn log() -> Restored {
     let mut host = Host::swarm();
-    host.ask(ControlRequest::CreateService { spec: Box::new(web(1)) }).unwrap();
+    host.request(ControlRequest::CreateService { spec: Box::new(web(1)) }).unwrap();
     let spec = Box::new(NetworkSpec { name: "later".to_owned(), ..NetworkSpec::default() });
-    host.ask(ControlRequest::CreateNetwork { spec }).unwrap();
+    host.request(ControlRequest::CreateNetwork { spec }).unwrap();
     let snapshot = host.disk.snapshot.as_mut().unwrap();
-    let tables = Image::decode(&snapshot.bytes).unwrap().into_tables();
-    let mut draft = Draft::new(tables, snapshot.index, host.now);
-    draft.change_cluster(|cluster| cluster.spec.raft.snapshot_interval = 1);
-    snapshot.bytes = Image::of(draft.tables(), host.plane.voters(), Vec::new()).encode().unwrap().into();
+    let tables = StoreSnapshot::decode(&snapshot.bytes).unwrap().into_tables();
+    let mut pending_state = PendingState::new(tables, snapshot.index, host.now);
+    pending_state.change_cluster(|cluster| cluster.spec.raft.snapshot_interval = 1);
+    snapshot.bytes =
+        StoreSnapshot::new(pending_state.tables(), host.plane.voters(), Vec::new()).encode().unwrap().into();
     host.disk
 }
 
@@ -47,12 +48,12 @@ fn the_manager_halts_at_the_entry_and_continues_once_it_can_read_it() {
         }
         let index = rename_variant(&mut disk, b"Replicated", b"FromFuture");
         let mut host = Host::start(disk.clone(), 3);
-        host.pass(Duration::from_secs(10));
+        host.advance(Duration::from_secs(10));
         assert_eq!(host.plane.tables().index(), index - 1);
         assert!(!host.plane.is_leader() && !host.plane.has_more());
         assert!(host.disk.snapshot.as_ref().unwrap().index < index);
         assert!(host.disk.entries.starts_with(&disk.entries));
-        let error = host.ask(ControlRequest::ListServices).unwrap_err();
+        let error = host.request(ControlRequest::ListServices).unwrap_err();
         assert_eq!(error.kind, ControlErrorKind::Unavailable);
         for part in [format!("Raft entry {index}").as_str(), "needs an upgrade", "FromFuture"] {
             assert!(error.message.contains(part), "{error}");
@@ -60,7 +61,7 @@ fn the_manager_halts_at_the_entry_and_continues_once_it_can_read_it() {
 
         rename_variant(&mut host.disk, b"FromFuture", b"Replicated");
         let mut upgraded = Host::start(host.disk, 4);
-        upgraded.pass(Duration::from_secs(1));
+        upgraded.advance(Duration::from_secs(1));
         assert!(upgraded.plane.is_leader());
         let tables = upgraded.plane.tables();
         assert!(tables.service_named("web").is_some() && tables.network_named("later").is_some());
@@ -71,7 +72,7 @@ fn the_manager_halts_at_the_entry_and_continues_once_it_can_read_it() {
 fn recovery_refuses_to_drop_the_entry() {
     let mut disk = log();
     let unreadable = rename_variant(&mut disk, b"Replicated", b"FromFuture");
-    let survivor = Survivor { raft_id: 77, node: node(), address: "10.0.0.1:2377".to_owned() };
-    let error = recover(&disk, &survivor, Default::default()).unwrap_err();
+    let recovery_node = RecoveryNode { raft_id: 77, node: node(), address: "10.0.0.1:2377".to_owned() };
+    let error = recover(&disk, &recovery_node, Default::default()).unwrap_err();
     assert!(matches!(error, RecoveryError::Restore(RestoreError::Entry { index, .. }) if index == unreadable));
 }

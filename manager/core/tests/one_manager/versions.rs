@@ -5,7 +5,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use shoal_manager_core::store::{Command, Draft, Image};
+use shoal_manager_core::store::{Command, PendingState, StoreSnapshot};
 use shoal_manager_core::{Input, RequestId, SessionId, version_skew};
 use shoal_proto::codec;
 use shoal_proto::format::{FORMAT_VERSION, FormatVersion};
@@ -37,7 +37,7 @@ fn connect_second(host: &mut Host, role: Role, version: FormatVersion) -> NodeId
     node
 }
 
-/// Asks to join the managers, and returns the error message if that is refused.
+/// Requests to join the managers, and returns the error message if that is rejected.
 fn join(host: &mut Host, node: NodeId, format_version: FormatVersion) -> Option<String> {
     host.input(Input::JoinMember { id: RequestId(901), node, address: "10.0.0.2:2377".to_owned(), format_version });
     host.replies.pop().unwrap().1.err().map(|error| error.message)
@@ -49,7 +49,7 @@ fn create_web() -> ControlRequest {
 
 fn explain_task(host: &mut Host) -> TaskExplanation {
     let reference = host.plane.tables().tasks().next().unwrap().id.to_string();
-    match host.ask(ControlRequest::ExplainTask { reference }).unwrap() {
+    match host.request(ControlRequest::ExplainTask { reference }).unwrap() {
         ControlReply::TaskExplained(explanation) => *explanation,
         other => panic!("unexpected reply {other:?}"),
     }
@@ -64,12 +64,13 @@ fn nothing_newer_is_written_until_every_manager_is_upgraded() {
     let mut host = Host::swarm();
     let second = connect_second(&mut host, Role::Manager, NEW);
     assert_eq!(join(&mut host, second, NEW), None);
-    let mut host = host.restart_with(|draft| {
-        draft.change_cluster(|cluster| cluster.format_version = OLD);
-        draft.change_node(node(), |node| node.description.format_version = OLD);
-        draft.change_node(second, |node| (node.description.format_version, node.status.state) = (OLD, NodeState::Down));
+    let mut host = host.restart_with(|pending_state| {
+        pending_state.change_cluster(|cluster| cluster.format_version = OLD);
+        pending_state.change_node(node(), |node| node.description.format_version = OLD);
+        pending_state
+            .change_node(second, |node| (node.description.format_version, node.status.state) = (OLD, NodeState::Down));
     });
-    let error = host.ask(create_web()).unwrap_err();
+    let error = host.request(create_web()).unwrap_err();
     assert_eq!(error.kind, ControlErrorKind::FailedPrecondition);
     assert_eq!(error.message, "this change requires format version 1 on every manager: upgrade or demote one, two");
 
@@ -77,7 +78,7 @@ fn nothing_newer_is_written_until_every_manager_is_upgraded() {
     let third = NodeId::from_random(3);
     let (role, availability) = (Role::Worker, Availability::Active);
     host.input(Input::AdmitNode { id: RequestId(902), node: third, role, availability });
-    host.pass(Duration::from_secs(1));
+    host.advance(Duration::from_secs(1));
     assert!(host.plane.tables().node(third).is_none());
     assert_eq!(version_in_use(&host), OLD);
 }
@@ -86,8 +87,9 @@ fn nothing_newer_is_written_until_every_manager_is_upgraded() {
 fn the_first_newer_write_raises_the_version_that_managers_need() {
     let mut host = Host::swarm();
     let worker = connect_second(&mut host, Role::Worker, OLD);
-    let mut host = host.restart_with(|draft| draft.change_cluster(|cluster| cluster.format_version = OLD));
-    host.ask(create_web()).unwrap();
+    let mut host =
+        host.restart_with(|pending_state| pending_state.change_cluster(|cluster| cluster.format_version = OLD));
+    host.request(create_web()).unwrap();
     assert_eq!(version_in_use(&host), NEW, "an old worker does not hold the managers back");
     let mut replayed = Host::start(host.disk.clone(), 3);
     replayed.input(Input::Tick);
@@ -96,7 +98,7 @@ fn the_first_newer_write_raises_the_version_that_managers_need() {
     let promote = |host: &mut Host| {
         let version = host.plane.tables().node(worker).unwrap().meta.version;
         let spec = NodeSpec { role: Role::Manager, ..NodeSpec::default() };
-        host.ask(ControlRequest::UpdateNode { node: worker, version, spec })
+        host.request(ControlRequest::UpdateNode { node: worker, version, spec })
     };
     let too_old = "node two supports only format version 0, but the managers of this swarm need version 1: upgrade it \
                    before making it a manager";
@@ -112,7 +114,7 @@ fn a_task_waits_for_a_node_that_can_read_it() {
     let mut host = Host::swarm();
     host.open_with(described("one", OLD));
     connect_second(&mut host, Role::Worker, OLD);
-    host.ask(create_web()).unwrap();
+    host.request(create_web()).unwrap();
     assert_eq!(
         host.plane.tables().tasks().next().unwrap().status.error,
         "no suitable node (unsupported platform on 2 nodes): format version 1 is not supported on 2 nodes; nearest \
@@ -121,22 +123,22 @@ fn a_task_waits_for_a_node_that_can_read_it() {
     assert_eq!(explain_task(&mut host).remedy, "upgrade one, two");
 
     host.open_with(described("one", NEW));
-    host.pass(Duration::from_secs(1));
-    assert_eq!(host.told.tasks.len(), 1);
+    host.advance(Duration::from_secs(1));
+    assert_eq!(host.assignments.tasks.len(), 1);
 
     host.open_with(described("one", OLD));
-    assert!(host.told.tasks.is_empty() && !host.told.networks.is_empty());
+    assert!(host.assignments.tasks.is_empty() && !host.assignments.networks.is_empty());
     assert_eq!(explain_task(&mut host).remedy, "upgrade one");
 
     // The first assignments are sent before the new version is committed. Leaving the task out would stop its container.
-    host.held_up = Some(Vec::new());
+    host.stalled_disk = Some(Vec::new());
     host.open_with(described("one", NEW));
-    assert_eq!(host.told.tasks.len(), 1);
+    assert_eq!(host.assignments.tasks.len(), 1);
 }
 
 #[test]
 fn skew_is_reported_until_every_node_has_registered_its_new_version() {
-    let skew = |host: &mut Host| match host.ask(ControlRequest::ListNodes).unwrap() {
+    let skew = |host: &mut Host| match host.request(ControlRequest::ListNodes).unwrap() {
         ControlReply::Nodes(nodes) => version_skew(&nodes),
         other => panic!("unexpected reply {other:?}"),
     };
@@ -161,12 +163,12 @@ fn a_missing_version_means_version_1() {
 #[test]
 fn state_of_a_newer_version_is_rejected_even_if_it_would_decode() {
     let host = Host::swarm();
-    let mut draft = Draft::new(host.plane.tables().clone(), 100, host.now);
-    draft.change_cluster(|cluster| cluster.format_version = FormatVersion(FORMAT_VERSION + 1));
-    let entry = codec::encode(&draft.seal().unwrap().command).unwrap();
-    let snapshot = Image::of(draft.tables(), Vec::new(), Vec::new()).encode().unwrap();
+    let mut pending_state = PendingState::new(host.plane.tables().clone(), 100, host.now);
+    pending_state.change_cluster(|cluster| cluster.format_version = FormatVersion(FORMAT_VERSION + 1));
+    let entry = codec::encode(&pending_state.prepare().unwrap().command).unwrap();
+    let snapshot = StoreSnapshot::new(pending_state.tables(), Vec::new(), Vec::new()).encode().unwrap();
     let expected = format!("the swarm uses format version {}", FORMAT_VERSION + 1);
-    for error in [codec::decode::<Command>(&entry).err(), Image::decode(&snapshot).err()] {
+    for error in [codec::decode::<Command>(&entry).err(), StoreSnapshot::decode(&snapshot).err()] {
         assert!(format!("{error:?}").contains(&expected), "{error:?}");
     }
 }

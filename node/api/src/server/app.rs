@@ -7,24 +7,25 @@ use tokio_util::task::TaskTracker;
 
 use crate::backend::Backend;
 
-/// What every request can reach.
+/// The state shared by all request handlers.
 #[derive(Clone)]
 pub(super) struct App {
     pub(super) backend: Arc<dyn Backend>,
-    /// Begin to stop: accept nothing, end endless streams.
+    /// Starts a graceful shutdown: stop accepting connections and end endless streams.
     pub(super) shutdown: CancellationToken,
-    /// Stop now.
-    pub(super) cut: CancellationToken,
+    /// Aborts all remaining work immediately.
+    pub(super) abort: CancellationToken,
     pub(super) tasks: TaskTracker,
 }
 
 impl App {
-    /// Runs work to its end even when the request that began it is gone; cut only when the daemon must stop.
+    /// Runs `work` to completion even if the request that started it is gone. It is aborted only at the shutdown
+    /// deadline.
     pub(super) fn spawn<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> tokio::task::JoinHandle<Option<T>> {
-        let cut = self.cut.clone();
-        self.tasks.spawn(async move { cut.run_until_cancelled(work).await })
+        let abort = self.abort.clone();
+        self.tasks.spawn(async move { abort.run_until_cancelled(work).await })
     }
 }

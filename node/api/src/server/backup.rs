@@ -1,4 +1,4 @@
-//! Backups of the swarm, as bytes in a body: out in pieces, in up to a bound.
+//! Handlers for swarm backup and restore. A backup is streamed out in chunks, and an upload is read up to a size limit.
 
 use axum::body::Body;
 use axum::extract::State;
@@ -8,28 +8,28 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 
-use super::answer::{self, Answer};
 use super::app::App;
 use super::params::Params;
 use super::request_body::JsonBody;
+use super::response::{self, HandlerResult};
 use crate::error::ApiError;
 use crate::limits::{BACKUP_BYTES_MAX, BACKUP_CHUNK_BYTES};
 use crate::types::{BackupRequest, RestoreQuery};
 
-/// Base64, as credentials for registries are.
+/// The value is base64-encoded, like registry credentials.
 const PASSPHRASE: &str = "x-shoal-passphrase";
 
-pub(super) async fn backup(State(app): State<App>, JsonBody(request): JsonBody<BackupRequest>) -> Answer {
+pub(super) async fn backup(State(app): State<App>, JsonBody(request): JsonBody<BackupRequest>) -> HandlerResult {
     let file = app.backend.backup_swarm(request).await?;
-    let pieces = futures_util::stream::unfold(file, |mut rest| async move {
-        let piece = rest.split_to(rest.len().min(BACKUP_CHUNK_BYTES));
-        (!piece.is_empty()).then_some((Ok(piece), rest))
+    let chunks = futures_util::stream::unfold(file, |mut rest| async move {
+        let chunk = rest.split_to(rest.len().min(BACKUP_CHUNK_BYTES));
+        (!chunk.is_empty()).then_some((Ok(chunk), rest))
     });
-    Ok(answer::streaming("application/octet-stream", pieces, &app.shutdown))
+    Ok(response::streaming("application/octet-stream", chunks, &app.shutdown))
 }
 
-pub(super) async fn restore(State(app): State<App>, params: Params, headers: HeaderMap, body: Body) -> Answer {
-    // Whatever is refused, the client must be able to send its body to the end.
+pub(super) async fn restore(State(app): State<App>, params: Params, headers: HeaderMap, body: Body) -> HandlerResult {
+    // Read the whole body before rejecting anything, so that the client can finish sending it.
     let file = read_whole(body).await?;
     let query = RestoreQuery {
         dry_run: params.flag("dry-run"),
@@ -38,13 +38,13 @@ pub(super) async fn restore(State(app): State<App>, params: Params, headers: Hea
         data_path_addr: params.text("data-path-addr").to_owned(),
         passphrase: passphrase(&headers)?,
     };
-    answer::json(&app.backend.restore_swarm(query, file).await?)
+    response::json(&app.backend.restore_swarm(query, file).await?)
 }
 
 fn passphrase(headers: &HeaderMap) -> Result<String, ApiError> {
     let Some(value) = headers.get(PASSPHRASE) else { return Ok(String::new()) };
     let decoded = STANDARD.decode(value.as_bytes()).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-    decoded.ok_or_else(|| ApiError::invalid_parameter("X-Shoal-Passphrase: base64 of UTF-8 text is expected"))
+    decoded.ok_or_else(|| ApiError::invalid_parameter("invalid X-Shoal-Passphrase: expected base64-encoded UTF-8 text"))
 }
 
 async fn read_whole(mut body: Body) -> Result<Bytes, ApiError> {
@@ -52,7 +52,7 @@ async fn read_whole(mut body: Body) -> Result<Bytes, ApiError> {
     let mut length = 0_usize;
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
-            ApiError::invalid_parameter(format!("the backup broke off after {length} bytes: {error}"))
+            ApiError::invalid_parameter(format!("the backup upload was interrupted after {length} bytes: {error}"))
         })?;
         let Ok(data) = frame.into_data() else { continue };
         length = length.saturating_add(data.len());
@@ -64,7 +64,7 @@ async fn read_whole(mut body: Body) -> Result<Bytes, ApiError> {
     }
     if length > BACKUP_BYTES_MAX {
         return Err(ApiError::invalid_parameter(format!(
-            "the backup has {length} bytes; a backup has at most {BACKUP_BYTES_MAX}"
+            "the backup is {length} bytes, which exceeds the limit of {BACKUP_BYTES_MAX}"
         )));
     }
     Ok(read.freeze())

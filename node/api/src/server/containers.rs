@@ -1,17 +1,17 @@
-//! Containers of this host.
+//! Handlers that list and inspect this node's containers and return their logs.
 
 use axum::Extension;
 use axum::extract::{Path, State};
 
-use super::answer::{self, Answer};
 use super::app::App;
 use super::logs;
 use super::params::Params;
+use super::response::{self, HandlerResult};
 use super::version::ApiVersion;
 use crate::ApiError;
 use crate::query::ContainerListQuery;
 
-pub(super) async fn list(State(app): State<App>, params: Params) -> Answer {
+pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResult {
     // docker-py sends -1 for "no limit".
     let limit = params.number::<i64>("limit")?.and_then(|limit| u64::try_from(limit).ok()).filter(|limit| *limit > 0);
     let query = ContainerListQuery {
@@ -22,15 +22,13 @@ pub(super) async fn list(State(app): State<App>, params: Params) -> Answer {
     };
     if let Some(unknown) = query.filters.values("status").find(|status| !STATUSES.contains(status)) {
         let known = STATUSES.join(", ");
-        return Err(ApiError::invalid_parameter(format!(
-            "invalid filter 'status={unknown}': one of {known} is expected"
-        )));
+        return Err(ApiError::invalid_parameter(format!("invalid filter 'status={unknown}': expected one of {known}")));
     }
-    answer::json(&app.backend.list_containers(query).await?)
+    response::json(&app.backend.list_containers(query).await?)
 }
 
-pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>, params: Params) -> Answer {
-    answer::json(&app.backend.inspect_container(&id, params.flag("size")).await?)
+pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+    response::json(&app.backend.inspect_container(&id, params.flag("size")).await?)
 }
 
 pub(super) async fn logs(
@@ -38,13 +36,13 @@ pub(super) async fn logs(
     Extension(version): Extension<ApiVersion>,
     Path(id): Path<String>,
     params: Params,
-) -> Answer {
-    let (query, form) = logs::read(&params)?;
+) -> HandlerResult {
+    let (query, line_format) = logs::parse_params(&params)?;
     let feed = app.backend.container_logs(&id, query).await?;
-    Ok(logs::stream(feed, form, version, &app.shutdown))
+    Ok(logs::stream(feed, line_format, version, &app.shutdown))
 }
 
-/// All that a container can be.
+/// The valid values of the `status` filter.
 const STATUSES: &[&str] = &["created", "running", "paused", "restarting", "removing", "exited", "dead"];
 
 const FILTERS: &[&str] = &[

@@ -1,5 +1,6 @@
-//! What happens to every request, whatever its path: version off the path, body read to its end (a client whose body
-//! is left unread takes that for a broken pipe), routing, and the headers that every answer carries.
+//! The steps common to every request: strip the API version from the path, read the body to its end, route the request,
+//! and add the common response headers. The body is always drained, because a client whose body is left unread sees a
+//! broken pipe.
 
 use axum::Router;
 use axum::body::Body;
@@ -12,11 +13,11 @@ use tower::ServiceExt as _;
 
 use super::app::App;
 use super::version::{self, ApiVersion};
-use super::{answer, routes, unbuilt};
+use super::{response, routes, unimplemented};
 use crate::error::ApiError;
 use crate::limits::JSON_BODY_BYTES_MAX;
 
-/// Answers requests; cheap to clone.
+/// Handles requests. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Dispatcher {
     router: Router,
@@ -26,12 +27,12 @@ pub(super) struct Dispatcher {
 
 impl Dispatcher {
     pub(super) fn new(app: App) -> Self {
-        let headers = standing_headers(&app.backend.server_version());
+        let headers = common_headers(&app.backend.server_version());
         Self { router: routes::router(app.clone()), app, headers }
     }
 
-    /// Never fails: what goes wrong is an answer too.
-    pub(super) async fn answer(self, request: Request<Incoming>) -> Response {
+    /// Handles one request. Errors become HTTP responses, so this never fails.
+    pub(super) async fn handle(self, request: Request<Incoming>) -> Response {
         let headers = self.headers.clone();
         let mut response = self.route(request).await;
         for (name, value) in &headers {
@@ -42,24 +43,24 @@ impl Dispatcher {
 
     async fn route(self, request: Request<Incoming>) -> Response {
         let (mut parts, body) = request.into_parts();
-        let (version, path) = match version::take_off(parts.uri.path()) {
+        let (version, path) = match version::split_version(parts.uri.path()) {
             Ok(found) => found,
-            Err(refusal) => {
+            Err(rejection) => {
                 discard(body).await;
-                return refusal.into_response();
+                return rejection.into_response();
             }
         };
         if parts.method == Method::OPTIONS {
             discard(body).await;
             return StatusCode::OK.into_response();
         }
-        if let Some(refusal) = unbuilt::refusal(&parts.method, &path) {
+        if let Some(rejection) = unimplemented::error_for(&parts.method, &path) {
             discard(body).await;
-            return refusal.into_response();
+            return rejection.into_response();
         }
         let uri = match with_path(&parts.uri, &path) {
             Ok(uri) => uri,
-            Err(refusal) => return refusal.into_response(),
+            Err(rejection) => return rejection.into_response(),
         };
         parts.uri = uri;
         parts.extensions.insert::<ApiVersion>(version);
@@ -69,13 +70,14 @@ impl Dispatcher {
         } else {
             match read_whole(body).await {
                 Ok(bytes) => Body::from(bytes),
-                Err(refusal) => return refusal.into_response(),
+                Err(rejection) => return rejection.into_response(),
             }
         };
         self.call(Request::from_parts(parts, body)).await
     }
 
-    /// Reading stops when the client goes away; a change, once begun, goes on.
+    /// Calls the handler. A GET or HEAD is cancelled if the client disconnects. Other requests run in their own task,
+    /// so a change that has started always completes.
     async fn call(self, request: Request<Body>) -> Response {
         let method = request.method().clone();
         let path = request.uri().path().to_owned();
@@ -87,24 +89,24 @@ impl Dispatcher {
                 Ok(Some(response)) => response,
                 Ok(None) => ApiError::unavailable("the daemon is stopping").into_response(),
                 Err(error) => {
-                    tracing::error!(%error, %method, path, "a request panicked");
-                    ApiError::system(format!("{method} {path} failed inside the daemon; its log says why"))
+                    tracing::error!(%error, %method, path, "request handler panicked");
+                    ApiError::system(format!("internal error in {method} {path}; see the daemon log for details"))
                         .into_response()
                 }
             }
         };
-        tracing::debug!(%method, path, status = response.status().as_u16(), "answered");
+        tracing::debug!(%method, path, status = response.status().as_u16(), "request handled");
         response
     }
 }
 
-fn standing_headers(server_version: &str) -> HeaderMap {
+fn common_headers(server_version: &str) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let server = format!("Docker/{server_version} (linux)");
     if let Ok(server) = HeaderValue::from_str(&server) {
         headers.insert(header::SERVER, server);
     }
-    headers.insert(answer::API_VERSION, answer::header_value(version::MAX.to_string()));
+    headers.insert(response::API_VERSION, response::header_value(version::MAX.to_string()));
     headers.insert(HeaderName::from_static("ostype"), HeaderValue::from_static("linux"));
     headers.insert(HeaderName::from_static("docker-experimental"), HeaderValue::from_static("false"));
     headers
@@ -118,13 +120,13 @@ fn with_path(uri: &Uri, path: &str) -> Result<Uri, ApiError> {
     target.parse().map_err(|error| ApiError::invalid_parameter(format!("invalid path {path:?}: {error}")))
 }
 
-/// Reads a body into memory; a longer one is read to its end and refused.
+/// Reads a body into memory. A body over the limit is drained and then rejected.
 async fn read_whole(mut body: Incoming) -> Result<Bytes, ApiError> {
     let mut read = BytesMut::new();
     let mut length = 0_u64;
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
-            ApiError::invalid_parameter(format!("the request's body broke off after {length} bytes: {error}"))
+            ApiError::invalid_parameter(format!("the request body was interrupted after {length} bytes: {error}"))
         })?;
         let Ok(data) = frame.into_data() else { continue };
         length += data.len() as u64;
@@ -134,13 +136,13 @@ async fn read_whole(mut body: Incoming) -> Result<Bytes, ApiError> {
     }
     if length > JSON_BODY_BYTES_MAX as u64 {
         return Err(ApiError::invalid_parameter(format!(
-            "the request's body has {length} bytes; at most {JSON_BODY_BYTES_MAX} are taken here"
+            "the request body is {length} bytes, which exceeds the limit of {JSON_BODY_BYTES_MAX}"
         )));
     }
     Ok(read.freeze())
 }
 
-/// Reads a body to its end and forgets it.
+/// Drains and discards a body.
 async fn discard(mut body: Incoming) {
     while let Some(Ok(_)) = body.frame().await {}
 }

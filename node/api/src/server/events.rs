@@ -1,17 +1,17 @@
-//! Events: what happened, and what happens, filtered and cut to the times asked for.
+//! The event stream handler: past and live events, filtered and limited to the requested time range.
 
 use axum::extract::State;
 use futures_util::StreamExt as _;
 use futures_util::future::Either;
 use time::OffsetDateTime;
 
-use super::answer::{self, Answer};
 use super::app::App;
 use super::params::Params;
+use super::response::{self, HandlerResult};
 use crate::error::ApiError;
 use crate::types::{EventMessage, Filters, Timestamp};
 
-pub(super) async fn stream(State(app): State<App>, params: Params) -> Answer {
+pub(super) async fn stream(State(app): State<App>, params: Params) -> HandlerResult {
     let filters = params.filters(FILTERS)?;
     let since = params.time("since")?;
     let until = params.time("until")?;
@@ -32,13 +32,13 @@ pub(super) async fn stream(State(app): State<App>, params: Params) -> Answer {
     };
     let lines = futures_util::stream::iter(past.into_iter().map(Ok)).chain(live).filter_map(move |event| {
         let line = match event {
-            Ok(event) if matches(&filters, &event) => Some(answer::json_line(&with_old_fields(event))),
+            Ok(event) if matches(&filters, &event) => Some(response::json_line(&with_legacy_fields(event))),
             Ok(_) => None,
             Err(error) => Some(Err(error)),
         };
         std::future::ready(line)
     });
-    Ok(answer::streaming("application/json", lines, &app.shutdown))
+    Ok(response::streaming("application/json", lines, &app.shutdown))
 }
 
 fn within(event: &EventMessage, since: Option<Timestamp>, until: Option<Timestamp>) -> bool {
@@ -48,12 +48,12 @@ fn within(event: &EventMessage, since: Option<Timestamp>, until: Option<Timestam
 
 async fn sleep_until(until: Timestamp) {
     let left = until.0 - OffsetDateTime::now_utc();
-    // A time that has passed is no time left.
+    // A time in the past gives a zero duration.
     tokio::time::sleep(left.try_into().unwrap_or_default()).await;
 }
 
-/// Clients before 1.52 also read these.
-fn with_old_fields(mut event: EventMessage) -> EventMessage {
+/// Fills in the legacy fields that clients before API 1.52 read.
+fn with_legacy_fields(mut event: EventMessage) -> EventMessage {
     if event.kind == "container" || event.kind == "image" {
         event.status.clone_from(&event.action);
         event.id.clone_from(&event.actor.id);
@@ -66,49 +66,50 @@ fn with_old_fields(mut event: EventMessage) -> EventMessage {
     event
 }
 
-/// Whether an event passes all filters. Those of tasks are not Docker's: only who asks for their type gets them.
+/// Returns whether an event passes all filters. Task events are a Shoal extension, so they are sent only if a `type`
+/// filter asks for them.
 fn matches(filters: &Filters, event: &EventMessage) -> bool {
     filters.matches_exact("type", &event.kind)
         && (event.kind != "task" || filters.contains("type"))
         && filters.matches_exact("scope", &event.scope)
-        && filters.matches("event", |wanted| matches_action(wanted, &event.action))
+        && filters.matches("event", |pattern| matches_action(pattern, &event.action))
         && filters.matches_labels("label", &event.actor.attributes)
-        && filters.matches("image", |wanted| matches_image(wanted, event))
-        && OBJECTS.iter().all(|kind| filters.matches(kind, |wanted| matches_object(kind, wanted, event)))
+        && filters.matches("image", |pattern| matches_image(pattern, event))
+        && OBJECTS.iter().all(|kind| filters.matches(kind, |pattern| matches_object(kind, pattern, event)))
 }
 
-/// Actions with a tail (`exec_start: sh`, `health_status: healthy`) are found by their head.
-fn matches_action(wanted: &str, action: &str) -> bool {
-    wanted == action
-        || ["health_status", "exec_create", "exec_start"].contains(&wanted)
-            && action.strip_prefix(wanted).is_some_and(|tail| tail.starts_with(':'))
+/// Actions with a suffix (`exec_start: sh`, `health_status: healthy`) also match the part before the colon.
+fn matches_action(pattern: &str, action: &str) -> bool {
+    pattern == action
+        || ["health_status", "exec_create", "exec_start"].contains(&pattern)
+            && action.strip_prefix(pattern).is_some_and(|tail| tail.starts_with(':'))
 }
 
-/// By id, by a prefix of it, or by name; tasks by their service or node, too.
-fn matches_object(kind: &str, wanted: &str, event: &EventMessage) -> bool {
-    let begins = |key: &str| event.actor.attributes.get(key).is_some_and(|value| value.starts_with(wanted));
+/// Matches by ID, ID prefix or name. Task events also match by their service or node.
+fn matches_object(kind: &str, pattern: &str, event: &EventMessage) -> bool {
+    let begins = |key: &str| event.actor.attributes.get(key).is_some_and(|value| value.starts_with(pattern));
     match (kind, event.kind.as_str()) {
         ("service", "task") => begins("service") || begins("service.id"),
         ("node", "task") => begins("node.id"),
-        (kind, of) => of == kind && (event.actor.id.starts_with(wanted) || begins("name")),
+        (kind, event_kind) => event_kind == kind && (event.actor.id.starts_with(pattern) || begins("name")),
     }
 }
 
-/// By id or name, with or without the tag; containers by the image that they run.
-fn matches_image(wanted: &str, event: &EventMessage) -> bool {
+/// Matches by image ID or name, with or without the tag. Container events match by the container's image.
+fn matches_image(pattern: &str, event: &EventMessage) -> bool {
     let name = match event.kind.as_str() {
         "image" => event.actor.attributes.get("name"),
         "container" => event.actor.attributes.get("image"),
         _ => return false,
     };
     let without_digest = name.map(|name| name.split_once('@').map_or(name.as_str(), |(name, _)| name));
-    let without_tag = |name: &str| name.rsplit_once(':').is_some_and(|(repository, _)| repository == wanted);
-    event.kind == "image" && event.actor.id == wanted
-        || name.is_some_and(|name| name == wanted)
-        || without_digest.is_some_and(|name| name == wanted || without_tag(name))
+    let without_tag = |name: &str| name.rsplit_once(':').is_some_and(|(repository, _)| repository == pattern);
+    event.kind == "image" && event.actor.id == pattern
+        || name.is_some_and(|name| name == pattern)
+        || without_digest.is_some_and(|name| name == pattern || without_tag(name))
 }
 
-/// Filters that name one object.
+/// The filter keys that select an object of the type with that name.
 const OBJECTS: &[&str] = &["config", "container", "daemon", "network", "node", "plugin", "secret", "service", "volume"];
 
 const FILTERS: &[&str] = &[
@@ -147,12 +148,12 @@ mod tests {
     }
 
     #[test]
-    fn filters_find_what_they_name() {
+    fn filters_select_matching_events() {
         let start = event("container", "start", &[("image", "10.0.0.1:5000/web:1"), ("name", "web.1"), ("tier", "a")]);
         let exec = event("container", "exec_start: sh", &[]);
         let pull = event("image", "pull", &[("name", "alpine:3")]);
         let pass = |filters: &str, event: &EventMessage| matches(&Filters::parse(filters).unwrap(), event);
-        for (filters, wanted) in [
+        for (filters, pattern) in [
             (r#"{}"#, [true, true, true]),
             (r#"{"type":["image"]}"#, [false, false, true]),
             (r#"{"event":["exec_start","start"]}"#, [true, true, false]),
@@ -166,12 +167,12 @@ mod tests {
             (r#"{"service":["0123"]}"#, [false, false, false]),
             (r#"{"scope":["swarm"]}"#, [false, false, false]),
         ] {
-            assert_eq!([pass(filters, &start), pass(filters, &exec), pass(filters, &pull)], wanted, "{filters}");
+            assert_eq!([pass(filters, &start), pass(filters, &exec), pass(filters, &pull)], pattern, "{filters}");
         }
     }
 
     #[test]
-    fn tasks_are_told_to_those_who_ask_for_them() {
+    fn task_events_require_a_type_filter() {
         let task = event("task", "update", &[("name", "web.1.ab"), ("service", "web"), ("node.id", "n1")]);
         let pass = |filters: &str| matches(&Filters::parse(filters).unwrap(), &task);
         assert!(!pass("{}") && !pass(r#"{"service":["web"]}"#));
@@ -180,9 +181,9 @@ mod tests {
     }
 
     #[test]
-    fn old_fields_are_filled() {
-        let start = with_old_fields(event("container", "start", &[("image", "web:1")]));
+    fn legacy_fields_are_filled() {
+        let start = with_legacy_fields(event("container", "start", &[("image", "web:1")]));
         assert_eq!((start.status.as_str(), start.id.as_str(), start.from.as_str()), ("start", "0123456789ab", "web:1"));
-        assert_eq!(with_old_fields(event("network", "create", &[])).status, "");
+        assert_eq!(with_legacy_fields(event("network", "create", &[])).status, "");
     }
 }

@@ -1,13 +1,13 @@
-//! Commands run in a running container: create, start (with the connection handed over), resize, inspect.
+//! Handlers for exec: create, start (which hijacks the connection), resize and inspect.
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 
-use super::answer::{self, Answer};
 use super::app::App;
 use super::hijack::Hijack;
 use super::params::Params;
 use super::request_body::JsonBody;
+use super::response::{self, HandlerResult};
 use crate::error::ApiError;
 use crate::process::{ExecOutput, ExecStarted, ExecStreams};
 use crate::query::TerminalSize;
@@ -17,22 +17,22 @@ pub(super) async fn create(
     State(app): State<App>,
     Path(container): Path<String>,
     JsonBody(request): JsonBody<ExecCreateRequest>,
-) -> Answer {
+) -> HandlerResult {
     if request.cmd.is_empty() {
         return Err(ApiError::invalid_parameter("No exec command specified: Cmd is empty"));
     }
     let id = app.backend.create_exec(&container, request).await?;
-    answer::json_with(StatusCode::CREATED, &IdResponse { id })
+    response::json_with(StatusCode::CREATED, &IdResponse { id })
 }
 
-/// Refusals have a status of their own; once the process was tried, the connection is the process's, and a failure
-/// to start it is told as its output.
+/// Request errors get their own HTTP status. Once the process has been attempted, the connection belongs to it, and a
+/// failure to start it is reported as its output.
 pub(super) async fn start(
     State(app): State<App>,
     Path(id): Path<String>,
     hijack: Hijack,
     JsonBody(request): JsonBody<ExecStartRequest>,
-) -> Answer {
+) -> HandlerResult {
     let (detach, tty) = (request.detach, request.tty);
     if !detach {
         hijack.check_stdin(app.backend.inspect_exec(&id).await?.open_stdin)?;
@@ -41,7 +41,7 @@ pub(super) async fn start(
         ExecStarted::Failed(reason) if detach => return Err(ApiError::invalid_parameter(reason)),
         ExecStarted::Failed(reason) => failure_output(&reason),
         ExecStarted::Attached(streams) => streams,
-        ExecStarted::Detached => return answer::empty(StatusCode::OK),
+        ExecStarted::Detached => return response::empty(StatusCode::OK),
     };
     Ok(hijack.respond(&app, streams, tty))
 }
@@ -52,17 +52,17 @@ fn failure_output(reason: &str) -> ExecStreams {
     ExecStreams { stdin: None, output, finished: Box::pin(async {}) }
 }
 
-pub(super) async fn resize(State(app): State<App>, Path(id): Path<String>, params: Params) -> Answer {
-    let needed = |name| {
+pub(super) async fn resize(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+    let required = |name| {
         params.number::<u16>(name)?.ok_or_else(|| {
             ApiError::invalid_parameter(format!("parameter {name} is missing: send the terminal's size as h and w"))
         })
     };
-    let size = TerminalSize { rows: needed("h")?, columns: needed("w")? };
+    let size = TerminalSize { rows: required("h")?, columns: required("w")? };
     app.backend.resize_exec(&id, size).await?;
-    answer::empty(StatusCode::OK)
+    response::empty(StatusCode::OK)
 }
 
-pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>) -> Answer {
-    answer::json(&app.backend.inspect_exec(&id).await?)
+pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
+    response::json(&app.backend.inspect_exec(&id).await?)
 }

@@ -1,9 +1,10 @@
-//! A connection that was handed over to a process: its input one way, its output, in frames unless there is a
-//! terminal, the other. Owns the connection until the process has ended and its exit code can be asked for.
+//! Hijacked connections, which carry a process's input in one direction and its output in the other. Output is sent in
+//! stdcopy frames unless there is a terminal. This module owns the connection until the process has exited and its exit
+//! code is available.
 //!
-//! A request with an `Upgrade` header is answered with 101 and carries both directions. One without is answered with 200
-//! and carries only output, as a body that ends when the connection closes. In both cases the process already runs when
-//! the headers are sent, and its output is held back until the client has read them.
+//! A request with an `Upgrade` header gets a 101 response and carries both directions. One without gets a 200 response
+//! and carries only output, as a body that ends when the connection closes. In both cases the process is already
+//! running when the headers are sent, and its output is held back until the client has read them.
 
 use std::io;
 
@@ -101,8 +102,8 @@ impl Hijack {
     }
 }
 
-/// Carries bytes both ways until the process's output ends and its exit code is known. The end of the client's input
-/// is the end of the process's, no more: its output goes on. Output starts when `headers_read` completes.
+/// Copies bytes in both directions until the process's output ends and its exit code is known. EOF from the client
+/// closes only the process's stdin; its output continues. Output starts when `headers_read` completes.
 async fn connect(
     streams: ExecStreams,
     from_client: ByteReader,
@@ -110,7 +111,7 @@ async fn connect(
     headers_read: impl Future<Output = ()>,
 ) {
     let mut input = Input { from_client, stdin: streams.stdin };
-    let outward = async {
+    let copy_output = async {
         headers_read.await;
         match streams.output {
             ExecOutput::Terminal(terminal) => output.copy_one(terminal).await?,
@@ -120,25 +121,25 @@ async fn connect(
         io::Result::Ok(())
     };
     let ended = tokio::select! {
-        ended = outward => ended,
+        ended = copy_output => ended,
         never = input.copy() => match never {},
     };
     match ended {
         Ok(()) => hang_up(output, input.from_client, input.stdin).await,
-        Err(error) => tracing::debug!(%error, "a client left its exec"),
+        Err(error) => tracing::debug!(%error, "the client disconnected from the exec"),
     }
 }
 
-/// Tells the client the end, then reads what it still sends: a socket closed with unread bytes loses the end.
+/// Sends EOF to the client, then drains its input. Closing a socket with unread bytes would lose the end of the output.
 async fn hang_up(mut output: Output, mut from_client: ByteReader, stdin: Option<ByteWriter>) {
     drop(stdin);
     if let Err(error) = output.to_client.shutdown().await {
-        return tracing::debug!(%error, "a client left before the end of its exec");
+        return tracing::debug!(%error, "the client disconnected before the exec finished");
     }
     let mut sink = tokio::io::sink();
     let rest = tokio::io::copy(&mut from_client, &mut sink);
     if tokio::time::timeout(HIJACK_LINGER, rest).await.is_err() {
-        tracing::debug!("a client goes on sending to an exec that has ended; cut");
+        tracing::debug!("closing the connection: the client kept sending after the exec finished");
     }
 }
 
@@ -148,7 +149,7 @@ struct Input {
 }
 
 impl Input {
-    /// Carries the client's bytes to the process, and never ends: that is for the output to say.
+    /// Copies the client's input to the process. Never returns, because the output side decides when the session ends.
     async fn copy(&mut self) -> std::convert::Infallible {
         let mut chunk = vec![0; EXEC_CHUNK_BYTES];
         loop {
@@ -162,14 +163,14 @@ impl Input {
                 failed => failed,
             };
             if let Err(error) = written {
-                tracing::debug!(%error, "a process does not take more input");
+                tracing::debug!(%error, "the process stopped accepting input");
                 self.stdin = None;
             }
         }
         if let Some(mut stdin) = self.stdin.take()
             && let Err(error) = stdin.shutdown().await
         {
-            tracing::debug!(%error, "failed to end a process's input");
+            tracing::debug!(%error, "failed to close the process's stdin");
         }
         std::future::pending().await
     }
@@ -191,7 +192,7 @@ impl Output {
         }
     }
 
-    /// Sends in the order in which the two arrive.
+    /// Forwards both streams in the order in which data arrives.
     async fn copy_two(&mut self, mut stdout: Option<ByteReader>, mut stderr: Option<ByteReader>) -> io::Result<()> {
         let mut out_chunk = vec![0; EXEC_CHUNK_BYTES];
         let mut err_chunk = vec![0; EXEC_CHUNK_BYTES];
@@ -220,7 +221,7 @@ impl Output {
     }
 }
 
-/// Reads from an end that may be closed already: then it waits for ever.
+/// Reads from a stream, or waits forever if it is already closed.
 async fn read_some(reader: &mut Option<ByteReader>, chunk: &mut [u8]) -> usize {
     match reader {
         Some(reader) => read(reader, chunk).await,
@@ -228,12 +229,12 @@ async fn read_some(reader: &mut Option<ByteReader>, chunk: &mut [u8]) -> usize {
     }
 }
 
-/// An error ends a process's output as its end does: a terminal whose process is gone answers EIO.
+/// Treats a read error as EOF, because a terminal returns EIO once its process has exited.
 async fn read(reader: &mut ByteReader, chunk: &mut [u8]) -> usize {
     match reader.read(chunk).await {
         Ok(length) => length,
         Err(error) => {
-            tracing::debug!(%error, "a process's output ended");
+            tracing::debug!(%error, "the process's output ended with an error");
             0
         }
     }

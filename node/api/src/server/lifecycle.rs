@@ -1,4 +1,5 @@
-//! Containers of persons: create, start, stop, kill, wait, attach (with the connection handed over), remove.
+//! Handlers for standalone containers: create, start, stop, kill, wait, attach (which hijacks the connection) and
+//! remove.
 
 use std::time::Duration;
 
@@ -7,12 +8,12 @@ use axum::http::StatusCode;
 use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
 
-use super::answer::{self, Answer};
 use super::app::App;
 use super::checked_body;
 use super::hijack::Hijack;
 use super::params::Params;
 use super::request_body::JsonBody;
+use super::response::{self, HandlerResult};
 use crate::error::ApiError;
 use crate::fields;
 use crate::lifecycle::{AttachQuery, ContainerRemoveQuery, StopQuery, WaitCondition};
@@ -23,15 +24,15 @@ use crate::types::{
     NetworkDisconnectRequest,
 };
 
-pub(super) async fn create(State(app): State<App>, params: Params, request: axum::extract::Request) -> Answer {
+pub(super) async fn create(State(app): State<App>, params: Params, request: axum::extract::Request) -> HandlerResult {
     let request: ContainerCreateRequest = checked_body::read(fields::CONTAINER_CREATE, request).await?;
     if request.config.image.is_empty() {
-        return Err(ApiError::invalid_parameter("no image specified: send the name of one under Image"));
+        return Err(ApiError::invalid_parameter("no image specified: set the Image field"));
     }
     let name = params.text("name").trim_start_matches('/');
     let warnings = Vec::from_iter(unpublished_ports_warning(&request));
     let id = app.backend.create_container(name, params.text("platform"), request).await?;
-    answer::json_with(StatusCode::CREATED, &ContainerCreateResponse { id, warnings })
+    response::json_with(StatusCode::CREATED, &ContainerCreateResponse { id, warnings })
 }
 
 /// Like dockerd, warns instead of refusing: many Compose files list ports next to `network_mode: host`.
@@ -43,50 +44,51 @@ fn unpublished_ports_warning(request: &ContainerCreateRequest) -> Option<String>
         .then(|| format!("HostConfig.PortBindings and PublishAllPorts have no effect in network mode {mode}"))
 }
 
-pub(super) async fn start(State(app): State<App>, Path(id): Path<String>) -> Answer {
+pub(super) async fn start(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
     app.backend.start_container(&id).await?;
-    answer::empty(StatusCode::NO_CONTENT)
+    response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn stop(State(app): State<App>, Path(id): Path<String>, params: Params) -> Answer {
+pub(super) async fn stop(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     app.backend.stop_container(&id, stop_query(&params)?).await?;
-    answer::empty(StatusCode::NO_CONTENT)
+    response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn restart(State(app): State<App>, Path(id): Path<String>, params: Params) -> Answer {
+pub(super) async fn restart(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     app.backend.restart_container(&id, stop_query(&params)?).await?;
-    answer::empty(StatusCode::NO_CONTENT)
+    response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn kill(State(app): State<App>, Path(id): Path<String>, params: Params) -> Answer {
+pub(super) async fn kill(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     let signal = params.text("signal");
     app.backend.kill_container(&id, if signal.is_empty() { "KILL" } else { signal }).await?;
-    answer::empty(StatusCode::NO_CONTENT)
+    response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn rename(State(app): State<App>, Path(id): Path<String>, params: Params) -> Answer {
+pub(super) async fn rename(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     app.backend.rename_container(&id, params.text("name").trim_start_matches('/')).await?;
-    answer::empty(StatusCode::NO_CONTENT)
+    response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>, params: Params) -> Answer {
+pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     if params.flag("link") {
-        return Err(ApiError::invalid_parameter("invalid value for link: Shoal has no links between containers"));
+        return Err(ApiError::invalid_parameter("invalid value for link: Shoal does not support container links"));
     }
     let query = ContainerRemoveQuery { force: params.flag("force"), volumes: params.flag("v") };
     app.backend.remove_container(&id, query).await?;
-    answer::empty(StatusCode::NO_CONTENT)
+    response::empty(StatusCode::NO_CONTENT)
 }
 
-/// The status is sent at once: clients start the container only when they know that they wait.
-pub(super) async fn wait(State(app): State<App>, Path(id): Path<String>, params: Params) -> Answer {
+/// Sends the response headers immediately, because clients start the container only once they know that the wait is in
+/// place.
+pub(super) async fn wait(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     let condition = match params.text("condition") {
         "" | "not-running" => WaitCondition::NotRunning,
         "next-exit" => WaitCondition::NextExit,
         "removed" => WaitCondition::Removed,
         other => {
             return Err(ApiError::invalid_parameter(format!(
-                "invalid condition: {other:?}: not-running, next-exit or removed is expected"
+                "invalid condition: {other:?}: expected not-running, next-exit or removed"
             )));
         }
     };
@@ -95,7 +97,7 @@ pub(super) async fn wait(State(app): State<App>, Path(id): Path<String>, params:
         let document = serde_json::to_vec(&ContainerWaitResponse { status_code });
         document.map(Bytes::from).map_err(|error| ApiError::from_source(&error))
     });
-    Ok(answer::streaming("application/json", document.into_stream().boxed(), &app.shutdown))
+    Ok(response::streaming("application/json", document.into_stream().boxed(), &app.shutdown))
 }
 
 pub(super) async fn attach(
@@ -103,9 +105,11 @@ pub(super) async fn attach(
     Path(id): Path<String>,
     params: Params,
     mut hijack: Hijack,
-) -> Answer {
+) -> HandlerResult {
     if params.flag("logs") {
-        return Err(ApiError::invalid_parameter("invalid value for logs: ask for the logs by themselves"));
+        return Err(ApiError::invalid_parameter(
+            "invalid value for logs: request the logs separately from the logs endpoint",
+        ));
     }
     let query =
         AttachQuery { stdin: params.flag("stdin"), stdout: params.flag("stdout"), stderr: params.flag("stderr") };
@@ -121,40 +125,40 @@ pub(super) async fn attach(
     Ok(hijack.respond(&app, attached.streams, attached.tty))
 }
 
-pub(super) async fn resize(State(app): State<App>, Path(id): Path<String>, params: Params) -> Answer {
-    let needed = |name| {
+pub(super) async fn resize(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+    let required = |name| {
         params.number::<u16>(name)?.ok_or_else(|| {
             ApiError::invalid_parameter(format!("parameter {name} is missing: send the terminal's size as h and w"))
         })
     };
-    app.backend.resize_container(&id, TerminalSize { rows: needed("h")?, columns: needed("w")? }).await?;
-    answer::empty(StatusCode::OK)
+    app.backend.resize_container(&id, TerminalSize { rows: required("h")?, columns: required("w")? }).await?;
+    response::empty(StatusCode::OK)
 }
 
 pub(super) async fn connect(
     State(app): State<App>,
     Path(network): Path<String>,
     request: axum::extract::Request,
-) -> Answer {
+) -> HandlerResult {
     let request: NetworkConnectRequest = checked_body::read(fields::NETWORK_CONNECT, request).await?;
     app.backend.connect_network(&network, request).await?;
-    answer::empty(StatusCode::OK)
+    response::empty(StatusCode::OK)
 }
 
 pub(super) async fn disconnect(
     State(app): State<App>,
     Path(network): Path<String>,
     JsonBody(request): JsonBody<NetworkDisconnectRequest>,
-) -> Answer {
+) -> HandlerResult {
     app.backend.disconnect_network(&network, request).await?;
-    answer::empty(StatusCode::OK)
+    response::empty(StatusCode::OK)
 }
 
 fn stop_query(params: &Params) -> Result<StopQuery, ApiError> {
     let signal = Some(params.text("signal").to_owned()).filter(|signal| !signal.is_empty());
     let grace = params.number::<i64>("t")?.map(|seconds| match u64::try_from(seconds) {
         Ok(seconds) => Duration::from_secs(seconds),
-        // Docker's word for "never".
+        // In Docker's API, a negative timeout means "never kill".
         Err(_) => Duration::MAX,
     });
     Ok(StopQuery { signal, grace })

@@ -1,5 +1,5 @@
-//! Addresses to listen on, and sockets bound to them. Owns a unix socket's file: takes over one that nobody serves,
-//! refuses one that somebody does, and sets its mode and group.
+//! Listen addresses and their bound sockets. This module owns a Unix socket's file: it replaces a stale one, fails if
+//! another daemon is serving it, and sets its mode and group.
 
 use std::fmt;
 use std::io;
@@ -30,20 +30,20 @@ pub struct ListenAccess {
     pub group: Option<u32>,
 }
 
-/// A socket that accepts.
+/// A bound, listening socket.
 #[derive(Debug)]
 pub enum Listener {
     Unix(UnixListener),
     Tcp(TcpListener, Option<ServerTls>),
 }
 
-/// Why an address cannot be listened on.
+/// An address is invalid or cannot be bound.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
     #[error("invalid listen address {address:?}: {reason}; expected unix:///PATH or tcp://IP[:PORT]")]
     Address { address: String, reason: &'static str },
-    #[error("another daemon answers on {0:?}; stop it, or choose another socket with --host")]
-    Taken(PathBuf),
+    #[error("another daemon is listening on {0:?}; stop it, or choose another socket with --host")]
+    InUse(PathBuf),
     #[error("{0:?} exists and is not a socket; remove it, or choose another path with --host")]
     NotASocket(PathBuf),
     #[error("failed to {step} {address}")]
@@ -56,10 +56,10 @@ pub enum ListenError {
 }
 
 impl ListenAddress {
-    /// Binds it.
+    /// Binds the address.
     ///
     /// # Errors
-    /// [`ListenError`]; nothing of another daemon is touched then.
+    /// Fails if the address is in use or cannot be bound. Another daemon's socket is never modified.
     pub async fn bind(&self, access: &ListenAccess) -> Result<Listener, ListenError> {
         match self {
             Self::Unix(path) => bind_unix(path, access.group).await.map(Listener::Unix),
@@ -72,8 +72,8 @@ impl ListenAddress {
 }
 
 impl ListenAddress {
-    /// Removes the file of a socket that is served no longer: clients then hear at once that nobody is there.
-    pub fn forget(&self) {
+    /// Removes the socket file after the server has stopped, so that clients fail immediately.
+    pub fn remove_socket_file(&self) {
         let Self::Unix(path) = self else { return };
         match std::fs::remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -88,22 +88,22 @@ impl FromStr for ListenAddress {
     type Err = ListenError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let refuse = |reason| ListenError::Address { address: text.to_owned(), reason };
+        let invalid = |reason| ListenError::Address { address: text.to_owned(), reason };
         if let Some(path) = text.strip_prefix("unix://") {
             return if path.starts_with('/') {
                 Ok(Self::Unix(path.into()))
             } else {
-                Err(refuse("the path is not absolute"))
+                Err(invalid("the path is not absolute"))
             };
         }
-        let Some(host) = text.strip_prefix("tcp://") else { return Err(refuse("unknown scheme")) };
+        let Some(host) = text.strip_prefix("tcp://") else { return Err(invalid("unknown scheme")) };
         let host = host.trim_end_matches('/').replace("localhost", "127.0.0.1");
         let with_port = if host.starts_with(':') { format!("0.0.0.0{host}") } else { host.clone() };
         with_port
             .parse()
             .or_else(|_| host.trim_matches(['[', ']']).parse().map(|ip| SocketAddr::new(ip, DEFAULT_TCP_PORT)))
             .map(Self::Tcp)
-            .map_err(|_| refuse("not an IP address with a port"))
+            .map_err(|_| invalid("not an IP address with a port"))
     }
 }
 
@@ -119,8 +119,8 @@ impl fmt::Display for ListenAddress {
 async fn bind_unix(path: &Path, group: Option<u32>) -> Result<UnixListener, ListenError> {
     let failed = |step| move |source| ListenError::Io { step, address: path.display().to_string(), source };
     remove_stale(path).await?;
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder).map_err(failed("make the folder of"))?;
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory).map_err(failed("create the directory for"))?;
     }
     let listener = UnixListener::bind(path).map_err(failed("bind"))?;
     std::os::unix::fs::chown(path, None, group).map_err(failed("set the group of"))?;
@@ -128,25 +128,25 @@ async fn bind_unix(path: &Path, group: Option<u32>) -> Result<UnixListener, List
     Ok(listener)
 }
 
-/// Removes the file of a socket that nobody serves.
+/// Removes the socket file if no process is listening on it.
 async fn remove_stale(path: &Path) -> Result<(), ListenError> {
     let failed = |step| move |source| ListenError::Io { step, address: path.display().to_string(), source };
     match std::fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(failed("look at")(error)),
+        Err(error) => return Err(failed("stat")(error)),
         Ok(found) if !found.file_type().is_socket() => return Err(ListenError::NotASocket(path.into())),
         Ok(_) => {}
     }
     match UnixStream::connect(path).await {
-        Ok(_) => Err(ListenError::Taken(path.into())),
+        Ok(_) => Err(ListenError::InUse(path.into())),
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
             std::fs::remove_file(path).map_err(failed("remove the stale socket"))
         }
-        Err(error) => Err(failed("see who answers on")(error)),
+        Err(error) => Err(failed("check for a daemon listening on")(error)),
     }
 }
 
-/// Docker's: owner and group may connect.
+/// Docker's socket mode: the owner and the group may connect.
 const SOCKET_MODE: u32 = 0o660;
 
 /// Docker's port without TLS.
@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read() {
+    fn parses_listen_addresses() {
         let read = |text: &str| text.parse::<ListenAddress>().map(|address| address.to_string());
         assert_eq!(read("unix:///run/x.sock").unwrap(), "unix:///run/x.sock");
         assert_eq!(read("tcp://127.0.0.1:99").unwrap(), "tcp://127.0.0.1:99");
@@ -172,18 +172,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stale_socket_is_replaced_and_a_living_one_is_not() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("deep/api.sock");
+    async fn replaces_a_stale_socket_but_not_a_live_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("deep/api.sock");
         let address = ListenAddress::Unix(path.clone());
         let access = ListenAccess::default();
         let first = address.bind(&access).await.unwrap();
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o660);
-        assert!(matches!(address.bind(&access).await, Err(ListenError::Taken(_))));
+        assert!(matches!(address.bind(&access).await, Err(ListenError::InUse(_))));
         drop(first);
         address.bind(&access).await.unwrap();
 
-        let file = folder.path().join("file");
+        let file = directory.path().join("file");
         std::fs::write(&file, "kept").unwrap();
         assert!(matches!(ListenAddress::Unix(file.clone()).bind(&access).await, Err(ListenError::NotASocket(_))));
         assert_eq!(std::fs::read_to_string(file).unwrap(), "kept");

@@ -1,19 +1,18 @@
-//! The HTTP server: from a listening socket to calls of the backend and back.
+//! The HTTP server, which turns requests on a listening socket into backend calls.
 //!
-//! [`serve`] accepts connections; `dispatch` takes the version off the path, reads bodies and adds the headers that
-//! every answer has; `routes` is the table of paths; one file an area turns requests into calls and results into
-//! answers. What Docker has and Shoal has not yet is listed, and refused by name, in `unbuilt`.
+//! [`serve`] accepts connections. `dispatch` strips the API version from the path, reads bodies and adds the common
+//! response headers. `routes` is the routing table. Each API area has a module of handlers. `unimplemented` lists the
+//! Docker endpoints that Shoal does not have and rejects them by name.
 
-mod answer;
 mod app;
 mod backup;
 mod checked_body;
 mod containers;
 mod dispatch;
 mod distribution;
+mod dry_run;
 mod events;
 mod exec;
-mod foresight;
 mod header_wait;
 mod hijack;
 mod images;
@@ -25,6 +24,7 @@ mod nodes;
 mod params;
 mod request_body;
 mod request_line;
+mod response;
 mod routes;
 mod secrets;
 mod serve;
@@ -34,7 +34,7 @@ mod swarm;
 mod system;
 mod tasks;
 mod tls;
-mod unbuilt;
+mod unimplemented;
 mod usage;
 mod version;
 mod version_gates;

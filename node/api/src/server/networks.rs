@@ -1,49 +1,52 @@
-//! Networks and volumes.
+//! Handlers for networks and volumes.
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 
-use super::answer::{self, Answer};
 use super::app::App;
 use super::params::Params;
 use super::request_body::JsonBody;
+use super::response::{self, HandlerResult};
 use crate::error::ApiError;
 use crate::query::NetworkInspectQuery;
 use crate::types::{Filters, NetworkCreateRequest, Volume, VolumeCreateRequest, VolumeUpdateRequest};
 
-pub(super) async fn list(State(app): State<App>, params: Params) -> Answer {
+pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResult {
     let filters = params.filters(&["dangling", "driver", "id", "label", "name", "scope", "type"])?;
-    answer::json(&app.backend.list_networks(filters).await?)
+    response::json(&app.backend.list_networks(filters).await?)
 }
 
-pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>, params: Params) -> Answer {
+pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     let query = NetworkInspectQuery { verbose: params.flag("verbose"), scope: params.text("scope").to_owned() };
-    answer::json(&app.backend.inspect_network(&id, query).await?)
+    response::json(&app.backend.inspect_network(&id, query).await?)
 }
 
-pub(super) async fn create(State(app): State<App>, JsonBody(request): JsonBody<NetworkCreateRequest>) -> Answer {
-    answer::json_with(StatusCode::CREATED, &app.backend.create_network(request).await?)
+pub(super) async fn create(State(app): State<App>, JsonBody(request): JsonBody<NetworkCreateRequest>) -> HandlerResult {
+    response::json_with(StatusCode::CREATED, &app.backend.create_network(request).await?)
 }
 
-pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>) -> Answer {
+pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
     app.backend.remove_network(&id).await?;
-    answer::empty(StatusCode::NO_CONTENT)
+    response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn verify(State(app): State<App>) -> Answer {
-    answer::json(&app.backend.verify_networks().await?)
+pub(super) async fn verify(State(app): State<App>) -> HandlerResult {
+    response::json(&app.backend.verify_networks().await?)
 }
 
-pub(super) async fn prune(State(app): State<App>, params: Params) -> Answer {
-    answer::json(&app.backend.prune_networks(params.prune_query(&["label", "label!", "until"])?).await?)
+pub(super) async fn prune(State(app): State<App>, params: Params) -> HandlerResult {
+    response::json(&app.backend.prune_networks(params.prune_query(&["label", "label!", "until"])?).await?)
 }
 
-pub(super) async fn list_volumes(State(app): State<App>, params: Params) -> Answer {
-    answer::json(&app.backend.list_volumes(params.filters(&["dangling", "driver", "label", "name"])?).await?)
+pub(super) async fn list_volumes(State(app): State<App>, params: Params) -> HandlerResult {
+    response::json(&app.backend.list_volumes(params.filters(&["dangling", "driver", "label", "name"])?).await?)
 }
 
-pub(super) async fn create_volume(State(app): State<App>, JsonBody(request): JsonBody<VolumeCreateRequest>) -> Answer {
-    answer::json_with(StatusCode::CREATED, &app.backend.create_volume(request).await?)
+pub(super) async fn create_volume(
+    State(app): State<App>,
+    JsonBody(request): JsonBody<VolumeCreateRequest>,
+) -> HandlerResult {
+    response::json_with(StatusCode::CREATED, &app.backend.create_volume(request).await?)
 }
 
 pub(super) async fn update_volume(
@@ -51,30 +54,32 @@ pub(super) async fn update_volume(
     Path(name): Path<String>,
     params: Params,
     JsonBody(request): JsonBody<VolumeUpdateRequest>,
-) -> Answer {
+) -> HandlerResult {
     let version = params.object_version("volume")?;
-    let spec = request.spec.ok_or_else(|| ApiError::invalid_parameter("Spec is missing: send the volume's"))?;
+    let spec = request
+        .spec
+        .ok_or_else(|| ApiError::invalid_parameter("Spec is missing: include the volume's spec in the request"))?;
     app.backend.update_volume(&name, version, spec.availability).await?;
-    answer::empty(StatusCode::OK)
+    response::empty(StatusCode::OK)
 }
 
-pub(super) async fn remove_volume(State(app): State<App>, Path(name): Path<String>, params: Params) -> Answer {
+pub(super) async fn remove_volume(State(app): State<App>, Path(name): Path<String>, params: Params) -> HandlerResult {
     app.backend.remove_volume(&name, params.flag("force")).await?;
-    answer::empty(StatusCode::NO_CONTENT)
+    response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn inspect_volume(State(app): State<App>, Path(name): Path<String>) -> Answer {
-    let is_it = |it: &&Volume| it.name == name || it.cluster_volume.as_ref().is_some_and(|it| it.id == name);
-    // These are known without a leader.
+pub(super) async fn inspect_volume(State(app): State<App>, Path(name): Path<String>) -> HandlerResult {
+    let is_match = |it: &&Volume| it.name == name || it.cluster_volume.as_ref().is_some_and(|it| it.id == name);
+    // Try local volumes first, because listing them does not need a leader.
     let mut local = Filters::default();
     local.insert("driver", "local");
-    let mut said = vec![format!("get {name}: no such volume")];
+    let mut messages = vec![format!("get {name}: no such volume")];
     for filters in [local, Filters::default()] {
         let listed = app.backend.list_volumes(filters).await?;
-        if let Some(volume) = listed.volumes.iter().find(is_it) {
-            return answer::json(volume);
+        if let Some(volume) = listed.volumes.iter().find(is_match) {
+            return response::json(volume);
         }
-        said.extend(listed.warnings.unwrap_or_default());
+        messages.extend(listed.warnings.unwrap_or_default());
     }
-    Err(ApiError::not_found(said.join("; ")))
+    Err(ApiError::not_found(messages.join("; ")))
 }

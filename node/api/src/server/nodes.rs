@@ -1,23 +1,23 @@
-//! Nodes of the swarm.
+//! Handlers for swarm nodes.
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 
-use super::answer::{self, Answer};
 use super::app::App;
 use super::params::Params;
 use super::request_body::JsonBody;
+use super::response::{self, HandlerResult};
 use crate::types::NodeSpec;
 
-pub(super) async fn list(State(app): State<App>, params: Params) -> Answer {
+pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResult {
     let filters = params.filters(&["id", "label", "membership", "name", "node.label", "role"])?;
     filters.allow_values("membership", &["accepted", "pending"])?;
     filters.allow_values("role", &["manager", "worker"])?;
-    answer::json(&app.backend.list_nodes(filters).await?)
+    response::json(&app.backend.list_nodes(filters).await?)
 }
 
-pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>) -> Answer {
-    answer::json(&app.backend.inspect_node(&id).await?)
+pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
+    response::json(&app.backend.inspect_node(&id).await?)
 }
 
 pub(super) async fn update(
@@ -25,12 +25,12 @@ pub(super) async fn update(
     Path(id): Path<String>,
     params: Params,
     JsonBody(spec): JsonBody<NodeSpec>,
-) -> Answer {
+) -> HandlerResult {
     app.backend.update_node(&id, params.object_version("node")?, spec).await?;
-    answer::empty(StatusCode::OK)
+    response::empty(StatusCode::OK)
 }
 
-pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>, params: Params) -> Answer {
+pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     app.backend.remove_node(&id, params.flag("force")).await?;
-    answer::empty(StatusCode::OK)
+    response::empty(StatusCode::OK)
 }

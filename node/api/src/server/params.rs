@@ -1,4 +1,4 @@
-//! Query parameters, read as Docker reads them.
+//! Parses query parameters the way Docker does.
 
 use std::convert::Infallible;
 
@@ -12,29 +12,29 @@ use crate::error::ApiError;
 use crate::types::{AuthConfig, Filters, Timestamp};
 use crate::usage::PruneQuery;
 
-/// The parameters of a request, in order; a name may come several times.
+/// A request's query parameters, in order. A name may appear more than once.
 #[derive(Debug, Default)]
 pub(super) struct Params(Vec<(String, String)>);
 
 impl Params {
-    /// The first value of a name; empty when absent.
+    /// Returns the first value of a parameter, or an empty string if it is absent.
     pub(super) fn text(&self, name: &str) -> &str {
         self.get(name).unwrap_or_default()
     }
 
-    /// False for absence, an empty value, `0`, `no`, `false` and `none`; true for all else.
+    /// Returns false if the parameter is absent, empty, `0`, `no`, `false` or `none`, and true otherwise.
     pub(super) fn flag(&self, name: &str) -> bool {
         self.flag_or(name, false)
     }
 
-    /// The same with a value for absence.
+    /// Like [`Self::flag`], but returns `absent` if the parameter is absent.
     pub(super) fn flag_or(&self, name: &str, absent: bool) -> bool {
         self.get(name).map_or(absent, |value| {
             !matches!(value.trim().to_ascii_lowercase().as_str(), "" | "0" | "no" | "false" | "none")
         })
     }
 
-    /// A whole number; absence and an empty value are `None`.
+    /// Parses an integer. Returns `None` if the parameter is absent or empty.
     pub(super) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, ApiError> {
         match self.text(name) {
             "" => Ok(None),
@@ -44,50 +44,50 @@ impl Params {
         }
     }
 
-    /// The version of an object that an update is based on.
+    /// Parses the object version that an update is based on.
     pub(super) fn object_version(&self, object: &str) -> Result<u64, ApiError> {
         let value = self.text("version");
         value.parse().map_err(|_| {
             ApiError::invalid_parameter(format!(
-                "invalid {object} version '{value}': send the number under Version.Index of the {object} as inspected"
+                "invalid {object} version '{value}': use the Version.Index that inspecting the {object} returns"
             ))
         })
     }
 
-    /// The `filters`, which must not have other keys than `known`.
+    /// Parses `filters`, rejecting keys that are not in `known`.
     pub(super) fn filters(&self, known: &[&str]) -> Result<Filters, ApiError> {
         let filters = Filters::parse(self.text("filters"))?;
         filters.allow_only(known)?;
         Ok(filters)
     }
 
-    /// The `filters` of a removal of what is unused, with other keys than `known` refused.
+    /// Parses the `filters` of a prune request, rejecting keys that are not in `known`.
     pub(super) fn prune_query(&self, known: &[&str]) -> Result<PruneQuery, ApiError> {
         let filters = self.filters(known)?;
         let until = filters.values("until").next().map(|text| {
-            moment(text, Timestamp(OffsetDateTime::now_utc())).ok_or_else(|| {
+            parse_time(text, Timestamp(OffsetDateTime::now_utc())).ok_or_else(|| {
                 ApiError::invalid_parameter(format!(
-                    "invalid filter 'until={text}': a duration such as 24h, an RFC 3339 time or seconds since 1970 are expected"
+                    "invalid filter 'until={text}': expected a duration such as 24h, an RFC 3339 time or a Unix timestamp"
                 ))
             })
         });
         Ok(PruneQuery { until: until.transpose()?, filters })
     }
 
-    /// Seconds since 1970, with or without a fraction. Absence and an empty value are `None`.
+    /// Parses a Unix timestamp with an optional fraction. Returns `None` if the parameter is absent or empty.
     pub(super) fn time(&self, name: &str) -> Result<Option<Timestamp>, ApiError> {
         match self.text(name) {
             "" => Ok(None),
             value => unix_time(value).map(Some).ok_or_else(|| {
                 ApiError::invalid_parameter(format!(
-                    "invalid value {value:?} for {name}: expected seconds since 1970, such as 1136073600.000000001"
+                    "invalid value {value:?} for {name}: expected a Unix timestamp, such as 1136073600.000000001"
                 ))
             }),
         }
     }
 
     fn get(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(have, _)| have == name).map(|(_, value)| value.as_str())
+        self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 }
 
@@ -99,7 +99,7 @@ impl<S: Sync> FromRequestParts<S> for Params {
     }
 }
 
-/// The credentials in `X-Registry-Auth`, if it is there.
+/// The credentials in the `X-Registry-Auth` header, if present.
 #[derive(Debug)]
 pub(super) struct RegistryAuth(pub(super) Option<AuthConfig>);
 
@@ -112,15 +112,15 @@ impl<S: Sync> FromRequestParts<S> for RegistryAuth {
     }
 }
 
-/// A time as people name it: RFC 3339, seconds since 1970, or how long before `now` (`24h`, `1h30m`).
-fn moment(text: &str, now: Timestamp) -> Option<Timestamp> {
+/// Parses an RFC 3339 time, a Unix timestamp, or a duration before `now` (`24h`, `1h30m`).
+fn parse_time(text: &str, now: Timestamp) -> Option<Timestamp> {
     if let Ok(time) = OffsetDateTime::parse(text, &Rfc3339) {
         return Some(Timestamp(time));
     }
     unix_time(text).or_else(|| Some(Timestamp(now.0.checked_sub(duration::parse(text).ok()?.try_into().ok()?)?)))
 }
 
-/// `SECONDS[.FRACTION]`, where the fraction has at most nine digits and is padded on the right.
+/// Parses `SECONDS[.FRACTION]`. The fraction has at most nine digits and is padded on the right.
 fn unix_time(text: &str) -> Option<Timestamp> {
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     let negative = seconds.starts_with('-');
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_as_docker_reads_them() {
+    fn parses_flags_like_docker() {
         for off in ["", "a", "a=", "a=0", "a=no", "a=False", "a=%20NONE%20"] {
             assert!(!params(off).flag("a"), "{off}");
         }
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn times_as_docker_writes_them() {
+    fn parses_docker_timestamps() {
         let nanos = |query| params(query).time("since").map(|time| time.map(|time| time.unix_nanos()));
         assert_eq!(nanos(""), Ok(None));
         assert_eq!(nanos("since=0"), Ok(Some(0)));
@@ -171,9 +171,9 @@ mod tests {
     }
 
     #[test]
-    fn moments_are_times_or_spans_before_now() {
+    fn parses_absolute_times_and_durations_before_now() {
         let now = Timestamp::from_unix_nanos(100_000 * 1_000_000_000).unwrap();
-        let seconds = |text| moment(text, now).map(|time| time.unix_nanos() / 1_000_000_000);
+        let seconds = |text| parse_time(text, now).map(|time| time.unix_nanos() / 1_000_000_000);
         assert_eq!(seconds("1970-01-01T00:01:00Z"), Some(60));
         assert_eq!(seconds("77"), Some(77));
         assert_eq!(seconds("24h"), Some(13_600));
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_parameter_and_value() {
+    fn errors_name_parameter_and_value() {
         let error = params("version=x").object_version("service").unwrap_err().message;
         assert!(error.starts_with("invalid service version 'x'"), "{error}");
         let error = params("limit=x").number::<u64>("limit").unwrap_err().message;
@@ -193,7 +193,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_query_is_read(query in "[a-z0-9=&%+.\\-]{0,40}", name in "[a-z]{1,3}") {
+        fn arbitrary_queries_never_panic(query in "[a-z0-9=&%+.\\-]{0,40}", name in "[a-z]{1,3}") {
             let params = params(&query);
             let _ = params.flag(&name);
             let _ = params.number::<u32>(&name);
@@ -202,12 +202,12 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_a_time_or_refused(text in "\\PC{0,24}") {
+        fn arbitrary_timestamps_never_panic(text in "\\PC{0,24}") {
             let _ = unix_time(&text);
         }
 
         #[test]
-        fn times_survive(seconds in 0_i64..4_000_000_000, nanos in 0_i64..1_000_000_000) {
+        fn timestamps_round_trip(seconds in 0_i64..4_000_000_000, nanos in 0_i64..1_000_000_000) {
             let time = unix_time(&format!("{seconds}.{nanos:09}")).unwrap();
             prop_assert_eq!(time.unix_nanos(), i128::from(seconds) * 1_000_000_000 + i128::from(nanos));
         }

@@ -1,4 +1,4 @@
-//! JSON bodies of requests, taken and refused as Docker does.
+//! JSON request bodies, accepted and rejected the way Docker does.
 
 use axum::body::Body;
 use axum::extract::{FromRequest, Request};
@@ -8,9 +8,9 @@ use serde::de::DeserializeOwned;
 
 use crate::error::ApiError;
 use crate::limits::UNREADABLE_FIELDS_MAX;
-use crate::types::{DecodeError, decode_rest, unknown_word};
+use crate::types::{DecodeError, decode_partial, invalid_enum_message};
 
-/// A body of type `T`. No body is `T`'s default; unknown fields are ignored.
+/// A JSON body of type `T`. An empty body gives `T`'s default, and unknown fields are ignored.
 #[derive(Debug)]
 pub(super) struct JsonBody<T>(pub(super) T);
 
@@ -23,42 +23,43 @@ impl<T: DeserializeOwned + Default, S: Sync> FromRequest<S> for JsonBody<T> {
     }
 }
 
-/// What can be read of a body, and what is wrong with the rest: for those who have more to say of it before they refuse it.
+/// The part of a body that could be decoded, and an error for each field that could not. For handlers that add
+/// validation errors of their own before rejecting the request.
 #[derive(Debug, Default)]
-pub(super) struct ReadableBody<T>(pub(super) T, pub(super) Vec<String>);
+pub(super) struct PartialBody<T>(pub(super) T, pub(super) Vec<String>);
 
-impl<T: DeserializeOwned + Default, S: Sync> FromRequest<S> for ReadableBody<T> {
+impl<T: DeserializeOwned + Default, S: Sync> FromRequest<S> for PartialBody<T> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
         let (parts, body) = request.into_parts();
-        readable(parts.headers.get(header::CONTENT_TYPE), body).await
+        read_partial(parts.headers.get(header::CONTENT_TYPE), body).await
     }
 }
 
-/// Reads a body that `dispatch` has already bounded.
+/// Decodes a body whose size `dispatch` has already limited.
 async fn read<T: DeserializeOwned + Default>(
     content_type: Option<&header::HeaderValue>,
     body: Body,
 ) -> Result<T, ApiError> {
-    let ReadableBody(object, wrong) = readable(content_type, body).await?;
-    if wrong.is_empty() { Ok(object) } else { Err(ApiError::invalid_parameter(wrong.join("; "))) }
+    let PartialBody(object, errors) = read_partial(content_type, body).await?;
+    if errors.is_empty() { Ok(object) } else { Err(ApiError::invalid_parameter(errors.join("; "))) }
 }
 
-async fn readable<T: DeserializeOwned + Default>(
+async fn read_partial<T: DeserializeOwned + Default>(
     content_type: Option<&header::HeaderValue>,
     body: Body,
-) -> Result<ReadableBody<T>, ApiError> {
+) -> Result<PartialBody<T>, ApiError> {
     let document = body.collect().await.map_err(|error| ApiError::invalid_parameter(error.to_string()))?.to_bytes();
     if document.is_empty() {
-        return Ok(ReadableBody::default());
+        return Ok(PartialBody::default());
     }
     let content_type = content_type.and_then(|value| value.to_str().ok()).unwrap_or_default();
     check_content_type(content_type)?;
     let describe = |error| describe(&error, document.len());
-    let (object, wrong) =
-        decode_rest(&document, UNREADABLE_FIELDS_MAX).map_err(describe).map_err(ApiError::invalid_parameter)?;
-    Ok(ReadableBody(object, wrong.into_iter().map(describe).collect()))
+    let (object, errors) =
+        decode_partial(&document, UNREADABLE_FIELDS_MAX).map_err(describe).map_err(ApiError::invalid_parameter)?;
+    Ok(PartialBody(object, errors.into_iter().map(describe).collect()))
 }
 
 fn check_content_type(content_type: &str) -> Result<(), ApiError> {
@@ -79,22 +80,22 @@ fn check_content_type(content_type: &str) -> Result<(), ApiError> {
 fn describe(error: &DecodeError, length: usize) -> String {
     match error {
         DecodeError::Syntax(source) if source.is_eof() => {
-            format!("invalid JSON: the body ends too early, after {length} bytes: {source}")
+            format!("invalid JSON: unexpected end of body after {length} bytes: {source}")
         }
         DecodeError::Syntax(source) if source.to_string().starts_with("trailing characters") => {
             format!("unexpected content after JSON: {source}")
         }
         DecodeError::Syntax(source) => format!("invalid JSON: {source}"),
-        // The empty word, which Go writes for "not chosen", is no advice.
+        // Do not suggest the empty string, which Go clients send for an unset value.
         DecodeError::Field { path, source } => {
             let source = source.to_string().replace("expected one of ``, ", "expected one of ");
-            as_dockerd(path, &source).unwrap_or_else(|| format!("invalid JSON: field {path}: {source}"))
+            dockerd_enum_error(path, &source).unwrap_or_else(|| format!("invalid JSON: field {path}: {source}"))
         }
     }
 }
 
-/// Docker's text for a word that its client sends on as it was typed.
-fn as_dockerd(path: &str, problem: &str) -> Option<String> {
-    let (word, expected) = problem.strip_prefix("unknown variant `")?.rsplit_once("`, expected ")?;
-    Some(format!("{}: field {path} takes {expected}", unknown_word(path.rsplit('.').next()?, word)))
+/// Returns dockerd's message for an invalid enum value, which the Docker CLI passes on exactly as the user typed it.
+fn dockerd_enum_error(path: &str, problem: &str) -> Option<String> {
+    let (value, expected) = problem.strip_prefix("unknown variant `")?.rsplit_once("`, expected ")?;
+    Some(format!("{}: field {path} takes {expected}", invalid_enum_message(path.rsplit('.').next()?, value)))
 }

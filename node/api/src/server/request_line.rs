@@ -1,8 +1,8 @@
-//! Requests as people write them by hand: `curl -g 'http://localhost/services?filters={"name":["web"]}'`.
+//! Accepts hand-written request lines, such as that of `curl -g 'http://localhost/services?filters={"name":["web"]}'`.
 //!
-//! Quotes and angle brackets should not stand in a query as they are. hyper refuses one that has them before any code of
-//! ours sees it, where Docker's daemon takes it: so they are percent-encoded on their way in. Bodies stay what they are:
-//! behind the first head that more than another request may follow, nothing is changed on a connection any more.
+//! Quotes and angle brackets must be percent-encoded in a query. dockerd accepts them unencoded, but hyper rejects the
+//! request before Shoal's code sees it, so this module encodes them on the way in. Bodies are never modified: after the
+//! first request that has a body or a protocol upgrade, the rest of the connection passes through unchanged.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -10,50 +10,50 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::limits::HEADER_BYTES_LOOKED_AT;
+use crate::limits::HEADER_SCAN_BYTES;
 
-/// A connection whose request lines hyper can read.
+/// A connection wrapper that percent-encodes request lines so that hyper accepts them.
 #[derive(Debug)]
-pub(super) struct ByHand<S> {
+pub(super) struct LenientRequestLine<S> {
     socket: S,
     scanner: Scanner,
-    /// Read, and not handed on yet.
-    kept: Vec<u8>,
+    /// Bytes that have been read and rewritten but not yet returned.
+    pending: Vec<u8>,
 }
 
-/// How far the heads of a connection's requests were read.
+/// Tracks the position within a connection's request headers.
 #[derive(Debug, Default)]
 struct Scanner {
-    place: Place,
-    /// The beginning of the present line.
+    state: ScanState,
+    /// The start of the current line, in lower case.
     line: Vec<u8>,
-    /// A body follows the present head, or another protocol.
-    is_followed: bool,
+    /// A body or another protocol follows the current request's headers.
+    has_body_or_upgrade: bool,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum ScanState {
     #[default]
     RequestLine,
     Headers,
-    /// Behind all that is looked at.
-    Beyond,
+    /// Scanning has stopped, and all remaining bytes pass through.
+    Passthrough,
 }
 
 impl Scanner {
-    /// Adds the next bytes to `read` as hyper is to see them.
+    /// Appends `bytes` to the output buffer, with request lines encoded.
     fn read(&mut self, bytes: &[u8], read: &mut Vec<u8>) {
         for (position, byte) in bytes.iter().enumerate() {
-            match (self.place, byte) {
-                (Place::Beyond, _) => return read.extend_from_slice(&bytes[position..]),
-                (Place::RequestLine, b'"') => read.extend_from_slice(b"%22"),
-                (Place::RequestLine, b'<') => read.extend_from_slice(b"%3C"),
-                (Place::RequestLine, b'>') => read.extend_from_slice(b"%3E"),
+            match (self.state, byte) {
+                (ScanState::Passthrough, _) => return read.extend_from_slice(&bytes[position..]),
+                (ScanState::RequestLine, b'"') => read.extend_from_slice(b"%22"),
+                (ScanState::RequestLine, b'<') => read.extend_from_slice(b"%3C"),
+                (ScanState::RequestLine, b'>') => read.extend_from_slice(b"%3E"),
                 _ => read.push(*byte),
             }
             if *byte == b'\n' {
                 self.end_line();
-            } else if self.line.len() < HEADER_BYTES_LOOKED_AT {
+            } else if self.line.len() < HEADER_SCAN_BYTES {
                 self.line.push(byte.to_ascii_lowercase());
             }
         }
@@ -62,45 +62,45 @@ impl Scanner {
     fn end_line(&mut self) {
         let line = std::mem::take(&mut self.line);
         let line = line.trim_ascii();
-        self.place = match self.place {
+        self.state = match self.state {
             // Clients may send an empty line before a request.
-            Place::RequestLine if line.is_empty() => Place::RequestLine,
-            Place::Headers if line.is_empty() && self.is_followed => Place::Beyond,
-            Place::Headers if line.is_empty() => Place::RequestLine,
-            _ => Place::Headers,
+            ScanState::RequestLine if line.is_empty() => ScanState::RequestLine,
+            ScanState::Headers if line.is_empty() && self.has_body_or_upgrade => ScanState::Passthrough,
+            ScanState::Headers if line.is_empty() => ScanState::RequestLine,
+            _ => ScanState::Headers,
         };
         let has_body = line.strip_prefix(b"content-length:").is_some_and(|length| length.trim_ascii() != b"0");
         let others: [&[u8]; 2] = [b"transfer-encoding:", b"upgrade:"];
-        self.is_followed |= has_body || others.iter().any(|other| line.starts_with(other));
+        self.has_body_or_upgrade |= has_body || others.iter().any(|other| line.starts_with(other));
     }
 }
 
-impl<S> ByHand<S> {
+impl<S> LenientRequestLine<S> {
     pub(super) fn new(socket: S) -> Self {
-        Self { socket, scanner: Scanner::default(), kept: Vec::new() }
+        Self { socket, scanner: Scanner::default(), pending: Vec::new() }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for ByHand<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for LenientRequestLine<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Self { socket, scanner, kept } = &mut *self;
-        if kept.is_empty() {
+        let Self { socket, scanner, pending } = &mut *self;
+        if pending.is_empty() {
             let before = buffer.filled().len();
             ready!(Pin::new(socket).poll_read(cx, buffer))?;
-            if scanner.place == Place::Beyond {
+            if scanner.state == ScanState::Passthrough {
                 return Poll::Ready(Ok(()));
             }
-            scanner.read(&buffer.filled()[before..], kept);
+            scanner.read(&buffer.filled()[before..], pending);
             buffer.set_filled(before);
         }
-        let rest = kept.split_off(kept.len().min(buffer.remaining()));
-        buffer.put_slice(kept);
-        *kept = rest;
+        let rest = pending.split_off(pending.len().min(buffer.remaining()));
+        buffer.put_slice(pending);
+        *pending = rest;
         Poll::Ready(Ok(()))
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for ByHand<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for LenientRequestLine<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.socket).poll_write(cx, bytes)
     }
@@ -135,12 +135,12 @@ mod tests {
         let followed = "POST /y?z=%221%22 HTTP/1.1\r\nContent-Length: 3\r\n\r\n\"a\"GET /x?\"";
         let sent = "\r\nGET /x?filters={\"a\":[\"<b>\"]} HTTP/1.1\r\nHost: \"h\"\r\nContent-Length: 0\r\n\r\n";
         let sent = sent.to_owned() + &followed.replace("%22", "\"");
-        let wanted =
+        let expected =
             "\r\nGET /x?filters={%22a%22:[%22%3Cb%3E%22]} HTTP/1.1\r\nHost: \"h\"\r\nContent-Length: 0\r\n\r\n";
         for size in [1, 7, sent.len()] {
             let (mut scanner, mut read) = (Scanner::default(), Vec::new());
             sent.as_bytes().chunks(size).for_each(|piece| scanner.read(piece, &mut read));
-            assert_eq!(String::from_utf8(read).unwrap(), wanted.to_owned() + followed);
+            assert_eq!(String::from_utf8(read).unwrap(), expected.to_owned() + followed);
         }
     }
 }

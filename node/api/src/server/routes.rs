@@ -1,4 +1,4 @@
-//! The table of paths. A wrong method on a known path is an unknown page, as in Docker.
+//! The routing table. As in Docker, a wrong method on a known path returns 404.
 
 use axum::Router;
 use axum::http::Method;
@@ -6,12 +6,12 @@ use axum::routing::{delete, get, post};
 
 use super::app::App;
 use super::{
-    backup, containers, distribution, events, exec, foresight, images, lifecycle, networks, nodes, secrets, services,
+    backup, containers, distribution, dry_run, events, exec, images, lifecycle, networks, nodes, secrets, services,
     swarm, system, tasks, usage,
 };
 use crate::error::ApiError;
 
-/// All routes, without the version before them.
+/// Builds the router. Paths do not include the API version prefix.
 pub(super) fn router(app: App) -> Router {
     Router::new()
         .merge(system_routes())
@@ -24,7 +24,7 @@ pub(super) fn router(app: App) -> Router {
         .with_state(app)
 }
 
-/// Whether the handler reads the body as it comes, instead of finding it in memory.
+/// Returns whether the handler streams the request body instead of receiving it buffered in memory.
 pub(super) fn streams_body(method: &Method, path: &str) -> bool {
     method == Method::POST && [IMAGES_LOAD, SWARM_RESTORE].contains(&path)
 }
@@ -66,8 +66,8 @@ fn swarm_routes() -> Router<App> {
         .route("/shoal/tasks/{id}/explain", get(tasks::explain))
         .route("/shoal/services/{id}/explain", get(services::explain))
         .route("/shoal/services/{id}/endpoints", get(services::endpoints))
-        .route("/shoal/plan", post(foresight::plan))
-        .route("/shoal/survive", get(foresight::survive))
+        .route("/shoal/plan", post(dry_run::plan))
+        .route("/shoal/survive", get(dry_run::survive))
         .route("/secrets", get(secrets::list_secrets))
         .route("/secrets/create", post(secrets::create_secret))
         .route("/secrets/{id}", get(secrets::inspect_secret).delete(secrets::remove_secret))

@@ -1,8 +1,7 @@
-//! Accepts connections and, when told to stop, lets what is under way finish until a deadline.
+//! Accepts connections and, on shutdown, lets in-flight requests finish until a deadline.
 //!
-//! Invariants: a connection is served to its end or cut at the deadline; streams that would never end (followed
-//! logs, events) end at once when stopping; a request that changes something is not abandoned because its client
-//! went away.
+//! Invariants: a connection is served to completion or aborted at the deadline. Endless streams (followed logs, events)
+//! end as soon as shutdown starts. A request that changes state is not cancelled when its client disconnects.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,28 +21,29 @@ use super::app::App;
 use super::dispatch::Dispatcher;
 use super::header_wait::HeaderWait;
 use super::listen::Listener;
-use super::request_line::ByHand;
+use super::request_line::LenientRequestLine;
 use super::tls::ServerTls;
 use crate::backend::Backend;
 use crate::limits::{ACCEPT_RETRY_PAUSE, CONNECTIONS_MAX, DRAIN_DEADLINE};
 
-/// Serves `backend` on all `listeners` until `shutdown`, then drains; ends within a few seconds of `shutdown`.
+/// Serves `backend` on all `listeners` until `shutdown` is cancelled, then drains. Returns within a few seconds of
+/// that.
 pub async fn serve(listeners: Vec<Listener>, backend: Arc<dyn Backend>, shutdown: CancellationToken) {
-    let app = App { backend, shutdown, cut: CancellationToken::new(), tasks: TaskTracker::new() };
+    let app = App { backend, shutdown, abort: CancellationToken::new(), tasks: TaskTracker::new() };
     for listener in listeners {
         let acceptor = Acceptor {
             listener,
             dispatcher: Dispatcher::new(app.clone()),
             app: app.clone(),
-            places: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         };
         app.tasks.spawn(acceptor.run());
     }
     app.shutdown.cancelled().await;
     app.tasks.close();
     if tokio::time::timeout(DRAIN_DEADLINE, app.tasks.wait()).await.is_err() {
-        tracing::warn!(open = app.tasks.len(), "cutting requests that did not finish in time");
-        app.cut.cancel();
+        tracing::warn!(open = app.tasks.len(), "aborting requests that did not finish before the shutdown deadline");
+        app.abort.cancel();
         app.tasks.wait().await;
     }
 }
@@ -52,7 +52,7 @@ struct Acceptor {
     listener: Listener,
     dispatcher: Dispatcher,
     app: App,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl Acceptor {
@@ -63,7 +63,7 @@ impl Acceptor {
 
     async fn accept_all(self) {
         loop {
-            let Ok(place) = Arc::clone(&self.places).acquire_owned().await else { return };
+            let Ok(permit) = Arc::clone(&self.permits).acquire_owned().await else { return };
             match self.listener.accept().await {
                 Ok((accepted, header_wait)) => {
                     let (dispatcher, shutdown) = (self.dispatcher.clone(), self.app.shutdown.clone());
@@ -71,7 +71,7 @@ impl Acceptor {
                         if let Some(socket) = shutdown.run_until_cancelled(accepted.handshake()).await.flatten() {
                             Connection { socket, header_wait, dispatcher, shutdown }.run().await;
                         }
-                        drop(place);
+                        drop(permit);
                     });
                 }
                 Err(error) => {
@@ -96,9 +96,9 @@ impl Connection {
         let service = service_fn(move |mut request: hyper::Request<_>| {
             request.extensions_mut().insert(self.header_wait);
             let dispatcher = dispatcher.clone();
-            async move { Ok::<_, std::convert::Infallible>(dispatcher.answer(request).await) }
+            async move { Ok::<_, std::convert::Infallible>(dispatcher.handle(request).await) }
         });
-        let socket = TokioIo::new(ByHand::new(self.socket));
+        let socket = TokioIo::new(LenientRequestLine::new(self.socket));
         let connection = http1::Builder::new().serve_connection(socket, service).with_upgrades();
         tokio::pin!(connection);
         let ended = tokio::select! {
@@ -109,7 +109,7 @@ impl Connection {
             }
         };
         if let Err(error) = ended {
-            tracing::debug!(%error, "a connection broke");
+            tracing::debug!(%error, "connection error");
         }
     }
 }

@@ -1,40 +1,44 @@
-//! Services.
+//! Handlers for services.
 
 use axum::Extension;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 
-use super::answer::{self, Answer};
 use super::app::App;
 use super::logs;
 use super::params::{Params, RegistryAuth};
-use super::request_body::ReadableBody;
+use super::request_body::PartialBody;
+use super::response::{self, HandlerResult};
 use super::version::ApiVersion;
 use super::version_gates;
 use crate::error::ApiError;
 use crate::query::{RegistryAuthFrom, ServiceCreateQuery, ServiceListQuery, ServiceUpdateQuery};
 use crate::types::{ServiceSpec, ServiceUpdateResponse};
 
-pub(super) async fn list(State(app): State<App>, Extension(version): Extension<ApiVersion>, params: Params) -> Answer {
+pub(super) async fn list(
+    State(app): State<App>,
+    Extension(version): Extension<ApiVersion>,
+    params: Params,
+) -> HandlerResult {
     let query = ServiceListQuery {
         filters: params.filters(&["id", "label", "mode", "name", "runtime"])?,
         status: params.flag("status") && !version.before(41),
     };
     let mut services = app.backend.list_services(query).await?;
     services.iter_mut().for_each(|service| version_gates::service(version, service));
-    answer::json(&services)
+    response::json(&services)
 }
 
 pub(super) async fn create(
     State(app): State<App>,
     Extension(version): Extension<ApiVersion>,
     RegistryAuth(registry_auth): RegistryAuth,
-    ReadableBody(mut spec, wrong): ReadableBody<ServiceSpec>,
-) -> Answer {
+    PartialBody(mut spec, errors): PartialBody<ServiceSpec>,
+) -> HandlerResult {
     version_gates::service_spec(&mut spec);
-    refuse_unreadable(&app, &spec, wrong).await?;
+    reject_undecodable(&app, &spec, errors).await?;
     let query = ServiceCreateQuery { registry_auth, resolve_image: version.before(30) };
-    answer::json_with(StatusCode::CREATED, &app.backend.create_service(spec, query).await?)
+    response::json_with(StatusCode::CREATED, &app.backend.create_service(spec, query).await?)
 }
 
 pub(super) async fn inspect(
@@ -42,18 +46,18 @@ pub(super) async fn inspect(
     Extension(version): Extension<ApiVersion>,
     Path(id): Path<String>,
     params: Params,
-) -> Answer {
+) -> HandlerResult {
     let mut service = app.backend.inspect_service(&id, params.flag("insertDefaults")).await?;
     version_gates::service(version, &mut service);
-    answer::json(&service)
+    response::json(&service)
 }
 
-pub(super) async fn explain(State(app): State<App>, Path(id): Path<String>) -> Answer {
-    answer::json(&app.backend.explain_service(&id).await?)
+pub(super) async fn explain(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
+    response::json(&app.backend.explain_service(&id).await?)
 }
 
-pub(super) async fn endpoints(State(app): State<App>, Path(id): Path<String>) -> Answer {
-    answer::json(&app.backend.service_endpoints(&id).await?)
+pub(super) async fn endpoints(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
+    response::json(&app.backend.service_endpoints(&id).await?)
 }
 
 pub(super) async fn update(
@@ -61,10 +65,10 @@ pub(super) async fn update(
     Extension(version): Extension<ApiVersion>,
     Path(id): Path<String>,
     (params, RegistryAuth(registry_auth)): (Params, RegistryAuth),
-    ReadableBody(mut spec, wrong): ReadableBody<ServiceSpec>,
-) -> Answer {
+    PartialBody(mut spec, errors): PartialBody<ServiceSpec>,
+) -> HandlerResult {
     version_gates::service_spec(&mut spec);
-    refuse_unreadable(&app, &spec, wrong).await?;
+    reject_undecodable(&app, &spec, errors).await?;
     let query = ServiceUpdateQuery {
         version: params.object_version("service")?,
         registry_auth,
@@ -72,16 +76,16 @@ pub(super) async fn update(
         rollback: rollback(params.text("rollback"))?,
         resolve_image: version.before(30),
     };
-    answer::json(&app.backend.update_service(&id, spec, query).await?)
+    response::json(&app.backend.update_service(&id, spec, query).await?)
 }
 
-pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>) -> Answer {
+pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
     let warnings = app.backend.remove_service(&id).await?;
     if warnings.is_empty() {
-        return answer::empty(StatusCode::OK);
+        return response::empty(StatusCode::OK);
     }
-    // A client of Docker's reads no body here.
-    answer::json(&ServiceUpdateResponse { warnings })
+    // Docker clients do not read a body here, so adding one is compatible.
+    response::json(&ServiceUpdateResponse { warnings })
 }
 
 pub(super) async fn logs(
@@ -89,19 +93,19 @@ pub(super) async fn logs(
     Extension(version): Extension<ApiVersion>,
     Path(id): Path<String>,
     params: Params,
-) -> Answer {
-    let (query, form) = logs::read(&params)?;
+) -> HandlerResult {
+    let (query, line_format) = logs::parse_params(&params)?;
     let feed = app.backend.service_logs(&id, query).await?;
-    Ok(logs::stream(feed, form, version, &app.shutdown))
+    Ok(logs::stream(feed, line_format, version, &app.shutdown))
 }
 
-/// With all else that is wrong with the service.
-async fn refuse_unreadable(app: &App, rest: &ServiceSpec, mut wrong: Vec<String>) -> Result<(), ApiError> {
-    if wrong.is_empty() {
+/// Rejects a spec that has undecodable fields, and also reports the validation errors of the remaining fields.
+async fn reject_undecodable(app: &App, rest: &ServiceSpec, mut errors: Vec<String>) -> Result<(), ApiError> {
+    if errors.is_empty() {
         return Ok(());
     }
-    wrong.extend(app.backend.service_problems(rest.clone()).await);
-    Err(ApiError::invalid_parameter(wrong.join("; ")))
+    errors.extend(app.backend.service_problems(rest.clone()).await);
+    Err(ApiError::invalid_parameter(errors.join("; ")))
 }
 
 fn registry_auth_from(value: &str) -> Result<RegistryAuthFrom, ApiError> {

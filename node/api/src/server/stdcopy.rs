@@ -1,16 +1,16 @@
-//! Docker's frames: two output streams in one connection. Eight bytes of header (stream, three zeros, length in
-//! network order), then the payload.
+//! Docker's stdcopy framing, which multiplexes stdout and stderr on one connection. Each frame has an 8-byte header
+//! (stream ID, three zero bytes, big-endian length) followed by the payload.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
 use crate::backend::OutputStream;
 
-/// Ids of the frames' streams.
+/// The stream ID in a frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FrameStream {
     Stdout = 1,
     Stderr = 2,
-    /// An error of the daemon's, which ends the client.
+    /// A daemon error, which makes the client stop.
     SystemError = 3,
 }
 
@@ -23,7 +23,7 @@ impl From<OutputStream> for FrameStream {
     }
 }
 
-/// One frame. A payload is a line or a read, far below the 4 GiB that the header can say.
+/// Builds one frame. A payload is one line or one read, far below the header's 4 GiB limit.
 pub(super) fn frame(stream: FrameStream, payload: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(HEADER_BYTES + payload.len());
     frame.put_u8(stream as u8);
@@ -33,10 +33,10 @@ pub(super) fn frame(stream: FrameStream, payload: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// Content type of a stream in frames.
+/// Content type of a framed stream.
 pub(super) const MULTIPLEXED: &str = "application/vnd.docker.multiplexed-stream";
 
-/// Content type of a stream without frames, and of one in frames for clients before 1.42.
+/// Content type of an unframed stream. Clients before API 1.42 also get it for framed streams.
 pub(super) const RAW: &str = "application/vnd.docker.raw-stream";
 
 const HEADER_BYTES: usize = 8;

@@ -1,43 +1,47 @@
-//! The swarm: form, join, leave, inspect, update, unlock.
+//! Handlers for the swarm: init, join, leave, inspect, update and unlock.
 
 use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 
-use super::answer::{self, Answer};
 use super::app::App;
 use super::params::Params;
 use super::request_body::JsonBody;
+use super::response::{self, HandlerResult};
 use super::version::ApiVersion;
 use super::version_gates;
 use crate::error::ApiError;
 use crate::query::{SwarmUpdateQuery, TokenRotation};
 use crate::types::{InitRequest, JoinRequest, SwarmSpec, UnlockRequest};
 
-pub(super) async fn inspect(State(app): State<App>) -> Answer {
-    answer::json(&app.backend.inspect_swarm().await?)
+pub(super) async fn inspect(State(app): State<App>) -> HandlerResult {
+    response::json(&app.backend.inspect_swarm().await?)
 }
 
 pub(super) async fn init(
     State(app): State<App>,
     Extension(version): Extension<ApiVersion>,
     JsonBody(mut request): JsonBody<InitRequest>,
-) -> Answer {
+) -> HandlerResult {
     version_gates::init_request(version, &mut request);
-    answer::json(&app.backend.init_swarm(request).await?)
+    response::json(&app.backend.init_swarm(request).await?)
 }
 
-pub(super) async fn join(State(app): State<App>, JsonBody(request): JsonBody<JoinRequest>) -> Answer {
+pub(super) async fn join(State(app): State<App>, JsonBody(request): JsonBody<JoinRequest>) -> HandlerResult {
     app.backend.join_swarm(request).await?;
-    answer::empty(StatusCode::OK)
+    response::empty(StatusCode::OK)
 }
 
-pub(super) async fn leave(State(app): State<App>, params: Params) -> Answer {
+pub(super) async fn leave(State(app): State<App>, params: Params) -> HandlerResult {
     app.backend.leave_swarm(params.flag("force")).await?;
-    answer::empty(StatusCode::OK)
+    response::empty(StatusCode::OK)
 }
 
-pub(super) async fn update(State(app): State<App>, params: Params, JsonBody(spec): JsonBody<SwarmSpec>) -> Answer {
+pub(super) async fn update(
+    State(app): State<App>,
+    params: Params,
+    JsonBody(spec): JsonBody<SwarmSpec>,
+) -> HandlerResult {
     let query = SwarmUpdateQuery {
         version: params.object_version("swarm")?,
         rotate: TokenRotation {
@@ -47,19 +51,20 @@ pub(super) async fn update(State(app): State<App>, params: Params, JsonBody(spec
         },
     };
     app.backend.update_swarm(query, spec).await?;
-    answer::empty(StatusCode::OK)
+    response::empty(StatusCode::OK)
 }
 
-pub(super) async fn unlock_key(State(app): State<App>) -> Answer {
-    answer::json(&UnlockRequest { unlock_key: app.backend.unlock_key().await? })
+pub(super) async fn unlock_key(State(app): State<App>) -> HandlerResult {
+    response::json(&UnlockRequest { unlock_key: app.backend.unlock_key().await? })
 }
 
-pub(super) async fn unlock(State(app): State<App>, JsonBody(request): JsonBody<UnlockRequest>) -> Answer {
+pub(super) async fn unlock(State(app): State<App>, JsonBody(request): JsonBody<UnlockRequest>) -> HandlerResult {
     app.backend.unlock_swarm(request.unlock_key).await?;
-    answer::empty(StatusCode::OK)
+    response::empty(StatusCode::OK)
 }
 
-/// Stricter than other flags, as in Docker: replacing a token by a slip locks hosts out.
+/// Parses a rotation flag. As in Docker, this is stricter than other flags, because rotating a token by mistake locks
+/// nodes out.
 fn rotation(params: &Params, name: &str) -> Result<bool, ApiError> {
     match params.text(name) {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),

@@ -1,12 +1,12 @@
-//! The daemon itself: ping, version, info, credentials, disk use.
+//! Handlers for the daemon itself: ping, version, info, registry login and disk usage.
 
 use axum::extract::{Path, State};
 use axum::http::{HeaderName, header};
 use axum::response::{IntoResponse, Response};
 
-use super::answer::{self, Answer};
 use super::app::App;
 use super::request_body::JsonBody;
+use super::response::{self, HandlerResult};
 use super::version;
 use crate::backend::SwarmMembership;
 use crate::error::ApiError;
@@ -18,14 +18,14 @@ pub(super) async fn ping(State(app): State<App>) -> Response {
         (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
         (header::CACHE_CONTROL, "no-cache, no-store, must-revalidate"),
         (header::PRAGMA, "no-cache"),
-        // The classic builder: without it clients look for BuildKit's own protocol.
+        // Advertise the classic builder. Otherwise clients try to use BuildKit's protocol.
         (HeaderName::from_static("builder-version"), "1"),
         (HeaderName::from_static("swarm"), swarm),
     ];
     (headers, "OK").into_response()
 }
 
-pub(super) async fn version(State(app): State<App>) -> Answer {
+pub(super) async fn version(State(app): State<App>) -> HandlerResult {
     let mut found = app.backend.version().await?;
     let (max, min) = (version::MAX.to_string(), version::MIN.to_string());
     for engine in found.components.iter_mut().filter(|component| component.name == "Engine") {
@@ -34,32 +34,32 @@ pub(super) async fn version(State(app): State<App>) -> Answer {
     }
     found.api_version = max;
     found.min_api_version = min;
-    answer::json(&found)
+    response::json(&found)
 }
 
-pub(super) async fn info(State(app): State<App>) -> Answer {
-    answer::json(&app.backend.info().await?)
+pub(super) async fn info(State(app): State<App>) -> HandlerResult {
+    response::json(&app.backend.info().await?)
 }
 
-pub(super) async fn disk_usage(State(app): State<App>) -> Answer {
-    answer::json(&app.backend.disk_usage().await?)
+pub(super) async fn disk_usage(State(app): State<App>) -> HandlerResult {
+    response::json(&app.backend.disk_usage().await?)
 }
 
-pub(super) async fn authenticate(State(app): State<App>, JsonBody(auth): JsonBody<AuthConfig>) -> Answer {
-    answer::json(&app.backend.authenticate(auth).await?)
+pub(super) async fn authenticate(State(app): State<App>, JsonBody(auth): JsonBody<AuthConfig>) -> HandlerResult {
+    response::json(&app.backend.authenticate(auth).await?)
 }
 
 /// Shoal has no plugins: drivers are built in.
-pub(super) async fn list_plugins() -> Answer {
-    answer::json::<[(); 0]>(&[])
+pub(super) async fn list_plugins() -> HandlerResult {
+    response::json::<[(); 0]>(&[])
 }
 
-pub(super) async fn inspect_plugin(Path(rest): Path<String>) -> Answer {
+pub(super) async fn inspect_plugin(Path(rest): Path<String>) -> HandlerResult {
     let name = rest.strip_suffix("/json").ok_or_else(|| ApiError::not_found("page not found"))?;
     Err(ApiError::not_found(format!("plugin {name:?} not found")))
 }
 
-/// The role is told only of a node that takes part.
+/// Returns the value of the `Swarm` header, which includes the role only for an active node.
 fn swarm_header(membership: SwarmMembership) -> &'static str {
     match (membership.state, membership.manager) {
         (LocalNodeState::Active, true) => "active/manager",

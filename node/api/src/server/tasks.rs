@@ -1,25 +1,25 @@
-//! Tasks.
+//! Handlers for tasks.
 
 use axum::Extension;
 use axum::extract::{Path, State};
 
-use super::answer::{self, Answer};
 use super::app::App;
 use super::logs;
 use super::params::Params;
+use super::response::{self, HandlerResult};
 use super::version::ApiVersion;
 
-pub(super) async fn list(State(app): State<App>, params: Params) -> Answer {
+pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResult {
     let known = ["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"];
-    answer::json(&app.backend.list_tasks(params.filters(&known)?).await?)
+    response::json(&app.backend.list_tasks(params.filters(&known)?).await?)
 }
 
-pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>) -> Answer {
-    answer::json(&app.backend.inspect_task(&id).await?)
+pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
+    response::json(&app.backend.inspect_task(&id).await?)
 }
 
-pub(super) async fn explain(State(app): State<App>, Path(id): Path<String>) -> Answer {
-    answer::json(&app.backend.explain_task(&id).await?)
+pub(super) async fn explain(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
+    response::json(&app.backend.explain_task(&id).await?)
 }
 
 pub(super) async fn logs(
@@ -27,8 +27,8 @@ pub(super) async fn logs(
     Extension(version): Extension<ApiVersion>,
     Path(id): Path<String>,
     params: Params,
-) -> Answer {
-    let (query, form) = logs::read(&params)?;
+) -> HandlerResult {
+    let (query, line_format) = logs::parse_params(&params)?;
     let feed = app.backend.task_logs(&id, query).await?;
-    Ok(logs::stream(feed, form, version, &app.shutdown))
+    Ok(logs::stream(feed, line_format, version, &app.shutdown))
 }

@@ -1,4 +1,4 @@
-//! The API's versions: which are spoken, and the optional `/v1.NN` before every path.
+//! The supported API versions, and the optional `/v1.NN` prefix of every path.
 
 use std::fmt;
 
@@ -7,33 +7,33 @@ use axum::response::{IntoResponse, Response};
 
 use crate::error::ApiError;
 
-/// Highest version spoken; what a path without a version means.
+/// The highest supported version. Also used for paths without a version prefix.
 pub(super) const MAX: ApiVersion = ApiVersion { major: 1, minor: 51 };
 
-/// Lowest version spoken.
+/// The lowest supported version.
 pub(super) const MIN: ApiVersion = ApiVersion { major: 1, minor: 24 };
 
-/// The version that a request speaks.
+/// The API version of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ApiVersion {
     major: u32,
     minor: u32,
 }
 
-/// Why a version was refused.
+/// The requested API version is not supported.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum VersionRefusal {
+pub(super) enum UnsupportedVersion {
     TooOld(ApiVersion),
     TooNew(ApiVersion),
 }
 
 impl ApiVersion {
-    /// Whether the client speaks a version before 1.`minor`.
+    /// Returns whether this version is older than 1.`minor`.
     pub(super) fn before(self, minor: u32) -> bool {
         self < Self { major: 1, minor }
     }
 
-    /// Reads `1.41`; a missing minor number is 0, further numbers say nothing.
+    /// Parses a version such as `1.41`. A missing minor number is 0, and further numbers are ignored.
     fn parse(text: &str) -> Option<Self> {
         let mut numbers = text.split('.').map(str::parse::<u32>);
         let major = numbers.next()?.ok()?;
@@ -48,11 +48,11 @@ impl fmt::Display for ApiVersion {
     }
 }
 
-/// Splits `/v1.41/info` into version and path; doubled slashes become one.
-pub(super) fn take_off(path: &str) -> Result<(ApiVersion, String), VersionRefusal> {
+/// Splits `/v1.41/info` into version and path, and collapses repeated slashes.
+pub(super) fn split_version(path: &str) -> Result<(ApiVersion, String), UnsupportedVersion> {
     let (version, rest) = match split(path) {
-        Some((version, _)) if version < MIN => return Err(VersionRefusal::TooOld(version)),
-        Some((version, _)) if version > MAX => return Err(VersionRefusal::TooNew(version)),
+        Some((version, _)) if version < MIN => return Err(UnsupportedVersion::TooOld(version)),
+        Some((version, _)) if version > MAX => return Err(UnsupportedVersion::TooNew(version)),
         Some(found) => found,
         None => (MAX, path),
     };
@@ -71,7 +71,7 @@ fn split(path: &str) -> Option<(ApiVersion, &str)> {
     Some((ApiVersion::parse(&after[..end])?, &after[end..]))
 }
 
-impl IntoResponse for VersionRefusal {
+impl IntoResponse for UnsupportedVersion {
     fn into_response(self) -> Response {
         match self {
             // Clients before 1.24 do not read errors as JSON.
@@ -98,22 +98,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_come_off() {
+    fn splits_version_from_path() {
         let version = |minor| ApiVersion { major: 1, minor };
-        assert_eq!(take_off("/info"), Ok((MAX, "/info".into())));
-        assert_eq!(take_off("/v1.41/info"), Ok((version(41), "/info".into())));
-        assert_eq!(take_off("/v1.24//containers//web/json"), Ok((version(24), "/containers/web/json".into())));
-        assert_eq!(take_off("/volumes"), Ok((MAX, "/volumes".into())));
-        assert_eq!(take_off("/v1.x/info"), Ok((MAX, "/v1.x/info".into())));
-        assert_eq!(take_off("/v1.9/info"), Err(VersionRefusal::TooOld(version(9))));
-        assert_eq!(take_off("/v1.99/info"), Err(VersionRefusal::TooNew(version(99))));
+        assert_eq!(split_version("/info"), Ok((MAX, "/info".into())));
+        assert_eq!(split_version("/v1.41/info"), Ok((version(41), "/info".into())));
+        assert_eq!(split_version("/v1.24//containers//web/json"), Ok((version(24), "/containers/web/json".into())));
+        assert_eq!(split_version("/volumes"), Ok((MAX, "/volumes".into())));
+        assert_eq!(split_version("/v1.x/info"), Ok((MAX, "/v1.x/info".into())));
+        assert_eq!(split_version("/v1.9/info"), Err(UnsupportedVersion::TooOld(version(9))));
+        assert_eq!(split_version("/v1.99/info"), Err(UnsupportedVersion::TooNew(version(99))));
         assert!(version(9).before(40) && !version(40).before(40));
     }
 
     proptest! {
         #[test]
-        fn any_path_is_split_or_refused(path in "/[v0-9./a-z%-]{0,20}") {
-            if let Ok((_, rest)) = take_off(&path) {
+        fn arbitrary_paths_are_split_or_rejected(path in "/[v0-9./a-z%-]{0,20}") {
+            if let Ok((_, rest)) = split_version(&path) {
                 prop_assert!(rest.starts_with('/'));
             }
         }

@@ -14,17 +14,17 @@ pub(super) fn service_spec(spec: &mut ServiceSpec) {
     }
 }
 
-/// Applies the rules to a service that a client gets.
+/// Adapts a service in a response to the client's API version.
 pub(super) fn service(version: ApiVersion, service: &mut Service) {
     if version.before(25) {
         service.spec.networks = service.spec.task_template.networks.clone();
     }
 }
 
-/// Applies the rules to a secret or config that a client makes.
+/// Checks a secret or config create request against the client's API version.
 ///
 /// # Errors
-/// When a client that can't know of templates asks for one.
+/// Fails if the request uses templating with an API version that predates it.
 pub(super) fn templating(version: ApiVersion, kind: &str, templating: Option<&Driver>) -> Result<(), ApiError> {
     if version.before(37) && templating.is_some() {
         return Err(ApiError::invalid_parameter(format!(
@@ -34,7 +34,7 @@ pub(super) fn templating(version: ApiVersion, kind: &str, templating: Option<&Dr
     Ok(())
 }
 
-/// Applies the rules to `POST /swarm/init`.
+/// Clears the fields of `POST /swarm/init` that the client's API version does not have.
 pub(super) fn init_request(version: ApiVersion, request: &mut InitRequest) {
     if version.before(39) {
         request.default_addr_pool.clear();
@@ -45,7 +45,7 @@ pub(super) fn init_request(version: ApiVersion, request: &mut InitRequest) {
     }
 }
 
-/// Applies the rules to an image in a list.
+/// Adapts an image list entry to the client's API version.
 pub(super) fn image_summary(version: ApiVersion, image: &mut ImageSummary) {
     if version.before(44) {
         image.virtual_size = Some(image.size);
@@ -56,7 +56,7 @@ pub(super) fn image_summary(version: ApiVersion, image: &mut ImageSummary) {
     }
 }
 
-/// Applies the rules to an image that is inspected.
+/// Adapts an image inspect response to the client's API version.
 pub(super) fn image_inspect(version: ApiVersion, image: &mut ImageInspect) {
     if version.before(44) {
         image.virtual_size = Some(image.size);
@@ -66,11 +66,11 @@ pub(super) fn image_inspect(version: ApiVersion, image: &mut ImageInspect) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::version::take_off;
+    use crate::server::version::split_version;
     use crate::types::decode;
 
     fn version(text: &str) -> ApiVersion {
-        take_off(&format!("/v{text}/x")).unwrap().0
+        split_version(&format!("/v{text}/x")).unwrap().0
     }
 
     #[test]
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn old_clients_find_images_without_names() {
+    fn old_clients_get_none_tags_and_virtual_size() {
         let mut image = ImageSummary { size: 7, ..ImageSummary::default() };
         image_summary(version("1.44"), &mut image);
         assert_eq!((image.virtual_size, image.repo_tags.len()), (None, 0));

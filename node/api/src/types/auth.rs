@@ -15,7 +15,7 @@ pub struct AuthConfig {
     pub username: String,
     #[serde(skip_serializing_if = "unset")]
     pub password: String,
-    /// `USER:PASSWORD` in base64, in place of the two above.
+    /// Base64 of `USER:PASSWORD`, as an alternative to the two fields above.
     #[serde(skip_serializing_if = "unset")]
     pub auth: String,
     #[serde(rename = "serveraddress", skip_serializing_if = "unset")]
@@ -27,13 +27,13 @@ pub struct AuthConfig {
 }
 
 impl AuthConfig {
-    /// Reads the header's value. What cannot be read counts as no credentials, as in Docker.
+    /// Parses the header value. As in Docker, an invalid value means no credentials.
     #[must_use]
     pub fn from_header(value: &str) -> Self {
         URL_SAFE_LENIENT.decode(value).ok().and_then(|json| decode(&json).ok()).unwrap_or_default()
     }
 
-    /// The header's value.
+    /// Encodes the credentials as a header value.
     #[must_use]
     pub fn to_header(&self) -> String {
         serde_json::to_vec(self).map(|json| URL_SAFE_LENIENT.encode(json)).unwrap_or_default()
@@ -41,7 +41,7 @@ impl AuthConfig {
 }
 
 impl std::fmt::Debug for AuthConfig {
-    /// Says for whom and where, never the secret.
+    /// Prints the username and server, but never the secrets.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("AuthConfig")
             .field("username", &self.username)
@@ -50,7 +50,7 @@ impl std::fmt::Debug for AuthConfig {
     }
 }
 
-/// The answer of `POST /auth`.
+/// The response to `POST /auth`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AuthStatus {
@@ -60,7 +60,7 @@ pub struct AuthStatus {
     pub identity_token: String,
 }
 
-/// Padding is written, and not asked for when reading: clients differ.
+/// Writes padding but does not require it when decoding, because clients differ.
 const URL_SAFE_LENIENT: GeneralPurpose = GeneralPurpose::new(
     &URL_SAFE,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),

@@ -1,45 +1,46 @@
-//! Backups of the swarm: routes of our own below `/shoal/swarm`.
+//! Types for swarm backup and restore, which are Shoal extensions under `/shoal/swarm`.
 
 use serde::{Deserialize, Serialize};
 
 use super::Timestamp;
 
-/// `POST /shoal/swarm/backup`. One of the two must be said.
+/// `POST /shoal/swarm/backup`. One of the two fields must be set.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct BackupRequest {
-    /// Seals the file.
+    /// Encrypts the file.
     pub passphrase: String,
-    /// The file may hold keys and secrets in the clear.
+    /// Allows the file to contain keys and secrets in plaintext.
     pub unencrypted: bool,
 }
 
-/// `POST /shoal/swarm/restore`: what stands beside the file.
+/// The parameters of `POST /shoal/swarm/restore`. The body is the backup file.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct RestoreQuery {
-    /// Proves the file and changes nothing.
+    /// Verify the file without restoring it.
     pub dry_run: bool,
     /// `ADDRESS[:PORT]` or `INTERFACE[:PORT]`.
     pub listen_addr: String,
     pub advertise_addr: String,
     pub data_path_addr: String,
-    /// From a header of its own: an address is written to logs.
+    /// Sent in a header rather than the query, because URLs end up in logs.
     pub passphrase: String,
 }
 
-/// What a backup holds; the answer of `POST /shoal/swarm/restore`.
+/// The contents of a backup. The response to `POST /shoal/swarm/restore`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct BackupSummary {
-    /// This node, once the swarm was restored here.
+    /// This node's ID, once the swarm has been restored on it.
     #[serde(rename = "NodeID")]
     pub node_id: String,
     #[serde(rename = "ClusterID")]
     pub cluster_id: String,
     pub created_at: Timestamp,
-    /// The entry of the managers' log that it reflects.
+    /// The Raft log index that the backup reflects.
     pub index: u64,
     pub engine_version: String,
+    /// Whether the backup is encrypted with a passphrase.
     pub sealed: bool,
     pub nodes: usize,
     pub services: usize,

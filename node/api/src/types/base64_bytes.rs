@@ -1,4 +1,4 @@
-//! Bytes that JSON carries as base64, as Go writes `[]byte`.
+//! Bytes that are encoded in JSON as base64, like Go's `[]byte`.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// Bytes, written as padded base64. They may be a secret's: `Debug` shows how many there are.
+/// Bytes serialized as padded base64. They may be secret, so `Debug` prints only their length.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Base64Bytes(pub Vec<u8>);
 

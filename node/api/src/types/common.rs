@@ -20,7 +20,7 @@ pub struct Driver {
     pub options: StringMap,
 }
 
-/// Version of an object; must be echoed in updates.
+/// An object's version. Updates must include it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Version {

@@ -1,4 +1,4 @@
-//! Containers of this host.
+//! Responses of container list and inspect.
 
 use std::collections::BTreeMap;
 
@@ -20,10 +20,10 @@ pub struct ContainerSummary {
     #[serde(rename = "ImageID")]
     pub image_id: String,
     pub command: String,
-    /// Seconds since 1970.
+    /// Unix timestamp in seconds.
     pub created: i64,
     pub ports: Vec<PortSummary>,
-    /// Bytes that the container wrote; only when asked for.
+    /// Bytes that the container has written. Set only on request.
     #[serde(skip_serializing_if = "unset")]
     pub size_rw: i64,
     #[serde(skip_serializing_if = "unset")]
@@ -31,7 +31,7 @@ pub struct ContainerSummary {
     pub labels: StringMap,
     /// `created`, `running`, `paused`, `restarting`, `removing`, `exited` or `dead`.
     pub state: String,
-    /// For people: `Up 5 minutes`.
+    /// Human-readable, such as `Up 5 minutes`.
     pub status: String,
     pub host_config: SummaryHostConfig,
     pub network_settings: SummaryNetworkSettings,
@@ -64,7 +64,7 @@ pub struct SummaryNetworkSettings {
     pub networks: BTreeMap<String, EndpointSettings>,
 }
 
-/// A mount that a container has.
+/// One of a container's mounts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct MountPoint {
@@ -78,7 +78,7 @@ pub struct MountPoint {
     #[serde(skip_serializing_if = "unset")]
     pub driver: String,
     pub mode: String,
-    /// Whether it may be written.
+    /// Whether the mount is writable.
     #[serde(rename = "RW")]
     pub read_write: bool,
     pub propagation: String,
@@ -109,7 +109,7 @@ pub struct ContainerInspect {
     #[serde(rename = "ExecIDs")]
     pub exec_ids: Option<Vec<String>>,
     pub host_config: HostConfig,
-    /// Bytes; only when asked for.
+    /// In bytes. Set only on request.
     #[serde(skip_serializing_if = "unset")]
     pub size_rw: Option<i64>,
     #[serde(skip_serializing_if = "unset")]
@@ -122,7 +122,7 @@ pub struct ContainerInspect {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ContainerState {
-    /// As `State` of the list.
+    /// The same values as [`ContainerSummary::state`].
     pub status: String,
     pub running: bool,
     pub paused: bool,
@@ -163,7 +163,8 @@ pub struct ContainerNetworkSettings {
     #[serde(rename = "SandboxID")]
     pub sandbox_id: String,
     pub sandbox_key: String,
-    /// Name of the bridge; this and the addresses below are the old form of the network `bridge`.
+    /// The bridge's name. This field and the addresses below are the legacy form of the settings for the `bridge`
+    /// network.
     pub bridge: String,
     #[serde(rename = "EndpointID")]
     pub endpoint_id: String,
@@ -173,7 +174,7 @@ pub struct ContainerNetworkSettings {
     #[serde(rename = "IPPrefixLen")]
     pub ip_prefix_len: u8,
     pub mac_address: String,
-    /// By `80/tcp`; a port that is exposed and not published has no bindings.
+    /// Keyed like `80/tcp`. A port that is exposed but not published has no bindings.
     pub ports: BTreeMap<String, Option<Vec<PortBinding>>>,
     pub networks: BTreeMap<String, EndpointSettings>,
 }

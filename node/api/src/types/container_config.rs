@@ -1,4 +1,4 @@
-//! What a container was asked to be.
+//! A container's requested configuration.
 
 use std::collections::BTreeMap;
 
@@ -30,14 +30,14 @@ pub struct ContainerConfig {
     pub cmd: Option<Vec<String>>,
     #[serde(skip_serializing_if = "unset")]
     pub healthcheck: Option<HealthConfig>,
-    /// As the user wrote it.
+    /// The image reference as the user gave it.
     pub image: String,
     pub volumes: Option<BTreeMap<String, Empty>>,
     pub working_dir: String,
     pub entrypoint: Option<Vec<String>>,
     #[serde(skip_serializing_if = "unset")]
     pub network_disabled: bool,
-    /// Of the primary interface. Clients before API 1.44 send it here instead of in the endpoint settings.
+    /// The primary interface's MAC address. Clients before API 1.44 send it here instead of in the endpoint settings.
     #[serde(skip_serializing_if = "unset")]
     pub mac_address: String,
     pub labels: StringMap,
@@ -50,7 +50,7 @@ pub struct ContainerConfig {
     pub shell: Vec<String>,
 }
 
-/// The part that does.
+/// The host-dependent part of a container's configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HostConfig {
@@ -102,7 +102,7 @@ pub struct HostConfig {
     pub ulimits: Option<Vec<Ulimit>>,
     #[serde(skip_serializing_if = "unset")]
     pub mounts: Vec<Mount>,
-    /// Options by path.
+    /// Mount options, keyed by path.
     #[serde(skip_serializing_if = "unset")]
     pub tmpfs: StringMap,
     #[serde(skip_serializing_if = "unset")]

@@ -1,4 +1,4 @@
-//! What clients send to make, wait for and connect containers.
+//! Request and response types for creating, waiting for and connecting containers.
 
 use std::collections::BTreeMap;
 
@@ -37,15 +37,15 @@ impl From<CreateBody> for ContainerCreateRequest {
     }
 }
 
-/// The networks that a container is made with.
+/// The networks to attach when a container is created.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkingConfig {
-    /// By name or id.
+    /// Keyed by network name or ID.
     pub endpoints_config: BTreeMap<String, EndpointSettings>,
 }
 
-/// The answer of `POST /containers/create`.
+/// The response to `POST /containers/create`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ContainerCreateResponse {
@@ -53,7 +53,7 @@ pub struct ContainerCreateResponse {
     pub warnings: Vec<String>,
 }
 
-/// The answer of `POST /containers/{id}/wait`.
+/// The response to `POST /containers/{id}/wait`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ContainerWaitResponse {
@@ -76,7 +76,7 @@ pub struct NetworkConnectRequest {
 pub struct NetworkDisconnectRequest {
     /// Name or id.
     pub container: String,
-    /// Even when there is no such container any more.
+    /// Disconnect even if the container no longer exists.
     pub force: bool,
 }
 
@@ -86,7 +86,7 @@ mod tests {
     use crate::types::decode;
 
     #[test]
-    fn the_parts_of_a_container_are_read_from_one_object() {
+    fn decodes_config_host_config_and_networking_from_one_object() {
         let sent = br#"{"Image":"web","Env":null,"Cmd":["serve"],"ExposedPorts":{"80/tcp":{}},"HostConfig":
             {"NetworkMode":"net","PortBindings":{"80/tcp":[{"HostIp":"127.0.0.1","HostPort":"8080"}]},"Binds":null},
             "NetworkingConfig":{"EndpointsConfig":{"net":{"Aliases":["db"],"IPAMConfig":{"IPv4Address":"10.9.0.5"}}}}}"#;

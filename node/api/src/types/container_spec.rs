@@ -1,4 +1,4 @@
-//! What a service's containers are made of.
+//! The container spec of a service.
 
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +35,7 @@ pub struct ContainerSpec {
     pub groups: Vec<String>,
     #[serde(skip_serializing_if = "unset")]
     pub privileges: Option<Privileges>,
-    /// Run a small init as the first process.
+    /// Run a minimal init as PID 1.
     #[serde(skip_serializing_if = "unset")]
     pub init: Option<bool>,
     #[serde(skip_serializing_if = "unset")]
@@ -133,11 +133,11 @@ pub struct AppArmorOpts {
     pub mode: String,
 }
 
-/// How a container's health is asked for.
+/// A container health check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HealthConfig {
-    /// Empty inherits; `["NONE"]`, `["CMD", ...]` or `["CMD-SHELL", LINE]`.
+    /// `["NONE"]`, `["CMD", ...]` or `["CMD-SHELL", LINE]`. Empty inherits the image's check.
     #[serde(skip_serializing_if = "unset")]
     pub test: Vec<String>,
     /// Nanoseconds; zero inherits.
@@ -181,7 +181,7 @@ pub struct SecretReference {
 pub struct ConfigReference {
     #[serde(skip_serializing_if = "unset")]
     pub file: Option<FileTarget>,
-    /// Not a file in the container, but an input of the runtime (credential specs).
+    /// The config is passed to the runtime (for credential specs) instead of being mounted as a file.
     #[serde(skip_serializing_if = "unset")]
     pub runtime: Option<Empty>,
     #[serde(rename = "ConfigID")]

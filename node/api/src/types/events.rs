@@ -9,10 +9,10 @@ use super::json::unset;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EventMessage {
-    /// Old form of `Action`; the server fills it for containers and images.
+    /// Legacy form of `Action`. The server sets it for containers and images.
     #[serde(skip_serializing_if = "unset")]
     pub status: String,
-    /// Old form of `Actor.ID`; the server fills it for containers and images.
+    /// Legacy form of `Actor.ID`. The server sets it for containers and images.
     #[serde(skip_serializing_if = "unset")]
     pub id: String,
     /// The container's image; the server fills it.
@@ -28,10 +28,10 @@ pub struct EventMessage {
     /// `local` or `swarm`.
     #[serde(skip_serializing_if = "unset")]
     pub scope: String,
-    /// Seconds since 1970.
+    /// Unix timestamp in seconds.
     #[serde(skip_serializing_if = "unset")]
     pub time: i64,
-    /// Nanoseconds since 1970.
+    /// Unix timestamp in nanoseconds.
     #[serde(rename = "timeNano", skip_serializing_if = "unset")]
     pub time_nano: i64,
 }

@@ -1,4 +1,4 @@
-//! Commands run in a container that runs already.
+//! Types for exec, which runs a command in a running container.
 
 use serde::{Deserialize, Serialize};
 
@@ -41,7 +41,7 @@ pub struct ExecInspect {
     #[serde(rename = "ID")]
     pub id: String,
     pub running: bool,
-    /// Nothing until it ends.
+    /// `None` until the process exits.
     pub exit_code: Option<i64>,
     pub process_config: ExecProcessConfig,
     pub open_stdin: bool,

@@ -1,12 +1,12 @@
-//! Where tasks stand and why they do not run: the answers of `GET /shoal/tasks/{id}/explain` and
-//! `GET /shoal/services/{id}/explain`.
+//! Responses to `GET /shoal/tasks/{id}/explain` and `GET /shoal/services/{id}/explain`, which describe a task's current
+//! stage and why it is not running.
 
 use serde::{Deserialize, Serialize};
 
 use super::json::unset;
 use super::{TaskState, Timestamp};
 
-/// Where one task stands.
+/// The explanation of one task's current state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TaskExplanation {
@@ -24,58 +24,58 @@ pub struct TaskExplanation {
     /// `allocation`, `placement`, `start`, `held`, `running`, `lost`, `stopping` or `ended`.
     pub stage: String,
     pub reason: String,
-    /// It ended by itself, and its restart policy lets no other take its place.
+    /// The task exited on its own, and its restart policy allows no replacement.
     #[serde(rename = "Final", skip_serializing_if = "unset")]
     pub is_final: bool,
-    /// The nearest thing that helps, where one is known.
+    /// The most direct fix, if one is known.
     #[serde(skip_serializing_if = "unset")]
     pub remedy: String,
-    /// When time alone takes it further, at the latest.
+    /// The latest time at which the task proceeds without intervention.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<Timestamp>,
-    /// What every node says, while it waits for one.
+    /// The scheduler's result for each node, while the task is waiting for one.
     #[serde(skip_serializing_if = "unset")]
-    pub nodes: Vec<NodeVerdict>,
-    /// How many other tasks of its service stand where it does.
+    pub nodes: Vec<NodeFilterResult>,
+    /// Number of other tasks of the service with the same explanation.
     #[serde(skip_serializing_if = "unset")]
     pub alike: u64,
 }
 
-/// What the scheduler finds of a node for a task.
+/// The result of running the scheduler's filters for one task on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct NodeVerdict {
+pub struct NodeFilterResult {
     #[serde(rename = "NodeID")]
     pub node_id: String,
     pub hostname: String,
-    /// The first filter that refuses it: `ready`, `resources`, `plugin`, `constraint`, `platform`, `host-port` or
-    /// `max-replicas`; empty: it could have the task.
+    /// The first filter that rejects the node: `ready`, `resources`, `plugin`, `constraint`, `platform`, `host-port`,
+    /// `max-replicas` or `volumes`. Empty if the node is eligible.
     pub filter: String,
     pub reason: String,
     pub needed: String,
     pub free: String,
     pub remedy: String,
-    /// How many filters refuse it.
+    /// Number of filters that reject the node.
     pub refusals: u64,
 }
 
-/// Where the tasks of a service stand that do not run.
+/// Explains the tasks of a service that are not running.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceExplanation {
     #[serde(rename = "ServiceID")]
     pub service_id: String,
     pub name: String,
-    /// How many tasks should run now.
+    /// Number of tasks that should be running now.
     pub wanted: u64,
     pub running: u64,
-    /// Of the service as a whole.
+    /// Service-wide notes.
     pub notes: Vec<String>,
-    /// One for all that stand alike.
+    /// One entry per group of tasks with the same explanation.
     pub tasks: Vec<TaskExplanation>,
-    /// How many more groups there are than are told.
+    /// Number of groups omitted from `tasks`.
     pub left_out: u64,
-    /// What every node says, where a global service has none to be on.
+    /// The scheduler's result for each node, if a global service has no eligible node.
     #[serde(skip_serializing_if = "unset")]
-    pub nodes: Vec<NodeVerdict>,
+    pub nodes: Vec<NodeFilterResult>,
 }

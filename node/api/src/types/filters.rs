@@ -1,4 +1,5 @@
-//! The `filters` of list requests: a set of wanted values a key. Values of one key are alternatives, keys add up.
+//! The `filters` parameter of list requests: a set of values for each key. An object must match every key, and any one
+//! of a key's values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use super::StringMap;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filters(BTreeMap<String, BTreeSet<String>>);
 
-/// Why filters were refused; the text is Docker's.
+/// A filter is invalid. The messages follow Docker's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FilterError {
     #[error("invalid filter: {reason}; expected a JSON object such as {{\"name\":{{\"web\":true}}}}")]
@@ -18,30 +19,28 @@ pub enum FilterError {
         /// What is wrong with the JSON.
         reason: String,
     },
-    #[error("invalid filter '{key}'; known here: {known}")]
+    #[error("invalid filter '{key}'; supported filters: {known}")]
     UnknownKey {
-        /// The key that this list does not have.
         key: String,
-        /// Those it has.
+        /// The supported keys, comma-separated.
         known: String,
     },
     #[error("invalid filter '{key}={value}': use one of {known}")]
     UnknownValue {
-        /// A key that takes few values.
+        /// A key that accepts only a fixed set of values.
         key: &'static str,
-        /// None of them.
         value: String,
-        /// Those it takes.
+        /// The accepted values, comma-separated.
         known: String,
     },
 }
 
 impl Filters {
-    /// Reads the parameter's JSON in both of its forms, `{"key":{"value":true}}` and `{"key":["value"]}`.
-    /// An empty text is no filter.
+    /// Parses the parameter's JSON in either form, `{"key":{"value":true}}` or `{"key":["value"]}`. An empty string
+    /// means no filters.
     ///
     /// # Errors
-    /// [`FilterError::Malformed`] for anything else.
+    /// Returns [`FilterError::Malformed`] for anything else.
     pub fn parse(text: &str) -> Result<Self, FilterError> {
         if text.is_empty() {
             return Ok(Self::default());
@@ -49,14 +48,14 @@ impl Filters {
         let malformed = |reason: String| FilterError::Malformed { reason };
         let object: BTreeMap<String, Value> = serde_json::from_str(text).map_err(|e| malformed(e.to_string()))?;
         let mut filters = Self::default();
-        for (key, wanted) in object {
-            let values = match wanted {
+        for (key, filter) in object {
+            let values = match filter {
                 Value::Object(values) => values.into_iter().map(|(value, _)| value).collect(),
                 Value::Array(values) => values
                     .into_iter()
                     .map(|value| match value {
                         Value::String(value) => Ok(value),
-                        other => Err(malformed(format!("value {other} of {key:?} is not text"))),
+                        other => Err(malformed(format!("value {other} of {key:?} is not a string"))),
                     })
                     .collect::<Result<_, _>>()?,
                 other => return Err(malformed(format!("{other} under {key:?} is neither an object nor a list"))),
@@ -66,7 +65,7 @@ impl Filters {
         Ok(filters)
     }
 
-    /// The parameter's JSON, in the form of maps.
+    /// Serializes the filters in the map form.
     #[must_use]
     pub fn to_json(&self) -> String {
         let object: BTreeMap<&str, BTreeMap<&str, bool>> = self
@@ -77,37 +76,35 @@ impl Filters {
         serde_json::json!(object).to_string()
     }
 
-    /// Adds a wanted value.
+    /// Adds a value for a key.
     pub fn insert(&mut self, key: impl Into<String>, value: impl Into<String>) {
         self.0.entry(key.into()).or_default().insert(value.into());
     }
 
-    /// Whether nothing is asked for.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether the key is given at all.
+    /// Returns whether the key is present.
     #[must_use]
     pub fn contains(&self, key: &str) -> bool {
         self.0.contains_key(key)
     }
 
-    /// The values wanted for a key; none when it is not given.
+    /// Returns the values of a key, which are empty if the key is absent.
     pub fn values(&self, key: &str) -> impl Iterator<Item = &str> {
         self.0.get(key).into_iter().flatten().map(String::as_str)
     }
 
-    /// The keys given.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }
 
-    /// Refuses keys that a list does not know.
+    /// Checks that all keys are in `known`.
     ///
     /// # Errors
-    /// [`FilterError::UnknownKey`].
+    /// Returns [`FilterError::UnknownKey`] for the first key that is not.
     pub fn allow_only(&self, known: &[&str]) -> Result<(), FilterError> {
         match self.keys().find(|key| !known.contains(key)) {
             Some(key) => Err(FilterError::UnknownKey { key: key.to_owned(), known: known.join(", ") }),
@@ -115,10 +112,10 @@ impl Filters {
         }
     }
 
-    /// Refuses values that a key never matches.
+    /// Checks that all values of `key` are in `known`.
     ///
     /// # Errors
-    /// [`FilterError::UnknownValue`].
+    /// Returns [`FilterError::UnknownValue`] for the first value that is not.
     pub fn allow_values(&self, key: &'static str, known: &[&str]) -> Result<(), FilterError> {
         match self.values(key).find(|value| !known.contains(value)) {
             Some(value) => Err(FilterError::UnknownValue { key, value: value.to_owned(), known: known.join(", ") }),
@@ -126,26 +123,27 @@ impl Filters {
         }
     }
 
-    /// Whether a key is absent or has no values, or `accepts` one of them.
+    /// Returns true if `key` has no values, or `accepts` returns true for one of them.
     pub fn matches(&self, key: &str, accepts: impl FnMut(&str) -> bool) -> bool {
         let mut values = self.values(key).peekable();
         values.peek().is_none() || values.any(accepts)
     }
 
-    /// Whether a key is absent, or one of its values begins `field` (how the swarm compares names and ids).
+    /// Returns true if `key` is absent or one of its values is a prefix of `field`. This is how swarm mode matches
+    /// names and IDs.
     #[must_use]
     pub fn matches_prefix(&self, key: &str, field: &str) -> bool {
         self.matches(key, |value| field.starts_with(value))
     }
 
-    /// Whether a key is absent, or one of its values is `field`.
+    /// Returns true if `key` is absent or one of its values equals `field`.
     #[must_use]
     pub fn matches_exact(&self, key: &str, field: &str) -> bool {
         self.matches(key, |value| field == value)
     }
 
-    /// Whether a key is absent, or one of its values stands in `name`; `^` before it and `$` behind it mean the name's ends, as
-    /// in Docker's expressions. A slash before a name is as none.
+    /// Returns true if `key` is absent or one of its values is a substring of `name`. As in Docker's regular
+    /// expressions, `^` and `$` anchor the value to the start and end. A leading slash is ignored.
     #[must_use]
     pub fn matches_name(&self, key: &str, name: &str) -> bool {
         self.matches(key, |value| {
@@ -161,24 +159,25 @@ impl Filters {
         })
     }
 
-    /// Whether no value of a key, each `LABEL` or `LABEL=VALUE`, holds of `labels`.
+    /// Returns true if `labels` matches none of the key's values, each of which is `LABEL` or `LABEL=VALUE`.
     #[must_use]
     pub fn matches_no_label(&self, key: &str, labels: &StringMap) -> bool {
-        !self.values(key).any(|wanted| holds(wanted, labels))
+        !self.values(key).any(|filter| label_matches(filter, labels))
     }
 
-    /// Whether all values of a key, each `LABEL` or `LABEL=VALUE`, hold of `labels`: labels add up.
+    /// Returns true if `labels` matches all of the key's values, each of which is `LABEL` or `LABEL=VALUE`. Unlike
+    /// other filters, label filters are ANDed.
     #[must_use]
     pub fn matches_labels(&self, key: &str, labels: &StringMap) -> bool {
-        self.values(key).all(|wanted| holds(wanted, labels))
+        self.values(key).all(|filter| label_matches(filter, labels))
     }
 }
 
-/// Whether `LABEL` or `LABEL=VALUE` holds of `labels`.
-fn holds(wanted: &str, labels: &StringMap) -> bool {
-    match wanted.split_once('=') {
-        Some((label, value)) => labels.get(label).is_some_and(|have| have == value),
-        None => labels.contains_key(wanted),
+/// Returns whether `labels` matches `LABEL` or `LABEL=VALUE`.
+fn label_matches(filter: &str, labels: &StringMap) -> bool {
+    match filter.split_once('=') {
+        Some((label, value)) => labels.get(label).is_some_and(|actual| actual == value),
+        None => labels.contains_key(filter),
     }
 }
 
@@ -189,8 +188,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_found_by_parts_and_ends() {
-        for (wanted, expected) in [
+    fn names_match_by_substring_and_anchors() {
+        for (filter, expected) in [
             ("ver", true),
             ("^over", true),
             ("lay$", true),
@@ -199,8 +198,8 @@ mod tests {
             ("/overlay", true),
             ("^lay", false),
         ] {
-            let filters = Filters::parse(&format!("{{\"name\":[\"{wanted}\"]}}")).unwrap();
-            assert_eq!(filters.matches_name("name", "overlay"), expected, "{wanted}");
+            let filters = Filters::parse(&format!("{{\"name\":[\"{filter}\"]}}")).unwrap();
+            assert_eq!(filters.matches_name("name", "overlay"), expected, "{filter}");
         }
         assert!(Filters::default().matches_name("name", "overlay"));
     }
@@ -215,20 +214,20 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_fault() {
+    fn errors_name_the_problem() {
         for broken in ["{", "[]", "3", r#"{"name":3}"#, r#"{"name":[3]}"#, "name=web"] {
             let error = Filters::parse(broken).unwrap_err().to_string();
             assert!(error.starts_with("invalid filter: "), "{broken}: {error}");
         }
         let error = Filters::parse(r#"{"nmae":["x"]}"#).unwrap().allow_only(&["id", "name"]).unwrap_err();
-        assert_eq!(error.to_string(), "invalid filter 'nmae'; known here: id, name");
+        assert_eq!(error.to_string(), "invalid filter 'nmae'; supported filters: id, name");
         let role = Filters::parse(r#"{"role":["boss"]}"#).unwrap();
         let error = role.allow_values("role", &["manager", "worker"]).unwrap_err();
         assert_eq!(error.to_string(), "invalid filter 'role=boss': use one of manager, worker");
     }
 
     #[test]
-    fn values_are_alternatives_and_labels_add_up() {
+    fn values_are_ored_and_labels_are_anded() {
         let mut filters = Filters::default();
         assert!(filters.matches_prefix("name", "web"));
         filters.insert("name", "db");
@@ -246,21 +245,21 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_read_or_refused(text in ".*") {
+        fn arbitrary_text_round_trips_or_is_rejected(text in ".*") {
             if let Ok(filters) = Filters::parse(&text) {
                 prop_assert_eq!(Filters::parse(&filters.to_json()).unwrap(), filters);
             }
         }
 
         #[test]
-        fn any_json_is_read_or_refused(text in r#"\{("[a-z]{1,3}":(\[("[^"\\]{0,4}"|[0-9]|null)?\]|\{("x":(true|false|1))?\}|[0-9]|"y"|null))?\}"#) {
+        fn arbitrary_json_round_trips_or_is_rejected(text in r#"\{("[a-z]{1,3}":(\[("[^"\\]{0,4}"|[0-9]|null)?\]|\{("x":(true|false|1))?\}|[0-9]|"y"|null))?\}"#) {
             if let Ok(filters) = Filters::parse(&text) {
                 prop_assert_eq!(Filters::parse(&filters.to_json()).unwrap(), filters);
             }
         }
 
         #[test]
-        fn what_is_written_is_read(entries in proptest::collection::vec((".{0,8}", ".{0,8}"), 0..6)) {
+        fn filters_round_trip(entries in proptest::collection::vec((".{0,8}", ".{0,8}"), 0..6)) {
             let mut filters = Filters::default();
             for (key, value) in entries {
                 filters.insert(key, value);

@@ -1,4 +1,4 @@
-//! Images, and what a registry says of one.
+//! Types for local images and registry lookups.
 
 use std::collections::BTreeMap;
 
@@ -16,17 +16,17 @@ pub struct ImageSummary {
     /// `sha256:...`.
     pub id: String,
     pub parent_id: String,
-    /// `NAME:TAG`; empty for an image without a name.
+    /// `NAME:TAG`; empty for an untagged image.
     pub repo_tags: Vec<String>,
     /// `NAME@sha256:...`.
     pub repo_digests: Vec<String>,
-    /// Seconds since 1970.
+    /// Unix timestamp in seconds.
     pub created: i64,
     /// Bytes.
     pub size: i64,
     /// Bytes shared with other images; -1 when not computed.
     pub shared_size: i64,
-    /// The same as `Size`; the server fills it for clients before 1.44.
+    /// The same as `size`. The server sets it for clients before API 1.44.
     #[serde(skip_serializing_if = "unset")]
     pub virtual_size: Option<i64>,
     pub labels: StringMap,
@@ -56,7 +56,7 @@ pub struct ImageInspect {
     pub os: String,
     /// Bytes.
     pub size: i64,
-    /// The same as `Size`; the server fills it for clients before 1.44.
+    /// The same as `size`. The server sets it for clients before API 1.44.
     #[serde(skip_serializing_if = "unset")]
     pub virtual_size: Option<i64>,
     #[serde(rename = "RootFS")]
@@ -66,7 +66,7 @@ pub struct ImageInspect {
     pub descriptor: Option<Descriptor>,
 }
 
-/// What an image gives its containers.
+/// The defaults that an image provides for its containers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ImageConfig {
@@ -109,7 +109,7 @@ pub struct ImageMetadata {
     pub last_tag_time: Option<Timestamp>,
 }
 
-/// A reference to content, as OCI writes it.
+/// An OCI content descriptor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Descriptor {
@@ -126,11 +126,11 @@ pub struct Descriptor {
     pub platform: Option<OciPlatform>,
 }
 
-/// A platform, as OCI writes it.
+/// An OCI platform.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OciPlatform {
-    /// As Go says it: `amd64`.
+    /// Go's name for it, such as `amd64`.
     pub architecture: String,
     pub os: String,
     #[serde(rename = "os.version", skip_serializing_if = "unset")]
@@ -141,7 +141,7 @@ pub struct OciPlatform {
     pub variant: String,
 }
 
-/// `GET /distribution/{name}/json`: what the registry has under a name.
+/// The response to `GET /distribution/{name}/json`: the registry's descriptor and platforms for an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DistributionInspect {
@@ -149,7 +149,7 @@ pub struct DistributionInspect {
     pub platforms: Vec<OciPlatform>,
 }
 
-/// One line of the answer of `DELETE /images/{name}`; one of the two is set.
+/// An entry in the response to `DELETE /images/{name}`. Exactly one field is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ImageDeleteItem {
@@ -159,17 +159,17 @@ pub struct ImageDeleteItem {
     pub deleted: String,
 }
 
-/// One line of `GET /images/{name}/history`: a step of the build, the newest first.
+/// An entry of `GET /images/{name}/history`: one build step. The newest comes first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ImageHistoryItem {
-    /// The image's at its last step, `<missing>` at all others.
+    /// The image ID for the final step, and `<missing>` for all others.
     pub id: String,
-    /// Seconds since 1970.
+    /// Unix timestamp in seconds.
     pub created: i64,
     pub created_by: String,
     pub tags: Vec<String>,
-    /// Bytes of its layer.
+    /// Size of the step's layer in bytes.
     pub size: i64,
     pub comment: String,
 }

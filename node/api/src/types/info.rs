@@ -1,4 +1,4 @@
-//! `GET /info`: what the daemon and its host are.
+//! Types for `GET /info`, which describes the daemon and its host.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +52,7 @@ pub struct SystemInfo {
     /// `linux`.
     #[serde(rename = "OSType")]
     pub os_type: String,
-    /// As the kernel says it: `x86_64`.
+    /// The kernel's name for it, such as `x86_64`.
     pub architecture: String,
     pub index_server_address: String,
     pub registry_config: RegistryConfig,

@@ -1,5 +1,5 @@
-//! How Go reads and writes JSON where it differs from serde: `null` means "not given" for every field, and a field
-//! marked `omitempty` is left out when it holds its type's zero value.
+//! Reproduces Go's JSON behavior where it differs from serde's: `null` means unset for every field, and an `omitempty`
+//! field is omitted when it has its type's zero value.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -7,29 +7,29 @@ use serde_path_to_error::{Path, Segment};
 
 use super::json_keys::{EMBEDDED, KeyCase, Reader};
 
-/// Why a JSON document could not be read as an API object.
+/// A JSON document could not be decoded as an API object.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// Not JSON, or cut short; the source names line and column.
+    /// The input is not JSON or is truncated. The source error has the line and column.
     #[error("malformed JSON")]
     Syntax(#[source] serde_json::Error),
-    /// JSON, but a field has the wrong shape.
+    /// The input is JSON, but a field has the wrong type.
     #[error("field {path}")]
     Field {
         /// Dotted path of the field, such as `TaskTemplate.Resources.Limits.NanoCPUs`; `.` is the whole document.
         path: String,
-        /// What is wrong with it.
         #[source]
         source: serde_json::Error,
     },
 }
 
-/// Reads an API object: field names match in any letter case, unknown fields are ignored, `null` counts as absent.
+/// Decodes an API object. Field names are case-insensitive, unknown fields are ignored, and `null` counts as absent.
 ///
 /// # Errors
-/// [`DecodeError::Syntax`] for text that is not one JSON document, [`DecodeError::Field`] for a value of the wrong type.
+/// Returns [`DecodeError::Syntax`] if the input is not a single JSON document, and [`DecodeError::Field`] if a value
+/// has the wrong type.
 pub fn decode<T: DeserializeOwned>(document: &[u8]) -> Result<T, DecodeError> {
-    decode_rest(document, 0).map(|(object, _)| object)
+    decode_partial(document, 0).map(|(object, _)| object)
 }
 
 /// Like [`decode`], but field names must match exactly. For input that Docker does not read with `encoding/json`, such as
@@ -41,34 +41,34 @@ pub fn decode_exact<T: DeserializeOwned>(document: &[u8]) -> Result<T, DecodeErr
     decode_with(document, 0, KeyCase::Exact).map(|(object, _)| object)
 }
 
-/// Like [`decode`], without fields that can't be read, and what is wrong with each of these.
+/// Like [`decode`], but skips fields that cannot be decoded and returns an error for each of them.
 ///
 /// # Errors
-/// As [`decode`], when more than `left_out_max` are wrong, or what is wrong can't be left out.
-pub fn decode_rest<T: DeserializeOwned>(
+/// Fails like [`decode`] if more than `skipped_max` fields are invalid, or an invalid value cannot be skipped.
+pub fn decode_partial<T: DeserializeOwned>(
     document: &[u8],
-    left_out_max: usize,
+    skipped_max: usize,
 ) -> Result<(T, Vec<DecodeError>), DecodeError> {
-    decode_with(document, left_out_max, KeyCase::Ignored)
+    decode_with(document, skipped_max, KeyCase::Ignored)
 }
 
 fn decode_with<T: DeserializeOwned>(
     document: &[u8],
-    left_out_max: usize,
+    skipped_max: usize,
     case: KeyCase,
 ) -> Result<(T, Vec<DecodeError>), DecodeError> {
     let mut value: Value = serde_json::from_slice(document).map_err(DecodeError::Syntax)?;
     drop_nulls(&mut value);
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     loop {
         let error = match serde_path_to_error::deserialize(Reader { value: &mut value, case }) {
-            Ok(object) => return Ok((object, wrong)),
+            Ok(object) => return Ok((object, errors)),
             Err(error) => error,
         };
-        let goes_on = wrong.len() < left_out_max && leave_out(&mut value, error.path()).is_some();
-        wrong.push(DecodeError::Field { path: display_path(error.path()), source: error.into_inner() });
-        if !goes_on {
-            return Err(wrong.swap_remove(0));
+        let can_retry = errors.len() < skipped_max && remove_field(&mut value, error.path()).is_some();
+        errors.push(DecodeError::Field { path: display_path(error.path()), source: error.into_inner() });
+        if !can_retry {
+            return Err(errors.swap_remove(0));
         }
     }
 }
@@ -79,10 +79,10 @@ fn display_path(path: &Path) -> String {
     path.strip_prefix(&format!("{EMBEDDED}.")).unwrap_or(&path).to_owned()
 }
 
-fn leave_out(document: &mut Value, path: &Path) -> Option<Value> {
-    let mut way = path.iter();
-    let Segment::Map { key } = way.next_back()? else { return None };
-    let object = way.try_fold(document, |value, segment| match segment {
+fn remove_field(document: &mut Value, path: &Path) -> Option<Value> {
+    let mut segments = path.iter();
+    let Segment::Map { key } = segments.next_back()? else { return None };
+    let object = segments.try_fold(document, |value, segment| match segment {
         Segment::Map { key } => value.get_mut(key),
         Segment::Seq { index } => value.get_mut(index),
         Segment::Enum { .. } | Segment::Unknown => None,
@@ -90,19 +90,19 @@ fn leave_out(document: &mut Value, path: &Path) -> Option<Value> {
     object.as_object_mut()?.remove(key)
 }
 
-/// What dockerd says of a word that a field does not know.
+/// Returns dockerd's error message for an invalid value of an enum field.
 #[must_use]
-pub fn unknown_word(field: &str, word: &str) -> String {
+pub fn invalid_enum_message(field: &str, value: &str) -> String {
     match field {
-        "Order" => format!("unrecognized update order {word}"),
-        "FailureAction" => format!("unrecognized update failure action {word}"),
-        "Condition" => format!("invalid RestartCondition: {word:?}"),
-        "Mode" => format!("invalid resolution mode: {word:?}"),
-        field => format!("invalid {field}: {word:?}"),
+        "Order" => format!("unrecognized update order {value}"),
+        "FailureAction" => format!("unrecognized update failure action {value}"),
+        "Condition" => format!("invalid RestartCondition: {value:?}"),
+        "Mode" => format!("invalid resolution mode: {value:?}"),
+        field => format!("invalid {field}: {value:?}"),
     }
 }
 
-/// Removes the members of objects that are `null`; `null` elements of lists keep their place.
+/// Recursively removes object members that are `null`. `null` array elements are kept.
 fn drop_nulls(value: &mut Value) {
     match value {
         Value::Object(members) => {
@@ -137,9 +137,9 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_place() {
-        let cut = decode::<ServiceSpec>(br#"{"Name":"web","#).unwrap_err();
-        let DecodeError::Syntax(source) = cut else { panic!("{cut}") };
+    fn errors_name_the_position_or_field() {
+        let truncated = decode::<ServiceSpec>(br#"{"Name":"web","#).unwrap_err();
+        let DecodeError::Syntax(source) = truncated else { panic!("{truncated}") };
         assert!(source.to_string().contains("line 1 column 14"), "{source}");
 
         let wrong =

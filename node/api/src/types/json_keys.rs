@@ -173,7 +173,7 @@ mod tests {
     use serde::Deserialize;
 
     use crate::types::{
-        AuthConfig, ContainerCreateRequest, DecodeError, ServiceSpec, decode, decode_exact, decode_rest,
+        AuthConfig, ContainerCreateRequest, DecodeError, ServiceSpec, decode, decode_exact, decode_partial,
     };
 
     fn error_path<T: std::fmt::Debug>(result: Result<T, DecodeError>) -> String {
@@ -236,11 +236,11 @@ mod tests {
     fn errors_use_the_spelling_of_the_api() {
         let sent = br#"{"name":"web","tasktemplate":{"containerspec":{"mounts":[{"readonly":"yes"}]}}}"#;
         assert_eq!(error_path(decode::<ServiceSpec>(sent)), "TaskTemplate.ContainerSpec.Mounts[0].ReadOnly");
-        let (spec, errors) = decode_rest::<ServiceSpec>(sent, 1).unwrap();
+        let (spec, errors) = decode_partial::<ServiceSpec>(sent, 1).unwrap();
         assert_eq!((spec.name.as_str(), errors.len()), ("web", 1));
 
         assert_eq!(error_path(decode::<ContainerCreateRequest>(br#"{"tty":1}"#)), "Tty");
-        let (request, errors) = decode_rest::<ContainerCreateRequest>(br#"{"tty":1,"image":"web"}"#, 1).unwrap();
+        let (request, errors) = decode_partial::<ContainerCreateRequest>(br#"{"tty":1,"image":"web"}"#, 1).unwrap();
         assert_eq!((request.config.image.as_str(), errors.len()), ("web", 1));
 
         assert_eq!(error_path(decode::<ServiceSpec>(br#"{"mode":[{"Replicas":5}]}"#)), "Mode");

@@ -1,9 +1,9 @@
-//! The JSON of the Docker Engine API as Rust types, one module an object.
+//! The Docker Engine API's JSON as Rust types, with one module per kind of object.
 //!
-//! Owns names, optionality and the way Go writes zero values; knows no HTTP, and judges no value (that is
-//! admission's work in the manager). Both directions: the server reads requests and writes answers with the same
-//! types as a client writes and reads. Read with [`decode`], which takes `null` for "not given" as Go does.
-//! Durations are nanoseconds, sizes are bytes, CPUs are billionths, unless a field says otherwise.
+//! This module owns field names, optionality and Go's handling of zero values. It has no HTTP code and does not
+//! validate values, which is the job of admission in the manager. The server and the client use the same types. Decode
+//! them with [`decode`], which treats `null` as unset, as Go does. Unless a field says otherwise, durations are in
+//! nanoseconds, sizes in bytes, and CPUs in billionths.
 
 mod auth;
 mod backup;
@@ -13,11 +13,11 @@ mod container;
 mod container_config;
 mod container_create;
 mod container_spec;
+mod dry_run;
 mod events;
 mod exec;
 mod explanation;
 mod filters;
-mod foresight;
 mod image;
 mod info;
 mod json;
@@ -55,19 +55,19 @@ pub use container_spec::{
     AppArmorOpts, ConfigReference, ContainerSpec, CredentialSpec, DnsConfig, FileTarget, HealthConfig, Privileges,
     SeLinuxContext, SeccompOpts, SecretReference, Ulimit,
 };
-pub use events::{EventActor, EventMessage};
-pub use exec::{ExecCreateRequest, ExecInspect, ExecProcessConfig, ExecStartRequest};
-pub use explanation::{NodeVerdict, ServiceExplanation, TaskExplanation};
-pub use filters::{FilterError, Filters};
-pub use foresight::{
+pub use dry_run::{
     DomainSurvival, Forecast, HostName, PlanRequest, ServiceForecast, ServiceLoss, Survival, TaskForecast,
 };
+pub use events::{EventActor, EventMessage};
+pub use exec::{ExecCreateRequest, ExecInspect, ExecProcessConfig, ExecStartRequest};
+pub use explanation::{NodeFilterResult, ServiceExplanation, TaskExplanation};
+pub use filters::{FilterError, Filters};
 pub use image::{
     Descriptor, DistributionInspect, ImageConfig, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageMetadata,
     ImageSummary, OciPlatform, RootFs,
 };
 pub use info::{Commit, IndexConfig, PluginsInfo, RegistryConfig, RuntimeInfo, SystemInfo};
-pub use json::{DecodeError, decode, decode_exact, decode_rest, unknown_word};
+pub use json::{DecodeError, decode, decode_exact, decode_partial, invalid_enum_message};
 pub use mount::{BindOptions, ClusterOptions, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
 pub use network::{
     ConfigReferenceName, EndpointIpamConfig, EndpointResource, EndpointSettings, HostVerification, Ipam, IpamConfig,
@@ -89,7 +89,7 @@ pub use service::{
     ReplicatedService, Service, ServiceCreateResponse, ServiceMode, ServiceSpec, ServiceStatus, ServiceUpdateResponse,
     UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
 };
-pub use simulation::{SimulatedAct, SimulatedLoss, SimulatedNode, SimulatedService, Simulation, SimulationRequest};
+pub use simulation::{SimulatedLoss, SimulatedNode, SimulatedPhase, SimulatedService, Simulation, SimulationRequest};
 pub use swarm::{
     CaConfig, ClusterInfo, DispatcherConfig, EncryptionConfig, ExternalCa, InitRequest, JoinRequest, JoinTokens,
     LocalNodeState, OrchestrationConfig, Peer, RaftConfig, Swarm, SwarmInfo, SwarmSpec, TaskDefaults, UnlockRequest,
@@ -113,5 +113,5 @@ pub use volume::{
 
 use std::collections::BTreeMap;
 
-/// Labels, driver options and other maps of text.
+/// Labels, driver options and other string maps.
 pub type StringMap = BTreeMap<String, String>;

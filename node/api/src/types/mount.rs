@@ -1,4 +1,4 @@
-//! Mounts, as services and containers ask for them.
+//! Mount requests, shared by services and containers.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ use super::json::unset;
 pub struct Mount {
     #[serde(rename = "Type", skip_serializing_if = "unset")]
     pub kind: Option<MountType>,
-    /// Host path, volume name or image; empty for tmpfs and for a volume without a name.
+    /// Host path, volume name or image. Empty for tmpfs and for an anonymous volume.
     #[serde(skip_serializing_if = "unset")]
     pub source: String,
     /// Path in the container.
@@ -48,7 +48,7 @@ pub enum MountType {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct BindOptions {
-    /// `rprivate` when empty; `private`, `shared`, `slave` or with `r`.
+    /// `private`, `shared` or `slave`, optionally prefixed with `r`. Empty means `rprivate`.
     #[serde(skip_serializing_if = "unset")]
     pub propagation: String,
     #[serde(skip_serializing_if = "unset")]
@@ -94,5 +94,5 @@ pub struct TmpfsOptions {
     pub options: Vec<Vec<String>>,
 }
 
-/// Nothing yet; says that the mount is a cluster volume.
+/// Has no fields. Its presence marks the mount as a cluster volume.
 pub type ClusterOptions = Empty;

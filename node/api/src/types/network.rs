@@ -1,4 +1,4 @@
-//! Networks, and a container's place on one.
+//! Types for networks and container endpoints.
 
 use std::collections::BTreeMap;
 
@@ -28,14 +28,14 @@ pub struct NetworkResource {
     pub ingress: bool,
     pub config_from: ConfigReferenceName,
     pub config_only: bool,
-    /// By container id; empty in lists.
+    /// Keyed by container ID. Empty in list responses.
     pub containers: BTreeMap<String, EndpointResource>,
     pub options: StringMap,
     pub labels: StringMap,
     /// Nodes that have the network.
     #[serde(skip_serializing_if = "unset")]
     pub peers: Vec<NetworkPeer>,
-    /// By name; only when asked for with `verbose`.
+    /// Keyed by service name. Set only with `verbose`.
     #[serde(skip_serializing_if = "unset")]
     pub services: BTreeMap<String, NetworkService>,
 }
@@ -44,12 +44,12 @@ pub struct NetworkResource {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkService {
-    /// Empty when each of its tasks is answered for by itself.
+    /// Empty in DNS round-robin mode.
     #[serde(rename = "VIP")]
     pub vip: String,
     /// `Target: 80, Publish: 8080`.
     pub ports: Vec<String>,
-    /// The mark that IPVS balances by in Docker; zero where no such mark is.
+    /// The firewall mark that Docker's IPVS load balancer uses. Zero if there is none.
     #[serde(rename = "LocalLBIndex")]
     pub local_lb_index: i64,
     pub tasks: Vec<NetworkServiceTask>,
@@ -68,7 +68,7 @@ pub struct NetworkServiceTask {
     pub info: StringMap,
 }
 
-/// The answer of `POST /networks/prune`.
+/// The response to `POST /networks/prune`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkPruneResponse {
@@ -76,7 +76,7 @@ pub struct NetworkPruneResponse {
     pub networks_deleted: Option<Vec<String>>,
 }
 
-/// An entry of `GET /shoal/networks/verify`: what came of comparing one host's kernel with what the managers want.
+/// An entry of `GET /shoal/networks/verify`: the result of comparing one node's kernel state with the desired state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HostVerification {
@@ -85,11 +85,11 @@ pub struct HostVerification {
     pub hostname: String,
     /// `ok`, `differs`, `failed`, `silent` or `down`.
     pub state: String,
-    /// A line each, told anew to the kernel by then; of a host that failed, why.
+    /// One line for each difference, which has already been reapplied. If `state` is `failed`, the reason.
     pub differences: Vec<String>,
 }
 
-/// An entry of `GET /shoal/services/{id}/endpoints`: how a task stands in balancing, and what came to it.
+/// An entry of `GET /shoal/services/{id}/endpoints`: a task's load-balancing state and traffic counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TaskEndpoint {
@@ -100,27 +100,27 @@ pub struct TaskEndpoint {
     #[serde(rename = "NodeID")]
     pub node_id: String,
     pub hostname: String,
-    /// `warming`, `active`, `avoided` (others can't reach its host) or `draining`.
+    /// `warming`, `active`, `avoided` (other nodes cannot reach its node) or `draining`.
     pub state: String,
     /// One for each of its networks.
     pub addresses: Vec<String>,
-    /// `IPv4` or `IPv6` when its published ports are listened on for that alone; else empty.
+    /// `IPv4` or `IPv6` if the task listens on its published ports in only that family. Otherwise empty.
     #[serde(skip_serializing_if = "unset")]
     pub listens_for: String,
-    /// Absent: its host did not say so in time, or it has the host's own network.
+    /// Absent if the node did not report in time, or the task uses the host's network.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub traffic: Option<TaskTraffic>,
 }
 
-/// What came to a task since it began, as its kernel counted.
+/// The kernel's traffic counters for a task, since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TaskTraffic {
-    /// TCP connections that came to it.
+    /// Incoming TCP connections.
     pub accepted: u64,
-    /// TCP connections that it opened.
+    /// Outgoing TCP connections.
     pub opened: u64,
-    /// TCP connections that stood and were ended by a reset.
+    /// Established TCP connections that were reset.
     pub resets: u64,
     pub bytes_received: u64,
     pub bytes_sent: u64,
@@ -202,7 +202,7 @@ pub struct NetworkCreateRequest {
     pub labels: StringMap,
 }
 
-/// The answer of `POST /networks/create`.
+/// The response to `POST /networks/create`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkCreateResponse {
@@ -210,7 +210,7 @@ pub struct NetworkCreateResponse {
     pub warning: String,
 }
 
-/// A container's place on a network, as the container shows it.
+/// A container's endpoint on a network, as it appears in container requests and responses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct EndpointSettings {

@@ -23,7 +23,7 @@ pub struct Node {
     pub manager_status: Option<ManagerStatus>,
 }
 
-/// What the user wants of a node; the body of `POST /nodes/{id}/update`.
+/// The user-controlled settings of a node. The body of `POST /nodes/{id}/update`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct NodeSpec {
@@ -31,14 +31,14 @@ pub struct NodeSpec {
     pub name: String,
     #[serde(default)]
     pub labels: StringMap,
-    /// Never left out: who only wants another label would demote a manager.
+    /// Required, because a default would demote a manager when a client meant to change only a label.
     pub role: NodeRole,
-    #[serde(deserialize_with = "stated")]
+    #[serde(deserialize_with = "required_availability")]
     pub availability: NodeAvailability,
 }
 
-/// An availability that is none when it is empty.
-fn stated<'de, D: Deserializer<'de>>(deserializer: D) -> Result<NodeAvailability, D::Error> {
+/// Deserializes an availability, rejecting the empty string.
+fn required_availability<'de, D: Deserializer<'de>>(deserializer: D) -> Result<NodeAvailability, D::Error> {
     let text = String::deserialize(deserializer)?;
     if text.is_empty() {
         return Err(D::Error::custom("invalid Availability: \"\""));
@@ -61,13 +61,13 @@ pub enum NodeAvailability {
     #[default]
     #[serde(alias = "")]
     Active,
-    /// Keeps its tasks, gets no new ones.
+    /// The node keeps its tasks but receives no new ones.
     Pause,
-    /// Its tasks move elsewhere.
+    /// The node's tasks are moved to other nodes.
     Drain,
 }
 
-/// What a node reports of itself.
+/// What a node reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeDescription {
@@ -85,7 +85,7 @@ pub struct NodeDescription {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Platform {
-    /// As the kernel says it (`x86_64`) or as Go does (`amd64`).
+    /// The kernel's name (`x86_64`) or Go's (`amd64`).
     #[serde(skip_serializing_if = "unset")]
     pub architecture: String,
     #[serde(rename = "OS", skip_serializing_if = "unset")]
@@ -139,7 +139,7 @@ pub struct NodeStatus {
     pub message: String,
     #[serde(skip_serializing_if = "unset")]
     pub addr: String,
-    /// Beyond Docker: what those who run there wait for much of the time, of processors, memory and disk.
+    /// Shoal extension: the resources that are under pressure (`processors`, `memory` or `disk`).
     #[serde(skip_serializing_if = "unset")]
     pub short_of: Vec<String>,
 }

@@ -16,7 +16,7 @@ pub struct PortConfig {
     #[serde(skip_serializing_if = "unset")]
     pub published_port: u32,
     pub publish_mode: PublishMode,
-    /// Beyond Docker's: the address or interface of the task's host that it is answered on, in host mode.
+    /// Shoal extension: in host mode, the host address or interface on which to publish the port.
     #[serde(rename = "HostIP", skip_serializing_if = "unset")]
     pub host_ip: String,
 }
@@ -34,10 +34,10 @@ pub enum PortProtocol {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum PublishMode {
-    /// On every node, balanced.
+    /// Published on every node and load-balanced through the routing mesh.
     #[default]
     #[serde(alias = "")]
     Ingress,
-    /// On the task's own node.
+    /// Published only on the node that runs the task.
     Host,
 }

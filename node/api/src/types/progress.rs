@@ -1,4 +1,4 @@
-//! Small answers that every area shares: errors, ids, and the messages of a progress stream.
+//! Small response types shared by all API areas: errors, IDs and progress messages.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -12,14 +12,14 @@ pub struct ErrorResponse {
     pub message: String,
 }
 
-/// `{"Id": ...}`, the answer of exec create.
+/// `{"Id": ...}`, the response to exec create.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct IdResponse {
     pub id: String,
 }
 
-/// `{"ID": ...}`, the answer of secret and config create.
+/// `{"ID": ...}`, the response to secret and config create.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UpperIdResponse {
@@ -31,7 +31,7 @@ pub struct UpperIdResponse {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ProgressMessage {
-    /// A line to print as it is.
+    /// A line to print verbatim.
     #[serde(skip_serializing_if = "unset")]
     pub stream: String,
     #[serde(skip_serializing_if = "unset")]
@@ -43,7 +43,7 @@ pub struct ProgressMessage {
     pub id: String,
     #[serde(skip_serializing_if = "unset")]
     pub error_detail: Option<ErrorDetail>,
-    /// The same text again, for old clients.
+    /// The same message as in `error_detail`, for old clients.
     #[serde(skip_serializing_if = "unset")]
     pub error: String,
     #[serde(skip_serializing_if = "unset")]
@@ -51,13 +51,13 @@ pub struct ProgressMessage {
 }
 
 impl ProgressMessage {
-    /// A line about the whole.
+    /// Creates a status line for the whole operation.
     #[must_use]
     pub fn status(status: impl Into<String>) -> Self {
         Self { status: status.into(), ..Self::default() }
     }
 
-    /// A line about one layer, without a bar.
+    /// Creates a status line for one layer, without a progress bar.
     #[must_use]
     pub fn layer(id: impl Into<String>, status: impl Into<String>) -> Self {
         Self {
@@ -68,7 +68,7 @@ impl ProgressMessage {
         }
     }
 
-    /// A line about one layer with a bar; both figures in bytes.
+    /// Creates a status line for one layer, with a progress bar. `current` and `total` are in bytes.
     #[must_use]
     pub fn layer_progress(id: impl Into<String>, status: impl Into<String>, current: u64, total: u64) -> Self {
         let detail = ProgressDetail {
@@ -79,13 +79,13 @@ impl ProgressMessage {
         Self { progress_detail: Some(detail), ..Self::layer(id, status) }
     }
 
-    /// A line printed as it is; it should end in a newline.
+    /// Creates a line that is printed verbatim. It should end in a newline.
     #[must_use]
     pub fn stream(line: impl Into<String>) -> Self {
         Self { stream: line.into(), ..Self::default() }
     }
 
-    /// The last message of a stream that failed.
+    /// Creates the final message of a failed operation.
     #[must_use]
     pub fn failure(message: impl Into<String>) -> Self {
         let message = message.into();

@@ -1,4 +1,4 @@
-//! What tasks may use and what nodes have.
+//! Types for task resource limits and reservations, and for node capacity.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ pub struct ResourceRequirements {
     pub memory_swappiness: Option<i64>,
 }
 
-/// Upper bounds; zero is no bound.
+/// Resource limits. Zero means no limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Limit {
@@ -32,7 +32,7 @@ pub struct Limit {
     pub pids: i64,
 }
 
-/// What is reserved, or what a node has.
+/// A task's reservations, or a node's capacity.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Resources {
@@ -45,7 +45,7 @@ pub struct Resources {
     pub generic_resources: Vec<GenericResource>,
 }
 
-/// A kind of resource that the operator names; one of the two is set.
+/// An operator-defined resource. Exactly one field is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct GenericResource {

@@ -23,7 +23,7 @@ pub struct SecretSpec {
     #[serde(skip_serializing_if = "unset")]
     pub name: String,
     pub labels: StringMap,
-    /// Never in answers.
+    /// Never included in responses.
     #[serde(skip_serializing_if = "unset")]
     pub data: Base64Bytes,
     #[serde(skip_serializing_if = "unset")]

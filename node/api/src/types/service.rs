@@ -1,4 +1,4 @@
-//! Services: what is wanted, how it is published, and how an update goes.
+//! Types for services: the spec, published ports and update status.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,13 +17,13 @@ pub struct Service {
     pub created_at: Timestamp,
     pub updated_at: Timestamp,
     pub spec: ServiceSpec,
-    /// What `rollback` would go back to.
+    /// The spec that a rollback restores.
     #[serde(skip_serializing_if = "unset")]
     pub previous_spec: Option<Box<ServiceSpec>>,
     pub endpoint: Endpoint,
     #[serde(skip_serializing_if = "unset")]
     pub update_status: Option<UpdateStatus>,
-    /// Only when a list asks for it.
+    /// Set only if a list request asks for it.
     #[serde(skip_serializing_if = "unset")]
     pub service_status: Option<ServiceStatus>,
     /// Jobs only.
@@ -31,7 +31,7 @@ pub struct Service {
     pub job_status: Option<JobStatus>,
 }
 
-/// What the user wants of a service; the body of create and update.
+/// The user's specification of a service. The body of create and update.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceSpec {
@@ -44,14 +44,14 @@ pub struct ServiceSpec {
     pub update_config: Option<UpdateConfig>,
     #[serde(skip_serializing_if = "unset")]
     pub rollback_config: Option<UpdateConfig>,
-    /// The old place of `TaskTemplate.Networks`.
+    /// Deprecated location of `TaskTemplate.Networks`.
     #[serde(skip_serializing_if = "unset")]
     pub networks: Vec<NetworkAttachmentConfig>,
     #[serde(skip_serializing_if = "unset")]
     pub endpoint_spec: Option<EndpointSpec>,
 }
 
-/// How many tasks, and where; at most one member is set, none means one replica.
+/// The scheduling mode. At most one field is set; none means one replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceMode {
@@ -85,13 +85,13 @@ pub struct ReplicatedJob {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct UpdateConfig {
-    /// Tasks at once; zero is all.
+    /// Number of tasks to update at once. Zero means all.
     pub parallelism: u64,
     /// Nanoseconds between batches.
     #[serde(skip_serializing_if = "unset")]
     pub delay: i64,
     pub failure_action: FailureAction,
-    /// Nanoseconds a new task is watched for failure.
+    /// Nanoseconds for which a new task is monitored for failure.
     #[serde(skip_serializing_if = "unset")]
     pub monitor: i64,
     /// 0 to 1.
@@ -130,15 +130,15 @@ pub struct EndpointSpec {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EndpointMode {
-    /// One virtual address.
+    /// The name resolves to one virtual IP.
     #[default]
     #[serde(alias = "")]
     Vip,
-    /// The addresses of all tasks.
+    /// The name resolves to the addresses of all tasks.
     Dnsrr,
 }
 
-/// What the allocator gave a service.
+/// The ports and virtual IPs allocated to a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Endpoint {
@@ -197,12 +197,12 @@ pub struct ServiceStatus {
 pub struct JobStatus {
     pub job_iteration: Version,
     pub last_execution: Timestamp,
-    /// When the next run of a job with a schedule is due. Not Docker's.
+    /// Shoal extension: when the next run of a cron job is due.
     #[serde(skip_serializing_if = "unset")]
     pub next_execution: Option<Timestamp>,
 }
 
-/// The answer of `POST /services/create`.
+/// The response to `POST /services/create`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceCreateResponse {
@@ -212,7 +212,7 @@ pub struct ServiceCreateResponse {
     pub warnings: Vec<String>,
 }
 
-/// The answer of `POST /services/{id}/update`.
+/// The response to `POST /services/{id}/update`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceUpdateResponse {

@@ -1,5 +1,5 @@
-//! What `shoal simulate` asks of `shoald simulate`, by its standard input, and the answer on its standard output. No path
-//! of the API: it needs no daemon and no swarm.
+//! The request that `shoal simulate` writes to the stdin of `shoald simulate`, and the result that it reads from its
+//! stdout. This is not an API route, and needs no daemon or swarm.
 
 use std::collections::BTreeMap;
 
@@ -8,32 +8,32 @@ use serde::{Deserialize, Serialize};
 use super::json::unset;
 use super::{NetworkCreateRequest, ServiceSpec, StringMap, TaskExplanation};
 
-/// A stack, the swarm that it is to run on, and what is to happen to that.
+/// A stack, the simulated swarm to deploy it on, and the failures to inject.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SimulationRequest {
-    /// Everything that is left to chance follows from it.
+    /// Random seed. The same seed gives the same result.
     pub seed: u64,
     pub nodes: Vec<SimulatedNode>,
-    /// The first nodes, so many, are managers.
+    /// Number of managers, taken from the start of `nodes`.
     pub managers: u64,
-    /// Nanoseconds until an image is there that was not.
+    /// Nanoseconds that an image pull takes.
     pub pull: i64,
-    /// Nanoseconds until a container serves that is started.
+    /// Nanoseconds from starting a container until it serves requests.
     pub start: i64,
-    /// Nanoseconds until one has ended that is asked to.
+    /// Nanoseconds that a container takes to stop.
     pub stop: i64,
     pub networks: Vec<NetworkCreateRequest>,
     pub services: Vec<ServiceSpec>,
-    /// How many nodes are lost, chosen by the seed.
+    /// Number of nodes to fail, chosen randomly.
     #[serde(skip_serializing_if = "unset")]
     pub kill: u64,
-    /// The label by which nodes fail together: those of the value that hits hardest are lost.
+    /// The label that defines failure domains. The domain whose loss has the most impact is failed.
     #[serde(skip_serializing_if = "unset")]
     pub kill_by: String,
 }
 
-/// A node that is not there.
+/// A node in the simulated swarm.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SimulatedNode {
@@ -45,71 +45,72 @@ pub struct SimulatedNode {
     pub memory_bytes: i64,
 }
 
-/// What became of the stack.
+/// The result of a simulation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Simulation {
-    pub deployment: SimulatedAct,
-    /// Every service gets a new image at once.
-    pub update: SimulatedAct,
+    pub deployment: SimulatedPhase,
+    /// A simultaneous image update of all services.
+    pub update: SimulatedPhase,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loss: Option<SimulatedLoss>,
 }
 
-/// What became of the services, from one rest to the next.
+/// The result of one phase, from one steady state to the next.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct SimulatedAct {
+pub struct SimulatedPhase {
     pub services: Vec<SimulatedService>,
-    /// Nanoseconds until nothing changed any more.
+    /// Nanoseconds until the swarm converged.
     pub lasts: i64,
-    /// Whether it was followed to its end.
+    /// Whether the phase ran to completion.
     pub whole: bool,
 }
 
-/// What became of one service.
+/// The result of a phase for one service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SimulatedService {
     pub name: String,
-    /// How many tasks should run in the end.
+    /// Number of tasks that should be running at the end.
     pub wanted: u64,
-    /// How many ran when it began.
+    /// Number of tasks running at the start.
     pub before: u64,
-    /// The fewest that ran meanwhile.
+    /// The lowest number of running tasks during the phase.
     pub fewest: u64,
-    /// How many run in the end.
+    /// Number of tasks running at the end.
     pub running: u64,
-    /// Of a job: how many have ended well.
+    /// For a job, the number of tasks that completed successfully.
     #[serde(skip_serializing_if = "unset")]
     pub completed: u64,
-    /// Nanoseconds until as many ran as do in the end, for good.
+    /// Nanoseconds until the number of running tasks settled at its final value.
     pub steady_after: i64,
-    /// How its update stands in the end; empty: it had none.
+    /// The final state of the service's update. Empty if there was none.
     #[serde(skip_serializing_if = "unset")]
     pub update: String,
-    /// Nanoseconds that the update took; zero: it has not ended.
+    /// Nanoseconds that the update took. Zero if it did not finish.
     #[serde(skip_serializing_if = "unset")]
     pub update_lasts: i64,
-    /// How many tasks run where.
+    /// Number of running tasks per node.
     pub hosts: BTreeMap<String, u64>,
-    /// Those that do not run in the end, one for all that stand alike.
+    /// Tasks that are not running at the end, with one entry per group that has the same explanation.
     pub waiting: Vec<TaskExplanation>,
 }
 
-/// What came of the loss of nodes.
+/// The result of the node failure phase.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SimulatedLoss {
-    /// The value of the label that they share.
+    /// The label value that the failed nodes share.
     #[serde(skip_serializing_if = "unset")]
     pub domain: String,
     pub hosts: Vec<String>,
-    /// Managers among them.
+    /// Number of managers among the failed nodes.
     pub managers: u64,
-    /// Too few managers are left to decide anything.
+    /// The remaining managers have no quorum.
     pub loses_quorum: bool,
-    /// Volumes that were on them alone, and whose tasks start without their content.
+    /// Volumes that existed only on the failed nodes, so their tasks restart without their data.
     pub volumes: Vec<String>,
-    pub act: SimulatedAct,
+    /// The result of the phase that follows the failure.
+    pub act: SimulatedPhase,
 }

@@ -1,4 +1,4 @@
-//! The swarm as a whole: its specification, its join tokens, and requests to form, enter and leave it.
+//! Types for the swarm: its spec, its join tokens, and the init, join and unlock requests.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +16,7 @@ pub struct Swarm {
     pub join_tokens: JoinTokens,
 }
 
-/// A swarm without its secrets, as `GET /info` shows it too.
+/// A swarm without its join tokens. Also part of `GET /info`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ClusterInfo {
@@ -31,7 +31,7 @@ pub struct ClusterInfo {
     pub root_rotation_in_progress: bool,
     /// Address pools for networks, in CIDR form.
     pub default_addr_pool: Vec<String>,
-    /// Prefix length of the subnets cut from the pools.
+    /// Prefix length of the subnets allocated from the pools.
     pub subnet_size: u32,
     /// UDP port of overlay traffic.
     pub data_path_port: u32,
@@ -44,7 +44,7 @@ pub struct JoinTokens {
     pub manager: String,
 }
 
-/// What the user wants of the swarm.
+/// The user-controlled settings of the swarm.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SwarmSpec {
@@ -63,7 +63,7 @@ pub struct SwarmSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct OrchestrationConfig {
-    /// Finished tasks kept a slot; negative keeps all.
+    /// Number of terminated tasks to keep per slot. A negative value keeps all.
     #[serde(skip_serializing_if = "unset")]
     pub task_history_retention_limit: Option<i64>,
 }
@@ -95,7 +95,7 @@ pub struct DispatcherConfig {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CaConfig {
-    /// Nanoseconds a node certificate is valid.
+    /// Node certificate lifetime in nanoseconds.
     #[serde(skip_serializing_if = "unset")]
     pub node_cert_expiry: i64,
     #[serde(rename = "ExternalCAs", skip_serializing_if = "unset")]
@@ -103,10 +103,10 @@ pub struct CaConfig {
     /// PEM.
     #[serde(rename = "SigningCACert", skip_serializing_if = "unset")]
     pub signing_ca_cert: String,
-    /// PEM; never in answers.
+    /// PEM. Never included in responses.
     #[serde(rename = "SigningCAKey", skip_serializing_if = "unset")]
     pub signing_ca_key: String,
-    /// Raising it makes a new root.
+    /// Incrementing this triggers a root CA rotation.
     #[serde(skip_serializing_if = "unset")]
     pub force_rotate: u64,
 }
@@ -161,20 +161,20 @@ pub struct JoinRequest {
     pub listen_addr: String,
     pub advertise_addr: String,
     pub data_path_addr: String,
-    /// Addresses of managers, any of which will do.
+    /// Manager addresses. Any one of them is enough to join.
     pub remote_addrs: Vec<String>,
     pub join_token: String,
     pub availability: NodeAvailability,
 }
 
-/// `POST /swarm/unlock`, and the answer of `GET /swarm/unlockkey`.
+/// The body of `POST /swarm/unlock`, and the response to `GET /swarm/unlockkey`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct UnlockRequest {
     pub unlock_key: String,
 }
 
-/// What this host is in the swarm: the `Swarm` block of `GET /info`.
+/// This node's swarm status: the `Swarm` block of `GET /info`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SwarmInfo {
@@ -185,7 +185,7 @@ pub struct SwarmInfo {
     /// Whether this host is a manager.
     pub control_available: bool,
     pub error: String,
-    /// Go writes `null` outside a swarm.
+    /// `null` if the node is not in a swarm, as in Docker.
     pub remote_managers: Option<Vec<Peer>>,
     #[serde(skip_serializing_if = "unset")]
     pub nodes: u64,
@@ -220,7 +220,7 @@ pub enum LocalNodeState {
 }
 
 impl LocalNodeState {
-    /// The word that JSON and the `Swarm` header carry.
+    /// Returns the name used in JSON and in the `Swarm` header.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

@@ -1,4 +1,4 @@
-//! The daemon's version and disk use.
+//! Types for the daemon's version and disk usage.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -24,7 +24,7 @@ pub struct SystemVersion {
     pub git_commit: String,
     pub go_version: String,
     pub os: String,
-    /// As Go says it: `amd64`.
+    /// Go's name for it, such as `amd64`.
     pub arch: String,
     #[serde(skip_serializing_if = "unset")]
     pub kernel_version: String,
@@ -41,7 +41,7 @@ pub struct VersionPlatform {
     pub name: String,
 }
 
-/// A part of the daemon; the first is called `Engine`.
+/// A component of the daemon. The first one is named `Engine`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VersionComponent {

@@ -1,4 +1,4 @@
-//! Tasks: the template that a service gives them, and what became of each.
+//! Types for tasks: the service's task template, and each task's status.
 
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,7 @@ pub struct Task {
     pub spec: TaskSpec,
     #[serde(rename = "ServiceID", skip_serializing_if = "unset")]
     pub service_id: String,
-    /// From 1; zero for global services.
+    /// Starts at 1. Zero for global services.
     #[serde(skip_serializing_if = "unset")]
     pub slot: u64,
     #[serde(rename = "NodeID", skip_serializing_if = "unset")]
@@ -42,7 +42,7 @@ pub struct Task {
     pub volumes: Vec<VolumeAttachment>,
 }
 
-/// The template of a service's tasks; one of the first three members is set.
+/// The template for a service's tasks. One of the first three fields is set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TaskSpec {
@@ -62,9 +62,9 @@ pub struct TaskSpec {
     pub networks: Vec<NetworkAttachmentConfig>,
     #[serde(skip_serializing_if = "unset")]
     pub log_driver: Option<Driver>,
-    /// Raising it replaces tasks although nothing else changed.
+    /// Incrementing this replaces the tasks even if nothing else changed.
     pub force_update: u64,
-    /// `container` when empty, `plugin` or `attachment`.
+    /// `container`, `plugin` or `attachment`. Empty means `container`.
     #[serde(skip_serializing_if = "unset")]
     pub runtime: String,
 }
@@ -96,7 +96,7 @@ pub struct PluginPrivilege {
     pub value: Vec<String>,
 }
 
-/// A container outside services that holds an address on a swarm network.
+/// A standalone container that holds an address on a swarm network.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkAttachmentSpec {
@@ -111,10 +111,10 @@ pub struct RestartPolicy {
     /// Nanoseconds before a new task starts.
     #[serde(skip_serializing_if = "unset")]
     pub delay: Option<i64>,
-    /// Zero is no bound.
+    /// Zero means no limit.
     #[serde(skip_serializing_if = "unset")]
     pub max_attempts: Option<u64>,
-    /// Nanoseconds within which attempts count; zero is for ever.
+    /// Nanoseconds over which attempts are counted. Zero means unbounded.
     #[serde(skip_serializing_if = "unset")]
     pub window: Option<i64>,
 }
@@ -137,7 +137,7 @@ pub struct Placement {
     pub constraints: Vec<String>,
     #[serde(skip_serializing_if = "unset")]
     pub preferences: Vec<PlacementPreference>,
-    /// Most replicas on one node; zero is no bound.
+    /// Maximum number of replicas per node. Zero means no limit.
     #[serde(skip_serializing_if = "unset")]
     pub max_replicas: u64,
     /// Platforms that the image runs on.
@@ -209,7 +209,7 @@ pub enum TaskState {
 }
 
 impl TaskState {
-    /// The word that JSON carries.
+    /// Returns the name used in JSON.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -259,7 +259,7 @@ pub struct NetworkAttachment {
     pub addresses: Vec<String>,
 }
 
-/// A network as the swarm's store shows it inside a task.
+/// A swarm network, in the form that is embedded in a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SwarmNetwork {

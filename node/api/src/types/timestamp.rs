@@ -1,4 +1,4 @@
-//! Points in time as Go writes them: RFC 3339 with nanoseconds where there are any.
+//! Timestamps in Go's format: RFC 3339, with fractional seconds only if they are non-zero.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// A point in time; the default is Go's zero time, `0001-01-01T00:00:00Z`, which means "not yet".
+/// A point in time. The default is Go's zero time, `0001-01-01T00:00:00Z`, which means unset.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub OffsetDateTime);
 
@@ -15,19 +15,18 @@ impl Timestamp {
     /// Go's zero time.
     pub const ZERO: Self = Self(time::macros::datetime!(0001-01-01 00:00:00 UTC));
 
-    /// Whether this is Go's zero time.
     #[must_use]
     pub fn is_zero(&self) -> bool {
         *self == Self::ZERO
     }
 
-    /// From nanoseconds since 1970; `None` beyond year 9999.
+    /// Converts from nanoseconds since the Unix epoch. Returns `None` beyond year 9999.
     #[must_use]
     pub fn from_unix_nanos(nanos: i128) -> Option<Self> {
         OffsetDateTime::from_unix_timestamp_nanos(nanos).ok().map(Self)
     }
 
-    /// Nanoseconds since 1970, negative before.
+    /// Returns nanoseconds since the Unix epoch, negative for earlier times.
     #[must_use]
     pub fn unix_nanos(&self) -> i128 {
         self.0.unix_timestamp_nanos()
@@ -85,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn writes_as_go_does() {
+    fn formats_like_go() {
         assert_eq!(serde_json::to_string(&Timestamp::ZERO).unwrap(), "\"0001-01-01T00:00:00Z\"");
         let half = Timestamp::from_unix_nanos(1_500_000_000).unwrap();
         assert_eq!(half.to_string(), "1970-01-01T00:00:01.5Z");

@@ -1,4 +1,4 @@
-//! What a container uses, what runs in it, and what a removal of all that is unused freed.
+//! Types for container stats, process lists and prune results.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,12 @@ use super::image::ImageDeleteItem;
 use super::json::unset;
 use super::{Empty, Timestamp};
 
-/// `GET /containers/{id}/stats`: one moment, and the processor's figures of the moment before.
+/// `GET /containers/{id}/stats`: one sample, with the CPU counters of the previous one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContainerStats {
     pub id: String,
-    /// With a slash before it.
+    /// With a leading slash.
     pub name: String,
     pub read: Timestamp,
     pub preread: Timestamp,
@@ -22,16 +22,16 @@ pub struct ContainerStats {
     pub memory_stats: MemoryStats,
     pub pids_stats: PidsStats,
     pub blkio_stats: BlkioStats,
-    /// By interface; absent when it has none of its own.
+    /// Keyed by interface. Absent if the container has no interfaces of its own.
     #[serde(skip_serializing_if = "unset")]
     pub networks: BTreeMap<String, InterfaceStats>,
-    /// Of Windows alone.
+    /// Windows only.
     pub num_procs: u32,
-    /// Of Windows alone.
+    /// Windows only.
     pub storage_stats: Empty,
 }
 
-/// Nanoseconds since the start, of the container and of the whole host.
+/// Cumulative CPU time in nanoseconds, for the container and for the whole host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CpuStats {
@@ -60,13 +60,13 @@ pub struct ThrottlingData {
     pub throttled_time: u64,
 }
 
-/// Bytes.
+/// Memory usage in bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MemoryStats {
     #[serde(skip_serializing_if = "unset")]
     pub usage: u64,
-    /// `inactive_file`, the page cache that could be dropped: clients take it off.
+    /// Contains `inactive_file`, the reclaimable page cache, which clients subtract from `usage`.
     #[serde(skip_serializing_if = "unset")]
     pub stats: BTreeMap<String, u64>,
     /// The host's memory when the container has no limit.
@@ -86,7 +86,7 @@ pub struct PidsStats {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BlkioStats {
-    /// Two of all devices together, `read` and `write`.
+    /// Two entries, `read` and `write`, each summed over all devices.
     pub io_service_bytes_recursive: Vec<BlkioEntry>,
 }
 
@@ -118,7 +118,7 @@ pub struct InterfaceStats {
 #[serde(rename_all = "PascalCase", default)]
 pub struct ProcessList {
     pub titles: Vec<String>,
-    /// One row a process, under the titles.
+    /// One row per process, with columns matching `titles`.
     pub processes: Vec<Vec<String>>,
 }
 

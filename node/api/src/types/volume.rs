@@ -1,4 +1,4 @@
-//! Volumes of this host, and of the whole swarm.
+//! Types for local volumes and cluster volumes.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +20,7 @@ pub struct Volume {
     pub options: Option<StringMap>,
     /// `local` or `global`.
     pub scope: String,
-    /// `Error`: what the plugin of a cluster volume said last.
+    /// For a cluster volume, the `Error` key holds the plugin's last error.
     #[serde(skip_serializing_if = "unset")]
     pub status: StringMap,
     #[serde(skip_serializing_if = "unset")]
@@ -56,12 +56,12 @@ pub struct VolumeCreateRequest {
     pub driver_opts: StringMap,
     #[serde(skip_serializing_if = "unset")]
     pub labels: StringMap,
-    /// What is wished of a volume of the whole swarm, which a CSI plugin makes.
+    /// Set to create a cluster volume through a CSI plugin.
     #[serde(skip_serializing_if = "unset")]
     pub cluster_volume_spec: Option<ClusterVolumeSpec>,
 }
 
-/// `PUT /volumes/{name}`; only the availability counts.
+/// `PUT /volumes/{name}`. Only the availability is applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VolumeUpdateRequest {
@@ -79,7 +79,7 @@ pub struct ClusterVolume {
     pub spec: ClusterVolumeSpec,
     #[serde(skip_serializing_if = "unset")]
     pub publish_status: Vec<PublishStatus>,
-    /// Once its plugin has made it.
+    /// Set once the plugin has created the volume.
     #[serde(skip_serializing_if = "unset")]
     pub info: Option<ClusterVolumeInfo>,
 }
@@ -152,7 +152,7 @@ pub struct Topology {
     pub segments: StringMap,
 }
 
-/// Zero: not said.
+/// Zero means unset.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CapacityRange {
@@ -160,7 +160,7 @@ pub struct CapacityRange {
     pub limit_bytes: i64,
 }
 
-/// A secret of the swarm, and the key that the plugin gets it under.
+/// A swarm secret, and the key under which the plugin receives it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VolumeSecret {
@@ -192,7 +192,7 @@ pub struct ClusterVolumeInfo {
     pub accessible_topology: Vec<Topology>,
 }
 
-/// What a CSI plugin says of a node.
+/// What a CSI plugin reports about a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeCsiInfo {

@@ -1,4 +1,4 @@
-//! Nothing that the stock client says in a service is lost between its JSON and our types.
+//! Checks that no service field sent by the stock Docker CLI is lost when it is decoded into the API types.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -13,17 +13,17 @@ use tokio::net::UnixListener;
 use tokio::process::Command;
 
 #[tokio::test]
-async fn a_service_with_every_flag_survives() {
-    let folder = tempfile::tempdir().unwrap();
-    let sent = record(folder.path(), EVERY_FLAG).await;
+async fn service_with_every_flag_round_trips() {
+    let directory = tempfile::tempdir().unwrap();
+    let sent = record(directory.path(), EVERY_FLAG).await;
     let spec: ServiceSpec = decode(&sent).unwrap();
     let original: Value = serde_json::from_slice(&sent).unwrap();
     let ours = serde_json::to_value(&spec).unwrap();
     assert_within("", &original, &ours);
 
     for end in (1..sent.len()).step_by(61) {
-        let cut = decode::<ServiceSpec>(&sent[..end]).unwrap_err();
-        assert!(matches!(&cut, DecodeError::Syntax(source) if source.is_eof()), "after {end} bytes: {cut}");
+        let truncated = decode::<ServiceSpec>(&sent[..end]).unwrap_err();
+        assert!(matches!(&truncated, DecodeError::Syntax(source) if source.is_eof()), "after {end} bytes: {truncated}");
     }
 
     let container = spec.task_template.container_spec.unwrap();
@@ -32,7 +32,7 @@ async fn a_service_with_every_flag_survives() {
     assert_eq!(spec.update_config.unwrap().max_failure_ratio, 0.25);
 }
 
-/// Fails on the first value of `original` that `ours` does not have; Go's zero values may be absent.
+/// Asserts that every value in `original` is also in `ours`. Go's zero values may be absent.
 fn assert_within(path: &str, original: &Value, ours: &Value) {
     match (original, ours) {
         (Value::Object(original), Value::Object(ours)) => {
@@ -66,9 +66,9 @@ fn is_zero(value: &Value) -> bool {
     }
 }
 
-/// The body that the client posts for a command line.
-async fn record(folder: &Path, arguments: &[&str]) -> Vec<u8> {
-    let socket = folder.join("api.sock");
+/// Runs the Docker CLI against a stub server and returns the body that it posts.
+async fn record(directory: &Path, arguments: &[&str]) -> Vec<u8> {
+    let socket = directory.join("api.sock");
     let posted = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&posted);
     let listener = UnixListener::bind(&socket).unwrap();
@@ -76,13 +76,13 @@ async fn record(folder: &Path, arguments: &[&str]) -> Vec<u8> {
         if method == Method::POST {
             *seen.lock().unwrap() = body.to_vec();
         }
-        std::future::ready(scripted_answer(&method, uri.path()))
+        std::future::ready(stub_response(&method, uri.path()))
     });
     let server = tokio::spawn(async move { axum::serve(listener, router).await });
     let output = Command::new("docker")
         .args(arguments)
         .env("DOCKER_HOST", format!("unix://{}", socket.display()))
-        .env("DOCKER_CONFIG", folder)
+        .env("DOCKER_CONFIG", directory)
         .env_remove("DOCKER_API_VERSION")
         .output()
         .await
@@ -92,7 +92,7 @@ async fn record(folder: &Path, arguments: &[&str]) -> Vec<u8> {
     std::mem::take(&mut posted.lock().unwrap())
 }
 
-fn scripted_answer(method: &Method, path: &str) -> Response {
+fn stub_response(method: &Method, path: &str) -> Response {
     let named = |name| format!(r#"[{{"ID":"{name}id","Spec":{{"Name":"{name}"}}}}]"#);
     let body = match path.rsplit('/').next().unwrap_or_default() {
         "_ping" => return [("api-version", "1.50"), ("ostype", "linux")].into_response(),

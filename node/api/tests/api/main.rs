@@ -1,7 +1,7 @@
-//! The server over a real socket in front of a backend in memory: every route as recorded, connections that live,
-//! specs that survive, and the stock docker client.
+//! Tests the server over a real socket, with an in-memory backend: every route against its recorded response,
+//! long-lived connections, spec round trips, and the stock Docker CLI.
 
-#![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test ends at the first surprise")]
+#![expect(clippy::unwrap_used, clippy::expect_used, reason = "tests panic on the first unexpected result")]
 
 mod docker_cli;
 mod fake;

@@ -1,20 +1,21 @@
-//! Every route against the fake: `golden/routes.txt` holds requests (`>`), the calls that the backend saw (`=`) and
-//! the answers (`<` status and headers, `|` body). `UPDATE_GOLDEN=1` writes it anew.
+//! Golden test of every route against the fake backend. `golden/routes.txt` holds requests (`>`), the resulting backend
+//! calls (`=`) and the responses (`<` for status and headers, `|` for the body). Set `UPDATE_GOLDEN=1` to regenerate
+//! it.
 
 use std::fmt::Write as _;
 
-use crate::fake::Running;
+use crate::fake::TestServer;
 use crate::wire;
 
 #[tokio::test]
-async fn routes_answer_as_recorded() {
+async fn routes_match_the_golden_file() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/api/golden/routes.txt");
     let recorded = std::fs::read_to_string(path).unwrap();
-    let running = Running::start().await;
-    running.fake.leaving.add_permits(1);
+    let server = TestServer::start().await;
+    server.fake.leaving.add_permits(1);
     let mut played = Vec::new();
     for stanza in recorded.split("\n\n") {
-        played.push(play(&running, stanza).await);
+        played.push(play(&server, stanza).await);
     }
     let played = played.join("\n\n") + "\n";
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
@@ -27,11 +28,11 @@ async fn routes_answer_as_recorded() {
     assert_eq!(played.lines().count(), recorded.lines().count());
 }
 
-async fn play(running: &Running, stanza: &str) -> String {
-    let kept: Vec<&str> = stanza.lines().filter(|line| line.starts_with(['#', '>'])).collect();
-    let mut told = kept.join("\n");
-    let mut input = kept.iter().filter_map(|line| line.strip_prefix("> "));
-    let Some(request) = input.next() else { return told };
+async fn play(server: &TestServer, stanza: &str) -> String {
+    let input_lines: Vec<&str> = stanza.lines().filter(|line| line.starts_with(['#', '>'])).collect();
+    let mut transcript = input_lines.join("\n");
+    let mut input = input_lines.iter().filter_map(|line| line.strip_prefix("> "));
+    let Some(request) = input.next() else { return transcript };
     let (bodies, headers): (Vec<&str>, Vec<&str>) =
         input.partition(|line| !line.contains(": ") || line.starts_with('{'));
     let body = bodies.join("\n");
@@ -40,27 +41,28 @@ async fn play(running: &Running, stanza: &str) -> String {
         headers.push("Content-Type: application/json");
     }
 
-    let answer = wire::ask(&running.socket, request, &headers, body.as_bytes()).await;
-    for (name, value) in STANDING_HEADERS {
-        assert_eq!(answer.header(name), Some(*value), "{request}");
+    let response = wire::send(&server.socket, request, &headers, body.as_bytes()).await;
+    for (name, value) in COMMON_HEADERS {
+        assert_eq!(response.header(name), Some(*value), "{request}");
     }
-    for call in running.fake.take_calls() {
-        write!(told, "\n= {call}").unwrap();
+    for call in server.fake.take_calls() {
+        write!(transcript, "\n= {call}").unwrap();
     }
-    write!(told, "\n< {}", answer.status).unwrap();
-    let unspoken = ["connection", "content-length", "date", "transfer-encoding"];
-    let standing = |name: &str| STANDING_HEADERS.iter().any(|(standing, _)| *standing == name);
-    for (name, value) in answer.headers.iter().filter(|(name, _)| !unspoken.contains(&name.as_str()) && !standing(name))
+    write!(transcript, "\n< {}", response.status).unwrap();
+    let ignored = ["connection", "content-length", "date", "transfer-encoding"];
+    let is_common = |name: &str| COMMON_HEADERS.iter().any(|(is_common, _)| *is_common == name);
+    for (name, value) in
+        response.headers.iter().filter(|(name, _)| !ignored.contains(&name.as_str()) && !is_common(name))
     {
-        write!(told, "\n< {name}: {value}").unwrap();
+        write!(transcript, "\n< {name}: {value}").unwrap();
     }
-    for line in String::from_utf8_lossy(&answer.body).replace('\r', "\\r").replace('\0', "\\0").lines() {
-        write!(told, "\n| {line}").unwrap();
+    for line in String::from_utf8_lossy(&response.body).replace('\r', "\\r").replace('\0', "\\0").lines() {
+        write!(transcript, "\n| {line}").unwrap();
     }
-    told
+    transcript
 }
 
-const STANDING_HEADERS: &[(&str, &str)] = &[
+const COMMON_HEADERS: &[(&str, &str)] = &[
     ("server", "Docker/0.1.0 (linux)"),
     ("api-version", "1.51"),
     ("ostype", "linux"),

@@ -1,44 +1,44 @@
-//! A client that shows what is on the wire: one request a connection, the answer read to its end.
+//! A minimal HTTP client that exposes the raw response. It sends one request per connection and reads to EOF.
 
 use std::path::Path;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
-/// An answer as it came.
+/// A raw HTTP response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct RawResponse {
     /// `200 OK`.
     pub(crate) status: String,
     /// Names in lower case, in order of arrival.
     pub(crate) headers: Vec<(String, String)>,
-    /// Without the chunks' frames.
+    /// With chunked encoding removed.
     pub(crate) body: Vec<u8>,
 }
 
-impl Answer {
+impl RawResponse {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(have, _)| have == name).map(|(_, value)| value.as_str())
+        self.headers.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     pub(crate) fn text(&self) -> &str {
         std::str::from_utf8(&self.body).unwrap()
     }
 
-    /// The code and the message of an error.
+    /// Returns the status code and message of an error response.
     pub(crate) fn error(&self) -> (u16, String) {
         let code = self.status[..3].parse().unwrap();
         (code, shoal_api::types::decode::<shoal_api::types::ErrorResponse>(&self.body).unwrap().message)
     }
 }
 
-/// Sends a request: `METHOD PATH`, headers, body.
-pub(crate) async fn ask(socket: &Path, line: &str, headers: &[&str], body: &[u8]) -> Answer {
+/// Sends a request and reads the response. `line` is `METHOD PATH`.
+pub(crate) async fn send(socket: &Path, line: &str, headers: &[&str], body: &[u8]) -> RawResponse {
     let mut stream = UnixStream::connect(socket).await.unwrap();
     stream.write_all(&request(line, headers, body)).await.unwrap();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await.unwrap();
-    parse(&answer)
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).await.unwrap();
+    parse(&response)
 }
 
 pub(crate) fn request(line: &str, headers: &[&str], body: &[u8]) -> Vec<u8> {
@@ -59,22 +59,22 @@ pub(crate) fn request(line: &str, headers: &[&str], body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-pub(crate) fn parse(answer: &[u8]) -> Answer {
-    let end = answer.windows(4).position(|four| four == b"\r\n\r\n").expect("an answer has a head");
-    let head = std::str::from_utf8(&answer[..end]).unwrap();
+pub(crate) fn parse(response: &[u8]) -> RawResponse {
+    let end = response.windows(4).position(|four| four == b"\r\n\r\n").expect("the response has no header terminator");
+    let head = std::str::from_utf8(&response[..end]).unwrap();
     let mut lines = head.split("\r\n");
     let status = lines.next().unwrap().split_once(' ').unwrap().1.to_owned();
     let headers: Vec<_> = lines
         .map(|line| line.split_once(": ").unwrap())
         .map(|(name, value)| (name.to_ascii_lowercase(), value.to_owned()))
         .collect();
-    let rest = &answer[end + 4..];
+    let rest = &response[end + 4..];
     let chunked = headers.iter().any(|(name, value)| name == "transfer-encoding" && value == "chunked");
     let body = if chunked { unchunk(rest) } else { rest.to_vec() };
-    Answer { status, headers, body }
+    RawResponse { status, headers, body }
 }
 
-/// Takes what is there: a stream that was cut has no last chunk.
+/// Decodes a chunked body. Tolerates a missing final chunk, as in an aborted stream.
 fn unchunk(mut rest: &[u8]) -> Vec<u8> {
     let mut body = Vec::new();
     while let Some(end) = rest.windows(2).position(|two| two == b"\r\n") {
@@ -86,7 +86,7 @@ fn unchunk(mut rest: &[u8]) -> Vec<u8> {
     body
 }
 
-/// Frames of a multiplexed stream.
+/// Splits a multiplexed stream into its stdcopy frames.
 pub(crate) fn frames(mut body: &[u8]) -> Vec<(u8, Vec<u8>)> {
     let mut frames = Vec::new();
     while !body.is_empty() {

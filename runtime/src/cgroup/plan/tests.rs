@@ -1,4 +1,4 @@
-//! Golden texts of the plan on both kinds of host, and what it refuses.
+//! Golden tests of the plan on v1 and v2 hosts, and of rejected limits.
 
 use super::*;
 
@@ -29,7 +29,7 @@ fn limited() -> Resources {
 }
 
 #[test]
-fn on_v1_limits_come_before_anything_enters() {
+fn v1_limits_are_set_before_the_process_joins() {
     let plan = CgroupPlan::new(&v1_host(), "/shoal", "c1", &limited()).unwrap();
     let text = plan.to_string();
     let without_devices: Vec<&str> = text.lines().filter(|line| !line.contains("devices.allow")).collect();
@@ -66,7 +66,7 @@ fn on_v1_limits_come_before_anything_enters() {
 }
 
 #[test]
-fn on_v2_controllers_are_handed_down_first() {
+fn v2_controllers_are_enabled_first() {
     let plan = CgroupPlan::new(&v2_host(), "/a/b", "c1", &limited()).unwrap();
     let controls = |at: &str| {
         ["cpu", "cpuset", "memory", "pids"]
@@ -96,8 +96,8 @@ fn on_v2_controllers_are_handed_down_first() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_by_name() {
-    let refused =
+fn invalid_limits_are_rejected_with_the_field_name() {
+    let rejected_field =
         |host: &Hierarchy, parent: &str, resources: Resources| match CgroupPlan::new(host, parent, "c1", &resources) {
             Err(Failure::Invalid { field, .. }) => field,
             other => panic!("{other:?}"),
@@ -108,22 +108,22 @@ fn what_cannot_be_is_refused_by_name() {
         resources
     };
     let v1 = v1_host();
-    assert_eq!(refused(&v1, "/shoal", with(|r| r.memory = Some(5 << 20))), "resources.memory");
-    assert_eq!(refused(&v1, "/shoal", with(|r| r.memory_swap = Some(1))), "resources.memory_swap");
+    assert_eq!(rejected_field(&v1, "/shoal", with(|r| r.memory = Some(5 << 20))), "resources.memory");
+    assert_eq!(rejected_field(&v1, "/shoal", with(|r| r.memory_swap = Some(1))), "resources.memory_swap");
     assert_eq!(
-        refused(&v1, "/shoal", with(|r| (r.memory, r.memory_swap) = (Some(8 << 20), Some(1 << 20)))),
+        rejected_field(&v1, "/shoal", with(|r| (r.memory, r.memory_swap) = (Some(8 << 20), Some(1 << 20)))),
         "resources.memory_swap"
     );
-    assert_eq!(refused(&v1, "/shoal", with(|r| r.cpu_shares = Some(1))), "resources.cpu_shares");
-    assert_eq!(refused(&v1, "/shoal", with(|r| r.cpu_period = Some(10))), "resources.cpu_period");
-    assert_eq!(refused(&v1, "shoal", Resources::default()), "cgroup_parent");
-    assert_eq!(refused(&v1, "/a/../b", Resources::default()), "cgroup_parent");
-    let poor = Hierarchy::V2 { mount: "/sys/fs/cgroup".into(), controllers: Default::default() };
-    assert_eq!(refused(&poor, "/shoal", limited()), "resources.memory");
+    assert_eq!(rejected_field(&v1, "/shoal", with(|r| r.cpu_shares = Some(1))), "resources.cpu_shares");
+    assert_eq!(rejected_field(&v1, "/shoal", with(|r| r.cpu_period = Some(10))), "resources.cpu_period");
+    assert_eq!(rejected_field(&v1, "shoal", Resources::default()), "cgroup_parent");
+    assert_eq!(rejected_field(&v1, "/a/../b", Resources::default()), "cgroup_parent");
+    let no_controllers = Hierarchy::V2 { mount: "/sys/fs/cgroup".into(), controllers: Default::default() };
+    assert_eq!(rejected_field(&no_controllers, "/shoal", limited()), "resources.memory");
 }
 
 #[test]
-fn nothing_asked_nothing_limited() {
+fn default_resources_set_no_limits() {
     let plan = CgroupPlan::new(&v1_host(), "/", "c1", &Resources::default()).unwrap();
     assert!(plan.ancestors.is_empty());
     assert!(plan.limits.is_empty());

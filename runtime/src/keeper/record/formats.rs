@@ -4,7 +4,7 @@ use shoal_format_tests::{Host, Json};
 
 use super::Line;
 use crate::spec::ContainerSpec;
-use crate::state::Ending;
+use crate::state::Termination;
 
 #[test]
 fn container_records() {
@@ -13,5 +13,7 @@ fn container_records() {
     let lines: Vec<Line<ContainerSpec>> =
         text.split_inclusive(|byte| *byte == b'\n').map(|line| Json.round_trip(line)).collect();
     assert!(lines.iter().any(|line| matches!(line, Line::Begun { spec, .. } if spec.process.args == ["/app"])));
-    assert!(lines.iter().any(|line| matches!(line, Line::Ended { status } if status.ending == Ending::Code(0))));
+    assert!(
+        lines.iter().any(|line| matches!(line, Line::Ended { status } if status.termination == Termination::Code(0)))
+    );
 }

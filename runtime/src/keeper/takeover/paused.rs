@@ -29,12 +29,12 @@ impl PausedKeeper {
         Ok(keeper)
     }
 
-    /// The keeper's epoll descriptor.
+    /// Returns the keeper's epoll descriptor.
     pub(super) fn epoll(&self) -> RawFd {
         self.idle.argument(0) as RawFd
     }
 
-    /// The part of the stack that is in use.
+    /// Returns the part of the stack that is in use.
     pub(super) fn stack(&self) -> io::Result<Vec<u8>> {
         let maps = fs::read_to_string(format!("/proc/{}/maps", self.pid))?;
         let end = maps.lines().find(|line| line.ends_with("[stack]")).and_then(|line| line.split(['-', ' ']).nth(1));

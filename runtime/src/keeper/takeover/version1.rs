@@ -86,18 +86,23 @@ fn reconstruct(
     };
     let handover = Handover {
         lock: index.by_path(&records.directory().join("lock"), false).ok_or_else(|| missing("lock"))?,
-        listener: descriptors.iter().find(|one| one.kind == Kind::Listener).ok_or_else(|| missing("socket"))?.number,
+        listener: descriptors
+            .iter()
+            .find(|descriptor| descriptor.kind == Kind::Listener)
+            .ok_or_else(|| missing("socket"))?
+            .number,
         lease,
         // The keeper inherited its original limit from a daemon, and so did this process.
         open_files: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
         containers: containers.collect::<io::Result<_>>()?,
         children: index.pidfds.keys().map(|pid| index.child(*pid)).collect(),
     };
-    // Closing a terminal would hang its container up.
+    // Closing a terminal would hang up its container.
     let kept: HashSet<RawFd> = handover.descriptors().collect();
-    let mut terminals =
-        descriptors.iter().filter(|one| matches!(one.kind, Kind::Terminal { .. }) && one.token.is_some());
-    if terminals.all(|one| kept.contains(&one.number)) {
+    let mut terminals = descriptors
+        .iter()
+        .filter(|descriptor| matches!(descriptor.kind, Kind::Terminal { .. }) && descriptor.token.is_some());
+    if terminals.all(|descriptor| kept.contains(&descriptor.number)) {
         Ok(handover)
     } else {
         Err(missing("container for a terminal"))

@@ -1,4 +1,4 @@
-//! A golden plan, and what is refused.
+//! A golden plan and validation errors.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ fn bind(target: &str) -> Mount {
     Mount { target: target.into(), kind: MountKind::Bind(bind) }
 }
 
-fn refused(spec: &ContainerSpec) -> String {
+fn rejected_field(spec: &ContainerSpec) -> String {
     match StartPlan::new(spec, &host(), None) {
         Err(Failure::Invalid { field, .. }) => field,
         other => panic!("{other:?}"),
@@ -38,7 +38,7 @@ fn refused(spec: &ContainerSpec) -> String {
 }
 
 #[test]
-fn the_plan_says_everything_in_order() {
+fn plan_lists_every_step_in_order() {
     let mut spec = spec();
     let tmpfs = TmpfsMount { size: Some(4096), mode: Some(0o755), options: vec!["exec,uid=5".into()] };
     spec.mounts =
@@ -81,7 +81,7 @@ execute ["web"] in /
 }
 
 #[test]
-fn a_mount_on_a_standard_target_replaces_what_is_there_and_below() {
+fn mount_replaces_default_mounts_at_and_under_its_target() {
     let mut spec = spec();
     spec.mounts = vec![bind("/dev")];
     let plan = StartPlan::new(&spec, &host(), None).unwrap();
@@ -90,30 +90,30 @@ fn a_mount_on_a_standard_target_replaces_what_is_there_and_below() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_by_name() {
-    let refused_with = |change: fn(&mut ContainerSpec)| {
+fn invalid_fields_are_rejected_by_name() {
+    let rejected_with = |change: fn(&mut ContainerSpec)| {
         let mut spec = spec();
         change(&mut spec);
-        refused(&spec)
+        rejected_field(&spec)
     };
-    assert_eq!(refused_with(|s| s.mounts = vec![bind("/a"), bind("/b/../a")]), "mounts.target");
-    assert_eq!(refused_with(|s| s.mounts = vec![bind("/")]), "mounts.target");
-    assert_eq!(refused_with(|s| s.mounts = vec![bind("data")]), "mounts.target");
-    assert_eq!(refused_with(|s| s.mounts = vec![bind("/proc/self/attr")]), "mounts.target");
-    assert_eq!(refused_with(|s| s.mounts = vec![bind("/x/../proc")]), "mounts.target");
-    assert_eq!(refused_with(|s| s.process.args.clear()), "process.args");
-    assert_eq!(refused_with(|s| s.process.args = vec!["a\0b".into()]), "process.args");
-    assert_eq!(refused_with(|s| s.process.env = vec!["=x".into()]), "process.env");
-    assert_eq!(refused_with(|s| s.process.cwd = "srv".into()), "process.cwd");
-    assert_eq!(refused_with(|s| s.process.oom_score_adj = Some(2000)), "process.oom_score_adj");
-    assert_eq!(refused_with(|s| s.hostname = Some("x".repeat(65))), "hostname");
-    assert_eq!(refused_with(|s| s.rootfs.mountpoint = "m".into()), "rootfs.mountpoint");
+    assert_eq!(rejected_with(|s| s.mounts = vec![bind("/a"), bind("/b/../a")]), "mounts.target");
+    assert_eq!(rejected_with(|s| s.mounts = vec![bind("/")]), "mounts.target");
+    assert_eq!(rejected_with(|s| s.mounts = vec![bind("data")]), "mounts.target");
+    assert_eq!(rejected_with(|s| s.mounts = vec![bind("/proc/self/attr")]), "mounts.target");
+    assert_eq!(rejected_with(|s| s.mounts = vec![bind("/x/../proc")]), "mounts.target");
+    assert_eq!(rejected_with(|s| s.process.args.clear()), "process.args");
+    assert_eq!(rejected_with(|s| s.process.args = vec!["a\0b".into()]), "process.args");
+    assert_eq!(rejected_with(|s| s.process.env = vec!["=x".into()]), "process.env");
+    assert_eq!(rejected_with(|s| s.process.cwd = "srv".into()), "process.cwd");
+    assert_eq!(rejected_with(|s| s.process.oom_score_adj = Some(2000)), "process.oom_score_adj");
+    assert_eq!(rejected_with(|s| s.hostname = Some("x".repeat(65))), "hostname");
+    assert_eq!(rejected_with(|s| s.rootfs.mountpoint = "m".into()), "rootfs.mountpoint");
 }
 
 #[test]
-fn the_hosts_own_name_is_not_set() {
+fn hostname_is_rejected_with_the_hosts_uts_namespace() {
     let mut spec = spec();
     spec.hostname = Some("x".into());
     spec.namespaces = Namespaces { uts: Namespace::Host, ..Namespaces::default() };
-    assert_eq!(refused(&spec), "hostname");
+    assert_eq!(rejected_field(&spec), "hostname");
 }

@@ -1,108 +1,108 @@
-//! New connections a second, a byte each way, beside direct ones and beside HAProxy; and how long the opening takes at
-//! half of the highest rate.
+//! Measures new connections per second, each exchanging one byte, against direct connections and against HAProxy. Also
+//! measures connect latency at half of the peak rate.
 
-use super::Extent;
-use super::compare::{in_turns, of_pairs};
-use super::field::{Field, Port};
+use super::RunLength;
+use super::compare::{interleaved, summarize_pairs};
 use super::haproxy::Proxy;
-use super::limits::{AT_ONCE, AT_ONCE_STEADY, PAIRS, PAIRS_SHORT, RUN_SECONDS, STEADY_SECONDS, STEADY_TRIES};
-use super::load::{Said, run_client};
-use super::path::{Side, Target, Way};
+use super::limits::{CONCURRENCY, PAIRS, PAIRS_SHORT, RUN_SECONDS, STEADY_CONCURRENCY, STEADY_SECONDS, STEADY_TRIES};
+use super::load::{ClientOutput, run_client};
+use super::path::{Route, Side, Target};
 use super::table::{Figure, Figures};
+use super::testbed::{Port, Testbed};
 
-/// Tasks of the service.
+/// Number of tasks in the service.
 const TASKS: usize = 2;
 
-pub(super) fn measure(field: &Field, extent: Extent, figures: &mut Figures) {
-    let pairs = if extent == Extent::Whole { PAIRS } else { PAIRS_SHORT };
-    for way in Way::ALL {
-        // Tasks of its own: nobody's earlier connections wait there for their end.
-        let target = Target::new(field, "pair", TASKS, 8110);
-        let measurement = Measurement { field, target: &target, pairs };
-        let highest = measurement.rate(way, figures);
-        measurement.opening_time(way, highest / 2.0, figures);
-        if !way.by_vip() {
-            measurement.beside_haproxy(way, figures);
+pub(super) fn measure(testbed: &Testbed, length: RunLength, figures: &mut Figures) {
+    let pairs = if length == RunLength::Full { PAIRS } else { PAIRS_SHORT };
+    for route in Route::ALL {
+        // Use fresh tasks, so that they have no TIME_WAIT sockets from earlier runs.
+        let target = Target::new(testbed, "pair", TASKS, 8110);
+        let measurement = Measurement { testbed, target: &target, pairs };
+        let peak_rate = measurement.rate(route, figures);
+        measurement.connect_latency(route, peak_rate / 2.0, figures);
+        if !route.uses_vip() {
+            measurement.compare_with_haproxy(route, figures);
         }
     }
 }
 
 struct Measurement<'a> {
-    field: &'a Field,
+    testbed: &'a Testbed,
     target: &'a Target<'a>,
     pairs: usize,
 }
 
 impl Measurement<'_> {
-    /// Compares the rates, and gives Shoal's.
-    fn rate(&self, way: Way, figures: &mut Figures) -> f64 {
-        let run = |side| self.closed_loop(way, side);
-        let compared = in_turns(self.pairs, || run(Side::Direct), || run(Side::Shoal));
+    /// Compares the connection rates and returns Shoal's.
+    fn rate(&self, route: Route, figures: &mut Figures) -> f64 {
+        let run = |side| self.closed_loop(route, side);
+        let compared = interleaved(self.pairs, || run(Side::Direct), || run(Side::Shoal));
         figures.add(Figure {
-            name: format!("new connections, {}", way.name()),
+            name: format!("new connections, {}", route.name()),
             unit: "1/s",
-            beside: Some(compared.beside),
+            baseline: Some(compared.baseline),
             shoal: compared.shoal,
             ratio: Some(compared.ratio),
-            wanted: if way.by_vip() { "at least 0.9" } else { "at least 0.7" },
+            target: if route.uses_vip() { "at least 0.9" } else { "at least 0.7" },
         });
         compared.shoal
     }
 
-    fn closed_loop(&self, way: Way, side: Side) -> f64 {
-        let words = ["connections", &AT_ONCE.to_string(), "0", &RUN_SECONDS.to_string(), "0"];
-        let said = run_client(&mut self.target.client(way, side, port(side), &words), RUN_SECONDS);
-        check_shares(&said, &format!("{way:?} {side:?}"));
-        said.rate("done_in_time")
+    fn closed_loop(&self, route: Route, side: Side) -> f64 {
+        let args = ["connections", &CONCURRENCY.to_string(), "0", &RUN_SECONDS.to_string(), "0"];
+        let output = run_client(&mut self.target.client(route, side, port(side), &args), RUN_SECONDS);
+        assert_balanced(&output, &format!("{route:?} {side:?}"));
+        output.rate("done_in_time")
     }
 
-    /// Compares the 99th percentiles of the opening at one rate.
-    fn opening_time(&self, way: Way, rate: f64, figures: &mut Figures) {
-        let compared = of_pairs(&(0..self.pairs).map(|_| self.steady(way, rate)).collect::<Vec<_>>());
+    /// Compares the 99th percentile of connect latency at a fixed rate.
+    fn connect_latency(&self, route: Route, rate: f64, figures: &mut Figures) {
+        let compared = summarize_pairs(&(0..self.pairs).map(|_| self.steady(route, rate)).collect::<Vec<_>>());
         figures.add(Figure {
-            name: format!("99th percentile of connect at {rate:.0}/s, {}", way.name()),
+            name: format!("p99 connect latency at {rate:.0}/s, {}", route.name()),
             unit: "us",
-            beside: Some(compared.beside),
+            baseline: Some(compared.baseline),
             shoal: compared.shoal,
             ratio: Some(compared.ratio),
-            wanted: "at most 1.2",
+            target: "at most 1.2",
         });
     }
 
-    /// Directly and by Shoal, which take turns within the run.
-    /// Runs that did not come near their rate, for want of processors, say nothing and are made again.
-    fn steady(&self, way: Way, rate: f64) -> (f64, f64) {
+    /// Returns the direct and the Shoal p99 latency from one run that alternates between both. Repeats a run that was
+    /// too short of CPU to approach the rate, because its result is meaningless.
+    fn steady(&self, route: Route, rate: f64) -> (f64, f64) {
         let rate_text = format!("{rate:.0}");
-        let words = ["connections", &AT_ONCE_STEADY.to_string(), &rate_text, &STEADY_SECONDS.to_string(), "0"];
+        let args = ["connections", &STEADY_CONCURRENCY.to_string(), &rate_text, &STEADY_SECONDS.to_string(), "0"];
         for _ in 0..STEADY_TRIES {
-            let mut client = self.target.client(way, Side::Shoal, Port::Byte, &words);
-            client.arg("beside").args(self.target.addresses(way, Side::Direct, Port::ByteDirect));
-            let said = run_client(&mut client, STEADY_SECONDS);
-            assert!(said.failed() < 1.0, "{way:?} at {rate:.0}/s: connections failed:\n{}", said.text());
-            if said.rate("done_in_time") > rate * 0.9 {
-                return (said.value("connect_beside_p99_us"), said.value("connect_p99_us"));
+            let mut client = self.target.client(route, Side::Shoal, Port::Byte, &args);
+            client.arg("beside").args(self.target.addresses(route, Side::Direct, Port::ByteDirect));
+            let output = run_client(&mut client, STEADY_SECONDS);
+            assert!(output.failed() < 1.0, "{route:?} at {rate:.0}/s: connections failed:\n{}", output.text());
+            if output.rate("done_in_time") > rate * 0.9 {
+                return (output.value("connect_beside_p99_us"), output.value("connect_p99_us"));
             }
         }
-        panic!("{way:?} did not make {rate:.0} connections a second, half of what was its highest rate");
+        panic!("{route:?} did not reach {rate:.0} connections per second, half of its peak rate");
     }
 
-    /// HAProxy on the same host as the published port that it is compared with, before the servers of the tasks' host.
-    fn beside_haproxy(&self, way: Way, figures: &mut Figures) {
-        let proxy = Proxy::start(self.field, self.target, way);
+    /// Compares a published port with HAProxy running on the same host and proxying to the servers on the tasks' host.
+    fn compare_with_haproxy(&self, route: Route, figures: &mut Figures) {
+        let proxy = Proxy::start(self.testbed, self.target, route);
         let through_proxy = || {
-            let words = ["connections", &AT_ONCE.to_string(), "0", &RUN_SECONDS.to_string(), "0", &proxy.address];
-            let said = run_client(&mut self.field.outside(&words), RUN_SECONDS);
-            check_shares(&said, "HAProxy");
-            said.rate("done_in_time")
+            let args = ["connections", &CONCURRENCY.to_string(), "0", &RUN_SECONDS.to_string(), "0", &proxy.address];
+            let output = run_client(&mut self.testbed.external_client(&args), RUN_SECONDS);
+            assert_balanced(&output, "HAProxy");
+            output.rate("done_in_time")
         };
-        let compared = in_turns(self.pairs, through_proxy, || self.closed_loop(way, Side::Shoal));
+        let compared = interleaved(self.pairs, through_proxy, || self.closed_loop(route, Side::Shoal));
         figures.add(Figure {
-            name: format!("new connections beside HAProxy 2.6, {}", way.name()),
+            name: format!("new connections vs. HAProxy 2.6, {}", route.name()),
             unit: "1/s",
-            beside: Some(compared.beside),
+            baseline: Some(compared.baseline),
             shoal: compared.shoal,
             ratio: Some(compared.ratio),
-            wanted: "at least 1.5",
+            target: "at least 1.5",
         });
     }
 }
@@ -111,11 +111,12 @@ fn port(side: Side) -> Port {
     if side == Side::Direct { Port::ByteDirect } else { Port::Byte }
 }
 
-/// All were answered, by both tasks alike: turns and draws give each a half, a quarter is far outside of chance.
-fn check_shares(said: &Said, of: &str) {
-    assert!(said.failed() < 1.0, "{of}: connections failed:\n{}", said.text());
-    let answers: Vec<(&str, f64)> = said.values_of("answers_").collect();
-    let done = said.value("done");
-    assert_eq!(answers.len(), TASKS, "{of}: answers of {answers:?}");
-    assert!(answers.iter().all(|(_, count)| *count > done / 4.0), "{of}: uneven, {answers:?}");
+/// Asserts that all connections succeeded and were spread over both tasks. Round-robin and random balancing both give
+/// each task about half; a quarter or less cannot be chance.
+fn assert_balanced(output: &ClientOutput, label: &str) {
+    assert!(output.failed() < 1.0, "{label}: connections failed:\n{}", output.text());
+    let answers: Vec<(&str, f64)> = output.values_with_prefix("answers_").collect();
+    let done = output.value("done");
+    assert_eq!(answers.len(), TASKS, "{label}: not every task responded: {answers:?}");
+    assert!(answers.iter().all(|(_, count)| *count > done / 4.0), "{label}: uneven distribution: {answers:?}");
 }

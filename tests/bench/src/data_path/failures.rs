@@ -1,64 +1,66 @@
-//! What failed, when, and how that lies to what was done meanwhile.
+//! Reports failed requests and their timing relative to the events (updates, partitions) of the benchmark.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// One request that failed.
+/// A failed request.
 #[derive(Debug, Clone)]
 pub(super) struct Failure {
-    /// When it was begun, since the epoch.
-    pub(super) begun: Duration,
-    took: Duration,
-    /// Refused, reset and so on.
+    /// Start time, relative to the Unix epoch.
+    pub(super) started: Duration,
+    elapsed: Duration,
+    /// The kind of failure, such as `refused` or `reset`.
     pub(super) kind: String,
-    /// `new`, `kept` or `kept-new`, the first request of a connection that was to be kept.
+    /// `new`, `kept` (keep-alive) or `kept-new` (the first request on a keep-alive connection).
     pub(super) connection: String,
     through: String,
 }
 
 impl Failure {
-    /// Reads what a client prints of a failure.
+    /// Parses a failure line printed by a client.
     ///
     /// # Panics
-    /// When it is something else.
+    /// Panics if the line is malformed.
     pub(super) fn parse(line: &str) -> Self {
         let words: Vec<&str> = line.split(' ').collect();
         let micros = |word: &str| word.parse().ok().map(Duration::from_micros);
-        let [begun, took, kind, connection, through] = words[..] else { panic!("no failure: {line}") };
-        let (Some(begun), Some(took)) = (micros(begun), micros(took)) else { panic!("no times: {line}") };
-        Self { begun, took, kind: kind.into(), connection: connection.into(), through: through.into() }
+        let [started, elapsed, kind, connection, through] = words[..] else { panic!("malformed failure line: {line}") };
+        let (Some(started), Some(elapsed)) = (micros(started), micros(elapsed)) else {
+            panic!("invalid times in failure line: {line}")
+        };
+        Self { started, elapsed, kind: kind.into(), connection: connection.into(), through: through.into() }
     }
 
-    /// Whether it needed a connection of its own.
-    pub(super) fn of_new_connection(&self) -> bool {
+    /// Returns whether the request had to open a connection.
+    pub(super) fn is_new_connection(&self) -> bool {
         self.connection != "kept"
     }
 }
 
-/// Something done while requests were made.
+/// An action performed while traffic was running.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Event {
-    pub(super) begun: Duration,
-    pub(super) done: Duration,
+    pub(super) started: Duration,
+    pub(super) finished: Duration,
 }
 
-/// Since the epoch, by the clock that clients tell failures by.
+/// Returns the time since the Unix epoch, on the clock that clients use to timestamp failures.
 pub(super) fn now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Failures beside the events that they fell on.
+/// Displays failures with the events during which they occurred.
 #[derive(Debug)]
-pub(super) struct Account<'a> {
+pub(super) struct FailureReport<'a> {
     pub(super) failures: &'a [Failure],
     pub(super) events: &'a [Event],
 }
 
-/// Failures told one by one, of the first and of the last; of more, their kinds are enough.
-const TOLD: usize = 15;
+/// How many of the first and of the last failures are listed individually. The rest are only counted by kind.
+const LISTED_FAILURES: usize = 15;
 
-impl fmt::Display for Account<'_> {
+impl fmt::Display for FailureReport<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut kinds: BTreeMap<(&str, &str, &str), usize> = BTreeMap::new();
         for failure in self.failures {
@@ -67,34 +69,34 @@ impl fmt::Display for Account<'_> {
         for ((kind, connection, through), count) in kinds {
             writeln!(out, "    {count} {kind}, {connection} connection, through {through}")?;
         }
-        let last = self.failures.len().saturating_sub(TOLD).max(TOLD);
+        let last = self.failures.len().saturating_sub(LISTED_FAILURES).max(LISTED_FAILURES);
         for (number, failure) in self.failures.iter().enumerate() {
-            if number < TOLD || number >= last {
-                writeln!(out, "    {}", self.told(failure))?;
+            if number < LISTED_FAILURES || number >= last {
+                writeln!(out, "    {}", self.describe(failure))?;
             }
         }
         Ok(())
     }
 }
 
-impl Account<'_> {
-    fn told(&self, failure: &Failure) -> String {
+impl FailureReport<'_> {
+    fn describe(&self, failure: &Failure) -> String {
         let what = format!(
-            "{} of a {} connection through {} after {:.1} ms",
+            "{} on a {} connection through {} after {:.1} ms",
             failure.kind,
             failure.connection,
             failure.through,
-            failure.took.as_secs_f64() * 1e3
+            failure.elapsed.as_secs_f64() * 1e3
         );
-        let Some((number, event)) = self.events.iter().enumerate().rfind(|(_, event)| event.begun <= failure.begun)
+        let Some((number, event)) = self.events.iter().enumerate().rfind(|(_, event)| event.started <= failure.started)
         else {
-            return format!("before all: {what}");
+            return format!("before the first event: {what}");
         };
-        let after = |from: Duration| (failure.begun.as_secs_f64() - from.as_secs_f64()) * 1e3;
+        let after = |from: Duration| (failure.started.as_secs_f64() - from.as_secs_f64()) * 1e3;
         format!(
-            "{number}: {:+.1} ms from its begin, {:+.1} ms from its end: {what}",
-            after(event.begun),
-            after(event.done)
+            "event {number}: {:+.1} ms from its start, {:+.1} ms from its end: {what}",
+            after(event.started),
+            after(event.finished)
         )
     }
 }

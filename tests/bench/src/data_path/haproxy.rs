@@ -1,48 +1,49 @@
-//! The peer: Debian's HAProxy in TCP mode, on the host whose published port it is compared with.
+//! The proxy baseline: Debian's HAProxy in TCP mode, on the host whose published port it is compared with.
 //!
-//! It stands before servers on the host's own network, so nothing of Shoal's data path is in its way.
+//! Its backends use the host network, so its traffic bypasses Shoal's data path.
 
-use super::field::{Field, OTHER_HOST, Port, TASKS_HOST};
-use super::limits::PATIENCE;
-use super::load::{Running, run_client};
-use super::path::{Target, Way};
+use super::limits::WAIT_TIMEOUT;
+use super::load::{BackgroundProcess, run_client};
+use super::path::{Route, Target};
+use super::testbed::{OTHER_HOST, Port, TASKS_HOST, Testbed};
 use shoal_cluster_tests::wait_for;
 
 const PORT: u16 = 9900;
 
-/// A proxy that runs while this is held.
+/// An HAProxy process that is stopped on drop.
 #[derive(Debug)]
 pub(super) struct Proxy {
-    /// Where it listens.
+    /// The listen address.
     pub(super) address: String,
-    _process: Running,
+    _process: BackgroundProcess,
 }
 
 impl Proxy {
-    /// Starts it on the host of this way.
-    pub(super) fn start(field: &Field, target: &Target<'_>, way: Way) -> Self {
-        let (host, backend) = match way {
-            Way::PortAcross => (OTHER_HOST, field.swarm.hosts[TASKS_HOST].address()),
+    /// Starts HAProxy on the host that `route` enters through.
+    pub(super) fn start(testbed: &Testbed, target: &Target<'_>, route: Route) -> Self {
+        let (host, backend) = match route {
+            Route::PortAcross => (OTHER_HOST, testbed.swarm.hosts[TASKS_HOST].address()),
             _ => (TASKS_HOST, "127.0.0.1".to_owned()),
         };
-        let config = field.folder().join("haproxy.cfg");
-        let text = config_text(&target.plain_addresses(&backend, Port::Byte));
-        #[expect(clippy::expect_used, reason = "a measurement that can't go on has failed")]
-        std::fs::write(&config, text).expect("the configuration can be written");
-        let mut command = field.swarm.hosts[host].command("haproxy");
+        let config = testbed.directory().join("haproxy.cfg");
+        let text = config_text(&target.host_server_addresses(&backend, Port::Byte));
+        #[expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
+        std::fs::write(&config, text).expect("failed to write the HAProxy configuration");
+        let mut command = testbed.swarm.hosts[host].command("haproxy");
         command.args(["-db", "-f"]).arg(&config);
-        let process = Running::start(&mut command, field.folder().join("haproxy.txt"));
-        let address = format!("{}:{PORT}", field.swarm.hosts[host].address());
+        let process = BackgroundProcess::start(&mut command, testbed.directory().join("haproxy.txt"));
+        let address = format!("{}:{PORT}", testbed.swarm.hosts[host].address());
         let proxy = Self { address, _process: process };
-        wait_for("HAProxy answers", PATIENCE, || {
-            let said = run_client(&mut field.outside(&["connections", "1", "0", "1", "10", &proxy.address]), 1);
-            if said.value("done") > 9.0 { Ok(()) } else { Err(said.text().to_owned()) }
+        wait_for("HAProxy responds", WAIT_TIMEOUT, || {
+            let output =
+                run_client(&mut testbed.external_client(&["connections", "1", "0", "1", "10", &proxy.address]), 1);
+            if output.value("done") > 9.0 { Ok(()) } else { Err(output.text().to_owned()) }
         });
         proxy
     }
 }
 
-/// As many threads as there are cores, which is its default.
+/// Returns the configuration. It keeps HAProxy's default of one thread per core.
 fn config_text(backends: &[String]) -> String {
     let mut text = format!(
         "global\n  maxconn 4000\ndefaults\n  mode tcp\n  timeout connect 5s\n  timeout client 30s\n  timeout server 30s\n\

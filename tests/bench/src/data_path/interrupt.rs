@@ -1,45 +1,45 @@
-//! Ctrl-C and SIGTERM: noted, so that the measurement ends by a panic of its own and its owners take everything down.
+//! Records SIGINT and SIGTERM so that the benchmark can panic and unwind, which runs the `Drop` implementations that
+//! clean up.
 //!
-//! Leaves the taking down to drops. Invariant: once [`watch`] returned, neither signal ends the process by itself.
+//! After [`watch`] returns, neither signal terminates the process directly.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Once, mpsc};
 
 use tokio::signal::unix::{SignalKind, signal};
 
-static TOLD: AtomicBool = AtomicBool::new(false);
+static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 static WATCHING: Once = Once::new();
 
-/// Notes the signals from now on.
+/// Installs the signal handlers.
 ///
 /// # Panics
-/// When handlers can't be installed.
+/// Panics if they cannot be installed.
 pub(crate) fn watch() {
     if cfg!(panic = "abort") {
-        eprintln!("built with panic=abort: a run that fails leaves its hosts behind until the next one");
+        eprintln!("built with panic=abort: a failed run leaves its hosts behind until the next run");
     }
     WATCHING.call_once(|| {
         let (ready, installed) = mpsc::channel();
         std::thread::spawn(move || {
-            #[expect(clippy::expect_used, reason = "a measurement that can't be ended must not begin")]
-            let runtime =
-                tokio::runtime::Builder::new_current_thread().enable_io().build().expect("a runtime can be made");
-            runtime.block_on(note(ready));
+            #[expect(clippy::expect_used, reason = "a benchmark must not start if it cannot be interrupted")]
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_io()
+                .build()
+                .expect("failed to create a Tokio runtime");
+            runtime.block_on(record_signals(ready));
         });
-        #[expect(clippy::expect_used, reason = "a measurement that can't be ended must not begin")]
-        installed.recv().expect("signal handlers are installed");
+        #[expect(clippy::expect_used, reason = "a benchmark must not start if it cannot be interrupted")]
+        installed.recv().expect("failed to install signal handlers");
     });
 }
 
-/// Goes on, unless the end was told.
-///
-/// # Panics
-/// When it was.
+/// Panics if a signal was received.
 pub(crate) fn check() {
-    assert!(!TOLD.load(Ordering::Relaxed), "interrupted");
+    assert!(!INTERRUPTED.load(Ordering::Relaxed), "interrupted");
 }
 
-async fn note(ready: mpsc::Sender<()>) {
+async fn record_signals(ready: mpsc::Sender<()>) {
     let (Ok(mut interrupt), Ok(mut terminate)) = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
     else {
         return;
@@ -52,7 +52,7 @@ async fn note(ready: mpsc::Sender<()>) {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
         }
-        eprintln!("ending: what was made is taken down");
-        TOLD.store(true, Ordering::Relaxed);
+        eprintln!("interrupted; cleaning up");
+        INTERRUPTED.store(true, Ordering::Relaxed);
     }
 }

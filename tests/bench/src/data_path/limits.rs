@@ -1,78 +1,80 @@
-//! Times and amounts of the data path's measurements, each with its reason.
+//! Durations and sizes for the data path benchmarks, each with its rationale.
 
 use std::time::Duration;
 
-/// Longest wait for hosts, tasks and answers: some ten times what they take.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout for hosts, tasks and responses: about ten times what they normally take.
+pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A run of a client beyond the seconds that it is told: for its start inside a container, and for its last timeouts.
+/// Time that a client may take beyond its configured duration, to start in a container and let its last requests time
+/// out.
 pub(super) const CLIENT_SLACK: Duration = Duration::from_secs(30);
 
-/// Seconds of one run: long enough that its start (some 10 ms) does not count, short enough that a pair sees the same
-/// machine.
+/// Duration of one run. It is long enough to make startup (about 10 ms) negligible, and short enough that both runs of
+/// a pair see the same background load.
 pub(super) const RUN_SECONDS: u32 = 1;
 
-/// Pairs of a direct and an indirect run; odd, so that a median is a run's. Of seven, it differed by a fifth from time to time.
+/// Number of baseline/Shoal pairs. It is odd so that the median is an actual sample. With seven pairs, the median
+/// varied by 20% between runs.
 pub(super) const PAIRS: usize = 15;
 
-/// Pairs where a run lasts longer or the figure varies less.
+/// Number of pairs in a short run.
 pub(super) const PAIRS_SHORT: usize = 3;
 
-/// Streams at once, beside one alone: two a core.
+/// Parallel streams in the multi-stream case: two per core.
 pub(super) const STREAMS: u32 = 4;
 
-/// What a host's card sends at most where links are limited, in Gbit/s: usual in servers, and little enough that two
-/// cores can be three hosts.
+/// Link speed in Gbit/s when links are rate-limited. It is common in servers, and low enough for two cores to simulate
+/// three hosts.
 pub(super) const LINK_GIGABITS: u32 = 10;
 
-/// Connections at once of a closed loop: keeps two cores busy; more only wait longer.
-pub(super) const AT_ONCE: u32 = 32;
+/// Concurrent connections in a closed loop. This saturates two cores; more would only queue.
+pub(super) const CONCURRENCY: u32 = 32;
 
-/// Connections at once of a steady rate: what is late must not hold back the next.
-pub(super) const AT_ONCE_STEADY: u32 = 1024;
+/// Concurrent connections at a fixed rate. It is high so that slow connections do not delay later ones.
+pub(super) const STEADY_CONCURRENCY: u32 = 1024;
 
-/// Seconds of a run at a steady rate: fifty connections of each side lie above its 99th percentile.
+/// Duration of a fixed-rate run, which puts 50 connections of each side above the 99th percentile.
 pub(super) const STEADY_SECONDS: u32 = 2;
 
-/// Runs at a steady rate until one comes near it: others use the machine for a second or two at a time.
+/// Attempts to reach a fixed rate. Other processes can occupy the machine for a second or two at a time.
 pub(super) const STEADY_TRIES: usize = 5;
 
-/// Connections of one source in a row, as asked: more than there are ports (28,232), so each is used again within
+/// Consecutive connections from one source. This exceeds the 28,232 ephemeral ports, so ports are reused within
 /// seconds.
-pub(super) const ROW: u32 = 50_000;
+pub(super) const CONSECUTIVE_CONNECTIONS: u32 = 50_000;
 
-/// Containers that resolve names on one host at once.
-pub(super) const ASKERS: usize = 4;
+/// Containers on one host that send DNS queries concurrently.
+pub(super) const DNS_CLIENTS: usize = 4;
 
-/// Queries under way of each of them: enough to keep a core busy, few enough to say how long one takes.
-pub(super) const QUERIES_AT_ONCE: u32 = 4;
+/// In-flight queries per container: enough to saturate a core, but few enough that latency remains meaningful.
+pub(super) const CONCURRENT_QUERIES: u32 = 4;
 
-/// Queries a second of one host, as asked, at which the time of one counts: at the highest rate it is that of a queue.
-pub(super) const QUERIES_A_SECOND: u32 = 20_000;
+/// Per-host query rate at which latency is measured. At the peak rate, latency would only reflect queueing.
+pub(super) const QUERIES_PER_SECOND: u32 = 20_000;
 
-/// Milliseconds that a request may take: above the kernel's second repeated opening (3 s), so that what is lost and
-/// what is slow are told apart.
+/// Request timeout. It exceeds the kernel's second SYN retransmission (3 s), which separates lost requests from slow
+/// ones.
 pub(super) const REQUEST_TIMEOUT_MS: u32 = 5000;
 
-/// Milliseconds for a request while a host is cut off: below the first repeated opening (1 s), so that a connection
-/// begun to a host that is gone counts as failed, whatever becomes of it later.
-pub(super) const CUT_TIMEOUT_MS: u32 = 800;
+/// Request timeout during a partition. It is below the first SYN retransmission (1 s), so a connection to the
+/// partitioned host counts as failed even if a retransmission would succeed.
+pub(super) const PARTITION_TIMEOUT_MS: u32 = 800;
 
-/// Longest life of a client that ends with its input: one that is left behind ends by itself.
+/// Maximum lifetime of a client that runs until stdin closes, so that a leaked client eventually exits.
 pub(super) const CLIENT_SECONDS_MAX: u32 = 900;
 
-/// Longest that one update may take; they take about a second.
+/// Timeout for one update, which normally takes about a second.
 pub(super) const UPDATE_MAX: Duration = Duration::from_secs(60);
 
-/// Longest that the updates of one service may take together, so that the whole ends within its 16 minutes: twenty take
-/// half of that.
+/// Time budget for all updates of one service, so that the full benchmark finishes within 16 minutes. Twenty updates
+/// normally use half of this budget.
 pub(super) const UPDATES_MAX: Duration = Duration::from_secs(90);
 
-/// Between two updates: the old task's end belongs to its own.
+/// Pause between updates, so that the old task's shutdown is attributed to the update that replaced it.
 pub(super) const UPDATE_PAUSE: Duration = Duration::from_millis(500);
 
-/// How long a host stays cut off: what goes wrong does so in the first seconds.
-pub(super) const CUT_FOR: Duration = Duration::from_secs(5);
+/// How long a host stays partitioned. Failures occur in the first few seconds.
+pub(super) const PARTITION_DURATION: Duration = Duration::from_secs(5);
 
-/// Between two changes whose way to the hosts is measured: each finds the swarm at rest.
+/// Pause between changes in the propagation benchmark, so that each starts on an idle swarm.
 pub(super) const CHANGE_PAUSE: Duration = Duration::from_millis(50);

@@ -1,6 +1,6 @@
-//! The load program: built, run where it is wanted, and what it said.
+//! Builds and runs the load program and parses its output.
 //!
-//! Leaves what to run to the measurements. Invariant: a program that was started ends with its owner.
+//! The benchmarks choose its arguments. A started process is killed when its owner is dropped.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,68 +16,68 @@ use super::limits::CLIENT_SLACK;
 /// The path of the program in its image.
 pub(super) const IN_IMAGE: &str = "/program";
 
-/// Builds the program into `folder` and gives its path.
-pub(super) fn build(folder: &Path) -> PathBuf {
-    let program = folder.join("load");
+/// Builds the program in `directory` and returns its path.
+pub(super) fn build(directory: &Path) -> PathBuf {
+    let program = directory.join("load");
     let sources = ["main.c", "sum.c", "serve.c", "stream.c", "connections.c", "requests.c", "resolve.c"];
-    let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("load");
+    let source_directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("load");
     let mut command = Command::new("cc");
     command.args(["-static", "-O2", "-Wall", "-Wextra", "-Werror", "-o"]).arg(&program);
-    command.args(sources.map(|name| own.join(name)));
+    command.args(sources.map(|name| source_directory.join(name)));
     run(&mut command, Duration::from_secs(60)).ok();
     program
 }
 
-/// What a client printed: lines of `name value`, and lines of other shapes.
+/// A client's output, with its `name value` lines parsed.
 #[derive(Debug, Default)]
-pub(super) struct Said {
+pub(super) struct ClientOutput {
     values: BTreeMap<String, f64>,
-    /// One a failure, without the first word.
+    /// The `fail` lines, without that prefix.
     pub(super) failures: Vec<String>,
     text: String,
 }
 
-impl Said {
+impl ClientOutput {
     fn parse(text: &str) -> Self {
-        let mut said = Self { text: text.to_owned(), ..Self::default() };
+        let mut output = Self { text: text.to_owned(), ..Self::default() };
         for line in text.lines() {
             let Some((name, value)) = line.split_once(' ') else { continue };
             if name == "fail" {
-                said.failures.push(value.to_owned());
+                output.failures.push(value.to_owned());
             } else if let Ok(value) = value.parse() {
-                said.values.insert(name.to_owned(), value);
+                output.values.insert(name.to_owned(), value);
             }
         }
-        said
+        output
     }
 
-    /// A value that is always there.
+    /// Returns a value that the client always reports.
     ///
     /// # Panics
-    /// When it is not.
+    /// Panics if it is missing.
     #[track_caller]
     pub(super) fn value(&self, name: &str) -> f64 {
         let value = self.values.get(name).copied();
-        value.unwrap_or_else(|| panic!("the client said no {name}:\n{}", self.text))
+        value.unwrap_or_else(|| panic!("the client did not report {name}:\n{}", self.text))
     }
 
-    /// By what follows `prefix` in their names.
-    pub(super) fn values_of<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, f64)> {
+    /// Returns the values whose names start with `prefix`, keyed by the rest of the name.
+    pub(super) fn values_with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, f64)> {
         self.values.iter().filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?, *value)))
     }
 
-    /// All that failed, of whatever kind.
+    /// Returns the total number of failures.
     pub(super) fn failed(&self) -> f64 {
         FAILURES.iter().map(|name| self.value(name)).sum()
     }
 
-    /// Per second of the run.
+    /// Returns a value divided by the run's duration in seconds.
     #[track_caller]
     pub(super) fn rate(&self, name: &str) -> f64 {
         self.value(name) / (self.value("us") / 1e6)
     }
 
-    /// All of it, for messages.
+    /// Returns the raw output, for error messages.
     pub(super) fn text(&self) -> &str {
         &self.text
     }
@@ -86,63 +86,60 @@ impl Said {
 /// The kinds of failures that clients count.
 pub(super) const FAILURES: [&str; 6] = ["refused", "reset", "closed", "timeout", "unreachable", "wrong"];
 
-/// Runs a client to its end, which comes after about `seconds`.
+/// Runs a client to completion, which should take about `seconds`.
 ///
 /// # Panics
-/// When it fails, or the end was told.
+/// Panics if the client fails or the benchmark is interrupted.
 #[track_caller]
-pub(super) fn run_client(command: &mut Command, seconds: u32) -> Said {
+pub(super) fn run_client(command: &mut Command, seconds: u32) -> ClientOutput {
     interrupt::check();
     let limit = Duration::from_secs(seconds.into()) + CLIENT_SLACK;
-    let said = Said::parse(run(command, limit).ok());
+    let output = ClientOutput::parse(run(command, limit).ok());
     interrupt::check();
-    said
+    output
 }
 
-/// A program that runs until its owner ends it.
+/// A child process that is killed on drop.
 #[derive(Debug)]
-pub(super) struct Running {
+pub(super) struct BackgroundProcess {
     child: Child,
     output: PathBuf,
 }
 
-impl Running {
-    /// Starts it; its output goes to the file `output`.
+impl BackgroundProcess {
+    /// Starts the command with stdout redirected to the file `output`.
     pub(super) fn start(command: &mut Command, output: PathBuf) -> Self {
-        #[expect(clippy::expect_used, reason = "a measurement that can't go on has failed")]
-        let file = File::create(&output).expect("the output's file can be made");
+        #[expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
+        let file = File::create(&output).expect("failed to create the output file");
         let child = command.stdin(Stdio::piped()).stdout(file).stderr(Stdio::inherit()).spawn();
-        #[expect(clippy::expect_used, reason = "a measurement that can't go on has failed")]
-        Self { child: child.expect("the program can be started"), output }
+        #[expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
+        Self { child: child.expect("failed to start the program"), output }
     }
 
-    /// Ends a client by the end of its input, and gives what it said.
+    /// Stops a client by closing its stdin and returns its output.
     ///
     /// # Panics
-    /// When it does not end, or fails.
+    /// Panics if the client fails or does not exit.
     #[track_caller]
-    pub(super) fn finish(mut self) -> Said {
+    pub(super) fn finish(mut self) -> ClientOutput {
         drop(self.child.stdin.take());
-        let status = wait_for("the client ends", CLIENT_SLACK, || {
-            self.child.try_wait().ok().flatten().ok_or_else(|| "it runs".to_owned())
+        let status = wait_for("the client exits", CLIENT_SLACK, || {
+            self.child.try_wait().ok().flatten().ok_or_else(|| "still running".to_owned())
         });
         let text = std::fs::read_to_string(&self.output).unwrap_or_default();
         assert!(status.success(), "the client failed: {status}\n{text}");
-        Said::parse(&text)
+        ClientOutput::parse(&text)
     }
 
-    /// Goes on, unless it ended.
-    ///
-    /// # Panics
-    /// When it did.
+    /// Panics if the process has exited.
     #[track_caller]
-    pub(super) fn assert_runs(&mut self) {
+    pub(super) fn assert_running(&mut self) {
         let text = std::fs::read_to_string(&self.output).unwrap_or_default();
-        assert!(matches!(self.child.try_wait(), Ok(None)), "a program ended before its time:\n{text}");
+        assert!(matches!(self.child.try_wait(), Ok(None)), "a program exited early:\n{text}");
     }
 }
 
-impl Drop for Running {
+impl Drop for BackgroundProcess {
     fn drop(&mut self) {
         if let Ok(None) = self.child.try_wait() {
             drop(self.child.kill());

@@ -1,80 +1,81 @@
-//! The data path, measured: what a connection by a virtual address or a published port costs beside a direct one, and
-//! what it survives.
+//! Data path benchmarks: the overhead of a virtual IP (VIP) or a published port compared with a direct connection, and
+//! how traffic fares during updates and node failures.
 //!
-//! Five namespace hosts, and a sixth namespace for clients from outside. The traffic is made by one static program of
-//! ours (`tests/bench/load`), which is also the image of every service here; this module starts it, checks that each
-//! figure is what its name says, and sets the figures beside each other. One file a measurement. Direct and indirect
-//! runs take turns, and medians are told, for the machine is never quiet. Everything is taken down on the way out, by
-//! the owners' drops: also after a failure, and at Ctrl-C, which [`interrupt`] turns into one.
+//! The setup is five hosts in network namespaces, plus a sixth namespace for external clients. One static program
+//! (`tests/bench/load`) generates the traffic and is also the image of every service. This module starts it, checks
+//! that each figure measures what its label says, and reports the comparison. Each benchmark has its own file. The
+//! machine is never idle, so baseline and Shoal runs alternate and the report gives medians. `Drop` implementations
+//! tear everything down, including after a failure and after Ctrl-C, which [`interrupt`] turns into a panic.
 
-mod barrier;
 mod compare;
 mod connections;
-mod cut;
+mod cpu_usage;
 mod failures;
-mod field;
 mod haproxy;
-mod in_a_row;
 mod interrupt;
 mod limits;
 mod load;
-mod machine;
+mod partition;
 mod path;
+mod port_reuse;
+mod propagation;
 mod resolver;
 mod table;
+mod testbed;
 mod throughput;
 mod traffic;
 mod updates;
 
-use field::Field;
 use table::Figures;
+use testbed::Testbed;
 
-/// How much is measured.
+/// How long the benchmarks run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Extent {
-    /// As the table of README.md says.
-    Whole,
-    /// Few updates under less load, few rounds: whether it works.
+pub(crate) enum RunLength {
+    /// The full run, used for the published results.
+    Full,
+    /// A smoke test with fewer updates, less load and fewer rounds.
     Short,
 }
 
-/// A measurement, by the name that the command line takes.
-struct Part {
+/// A benchmark and its command-line name.
+struct Benchmark {
     name: &'static str,
-    run: fn(&Field, Extent, &mut Figures),
+    run: fn(&Testbed, RunLength, &mut Figures),
 }
 
-const PARTS: &[Part] = &[
-    Part { name: "throughput", run: throughput::measure },
-    Part { name: "connections", run: connections::measure },
-    Part { name: "in-a-row", run: in_a_row::measure },
-    Part { name: "resolver", run: resolver::measure },
-    Part { name: "updates", run: updates::measure },
-    Part { name: "cut", run: cut::measure },
-    Part { name: "barrier", run: barrier::measure },
+const BENCHMARKS: &[Benchmark] = &[
+    Benchmark { name: "throughput", run: throughput::measure },
+    Benchmark { name: "connections", run: connections::measure },
+    Benchmark { name: "in-a-row", run: port_reuse::measure },
+    Benchmark { name: "resolver", run: resolver::measure },
+    Benchmark { name: "updates", run: updates::measure },
+    Benchmark { name: "cut", run: partition::measure },
+    Benchmark { name: "barrier", run: propagation::measure },
 ];
 
-/// All of the parts.
+/// The command-line name that selects all data path benchmarks.
 const ALL: &str = "data-path";
 
-/// Every name that [`measure`] knows.
+/// Returns every name that [`measure`] accepts.
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
-    PARTS.iter().map(|part| part.name).chain([ALL])
+    BENCHMARKS.iter().map(|benchmark| benchmark.name).chain([ALL])
 }
 
-/// Measures the parts that are named among `wanted`, all when none is, and prints the table.
-pub(crate) fn measure(wanted: &[String], extent: Extent) {
-    let all = wanted.is_empty() || wanted.iter().any(|name| name == ALL);
-    let parts: Vec<&Part> = PARTS.iter().filter(|part| all || wanted.iter().any(|name| name == part.name)).collect();
-    if parts.is_empty() {
+/// Runs the benchmarks named in `selected`, or all if it is empty, and prints the results.
+pub(crate) fn measure(selected: &[String], length: RunLength) {
+    let all = selected.is_empty() || selected.iter().any(|name| name == ALL);
+    let benchmarks: Vec<&Benchmark> =
+        BENCHMARKS.iter().filter(|benchmark| all || selected.iter().any(|name| name == benchmark.name)).collect();
+    if benchmarks.is_empty() {
         return;
     }
     interrupt::watch();
-    let field = Field::new();
+    let testbed = Testbed::new();
     let mut figures = Figures::default();
-    for part in parts {
-        eprintln!("measuring {} of the data path", part.name);
-        (part.run)(&field, extent, &mut figures);
+    for benchmark in benchmarks {
+        eprintln!("running data path benchmark {}", benchmark.name);
+        (benchmark.run)(&testbed, length, &mut figures);
     }
     println!("{figures}");
 }

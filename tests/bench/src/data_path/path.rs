@@ -1,154 +1,154 @@
-//! The ways to a service that are compared: by its virtual address and by a published port, each with a direct one
-//! beside it.
+//! The routes to a service that are benchmarked (VIP and published port), each with a direct baseline.
 //!
-//! Beside a virtual address stand the tasks' own addresses on the network, from the same container. Beside a published
-//! port stand the same containers on the host's own network, at ports of the host: nothing of the data path is in
-//! between, and they share processors and memory as the others do.
+//! The baseline for a VIP is the tasks' own overlay addresses, reached from the same container. The baseline for a
+//! published port is the same image running on the host network. That bypasses the data path but shares CPU and memory
+//! in the same way.
 
 use std::process::Command;
 
-use super::field::{Field, OTHER_HOST, Port, SERVER_PORT, TASKS_HOST};
+use super::testbed::{OTHER_HOST, Port, SERVER_PORT, TASKS_HOST, Testbed};
 
-/// From where, and by what.
+/// Where the client runs and how it reaches the service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Way {
-    /// From a container beside the task's.
+pub(super) enum Route {
+    /// From a container on the task's host.
     VipSameHost,
     /// From a container on another host.
     VipAcross,
-    /// From outside, through the host that has the task.
-    PortOfTasksHost,
-    /// From outside, through a host that has none.
+    /// From outside, through the host that runs the task.
+    PortOnTaskHost,
+    /// From outside, through a host that runs no task.
     PortAcross,
 }
 
-/// What a client speaks to.
+/// What a client connects to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Side {
     /// The servers themselves.
     Direct,
-    /// What Shoal makes of the service.
+    /// The service's VIP or published port.
     Shoal,
 }
 
-impl Way {
-    pub(super) const ALL: [Self; 4] = [Self::VipSameHost, Self::VipAcross, Self::PortOfTasksHost, Self::PortAcross];
+impl Route {
+    pub(super) const ALL: [Self; 4] = [Self::VipSameHost, Self::VipAcross, Self::PortOnTaskHost, Self::PortAcross];
 
-    /// As the table names it.
+    /// Returns the label used in the report.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::VipSameHost => "VIP, same host",
             Self::VipAcross => "VIP, across hosts",
-            Self::PortOfTasksHost => "mesh, host with the task",
-            Self::PortAcross => "mesh, host without",
+            Self::PortOnTaskHost => "mesh, host with the task",
+            Self::PortAcross => "mesh, host without the task",
         }
     }
 
-    pub(super) fn by_vip(self) -> bool {
+    pub(super) fn uses_vip(self) -> bool {
         matches!(self, Self::VipSameHost | Self::VipAcross)
     }
 
-    /// Whether traffic goes through the tunnel between the hosts.
-    pub(super) fn crosses(self, side: Side) -> bool {
+    /// Returns whether traffic passes through the tunnel between hosts.
+    pub(super) fn crosses_hosts(self, side: Side) -> bool {
         self == Self::VipAcross || (self == Self::PortAcross && side == Side::Shoal)
     }
 }
 
-/// A service on one host, its tasks, and the same servers on the host's network.
+/// A service whose tasks run on one host, and equivalent servers on that host's network.
 #[derive(Debug)]
 pub(super) struct Target<'a> {
-    field: &'a Field,
+    testbed: &'a Testbed,
     name: &'static str,
     vip: String,
     tasks: Vec<String>,
     published: u16,
-    plain: Vec<Plain>,
+    host_servers: Vec<HostServer>,
 }
 
-/// A service of one task on the host's network.
+/// A single-task service on the host network.
 #[derive(Debug)]
-struct Plain {
+struct HostServer {
     name: String,
-    /// The first of its ports.
+    /// Its first port.
     base: u16,
 }
 
-/// The first port of the first server on the host's network; the next one has its ports [`PLAIN_STEP`] above.
-const PLAIN_PORT: u16 = 9000;
-const PLAIN_STEP: usize = 10;
+/// The first port of the first host-network server. Each further server starts [`HOST_SERVER_PORT_STEP`] ports higher.
+const HOST_SERVER_PORT: u16 = 9000;
+const HOST_SERVER_PORT_STEP: usize = 10;
 
 impl<'a> Target<'a> {
-    /// Starts all of it; the service is published from port `published` on.
-    pub(super) fn new(field: &'a Field, name: &'static str, tasks: usize, published: u16) -> Self {
+    /// Starts the service and the host-network servers. The service's published ports start at `published`.
+    pub(super) fn new(testbed: &'a Testbed, name: &'static str, tasks: usize, published: u16) -> Self {
         let constraint = format!("node.hostname==host{}", TASKS_HOST + 1);
         let replicas = tasks.to_string();
         let publish = [Port::Bulk, Port::Byte, Port::Http]
-            .map(|port| format!("{}:{}", port.after(published), port.after(SERVER_PORT)));
+            .map(|port| format!("{}:{}", port.offset_from(published), port.offset_from(SERVER_PORT)));
         let mut flags = vec!["--replicas", &replicas, "--constraint", &constraint];
         flags.extend(publish.iter().flat_map(|publish| ["--publish", publish]));
-        let vip = field.serve(name, &flags, tasks);
-        let address = |number| field.task_address(TASKS_HOST, &field.container(TASKS_HOST, name, number));
+        let vip = testbed.serve(name, &flags, tasks);
+        let address = |number| testbed.task_address(TASKS_HOST, &testbed.container(TASKS_HOST, name, number));
         let addresses: Vec<String> = (0..tasks).map(address).collect();
-        assert!(!addresses.contains(&vip), "{vip} is a task's: {addresses:?}");
-        let bases = (PLAIN_PORT..).step_by(PLAIN_STEP).take(tasks);
-        let plain: Vec<Plain> = bases.map(|base| Plain { name: format!("{name}-{base}"), base }).collect();
-        plain.iter().zip(1..).for_each(|(one, number)| one.start(field, &constraint, number));
-        Self { field, name, vip, tasks: addresses, published, plain }
+        assert!(!addresses.contains(&vip), "VIP {vip} is also a task address: {addresses:?}");
+        let bases = (HOST_SERVER_PORT..).step_by(HOST_SERVER_PORT_STEP).take(tasks);
+        let host_servers: Vec<HostServer> =
+            bases.map(|base| HostServer { name: format!("{name}-{base}"), base }).collect();
+        host_servers.iter().zip(1..).for_each(|(one, number)| one.start(testbed, &constraint, number));
+        Self { testbed, name, vip, tasks: addresses, published, host_servers }
     }
 
-    /// A client that takes this way; its words are followed by the addresses of the side.
-    pub(super) fn client(&self, way: Way, side: Side, port: Port, words: &[&str]) -> Command {
-        let addresses = self.addresses(way, side, port);
-        let words: Vec<&str> = words.iter().copied().chain(addresses.iter().map(String::as_str)).collect();
-        match way {
-            Way::VipSameHost => self.field.inside(TASKS_HOST, &words),
-            Way::VipAcross => self.field.inside(OTHER_HOST, &words),
-            Way::PortOfTasksHost | Way::PortAcross => self.field.outside(&words),
+    /// Returns a client command for `route`, with the addresses of `side` appended to `args`.
+    pub(super) fn client(&self, route: Route, side: Side, port: Port, args: &[&str]) -> Command {
+        let addresses = self.addresses(route, side, port);
+        let args: Vec<&str> = args.iter().copied().chain(addresses.iter().map(String::as_str)).collect();
+        match route {
+            Route::VipSameHost => self.testbed.internal_client(TASKS_HOST, &args),
+            Route::VipAcross => self.testbed.internal_client(OTHER_HOST, &args),
+            Route::PortOnTaskHost | Route::PortAcross => self.testbed.external_client(&args),
         }
     }
 
-    pub(super) fn addresses(&self, way: Way, side: Side, port: Port) -> Vec<String> {
-        let host = |index: usize| self.field.swarm.hosts[index].address();
-        match (way.by_vip(), side) {
+    pub(super) fn addresses(&self, route: Route, side: Side, port: Port) -> Vec<String> {
+        let host = |index: usize| self.testbed.swarm.hosts[index].address();
+        match (route.uses_vip(), side) {
             (true, Side::Direct) => {
-                self.tasks.iter().map(|task| format!("{task}:{}", port.after(SERVER_PORT))).collect()
+                self.tasks.iter().map(|task| format!("{task}:{}", port.offset_from(SERVER_PORT))).collect()
             }
-            (true, Side::Shoal) => vec![format!("{}:{}", self.vip, port.after(SERVER_PORT))],
-            (false, Side::Direct) => self.plain_addresses(&host(TASKS_HOST), port),
+            (true, Side::Shoal) => vec![format!("{}:{}", self.vip, port.offset_from(SERVER_PORT))],
+            (false, Side::Direct) => self.host_server_addresses(&host(TASKS_HOST), port),
             (false, Side::Shoal) => {
-                let host = if way == Way::PortAcross { host(OTHER_HOST) } else { host(TASKS_HOST) };
-                vec![format!("{host}:{}", port.after(self.published))]
+                let host = if route == Route::PortAcross { host(OTHER_HOST) } else { host(TASKS_HOST) };
+                vec![format!("{host}:{}", port.offset_from(self.published))]
             }
         }
     }
 
-    /// The published port on each host of the swarm.
+    /// Returns the address of the published port on every host.
     pub(super) fn published_addresses(&self, port: Port) -> Vec<String> {
-        let hosts = self.field.swarm.hosts.iter();
-        hosts.map(|host| format!("{}:{}", host.address(), port.after(self.published))).collect()
+        let hosts = self.testbed.swarm.hosts.iter();
+        hosts.map(|host| format!("{}:{}", host.address(), port.offset_from(self.published))).collect()
     }
 
-    /// The servers on the host's network, by an address of the host.
-    pub(super) fn plain_addresses(&self, host: &str, port: Port) -> Vec<String> {
-        self.plain.iter().map(|one| format!("{host}:{}", port.after(one.base))).collect()
+    /// Returns the addresses of the host-network servers, given an address of their host.
+    pub(super) fn host_server_addresses(&self, host: &str, port: Port) -> Vec<String> {
+        self.host_servers.iter().map(|one| format!("{host}:{}", port.offset_from(one.base))).collect()
     }
 }
 
 impl Drop for Target<'_> {
     fn drop(&mut self) {
         if !std::thread::panicking() {
-            self.plain.iter().for_each(|one| self.field.remove(&one.name));
-            self.field.remove(self.name);
+            self.host_servers.iter().for_each(|one| self.testbed.remove(&one.name));
+            self.testbed.remove(self.name);
         }
     }
 }
 
-impl Plain {
-    /// Starts it and waits until it runs; its answers bear the number.
-    fn start(&self, field: &Field, constraint: &str, number: usize) {
+impl HostServer {
+    /// Starts the server and waits until it is running. Its responses contain `number`.
+    fn start(&self, testbed: &Testbed, constraint: &str, number: usize) {
         let number = format!("NUMBER={number}");
         let flags = ["--constraint", constraint, "--env", &number];
-        field.create(&self.name, "host", &flags, &["serve", &self.base.to_string()]);
-        field.swarm.wait_running(0, &self.name, 1, &[]);
+        testbed.create(&self.name, "host", &flags, &["serve", &self.base.to_string()]);
+        testbed.swarm.wait_running(0, &self.name, 1, &[]);
     }
 }

@@ -1,116 +1,124 @@
-//! Steady requests to one service from outside and from inside, half of them over kept connections.
+//! Sends requests to one service at a fixed rate, from outside and inside the swarm. Half use keep-alive connections.
 
 use super::failures::Failure;
-use super::field::{Field, HOSTS, Port, SERVER_PORT};
 use super::limits::CLIENT_SECONDS_MAX;
-use super::load::{FAILURES, Running, Said};
+use super::load::{BackgroundProcess, ClientOutput, FAILURES};
+use super::testbed::{HOSTS, Port, SERVER_PORT, Testbed};
 
-/// Who asks for what.
+/// The traffic to generate.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Demand<'a> {
+pub(super) struct Workload<'a> {
     pub(super) service: &'a str,
     pub(super) vip: &'a str,
     /// The first published port.
     pub(super) published: u16,
-    /// Requests a second, from outside and inside together.
-    pub(super) a_second: u32,
+    /// Requests per second from both clients combined.
+    pub(super) rate: u32,
     pub(super) timeout_ms: u32,
-    /// Index of the host whose container asks by the virtual address.
-    pub(super) inside: usize,
-    /// Index of a host that nobody outside speaks to.
-    pub(super) without: Option<usize>,
+    /// Index of the host whose client container sends requests to the VIP.
+    pub(super) internal_host: usize,
+    /// Index of a host that the external client avoids.
+    pub(super) excluded_host: Option<usize>,
 }
 
-/// Requests that were not begun, for as many as a client can have were under way without an answer.
+/// The counter of requests that were never sent because the client had reached its in-flight limit.
 const UNSERVED: &str = "unserved";
 
-/// Clients that run.
+/// The two running clients.
 #[derive(Debug)]
 pub(super) struct Traffic {
-    outside: Running,
-    inside: Running,
+    outside: BackgroundProcess,
+    inside: BackgroundProcess,
 }
 
-/// What both clients said.
+/// The results of both clients.
 #[derive(Debug)]
 pub(super) struct Outcome {
-    said: [Said; 2],
+    outputs: [ClientOutput; 2],
     pub(super) failures: Vec<Failure>,
 }
 
 impl Traffic {
-    /// Starts both clients, half of the requests each.
-    pub(super) fn start(field: &Field, demand: Demand<'_>) -> Self {
-        let hosts = (0..HOSTS).filter(|host| Some(*host) != demand.without);
-        let port = Port::Http.after(demand.published);
-        let outside: Vec<String> = hosts.map(|host| format!("{}:{port}", field.swarm.hosts[host].address())).collect();
-        let vip = format!("{}:{}", demand.vip, Port::Http.after(SERVER_PORT));
-        let half = (demand.a_second / 2).to_string();
-        let (seconds, timeout) = (CLIENT_SECONDS_MAX.to_string(), demand.timeout_ms.to_string());
-        let head = ["requests", &half, &seconds, &timeout, demand.service];
+    /// Starts both clients, each at half of the rate.
+    pub(super) fn start(testbed: &Testbed, workload: Workload<'_>) -> Self {
+        let hosts = (0..HOSTS).filter(|host| Some(*host) != workload.excluded_host);
+        let port = Port::Http.offset_from(workload.published);
+        let outside: Vec<String> =
+            hosts.map(|host| format!("{}:{port}", testbed.swarm.hosts[host].address())).collect();
+        let vip = format!("{}:{}", workload.vip, Port::Http.offset_from(SERVER_PORT));
+        let half = (workload.rate / 2).to_string();
+        let (seconds, timeout) = (CLIENT_SECONDS_MAX.to_string(), workload.timeout_ms.to_string());
+        let head = ["requests", &half, &seconds, &timeout, workload.service];
         let outside: Vec<&str> = head.into_iter().chain(outside.iter().map(String::as_str)).collect();
         let inside = [&head[..], &[&vip]].concat();
-        let output = |name| field.folder().join(format!("{}-{name}.txt", demand.service));
+        let output = |name| testbed.directory().join(format!("{}-{name}.txt", workload.service));
         Self {
-            outside: Running::start(&mut field.outside(&outside), output("outside")),
-            inside: Running::start(&mut field.inside(demand.inside, &inside), output("inside")),
+            outside: BackgroundProcess::start(&mut testbed.external_client(&outside), output("outside")),
+            inside: BackgroundProcess::start(
+                &mut testbed.internal_client(workload.internal_host, &inside),
+                output("inside"),
+            ),
         }
     }
 
-    /// Goes on, unless a client ended.
-    pub(super) fn assert_runs(&mut self) {
-        self.outside.assert_runs();
-        self.inside.assert_runs();
+    /// Panics if a client has exited.
+    pub(super) fn assert_running(&mut self) {
+        self.outside.assert_running();
+        self.inside.assert_running();
     }
 
-    /// Ends both and gives what they said.
+    /// Stops both clients and returns their results.
     pub(super) fn finish(self) -> Outcome {
-        let said = [self.outside.finish(), self.inside.finish()];
+        let outputs = [self.outside.finish(), self.inside.finish()];
         let mut failures: Vec<Failure> =
-            said.iter().flat_map(|said| &said.failures).map(|line| Failure::parse(line)).collect();
-        failures.sort_by_key(|failure| failure.begun);
-        Outcome { said, failures }
+            outputs.iter().flat_map(|outputs| &outputs.failures).map(|line| Failure::parse(line)).collect();
+        failures.sort_by_key(|failure| failure.started);
+        Outcome { outputs, failures }
     }
 }
 
 impl Outcome {
-    /// Of both clients.
+    /// Sums a counter over both clients.
     pub(super) fn sum(&self, name: &str) -> f64 {
-        self.said.iter().map(|said| said.value(name)).sum()
+        self.outputs.iter().map(|output| output.value(name)).sum()
     }
 
-    /// How many failed of each kind that occurred.
+    /// Describes how many failures of each kind occurred.
     pub(super) fn kinds(&self) -> String {
         let count = |name: &str| (self.sum(name) > 0.0).then(|| format!("{} {name}", self.sum(name)));
         let kinds: Vec<String> = FAILURES.iter().chain([&UNSERVED]).filter_map(|name| count(name)).collect();
         if kinds.is_empty() { "none".to_owned() } else { kinds.join(", ") }
     }
 
-    /// All that failed, of whatever kind.
+    /// Returns the total number of failed and unsent requests.
     pub(super) fn failed(&self) -> f64 {
-        self.said.iter().map(Said::failed).sum::<f64>() + self.sum(UNSERVED)
+        self.outputs.iter().map(ClientOutput::failed).sum::<f64>() + self.sum(UNSERVED)
     }
 
-    /// Which tasks of which versions answered, as `HOST/VERSION`.
-    pub(super) fn answers(&self) -> Vec<&str> {
-        let mut answers: Vec<&str> =
-            self.said.iter().flat_map(|said| said.values_of("answers_")).map(|(who, _)| who).collect();
-        answers.sort_unstable();
-        answers.dedup();
-        answers
+    /// Returns the tasks that responded, as `HOST/VERSION`.
+    pub(super) fn responders(&self) -> Vec<&str> {
+        let mut responders: Vec<&str> =
+            self.outputs.iter().flat_map(|output| output.values_with_prefix("answers_")).map(|(who, _)| who).collect();
+        responders.sort_unstable();
+        responders.dedup();
+        responders
     }
 
-    /// Checks that the demand was made, and that each host it went through had its share.
-    ///
-    /// # Panics
-    /// When not.
-    pub(super) fn check(&self, a_second: u32) {
-        for said in &self.said {
-            let (asked, wanted) = (said.rate("asked"), f64::from(a_second) / 2.0);
-            assert!(asked > wanted * 0.8, "{asked:.0} requests a second of {wanted:.0} were made:\n{}", said.text());
-            let through: Vec<(&str, f64)> = said.values_of("through_").collect();
-            let share = said.value("answered") / f64::from(u32::try_from(through.len()).unwrap_or(1));
-            assert!(through.iter().all(|(_, count)| *count > share / 2.0), "unevenly through {through:?}");
+    /// Asserts that the clients approached the requested rate and that each entry host served its share.
+    pub(super) fn check(&self, rate: u32) {
+        for output in &self.outputs {
+            let (actual, expected) = (output.rate("asked"), f64::from(rate) / 2.0);
+            assert!(
+                actual > expected * 0.8,
+                "sent {actual:.0} requests per second, expected {expected:.0}:\n{}",
+                output.text()
+            );
+            let through: Vec<(&str, f64)> = output.values_with_prefix("through_").collect();
+            let share = output.value("answered") / f64::from(u32::try_from(through.len()).unwrap_or(1));
+            assert!(
+                through.iter().all(|(_, count)| *count > share / 2.0),
+                "requests were spread unevenly over the hosts: {through:?}"
+            );
         }
     }
 }

@@ -1,34 +1,34 @@
-//! Hosts whose addresses change while they are in a swarm, one by one and all at once: nobody is told, and all goes on.
+//! The swarm keeps working when node addresses change without notice, one at a time or all at once.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use shoal_cluster_tests::{Client, Swarm, wait_for};
 
-const SOON: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Waits until the managers have all hosts where they are now, by the word of each of them.
+/// Waits until every manager reports every node at its current address.
 fn wait_for_addresses(swarm: &Swarm, addresses: [&str; 4]) {
     let nodes = ["host1", "host2", "host3", "host4"];
     let format = "{{.Status.State}} {{.Status.Addr}} {{with .ManagerStatus}}{{.Reachability}} {{.Addr}}{{end}}";
     let manager = |at: &str| format!("ready {at} reachable {at}:2377");
-    let mut wanted: Vec<String> = addresses[..3].iter().copied().map(manager).collect();
-    wanted.push(format!("ready {}", addresses[3]));
-    for asked in 0..3 {
-        wait_for("all are known where they are", SOON, || {
-            let told = swarm.ask(asked, &[&["node", "inspect", "--format", format][..], &nodes].concat());
-            let lines: Vec<&str> = told.out.lines().map(str::trim).collect();
-            if lines == wanted { Ok(()) } else { Err(format!("{}{}", told.out, told.err)) }
+    let mut expected: Vec<String> = addresses[..3].iter().copied().map(manager).collect();
+    expected.push(format!("ready {}", addresses[3]));
+    for via in 0..3 {
+        wait_for("all nodes are listed at their new addresses", TIMEOUT, || {
+            let output = swarm.cli(via, &[&["node", "inspect", "--format", format][..], &nodes].concat());
+            let lines: Vec<&str> = output.out.lines().map(str::trim).collect();
+            if lines == expected { Ok(()) } else { Err(format!("{}{}", output.out, output.err)) }
         });
     }
 }
 
 #[test]
-fn hosts_move_one_by_one_and_all_at_once() {
+fn swarm_survives_sequential_and_simultaneous_address_changes() {
     let swarm = Swarm::new(Client::Docker, 3, 1);
     let registry = swarm.start_registry();
     let image = registry.push_web("web", "1");
-    swarm.ask(0, &["service", "create", "--name", "web", "--mode", "global", "--publish", "8080:80", &image]).ok();
+    swarm.cli(0, &["service", "create", "--name", "web", "--mode", "global", "--publish", "8080:80", &image]).ok();
     let tasks = || {
         let running = swarm.wait_running(0, "web", 4, &[]);
         running.iter().filter_map(|line| line.split(' ').next().map(str::to_owned)).collect::<BTreeSet<_>>()
@@ -47,17 +47,17 @@ fn hosts_move_one_by_one_and_all_at_once() {
         swarm.lan.renumber(index + 1, next);
     }
     wait_for_addresses(&swarm, addresses);
-    assert_eq!(tasks(), before, "no task was replaced");
+    assert_eq!(tasks(), before, "no task should be replaced");
     let mut seen = BTreeSet::new();
-    wait_for("all tasks answer through one host", SOON, || {
+    wait_for("all tasks respond through one host", TIMEOUT, || {
         seen.insert(swarm.hosts[0].get("10.98.0.1", 8080)?);
         if seen.len() == 4 { Ok(()) } else { Err(format!("{seen:?}")) }
     });
 }
 
 #[test]
-fn who_joins_with_several_addresses_takes_the_one_that_leads_to_the_manager() {
-    let swarm = Swarm::apart(2);
+fn joining_node_advertises_the_address_that_routes_to_the_manager() {
+    let swarm = Swarm::unjoined(2);
     assert!(
         swarm.hosts[1]
             .command("ip")
@@ -66,8 +66,8 @@ fn who_joins_with_several_addresses_takes_the_one_that_leads_to_the_manager() {
             .unwrap()
             .success()
     );
-    swarm.order("swarm init");
-    let token = swarm.order("swarm join-token -q worker");
-    swarm.ask(1, &["swarm", "join", "--token", &token, &swarm.hosts[0].address()]).ok();
-    assert_eq!(swarm.ask(1, &["info", "--format", "{{.Swarm.NodeAddr}}"]).ok(), swarm.hosts[1].address());
+    swarm.cli_ok("swarm init");
+    let token = swarm.cli_ok("swarm join-token -q worker");
+    swarm.cli(1, &["swarm", "join", "--token", &token, &swarm.hosts[0].address()]).ok();
+    assert_eq!(swarm.cli(1, &["info", "--format", "{{.Swarm.NodeAddr}}"]).ok(), swarm.hosts[1].address());
 }

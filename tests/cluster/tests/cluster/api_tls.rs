@@ -1,10 +1,10 @@
-//! The API over TCP: mutual TLS with both clients, and the warning for a listener that authenticates nobody.
+//! The API over TCP: mutual TLS with both CLIs, and the warning for an unauthenticated listener.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use shoal_cluster_tests::{Finished, Host, Swarm, binary, run};
+use shoal_cluster_tests::{CommandOutput, Host, Swarm, binary, run};
 
 const LIMIT: Duration = Duration::from_secs(90);
 
@@ -21,24 +21,24 @@ fn create_certificates(directory: &Path, server_address: &str) {
 }
 
 /// Runs a shell command on the host outside the swarm, where `$CLIENT` connects to `server` over TCP.
-fn remote(swarm: &Swarm, server: &Host, client: &str, script: &str) -> Finished {
+fn remote(swarm: &Swarm, server: &Host, client: &str, script: &str) -> CommandOutput {
     let mut command = swarm.lan.command(2, "sh");
-    command.args(["-c", script]).current_dir(swarm.folder()).env("DOCKER_CONFIG", swarm.folder().join("remote"));
+    command.args(["-c", script]).current_dir(swarm.directory()).env("DOCKER_CONFIG", swarm.directory().join("remote"));
     run(command.env("CLIENT", format!("{client} -H tcp://{}:2376", server.address())), LIMIT)
 }
 
 #[test]
-fn only_clients_with_a_certificate_of_the_ca_are_served() {
-    let mut swarm = Swarm::apart(1);
+fn only_clients_with_a_ca_signed_certificate_are_accepted() {
+    let mut swarm = Swarm::unjoined(1);
     let registry = swarm.start_registry();
     let image = registry.push_shell("shell", "1");
-    let (directory, address) = (swarm.folder().to_owned(), swarm.hosts[0].address());
+    let (directory, address) = (swarm.directory().to_owned(), swarm.hosts[0].address());
     create_certificates(&directory, &address);
     let warning = format!("WARNING: API is accessible on http://{address}:2376");
 
     swarm.hosts[0].restart_with(format!("--host=tcp://{address}:2376"));
     assert!(remote(&swarm, &swarm.hosts[0], "docker", "$CLIENT info 2>&1").ok().contains(&warning));
-    let log = std::fs::read_to_string(swarm.hosts[0].log()).expect("the log exists");
+    let log = std::fs::read_to_string(swarm.hosts[0].log()).expect("failed to read the log");
     assert!(log.contains("without encryption or authentication"), "{log}");
 
     let files = [("tlscacert", "ca.pem"), ("tlscert", "server.pem"), ("tlskey", "server.key")];
@@ -57,7 +57,7 @@ fn only_clients_with_a_certificate_of_the_ca_are_served() {
         assert_eq!(bytes.ok(), "1000000", "{client}");
         assert!(!call(format!("{trusted} info 2>&1")).ok().contains("API is accessible"));
         for untrusted in ["$CLIENT", verify, &format!("{verify} --tlscert stranger.pem --tlskey stranger.key")] {
-            assert!(!call(format!("{untrusted} ps")).refused().contains("idle"), "{client}: {untrusted}");
+            assert!(!call(format!("{untrusted} ps")).expect_failure().contains("idle"), "{client}: {untrusted}");
         }
     }
 

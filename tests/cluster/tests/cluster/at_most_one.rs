@@ -1,4 +1,4 @@
-//! Services of which one task may run at most: a host that is cut off and hangs ends its task before another begins.
+//! At-most-one services: a partitioned host whose daemon hangs stops its task before a replacement starts.
 
 use std::fs;
 use std::process::Command;
@@ -6,56 +6,52 @@ use std::time::Duration;
 
 use shoal_cluster_tests::{Client, Swarm, run, wait_for};
 
-/// A host is found down, and its lease is over, well within this.
-const SOON: Duration = Duration::from_secs(60);
+/// Long enough for a node to be marked down and for its lease to expire.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
-fn no_two_tasks_write_at_a_time() {
+fn two_tasks_never_write_concurrently() {
     let swarm = Swarm::new(Client::Docker, 1, 2);
     let registry = swarm.start_registry();
     let shell = registry.push_shell("shell", "1");
-    // So that the lease is what is waited for.
-    swarm.ask(0, &["swarm", "update", "--dispatcher-heartbeat", "1s"]).ok();
-    let common = swarm.folder().join("common");
-    fs::create_dir(&common).expect("a folder can be made");
+    // Shorten the heartbeat so that lease expiry is what delays the replacement.
+    swarm.cli(0, &["swarm", "update", "--dispatcher-heartbeat", "1s"]).ok();
+    let common = swarm.directory().join("common");
+    fs::create_dir(&common).expect("failed to create the shared directory");
     let mount = format!("type=bind,source={},target=/common", common.display());
     let create = ["service", "create", "--name", "db", "--label", "shoal.at-most-one=true", "--mount", &mount];
     let script = "while echo $TASK >> /common/log; do usleep 20000; done";
-    let place = ["--constraint", "node.role==worker", "--env", "TASK={{.Task.ID}}", &shell, "sh", "-c", script];
-    let refusal = swarm.ask(0, &[&create[..], &["--replicas", "2"], &place].concat()).refused();
-    assert!(refusal.contains("set the mode to replicated, and replicas to 1"), "{refusal}");
-    swarm.ask(0, &[&create[..], &place].concat()).ok();
+    let task_args = ["--constraint", "node.role==worker", "--env", "TASK={{.Task.ID}}", &shell, "sh", "-c", script];
+    let error = swarm.cli(0, &[&create[..], &["--replicas", "2"], &task_args].concat()).expect_failure();
+    assert!(error.contains("set the mode to replicated and replicas to 1"), "{error}");
+    swarm.cli(0, &[&create[..], &task_args].concat()).ok();
     let written = || fs::read_to_string(common.join("log")).unwrap_or_default();
-    let node = swarm.ask(0, &["service", "ps", "db", "--format", "{{.Node}}"]).ok().to_owned();
+    let node = swarm.cli(0, &["service", "ps", "db", "--format", "{{.Node}}"]).ok().to_owned();
     let names = swarm.hosts.iter().map(|host| host.docker(&["info", "--format", "{{.Name}}"]).ok().to_owned());
-    let lost = names.into_iter().position(|name| name == node).expect("a host has the task's node name");
-    let first = written().lines().next().expect("the task has written").to_owned();
+    let lost = names.into_iter().position(|name| name == node).expect("no host has the task's node name");
+    let first = written().lines().next().expect("the task wrote nothing").to_owned();
 
-    // Its daemon hangs and its network is gone: only the keeper is left to end the task.
-    let pid = swarm.hosts[lost].pid().expect("the daemon runs").to_string();
-    let signal = |name: &str| run(Command::new("kill").args([name, &pid]), SOON).ok().to_owned();
+    // Freeze the daemon and partition the host, so that only the keeper can stop the task.
+    let pid = swarm.hosts[lost].pid().expect("the daemon is not running").to_string();
+    let signal = |name: &str| run(Command::new("kill").args([name, &pid]), TIMEOUT).ok().to_owned();
     signal("-STOP");
-    swarm.hosts[lost].cut();
-    let waits = || swarm.ask(0, &["service", "ps", "db", "--no-trunc", "--format", "{{.Error}}"]).out;
-    wait_for("it is said what the next task waits for", SOON, || {
-        let said = waits();
-        if said.contains("one may run at most: waits until task") { Ok(()) } else { Err(said) }
+    swarm.hosts[lost].partition();
+    let task_errors = || swarm.cli(0, &["service", "ps", "db", "--no-trunc", "--format", "{{.Error}}"]).out;
+    wait_for("the replacement task reports what it is waiting for", TIMEOUT, || {
+        let errors = task_errors();
+        if errors.contains("at-most-one service: waiting until task") { Ok(()) } else { Err(errors) }
     });
-    assert!(written().lines().all(|task| task == first), "another began while the lease may have lasted");
-    wait_for(
-        "another task writes",
-        SOON,
-        || {
-            if written().lines().last() == Some(&first) { Err(waits()) } else { Ok(()) }
-        },
-    );
+    assert!(written().lines().all(|task| task == first), "a replacement started before the lease had expired");
+    wait_for("another task writes", TIMEOUT, || {
+        if written().lines().last() == Some(&first) { Err(task_errors()) } else { Ok(()) }
+    });
 
-    // Back again, the host ends nothing and begins nothing.
+    // When the host returns, it must not stop or start any task.
     signal("-CONT");
     swarm.hosts[lost].heal();
     swarm.wait_ready(3);
     let log = written();
     let mut tasks: Vec<&str> = log.lines().collect();
     tasks.dedup();
-    assert_eq!(tasks.len(), 2, "tasks wrote in turns: {tasks:?}");
+    assert_eq!(tasks.len(), 2, "the tasks' writes are interleaved: {tasks:?}");
 }

@@ -1,26 +1,26 @@
-//! A backup that is made while the swarm runs, proved, and restored on another host.
+//! Takes a backup of a running swarm, verifies it and restores it on another host.
 
-#![expect(clippy::expect_used, reason = "a test fails where it breaks")]
+#![expect(clippy::expect_used, reason = "a test panics on failure")]
 
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use shoal_cluster_tests::{Swarm, wait_for};
 
-const SOON: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const SECRET: &str = "geheim-51c0ffee";
 const PASSPHRASE: &str = "correct horse battery staple";
-const FRESH: usize = 2;
+const RESTORE_HOST: usize = 2;
 
 fn file(swarm: &Swarm, name: &str, content: &str) -> String {
-    let path = swarm.folder().join(name);
-    std::fs::write(&path, content).expect("a file can be written");
+    let path = swarm.directory().join(name);
+    std::fs::write(&path, content).expect("failed to write the file");
     path.display().to_string()
 }
 
 #[test]
 fn a_swarm_is_restored_on_another_host() {
-    let mut swarm = Swarm::apart(3);
+    let mut swarm = Swarm::unjoined(3);
     let registry = swarm.start_registry();
     let shell = registry.push_shell("shell", "1");
     let shoal = |host: usize, arguments: &[&str]| swarm.hosts[host].shoal(arguments);
@@ -35,53 +35,55 @@ fn a_swarm_is_restored_on_another_host() {
     swarm.wait_running(0, "app", 2, &[]);
 
     let (right, wrong) = (file(&swarm, "right", PASSPHRASE), file(&swarm, "wrong", "another"));
-    let backup = swarm.folder().join("backup").display().to_string();
+    let backup = swarm.directory().join("backup").display().to_string();
     assert!(
-        shoal(2, &["swarm", "backup", "-o", &backup, "--passphrase-file", &right]).refused().contains("not a swarm")
+        shoal(2, &["swarm", "backup", "-o", &backup, "--passphrase-file", &right])
+            .expect_failure()
+            .contains("not a swarm")
     );
     shoal(0, &["swarm", "backup", "-o", &backup, "--passphrase-file", &right]).ok();
-    let mode = std::fs::metadata(&backup).expect("the backup is there").permissions().mode();
+    let mode = std::fs::metadata(&backup).expect("the backup should exist").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
-    let bytes = std::fs::read(&backup).expect("the backup can be read");
-    assert!(!bytes.windows(SECRET.len()).any(|window| window == SECRET.as_bytes()), "the secret is sealed");
+    let bytes = std::fs::read(&backup).expect("failed to read the backup");
+    assert!(!bytes.windows(SECRET.len()).any(|window| window == SECRET.as_bytes()), "the secret should be encrypted");
 
-    let prove = |path: &str, passphrase: &str| {
-        shoal(FRESH, &["swarm", "restore", "--dry-run", "--passphrase-file", passphrase, path])
+    let verify = |path: &str, passphrase: &str| {
+        shoal(RESTORE_HOST, &["swarm", "restore", "--dry-run", "--passphrase-file", passphrase, path])
     };
-    let proved = prove(&backup, &right);
+    let verified = verify(&backup, &right);
     for line in ["Nodes:    2", "Services: 1", "Secrets:  1"] {
-        assert!(proved.ok().contains(line), "{}", proved.out);
+        assert!(verified.ok().contains(line), "{}", verified.out);
     }
-    assert!(prove(&backup, &wrong).refused().contains("not the one that it was sealed with"));
-    let damaged = swarm.folder().join("damaged").display().to_string();
-    std::fs::write(&damaged, &bytes[..bytes.len() / 2]).expect("a file can be written");
-    assert!(prove(&damaged, &right).refused().contains("damaged"));
-    let info = shoal(FRESH, &["info", "--format", "{{.Swarm.LocalNodeState}}"]);
-    assert_eq!(info.ok(), "inactive", "a proof changes nothing");
+    assert!(verify(&backup, &wrong).expect_failure().contains("wrong passphrase"));
+    let damaged = swarm.directory().join("damaged").display().to_string();
+    std::fs::write(&damaged, &bytes[..bytes.len() / 2]).expect("failed to write the file");
+    assert!(verify(&damaged, &right).expect_failure().contains("damaged"));
+    let info = shoal(RESTORE_HOST, &["info", "--format", "{{.Swarm.LocalNodeState}}"]);
+    assert_eq!(info.ok(), "inactive", "a dry run should change nothing");
 
     swarm.hosts[0].kill();
     swarm.hosts[1].kill();
-    let own = swarm.hosts[FRESH].address();
+    let own = swarm.hosts[RESTORE_HOST].address();
     let restore = ["swarm", "restore", "--advertise-addr", &own, "--passphrase-file", &right, &backup];
-    swarm.hosts[FRESH].shoal(&restore).ok();
-    swarm.wait_running(FRESH, "app", 2, &[0, 1]);
-    let containers = swarm.ask(FRESH, &["ps", "-q"]);
+    swarm.hosts[RESTORE_HOST].shoal(&restore).ok();
+    swarm.wait_running(RESTORE_HOST, "app", 2, &[0, 1]);
+    let containers = swarm.cli(RESTORE_HOST, &["ps", "-q"]);
     for container in containers.ok().lines() {
-        assert_eq!(swarm.ask(FRESH, &["exec", container, "cat", "/run/secrets/key"]).ok(), SECRET);
+        assert_eq!(swarm.cli(RESTORE_HOST, &["exec", container, "cat", "/run/secrets/key"]).ok(), SECRET);
     }
-    assert!(swarm.hosts[FRESH].shoal(&restore).refused().contains("already part of a swarm"));
-    // A node of before is not drawn to the copy. It leaves what was, and joins what is.
-    swarm.hosts[1].up();
-    let search = wait_for("it searches its link", SOON, || {
+    assert!(swarm.hosts[RESTORE_HOST].shoal(&restore).expect_failure().contains("already part of a swarm"));
+    // A node of the original swarm must not discover the restored copy. It has to leave and join again.
+    swarm.hosts[1].start_daemon();
+    let search = wait_for("the node searches its LAN for managers", TIMEOUT, || {
         let log = std::fs::read_to_string(swarm.hosts[1].log()).unwrap_or_default();
-        log.lines().rfind(|line| line.contains("searched this host's links")).map(str::to_owned).ok_or(log)
+        log.lines().rfind(|line| line.contains("ran LAN discovery of managers")).map(str::to_owned).ok_or(log)
     });
     assert!(!search.contains(&own), "{search}");
-    swarm.ask(1, &["swarm", "leave", "--force"]).ok();
-    let token = swarm.ask(FRESH, &["swarm", "join-token", "-q", "worker"]).ok().to_owned();
-    swarm.ask(1, &["swarm", "join", "--token", &token, &format!("{own}:2377")]).ok();
-    wait_for("two nodes are ready", SOON, || {
-        let list = swarm.ask(FRESH, &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
+    swarm.cli(1, &["swarm", "leave", "--force"]).ok();
+    let token = swarm.cli(RESTORE_HOST, &["swarm", "join-token", "-q", "worker"]).ok().to_owned();
+    swarm.cli(1, &["swarm", "join", "--token", &token, &format!("{own}:2377")]).ok();
+    wait_for("two nodes are ready", TIMEOUT, || {
+        let list = swarm.cli(RESTORE_HOST, &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
         if list.out.matches(" Ready").count() == 2 { Ok(()) } else { Err(list.out) }
     });
 }

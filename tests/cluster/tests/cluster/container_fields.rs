@@ -1,4 +1,5 @@
-//! The fields of a container-create request take effect and show in inspect, or are refused by name.
+//! Each field of a container-create request either takes effect and appears in inspect, or is rejected with an error
+//! that names it.
 
 #![expect(clippy::expect_used, reason = "a test that cannot continue has failed")]
 
@@ -9,16 +10,16 @@ use serde_json::{Value, json};
 use shoal_cluster_tests::{Client, Host, Swarm, run};
 
 /// Two requests that together set the fields that Shoal applies. The daemon's unit tests keep them complete.
-const REQUESTS: &str = include_str!("../../../../node/src/docker/fields/containers.json");
+const REQUESTS: &str = include_str!("../../../../node/src/convert/fields/containers.json");
 
 #[test]
-fn container_fields_are_applied_or_refused() {
+fn container_fields_are_applied_or_rejected() {
     let swarm = Swarm::new(Client::Docker, 1, 0);
     let registry = swarm.start_registry();
     let (host, image) = (&swarm.hosts[0], &registry.push_shell("shell", "1"));
-    swarm.order("network create --ipv6 --subnet 10.94.0.0/24 --subnet fd94::/64 fields");
-    swarm.order(&format!("run --rm -v data:/data {image} mkdir /data/inner"));
-    let cgroups = swarm.order(&format!("run --rm --cgroupns host {image} cat /proc/self/cgroup"));
+    swarm.cli_ok("network create --ipv6 --subnet 10.94.0.0/24 --subnet fd94::/64 fields");
+    swarm.cli_ok(&format!("run --rm -v data:/data {image} mkdir /data/inner"));
+    let cgroups = swarm.cli_ok(&format!("run --rm --cgroupns host {image} cat /proc/self/cgroup"));
     let parent = cgroups
         .lines()
         .find_map(|line| line.split_once(":/")?.1.split_once('/'))
@@ -31,21 +32,21 @@ fn container_fields_are_applied_or_refused() {
     isolated_container_has_its_settings(host);
     create_and_recreate(host, "shared", &shared);
     let shared = |script| host.docker(&["exec", "shared", "sh", "-c", script]).ok().to_owned();
-    assert_eq!(shared("hostname"), swarm.order("info --format {{.Name}}"));
+    assert_eq!(shared("hostname"), swarm.cli_ok("info --format {{.Name}}"));
     assert_eq!(shared("ip -o -4 address | awk '{ print $2 }'"), "lo");
     assert!(shared("cat /proc/self/cgroup").contains(&format!("/{parent}/custom/")));
     let pid_namespace = std::fs::read_link("/proc/self/ns/pid").expect("the test has a PID namespace");
     assert_eq!(shared("readlink /proc/self/ns/pid"), pid_namespace.display().to_string());
     assert_eq!(shared("grep -c ' /sys/firmware ' /proc/mounts || true"), "0");
-    swarm.order("rm -f isolated shared");
+    swarm.cli_ok("rm -f isolated shared");
 
-    // The MAC address in inspect is generated, and an overlay network refuses a chosen one.
-    swarm.order("network create -d overlay --attachable overlay");
+    // The MAC address in inspect is generated, and an overlay network rejects a user-specified one.
+    swarm.cli_ok("network create -d overlay --attachable overlay");
     let on_overlay = json!({ "Image": image, "Cmd": ["sleep", "1000"], "HostConfig": { "NetworkMode": "overlay" } });
     create_and_recreate(host, "attached", &on_overlay);
 
     files_and_sockets_are_bound(&swarm, image);
-    unsupported_flags_are_refused(host, image);
+    unsupported_flags_are_rejected(host, image);
 }
 
 /// Creates a container, then replaces it with one created from its inspect output. Both must show `request`.
@@ -77,7 +78,7 @@ fn assert_contains(path: &str, actual: &Value, expected: &Value) {
         (Value::Object(_), Value::Object(members)) => {
             members.iter().for_each(|(key, member)| assert_contains(&format!("{path}.{key}"), &actual[key], member));
         }
-        // The daemon adds variables of its own.
+        // The daemon adds its own environment variables.
         (Value::Array(all), Value::Array(some)) if path == ".Env" => assert!(some.iter().all(|one| all.contains(one))),
         _ => assert_eq!(actual, expected, "{path}"),
     }
@@ -104,17 +105,17 @@ fn isolated_container_has_its_settings(host: &Host) {
 }
 
 fn files_and_sockets_are_bound(swarm: &Swarm, image: &str) {
-    let directory = swarm.folder().display();
-    std::fs::write(swarm.folder().join("note.txt"), "hello").expect("the file can be written");
-    std::os::unix::fs::symlink("note.txt", swarm.folder().join("link")).expect("the link can be created");
-    let _listener = UnixListener::bind(swarm.folder().join("socket")).expect("the socket can be bound");
+    let directory = swarm.directory().display();
+    std::fs::write(swarm.directory().join("note.txt"), "hello").expect("failed to write the file");
+    std::os::unix::fs::symlink("note.txt", swarm.directory().join("link")).expect("failed to create the symlink");
+    let _listener = UnixListener::bind(swarm.directory().join("socket")).expect("failed to bind the socket");
     let binds =
         ["note.txt", "link", "socket", "missing"].map(|name| format!("-v {directory}/{name}:/{name}")).join(" ");
-    let types = swarm.order(&format!("run --rm {binds} {image} stat -c %F /note.txt /link /socket /missing"));
+    let types = swarm.cli_ok(&format!("run --rm {binds} {image} stat -c %F /note.txt /link /socket /missing"));
     assert_eq!(types, "regular file\nregular file\nsocket\ndirectory");
 }
 
-fn unsupported_flags_are_refused(host: &Host, image: &str) {
+fn unsupported_flags_are_rejected(host: &Host, image: &str) {
     for (flag, expected) in [
         ("--gpus=all", "HostConfig.DeviceRequests"),
         ("--storage-opt=size=1g", "HostConfig.StorageOpt"),
@@ -123,12 +124,12 @@ fn unsupported_flags_are_refused(host: &Host, image: &str) {
         ("--hostname=a\nb", "Hostname"),
         ("--platform=linux/s390x", "does not match the specified platform"),
     ] {
-        let error = host.docker(&["create", "--pull=never", flag, image, "true"]).refused();
+        let error = host.docker(&["create", "--pull=never", flag, image, "true"]).expect_failure();
         assert!(error.contains(expected), "{flag}: {error}");
     }
-    let error = host.docker(&["create", "--uts=host", "--hostname=other", image, "true"]).refused();
+    let error = host.docker(&["create", "--uts=host", "--hostname=other", image, "true"]).expect_failure();
     assert!(error.contains("UTSMode"), "{error}");
-    let error = host.docker(&["network", "connect", "--link=a:b", "fields", "attached"]).refused();
+    let error = host.docker(&["network", "connect", "--link=a:b", "fields", "attached"]).expect_failure();
     assert!(error.contains("EndpointConfig.Links"), "{error}");
     let created = host.docker(&["create", "--platform=linux", "--network=host", "-p", "80:80", image, "true"]);
     assert!(created.code == 0 && created.err.contains("no effect in network mode host"), "{created:?}");

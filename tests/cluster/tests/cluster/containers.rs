@@ -1,22 +1,22 @@
-//! What a task's container has and how it ends, seen with either client: mounts, limits, users, exec, logs, exit codes.
+//! A task's container as seen through both CLIs: mounts, limits, users, exec, logs, health checks and exit codes.
 
-#![expect(clippy::expect_used, reason = "a test that can't go on has failed")]
+#![expect(clippy::expect_used, reason = "a test panics on failure")]
 
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, Finished, Swarm, run, wait_for};
+use shoal_cluster_tests::{Client, CommandOutput, Swarm, run, wait_for};
 
-const SOON: Duration = Duration::from_secs(30);
-const BOTH: [Client; 2] = [Client::Docker, Client::Shoal];
+const TIMEOUT: Duration = Duration::from_secs(30);
+const CLIENTS: [Client; 2] = [Client::Docker, Client::Shoal];
 
-/// One host, and an image with a shell.
-struct House {
+/// A single-node swarm and a busybox image.
+struct Fixture {
     swarm: Swarm,
     image: String,
     _registry: shoal_cluster_tests::Registry,
 }
 
-impl House {
+impl Fixture {
     fn new() -> Self {
         let swarm = Swarm::new(Client::Shoal, 1, 0);
         let registry = swarm.start_registry();
@@ -24,79 +24,80 @@ impl House {
         Self { swarm, image, _registry: registry }
     }
 
-    fn ask(&self, client: Client, arguments: &[&str]) -> Finished {
+    fn cli(&self, client: Client, arguments: &[&str]) -> CommandOutput {
         self.swarm.hosts[0].client(client, arguments)
     }
 
-    /// The service is `NAME-CLIENT`, so that what is left of another client's is not taken for it.
+    /// Creates the service `NAME-CLIENT`. The suffix avoids confusion with leftovers from the other client's run.
     fn create(&self, client: Client, name: &str, flags: &[&str], command: &[&str]) {
-        let create = ["service", "create", "-d", "--name", &service(name, client)];
-        self.ask(client, &[&create[..], flags, &[&self.image], command].concat()).ok();
+        let create = ["service", "create", "-d", "--name", &service_name(name, client)];
+        self.cli(client, &[&create[..], flags, &[&self.image], command].concat()).ok();
     }
 
     fn remove(&self, client: Client, names: &[&str]) {
-        let names: Vec<String> = names.iter().map(|name| service(name, client)).collect();
+        let names: Vec<String> = names.iter().map(|name| service_name(name, client)).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        self.ask(client, &[&["service", "rm"], &names[..]].concat()).ok();
+        self.cli(client, &[&["service", "rm"], &names[..]].concat()).ok();
     }
 
-    /// The running container of a service.
+    /// Waits for a service's running container and returns its ID.
     fn container(&self, client: Client, name: &str) -> String {
-        let service = service(name, client);
+        let service = service_name(name, client);
         let label = format!("label=com.docker.swarm.service.name={service}");
-        wait_for(&format!("{service} runs"), SOON, || {
-            let list = self.ask(client, &["ps", "-q", "--no-trunc", "--filter", &label]);
-            let tasks = || self.ask(client, &["service", "ps", "--no-trunc", &service]).out;
+        wait_for(&format!("{service} is running"), TIMEOUT, || {
+            let list = self.cli(client, &["ps", "-q", "--no-trunc", "--filter", &label]);
+            let tasks = || self.cli(client, &["service", "ps", "--no-trunc", &service]).out;
             list.out.lines().next().map(str::to_owned).ok_or_else(tasks)
         })
     }
 
-    /// How the first task of a service that restarts nothing ended.
-    fn ending(&self, client: Client, name: &str) -> String {
-        let service = service(name, client);
-        wait_for(&format!("{service} ends"), SOON, || {
+    /// Waits for the task of a non-restarting service to terminate, and returns `STATE|ERROR`.
+    fn wait_terminated(&self, client: Client, name: &str) -> String {
+        let service = service_name(name, client);
+        wait_for(&format!("{service} terminates"), TIMEOUT, || {
             let format = ["--no-trunc", "--format", "{{.CurrentState}}|{{.Error}}"];
-            let list = self.ask(client, &[&["service", "ps", &service], &format[..]].concat());
-            let ended = ["Complete", "Failed", "Rejected"].iter().any(|state| list.out.starts_with(state));
-            if ended { Ok(list.out.trim().to_owned()) } else { Err(format!("{}{}", list.out, list.err)) }
+            let list = self.cli(client, &[&["service", "ps", &service], &format[..]].concat());
+            let terminated = ["Complete", "Failed", "Rejected"].iter().any(|state| list.out.starts_with(state));
+            if terminated { Ok(list.out.trim().to_owned()) } else { Err(format!("{}{}", list.out, list.err)) }
         })
     }
 }
 
-fn service(name: &str, client: Client) -> String {
+fn service_name(name: &str, client: Client) -> String {
     format!("{name}-{client:?}").to_lowercase()
 }
 
 #[test]
-fn a_container_is_as_it_was_asked_for() {
-    let house = House::new();
-    for client in BOTH {
-        mounts_and_identity(&house, client);
-        limits(&house, client);
-        the_daemon_counts_it(&house, client);
-        exec(&house, client);
-        logs(&house, client);
-        health(&house, client);
-        endings(&house, client);
+fn task_container_matches_its_spec() {
+    let fixture = Fixture::new();
+    for client in CLIENTS {
+        mounts_and_identity(&fixture, client);
+        limits(&fixture, client);
+        image_usage_and_issuer_are_reported(&fixture, client);
+        exec(&fixture, client);
+        logs(&fixture, client);
+        health(&fixture, client);
+        exit_statuses(&fixture, client);
     }
 }
 
-/// The stock client shows what containers use and removes what nobody needs.
+/// `stats`, `top`, `history` and the prune commands work with the Docker CLI.
 #[test]
-fn use_of_a_host_is_shown_and_freed() {
-    let house = House::new();
-    let docker = |arguments: &[&str]| house.ask(Client::Docker, arguments);
-    house.create(Client::Docker, "busy", &[], &["sh", "-c", "while :; do :; done"]);
-    let container = house.container(Client::Docker, "busy");
-    let used = docker(&["stats", "--no-stream", "--format", "{{.CPUPerc}} {{.MemUsage}} {{.PIDs}}", &container]);
-    let share: f64 = used.ok().split('%').next().and_then(|share| share.parse().ok()).expect("a percentage");
-    assert!(share > 1.0 && used.out.contains("iB / "), "{}", used.out);
+fn resource_usage_is_reported_and_pruned() {
+    let fixture = Fixture::new();
+    let docker = |arguments: &[&str]| fixture.cli(Client::Docker, arguments);
+    fixture.create(Client::Docker, "busy", &[], &["sh", "-c", "while :; do :; done"]);
+    let container = fixture.container(Client::Docker, "busy");
+    let stats = docker(&["stats", "--no-stream", "--format", "{{.CPUPerc}} {{.MemUsage}} {{.PIDs}}", &container]);
+    let share: f64 =
+        stats.ok().split('%').next().and_then(|share| share.parse().ok()).expect("stats should print a percentage");
+    assert!(share > 1.0 && stats.out.contains("iB / "), "{}", stats.out);
     let top = docker(&["top", &container]);
     assert!(top.ok().starts_with("UID") && top.out.contains("while :"), "{}", top.out);
-    assert!(docker(&["top", &container, "--sort"]).refused().contains("-o with some of"));
-    house.remove(Client::Docker, &["busy"]);
+    assert!(docker(&["top", &container, "--sort"]).expect_failure().contains("-o with any of"));
+    fixture.remove(Client::Docker, &["busy"]);
 
-    let image = house.image.as_str();
+    let image = fixture.image.as_str();
     for (name, command) in [("written", "head -c 100000 /dev/zero > /file"), ("kept", "true")] {
         docker(&["run", "--name", name, "--label", name, "-v", "/data", image, "sh", "-c", command]).ok();
     }
@@ -106,211 +107,211 @@ fn use_of_a_host_is_shown_and_freed() {
     let pruned = docker(&["container", "prune", "-f", "--filter", "label!=kept"]);
     assert!(pruned.ok().contains("Total reclaimed space: 100kB"), "{}", pruned.out);
     assert_eq!(docker(&["ps", "-a", "--filter", "status=exited", "--format", "{{.Names}}"]).ok(), "kept");
-    // Only volumes without a name go, and none that a container still has.
+    // Pruning removes only anonymous volumes that no container uses.
     let freed = docker(&["system", "prune", "-af", "--volumes", "--filter", "label!=kept"]);
     assert_eq!(freed.code, 0, "{}{}", freed.out, freed.err);
     let volumes = docker(&["volume", "ls", "-q"]);
     assert!(volumes.ok().contains("named") && volumes.out.lines().count() == 2, "{}", volumes.out);
-    assert!(docker(&["images", "-q"]).ok() != "", "a container has it");
+    assert!(docker(&["images", "-q"]).ok() != "", "an image in use should not be pruned");
     docker(&["rm", "-v", "kept"]).ok();
-    wait_for("the image goes once nothing has it", SOON, || {
+    wait_for("the image is pruned once it is unused", TIMEOUT, || {
         let pruned = docker(&["image", "prune", "-af"]);
         let left = docker(&["images", "-q"]).out;
         if left.trim().is_empty() { Ok(()) } else { Err(format!("{}{}", pruned.out, pruned.err)) }
     });
 }
 
-fn mounts_and_identity(house: &House, client: Client) {
-    let shared = house.swarm.folder().join("shared");
-    std::fs::create_dir_all(&shared).expect("a folder can be made");
-    std::fs::write(shared.join("greeting"), "hello\n").expect("a file can be written");
+fn mounts_and_identity(fixture: &Fixture, client: Client) {
+    let shared = fixture.swarm.directory().join("shared");
+    std::fs::create_dir_all(&shared).expect("failed to create the directory");
+    std::fs::write(shared.join("greeting"), "hello\n").expect("failed to write the file");
     let bind = format!("type=bind,source={},target=/shared,readonly", shared.display());
     let flags = ["--mount", &bind, "--mount", "type=volume,source=data,target=/data"];
     let more = ["--mount", "type=tmpfs,target=/scratch,tmpfs-size=1m", "--hostname", "box-1"];
     let rest = ["--env", "A=b c", "--workdir", "/tmp", "--user", "1000:1000", "--ulimit", "nofile=77:99"];
     let process = ["--cap-drop", "ALL", "--read-only", "--container-label", "tier=test", "--host", "db:10.9.9.9"];
-    house.create(client, "mounts", &[&flags[..], &more, &rest, &process].concat(), &["sleep", "1000"]);
-    let container = house.container(client, "mounts");
-    let within = |script: &str| house.ask(client, &["exec", &container, "sh", "-c", script]);
-    assert_eq!(within("cat /shared/greeting").ok(), "hello");
-    assert!(within("echo x > /shared/greeting").refused().contains("Read-only"), "{client:?}");
+    fixture.create(client, "mounts", &[&flags[..], &more, &rest, &process].concat(), &["sleep", "1000"]);
+    let container = fixture.container(client, "mounts");
+    let exec_script = |script: &str| fixture.cli(client, &["exec", &container, "sh", "-c", script]);
+    assert_eq!(exec_script("cat /shared/greeting").ok(), "hello");
+    assert!(exec_script("echo x > /shared/greeting").expect_failure().contains("Read-only"), "{client:?}");
     assert_eq!(
-        within("echo \"$A $(hostname) $(pwd) $(id -u):$(id -g) $(ulimit -n)\"").ok(),
+        exec_script("echo \"$A $(hostname) $(pwd) $(id -u):$(id -g) $(ulimit -n)\"").ok(),
         "b c box-1 /tmp 1000:1000 77"
     );
-    assert!(within("touch /here").refused().contains("Read-only"), "{client:?}");
-    assert!(within("df -k /scratch | tail -1").ok().contains("1024"), "{client:?}");
-    assert!(within("grep CapEff /proc/self/status").ok().ends_with("0000000000000000"), "{client:?}");
-    assert!(within("ls /data").code == 0, "{client:?}");
+    assert!(exec_script("touch /here").expect_failure().contains("Read-only"), "{client:?}");
+    assert!(exec_script("df -k /scratch | tail -1").ok().contains("1024"), "{client:?}");
+    assert!(exec_script("grep CapEff /proc/self/status").ok().ends_with("0000000000000000"), "{client:?}");
+    assert!(exec_script("ls /data").code == 0, "{client:?}");
     let format =
         "{{index .Config.Labels \"tier\"}} {{len .Mounts}} {{len .HostConfig.Ulimits}} {{.HostConfig.ExtraHosts}}";
-    assert_eq!(house.ask(client, &["inspect", "--format", format, &container]).ok(), "test 3 1 [db:10.9.9.9]");
-    house.remove(client, &["mounts"]);
+    assert_eq!(fixture.cli(client, &["inspect", "--format", format, &container]).ok(), "test 3 1 [db:10.9.9.9]");
+    fixture.remove(client, &["mounts"]);
 }
 
-/// While a container runs, its image is in use; and the node shows who signs certificates.
-fn the_daemon_counts_it(house: &House, client: Client) {
-    house.create(client, "counted", &[], &["sleep", "100000"]);
-    house.container(client, "counted");
-    let used = house.swarm.hosts[0].docker(&["system", "df", "--format", "{{.Type}} {{.Active}}"]);
-    assert!(used.ok().contains("Images 1"), "{}", used.out);
-    let issuer = house.ask(client, &["node", "inspect", "--format", "{{json .Description.TLSInfo}}", "self"]);
+/// `system df` counts a running container's image as active, and `node inspect` shows the certificate issuer.
+fn image_usage_and_issuer_are_reported(fixture: &Fixture, client: Client) {
+    fixture.create(client, "counted", &[], &["sleep", "100000"]);
+    fixture.container(client, "counted");
+    let disk_usage = fixture.swarm.hosts[0].docker(&["system", "df", "--format", "{{.Type}} {{.Active}}"]);
+    assert!(disk_usage.ok().contains("Images 1"), "{}", disk_usage.out);
+    let issuer = fixture.cli(client, &["node", "inspect", "--format", "{{json .Description.TLSInfo}}", "self"]);
     for field in ["CertIssuerSubject", "CertIssuerPublicKey"] {
-        assert!(issuer.ok().contains(&format!("\"{field}\":\"M")), "{client:?} {field} in DER: {}", issuer.out);
+        assert!(issuer.ok().contains(&format!("\"{field}\":\"M")), "{client:?} {field} should be DER: {}", issuer.out);
     }
-    house.remove(client, &["counted"]);
+    fixture.remove(client, &["counted"]);
 }
 
-fn limits(house: &House, client: Client) {
+fn limits(fixture: &Fixture, client: Client) {
     let flags = ["--limit-memory", "32M", "--limit-cpu", "0.5", "--limit-pids", "20"];
-    house.create(client, "limits", &flags, &["sleep", "1000"]);
-    let container = house.container(client, "limits");
+    fixture.create(client, "limits", &flags, &["sleep", "1000"]);
+    let container = fixture.container(client, "limits");
     let format = "{{.HostConfig.Memory}} {{.HostConfig.NanoCpus}} {{.HostConfig.PidsLimit}}";
-    let told = house.ask(client, &["inspect", "--format", format, &container]);
-    assert_eq!(told.ok(), "33554432 500000000 20");
+    let inspected = fixture.cli(client, &["inspect", "--format", format, &container]);
+    assert_eq!(inspected.ok(), "33554432 500000000 20");
     let script = "cat /sys/fs/cgroup/memory/memory.limit_in_bytes 2>/dev/null || cat /sys/fs/cgroup/memory.max";
-    assert_eq!(house.ask(client, &["exec", &container, "sh", "-c", script]).ok(), "33554432");
+    assert_eq!(fixture.cli(client, &["exec", &container, "sh", "-c", script]).ok(), "33554432");
     let forks = "for i in $(seq 40); do sleep 5 & done; wait";
-    let refused = house.ask(client, &["exec", &container, "sh", "-c", forks]).refused();
-    assert!(refused.contains("fork"), "{refused}");
-    house.remove(client, &["limits"]);
+    let error = fixture.cli(client, &["exec", &container, "sh", "-c", forks]).expect_failure();
+    assert!(error.contains("fork"), "{error}");
+    fixture.remove(client, &["limits"]);
 }
 
-fn exec(house: &House, client: Client) {
-    house.create(client, "exec", &[], &["sleep", "1000"]);
-    let container = house.container(client, "exec");
-    let code = house.ask(client, &["exec", &container, "sh", "-c", "echo out; echo err >&2; exit 7"]);
-    assert_eq!((code.code, code.out.trim(), code.err.trim()), (7, "out", "err"), "{client:?}");
+fn exec(fixture: &Fixture, client: Client) {
+    fixture.create(client, "exec", &[], &["sleep", "1000"]);
+    let container = fixture.container(client, "exec");
+    let output = fixture.cli(client, &["exec", &container, "sh", "-c", "echo out; echo err >&2; exit 7"]);
+    assert_eq!((output.code, output.out.trim(), output.err.trim()), (7, "out", "err"), "{client:?}");
     let user = ["exec", "-u", "guest", "-w", "/tmp", "-e", "B=c", &container, "sh", "-c", "echo $(id -un) $(pwd) $B"];
-    assert_eq!(house.ask(client, &user).ok(), "guest /tmp c");
-    let missing = house.ask(client, &["exec", &container, "nothing"]);
-    assert!(missing.code == 127 && missing.refused().contains("nothing"), "{client:?} {missing:?}");
-    // Standard input goes in and its end is seen; a terminal is one, of the size of the client's.
-    let program = house.swarm.hosts[0].client_command(client).get_program().to_string_lossy().into_owned();
-    let socket = format!("unix://{}", house.swarm.hosts[0].socket().display());
+    assert_eq!(fixture.cli(client, &user).ok(), "guest /tmp c");
+    let missing = fixture.cli(client, &["exec", &container, "nothing"]);
+    assert!(missing.code == 127 && missing.expect_failure().contains("nothing"), "{client:?} {missing:?}");
+    // Stdin and its EOF reach the process, and `-t` allocates a terminal of the client's size.
+    let program = fixture.swarm.hosts[0].client_command(client).get_program().to_string_lossy().into_owned();
+    let socket = format!("unix://{}", fixture.swarm.hosts[0].socket().display());
     let piped = format!("printf 'one\\ntwo\\n' | {program} -H {socket} exec -i {container} wc -l");
-    assert_eq!(run(std::process::Command::new("sh").args(["-c", &piped]), SOON).ok(), "2");
+    assert_eq!(run(std::process::Command::new("sh").args(["-c", &piped]), TIMEOUT).ok(), "2");
     let typed = format!("stty rows 33 cols 101; {program} -H {socket} exec -it {container} sh -c 'tty; stty size'");
-    let seen = run(std::process::Command::new("script").args(["-qec", &typed, "/dev/null"]), SOON);
+    let seen = run(std::process::Command::new("script").args(["-qec", &typed, "/dev/null"]), TIMEOUT);
     assert!(seen.ok().contains("/dev/pts/") && seen.out.contains("33 101"), "{client:?} {}", seen.out);
-    house.remove(client, &["exec"]);
+    fixture.remove(client, &["exec"]);
 }
 
-fn logs(house: &House, client: Client) {
+fn logs(fixture: &Fixture, client: Client) {
     let script = "for i in 1 2 3; do echo line $i; done; echo problem >&2; sleep 1000";
-    house.create(client, "logs", &["--stop-grace-period", "1s"], &["sh", "-c", script]);
-    let container = house.container(client, "logs");
-    let all = wait_for("all is logged", SOON, || {
-        let all = house.ask(client, &["logs", &container]);
+    fixture.create(client, "logs", &["--stop-grace-period", "1s"], &["sh", "-c", script]);
+    let container = fixture.container(client, "logs");
+    let all = wait_for("all lines are logged", TIMEOUT, || {
+        let all = fixture.cli(client, &["logs", &container]);
         if all.err.contains("problem") { Ok(all) } else { Err(all.out) }
     });
     assert_eq!((all.out.as_str(), all.err.as_str()), ("line 1\nline 2\nline 3\n", "problem\n"), "{client:?}");
-    let last = house.ask(client, &["logs", "--tail", "2", &container]);
+    let last = fixture.cli(client, &["logs", "--tail", "2", &container]);
     assert_eq!(format!("{}{}", last.out, last.err), "line 3\nproblem\n", "{client:?}");
-    let stamped = house.ask(client, &["logs", "-t", "--tail", "1", &container]);
+    let stamped = fixture.cli(client, &["logs", "-t", "--tail", "1", &container]);
     assert!(stamped.err.starts_with("20") && stamped.err.ends_with("Z problem\n"), "{client:?} {}", stamped.err);
-    assert_eq!(house.ask(client, &["logs", "--since", "2999-01-01T00:00:00Z", &container]).ok(), "");
-    // Following ends with the container.
-    let follow = house.swarm.hosts[0]
+    assert_eq!(fixture.cli(client, &["logs", "--since", "2999-01-01T00:00:00Z", &container]).ok(), "");
+    // `logs -f` exits when the container does.
+    let follow = fixture.swarm.hosts[0]
         .client_command(client)
         .args(["logs", "-f", &container])
         .stdout(std::process::Stdio::null())
         .stderr(std::process::Stdio::null())
         .spawn();
-    let mut follow = follow.expect("the client starts");
-    house.remove(client, &["logs"]);
-    wait_for("following ends", SOON, || match follow.try_wait() {
+    let mut follow = follow.expect("failed to start the client");
+    fixture.remove(client, &["logs"]);
+    wait_for("logs -f exits", TIMEOUT, || match follow.try_wait() {
         Ok(Some(status)) => Ok(status),
         other => Err(format!("{other:?}")),
     });
 }
 
-fn health(house: &House, client: Client) {
+fn health(fixture: &Fixture, client: Client) {
     let check = ["--health-cmd", "test -e /tmp", "--health-interval", "200ms", "--stop-grace-period", "1s"];
-    house.create(client, "well", &check, &["sleep", "1000"]);
-    let container = house.container(client, "well");
-    wait_for("its health is shown", SOON, || {
+    fixture.create(client, "well", &check, &["sleep", "1000"]);
+    let container = fixture.container(client, "well");
+    wait_for("the container is listed as healthy", TIMEOUT, || {
         let list =
-            house.ask(client, &["ps", "--no-trunc", "--filter", "health=healthy", "--format", "{{.ID}} {{.Status}}"]);
+            fixture.cli(client, &["ps", "--no-trunc", "--filter", "health=healthy", "--format", "{{.ID}} {{.Status}}"]);
         if list.out.contains(&container) && list.out.contains("(healthy)") { Ok(()) } else { Err(list.out) }
     });
-    let state = house.ask(client, &["inspect", "--format", "{{.State.Health.Status}}", &container]);
+    let state = fixture.cli(client, &["inspect", "--format", "{{.State.Health.Status}}", &container]);
     assert_eq!(state.ok(), "healthy");
-    let others = house.ask(client, &["ps", "-aq", "--no-trunc", "--filter", "health=unhealthy"]);
+    let others = fixture.cli(client, &["ps", "-aq", "--no-trunc", "--filter", "health=unhealthy"]);
     assert!(!others.ok().contains(&container), "{client:?} {}", others.out);
-    let unknown = house.ask(client, &["ps", "--filter", "status=bogus"]).refused();
+    let unknown = fixture.cli(client, &["ps", "--filter", "status=bogus"]).expect_failure();
     assert!(unknown.contains("status=bogus") && unknown.contains("running"), "{client:?} {unknown}");
-    house.remove(client, &["well"]);
+    fixture.remove(client, &["well"]);
 }
 
-fn endings(house: &House, client: Client) {
+fn exit_statuses(fixture: &Fixture, client: Client) {
     let once = ["--restart-condition", "none"];
-    house.create(client, "fine", &once, &["true"]);
-    assert!(house.ending(client, "fine").starts_with("Complete"), "{client:?}");
-    house.create(client, "seven", &once, &["sh", "-c", "exit 7"]);
-    let seven = house.ending(client, "seven");
+    fixture.create(client, "fine", &once, &["true"]);
+    assert!(fixture.wait_terminated(client, "fine").starts_with("Complete"), "{client:?}");
+    fixture.create(client, "seven", &once, &["sh", "-c", "exit 7"]);
+    let seven = fixture.wait_terminated(client, "seven");
     assert!(seven.starts_with("Failed") && seven.contains("task: non-zero exit (7)"), "{client:?} {seven}");
-    let ended = house.ask(client, &["ps", "-q", "--filter", "exited=7"]);
-    assert!(!ended.ok().is_empty(), "{client:?}");
-    // From outside: within its namespace the first process can't be killed.
-    house.create(client, "killed", &once, &["sleep", "1000"]);
-    let container = house.container(client, "killed");
-    let pid = house.ask(client, &["inspect", "--format", "{{.State.Pid}}", &container]);
-    let pid = nix::unistd::Pid::from_raw(pid.ok().parse().expect("a process id"));
-    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).expect("it can be killed");
-    let killed = house.ending(client, "killed");
+    let exited = fixture.cli(client, &["ps", "-q", "--filter", "exited=7"]);
+    assert!(!exited.ok().is_empty(), "{client:?}");
+    // Send the signal from the host, because PID 1 cannot be killed from inside its namespace.
+    fixture.create(client, "killed", &once, &["sleep", "1000"]);
+    let container = fixture.container(client, "killed");
+    let pid = fixture.cli(client, &["inspect", "--format", "{{.State.Pid}}", &container]);
+    let pid = nix::unistd::Pid::from_raw(pid.ok().parse().expect("inspect should print a PID"));
+    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).expect("failed to kill the container");
+    let killed = fixture.wait_terminated(client, "killed");
     assert!(killed.contains("task: non-zero exit (137)"), "{client:?} {killed}");
     let greedy = ["sh", "-c", "x=xxxxxxxxxxxxxxxx; while true; do x=$x$x; done"];
-    house.create(client, "greedy", &[&once[..], &["--limit-memory", "16M"]].concat(), &greedy);
-    let greedy = house.ending(client, "greedy");
+    fixture.create(client, "greedy", &[&once[..], &["--limit-memory", "16M"]].concat(), &greedy);
+    let greedy = fixture.wait_terminated(client, "greedy");
     assert!(greedy.contains("137") && greedy.to_lowercase().contains("memory"), "{client:?} {greedy}");
-    house.create(client, "absent", &once, &["/no/such/program"]);
-    let absent = house.ending(client, "absent");
+    fixture.create(client, "absent", &once, &["/no/such/program"]);
+    let absent = fixture.wait_terminated(client, "absent");
     assert!(absent.contains("/no/such/program"), "{client:?} {absent}");
-    // The stop signal asked for comes first, and what ignores it is killed after its grace period.
-    let deaf = ["--stop-signal", "SIGUSR1", "--stop-grace-period", "300ms"];
-    house.create(client, "deaf", &deaf, &["sh", "-c", "trap '' USR1; while true; do sleep 1; done"]);
-    let container = house.container(client, "deaf");
-    house.remove(client, &["fine", "seven", "killed", "greedy", "absent", "deaf"]);
-    wait_for("what is deaf is killed", SOON, || {
-        let list = house.ask(client, &["ps", "-aq", "--no-trunc"]);
+    // The configured stop signal is sent first. A container that ignores it is killed after the grace period.
+    let stop_flags = ["--stop-signal", "SIGUSR1", "--stop-grace-period", "300ms"];
+    fixture.create(client, "deaf", &stop_flags, &["sh", "-c", "trap '' USR1; while true; do sleep 1; done"]);
+    let container = fixture.container(client, "deaf");
+    fixture.remove(client, &["fine", "seven", "killed", "greedy", "absent", "deaf"]);
+    wait_for("the container that ignores its stop signal is killed", TIMEOUT, || {
+        let list = fixture.cli(client, &["ps", "-aq", "--no-trunc"]);
         if list.ok().contains(&container) { Err(list.out) } else { Ok(()) }
     });
 }
 
 #[test]
-fn a_proxy_is_on_sixty_networks_and_finds_its_host() {
-    let (house, client) = (House::new(), Client::Docker);
+fn task_on_sixty_networks_reaches_its_host_and_a_neighbour() {
+    let (fixture, client) = (Fixture::new(), Client::Docker);
     let networks: Vec<String> = (0..60).map(|number| format!("net{number}")).collect();
     let mut flags = vec!["--host", "home:host-gateway", "--publish", "8080:80", "--stop-grace-period", "1h"];
     for network in &networks {
-        house.swarm.order(&format!("network create -d overlay {network}"));
+        fixture.swarm.cli_ok(&format!("network create -d overlay {network}"));
         flags.extend(["--network", network]);
     }
-    house.create(client, "proxy", &flags, &["httpd", "-f"]);
-    house.create(
+    fixture.create(client, "proxy", &flags, &["httpd", "-f"]);
+    fixture.create(
         client,
         "last",
         &["--network", "net59", "--host", "home:host-gateway"],
         &["httpd", "-f", "-h", "/etc"],
     );
-    let asks = "ping -c 1 -W 1 home && timeout 2 wget -qO- http://last-docker/hostname";
-    for container in ["proxy", "last"].map(|name| house.container(client, name)) {
-        wait_for("host and neighbour answer", SOON, || {
-            let asked = house.ask(client, &["exec", &container, "sh", "-c", asks]);
-            if asked.code == 0 { Ok(()) } else { Err(asked.out + &asked.err) }
+    let script = "ping -c 1 -W 1 home && timeout 2 wget -qO- http://last-docker/hostname";
+    for container in ["proxy", "last"].map(|name| fixture.container(client, name)) {
+        wait_for("the host and the neighbour respond", TIMEOUT, || {
+            let output = fixture.cli(client, &["exec", &container, "sh", "-c", script]);
+            if output.code == 0 { Ok(()) } else { Err(output.out + &output.err) }
         });
     }
-    // It does not wait for the hour.
-    house.swarm.order("swarm leave --force");
+    // Leaving must not wait for the one-hour grace period.
+    fixture.swarm.cli_ok("swarm leave --force");
 }
 
 #[test]
-fn programs_run_from_a_tmpfs_that_allows_it() {
-    let house = House::new();
+fn tmpfs_allows_execution_only_with_the_exec_option() {
+    let fixture = Fixture::new();
     for (tmpfs, runs) in [("/t:exec", true), ("/t", false)] {
-        let line = ["run", "--rm", "--tmpfs", tmpfs, &house.image, "sh", "-c", "cp /bin/sh /t/true && /t/true"];
-        let ran = house.ask(Client::Docker, &line);
+        let line = ["run", "--rm", "--tmpfs", tmpfs, &fixture.image, "sh", "-c", "cp /bin/sh /t/true && /t/true"];
+        let ran = fixture.cli(Client::Docker, &line);
         assert_eq!(ran.code == 0, runs, "{}", ran.err);
     }
 }

@@ -1,58 +1,59 @@
-//! Daemon settings that protect the host take effect or stop the daemon, and a second daemon harms nothing.
+//! Daemon security settings either take effect or prevent startup, and starting a second daemon does no harm.
 
-#![expect(clippy::expect_used, reason = "a test fails where it breaks")]
+#![expect(clippy::expect_used, reason = "a test panics on failure")]
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, Finished, Host, Swarm, binary, run};
+use shoal_cluster_tests::{Client, CommandOutput, Host, Swarm, binary, run};
 
 /// Runs a daemon that is expected to exit. It keeps everything in `directory` unless `flags` say otherwise.
-fn other_daemon(host: &Host, directory: &Path, config: &str, flags: &[&str]) -> Finished {
+fn other_daemon(host: &Host, directory: &Path, config: &str, flags: &[&str]) -> CommandOutput {
     let directory = directory.join("other");
-    fs::create_dir_all(&directory).expect("a directory can be created");
+    fs::create_dir_all(&directory).expect("failed to create the directory");
     let socket = format!(r#""hosts": ["unix://{}/api.sock"]"#, directory.display());
     let config = format!(r#"{{"data-root": "data", "exec-root": "exec", "pidfile": "pid", {config} {socket}}}"#);
-    fs::write(directory.join("daemon.json"), config).expect("a file can be written");
+    fs::write(directory.join("daemon.json"), config).expect("failed to write the configuration");
     let mut command = host.command(&binary("shoald").to_string_lossy());
     run(command.current_dir(directory).arg("--config-file=daemon.json").args(flags), Duration::from_secs(30))
 }
 
 #[test]
-fn a_second_daemon_exits_before_it_touches_anything() {
-    let mut swarm = Swarm::apart(1);
+fn second_daemon_exits_without_side_effects() {
+    let mut swarm = Swarm::unjoined(1);
     let registry = swarm.start_registry();
-    swarm.order(&format!("run -d --name kept {} sleep 1d", registry.push_shell("shell", "1")));
-    let state = |swarm: &Swarm| swarm.order("inspect kept --format {{.State.Status}},{{.State.Pid}}");
+    swarm.cli_ok(&format!("run -d --name kept {} sleep 1d", registry.push_shell("shell", "1")));
+    let state = |swarm: &Swarm| swarm.cli_ok("inspect kept --format {{.State.Status}},{{.State.Pid}}");
     let before = state(&swarm);
-    let refusal = |swarm: &Swarm, flag: &str| other_daemon(&swarm.hosts[0], swarm.folder(), "", &[flag]).refused();
+    let startup_error =
+        |swarm: &Swarm, flag: &str| other_daemon(&swarm.hosts[0], swarm.directory(), "", &[flag]).expect_failure();
     let exec_root = format!("--exec-root={}", swarm.hosts[0].exec_root().display());
     for (flag, reason) in [
-        (&format!("--data-root={}", swarm.hosts[0].data_root().display()), "another shoald uses the data-root"),
-        (&exec_root, "another shoald uses the exec-root"),
-        (&format!("--host=unix://{}", swarm.hosts[0].socket().display()), "another daemon answers"),
+        (&format!("--data-root={}", swarm.hosts[0].data_root().display()), "another shoald is using the data-root"),
+        (&exec_root, "another shoald is using the exec-root"),
+        (&format!("--host=unix://{}", swarm.hosts[0].socket().display()), "another daemon is listening"),
     ] {
-        let refusal = refusal(&swarm, flag);
-        assert!(refusal.contains(reason), "{refusal}");
+        let startup_error = startup_error(&swarm, flag);
+        assert!(startup_error.contains(reason), "{startup_error}");
     }
-    assert!(!swarm.folder().join("other/exec/keeper").exists(), "the second daemon started a keeper");
+    assert!(!swarm.directory().join("other/exec/keeper").exists(), "the second daemon started a keeper");
 
     // The containers also outlive a stopped daemon, and still belong to its data root.
     swarm.hosts[0].stop();
-    let refusal = refusal(&swarm, &exec_root);
-    assert!(refusal.contains(&format!("containers of the data-root {}", swarm.hosts[0].data_root().display())));
-    swarm.hosts[0].up();
+    let startup_error = startup_error(&swarm, &exec_root);
+    assert!(startup_error.contains(&format!("containers of the data-root {}", swarm.hosts[0].data_root().display())));
+    swarm.hosts[0].start_daemon();
     assert_eq!(state(&swarm), before);
 }
 
 #[test]
-fn protection_is_applied_or_the_daemon_does_not_start() {
+fn security_settings_apply_or_prevent_startup() {
     let mut swarm = Swarm::new(Client::Docker, 1, 0);
     let registry = swarm.start_registry();
     let image = registry.push_shell("shell", "1");
-    let other = |config: &str, flags: &[&str]| other_daemon(&swarm.hosts[0], swarm.folder(), config, flags);
+    let other = |config: &str, flags: &[&str]| other_daemon(&swarm.hosts[0], swarm.directory(), config, flags);
     assert_eq!(other("", &["--validate"]).code, 0);
     for (config, name) in [
         (r#""userns-remap": "default","#, "--userns-remap"),
@@ -60,33 +61,33 @@ fn protection_is_applied_or_the_daemon_does_not_start() {
         (r#""tlsverify": true, "tlscert": "missing.pem","#, "--tlscert missing.pem"),
     ] {
         for flags in [&["--validate"][..], &[]] {
-            let refusal = other(config, flags).refused();
-            assert!(refusal.contains(name), "{refusal}");
+            let error = other(config, flags).expect_failure();
+            assert!(error.contains(name), "{error}");
         }
     }
-    assert!(!swarm.folder().join("other/data").exists(), "a daemon that was not to start created its data root");
+    assert!(!swarm.directory().join("other/data").exists(), "a daemon that failed to start created its data root");
 
-    let profile = swarm.folder().join("seccomp.json");
+    let profile = swarm.directory().join("seccomp.json");
     let rule = r#"{"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO"}"#;
     let text = format!(r#"{{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{rule}]}}"#);
-    fs::write(&profile, text).expect("a file can be written");
+    fs::write(&profile, text).expect("failed to write the profile");
     let flags = ["--group=4242", "--no-new-privileges", "--default-ulimit=nofile=321:654"].map(str::to_owned);
     swarm.hosts[0].restart_with_all(flags.into_iter().chain([format!("--seccomp-profile={}", profile.display())]));
-    assert_eq!(fs::metadata(swarm.hosts[0].socket()).expect("the socket exists").gid(), 4242);
+    assert_eq!(fs::metadata(swarm.hosts[0].socket()).expect("the socket should exist").gid(), 4242);
     let script = "ulimit -n; ulimit -Hn; grep NoNewPrivs /proc/self/status; mkdir /new 2>/dev/null || echo denied";
     let confined = "321\n654\nNoNewPrivs:\t1\ndenied";
-    assert_eq!(swarm.ask(0, &["run", "--rm", &image, "sh", "-c", script]).ok(), confined);
-    swarm.order(&format!("service create -d --name app {image} sleep 1d"));
-    assert_eq!(swarm.within("app", 0, script).ok(), confined);
-    assert!(swarm.order("info --format {{.SecurityOptions}}").contains("name=no-new-privileges"));
+    assert_eq!(swarm.cli(0, &["run", "--rm", &image, "sh", "-c", script]).ok(), confined);
+    swarm.cli_ok(&format!("service create -d --name app {image} sleep 1d"));
+    assert_eq!(swarm.exec_in_task("app", 0, script).ok(), confined);
+    assert!(swarm.cli_ok("info --format {{.SecurityOptions}}").contains("name=no-new-privileges"));
 }
 
 #[test]
-fn the_client_finds_a_shoald_that_listens_on_dockers_socket() {
-    let swarm = Swarm::apart(1);
+fn cli_finds_shoald_on_the_docker_socket() {
+    let swarm = Swarm::unjoined(1);
     let script = r#"mount -t tmpfs none /var/run && ln -s "$1" /var/run/docker.sock && "$0" info --format {{.Name}}"#;
     let mut command = std::process::Command::new("unshare");
     command.args(["--mount", "sh", "-c", script]).arg(binary("shoal")).arg(swarm.hosts[0].socket());
-    command.env_clear().env("PATH", "/usr/bin:/bin").env("DOCKER_CONFIG", swarm.folder().join("client"));
+    command.env_clear().env("PATH", "/usr/bin:/bin").env("DOCKER_CONFIG", swarm.directory().join("client"));
     assert_eq!(run(&mut command, Duration::from_secs(30)).ok(), "host1");
 }

@@ -1,4 +1,5 @@
-//! Today's daemon starts on a released version's data root and restores its backup. See `tests/formats/README.md`.
+//! The current daemon starts on a released version's data root and restores that version's backup. See
+//! `tests/formats/README.md`.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot read its fixture has failed")]
 
@@ -7,7 +8,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use shoal_cluster_tests::{Host, Lan, must, wait_until_is};
+use shoal_cluster_tests::{Host, Lan, run_ok, wait_until_eq};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../formats/v1");
 /// The directory that held the recorded manager's data root and exec root.
@@ -17,7 +18,7 @@ const RECORDED_DIRECTORY: &str = "/run/shoal/1";
 fn unpack_data_root(directory: &Path) {
     fs::create_dir(directory).unwrap();
     let destination = directory.to_str().unwrap();
-    must("tar", &["-xzf", &format!("{FIXTURES}/manager.tar.gz"), "-C", destination, "data"]);
+    run_ok("tar", &["-xzf", &format!("{FIXTURES}/manager.tar.gz"), "-C", destination, "data"]);
     // Container records hold absolute paths.
     for container in fs::read_dir(directory.join("data/container")).unwrap() {
         let path = container.unwrap().path().join("record.json");
@@ -28,7 +29,7 @@ fn unpack_data_root(directory: &Path) {
 /// Waits until the command prints exactly these lines, in any order.
 #[track_caller]
 fn assert_prints(host: &Host, command: &str, expected: &[&str]) {
-    wait_until_is(command, Duration::from_secs(60), &expected, || {
+    wait_until_eq(command, Duration::from_secs(60), &expected, || {
         let output = host.docker(&command.split(' ').collect::<Vec<_>>()).out;
         let mut lines: Vec<String> = output.lines().map(str::to_owned).collect();
         lines.sort();

@@ -1,13 +1,13 @@
-//! Services that follow the tag of their image.
+//! Services that update automatically when their image tag changes.
 
 use std::time::Duration;
 
 use shoal_cluster_tests::{Client, Swarm, wait_for};
 
-const SOON: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
-fn a_new_image_is_rolled_out_and_a_bad_one_only_once() {
+fn new_image_is_rolled_out_and_a_bad_one_is_not_retried() {
     let swarm = Swarm::new(Client::Docker, 2, 0);
     let registry = swarm.start_registry();
     let image = registry.push_idle("follows", "stable");
@@ -15,16 +15,16 @@ fn a_new_image_is_rolled_out_and_a_bad_one_only_once() {
         ["service", "create", "-d", "--name", "follows", "--replicas", "2", "--label", "shoal.watch-image=10s"];
     let update =
         ["--update-monitor", "2s", "--update-failure-action", "rollback", "--restart-condition", "none", &image];
-    swarm.ask(0, &[&create[..], &update].concat()).ok();
-    let present = || {
+    swarm.cli(0, &[&create[..], &update].concat()).ok();
+    let running_images = || {
         let list = ["service", "ps", "--no-trunc", "--filter", "desired-state=running"];
-        let told = swarm.ask(0, &[&list[..], &["--format", "{{.Image}} {{.CurrentState}}", "follows"]].concat());
-        let running = told.ok().lines().filter(|line| line.contains(" Running "));
+        let output = swarm.cli(0, &[&list[..], &["--format", "{{.Image}} {{.CurrentState}}", "follows"]].concat());
+        let running = output.ok().lines().filter(|line| line.contains(" Running "));
         running.filter_map(|line| line.split(' ').next().map(str::to_owned)).collect::<Vec<_>>()
     };
-    let all_run = |other_than: &str| {
+    let wait_new_image = |other_than: &str| {
         let mut found = String::new();
-        wait_for("both tasks run one image", SOON, || match &present()[..] {
+        wait_for("both tasks run the same image", TIMEOUT, || match &running_images()[..] {
             [one, other] if one == other && one.contains("@sha256:") && one != other_than => {
                 found.clone_from(one);
                 Ok(())
@@ -33,23 +33,23 @@ fn a_new_image_is_rolled_out_and_a_bad_one_only_once() {
         });
         found
     };
-    let first = all_run("");
+    let first = wait_new_image("");
     registry.push_web("follows", "stable");
-    let second = all_run(&first);
+    let second = wait_new_image(&first);
 
-    // Its program ends at once.
+    // This image's program exits immediately.
     registry.push_shell("follows", "stable");
     let state =
-        || swarm.ask(0, &["service", "inspect", "--format", "{{.UpdateStatus.State}}", "follows"]).ok().to_owned();
-    wait_for("the bad one is taken back", SOON, || match state().trim() {
+        || swarm.cli(0, &["service", "inspect", "--format", "{{.UpdateStatus.State}}", "follows"]).ok().to_owned();
+    wait_for("the bad image is rolled back", TIMEOUT, || match state().trim() {
         "rollback_completed" => Ok(()),
         other => Err(other.to_owned()),
     });
-    wait_for("it is not tried again", SOON, || {
+    wait_for("the bad image is skipped", TIMEOUT, || {
         let log = std::fs::read_to_string(swarm.hosts[swarm.leader(0)].log()).unwrap_or_default();
-        log.contains("taken back is passed over").then_some(()).ok_or_else(state)
+        log.contains("skipping an image that was rolled back").then_some(()).ok_or_else(state)
     });
-    assert_eq!(all_run(&first), second);
+    assert_eq!(wait_new_image(&first), second);
     registry.push_idle("follows", "stable");
-    assert_eq!(all_run(&second), first, "what is pushed after it is followed again");
+    assert_eq!(wait_new_image(&second), first, "a later push should be rolled out again");
 }

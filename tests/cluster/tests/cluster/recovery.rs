@@ -1,91 +1,92 @@
-//! A swarm that lost its quorum goes on from one manager, and nothing that runs is disturbed.
+//! A swarm that has lost quorum recovers from one manager without disturbing running containers.
 
 use std::time::Duration;
 
 use shoal_cluster_tests::{Client, Swarm, wait_for};
 
-const SOON: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const SURVIVOR: usize = 2;
 const WORKER: usize = 3;
-const NEXT: usize = 4;
+const NEW_MANAGER: usize = 4;
 
 fn containers(swarm: &Swarm, host: usize) -> String {
-    let list = swarm.ask(host, &["ps", "-q", "--no-trunc"]);
+    let list = swarm.cli(host, &["ps", "-q", "--no-trunc"]);
     let mut ids: Vec<&str> = list.ok().lines().collect();
-    assert!(!ids.is_empty(), "something runs on host {}", host + 1);
+    assert!(!ids.is_empty(), "no container is running on host {}", host + 1);
     ids.sort_unstable();
     ids.join(" ")
 }
 
 fn wait_node(swarm: &Swarm, line: &str) {
-    wait_for(&format!("the node list says '{line}'"), SOON, || {
-        let list = swarm.ask(SURVIVOR, &["node", "ls", "--format", "{{.Hostname}} {{.Status}} {{.ManagerStatus}}"]);
-        let told = list.out.lines().any(|told| told.trim_end() == line);
-        if told { Ok(()) } else { Err(format!("{}{}", list.out, list.err)) }
+    wait_for(&format!("node ls shows '{line}'"), TIMEOUT, || {
+        let list = swarm.cli(SURVIVOR, &["node", "ls", "--format", "{{.Hostname}} {{.Status}} {{.ManagerStatus}}"]);
+        let found = list.out.lines().any(|found| found.trim_end() == line);
+        if found { Ok(()) } else { Err(format!("{}{}", list.out, list.err)) }
     });
 }
 
-fn recovered(client: Client, arguments: &[&str], history: u32) {
+fn recover_from_lost_quorum(client: Client, arguments: &[&str], history: u32) {
     let mut swarm = Swarm::new(client, 3, 2);
     let registry = swarm.start_registry();
     let image = registry.push_web("web", "1");
-    swarm.order("swarm update --snapshot-interval 5000 --task-history-limit 7");
-    let refused = swarm.ask(SURVIVOR, arguments);
-    assert!(refused.refused().contains("has a leader"), "{}", refused.err);
-    swarm.ask(0, &["service", "create", "--name", "web", "--mode", "global", &image]).ok();
+    swarm.cli_ok("swarm update --snapshot-interval 5000 --task-history-limit 7");
+    let premature = swarm.cli(SURVIVOR, arguments);
+    assert!(premature.expect_failure().contains("has a leader"), "{}", premature.err);
+    swarm.cli(0, &["service", "create", "--name", "web", "--mode", "global", &image]).ok();
     swarm.wait_running(0, "web", 5, &[]);
-    let before: Vec<String> = [SURVIVOR, WORKER, NEXT].map(|host| containers(&swarm, host)).into();
+    let before: Vec<String> = [SURVIVOR, WORKER, NEW_MANAGER].map(|host| containers(&swarm, host)).into();
     swarm.hosts[0].kill();
     swarm.hosts[1].kill();
-    wait_for("events tell of the loss", SOON, || {
-        let told = swarm.ask(SURVIVOR, &["events", "--since", "1h", "--until", "0s", "--filter", "type=node"]).out;
-        let is_told = told.contains("leader.new=false") && told.matches("reachability.new=unreachable").count() >= 2;
-        if is_told { Ok(()) } else { Err(told) }
+    wait_for("events report the lost managers", TIMEOUT, || {
+        let events = swarm.cli(SURVIVOR, &["events", "--since", "1h", "--until", "0s", "--filter", "type=node"]).out;
+        let is_reported =
+            events.contains("leader.new=false") && events.matches("reachability.new=unreachable").count() >= 2;
+        if is_reported { Ok(()) } else { Err(events) }
     });
-    let warning = swarm.ask(SURVIVOR, &["swarm", "leave"]).refused();
+    let warning = swarm.cli(SURVIVOR, &["swarm", "leave"]).expect_failure();
     assert!(warning.contains("leaves 0 managers out of 3"), "{warning}");
-    swarm.ask(SURVIVOR, arguments).ok();
+    swarm.cli(SURVIVOR, arguments).ok();
     let format =
         "{{with .Swarm.Cluster.Spec}}{{.Raft.SnapshotInterval}} {{.Orchestration.TaskHistoryRetentionLimit}}{{end}}";
-    assert_eq!(swarm.ask(SURVIVOR, &["info", "--format", format]).ok(), format!("5000 {history}"));
+    assert_eq!(swarm.cli(SURVIVOR, &["info", "--format", format]).ok(), format!("5000 {history}"));
     wait_node(&swarm, &format!("host{} Ready Leader", SURVIVOR + 1));
     wait_node(&swarm, &format!("host{} Ready", WORKER + 1));
-    wait_node(&swarm, &format!("host{} Ready", NEXT + 1));
+    wait_node(&swarm, &format!("host{} Ready", NEW_MANAGER + 1));
     wait_node(&swarm, "host1 Down");
-    let after: Vec<String> = [SURVIVOR, WORKER, NEXT].map(|host| containers(&swarm, host)).into();
-    assert_eq!(after, before, "the same containers run");
-    // The swarm works: it takes a service, and another manager.
-    swarm.ask(SURVIVOR, &["service", "create", "--name", "more", "--replicas", "3", &image]).ok();
+    let after: Vec<String> = [SURVIVOR, WORKER, NEW_MANAGER].map(|host| containers(&swarm, host)).into();
+    assert_eq!(after, before, "the same containers should be running");
+    // The recovered swarm accepts a new service and a new manager.
+    swarm.cli(SURVIVOR, &["service", "create", "--name", "more", "--replicas", "3", &image]).ok();
     swarm.wait_running(SURVIVOR, "more", 3, &[0, 1]);
-    swarm.ask(SURVIVOR, &["node", "promote", &format!("host{}", NEXT + 1)]).ok();
-    wait_node(&swarm, &format!("host{} Ready Reachable", NEXT + 1));
-    let warnings = swarm.ask(SURVIVOR, &["info", "--format", "{{.Swarm.Warnings}}"]);
+    swarm.cli(SURVIVOR, &["node", "promote", &format!("host{}", NEW_MANAGER + 1)]).ok();
+    wait_node(&swarm, &format!("host{} Ready Reachable", NEW_MANAGER + 1));
+    let warnings = swarm.cli(SURVIVOR, &["info", "--format", "{{.Swarm.Warnings}}"]);
     assert!(warnings.ok().contains("has two managers"), "{}", warnings.out);
-    // One of the lost managers is back: as a worker, with no say, and it can be promoted.
-    swarm.hosts[1].up();
+    // A lost manager returns as a worker with no vote, and can be promoted again.
+    swarm.hosts[1].start_daemon();
     wait_node(&swarm, "host2 Ready");
-    wait_for("the old manager is a worker", SOON, || {
-        let info = swarm.ask(1, &["info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}"]);
+    wait_for("the old manager is a worker", TIMEOUT, || {
+        let info = swarm.cli(1, &["info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}"]);
         if info.out.trim() == "active false" { Ok(()) } else { Err(info.out) }
     });
-    swarm.ask(SURVIVOR, &["node", "promote", "host2"]).ok();
+    swarm.cli(SURVIVOR, &["node", "promote", "host2"]).ok();
     wait_node(&swarm, "host2 Ready Reachable");
-    // The other is promoted before it has heard that it is no manager.
-    swarm.ask(SURVIVOR, &["node", "promote", "host1"]).ok();
-    swarm.hosts[0].up();
+    // The other one is promoted before it has learned that it was demoted.
+    swarm.cli(SURVIVOR, &["node", "promote", "host1"]).ok();
+    swarm.hosts[0].start_daemon();
     wait_node(&swarm, "host1 Ready Reachable");
-    let last: Vec<String> = [SURVIVOR, WORKER, NEXT].map(|host| containers(&swarm, host)).into();
+    let last: Vec<String> = [SURVIVOR, WORKER, NEW_MANAGER].map(|host| containers(&swarm, host)).into();
     for (first, last) in before.iter().zip(&last) {
         assert!(first.split(' ').all(|id| last.contains(id)), "{first} is not in {last}");
     }
 }
 
 #[test]
-fn docker_forces_a_new_cluster() {
-    recovered(Client::Docker, &["swarm", "init", "--force-new-cluster", "--task-history-limit", "2"], 2);
+fn docker_force_new_cluster_restores_quorum() {
+    recover_from_lost_quorum(Client::Docker, &["swarm", "init", "--force-new-cluster", "--task-history-limit", "2"], 2);
 }
 
 #[test]
-fn shoal_recovers() {
-    recovered(Client::Shoal, &["swarm", "recover"], 7);
+fn shoal_swarm_recover_restores_quorum() {
+    recover_from_lost_quorum(Client::Shoal, &["swarm", "recover"], 7);
 }

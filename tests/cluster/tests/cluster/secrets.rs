@@ -1,30 +1,31 @@
-//! Secrets and configs: where containers see them, where nobody does, and how they come and go.
+//! Secrets and configs: how containers see them, that secrets never reach disk or logs in plaintext, and their
+//! lifecycle.
 
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, Finished, Registry, Swarm, run, wait_for};
+use shoal_cluster_tests::{Client, CommandOutput, Registry, Swarm, run, wait_for};
 
-const SOON: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 const FIRST: &str = "geheim-7f3a9c-first";
 const SECOND: &str = "geheim-7f3a9c-second";
 const CONF: &str = "slot={{.Task.Slot}} mode={{env \"MODE\"}} key={{secret \"app/key\"}} on={{.Node.ID}}\
                     {{range $key, $value := .Service.Labels}} {{$key}}:{{$value}}{{end}}";
 
-/// A manager and a worker, a secret and a config, and a service with a shell that has both.
-struct House {
+/// A manager and a worker, a secret, a config, and a busybox service that uses both.
+struct Fixture {
     swarm: Swarm,
     _registry: Registry,
 }
 
-impl House {
+impl Fixture {
     fn new(client: Client) -> Self {
         let swarm = Swarm::new(client, 1, 1);
         let registry = swarm.start_registry();
         let shell = registry.push_shell("shell", "1");
-        let house = Self { swarm, _registry: registry };
+        let fixture = Self { swarm, _registry: registry };
         let label = ["--label", "tier=front"];
-        house.create(&[&["secret", "create"], &label[..], &["first"]].concat(), FIRST).ok();
-        house.create(&["config", "create", "--template-driver", "golang", "conf"], CONF).ok();
+        fixture.create(&[&["secret", "create"], &label[..], &["first"]].concat(), FIRST).ok();
+        fixture.create(&["config", "create", "--template-driver", "golang", "conf"], CONF).ok();
         let create = [
             "service",
             "create",
@@ -53,29 +54,29 @@ impl House {
             "sleep",
             "100000",
         ];
-        house.swarm.ask(0, &create).ok();
-        house.swarm.wait_running(0, "app", 2, &[]);
-        house
+        fixture.swarm.cli(0, &create).ok();
+        fixture.swarm.wait_running(0, "app", 2, &[]);
+        fixture
     }
 
-    /// Makes an object of a file with this content.
-    fn create(&self, command: &[&str], content: &str) -> Finished {
-        let file = self.swarm.folder().join("content");
+    /// Writes `content` to a file and runs a create command on it.
+    fn create(&self, command: &[&str], content: &str) -> CommandOutput {
+        let file = self.swarm.directory().join("content");
         std::fs::write(&file, content).unwrap_or_default();
-        self.swarm.ask(0, &[command, &[&file.display().to_string()]].concat())
+        self.swarm.cli(0, &[command, &[&file.display().to_string()]].concat())
     }
 
-    /// The service's containers, on the worker.
+    /// Returns the service's containers on the worker.
     fn containers(&self) -> Vec<String> {
-        let list = self.swarm.ask(1, &["ps", "-q", "--filter", "label=com.docker.swarm.service.name=app"]);
+        let list = self.swarm.cli(1, &["ps", "-q", "--filter", "label=com.docker.swarm.service.name=app"]);
         list.ok().lines().map(str::to_owned).collect()
     }
 
-    fn within(&self, container: &str, script: &str) -> Finished {
-        self.swarm.ask(1, &["exec", container, "sh", "-c", script])
+    fn exec(&self, container: &str, script: &str) -> CommandOutput {
+        self.swarm.cli(1, &["exec", container, "sh", "-c", script])
     }
 
-    /// The containers' file systems in memory, on the worker.
+    /// Returns the number of tmpfs mounts for secrets and configs on the worker.
     fn mounts(&self) -> usize {
         let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
         let own = self.swarm.hosts[1].exec_root().display().to_string();
@@ -84,124 +85,130 @@ impl House {
 }
 
 #[test]
-fn containers_see_their_secrets_and_nobody_else_does() {
-    let mut house = House::new(Client::Docker);
-    let containers = house.containers();
-    assert_eq!((containers.len(), house.mounts()), (2, 2));
+fn secrets_are_visible_only_inside_their_containers() {
+    let mut fixture = Fixture::new(Client::Docker);
+    let containers = fixture.containers();
+    assert_eq!((containers.len(), fixture.mounts()), (2, 2));
     for container in &containers {
-        see_files(&house, container);
+        assert_files(&fixture, container);
     }
-    let shown = house.swarm.ask(0, &["secret", "inspect", "first"]);
-    assert!(shown.ok().contains("\"tier\": \"front\"") && !shown.out.contains("Data"), "{}", shown.out);
-    for host in &house.swarm.hosts {
+    let inspected = fixture.swarm.cli(0, &["secret", "inspect", "first"]);
+    assert!(inspected.ok().contains("\"tier\": \"front\"") && !inspected.out.contains("Data"), "{}", inspected.out);
+    for host in &fixture.swarm.hosts {
         let (root, log) = (host.data_root(), host.log());
-        let found = run(std::process::Command::new("grep").args(["-r", "-l", "-a", FIRST]).arg(&root).arg(&log), SOON);
-        assert_eq!((found.code, found.out.as_str()), (1, ""), "on disk or in the log of host {}", host.number);
+        let found =
+            run(std::process::Command::new("grep").args(["-r", "-l", "-a", FIRST]).arg(&root).arg(&log), TIMEOUT);
+        assert_eq!(
+            (found.code, found.out.as_str()),
+            (1, ""),
+            "the secret is on disk or in the log of host {}",
+            host.number
+        );
     }
 
-    house.swarm.hosts[1].kill();
-    house.swarm.hosts[1].up();
-    house.swarm.wait_ready(2);
-    assert_eq!(house.containers(), containers, "what ran runs on");
-    assert_eq!(house.within(&containers[0], "cat /run/secrets/app/key").ok(), FIRST);
+    fixture.swarm.hosts[1].kill();
+    fixture.swarm.hosts[1].start_daemon();
+    fixture.swarm.wait_ready(2);
+    assert_eq!(fixture.containers(), containers, "the containers should keep running");
+    assert_eq!(fixture.exec(&containers[0], "cat /run/secrets/app/key").ok(), FIRST);
 
-    another_secret_takes_its_place(&house);
-    wait_for("tasks that have ended keep no files", SOON, || match house.mounts() {
+    secret_can_be_rotated(&fixture);
+    wait_for("exited tasks release their files", TIMEOUT, || match fixture.mounts() {
         2 => Ok(()),
-        left => Err(format!("{left} have")),
+        left => Err(format!("{left} mounts exist")),
     });
-    house.swarm.ask(0, &["service", "rm", "app"]).ok();
-    wait_for("the files are gone with the tasks", SOON, || match house.mounts() {
+    fixture.swarm.cli(0, &["service", "rm", "app"]).ok();
+    wait_for("the files are removed with the tasks", TIMEOUT, || match fixture.mounts() {
         0 => Ok(()),
-        left => Err(format!("{left} are left")),
+        left => Err(format!("{left} mounts remain")),
     });
-    house.swarm.ask(0, &["secret", "rm", "second"]).ok();
-    house.swarm.ask(0, &["config", "rm", "conf"]).ok();
-    assert_eq!(house.swarm.ask(0, &["secret", "ls", "-q"]).ok(), "");
+    fixture.swarm.cli(0, &["secret", "rm", "second"]).ok();
+    fixture.swarm.cli(0, &["config", "rm", "conf"]).ok();
+    assert_eq!(fixture.swarm.cli(0, &["secret", "ls", "-q"]).ok(), "");
 }
 
-fn see_files(house: &House, container: &str) {
-    let within = |script: &str| house.within(container, script);
-    let host = within("hostname");
+fn assert_files(fixture: &Fixture, container: &str) {
+    let exec = |script: &str| fixture.exec(container, script);
+    let host = exec("hostname");
     let slot = host.ok().strip_prefix("app-").unwrap_or_default().to_owned();
-    assert_eq!(within("cat /run/secrets/app/key").ok(), FIRST);
-    assert_eq!(within("stat -c '%u %g %a' /run/secrets/app/key").ok(), "1000 1001 440");
-    assert_eq!(within("stat -c '%u %g %a' /etc/app/app.conf").ok(), "0 0 444");
-    let conf = within("cat /etc/app/app.conf");
+    assert_eq!(exec("cat /run/secrets/app/key").ok(), FIRST);
+    assert_eq!(exec("stat -c '%u %g %a' /run/secrets/app/key").ok(), "1000 1001 440");
+    assert_eq!(exec("stat -c '%u %g %a' /etc/app/app.conf").ok(), "0 0 444");
+    let conf = exec("cat /etc/app/app.conf");
     assert!(conf.ok().starts_with(&format!("slot={slot} mode=m{slot} key={FIRST} on=")), "{}", conf.out);
     assert!(conf.out.trim_end().ends_with(" tier:front"), "{}", conf.out);
-    assert_eq!(within("echo $MODE").ok(), format!("m{slot}"));
-    assert!(within("mount").ok().contains("/run/secrets/app/key type tmpfs (ro,"), "{}", within("mount").out);
+    assert_eq!(exec("echo $MODE").ok(), format!("m{slot}"));
+    assert!(exec("mount").ok().contains("/run/secrets/app/key type tmpfs (ro,"), "{}", exec("mount").out);
     for path in ["/run/secrets/app/key", "/etc/app/app.conf"] {
         for attempt in ["echo x >", "rm -f", "chmod 777", "mount -o remount,rw"] {
-            let refused = within(&format!("{attempt} {path}")).refused();
-            assert!(!refused.is_empty(), "{attempt} {path}");
+            let error = exec(&format!("{attempt} {path}")).expect_failure();
+            assert!(!error.is_empty(), "{attempt} {path}");
         }
     }
     let volumes =
-        house.swarm.ask(1, &["inspect", "--format", "{{range .Mounts}}{{.Name}} {{.Destination}}{{end}}", container]);
+        fixture.swarm.cli(1, &["inspect", "--format", "{{range .Mounts}}{{.Name}} {{.Destination}}{{end}}", container]);
     assert_eq!(volumes.ok(), format!("data-{slot} /data/front"));
 }
 
-fn another_secret_takes_its_place(house: &House) {
-    let swarm = &house.swarm;
-    house.create(&["secret", "create", "second"], SECOND).ok();
-    let refused = swarm.ask(0, &["secret", "rm", "first"]).refused();
-    assert!(refused.contains("secret 'first' is in use by the following service: app"), "{refused}");
+fn secret_can_be_rotated(fixture: &Fixture) {
+    let swarm = &fixture.swarm;
+    fixture.create(&["secret", "create", "second"], SECOND).ok();
+    let error = swarm.cli(0, &["secret", "rm", "first"]).expect_failure();
+    assert!(error.contains("secret 'first' is in use by the following service: app"), "{error}");
     let update = ["service", "update", "--secret-rm", "first", "--secret-add", "source=second,target=app/key", "app"];
-    swarm.ask(0, &update).ok();
-    wait_for("the new secret is seen", SOON, || {
-        let containers = house.containers();
+    swarm.cli(0, &update).ok();
+    wait_for("the tasks see the new secret", TIMEOUT, || {
+        let containers = fixture.containers();
         let seen: Vec<String> = containers
             .iter()
-            .map(|it| house.within(it, "cat /run/secrets/app/key; cat /etc/app/app.conf").out)
+            .map(|it| fixture.exec(it, "cat /run/secrets/app/key; cat /etc/app/app.conf").out)
             .collect();
         let is_new = |text: &String| text.starts_with(SECOND) && text.contains(&format!("key={SECOND} "));
         if seen.len() == 2 && seen.iter().all(is_new) { Ok(()) } else { Err(format!("{seen:?}")) }
     });
-    wait_for("the update is over", SOON, || {
-        let removed = swarm.ask(0, &["secret", "rm", "first"]);
+    wait_for("the old secret is no longer in use", TIMEOUT, || {
+        let removed = swarm.cli(0, &["secret", "rm", "first"]);
         if removed.code == 0 { Ok(()) } else { Err(removed.err) }
     });
 }
 
 #[test]
-fn both_clients_make_list_and_refuse_them_alike() {
-    let swarm = Swarm::apart(1);
-    swarm.ask(0, &["swarm", "init", "--advertise-addr", &swarm.hosts[0].address()]).ok();
-    let file = swarm.folder().join("content");
+fn both_clients_create_list_and_validate_secrets_and_configs() {
+    let swarm = Swarm::unjoined(1);
+    swarm.cli(0, &["swarm", "init", "--advertise-addr", &swarm.hosts[0].address()]).ok();
+    let file = swarm.directory().join("content");
     let file = file.display().to_string();
     for client in [Client::Docker, Client::Shoal] {
-        let ask = |arguments: &[&str]| swarm.hosts[0].client(client, arguments);
+        let cli = |arguments: &[&str]| swarm.hosts[0].client(client, arguments);
         std::fs::write(&file, "one").unwrap_or_default();
         for (kind, header) in [("secret", "DRIVER"), ("config", "NAME")] {
-            let id = ask(&[kind, "create", "-l", "a=b", "one", &file]).ok().to_owned();
-            assert_eq!(ask(&[kind, "ls", "-q", "--filter", "name=on", "--filter", "label=a=b"]).ok(), id);
-            assert_eq!(ask(&[kind, "ls", "-q", "--filter", "label=none"]).ok(), "");
-            let list = ask(&[kind, "ls"]);
+            let id = cli(&[kind, "create", "-l", "a=b", "one", &file]).ok().to_owned();
+            assert_eq!(cli(&[kind, "ls", "-q", "--filter", "name=on", "--filter", "label=a=b"]).ok(), id);
+            assert_eq!(cli(&[kind, "ls", "-q", "--filter", "label=none"]).ok(), "");
+            let list = cli(&[kind, "ls"]);
             assert!(list.ok().contains(header) && list.out.contains(&id), "{}", list.out);
-            assert_eq!(ask(&[kind, "inspect", "--format", "{{.Spec.Name}}", &id[..8]]).ok(), "one");
-            let refused = ask(&[kind, "create", "ONE", &file]).refused();
-            assert!(refused.contains(&format!("{kind} one already exists")), "{refused}");
-            let refused = ask(&[kind, "create", "a b", &file]).refused();
-            assert!(refused.contains("invalid name") && refused.contains("'a b'"), "{refused}");
-            let refused = ask(&[kind, "create", "--template-driver", "jinja", "two", &file]).refused();
-            assert!(refused.contains("golang is expected"), "{refused}");
+            assert_eq!(cli(&[kind, "inspect", "--format", "{{.Spec.Name}}", &id[..8]]).ok(), "one");
+            let error = cli(&[kind, "create", "ONE", &file]).expect_failure();
+            assert!(error.contains(&format!("{kind} one already exists")), "{error}");
+            let error = cli(&[kind, "create", "a b", &file]).expect_failure();
+            assert!(error.contains("invalid name") && error.contains("'a b'"), "{error}");
+            let error = cli(&[kind, "create", "--template-driver", "jinja", "two", &file]).expect_failure();
+            assert!(error.contains("expected golang"), "{error}");
             let service = ["service", "create", "-d", &format!("--{kind}"), "none", "busybox"];
-            assert!(ask(&service).refused().contains("none"));
-            assert_eq!(ask(&[kind, "rm", "one"]).ok(), "one");
-            assert!(ask(&[kind, "rm", "one"]).refused().contains(&format!("{kind} one not found")));
+            assert!(cli(&service).expect_failure().contains("none"));
+            assert_eq!(cli(&[kind, "rm", "one"]).ok(), "one");
+            assert!(cli(&[kind, "rm", "one"]).expect_failure().contains(&format!("{kind} one not found")));
         }
         std::fs::write(&file, "{{.Nope}}").unwrap_or_default();
-        let refused = ask(&["config", "create", "--template-driver", "golang", "two", &file]).refused();
-        assert!(refused.contains("there is no field .Nope; the fields are .Service.ID"), "{refused}");
-        let refused = ask(&["service", "create", "-d", "--hostname", "{{.Task.Nope}}", "busybox"]).refused();
-        assert!(refused.contains("ContainerSpec.Hostname '{{.Task.Nope}}'"), "{refused}");
+        let error = cli(&["config", "create", "--template-driver", "golang", "two", &file]).expect_failure();
+        assert!(error.contains("unknown field .Nope; the available fields are .Service.ID"), "{error}");
+        let error = cli(&["service", "create", "-d", "--hostname", "{{.Task.Nope}}", "busybox"]).expect_failure();
+        assert!(error.contains("ContainerSpec.Hostname '{{.Task.Nope}}'"), "{error}");
         std::fs::write(&file, vec![b'x'; 512_000]).unwrap_or_default();
-        let refused = ask(&["secret", "create", "two", &file]).refused();
-        assert!(refused.contains("less than 512000 bytes"), "{refused}");
+        let error = cli(&["secret", "create", "two", &file]).expect_failure();
+        assert!(error.contains("less than 512000 bytes"), "{error}");
         std::fs::write(&file, vec![b'x'; 1_023_999]).unwrap_or_default();
-        ask(&["config", "create", "two", &file]).ok();
-        ask(&["config", "rm", "two"]).ok();
+        cli(&["config", "create", "two", &file]).ok();
+        cli(&["config", "rm", "two"]).ok();
     }
 }

@@ -1,89 +1,89 @@
-//! `shoal simulate` from a stack file to the text that people read. Each file in `simulations` says in its first line how it
-//! is played; the text beside it is what comes of that, to the byte.
+//! Golden tests for `shoal simulate`. The first line of each stack file in `simulations` gives the arguments, and the
+//! `.txt` file next to it holds the exact expected output.
 //!
-//! `UPDATE_GOLDEN=1 cargo test --workspace --test cluster simulate` writes the texts anew.
+//! `UPDATE_GOLDEN=1 cargo test --workspace --test cluster simulate` regenerates the expected output.
 
-#![expect(clippy::unwrap_used, reason = "a test that can't go on has failed")]
+#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use shoal_cluster_tests::{Finished, binary, run};
+use shoal_cluster_tests::{CommandOutput, binary, run};
 
-/// Far more than a second of a quiet machine.
-const SOON: Duration = Duration::from_secs(120);
+/// A simulation takes about a second on an idle machine.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-fn folder() -> PathBuf {
+fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/simulations")
 }
 
-fn simulate(arguments: &[&str]) -> Finished {
-    // No daemon is asked, wherever one may be.
+fn simulate(arguments: &[&str]) -> CommandOutput {
+    // An unusable DOCKER_HOST proves that no daemon is contacted.
     let mut command = Command::new(binary("shoal"));
-    command.env_clear().env("DOCKER_HOST", "ssh://nowhere").current_dir(folder());
-    run(command.arg("simulate").args(arguments), SOON)
+    command.env_clear().env("DOCKER_HOST", "ssh://nowhere").current_dir(directory());
+    run(command.arg("simulate").args(arguments), TIMEOUT)
 }
 
-/// Plays a file as its first line says.
-fn play(name: &str) {
-    let stack = fs::read_to_string(folder().join(name)).unwrap();
+/// Simulates a stack file with the arguments in its first line and compares the output with its golden file.
+fn check_golden(name: &str) {
+    let stack = fs::read_to_string(directory().join(name)).unwrap();
     let line = stack.lines().next().and_then(|line| line.strip_prefix("# shoal simulate ")).unwrap();
     let arguments: Vec<&str> = line.split(' ').collect();
     let (one, other) = (simulate(&arguments), simulate(&arguments));
-    assert_eq!((&one.out, one.code), (&other.out, other.code), "the same seed, the same output");
-    let told = format!("{}{}exit code {}\n", one.err, one.out, one.code);
-    let golden = folder().join(name).with_extension("txt");
+    assert_eq!((&one.out, one.code), (&other.out, other.code), "the same seed should give the same output");
+    let actual = format!("{}{}exit code {}\n", one.err, one.out, one.code);
+    let golden = directory().join(name).with_extension("txt");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        fs::write(&golden, told).unwrap();
+        fs::write(&golden, actual).unwrap();
     } else {
         assert_eq!(
-            told,
+            actual,
             fs::read_to_string(&golden).unwrap(),
-            "{name} tells another story; UPDATE_GOLDEN=1 writes it anew"
+            "the output for {name} changed; run with UPDATE_GOLDEN=1 to accept it"
         );
     }
 }
 
 #[test]
-fn a_shop_survives_two_nodes() {
-    play("shop.yml");
+fn shop_stack_survives_losing_two_nodes() {
+    check_golden("shop.yml");
 }
 
 #[test]
-fn what_can_not_run_says_why() {
-    play("unmet.yml");
+fn unschedulable_services_are_explained() {
+    check_golden("unmet.yml");
 }
 
 #[test]
-fn a_rack_is_lost_with_its_managers() {
-    play("rack.yml");
+fn rack_failure_takes_down_its_managers() {
+    check_golden("rack.yml");
 }
 
 #[test]
-fn bad_values_name_the_flag_and_what_helps() {
-    let refused = |arguments: &[&str], code: i32, words: &[&str]| {
-        let said = simulate(&[arguments, &["shop.yml"]].concat());
-        assert_eq!(said.code, code, "{arguments:?}: {}", said.err);
-        let missing: Vec<_> = words.iter().filter(|word| !said.err.contains(**word)).collect();
-        assert!(missing.is_empty(), "{arguments:?} does not say {missing:?}: {}", said.err);
+fn invalid_values_name_the_flag_and_the_fix() {
+    let assert_rejected = |arguments: &[&str], code: i32, words: &[&str]| {
+        let output = simulate(&[arguments, &["shop.yml"]].concat());
+        assert_eq!(output.code, code, "{arguments:?}: {}", output.err);
+        let missing: Vec<_> = words.iter().filter(|word| !output.err.contains(**word)).collect();
+        assert!(missing.is_empty(), "{arguments:?}: the error is missing {missing:?}: {}", output.err);
     };
-    refused(&["--nodes", "0"], 125, &["--nodes", "1..=1000"]);
-    refused(&["--nodes", "2", "--managers", "3"], 125, &["--managers 3", "more --nodes"]);
-    refused(&["--nodes", "3", "--kill", "3"], 125, &["--kill 3", "more --nodes"]);
-    refused(&["--cpus", "many"], 125, &["--cpus", "0.5 or 2"]);
-    refused(&["--memory", "8X"], 125, &["--memory", "64M"]);
-    refused(&["--label", "rack"], 125, &["--label", "rack=a,b,c"]);
-    refused(&["--label", "disk=ssd:9"], 125, &["--label disk=ssd:9", "more --nodes"]);
-    refused(&["--pull", "10"], 125, &["--pull", "5s"]);
-    refused(&["--kill-by", "rack"], 1, &["'rack'", "node.labels.NAME"]);
+    assert_rejected(&["--nodes", "0"], 125, &["--nodes", "1..=1000"]);
+    assert_rejected(&["--nodes", "2", "--managers", "3"], 125, &["--managers 3", "increase --nodes"]);
+    assert_rejected(&["--nodes", "3", "--kill", "3"], 125, &["--kill 3", "increase --nodes"]);
+    assert_rejected(&["--cpus", "many"], 125, &["--cpus", "0.5 or 2"]);
+    assert_rejected(&["--memory", "8X"], 125, &["--memory", "64M"]);
+    assert_rejected(&["--label", "rack"], 125, &["--label", "rack=a,b,c"]);
+    assert_rejected(&["--label", "disk=ssd:9"], 125, &["--label disk=ssd:9", "increase --nodes"]);
+    assert_rejected(&["--pull", "10"], 125, &["--pull", "5s"]);
+    assert_rejected(&["--kill-by", "rack"], 1, &["'rack'", "node.labels.NAME"]);
     let absent = simulate(&["absent.yml"]);
     assert!(absent.code == 1 && absent.err.contains("open absent.yml: no such file"), "{}", absent.err);
 }
 
 #[test]
-fn the_answer_is_there_as_json() {
-    let said = simulate(&["--format", "{{(index .Deployment.Services 0).Running}}", "shop.yml"]);
-    assert_eq!(said.out, "3\n", "{}", said.err);
+fn result_can_be_formatted_with_a_template() {
+    let output = simulate(&["--format", "{{(index .Deployment.Services 0).Running}}", "shop.yml"]);
+    assert_eq!(output.out, "3\n", "{}", output.err);
 }

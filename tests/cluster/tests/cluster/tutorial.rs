@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::process::Command;
 use std::time::Duration;
 
-use shoal_cluster_tests::{Finished, binary, run, wait_for};
+use shoal_cluster_tests::{CommandOutput, binary, run, wait_for};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const PAGE: &str = include_str!("../../../../docs/getting-started.md");
@@ -39,7 +39,7 @@ impl Reader {
     }
 
     #[track_caller]
-    fn shell(&self, command: &str) -> Finished {
+    fn shell(&self, command: &str) -> CommandOutput {
         let binaries = binary("shoald").with_file_name("");
         let path = format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap_or_default());
         let mut bash = Command::new("bash");
@@ -61,7 +61,7 @@ impl Reader {
     fn observe(&mut self, fragment: &str, is_expected: impl Fn(&str) -> bool) {
         let command = self.next_command(fragment);
         let output = wait_for(command, TIMEOUT, || {
-            let Finished { code, out, err, .. } = self.shell(command);
+            let CommandOutput { code, out, err, .. } = self.shell(command);
             if code == 0 && is_expected(&out) { Ok(out) } else { Err(out + &err) }
         });
         print!("$ {command}\n{output}");
@@ -80,12 +80,12 @@ fn count(output: &str, parts: &[&str]) -> usize {
 }
 
 /// Counts the lines in which one of the six replicas of `shop_web` reports `version` from one of `hosts`.
-fn answers(output: &str, hosts: &[&str], version: &str) -> usize {
-    let is_answer = |line: &&str| match line.split(' ').collect::<Vec<_>>()[..] {
+fn count_responses(output: &str, hosts: &[&str], version: &str) -> usize {
+    let is_response = |line: &&str| match line.split(' ').collect::<Vec<_>>()[..] {
         [host, "1" | "2" | "3" | "4" | "5" | "6", found] => hosts.contains(&host) && found == version,
         _ => false,
     };
-    output.lines().filter(is_answer).count()
+    output.lines().filter(is_response).count()
 }
 
 fn has_three_managers(nodes: &str) -> bool {
@@ -116,7 +116,7 @@ fn the_tutorial_works_as_written() {
 
     reader.step("stack deploy");
     reader.observe("stack services", |list| count(list, &["shop_web", "6/6"]) + count(list, &["client", "1/1"]) == 2);
-    reader.observe("service logs", |log| answers(log, &hosts, "1") >= 4);
+    reader.observe("service logs", |log| count_responses(log, &hosts, "1") >= 4);
 
     reader.step("TAG=2");
     reader.observe("service ps shop_web", |tasks| {
@@ -124,7 +124,7 @@ fn the_tutorial_works_as_written() {
         let uses_every_host = hosts.iter().all(|host| count(tasks, &["web:2", host]) > 0);
         uses_every_host && count(tasks, &["web:2", "Running"]) == 6 && count(tasks, &["web:1", "Running"]) == 0
     });
-    reader.observe(":8080/", |output| answers(output, &hosts, "2") == 3);
+    reader.observe(":8080/", |output| count_responses(output, &hosts, "2") == 3);
 
     reader.observe("survive", |report| hosts.iter().all(|host| report.contains(host)));
     reader.step("cut host1");
@@ -133,7 +133,7 @@ fn the_tutorial_works_as_written() {
     });
     // Each of the six tasks has both a desired and a current state of "Running".
     reader.observe("service ps", |tasks| tasks.matches(" Running ").count() == 2 * 6 && !tasks.contains("host1"));
-    reader.observe(":8080/", |output| answers(output, &hosts[1..], "2") == 2);
+    reader.observe(":8080/", |output| count_responses(output, &hosts[1..], "2") == 2);
     reader.step("heal host1");
     reader.observe("node ls", has_three_managers);
     wait_for("host1 stops its old tasks", TIMEOUT, || {

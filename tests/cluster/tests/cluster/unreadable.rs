@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, Host, Swarm, must, wait_for};
+use shoal_cluster_tests::{Client, Host, Swarm, run_ok, wait_for};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const SERVER: &str = "echo kept > /index.html; trap exit TERM; httpd -f -p 80 -h / & wait";
@@ -47,7 +47,7 @@ fn unknown_owner(record: &str) -> String {
 }
 
 fn pid(swarm: &Swarm, container: &str) -> String {
-    swarm.order(&format!("inspect -f {{{{.State.Pid}}}} {container}"))
+    swarm.cli_ok(&format!("inspect -f {{{{.State.Pid}}}} {container}"))
 }
 
 fn is_alive(pid: &str) -> bool {
@@ -60,7 +60,7 @@ fn info(host: &Host) -> String {
 }
 
 fn assert_serves(host: &Host, port: u16) {
-    let body = wait_for("the published port answers", TIMEOUT, || host.get(&host.address(), port));
+    let body = wait_for("the published port responds", TIMEOUT, || host.get(&host.address(), port));
     assert_eq!(body, "kept\n");
 }
 
@@ -73,10 +73,10 @@ fn standalone_containers_and_volumes_survive_unreadable_records() {
     let ids = containers.map(|(name, port)| {
         let (publish, volume) = (format!("{port}:80"), format!("{name}:/data"));
         let run = ["run", "-d", "--name", name, "-p", &publish, "-v", &volume, &image, "sh", "-c", SERVER];
-        swarm.ask(0, &run).ok().to_owned()
+        swarm.cli(0, &run).ok().to_owned()
     });
     let pids = ids.each_ref().map(|id| pid(&swarm, id));
-    swarm.order("volume create -o type=tmpfs -o device=tmpfs remote");
+    swarm.cli_ok("volume create -o type=tmpfs -o device=tmpfs remote");
 
     let host = &mut swarm.hosts[0];
     host.kill();
@@ -86,22 +86,26 @@ fn standalone_containers_and_volumes_survive_unreadable_records() {
         Damaged::new(container_file(host, &ids[2], "person.json"), |_| "{".to_owned()),
     ];
     let volume = Damaged::new(host.data_root().join("volumes/remote/volume.json"), |_| "{".to_owned());
-    host.up();
+    host.start_daemon();
     // Waits for the endpoints to be restored, and shows that other containers still work.
     host.docker(&["run", "--rm", &image, "true"]).ok();
     host.docker(&["system", "prune", "--all", "--force"]).ok();
     for ((name, port), file) in containers.into_iter().zip(&files) {
-        file.assert_kept_and_named_in(&host.docker(&["container", "inspect", name]).refused());
-        file.assert_kept_and_named_in(&host.docker(&["rm", name]).refused());
+        file.assert_kept_and_named_in(&host.docker(&["container", "inspect", name]).expect_failure());
+        file.assert_kept_and_named_in(&host.docker(&["rm", name]).expect_failure());
         file.assert_kept_and_named_in(&info(host));
-        assert!(host.docker(&["create", "--name", name, &image, "true"]).refused().contains("already in use"));
-        assert!(host.docker(&["volume", "rm", name]).refused().contains("cannot tell which volumes are in use"));
+        assert!(host.docker(&["create", "--name", name, &image, "true"]).expect_failure().contains("already in use"));
+        assert!(host.docker(&["volume", "rm", name]).expect_failure().contains("cannot tell which volumes are in use"));
         assert_serves(host, port);
     }
-    assert!(host.docker(&["volume", "prune", "--force"]).refused().contains("cannot tell which volumes are in use"));
-    volume.assert_kept_and_named_in(&host.docker(&["run", "--rm", "-v", "remote:/data", &image, "true"]).refused());
+    assert!(
+        host.docker(&["volume", "prune", "--force"]).expect_failure().contains("cannot tell which volumes are in use")
+    );
+    volume.assert_kept_and_named_in(
+        &host.docker(&["run", "--rm", "-v", "remote:/data", &image, "true"]).expect_failure(),
+    );
     volume.assert_kept_and_named_in(&info(host));
-    let list = must("curl", &["-sS", "--unix-socket", host.socket().to_str().unwrap(), "http://localhost/volumes"]);
+    let list = run_ok("curl", &["-sS", "--unix-socket", host.socket().to_str().unwrap(), "http://localhost/volumes"]);
     volume.assert_kept_and_named_in(&list);
 
     host.docker(&["rm", "--force", "empty"]).ok();
@@ -111,14 +115,14 @@ fn standalone_containers_and_volumes_survive_unreadable_records() {
 
     host.kill();
     [&files[0], &files[2], &volume].into_iter().for_each(Damaged::repair);
-    host.up();
+    host.start_daemon();
     assert!(!info(host).contains("is unavailable"));
     for index in [0, 2] {
         assert_eq!(pid(&swarm, containers[index].0), pids[index]);
         assert_serves(&swarm.hosts[0], containers[index].1);
     }
-    assert_eq!(swarm.order("volume inspect -f {{.Options.type}} remote"), "tmpfs");
-    swarm.order("volume rm empty");
+    assert_eq!(swarm.cli_ok("volume inspect -f {{.Options.type}} remote"), "tmpfs");
+    swarm.cli_ok("volume rm empty");
 }
 
 #[test]
@@ -126,32 +130,32 @@ fn a_task_with_an_unreadable_record_keeps_running_and_can_be_stopped() {
     let mut swarm = Swarm::new(Client::Docker, 1, 0);
     let registry = swarm.start_registry();
     let image = registry.push_shell("shell", "1");
-    swarm.ask(0, &["service", "create", "-d", "--name", "web", "-p", "8000:80", &image, "sh", "-c", SERVER]).ok();
+    swarm.cli(0, &["service", "create", "-d", "--name", "web", "-p", "8000:80", &image, "sh", "-c", SERVER]).ok();
     assert_serves(&swarm.hosts[0], 8000);
-    let (id, task) = (swarm.order("ps -q --no-trunc"), swarm.order("service ps -q web"));
+    let (id, task) = (swarm.cli_ok("ps -q --no-trunc"), swarm.cli_ok("service ps -q web"));
     let pid = pid(&swarm, &id);
 
     let host = &mut swarm.hosts[0];
     host.kill();
     let record = Damaged::new(container_file(host, &id, "record.json"), unknown_owner);
-    host.up();
+    host.start_daemon();
     swarm.wait_ready(1);
-    swarm.order(&format!("service create -d --name other {image} sleep 1000"));
+    swarm.cli_ok(&format!("service create -d --name other {image} sleep 1000"));
     swarm.wait_running(0, "other", 1, &[]);
     assert_serves(&swarm.hosts[0], 8000);
     assert!(is_alive(&pid));
-    assert_eq!(swarm.order("service ps -q web"), task, "no second copy was started");
+    assert_eq!(swarm.cli_ok("service ps -q web"), task, "no second copy should be started");
 
-    swarm.order("service update -d --force web");
+    swarm.cli_ok("service update -d --force web");
     wait_for("the task is replaced", TIMEOUT, || {
-        let running = swarm.order("ps -q --filter name=web");
-        if running.is_empty() { Err(swarm.order("service ps --no-trunc web")) } else { Ok(()) }
+        let running = swarm.cli_ok("ps -q --filter name=web");
+        if running.is_empty() { Err(swarm.cli_ok("service ps --no-trunc web")) } else { Ok(()) }
     });
     assert!(!is_alive(&pid));
-    swarm.order("service rm web");
+    swarm.cli_ok("service rm web");
     record.assert_kept_and_named_in(&info(&swarm.hosts[0]));
     assert!(record.path.with_file_name("upper").join("index.html").exists());
-    swarm.order(&format!("rm --force {}", &id[..12]));
+    swarm.cli_ok(&format!("rm --force {}", &id[..12]));
     assert!(!record.path.parent().unwrap().exists());
 }
 
@@ -159,7 +163,7 @@ fn a_task_with_an_unreadable_record_keeps_running_and_can_be_stopped() {
 fn damaged_swarm_state_is_reported_and_deleted_only_by_force() {
     let mut swarm = Swarm::new(Client::Docker, 1, 0);
     // The write that will be lost.
-    swarm.order("node update --label-add last=write host1");
+    swarm.cli_ok("node update --label-add last=write host1");
     let host = &mut swarm.hosts[0];
     let directory = host.data_root().join("swarm");
     host.kill();
@@ -170,7 +174,7 @@ fn damaged_swarm_state_is_reported_and_deleted_only_by_force() {
     let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     bytes[last - 1] ^= 1;
     fs::write(&segment, bytes).unwrap();
-    host.up();
+    host.start_daemon();
     let log = fs::read_to_string(host.log()).unwrap();
     let warnings: Vec<&str> = log.lines().filter(|line| line.contains("end of the Raft log")).collect();
     let dropped = format!("bytes={}", fs::metadata(segment.with_extension("dropped")).unwrap().len());
@@ -179,10 +183,10 @@ fn damaged_swarm_state_is_reported_and_deleted_only_by_force() {
     for name in ["state.json", "data.key", "certificates/swarm-node.crt", "raft/member.json"] {
         host.kill();
         let file = Damaged::new(directory.join(name), |_| "damaged".to_owned());
-        host.up();
+        host.start_daemon();
         file.assert_kept_and_named_in(&info(host));
-        file.assert_kept_and_named_in(&host.docker(&["swarm", "leave"]).refused());
-        assert!(host.docker(&["swarm", "init"]).refused().contains("already part of a swarm"));
+        file.assert_kept_and_named_in(&host.docker(&["swarm", "leave"]).expect_failure());
+        assert!(host.docker(&["swarm", "init"]).expect_failure().contains("already part of a swarm"));
         file.repair();
     }
     host.docker(&["swarm", "leave", "--force"]).ok();

@@ -1,7 +1,7 @@
 //! Upgrades a swarm of an earlier release host by host, under traffic. `tests/upgrade.sh` builds that release and runs
 //! this test.
 
-#![expect(clippy::expect_used, reason = "a test fails where it breaks")]
+#![expect(clippy::expect_used, reason = "a test panics on failure")]
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,9 +9,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use shoal_cluster_tests::{Caller, Host, Swarm, hold_for, wait_for, wait_until_is};
+use shoal_cluster_tests::{Host, HttpPoller, Swarm, hold_for, wait_for, wait_until_eq};
 
-const SOON: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Longer than the heartbeat timeout, after which the tasks of a node that seems down would be replaced.
 const SETTLE: Duration = Duration::from_secs(5);
 const HOSTS: usize = 3;
@@ -23,17 +23,17 @@ const READ_ALL: &str = "cat /run/secrets/key /settings /data/file; wget -qO- htt
 #[test]
 #[ignore = "needs the programs of an earlier release; run tests/upgrade.sh"]
 fn a_swarm_of_an_old_release_is_upgraded_without_interruption() {
-    let old = PathBuf::from(std::env::var_os("SHOAL_OLD_BINARIES").expect("SHOAL_OLD_BINARIES is set"));
-    let mut swarm = Swarm::of_release(&old, HOSTS);
+    let old = PathBuf::from(std::env::var_os("SHOAL_OLD_BINARIES").expect("SHOAL_OLD_BINARIES must be set"));
+    let mut swarm = Swarm::from_release(&old, HOSTS);
     let registry = swarm.start_registry();
     deploy(&swarm, &registry.push_web("web", "1"), &registry.push_shell("shell", "1"));
-    let backup = swarm.folder().join("backup").display().to_string();
+    let backup = swarm.directory().join("backup").display().to_string();
     let passphrase = write(&swarm, "passphrase", "correct horse");
-    swarm.order(&format!("swarm backup -o {backup} --passphrase-file {passphrase}"));
+    swarm.cli_ok(&format!("swarm backup -o {backup} --passphrase-file {passphrase}"));
 
     let before = running(&swarm);
     let published = swarm.hosts.iter().map(|host| host.port(8080)).chain([swarm.hosts[0].port(8081)]);
-    let traffic = Caller::start(swarm.outside(), published.collect(), 200);
+    let traffic = HttpPoller::start(swarm.external_namespace(), published.collect(), 200);
     for index in 0..HOSTS {
         swarm.hosts[index].upgrade();
         swarm.wait_ready_from(index, HOSTS);
@@ -41,50 +41,50 @@ fn a_swarm_of_an_old_release_is_upgraded_without_interruption() {
         hold_for(SETTLE, || assert_eq!(running(&swarm), before, "after the upgrade of host {}", index + 1));
         check_mixed_swarm(&swarm, index);
     }
-    println!("{} requests to published ports, none failed", traffic.finish_well());
+    println!("{} requests to published ports, none failed", traffic.finish_ok());
     assert_eq!(running(&swarm), before);
 
     for (index, host) in swarm.hosts.iter().enumerate() {
-        assert_eq!(swarm.within("app", index, READ_ALL).ok(), "secret\nconfig\nvolume\nreached");
+        assert_eq!(swarm.exec_in_task("app", index, READ_ALL).ok(), "secret\nconfig\nvolume\nreached");
         assert_output_and_exit_code_are_complete(host);
     }
-    swarm.order("service update -d --env-add UPGRADED=1 web");
-    let state = || swarm.ask(0, &["service", "inspect", "web", "--format", "{{.UpdateStatus.State}}"]).out;
-    wait_until_is("the state of an update after the upgrade", SOON, &"completed\n", state);
+    swarm.cli_ok("service update -d --env-add UPGRADED=1 web");
+    let state = || swarm.cli(0, &["service", "inspect", "web", "--format", "{{.UpdateStatus.State}}"]).out;
+    wait_until_eq("the state of an update after the upgrade", TIMEOUT, &"completed\n", state);
     restore(&mut swarm, &backup, &passphrase);
 }
 
 fn write(swarm: &Swarm, name: &str, content: &str) -> String {
-    let path = swarm.folder().join(name);
-    fs::write(&path, content).expect("a file can be written");
+    let path = swarm.directory().join(name);
+    fs::write(&path, content).expect("failed to write the file");
     path.display().to_string()
 }
 
 fn deploy(swarm: &Swarm, web: &str, shell: &str) {
-    swarm.order(&format!("secret create key {}", write(swarm, "secret", "secret\n")));
-    swarm.order(&format!("config create settings {}", write(swarm, "config", "config\n")));
-    swarm.order("network create -d overlay --opt encrypted private");
-    swarm.order(&format!("service create -d --name web --replicas 3 -p 8080:80 --network private {web}"));
+    swarm.cli_ok(&format!("secret create key {}", write(swarm, "secret", "secret\n")));
+    swarm.cli_ok(&format!("config create settings {}", write(swarm, "config", "config\n")));
+    swarm.cli_ok("network create -d overlay --opt encrypted private");
+    swarm.cli_ok(&format!("service create -d --name web --replicas 3 -p 8080:80 --network private {web}"));
     let idle = format!("--stop-signal KILL {shell} sleep 1d");
     let data = "--secret key --config settings --mount type=volume,source=data,target=/data --network private";
-    swarm.order(&format!("service create -d --name app --mode global {data} {idle}"));
-    swarm.order(&format!("service create -d --name single --label shoal.at-most-one=true {idle}"));
+    swarm.cli_ok(&format!("service create -d --name app --mode global {data} {idle}"));
+    swarm.cli_ok(&format!("service create -d --name single --label shoal.at-most-one=true {idle}"));
     for (service, tasks) in [("web", 3), ("app", HOSTS), ("single", 1)] {
         swarm.wait_running(0, service, tasks, &[]);
     }
     swarm.hosts[0].docker(&["run", "-d", "--name", "standalone", "-p", "8081:80", web]).ok();
-    wait_for("the standalone container answers", SOON, || swarm.hosts[1].get(&swarm.hosts[0].address(), 8081));
+    wait_for("the standalone container responds", TIMEOUT, || swarm.hosts[1].get(&swarm.hosts[0].address(), 8081));
     for (index, host) in swarm.hosts.iter().enumerate() {
-        swarm.wait_answers(index, 8080, 3);
-        swarm.within("app", index, "echo volume > /data/file").ok();
+        swarm.wait_responses(index, 8080, 3);
+        swarm.exec_in_task("app", index, "echo volume > /data/file").ok();
         host.docker(&["run", "-d", "--name", "counter", shell, "sh", "-c", COUNTER]).ok();
         host.docker(&["run", "-dit", "--name", "terminal", shell, "sh"]).ok();
     }
 }
 
-/// Every task, and every container with its process. A restart or a replacement changes this set.
+/// Returns every task, and every container with its PID and start time. A restart or a replacement changes this set.
 fn running(swarm: &Swarm) -> BTreeSet<String> {
-    let tasks = swarm.order("service ps web app single --no-trunc --format {{.ID}},{{.Node}},{{.DesiredState}}");
+    let tasks = swarm.cli_ok("service ps web app single --no-trunc --format {{.ID}},{{.Node}},{{.DesiredState}}");
     let mut all: BTreeSet<String> = tasks.lines().map(str::to_owned).collect();
     for host in &swarm.hosts {
         let ids = host.docker(&["ps", "-aq"]);
@@ -96,12 +96,13 @@ fn running(swarm: &Swarm) -> BTreeSet<String> {
     all
 }
 
-/// The parent of a container must execute the file that is installed now.
+/// Asserts that the keeper, which is the parent of every container, runs the newly installed binary.
 fn assert_keeper_is_upgraded(host: &Host) {
     let pid = host.docker(&["inspect", "--format", "{{.State.Pid}}", "counter"]);
-    let status = fs::read_to_string(format!("/proc/{}/status", pid.ok())).expect("the container runs");
-    let keeper = status.lines().find_map(|line| line.strip_prefix("PPid:")).expect("it has a parent").trim();
-    let inode = |path: PathBuf| fs::metadata(path).expect("the program exists").ino();
+    let status = fs::read_to_string(format!("/proc/{}/status", pid.ok())).expect("the container should be running");
+    let keeper =
+        status.lines().find_map(|line| line.strip_prefix("PPid:")).expect("the container should have a parent").trim();
+    let inode = |path: PathBuf| fs::metadata(path).expect("the program should exist").ino();
     assert_eq!(inode(format!("/proc/{keeper}/exe").into()), inode(host.program("shoal-runtime")));
 }
 
@@ -113,7 +114,7 @@ fn check_mixed_swarm(swarm: &Swarm, upgraded: usize) {
         host.shoal(&["config", "create", &name, &file]).ok();
         swarm.hosts[(index + 1) % HOSTS].shoal(&["config", "inspect", &name]).ok();
     }
-    wait_for("`node ls` names the nodes to upgrade", SOON, || {
+    wait_for("`node ls` names the nodes to upgrade", TIMEOUT, || {
         let note = swarm.hosts[upgraded].shoal(&["node", "ls"]).err;
         // Under a leader of version 1, only that leader is named.
         let first_named = (0..HOSTS).find(|index| note.contains(&format!("host{}", index + 1)));
@@ -136,12 +137,12 @@ fn assert_output_and_exit_code_are_complete(host: &Host) {
 fn restore(swarm: &mut Swarm, backup: &str, passphrase: &str) {
     swarm.hosts.iter_mut().for_each(Host::kill);
     let registry = format!("--insecure-registry={}", swarm.registry());
-    let fresh = Host::start(&swarm.lan, HOSTS + 1, swarm.folder(), &[&registry]);
+    let fresh = Host::start(&swarm.lan, HOSTS + 1, swarm.directory(), &[&registry]);
     fresh
         .shoal(&["swarm", "restore", "--advertise-addr", &fresh.address(), "--passphrase-file", passphrase, backup])
         .ok();
     swarm.hosts.push(fresh);
     swarm.wait_running(HOSTS, "web", 3, &[0, 1, 2]);
-    swarm.wait_answers(HOSTS, 8080, 3);
-    assert_eq!(swarm.within("app", HOSTS, "cat /run/secrets/key /settings").ok(), "secret\nconfig");
+    swarm.wait_responses(HOSTS, 8080, 3);
+    assert_eq!(swarm.exec_in_task("app", HOSTS, "cat /run/secrets/key /settings").ok(), "secret\nconfig");
 }

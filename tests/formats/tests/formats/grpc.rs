@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use protobuf::Message as _;
 use raft::eraftpb::{self, MessageType};
 use shoal_format_tests::{MessagePack, messages};
-use shoal_manager_core::store::{Command, Image};
-use shoal_proto::grpc::{self, control_answer::Outcome, manager_frame, worker_frame};
+use shoal_manager_core::store::{Command, StoreSnapshot};
+use shoal_proto::grpc::{self, control_response::Outcome, manager_frame, worker_frame};
 use shoal_proto::model::{
-    AssignmentDiff, ControlError, ControlReply, ControlRequest, GuestId, GuestWish, LogRequest, NodeDescription,
-    ReleasedVolumes, TaskReport, Verification,
+    AssignmentDiff, AttachmentId, AttachmentSpec, ControlError, ControlReply, ControlRequest, LogRequest,
+    NodeDescription, ReleasedVolumes, TaskReport, Verification,
 };
 
 use crate::manager::command;
 
-type Attachments = BTreeMap<GuestId, GuestWish>;
+type Attachments = BTreeMap<AttachmentId, AttachmentSpec>;
 
 /// Decodes the recorded messages of one method and direction. Each must encode to the same bytes again.
 #[track_caller]
@@ -68,7 +68,10 @@ fn raft_messages() {
     assert!(!commands.is_empty());
     let chunk = &recorded::<grpc::SnapshotChunk>("Raft/Install request")[0];
     let message = eraftpb::Message::parse_from_bytes(&chunk.message).unwrap();
-    assert_eq!(MessagePack.round_trip::<Image>(&chunk.data).index(), message.get_snapshot().get_metadata().index);
+    assert_eq!(
+        MessagePack.round_trip::<StoreSnapshot>(&chunk.data).index(),
+        message.get_snapshot().get_metadata().index
+    );
 }
 
 #[test]
@@ -77,8 +80,8 @@ fn control_calls() {
     let requests: Vec<ControlRequest> = calls.iter().map(|call| MessagePack.round_trip(&call.request)).collect();
     assert!(requests.contains(&ControlRequest::ListServices));
     let (mut replies, mut errors) = (Vec::<ControlReply>::new(), Vec::<ControlError>::new());
-    for answer in recorded::<grpc::ControlAnswer>("Control/Call response") {
-        match answer.outcome.unwrap() {
+    for response in recorded::<grpc::ControlResponse>("Control/Call response") {
+        match response.outcome.unwrap() {
             Outcome::Reply(bytes) => replies.push(MessagePack.round_trip(&bytes)),
             Outcome::Refusal(bytes) => errors.push(MessagePack.round_trip(&bytes)),
         }
@@ -97,7 +100,7 @@ fn worker_frames() {
                 hostnames.insert(MessagePack.round_trip::<NodeDescription>(&frame.description).hostname);
             }
             Kind::Statuses(frame) => reports += MessagePack.round_trip::<Vec<TaskReport>>(&frame.reports).len(),
-            Kind::Guests(frame) => attachments += MessagePack.round_trip::<Attachments>(&frame.wishes).len(),
+            Kind::Attachments(frame) => attachments += MessagePack.round_trip::<Attachments>(&frame.requests).len(),
             Kind::Verified(frame) => verifications.push(MessagePack.round_trip::<Verification>(&frame.verification)),
             _ => {}
         }

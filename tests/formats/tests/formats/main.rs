@@ -1,4 +1,4 @@
-//! Opens the fixtures of public types with today's code. See `tests/formats/README.md`.
+//! Opens the fixtures of public types with the current code. See `tests/formats/README.md`.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot read its fixture has failed")]
 

@@ -7,9 +7,9 @@ use raft::eraftpb::{Entry, EntryType, HardState};
 use shoal_format_tests::{Host, Json, MessagePack, fixture};
 use shoal_manager::backup::{self, BackupHeader};
 use shoal_manager::keys::{KeyFile, UnlockKey};
-use shoal_manager::log::FileLog;
+use shoal_manager::wal::FileLog;
 use shoal_manager_core::Restored;
-use shoal_manager_core::store::{Command, Image};
+use shoal_manager_core::store::{Command, StoreSnapshot};
 use shoal_proto::model::{Sensitive, TaskState};
 
 /// Returns the encoded [`Command`] of a log entry, if it has one.
@@ -41,7 +41,7 @@ fn kinds_of_write(log: &Restored) -> BTreeSet<String> {
 #[test]
 fn samples() {
     MessagePack.check_samples::<Command>("raft-command");
-    MessagePack.check_samples::<Image>("raft-snapshot");
+    MessagePack.check_samples::<StoreSnapshot>("raft-snapshot");
     Json.check_samples::<BackupHeader>("backup-header");
 }
 
@@ -57,12 +57,12 @@ fn the_log_holds_every_kind_of_write() {
 #[test]
 fn the_snapshot_holds_every_kind_of_object() {
     let snapshot = open_log(&Host::unpack("v1/manager.tar.gz"), None).snapshot.unwrap();
-    let tables = MessagePack.round_trip::<Image>(&snapshot.bytes).into_tables();
+    let tables = MessagePack.round_trip::<StoreSnapshot>(&snapshot.bytes).into_tables();
     assert_eq!(tables.index(), snapshot.index);
     assert!(tables.cluster().unwrap().join_tokens.worker.0.starts_with("SWMTKN-1-"));
     assert_eq!(sorted(tables.nodes().map(|node| &node.description.hostname)), ["host1", "host2"]);
     assert_eq!(sorted(tables.networks().map(|network| &network.spec.name)), ["bridge", "encrypted", "host", "ingress"]);
-    assert_eq!(sorted(tables.payloads().map(|object| &object.spec.name)), ["key", "settings"]);
+    assert_eq!(sorted(tables.secrets_and_configs().map(|object| &object.spec.name)), ["key", "settings"]);
     assert_eq!(sorted(tables.volumes().map(|volume| &volume.spec.name)), ["shared"]);
     assert_eq!(sorted(tables.services().map(|service| &service.spec.name)), ["once", "web"]);
     let in_state = |state| sorted(tables.tasks().filter(|task| task.status.state == state).map(|t| &t.service_name));

@@ -1,4 +1,4 @@
-//! Compares today's `shoal.proto` with the released one. This covers fields that the recorded traffic leaves unset.
+//! Compares the current `shoal.proto` with the released one. This covers fields that the recorded traffic leaves unset.
 //!
 //! Names of messages and fields are not sent, so they may change. Method paths, field numbers and types may not.
 

@@ -1,12 +1,12 @@
-//! What comes of pulls, told to the tasks that wait for them.
+//! Passes the progress and the results of pulls to the tasks that wait for them.
 
 use super::WorkerCore;
-use crate::task::ImageFact;
-use crate::turn::Turn;
+use crate::outputs::Outputs;
+use crate::task::ImageStatus;
 use crate::{Failure, PullId};
 
 impl WorkerCore {
-    pub(super) fn image_comes(&mut self, pull: PullId, progress: &str) {
+    pub(super) fn image_progress(&mut self, pull: PullId, progress: &str) {
         for id in self.images.waiting(pull) {
             if let Some(machine) = self.tasks.get_mut(&id) {
                 machine.status.message = format!("preparing: {progress}");
@@ -15,23 +15,23 @@ impl WorkerCore {
         }
     }
 
-    pub(super) fn image_ready(&mut self, pull: PullId, image: &str, turn: &mut Turn) {
-        for id in self.images.ended(pull) {
+    pub(super) fn image_ready(&mut self, pull: PullId, image: &str, out: &mut Outputs) {
+        for id in self.images.finish(pull) {
             if let Some(machine) = self.tasks.get_mut(&id) {
-                // Failures stay counted: what failed before may be what comes next.
-                machine.image = ImageFact::Ready(image.to_owned());
-                turn.touched.insert(id);
+                // Keep the failure count, because the step that failed before may be the next one.
+                machine.image = ImageStatus::Ready(image.to_owned());
+                out.touched.insert(id);
             }
         }
     }
 
-    pub(super) fn image_failed(&mut self, pull: PullId, failure: &Failure, turn: &mut Turn) {
-        for id in self.images.ended(pull) {
+    pub(super) fn image_failed(&mut self, pull: PullId, failure: &Failure, out: &mut Outputs) {
+        for id in self.images.finish(pull) {
             if let Some(machine) = self.tasks.get_mut(&id) {
-                machine.image = ImageFact::Unknown;
-                machine.note_failure(failure, turn.now, &self.config.limits);
+                machine.image = ImageStatus::Unknown;
+                machine.record_failure(failure, out.now, &self.config.limits);
                 self.outbox.changed(id);
-                turn.touched.insert(id);
+                out.touched.insert(id);
             }
         }
     }

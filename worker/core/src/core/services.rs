@@ -1,4 +1,4 @@
-//! Where new connections may lead from here.
+//! Computes the backends that may receive new connections from this host.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,28 +6,29 @@ use std::sync::Arc;
 use shoal_proto::model::{NodeId, ServiceSet, TaskId};
 
 use super::WorkerCore;
-use crate::guests::guests_found;
+use crate::attachments::attachment_names;
 use crate::task::TaskMachine;
 
 impl WorkerCore {
-    /// The assigned services without those tasks that should get no new connections from here.
-    pub(super) fn services_wanted(&self) -> ServiceSet {
+    /// Returns the assigned services without the tasks that should get no new connections from this host.
+    pub(super) fn desired_services(&self) -> ServiceSet {
         let mut published = BTreeMap::clone(&self.assignments.services);
-        let mut names = BTreeMap::clone(&self.assignments.names);
+        let mut discovery = BTreeMap::clone(&self.assignments.discovery);
         for service in published.values_mut() {
-            if let Some(left) = self.connectable(&service.backends, |backend| backend.node) {
-                Arc::make_mut(service).backends = left;
+            if let Some(remaining) = self.connectable(&service.backends, |backend| backend.node) {
+                Arc::make_mut(service).backends = remaining;
             }
         }
-        for service in names.values_mut() {
-            if let Some(left) = self.connectable(&service.tasks, |task| task.node) {
-                Arc::make_mut(service).tasks = left;
+        for service in discovery.values_mut() {
+            if let Some(remaining) = self.connectable(&service.tasks, |task| task.node) {
+                Arc::make_mut(service).tasks = remaining;
             }
         }
-        ServiceSet { published, names, guests: guests_found(&self.assignments) }
+        ServiceSet { published, discovery, standalone_names: attachment_names(&self.assignments) }
     }
 
-    /// Without tasks of this node that do not serve, and of hosts that do not answer; `None`: all of them stay.
+    /// Filters out local tasks that are not serving and tasks on unreachable hosts. Returns `None` if nothing is
+    /// removed.
     fn connectable<V: Clone>(
         &self,
         tasks: &BTreeMap<TaskId, V>,
@@ -36,12 +37,12 @@ impl WorkerCore {
         let serves = |(task, it): &(&TaskId, &V)| {
             node(it) != self.config.node || self.tasks.get(task).is_some_and(TaskMachine::serves)
         };
-        if !self.reach.misses_any() && tasks.iter().all(|entry| serves(&entry)) {
+        if !self.peer_health.any_unreachable() && tasks.iter().all(|entry| serves(&entry)) {
             return None;
         }
         let serving = tasks.iter().filter(serves).map(|(task, it)| (*task, it.clone()));
-        let mut left: BTreeMap<TaskId, V> = serving.collect();
-        self.reach.leave_out_silent(&mut left, &node);
-        (left.len() < tasks.len()).then_some(left)
+        let mut remaining: BTreeMap<TaskId, V> = serving.collect();
+        self.peer_health.remove_unreachable(&mut remaining, &node);
+        (remaining.len() < tasks.len()).then_some(remaining)
     }
 }

@@ -1,4 +1,4 @@
-//! What the tests of the core share: tasks, assignments and ids made from small numbers.
+//! Shared test helpers that build tasks, assignments and IDs from small numbers.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use shoal_proto::model::{
     AssignmentSet, Cidr, FileTarget, GenericResources, Id, Listening, LocalNetwork, Meta, NetworkAssignment,
-    NetworkAttachment, NetworkId, NodeDescription, NodeId, PayloadAssignment, PayloadId, PayloadKind, PayloadReference,
-    PayloadTarget, PortConfig, PortProtocol, PublishMode, SensitiveBytes, ServiceBackend, ServiceEndpoints, ServiceId,
-    Task, TaskAssignment, TaskExit, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
+    NetworkAttachment, NetworkId, NodeDescription, NodeId, PortConfig, PortProtocol, PublishMode,
+    SecretOrConfigAssignment, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigTarget,
+    SensitiveBytes, ServiceBackend, ServiceEndpoints, ServiceId, Task, TaskAssignment, TaskExit, TaskId, TaskSpec,
+    TaskState, TaskStatus, Timestamp, Version,
 };
 use shoal_worker_core::ContainerExit;
 
@@ -17,31 +18,36 @@ pub(crate) fn me() -> NodeId {
     NodeId::from_random(1)
 }
 
-/// What it says of itself.
+/// This worker's description.
 pub(crate) fn description() -> NodeDescription {
     NodeDescription { hostname: "one".to_owned(), ..NodeDescription::default() }
 }
 
 /// Secret number `n`.
-pub(crate) fn payload_id(n: u8) -> PayloadId {
-    PayloadId::from_random(u128::from(n))
+pub(crate) fn secret_id(n: u8) -> SecretOrConfigId {
+    SecretOrConfigId::from_random(u128::from(n))
 }
 
-/// A secret as a worker is told it.
-pub(crate) fn payload(n: u8) -> PayloadAssignment {
-    PayloadAssignment { kind: PayloadKind::Secret, data: SensitiveBytes::from(vec![n]), template: None, lacking: None }
+/// Secret number `n` as a worker receives it.
+pub(crate) fn secret(n: u8) -> SecretOrConfigAssignment {
+    SecretOrConfigAssignment {
+        kind: SecretOrConfigKind::Secret,
+        data: SensitiveBytes::from(vec![n]),
+        template: None,
+        unavailable_reason: None,
+    }
 }
 
-/// A task's wish for secret number `n`.
-pub(crate) fn refer(assigned: &mut TaskAssignment, n: u8) {
+/// Adds a reference to secret number `n` to a task.
+pub(crate) fn add_secret_reference(assigned: &mut TaskAssignment, n: u8) {
     let target = FileTarget { name: format!("p{n}"), uid: 0, gid: 0, mode: 0o444 };
-    let reference = PayloadReference {
-        kind: PayloadKind::Secret,
-        id: payload_id(n),
+    let reference = SecretOrConfigRef {
+        kind: SecretOrConfigKind::Secret,
+        id: secret_id(n),
         name: format!("p{n}"),
-        target: PayloadTarget::File(target),
+        target: SecretOrConfigTarget::File(target),
     };
-    Arc::make_mut(&mut assigned.task.spec).container.payloads.push(reference);
+    Arc::make_mut(&mut assigned.task.spec).container.secrets_and_configs.push(reference);
 }
 
 /// Task number `n`.
@@ -98,14 +104,14 @@ pub(crate) fn task(n: u8, desired: TaskState, network: Option<u8>) -> TaskAssign
     }
 }
 
-/// A network.
+/// Ingress network number `n`.
 pub(crate) fn network(n: u8) -> NetworkAssignment {
     NetworkAssignment {
         encrypted: false,
         name: format!("n{n}"),
         ingress: true,
         subnet: Cidr { address: IpAddr::from([10, 0, n, 0]), prefix: 24 },
-        further_subnets: Vec::new(),
+        extra_subnets: Vec::new(),
         vni: 4096 + u32::from(n),
         data_path_port: 4789,
         node_address: None,
@@ -114,7 +120,7 @@ pub(crate) fn network(n: u8) -> NetworkAssignment {
     }
 }
 
-/// Publishes the tasks given: their number, and whether they are this worker's.
+/// Publishes the given tasks. Each entry is a task number and whether it runs on this worker.
 pub(crate) fn publish(set: &mut AssignmentSet, backends: &[(u8, bool)]) {
     let other = NodeId::from_random(2);
     let backend = |n: u8, mine: bool| ServiceBackend {
@@ -127,7 +133,7 @@ pub(crate) fn publish(set: &mut AssignmentSet, backends: &[(u8, bool)]) {
     set.services.insert(service_id(), Arc::new(service));
 }
 
-/// A TCP port of the one service, on every host.
+/// Publishes a TCP port of the one service in ingress mode.
 pub(crate) fn publish_port(set: &mut AssignmentSet, port: u16) {
     let config = PortConfig {
         name: String::new(),
@@ -140,7 +146,7 @@ pub(crate) fn publish_port(set: &mut AssignmentSet, port: u16) {
     set.services.values_mut().for_each(|service| Arc::make_mut(service).ports.push(config.clone()));
 }
 
-/// An end with this code.
+/// A container exit with this code.
 pub(crate) fn exit(code: i32, oom_killed: bool, ms: i64) -> ContainerExit {
     let signal = (code > 128).then_some(code - 128);
     ContainerExit { exit: TaskExit { code, oom_killed }, signal, started_at: at(1), finished_at: at(ms) }

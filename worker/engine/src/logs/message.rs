@@ -128,7 +128,7 @@ mod tests {
 
     use super::*;
 
-    fn sent(format: LogFormat, line: &str) -> Vec<Vec<u8>> {
+    fn encode(format: LogFormat, line: &str) -> Vec<Vec<u8>> {
         let origin = Origin { host: "h".into(), id: "0123456789abcdef".into(), name: "web".into(), image: "i".into() };
         let (details, line) = ([("a.b".to_owned(), "c".to_owned())].into(), line.to_owned().into());
         let record = LogRecord { stream: OutputStream::Stderr, time: Timestamp(1_500_000_000), details, line };
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn each_format_is_encoded() {
-        let text = |format| String::from_utf8(sent(format, "hi\n").concat()).unwrap();
+        let text = |format| String::from_utf8(encode(format, "hi\n").concat()).unwrap();
         let syslog = |header| text(LogFormat::Syslog { facility: 3, header });
         assert_eq!(syslog(SyslogHeader::Local), "<27>Jan  1 00:00:01 0123456789ab: hi\n");
         assert_eq!(syslog(SyslogHeader::Rfc5424), "<27>1 1970-01-01T00:00:01.500000Z h 0123456789ab - - - hi\n");
@@ -163,9 +163,9 @@ mod tests {
             [&json!("hi"), &json!(1.5), &json!("c")]
         );
         let (tag, time, fields): (String, u64, BTreeMap<String, String>) =
-            codec::decode(&sent(LogFormat::Fluentd, "hi\n")[0]).unwrap();
+            codec::decode(&encode(LogFormat::Fluentd, "hi\n")[0]).unwrap();
         assert_eq!((&*tag, time, &*fields["log"]), ("0123456789ab", 1, "hi"));
-        let long = sent(LogFormat::Gelf, &"x".repeat(3000));
+        let long = encode(LogFormat::Gelf, &"x".repeat(3000));
         assert_eq!(
             long.iter().map(|chunk| [chunk[0], chunk[10], chunk[11]]).collect::<Vec<_>>(),
             [[30, 0, 3], [30, 1, 3], [30, 2, 3]]

@@ -1,6 +1,6 @@
 //! Turns a log driver and its options into the keeper's log configuration.
 
-use shoal_proto::model::{Labels, LogDriver, LogWish};
+use shoal_proto::model::{Labels, LogConfig, LogDriver};
 use shoal_runtime::spec::LogSpec;
 
 use crate::record::ContainerDir;
@@ -16,7 +16,7 @@ pub(crate) fn plan_log(
     if driver.name.is_empty() {
         "json-file".clone_into(&mut driver.name);
     }
-    let config = LogWish::read(&driver)
+    let config = LogConfig::parse(&driver)
         .map_err(|problems| ContainerError::invalid("log driver", &driver.name, problems.join("; ")))?;
     let spec = config.map(|config| LogSpec {
         path: dir.file(&format!("{}-json.log", record.id)),
@@ -28,7 +28,7 @@ pub(crate) fn plan_log(
     Ok((LogSettings { driver: driver.name, options: driver.options, path, attributes }, spec))
 }
 
-fn attributes(config: &LogWish, record: &ContainerRecord) -> Labels {
+fn attributes(config: &LogConfig, record: &ContainerRecord) -> Labels {
     let labels = config.labels.iter().filter_map(|key| Some((key.as_str(), record.config.labels.get(key)?.as_str())));
     let variables = record.config.env.iter().filter_map(|variable| variable.split_once('='));
     let variables = variables.filter(|(key, _)| config.variables.iter().any(|requested| requested == key));

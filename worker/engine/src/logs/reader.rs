@@ -245,10 +245,10 @@ mod tests {
 
     async fn numbers(
         mut stream: impl futures_util::Stream<Item = Result<LogRecord, ContainerError>> + Unpin,
-        most: usize,
+        limit: usize,
     ) -> Vec<i64> {
         let mut numbers = Vec::new();
-        while numbers.len() < most {
+        while numbers.len() < limit {
             let next = tokio::time::timeout(Duration::from_secs(20), stream.next()).await.expect("a line within 20 s");
             let Some(record) = next else { break };
             numbers.push(std::str::from_utf8(&record.unwrap().line).unwrap().trim_end().parse().unwrap());

@@ -13,7 +13,7 @@ use std::sync::{Mutex, PoisonError};
 use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 use shoal_fs::state_file::{self, Durability, unreadable};
-use shoal_proto::model::{LogAddress, LogDriver, LogFormat, LogWish, Timestamp};
+use shoal_proto::model::{LogAddress, LogConfig, LogDriver, LogFormat, Timestamp};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpStream, UdpSocket, UnixDatagram, UnixStream, lookup_host};
 use tokio::sync::watch;
@@ -35,7 +35,7 @@ impl Engine {
     pub(crate) fn spawn_shipper(&self, id: &str) -> Option<()> {
         let (record, state) = (self.inner.index.get(id)?.record, self.inner.index.watch(id)?);
         let driver = LogDriver { name: record.log.driver.clone(), options: record.log.options.clone() };
-        let (sink, log) = (LogWish::read(&driver).ok()??.sink?, record.log.path.clone()?);
+        let (sink, log) = (LogConfig::parse(&driver).ok()??.sink?, record.log.path.clone()?);
         let host = self.inner.defaults.hostname.clone();
         let origin = Origin { host, id: id.to_owned(), name: record.name.clone(), image: record.image.clone() };
         let shipper = Shipper { origin, sink, log, state, connection: None };

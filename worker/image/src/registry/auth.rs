@@ -1,4 +1,4 @@
-//! Proving to a registry who one is: reading its challenge, and getting a token from the service that it names.
+//! Registry authentication: parses the challenge and obtains a token from the service it names.
 
 use std::fmt;
 
@@ -10,8 +10,8 @@ use hyper::{
 use serde::Deserialize;
 
 use super::{
-    answer::{self, Refusal},
-    transport::{NoAnswer, Transport, authority_of},
+    errors::{self, ErrorResponse},
+    transport::{RequestError, Transport, authority_of},
 };
 use crate::{
     config::{RegistryAuth, RegistryPolicy},
@@ -49,7 +49,7 @@ impl Authorization {
     }
 }
 
-/// What a registry wants to see.
+/// A `WWW-Authenticate` challenge.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Challenge {
     Basic,
@@ -57,8 +57,8 @@ pub(super) enum Challenge {
 }
 
 impl Challenge {
-    /// The challenge of a 401 answer; bearer is taken when several are offered.
-    pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
+    /// Parses the challenge of a 401 response. Prefers Bearer if several are offered.
+    pub(super) fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let offered = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|value| Self::parse(value.to_str().ok()?));
         offered.max_by_key(|challenge| matches!(challenge, Self::Bearer { .. }))
     }
@@ -69,11 +69,12 @@ impl Challenge {
             "basic" => Some(Self::Basic),
             "bearer" => {
                 let parameters = parameters(rest);
-                let of = |key: &str| parameters.iter().find(|(name, _)| name == key).map(|(_, value)| value.clone());
+                let parameter =
+                    |key: &str| parameters.iter().find(|(name, _)| name == key).map(|(_, value)| value.clone());
                 Some(Self::Bearer {
-                    realm: of("realm")?,
-                    service: of("service").unwrap_or_default(),
-                    scope: of("scope").unwrap_or_default(),
+                    realm: parameter("realm")?,
+                    service: parameter("service").unwrap_or_default(),
+                    scope: parameter("scope").unwrap_or_default(),
                 })
             }
             _ => None,
@@ -81,9 +82,9 @@ impl Challenge {
     }
 }
 
-/// Who asks whom, for a token.
+/// Answers authentication challenges for one repository.
 #[derive(Debug)]
-pub(super) struct Asker<'a> {
+pub(super) struct Authenticator<'a> {
     pub(super) transport: &'a Transport,
     pub(super) policy: &'a RegistryPolicy,
     pub(super) registry: &'a str,
@@ -92,23 +93,24 @@ pub(super) struct Asker<'a> {
     pub(super) auth: Option<&'a RegistryAuth>,
 }
 
-impl Asker<'_> {
-    /// Answers a challenge; `None` when there is nothing to answer it with.
-    pub(super) async fn answer(&self, challenge: &Challenge) -> Result<Option<Authorization>, NoAnswer> {
+impl Authenticator<'_> {
+    /// Returns the authorization for a challenge, or `None` if there are no suitable credentials.
+    pub(super) async fn authorize(&self, challenge: &Challenge) -> Result<Option<Authorization>, RequestError> {
         match challenge {
             Challenge::Basic => Ok(self.user().and_then(Authorization::basic)),
             Challenge::Bearer { realm, service, scope } => self.token(realm, service, scope).await,
         }
     }
 
-    async fn token(&self, realm: &str, service: &str, scope: &str) -> Result<Option<Authorization>, NoAnswer> {
-        let url: Uri = realm.parse().map_err(|_| self.broken(format!("its token service {realm:?} is not a URL")))?;
+    async fn token(&self, realm: &str, service: &str, scope: &str) -> Result<Option<Authorization>, RequestError> {
+        let url: Uri =
+            realm.parse().map_err(|_| self.protocol_error(format!("its token service {realm:?} is not a URL")))?;
         let host = authority_of(&url).to_owned();
         let insecure = self.policy.is_insecure(&host, &[]);
         match url.scheme_str() {
             Some("https") => {}
             Some("http") if insecure || self.auth.is_none() || self.policy.is_insecure(self.registry, &[]) => {}
-            _ => return Err(self.broken(format!("credentials are not sent to {realm:?}, which is not HTTPS"))),
+            _ => return Err(self.protocol_error(format!("credentials are not sent to {realm:?}, which is not HTTPS"))),
         }
         let own_scope = format!("repository:{}:pull", self.repository);
         let scope = if scope.is_empty() && !self.repository.is_empty() { own_scope.as_str() } else { scope };
@@ -138,22 +140,23 @@ impl Asker<'_> {
                 }
                 let separator = if realm.contains('?') { '&' } else { '?' };
                 let url = format!("{realm}{separator}{}", query(&pairs));
-                let url: Uri =
-                    url.parse().map_err(|_| self.broken(format!("its token service {realm:?} is not a URL")))?;
+                let url: Uri = url
+                    .parse()
+                    .map_err(|_| self.protocol_error(format!("its token service {realm:?} is not a URL")))?;
                 self.transport.exchange(&url, headers, None, insecure).await?
             }
         };
         if !response.status().is_success() {
-            return Err(self.refused(&host, Refusal::read(&host, response).await));
+            return Err(self.token_error(&host, ErrorResponse::read(&host, response).await));
         }
-        let body = answer::read(&host, "token", response.into_body(), limits::ANSWER_BYTES_MAX).await;
-        let body = body.map_err(NoAnswer::from)?;
-        let token: TokenAnswer =
-            serde_json::from_slice(&body).map_err(|_| self.broken("its token service gave no token".into()))?;
+        let body = errors::read_body(&host, "token", response.into_body(), limits::RESPONSE_BYTES_MAX).await;
+        let body = body.map_err(RequestError::from)?;
+        let token: TokenResponse = serde_json::from_slice(&body)
+            .map_err(|_| self.protocol_error("its token service returned no token".into()))?;
         let text = if token.token.is_empty() { token.access_token } else { token.token };
         match Authorization::bearer(&text) {
             Some(authorization) if !text.is_empty() => Ok(Some(authorization)),
-            _ => Err(self.broken("its token service gave no token".into())),
+            _ => Err(self.protocol_error("its token service returned no token".into())),
         }
     }
 
@@ -161,28 +164,28 @@ impl Asker<'_> {
         self.auth.filter(|auth| !auth.username.is_empty() || !auth.password.is_empty())
     }
 
-    fn refused(&self, host: &str, refusal: Refusal) -> NoAnswer {
+    fn token_error(&self, host: &str, response: ErrorResponse) -> RequestError {
         let registry = self.registry.to_owned();
-        let error = match refusal.status.as_u16() {
-            401 | 403 if self.auth.is_some() => ImageError::Unauthorized { registry, detail: refusal.detail },
-            _ => refusal.error(host, self.repository, "a request for a token", None),
+        let error = match response.status.as_u16() {
+            401 | 403 if self.auth.is_some() => ImageError::Unauthorized { registry, detail: response.detail },
+            _ => response.error(host, self.repository, "a request for a token", None),
         };
-        NoAnswer::from(error)
+        RequestError::from(error)
     }
 
-    fn broken(&self, reason: String) -> NoAnswer {
-        NoAnswer::from(ImageError::Protocol { registry: self.registry.into(), reason })
+    fn protocol_error(&self, reason: String) -> RequestError {
+        RequestError::from(ImageError::Protocol { registry: self.registry.into(), reason })
     }
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct TokenAnswer {
+struct TokenResponse {
     token: String,
     access_token: String,
 }
 
-/// `key="value", key=value`; values may hold commas when quoted.
+/// Parses `key="value", key=value`. Quoted values may contain commas.
 fn parameters(text: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut rest = text;
@@ -217,7 +220,7 @@ fn parameters(text: &str) -> Vec<(String, String)> {
     found
 }
 
-/// Pairs as a query or form.
+/// URL-encodes pairs for a query string or form body, skipping empty values.
 fn query(pairs: &[(&str, &str)]) -> String {
     let filled = pairs.iter().filter(|(_, value)| !value.is_empty());
     filled.map(|(key, value)| format!("{key}={}", escape(value))).collect::<Vec<_>>().join("&")
@@ -233,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn challenges_are_read() {
+    fn challenges_are_parsed() {
         let text = r#"Bearer realm="https://auth.example/token?a=b",service="registry.example", scope="repository:a/b:pull,push" , error=invalid"#;
         let expected = Challenge::Bearer {
             realm: "https://auth.example/token?a=b".into(),
@@ -251,7 +254,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_challenge_ends_without_panic(text in "(Bearer )?[a-z=\", \\\\é]{0,60}") {
+        fn challenge_parser_never_panics(text in "(Bearer )?[a-z=\", \\\\é]{0,60}") {
             let _ = Challenge::parse(&text);
         }
     }

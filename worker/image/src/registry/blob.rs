@@ -1,4 +1,4 @@
-//! Fetching a blob to a file: verified while it streams, resumed where it broke off.
+//! Downloads a blob to a file, verifying it while streaming and resuming after interruptions.
 
 use std::path::Path;
 
@@ -11,8 +11,8 @@ use hyper::{
 use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _, BufWriter};
 
 use super::{
-    answer,
-    session::{Failure, Session, pause_before},
+    errors,
+    session::{Failure, Session, retry_delay},
 };
 use crate::{
     digest::{Digest, Hasher},
@@ -21,18 +21,18 @@ use crate::{
     record::Descriptor,
 };
 
-/// How a download is going.
+/// Download progress event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Step {
-    /// Bytes that have arrived.
+pub(crate) enum DownloadEvent {
+    /// Bytes received so far.
     Bytes(u64),
-    /// Trying again after so many seconds.
+    /// Retrying after this many seconds.
     Retrying(u64),
-    /// All is here and is compared.
+    /// The download is complete and its digest is being verified.
     Verifying,
 }
 
-/// A file that is being filled, and the digest of what is in it.
+/// A partly downloaded file and the running hash of its content.
 struct Partial<'a> {
     path: &'a Path,
     file: BufWriter<tokio::fs::File>,
@@ -44,18 +44,17 @@ struct Partial<'a> {
 struct Fetch<'a> {
     session: &'a Session,
     descriptor: &'a Descriptor,
-    report: &'a (dyn Fn(Step) + Sync),
+    report: &'a (dyn Fn(DownloadEvent) + Sync),
 }
 
 impl Session {
-    /// Fetches a blob into `file`, which is empty and lies at `path`. The caller removes it when this fails or is
-    /// dropped.
+    /// Downloads a blob into `file`, an empty file at `path`. The caller removes the file on failure or cancellation.
     pub(crate) async fn fetch(
         &self,
         descriptor: &Descriptor,
         file: tokio::fs::File,
         path: &Path,
-        report: &(dyn Fn(Step) + Sync),
+        report: &(dyn Fn(DownloadEvent) + Sync),
     ) -> Result<(), ImageError> {
         if descriptor.size > limits::BLOB_BYTES_MAX {
             return Err(ImageError::TooLarge { what: "layer", limit: format!("{} bytes", limits::BLOB_BYTES_MAX) });
@@ -63,12 +62,12 @@ impl Session {
         let mut partial = Partial::new(file, path, &descriptor.digest);
         let fetch = Fetch { session: self, descriptor, report };
         let mut last = None;
-        for at in 0..self.endpoints.len() {
-            match fetch.from(at, &mut partial).await {
+        for endpoint_index in 0..self.endpoints.len() {
+            match fetch.download_from(endpoint_index, &mut partial).await {
                 Ok(()) => return Ok(()),
-                // Another endpoint has no other disk.
+                // Trying another endpoint cannot fix a local disk error.
                 Err(error @ (ImageError::DiskFull { .. } | ImageError::Storage { .. })) => return Err(error),
-                Err(error) => self.note(at, &error, &mut last),
+                Err(error) => self.record_error(endpoint_index, &error, &mut last),
             }
         }
         Err(last.unwrap_or(ImageError::Cancelled))
@@ -76,35 +75,36 @@ impl Session {
 }
 
 impl Fetch<'_> {
-    async fn from(&self, at: usize, partial: &mut Partial<'_>) -> Result<(), ImageError> {
+    async fn download_from(&self, endpoint_index: usize, partial: &mut Partial<'_>) -> Result<(), ImageError> {
         let mut attempt = 1;
         loop {
             let before = partial.length;
-            let failure = match self.once(at, partial).await {
+            let failure = match self.attempt_download(endpoint_index, partial).await {
                 Ok(()) => return Ok(()),
                 Err(failure) => failure,
             };
-            // A connection that breaks every few megabytes still gets there; one that gives nothing does not.
-            if partial.length >= before.saturating_add(PROGRESS_THAT_COUNTS) {
+            // Reset the attempt count after real progress, so a connection that drops every few megabytes still
+            // finishes.
+            if partial.length >= before.saturating_add(RETRY_RESET_BYTES) {
                 attempt = 1;
             }
-            let Some(pause) = pause_before(attempt, failure.again) else { return Err(failure.error) };
+            let Some(pause) = retry_delay(attempt, failure.retry) else { return Err(failure.error) };
             tracing::debug!(
                 attempt,
                 at = partial.length,
                 error = &failure.error as &dyn std::error::Error,
-                "resuming a layer"
+                "resuming a layer download"
             );
             if pause.as_secs() > 0 {
-                (self.report)(Step::Retrying(pause.as_secs()));
+                (self.report)(DownloadEvent::Retrying(pause.as_secs()));
             }
             tokio::time::sleep(pause).await;
             attempt += 1;
         }
     }
 
-    /// One request: what is missing of the blob, from where the last one broke off.
-    async fn once(&self, at: usize, partial: &mut Partial<'_>) -> Result<(), Failure> {
+    /// Makes one request for the rest of the blob, starting where the previous one stopped.
+    async fn attempt_download(&self, endpoint_index: usize, partial: &mut Partial<'_>) -> Result<(), Failure> {
         if partial.length < self.descriptor.size {
             let mut headers = HeaderMap::new();
             if partial.length > 0
@@ -112,40 +112,48 @@ impl Fetch<'_> {
             {
                 headers.insert(RANGE, range);
             }
-            let asked = partial.length;
-            let response =
-                match self.session.ask(at, self.session.blob_path(&self.descriptor.digest), headers, None).await {
-                    Err(Failure { error: ImageError::Refused { status: 416, .. }, .. }) => {
-                        // What we have does not fit what it has: begin anew.
-                        partial.restart(&self.descriptor.digest).await.map_err(Failure::last)?;
-                        return Err(Failure::passing(self.cut_off(at, asked)));
-                    }
-                    outcome => outcome?,
-                };
+            let offset = partial.length;
+            let response = match self
+                .session
+                .request(endpoint_index, self.session.blob_path(&self.descriptor.digest), headers, None)
+                .await
+            {
+                Err(Failure { error: ImageError::UnexpectedStatus { status: 416, .. }, .. }) => {
+                    // The registry rejected the range, so restart from the beginning.
+                    partial.restart(&self.descriptor.digest).await.map_err(Failure::permanent)?;
+                    return Err(Failure::transient(self.truncated(endpoint_index, offset)));
+                }
+                outcome => outcome?,
+            };
             let continues = response.status() == StatusCode::PARTIAL_CONTENT
                 && response
                     .headers()
                     .get(CONTENT_RANGE)
                     .and_then(|value| value.to_str().ok())
-                    .is_some_and(|range| range.starts_with(&format!("bytes {asked}-")));
-            if asked > 0 && !continues {
-                partial.restart(&self.descriptor.digest).await.map_err(Failure::last)?;
+                    .is_some_and(|range| range.starts_with(&format!("bytes {offset}-")));
+            if offset > 0 && !continues {
+                partial.restart(&self.descriptor.digest).await.map_err(Failure::permanent)?;
             }
-            self.receive(at, response.into_body(), partial).await?;
+            self.receive(endpoint_index, response.into_body(), partial).await?;
         }
-        (self.report)(Step::Verifying);
-        partial.file.flush().await.map_err(|e| Failure::last(ImageError::storage("write", partial.path, e)))?;
+        (self.report)(DownloadEvent::Verifying);
+        partial.file.flush().await.map_err(|e| Failure::permanent(ImageError::storage("write", partial.path, e)))?;
         let actual = partial.hasher.clone().finish();
         if actual == self.descriptor.digest {
             return Ok(());
         }
-        partial.restart(&self.descriptor.digest).await.map_err(Failure::last)?;
+        partial.restart(&self.descriptor.digest).await.map_err(Failure::permanent)?;
         let (expected, actual) = (self.descriptor.digest.to_string(), actual.to_string());
         Err(Failure::corrupt(ImageError::DigestMismatch { what: "layer", expected, actual }))
     }
 
-    async fn receive(&self, at: usize, mut body: Incoming, partial: &mut Partial<'_>) -> Result<(), Failure> {
-        let registry = &self.session.endpoints[at].0.authority;
+    async fn receive(
+        &self,
+        endpoint_index: usize,
+        mut body: Incoming,
+        partial: &mut Partial<'_>,
+    ) -> Result<(), Failure> {
+        let registry = &self.session.endpoints[endpoint_index].0.authority;
         let mut reported = partial.length;
         loop {
             let frame = match tokio::time::timeout(limits::STALL_TIMEOUT, body.frame()).await {
@@ -153,38 +161,42 @@ impl Fetch<'_> {
                 Ok(None) => break,
                 Ok(Some(Err(error))) => {
                     let url = self.session.blob_path(&self.descriptor.digest);
-                    return Err(Failure::passing(answer::broken(registry, &url, std::sync::Arc::new(error))));
+                    return Err(Failure::transient(errors::connection_lost(
+                        registry,
+                        &url,
+                        std::sync::Arc::new(error),
+                    )));
                 }
                 Err(_) => {
                     let seconds = limits::STALL_TIMEOUT.as_secs();
                     let error = ImageError::Stalled { registry: registry.clone(), action: "sending a layer", seconds };
-                    return Err(Failure::passing(error));
+                    return Err(Failure::transient(error));
                 }
             };
             let Ok(bytes) = frame.into_data() else { continue };
             if partial.length + bytes.len() as u64 > self.descriptor.size {
                 let actual = partial.length + bytes.len() as u64;
-                return Err(Failure::last(ImageError::SizeMismatch {
+                return Err(Failure::permanent(ImageError::SizeMismatch {
                     what: "layer",
                     expected: self.descriptor.size,
                     actual,
                 }));
             }
-            partial.append(&bytes).await.map_err(Failure::last)?;
+            partial.append(&bytes).await.map_err(Failure::permanent)?;
             if partial.length - reported >= limits::PROGRESS_STEP_BYTES {
                 reported = partial.length;
-                (self.report)(Step::Bytes(reported));
+                (self.report)(DownloadEvent::Bytes(reported));
             }
         }
-        (self.report)(Step::Bytes(partial.length));
+        (self.report)(DownloadEvent::Bytes(partial.length));
         if partial.length < self.descriptor.size {
-            return Err(Failure::passing(self.cut_off(at, partial.length)));
+            return Err(Failure::transient(self.truncated(endpoint_index, partial.length)));
         }
         Ok(())
     }
 
-    fn cut_off(&self, at: usize, actual: u64) -> ImageError {
-        tracing::debug!(registry = self.session.endpoints[at].0.authority, digest = %self.descriptor.digest, actual, "a layer was cut off");
+    fn truncated(&self, endpoint_index: usize, actual: u64) -> ImageError {
+        tracing::debug!(registry = self.session.endpoints[endpoint_index].0.authority, digest = %self.descriptor.digest, actual, "layer download was truncated");
         ImageError::SizeMismatch { what: "layer", expected: self.descriptor.size, actual }
     }
 }
@@ -214,5 +226,5 @@ impl<'a> Partial<'a> {
     }
 }
 
-/// Bytes after which a broken connection counts as having worked.
-const PROGRESS_THAT_COUNTS: u64 = 1 << 20;
+/// Bytes that an attempt must download to reset the retry count.
+const RETRY_RESET_BYTES: u64 = 1 << 20;

@@ -1,4 +1,4 @@
-//! TLS: whose certificate is believed, with a server of our own.
+//! Tests certificate verification against a local TLS server.
 
 use std::{path::Path, sync::Arc};
 
@@ -12,10 +12,10 @@ use tokio_rustls::TlsAcceptor;
 use super::{
     super::{config::RegistryPolicy, error::ImageError},
     Transport,
-    transport::{Ask, Endpoint, NoAnswer, authority_of},
+    transport::{Endpoint, RegistryRequest, RequestError, authority_of},
 };
 
-/// A server for `localhost` whose certificate only `authority` (PEM) vouches for; returns its URL.
+/// Starts a server for `localhost` and returns its URL. Its CA certificate is written to `authority` as PEM.
 async fn serve(authority: &Path) -> Uri {
     serve_status(authority, "204 No Content".to_owned()).await
 }
@@ -39,7 +39,7 @@ async fn serve_status(authority: &Path, status: String) -> Uri {
     let url = format!("https://localhost:{}/v2/", listener.local_addr().unwrap().port()).parse().unwrap();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            // A client that refuses the certificate ends the handshake.
+            // A client that rejects the certificate aborts the handshake.
             let Ok(mut stream) = acceptor.accept(stream).await else { continue };
             let mut seen = [0; 4096];
             let count = stream.read(&mut seen).await.unwrap();
@@ -51,29 +51,29 @@ async fn serve_status(authority: &Path, status: String) -> Uri {
     url
 }
 
-async fn ask(url: &Uri, insecure: bool) -> Result<u16, NoAnswer> {
-    let answer = Transport::default().exchange(url, HeaderMap::new(), None, insecure).await;
-    answer.map(|answer| answer.status().as_u16())
+async fn get_status(url: &Uri, insecure: bool) -> Result<u16, RequestError> {
+    let response = Transport::default().exchange(url, HeaderMap::new(), None, insecure).await;
+    response.map(|response| response.status().as_u16())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unknown_certificate_serves_insecure_registries_only() {
+async fn untrusted_certificate_is_accepted_only_for_insecure_registries() {
     let scratch = tempfile::tempdir().unwrap();
     let url = serve(&scratch.path().join("ca.pem")).await;
-    assert_eq!(ask(&url, true).await.unwrap(), 204);
-    let error = ask(&url, false).await.unwrap_err().error;
+    assert_eq!(get_status(&url, true).await.unwrap(), 204);
+    let error = get_status(&url, false).await.unwrap_err().error;
     assert!(matches!(error, ImageError::Unreachable { .. }), "{error:?}");
     assert!(error.to_string().contains("--insecure-registry"), "{error}");
     let chain = format!("{:?}", std::error::Error::source(&error).unwrap());
     assert!(chain.contains("UnknownIssuer"), "{chain}");
 }
 
-/// Runs itself once more, with the authority among the system's: those are read from where a variable says.
+/// Re-executes itself with `SSL_CERT_FILE` set so that the test CA is a system root.
 #[test]
-fn a_certificate_of_the_system_is_believed() {
+fn system_root_certificate_is_trusted() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     if let Ok(url) = std::env::var("SHOAL_TEST_TLS_URL") {
-        let status = runtime.block_on(ask(&url.parse().unwrap(), false)).unwrap();
+        let status = runtime.block_on(get_status(&url.parse().unwrap(), false)).unwrap();
         assert_eq!(status, 204);
         return;
     }
@@ -81,13 +81,13 @@ fn a_certificate_of_the_system_is_believed() {
     let authority = scratch.path().join("ca.pem");
     let url = runtime.block_on(serve(&authority));
     let child = std::process::Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "registry::tests::a_certificate_of_the_system_is_believed"])
+        .args(["--exact", "registry::tests::system_root_certificate_is_trusted"])
         .env("SSL_CERT_FILE", &authority)
         .env("SHOAL_TEST_TLS_URL", url.to_string())
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&child.stdout).into_owned() + &String::from_utf8_lossy(&child.stderr);
-    assert!(child.status.success() && said.contains("1 passed"), "{said}");
+    let output = String::from_utf8_lossy(&child.stdout).into_owned() + &String::from_utf8_lossy(&child.stderr);
+    assert!(child.status.success() && output.contains("1 passed"), "{output}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -106,10 +106,10 @@ async fn a_redirect_never_moves_credentials_to_plain_http() {
         });
         let redirect = format!("307 X\r\nLocation: {scheme}://{target}/v2/");
         let url = serve_status(&scratch.path().join("ca.pem"), redirect).await;
-        let endpoint = Endpoint::of_registry(authority_of(&url), &policy, &[]);
+        let endpoint = Endpoint::for_registry(authority_of(&url), &policy, &[]);
         let headers = HeaderMap::from_iter([(hyper::header::AUTHORIZATION, "Bearer secret".parse().unwrap())]);
-        let ask = Ask { path: "/v2/".to_owned(), headers };
-        let error = Transport::default().send(&endpoint, &policy, &ask).await.unwrap_err().error;
+        let registry_request = RegistryRequest { path: "/v2/".to_owned(), headers };
+        let error = Transport::default().send(&endpoint, &policy, &registry_request).await.unwrap_err().error;
         // A second attempt at the registry over plain HTTP would end with an error about the registry instead.
         assert!(error.to_string().contains(&target), "{scheme}: {error}");
         assert!(!received.await.unwrap().contains("secret"));

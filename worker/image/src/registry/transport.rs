@@ -1,4 +1,4 @@
-//! Sending one HTTP request: TLS, timeouts, redirects, and whether an insecure registry speaks TLS at all.
+//! HTTP transport for registries: TLS, timeouts, redirects and the plain HTTP fallback for insecure registries.
 
 use std::{
     collections::HashMap,
@@ -36,21 +36,21 @@ type HttpClient = Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
 /// Connections to registries, shared by all pulls.
 #[derive(Debug, Default)]
 pub(crate) struct Transport {
-    /// Made when first needed: reading the system's certificates costs memory that a host without pulls need not pay.
+    /// Created lazily, because loading the system's certificates costs memory that a host without pulls does not need.
     strict: OnceLock<HttpClient>,
     lenient: OnceLock<HttpClient>,
-    /// Which insecure registries turned out to speak plain HTTP, and when.
+    /// Insecure registries found to use plain HTTP, and when that was last confirmed.
     plain: Mutex<HashMap<String, Instant>>,
 }
 
-/// A registry or a mirror, as it is reached.
+/// Connection settings for a registry or mirror.
 #[derive(Debug, Clone)]
 pub(super) struct Endpoint {
     pub(super) authority: String,
     /// Path before `/v2/`.
     pub(super) prefix: String,
     pub(super) scheme: Scheme,
-    /// Its certificate is not checked.
+    /// Skip certificate verification.
     pub(super) insecure: bool,
     pub(super) is_mirror: bool,
 }
@@ -59,29 +59,29 @@ pub(super) struct Endpoint {
 pub(super) enum Scheme {
     Https,
     Http,
-    /// HTTPS, and plain HTTP when it does not speak that.
+    /// Try HTTPS, then fall back to plain HTTP.
     Either,
 }
 
-/// A request, before it is known by which scheme it goes.
+/// A request that is not yet bound to an endpoint or scheme.
 #[derive(Debug, Clone)]
-pub(super) struct Ask {
+pub(super) struct RegistryRequest {
     /// Path and query after the endpoint's prefix.
     pub(super) path: String,
     pub(super) headers: HeaderMap,
 }
 
-/// Why a request got no answer.
+/// Error from a request that produced no usable response.
 #[derive(Debug)]
-pub(super) struct NoAnswer {
+pub(super) struct RequestError {
     pub(super) error: ImageError,
-    /// No connection came to be: trying long is no use.
+    /// The connection could not be established, so fewer retries are made.
     pub(super) at_connect: bool,
-    /// The host answered at the TCP level, but spoke no TLS.
+    /// The TCP connection succeeded but the TLS handshake failed.
     not_tls: bool,
 }
 
-impl NoAnswer {
+impl RequestError {
     pub(super) fn other(error: ImageError) -> Self {
         Self { error, at_connect: false, not_tls: false }
     }
@@ -93,8 +93,8 @@ impl Transport {
         &self,
         endpoint: &Endpoint,
         policy: &RegistryPolicy,
-        ask: &Ask,
-    ) -> Result<Response<Incoming>, NoAnswer> {
+        request: &RegistryRequest,
+    ) -> Result<Response<Incoming>, RequestError> {
         let schemes: &[&str] = match endpoint.scheme {
             Scheme::Https => &["https"],
             Scheme::Http => &["http"],
@@ -103,8 +103,8 @@ impl Transport {
         };
         let mut last = None;
         for scheme in schemes {
-            let url = format!("{scheme}://{}{}{}", endpoint.authority, endpoint.prefix, ask.path);
-            match self.follow(url, endpoint.insecure, policy, ask).await {
+            let url = format!("{scheme}://{}{}{}", endpoint.authority, endpoint.prefix, request.path);
+            match self.follow(url, endpoint.insecure, policy, request).await {
                 Ok(response) => {
                     if endpoint.scheme == Scheme::Either && *scheme == "http" {
                         self.plain().insert(endpoint.authority.clone(), Instant::now());
@@ -120,7 +120,7 @@ impl Transport {
                 }
             }
         }
-        Err(last.unwrap_or_else(|| NoAnswer { error: ImageError::Cancelled, at_connect: true, not_tls: false }))
+        Err(last.unwrap_or_else(|| RequestError { error: ImageError::Cancelled, at_connect: true, not_tls: false }))
     }
 
     /// Follows redirects. Once one leads to another host, port or scheme, the `Authorization` header is dropped and
@@ -130,17 +130,17 @@ impl Transport {
         url: String,
         insecure: bool,
         policy: &RegistryPolicy,
-        ask: &Ask,
-    ) -> Result<Response<Incoming>, NoAnswer> {
+        request: &RegistryRequest,
+    ) -> Result<Response<Incoming>, RequestError> {
         let mut url = parse(&url, &url)?;
-        let mut headers = ask.headers.clone();
+        let mut headers = request.headers.clone();
         let mut insecure = insecure;
         let (origin, mut left_origin) = (url.clone(), false);
         for _ in 0..=limits::REDIRECTS_MAX {
             let response = self.exchange(&url, headers.clone(), None, insecure).await;
             // Another host's TLS failure must not make the caller repeat the request, with credentials, over plain HTTP.
             let response =
-                response.map_err(|failure| NoAnswer { not_tls: failure.not_tls && !left_origin, ..failure })?;
+                response.map_err(|failure| RequestError { not_tls: failure.not_tls && !left_origin, ..failure })?;
             if left_origin && response.status() == StatusCode::UNAUTHORIZED {
                 let host = authority_of(&url);
                 let reason =
@@ -164,18 +164,18 @@ impl Transport {
             }
             url = next;
         }
-        Err(protocol(&url, "it redirects in circles"))
+        Err(protocol(&url, "too many redirects"))
     }
 
-    /// Sends one request to one URL: a POST when it carries a form.
+    /// Sends one request to one URL: a POST if `form` is set, otherwise a GET.
     pub(super) async fn exchange(
         &self,
         url: &Uri,
         headers: HeaderMap,
         form: Option<String>,
         insecure: bool,
-    ) -> Result<Response<Incoming>, NoAnswer> {
-        let client = self.client(insecure).map_err(|error| NoAnswer { error, at_connect: true, not_tls: false })?;
+    ) -> Result<Response<Incoming>, RequestError> {
+        let client = self.client(insecure).map_err(|error| RequestError { error, at_connect: true, not_tls: false })?;
         let method = if form.is_some() { Method::POST } else { Method::GET };
         let mut request = Request::new(Full::new(Bytes::from(form.unwrap_or_default())));
         *request.method_mut() = method;
@@ -184,11 +184,11 @@ impl Transport {
         request.headers_mut().insert(USER_AGENT, hyper::header::HeaderValue::from_static(AGENT));
         match tokio::time::timeout(limits::STALL_TIMEOUT, client.request(request)).await {
             Ok(Ok(response)) => Ok(response),
-            Ok(Err(error)) => Err(no_answer(url, error)),
+            Ok(Err(error)) => Err(request_error(url, error)),
             Err(_) => {
                 let (registry, seconds) = (authority_of(url).to_owned(), limits::STALL_TIMEOUT.as_secs());
-                let error = ImageError::Stalled { registry, action: "waiting for its answer", seconds };
-                Err(NoAnswer::other(error))
+                let error = ImageError::Stalled { registry, action: "waiting for its response", seconds };
+                Err(RequestError::other(error))
             }
         }
     }
@@ -208,21 +208,21 @@ impl Transport {
     }
 
     fn is_known_plain(&self, authority: &str) -> bool {
-        self.plain().get(authority).is_some_and(|found| found.elapsed() < PLAIN_REMEMBERED)
+        self.plain().get(authority).is_some_and(|found| found.elapsed() < PLAIN_HTTP_CACHE_TTL)
     }
 }
 
 impl Endpoint {
-    /// How a registry is reached; `addresses` are what its name resolves to.
-    pub(super) fn of_registry(registry: &str, policy: &RegistryPolicy, addresses: &[std::net::IpAddr]) -> Self {
+    /// Returns the endpoint for a registry. `addresses` are its resolved IP addresses.
+    pub(super) fn for_registry(registry: &str, policy: &RegistryPolicy, addresses: &[std::net::IpAddr]) -> Self {
         let authority = if registry == "docker.io" { DOCKER_HUB } else { registry };
         let insecure = policy.is_insecure(authority, addresses);
         let scheme = if insecure { Scheme::Either } else { Scheme::Https };
         Self { authority: authority.into(), prefix: String::new(), scheme, insecure, is_mirror: false }
     }
 
-    /// How the mirrors of docker.io are reached.
-    pub(super) fn of_mirrors(policy: &RegistryPolicy) -> impl Iterator<Item = Self> {
+    /// Returns the endpoints for the docker.io mirrors.
+    pub(super) fn for_mirrors(policy: &RegistryPolicy) -> impl Iterator<Item = Self> {
         policy.mirrors.iter().map(|mirror| Self {
             authority: mirror.authority.clone(),
             prefix: mirror.prefix.clone(),
@@ -237,18 +237,18 @@ pub(super) fn authority_of(url: &Uri) -> &str {
     url.authority().map_or("", |authority| authority.as_str())
 }
 
-fn parse(text: &str, registry: &str) -> Result<Uri, NoAnswer> {
+fn parse(text: &str, registry: &str) -> Result<Uri, RequestError> {
     let uri = text
         .parse::<Uri>()
         .ok()
         .filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")) && !host_of(authority_of(uri)).is_empty());
     uri.ok_or_else(|| {
-        let reason = format!("{text:?} is not a URL to ask");
-        NoAnswer::other(ImageError::Protocol { registry: registry.into(), reason })
+        let reason = format!("{text:?} is not a valid HTTP or HTTPS URL");
+        RequestError::other(ImageError::Protocol { registry: registry.into(), reason })
     })
 }
 
-/// The URL that a `Location` means.
+/// Resolves a Location header against the request URL.
 fn resolve(base: &Uri, target: &str) -> String {
     let scheme = base.scheme_str().unwrap_or("https");
     let target = target.split('#').next().unwrap_or_default();
@@ -261,26 +261,26 @@ fn resolve(base: &Uri, target: &str) -> String {
     if target.starts_with('/') {
         return format!("{scheme}://{}{target}", authority_of(base));
     }
-    let folder = base.path().rsplit_once('/').map_or("", |(folder, _)| folder);
-    format!("{scheme}://{}{folder}/{target}", authority_of(base))
+    let directory = base.path().rsplit_once('/').map_or("", |(directory, _)| directory);
+    format!("{scheme}://{}{directory}/{target}", authority_of(base))
 }
 
-fn protocol(url: &Uri, reason: &str) -> NoAnswer {
-    NoAnswer::other(ImageError::Protocol { registry: authority_of(url).into(), reason: reason.into() })
+fn protocol(url: &Uri, reason: &str) -> RequestError {
+    RequestError::other(ImageError::Protocol { registry: authority_of(url).into(), reason: reason.into() })
 }
 
-fn no_answer(url: &Uri, error: hyper_util::client::legacy::Error) -> NoAnswer {
+fn request_error(url: &Uri, error: hyper_util::client::legacy::Error) -> RequestError {
     let at_connect = error.is_connect();
     let https = url.scheme_str() == Some("https");
     let not_tls = at_connect && https && !is_network_failure(&error);
     let hint = if not_tls { INSECURE_HINT } else { "" };
-    let shown = format!("{}://{}{}", url.scheme_str().unwrap_or_default(), authority_of(url), url.path());
+    let display_url = format!("{}://{}{}", url.scheme_str().unwrap_or_default(), authority_of(url), url.path());
     let error =
-        ImageError::Unreachable { registry: authority_of(url).into(), url: shown, hint, source: Arc::new(error) };
-    NoAnswer { error, at_connect, not_tls }
+        ImageError::Unreachable { registry: authority_of(url).into(), url: display_url, hint, source: Arc::new(error) };
+    RequestError { error, at_connect, not_tls }
 }
 
-/// Whether not even a TCP connection came to be (or its name has no address); else TLS failed.
+/// Returns whether DNS resolution or the TCP connection failed, as opposed to the TLS handshake.
 fn is_network_failure(error: &(dyn std::error::Error + 'static)) -> bool {
     use io::ErrorKind as Kind;
     let mut source = Some(error);
@@ -300,7 +300,7 @@ fn is_network_failure(error: &(dyn std::error::Error + 'static)) -> bool {
                 return true;
             }
         }
-        // The connector's own words are all that tells a failed look-up.
+        // The connector's message is the only indication of a failed DNS lookup.
         if error.to_string().starts_with("dns error") {
             return true;
         }
@@ -327,7 +327,7 @@ fn strict_tls() -> Result<ClientConfig, rustls::Error> {
     let mut roots = RootCertStore::empty();
     let found = rustls_native_certs::load_native_certs();
     for error in &found.errors {
-        tracing::warn!(%error, "some of the system's certificates cannot be read");
+        tracing::warn!(%error, "failed to read some system certificates");
     }
     roots.add_parsable_certificates(found.certs);
     Ok(tls_builder()?.with_root_certificates(roots).with_no_client_auth())
@@ -339,12 +339,12 @@ fn lenient_tls() -> Result<ClientConfig, rustls::Error> {
 }
 
 fn tls_builder() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier>, rustls::Error> {
-    // Named, not found by feature: another crate of the build might bring a second provider.
+    // Select the provider explicitly, because another crate in the build may enable a second one.
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()
 }
 
-/// Takes any certificate, for registries that the operator declared insecure.
+/// Accepts any certificate. Used for registries that the operator declared insecure.
 #[derive(Debug)]
 struct AnyCertificate(Arc<CryptoProvider>);
 
@@ -386,9 +386,9 @@ impl ServerCertVerifier for AnyCertificate {
 const DOCKER_HUB: &str = "registry-1.docker.io";
 const AGENT: &str = concat!("shoal/", env!("CARGO_PKG_VERSION"));
 const INSECURE_HINT: &str =
-    " by HTTPS; if it speaks plain HTTP or has a certificate of its own, name it with --insecure-registry";
-/// For how long an insecure registry is believed to speak plain HTTP only.
-const PLAIN_REMEMBERED: Duration = Duration::from_secs(300);
+    " over HTTPS; if it uses plain HTTP or a self-signed certificate, add it with --insecure-registry";
+/// How long to remember that an insecure registry uses plain HTTP.
+const PLAIN_HTTP_CACHE_TTL: Duration = Duration::from_secs(300);
 
 #[cfg(test)]
 mod tests {

@@ -1,4 +1,4 @@
-//! Killed at any moment, the store opens again and is whole.
+//! Tests that the store reopens consistently after being killed at any point.
 
 use std::{
     io::{BufRead as _, BufReader},
@@ -24,7 +24,7 @@ fn large(name: &str) -> TestImage {
     TestImage::new(vec![many("base"), many("middle"), many(name)])
 }
 
-/// What the killed process does: changes the store again and again.
+/// Modifies the store in a loop. Runs in the child process that is killed.
 async fn churn(root: &Path, address: &str) {
     let store = open(root);
     for round in 0.. {
@@ -41,21 +41,21 @@ async fn churn(root: &Path, address: &str) {
 }
 
 #[test]
-fn a_store_killed_at_any_moment_opens_and_is_whole() {
+fn store_is_consistent_after_being_killed_at_any_point() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     if let (Ok(root), Ok(address)) = (std::env::var("SHOAL_TEST_CRASH_ROOT"), std::env::var("SHOAL_TEST_CRASH_ADDRESS"))
     {
         runtime.block_on(churn(Path::new(&root), &address));
         return;
     }
-    // In memory: what matters here is order, and a busy disk would only slow it down.
+    // Use tmpfs: only the order of operations matters, and a busy disk would slow the test.
     let scratch = tempfile::tempdir_in("/dev/shm").unwrap();
     let server = runtime.block_on(Server::start());
     server.put("a", "1", &large("a"));
     server.put("b", "1", &large("b"));
     for round in 0..8 {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "tests::crash::a_store_killed_at_any_moment_opens_and_is_whole", "--nocapture"])
+            .args(["--exact", "tests::crash::store_is_consistent_after_being_killed_at_any_point", "--nocapture"])
             .env("SHOAL_TEST_CRASH_ROOT", scratch.path())
             .env("SHOAL_TEST_CRASH_ADDRESS", &server.address)
             .stdout(Stdio::piped())
@@ -63,22 +63,22 @@ fn a_store_killed_at_any_moment_opens_and_is_whole() {
             .spawn()
             .unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
-        assert!(lines.any(|line| line.starts_with("round ")), "the child did not begin");
-        // Some moment of the first rounds.
+        assert!(lines.any(|line| line.starts_with("round ")), "the child did not start");
+        // Kill at a random point in the first few rounds.
         std::thread::park_timeout(Duration::from_millis(rand::rng().random_range(0..400)));
         child.kill().unwrap();
         let output = child.wait_with_output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(
             std::os::unix::process::ExitStatusExt::signal(&output.status),
             Some(libc::SIGKILL),
-            "{round}: {said}"
+            "{round}: {stderr}"
         );
-        runtime.block_on(assert_whole(scratch.path(), &server.address));
+        runtime.block_on(assert_consistent(scratch.path(), &server.address));
     }
 }
 
-async fn assert_whole(root: &Path, address: &str) {
+async fn assert_consistent(root: &Path, address: &str) {
     let store = open(root);
     let records = store.list(&ImageFilters::default()).unwrap();
     for record in &records {

@@ -1,5 +1,5 @@
-//! The store against a real registry (Debian's docker-registry), against a server that misbehaves on purpose, and
-//! against archives and crashes.
+//! Tests the store against a real registry (Debian's docker-registry), a deliberately misbehaving server, archives and
+//! crashes.
 
 mod archives;
 mod crash;
@@ -23,10 +23,13 @@ fn reference(text: &str) -> Reference {
     Reference::parse(text).unwrap()
 }
 
-/// An image of two layers, unlike any of another name.
+/// Builds a two-layer image whose content is unique to `name`.
 fn image(name: &str) -> TestImage {
-    let base =
-        LayerBuilder::default().folder("etc", 0o755).file("etc/name", name).folder("tmp", 0o1777).file("gone", "x");
+    let base = LayerBuilder::default()
+        .directory("etc", 0o755)
+        .file("etc/name", name)
+        .directory("tmp", 0o1777)
+        .file("gone", "x");
     let top =
         LayerBuilder::default().file("server", format!("program of {name}")).file(".wh.gone", "").file("tmp/f", "");
     TestImage::new(vec![base.build(), top.build()])
@@ -36,16 +39,16 @@ async fn pull(store: &ImageStore, name: &str) -> Result<PulledImage, ImageError>
     store.pull(&reference(name), PullOptions::default(), None).await
 }
 
-/// Everything below a folder that is a file, for comparing what is on disk.
-fn names(folder: &Path) -> Vec<String> {
+/// Returns the sorted names of a directory's entries.
+fn names(directory: &Path) -> Vec<String> {
     let mut names: Vec<_> =
-        std::fs::read_dir(folder).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap()).collect();
+        std::fs::read_dir(directory).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap()).collect();
     names.sort();
     names
 }
 
-/// That nothing is left of what was begun.
-fn assert_tidy(root: &Path, images: usize) {
+/// Asserts that the store has `images` images and no leftovers.
+fn assert_no_leftovers(root: &Path, images: usize) {
     assert_eq!(names(&root.join("image/ingest")), Vec::<String>::new());
     assert_eq!(names(&root.join("image/images")).len(), images);
     if images == 0 {

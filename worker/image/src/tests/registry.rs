@@ -1,4 +1,4 @@
-//! Against Debian's docker-registry, filled by pushes over HTTP.
+//! Tests against Debian's docker-registry, populated by pushing over HTTP.
 
 use std::{
     io::{BufRead as _, BufReader, Read as _, Write as _},
@@ -13,23 +13,23 @@ use super::{
         Digest, ImageStore, Progress, PullOptions, Removed, Status,
         fixture::{LayerBuilder, OCI_INDEX, OCI_MANIFEST, SCHEMA2, TestImage, gzip},
     },
-    assert_tidy, image, names, open, pull, reference,
+    assert_no_leftovers, image, names, open, pull, reference,
 };
 
-/// A registry of its own on a free port of this host.
+/// A registry process on a free local port.
 struct Registry {
     process: Child,
     address: String,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 impl Registry {
     fn start() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let config = folder.path().join("config.yml");
+        let directory = tempfile::tempdir().unwrap();
+        let config = directory.path().join("config.yml");
         let text = format!(
             "version: 0.1\nlog:\n  level: info\nstorage:\n  filesystem:\n    rootdirectory: {}\nhttp:\n  addr: 127.0.0.1:0\n",
-            folder.path().join("data").display()
+            directory.path().join("data").display()
         );
         std::fs::write(&config, text).unwrap();
         let mut process = Command::new("docker-registry")
@@ -39,13 +39,13 @@ impl Registry {
             .stdout(Stdio::null())
             .spawn()
             .unwrap();
-        // It tells the port that it got; then the pipe must go on being read.
+        // The registry logs its port. The pipe must keep being drained after that.
         let mut lines = BufReader::new(process.stderr.take().unwrap()).lines().map_while(Result::ok);
         let listening = lines.find(|line| line.contains("listening on ")).expect("the registry did not start");
         let address = listening.split("listening on ").nth(1).unwrap();
         let address = address.split(|c: char| !(c.is_ascii_digit() || c == '.' || c == ':')).next().unwrap().to_owned();
         std::thread::spawn(move || lines.for_each(drop));
-        Self { process, address, _folder: folder }
+        Self { process, address, _directory: directory }
     }
 
     fn push(&self, repository: &str, tag: &str, image: &TestImage) {
@@ -78,10 +78,10 @@ impl Registry {
         );
         stream.write_all(head.as_bytes()).unwrap();
         stream.write_all(body).unwrap();
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).unwrap();
-        let answer = String::from_utf8_lossy(&answer).into_owned();
-        (answer.split(' ').nth(1).unwrap().parse().unwrap(), answer)
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).unwrap();
+        let response = String::from_utf8_lossy(&response).into_owned();
+        (response.split(' ').nth(1).unwrap().parse().unwrap(), response)
     }
 
     fn name(&self, rest: &str) -> String {
@@ -96,7 +96,7 @@ impl Drop for Registry {
     }
 }
 
-async fn pull_telling(store: &ImageStore, name: &str) -> (super::PulledImage, Vec<Progress>) {
+async fn pull_with_progress(store: &ImageStore, name: &str) -> (super::PulledImage, Vec<Progress>) {
     let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
     let name = reference(name);
     let pulling = store.pull(&name, PullOptions::default(), Some(sender));
@@ -114,32 +114,32 @@ async fn pull_telling(store: &ImageStore, name: &str) -> (super::PulledImage, Ve
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_is_pulled_by_tag_and_by_digest() {
     let registry = Registry::start();
-    let made = image("web");
-    registry.push("team/web", "1", &made);
+    let test_image = image("web");
+    registry.push("team/web", "1", &test_image);
     let scratch = tempfile::tempdir().unwrap();
     let store = open(scratch.path());
     let name = registry.name("team/web:1");
 
-    let (pulled, told) = pull_telling(&store, &name).await;
-    assert_eq!((&pulled.id.0, &pulled.digest, pulled.up_to_date), (&made.id(), &made.digest(), false));
-    let text: Vec<String> = told.iter().map(ToString::to_string).collect();
+    let (pulled, messages) = pull_with_progress(&store, &name).await;
+    assert_eq!((&pulled.id.0, &pulled.digest, pulled.up_to_date), (&test_image.id(), &test_image.digest(), false));
+    let text: Vec<String> = messages.iter().map(ToString::to_string).collect();
     assert_eq!(text[0], "Pulling from team/web");
-    assert_eq!(told[0].id.as_deref(), Some("1"));
-    let layer = Digest::sha256(&made.layers[0].1);
+    assert_eq!(messages[0].id.as_deref(), Some("1"));
+    let layer = Digest::sha256(&test_image.layers[0].1);
     let of_layer: Vec<_> =
-        told.iter().filter(|m| m.id.as_deref() == Some(layer.short())).map(ToString::to_string).collect();
+        messages.iter().filter(|m| m.id.as_deref() == Some(layer.short())).map(ToString::to_string).collect();
     assert_eq!(
         of_layer,
         ["Pulling fs layer", "Downloading", "Verifying Checksum", "Download complete", "Extracting", "Pull complete"]
     );
     assert_eq!(
         text[text.len() - 2..],
-        [format!("Digest: {}", made.digest()), format!("Status: Downloaded newer image for {name}")]
+        [format!("Digest: {}", test_image.digest()), format!("Status: Downloaded newer image for {name}")]
     );
 
     let record = store.inspect(&name).unwrap();
     assert_eq!(record.repo_tags, std::slice::from_ref(&name));
-    assert_eq!(record.repo_digests, [registry.name(&format!("team/web@{}", made.digest()))]);
+    assert_eq!(record.repo_digests, [registry.name(&format!("team/web@{}", test_image.digest()))]);
     assert_eq!(record.config.cmd.as_deref(), Some(&["/server".to_owned()][..]));
     assert_eq!((record.diff_ids.len(), record.size > 0), (2, true));
     assert_eq!(record, store.inspect(&pulled.id.0.hex()[..8]).unwrap());
@@ -149,24 +149,28 @@ async fn an_image_is_pulled_by_tag_and_by_digest() {
     assert_eq!(std::fs::read(lower[0].join("server")).unwrap(), b"program of web");
     assert_eq!(std::fs::read(lower[1].join("etc/name")).unwrap(), b"web");
     use std::os::unix::fs::MetadataExt as _;
-    assert_eq!(std::fs::metadata(lower[0].join("tmp")).unwrap().mode() & 0o7777, 0o1777, "as below");
+    assert_eq!(
+        std::fs::metadata(lower[0].join("tmp")).unwrap().mode() & 0o7777,
+        0o1777,
+        "inherited from the lower layer"
+    );
     assert_eq!(names(&scratch.path().join("image/content/sha256")).len(), 2, "manifest and configuration, no layers");
-    assert_tidy(scratch.path(), 1);
+    assert_no_leftovers(scratch.path(), 1);
 
-    let (again, told) = pull_telling(&store, &name).await;
+    let (again, messages) = pull_with_progress(&store, &name).await;
     assert!(again.up_to_date);
-    let text: Vec<String> = told.iter().map(ToString::to_string).collect();
+    let text: Vec<String> = messages.iter().map(ToString::to_string).collect();
     assert_eq!(text.len(), 3);
     assert_eq!(text[text.len() - 1], format!("Status: Image is up to date for {name}"));
 
-    registry.push("team/web", "other", &made);
-    let (other, told) = pull_telling(&store, &registry.name("team/web:other")).await;
+    registry.push("team/web", "other", &test_image);
+    let (other, messages) = pull_with_progress(&store, &registry.name("team/web:other")).await;
     assert_eq!((other.id.clone(), other.up_to_date), (pulled.id.clone(), false));
-    assert_eq!(told.iter().filter(|message| message.status == Status::AlreadyExists).count(), 2);
+    assert_eq!(messages.iter().filter(|message| message.status == Status::AlreadyExists).count(), 2);
 
-    let by_digest = registry.name(&format!("team/web@{}", made.digest()));
+    let by_digest = registry.name(&format!("team/web@{}", test_image.digest()));
     drop(registry);
-    // With the registry gone, what is named by its digest needs no question.
+    // A digest reference that is already local needs no registry request.
     assert!(pull(&store, &by_digest).await.unwrap().up_to_date);
     let error = pull(&store, &name).await.unwrap_err();
     assert!(error.is_unreachable(), "{error:?}");
@@ -174,7 +178,7 @@ async fn an_image_is_pulled_by_tag_and_by_digest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn indexes_schemas_and_compressions_are_understood() {
+async fn indexes_schemas_and_compressions_are_supported() {
     let registry = Registry::start();
     let layer = LayerBuilder::default().file("f", "data").build();
     let kinds = [("plain", layer.clone()), ("gzip", gzip(&layer)), ("zstd", zstd::encode_all(&layer[..], 3).unwrap())];
@@ -231,24 +235,24 @@ async fn indexes_schemas_and_compressions_are_understood() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_there_is_said_in_dockers_words() {
+async fn missing_images_are_reported_with_docker_messages() {
     let registry = Registry::start();
     registry.push("web", "1", &image("web"));
     let scratch = tempfile::tempdir().unwrap();
     let store = open(scratch.path());
     let name = registry.name("web:2");
-    let (sender, mut told) = tokio::sync::mpsc::channel(8);
-    let refused = store.pull(&reference(&name), PullOptions::default(), Some(sender)).await;
-    let error = refused.unwrap_err().to_string();
-    assert_eq!(told.recv().await, None, "an error before any message can be the request's own status");
+    let (sender, mut messages) = tokio::sync::mpsc::channel(8);
+    let result = store.pull(&reference(&name), PullOptions::default(), Some(sender)).await;
+    let error = result.unwrap_err().to_string();
+    assert_eq!(messages.recv().await, None, "no progress is sent first, so the error can become the HTTP status");
     assert_eq!(error, format!("manifest for {name} not found: manifest unknown: manifest unknown"));
     let error = store.distribution(&reference(&registry.name("nothing:1")), None).await.unwrap_err();
     assert_eq!(error.kind(), super::super::ErrorKind::NotFound, "{error}");
-    assert_tidy(scratch.path(), 0);
+    assert_no_leftovers(scratch.path(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tag_that_moves_leaves_the_old_image_nameless() {
+async fn moved_tag_leaves_the_old_image_untagged() {
     let registry = Registry::start();
     registry.push("web", "1", &image("first"));
     let scratch = tempfile::tempdir().unwrap();
@@ -268,7 +272,7 @@ async fn a_tag_that_moves_leaves_the_old_image_nameless() {
     assert_eq!(removed, [Removed::Untagged(old.repo_digests[0].clone()), Removed::Deleted(first.id)]);
     assert!(layers.iter().all(|layer| layer.is_dir()));
     store.remove(&name, false).await.unwrap();
-    assert_tidy(scratch.path(), 0);
+    assert_no_leftovers(scratch.path(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -279,12 +283,12 @@ async fn many_callers_share_one_pull() {
     let store = open(scratch.path());
     let pulls = (0..20).map(|_| {
         let (store, name) = (store.clone(), registry.name("web:1"));
-        tokio::spawn(async move { pull_telling(&store, &name).await })
+        tokio::spawn(async move { pull_with_progress(&store, &name).await })
     });
     for outcome in futures_util::future::join_all(pulls).await {
-        let (pulled, told) = outcome.unwrap();
+        let (pulled, messages) = outcome.unwrap();
         assert_eq!(pulled.name, registry.name("web:1"));
-        assert!(matches!(told.last().unwrap().status, Status::Downloaded(_) | Status::UpToDate(_)));
+        assert!(matches!(messages.last().unwrap().status, Status::Downloaded(_) | Status::UpToDate(_)));
     }
-    assert_tidy(scratch.path(), 1);
+    assert_no_leftovers(scratch.path(), 1);
 }

@@ -1,4 +1,4 @@
-//! A registry in a few lines, every answer of which a test may replace; and a client that pushes to a real one.
+//! A minimal mock registry whose responses a test can override.
 
 use std::{
     collections::HashMap,
@@ -15,16 +15,16 @@ use super::super::{
     fixture::{OCI_MANIFEST, TestImage},
 };
 
-/// A request as a test sees it.
+/// A request received by the mock.
 #[derive(Debug, Clone)]
-pub(super) struct Seen {
+pub(super) struct RecordedRequest {
     pub(super) method: String,
     pub(super) path: String,
     pub(super) headers: HashMap<String, String>,
     pub(super) body: String,
 }
 
-impl Seen {
+impl RecordedRequest {
     pub(super) fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", String::as_str)
     }
@@ -36,14 +36,14 @@ pub(super) struct Reply {
     pub(super) headers: Vec<(String, String)>,
     pub(super) body: Vec<u8>,
     /// Bytes of the body after which the connection is closed.
-    pub(super) cut: Option<usize>,
+    pub(super) truncate_at: Option<usize>,
     /// The connection stays open and silent after the body.
     pub(super) hang: bool,
 }
 
 impl Reply {
     pub(super) fn new(status: u16, body: impl Into<Vec<u8>>) -> Self {
-        Self { status, headers: Vec::new(), body: body.into(), cut: None, hang: false }
+        Self { status, headers: Vec::new(), body: body.into(), truncate_at: None, hang: false }
     }
 
     pub(super) fn header(mut self, name: &str, value: impl Into<String>) -> Self {
@@ -54,14 +54,14 @@ impl Reply {
 
 /// Media type and bytes, by path.
 type Content = HashMap<String, (String, Vec<u8>)>;
-type Hook = Arc<dyn Fn(&Seen, usize) -> Option<Reply> + Send + Sync>;
+type Hook = Arc<dyn Fn(&RecordedRequest, usize) -> Option<Reply> + Send + Sync>;
 
-/// A server that a test fills.
+/// The mock registry.
 #[derive(Clone)]
 pub(super) struct Server {
     pub(super) address: String,
     content: Arc<Mutex<Content>>,
-    seen: Arc<Mutex<Vec<Seen>>>,
+    requests: Arc<Mutex<Vec<RecordedRequest>>>,
     hook: Hook,
 }
 
@@ -70,11 +70,12 @@ impl Server {
         Self::with(|_, _| None).await
     }
 
-    /// `hook` is given each request and how many of that path came before; what it returns is the answer.
-    pub(super) async fn with(hook: impl Fn(&Seen, usize) -> Option<Reply> + Send + Sync + 'static) -> Self {
+    /// Starts a server. `hook` receives each request and the number of earlier requests for that path. Returning `Some`
+    /// overrides the response.
+    pub(super) async fn with(hook: impl Fn(&RecordedRequest, usize) -> Option<Reply> + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let server = Self { address, content: Arc::default(), seen: Arc::default(), hook: Arc::new(hook) };
+        let server = Self { address, content: Arc::default(), requests: Arc::default(), hook: Arc::new(hook) };
         let accepting = server.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -104,46 +105,46 @@ impl Server {
         }
     }
 
-    pub(super) fn seen(&self) -> Vec<Seen> {
-        self.seen.lock().unwrap().clone()
+    pub(super) fn requests(&self) -> Vec<RecordedRequest> {
+        self.requests.lock().unwrap().clone()
     }
 
     /// Requests for blobs, by digest.
     pub(super) fn blob_requests(&self) -> Vec<String> {
-        self.seen().iter().filter_map(|seen| Some(seen.path.split_once("/blobs/")?.1.to_owned())).collect()
+        self.requests().iter().filter_map(|request| Some(request.path.split_once("/blobs/")?.1.to_owned())).collect()
     }
 
     async fn serve(&self, stream: TcpStream) -> Option<()> {
         let mut stream = BufReader::new(stream);
-        let seen = read_request(&mut stream).await?;
+        let request = read_request(&mut stream).await?;
         let before = {
-            let mut all = self.seen.lock().unwrap();
-            all.push(seen.clone());
-            all.iter().filter(|other| other.path == seen.path).count() - 1
+            let mut all = self.requests.lock().unwrap();
+            all.push(request.clone());
+            all.iter().filter(|other| other.path == request.path).count() - 1
         };
-        let reply = (self.hook)(&seen, before).unwrap_or_else(|| self.stored(&seen));
+        let reply = (self.hook)(&request, before).unwrap_or_else(|| self.stored(&request));
         let mut head =
             format!("HTTP/1.1 {} X\r\nContent-Length: {}\r\nConnection: close\r\n", reply.status, reply.body.len());
         for (name, value) in &reply.headers {
             head.push_str(&format!("{name}: {value}\r\n"));
         }
         stream.write_all(format!("{head}\r\n").as_bytes()).await.ok()?;
-        let length = reply.cut.unwrap_or(reply.body.len());
+        let length = reply.truncate_at.unwrap_or(reply.body.len());
         stream.write_all(&reply.body[..length]).await.ok()?;
         stream.flush().await.ok()?;
         if reply.hang {
-            // Until the client goes.
+            // Wait until the client disconnects.
             let _ = stream.read(&mut [0]).await;
         }
         stream.shutdown().await.ok()
     }
 
-    fn stored(&self, seen: &Seen) -> Reply {
+    fn stored(&self, request: &RecordedRequest) -> Reply {
         let content = self.content.lock().unwrap();
-        let Some((media_type, bytes)) = content.get(&seen.path) else {
+        let Some((media_type, bytes)) = content.get(&request.path) else {
             return Reply::new(404, r#"{"errors":[{"code":"MANIFEST_UNKNOWN","message":"manifest unknown"}]}"#);
         };
-        let from = seen
+        let from = request
             .header("range")
             .strip_prefix("bytes=")
             .and_then(|range| range.strip_suffix('-')?.parse::<usize>().ok());
@@ -156,7 +157,7 @@ impl Server {
     }
 }
 
-async fn read_request(stream: &mut BufReader<TcpStream>) -> Option<Seen> {
+async fn read_request(stream: &mut BufReader<TcpStream>) -> Option<RecordedRequest> {
     let mut line = String::new();
     stream.read_line(&mut line).await.ok()?;
     let mut words = line.split(' ').map(str::to_owned);
@@ -171,5 +172,5 @@ async fn read_request(stream: &mut BufReader<TcpStream>) -> Option<Seen> {
     let length: usize = headers.get("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
     let mut body = vec![0; length];
     stream.read_exact(&mut body).await.ok()?;
-    Some(Seen { method, path, headers, body: String::from_utf8_lossy(&body).into_owned() })
+    Some(RecordedRequest { method, path, headers, body: String::from_utf8_lossy(&body).into_owned() })
 }

@@ -1,4 +1,4 @@
-//! The store by itself: names, removal, crashes, full disks, root filesystems.
+//! Tests of the store itself: names, removal, crash recovery, full disks and root filesystems.
 
 use std::{
     fs,
@@ -10,14 +10,14 @@ use nix::mount::{MsFlags, mount, umount};
 
 use super::{
     super::{ErrorKind, ImageError, ImageFilters, ImageId, ImageStore, Removed, fixture::TestImage},
-    assert_tidy, image, names, open, pull, reference,
+    assert_no_leftovers, image, names, open, pull, reference,
     server::Server,
 };
 
 /// A store with one image, named `web:1`.
-async fn with_image(root: &Path, made: &TestImage) -> (ImageStore, ImageId) {
+async fn with_image(root: &Path, test_image: &TestImage) -> (ImageStore, ImageId) {
     let server = Server::start().await;
-    server.put("web", "1", made);
+    server.put("web", "1", test_image);
     let store = open(root);
     let name = format!("{}/web:1", server.address);
     let id = pull(&store, &name).await.unwrap().id;
@@ -30,7 +30,7 @@ async fn with_image(root: &Path, made: &TestImage) -> (ImageStore, ImageId) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn names_come_and_go_by_dockers_rules() {
+async fn tagging_and_untagging_follow_docker_rules() {
     let scratch = tempfile::tempdir().unwrap();
     let (store, id) = with_image(scratch.path(), &image("web")).await;
     store.tag("web:1", &reference("other/name:2")).await.unwrap();
@@ -62,7 +62,7 @@ async fn names_come_and_go_by_dockers_rules() {
         removed,
         [Removed::Untagged("web:latest".into()), Removed::Untagged("other/name:2".into()), Removed::Deleted(id)]
     );
-    assert_tidy(scratch.path(), 0);
+    assert_no_leftovers(scratch.path(), 0);
     assert!(store.list(&ImageFilters::default()).unwrap().is_empty());
 }
 
@@ -89,9 +89,9 @@ async fn a_used_image_stays_until_its_container_is_gone() {
     let container = "0123456789abcdef";
     let rootfs = store.prepare_rootfs(container, &id).unwrap();
     assert_eq!(rootfs.lower, store.layers(&id).unwrap());
-    assert_eq!(rootfs, store.prepare_rootfs(container, &id).unwrap(), "a restarted daemon asks again");
-    let folder = scratch.path().join("container").join(container);
-    assert_eq!(fs::metadata(&folder).unwrap().permissions().mode() & 0o777, 0o700);
+    assert_eq!(rootfs, store.prepare_rootfs(container, &id).unwrap(), "the call is idempotent across daemon restarts");
+    let directory = scratch.path().join("container").join(container);
+    assert_eq!(fs::metadata(&directory).unwrap().permissions().mode() & 0o777, 0o700);
 
     drop(store);
     let store = open(scratch.path());
@@ -114,11 +114,11 @@ async fn a_used_image_stays_until_its_container_is_gone() {
 
     store.remove_rootfs(container).unwrap();
     store.remove_rootfs(container).unwrap();
-    assert!(!folder.exists());
+    assert!(!directory.exists());
     assert_eq!(store.remove(id.as_str(), false).await.unwrap(), [Removed::Deleted(id.clone())]);
-    assert_tidy(scratch.path(), 0);
+    assert_no_leftovers(scratch.path(), 0);
     assert!(matches!(store.prepare_rootfs(container, &id), Err(ImageError::NoSuchImage(_))));
-    assert!(!folder.exists());
+    assert!(!directory.exists());
     for bad in ["", "..", "a/b", ".hidden", &"x".repeat(200)] {
         assert!(matches!(store.prepare_rootfs(bad, &id), Err(ImageError::ContainerId(_))), "{bad}");
         assert!(matches!(store.remove_rootfs(bad), Err(ImageError::ContainerId(_))), "{bad}");
@@ -140,9 +140,9 @@ async fn a_root_filesystem_mounts_and_shows_the_image() {
         fs::write(rootfs.merged.join("etc/name"), "changed").unwrap();
         (names(&rootfs.merged), mode, fs::metadata(&rootfs.merged).unwrap().mode() & 0o7777)
     });
-    let refused = store.remove_rootfs("c1");
+    let result = store.remove_rootfs("c1");
     umount(&rootfs.merged).unwrap();
-    assert!(matches!(refused, Err(ImageError::StillMounted(_))), "{refused:?}");
+    assert!(matches!(result, Err(ImageError::StillMounted(_))), "{result:?}");
     let (seen, mode, root_mode) = seen.unwrap();
     assert_eq!((seen, mode, root_mode), (["etc", "server", "tmp"].map(str::to_owned).to_vec(), 0o1777, 0o755));
     assert_eq!(fs::read(rootfs.lower[1].join("etc/name")).unwrap(), b"web", "the image is not touched");
@@ -151,7 +151,7 @@ async fn a_root_filesystem_mounts_and_shows_the_image() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_crash_leaves_is_repaired() {
+async fn crash_leftovers_are_removed_on_open() {
     let scratch = tempfile::tempdir().unwrap();
     let root = scratch.path().join("image");
     let (store, id) = with_image(scratch.path(), &image("web")).await;
@@ -214,7 +214,7 @@ async fn an_unreadable_image_is_kept_until_it_is_repaired_or_removed() {
     fs::remove_file(record.with_extension("damaged")).unwrap();
     fs::remove_dir_all(layers[0].parent().unwrap()).unwrap();
     open(scratch.path()).remove(id.0.short(), false).await.unwrap();
-    assert_tidy(scratch.path(), 0);
+    assert_no_leftovers(scratch.path(), 0);
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn the_store_does_not_open_with_unreadable_names() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_is_told_and_leaves_nothing() {
+async fn full_disk_is_reported_and_leaves_nothing() {
     let scratch = tempfile::tempdir().unwrap();
     let disk = scratch.path().join("disk");
     fs::create_dir(&disk).unwrap();
@@ -247,15 +247,15 @@ async fn a_full_disk_is_told_and_leaves_nothing() {
     server.put("bomb", "1", &bomb);
     let store = open(&disk);
     let kept = pull(&store, &format!("{}/fits:1", server.address)).await;
-    let refused = pull(&store, &format!("{}/bomb:1", server.address)).await;
-    let rest = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| assert_tidy(&disk, 1)));
+    let result = pull(&store, &format!("{}/bomb:1", server.address)).await;
+    let rest = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| assert_no_leftovers(&disk, 1)));
     let reopened =
         ImageStore::open(&super::StoreConfig { root: disk.clone(), ..super::StoreConfig::default() }).unwrap();
     let still = reopened.inspect(&format!("{}/fits:1", server.address));
     drop((store, reopened));
     umount(&disk).unwrap();
     kept.unwrap();
-    let error = refused.unwrap_err();
+    let error = result.unwrap_err();
     assert!(matches!(error, ImageError::DiskFull { .. }), "{error:?}");
     assert!(error.to_string().contains("free some space"), "{error}");
     rest.unwrap();

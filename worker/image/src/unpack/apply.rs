@@ -1,7 +1,7 @@
-//! Making the files of a layer from its entries, with Docker's whiteouts turned into overlayfs' form.
+//! Creates a layer's files from its tar entries and converts Docker whiteouts to the overlayfs format.
 //!
-//! The folder starts empty, so whatever is found in it came from the same layer: a whiteout hides only what lies
-//! below, and never removes what its own layer brought, in whatever order the two come.
+//! The directory starts empty, so everything in it comes from the same layer. A whiteout hides only lower layers and
+//! never removes an entry of its own layer, whichever comes first.
 
 use std::{
     collections::BTreeSet,
@@ -15,8 +15,8 @@ use rustix::{
 };
 
 use super::{
-    beneath::{self, Folder, Parts},
-    tarball::{Entry, Kind, TarError, TarReader, shown},
+    safe_path::{self, DirFd, PathComponents},
+    tarball::{Entry, EntryKind, TarError, TarReader, display_path},
 };
 use crate::{
     digest::{Algorithm, Digest, Hasher},
@@ -24,70 +24,70 @@ use crate::{
     limits,
 };
 
-/// What unpacking a layer found out.
+/// Result of unpacking a layer.
 #[derive(Debug)]
 pub(crate) struct Unpacked {
     /// Digest of the uncompressed stream.
     pub(crate) diff_id: Digest,
-    /// Bytes of its files.
+    /// Total size of the layer's files in bytes.
     pub(crate) size: u64,
-    /// Folders that it needs but does not describe; parents come before children.
-    pub(crate) implied: Vec<Vec<Vec<u8>>>,
+    /// Parent directories that have no tar entry of their own. Parents come before children.
+    pub(crate) implicit_directories: Vec<Vec<Vec<u8>>>,
 }
 
-/// Unpacks an uncompressed tar stream into `target`, an empty folder.
+/// Unpacks an uncompressed tar stream into the empty directory `target`.
 pub(crate) fn unpack(stream: impl Read, target: &Path, algorithm: Algorithm) -> Result<Unpacked, ImageError> {
     let hashing = Hashing { stream, hasher: Hasher::new(algorithm) };
     let mut reader = TarReader::new(hashing);
-    let root = Folder::root(target).map_err(|e| ImageError::storage("open", target, e))?;
+    let root = DirFd::root(target).map_err(|e| ImageError::storage("open", target, e))?;
     let mut layer = Layer {
         root,
         target,
         parent: None,
-        folder_times: Vec::new(),
-        implied: BTreeSet::from([Parts::new()]),
+        directory_times: Vec::new(),
+        implicit_directories: BTreeSet::from([PathComponents::new()]),
         entries: 0,
         bytes: 0,
         buffer: vec![0; COPY_BUFFER],
     };
-    while let Some(entry) = reader.next().map_err(|e| layer.unreadable(e))? {
+    while let Some(entry) = reader.next().map_err(|e| layer.read_error(e))? {
         layer.apply(&entry, &mut reader)?;
     }
-    let hashing = reader.drain().map_err(|e| layer.unreadable(e))?;
+    let hashing = reader.drain().map_err(|e| layer.read_error(e))?;
     layer.finish()?;
-    let implied = layer.implied.into_iter().collect();
-    Ok(Unpacked { diff_id: hashing.hasher.finish(), size: layer.bytes, implied })
+    let implicit_directories = layer.implicit_directories.into_iter().collect();
+    Ok(Unpacked { diff_id: hashing.hasher.finish(), size: layer.bytes, implicit_directories })
 }
 
 #[derive(Debug)]
 struct Layer<'a> {
-    root: Folder,
+    root: DirFd,
     target: &'a Path,
-    /// The folder of the last entry: the next one is mostly in the same.
-    parent: Option<(Parts, Folder)>,
-    /// Set last, since every file made in a folder changes its time.
-    folder_times: Vec<(Parts, (i64, u32))>,
-    implied: BTreeSet<Parts>,
+    /// Cached parent of the previous entry. The next entry usually has the same parent.
+    parent: Option<(PathComponents, DirFd)>,
+    /// Applied last, because creating a file changes its directory's mtime.
+    directory_times: Vec<(PathComponents, (i64, u32))>,
+    implicit_directories: BTreeSet<PathComponents>,
     entries: u64,
     bytes: u64,
     buffer: Vec<u8>,
 }
 
-/// Why one entry cannot be made.
-enum Refusal {
-    Hostile(String),
+/// Error from creating one entry.
+enum EntryError {
+    Invalid(String),
     System(io::Error),
-    /// The stream, not the disk, failed.
+    /// Reading the input stream failed.
     Stream(io::Error),
 }
 
-impl From<Errno> for Refusal {
+impl From<Errno> for EntryError {
     fn from(error: Errno) -> Self {
         Self::System(error.into())
     }
 }
 
-impl From<io::Error> for Refusal {
+impl From<io::Error> for EntryError {
     fn from(error: io::Error) -> Self {
         Self::System(error)
     }
@@ -109,203 +109,216 @@ impl Layer<'_> {
                 limit: format!("{} bytes unpacked", limits::LAYER_BYTES_MAX),
             });
         }
-        self.make(entry, data).map_err(|refusal| match refusal {
-            Refusal::Hostile(reason) => ImageError::Layer { entry: entry.shown(), reason },
-            Refusal::Stream(error) => self.unreadable(TarError::Read(error)),
-            Refusal::System(error) => match Errno::from_io_error(&error) {
-                // The layer's own fault, not the disk's.
+        self.create_entry(entry, data).map_err(|failure| match failure {
+            EntryError::Invalid(reason) => ImageError::Layer { entry: entry.display_path(), reason },
+            EntryError::Stream(error) => self.read_error(TarError::Read(error)),
+            EntryError::System(error) => match Errno::from_io_error(&error) {
+                // These errors are caused by the layer's content, not the disk.
                 Some(Errno::NAMETOOLONG | Errno::MLINK | Errno::INVAL | Errno::ILSEQ) => {
-                    ImageError::Layer { entry: entry.shown(), reason: error.to_string() }
+                    ImageError::Layer { entry: entry.display_path(), reason: error.to_string() }
                 }
-                _ => ImageError::storage("unpack a layer's file", self.target.join(entry.shown()), error),
+                _ => ImageError::storage("unpack layer file", self.target.join(entry.display_path()), error),
             },
         })
     }
 
-    fn make(&mut self, entry: &Entry, data: &mut impl Read) -> Result<(), Refusal> {
+    fn create_entry(&mut self, entry: &Entry, data: &mut impl Read) -> Result<(), EntryError> {
         let mut parts = split(&entry.path)?;
-        let Some(name) = parts.pop() else { return self.make_root(entry) };
+        let Some(name) = parts.pop() else { return self.apply_root_entry(entry) };
         if parts.iter().chain([&name]).any(|part| part.starts_with(WHITEOUT_META) && part != OPAQUE_MARK) {
-            // Housekeeping of a filesystem that Docker once used; it skips them as well.
+            // Skip AUFS metadata files, as Docker does.
             return Ok(());
         }
         if parts.iter().any(|part| part.starts_with(WHITEOUT)) {
-            return Err(Refusal::Hostile("a whiteout cannot be a folder".into()));
+            return Err(EntryError::Invalid("a whiteout cannot be a directory".into()));
         }
-        self.enter(&parts)?;
+        self.open_parent(&parts)?;
         let (parents, parent) = match self.parent.take() {
             Some(parent) => parent,
             None => (parts.clone(), self.root.open(&parts)?),
         };
         let outcome = match name.strip_prefix(WHITEOUT) {
-            _ if name == OPAQUE_MARK => parent.make_opaque().map_err(Refusal::from),
-            Some(hidden) => hide(&parent, hidden),
+            _ if name == OPAQUE_MARK => parent.set_opaque().map_err(EntryError::from),
+            Some(hidden) => create_whiteout(&parent, hidden),
             None => {
                 let path = parents.iter().chain([&name]).cloned().collect();
-                self.make_named(entry, &parent, path, data)
+                self.create_named_entry(entry, &parent, path, data)
             }
         };
         self.parent = Some((parents, parent));
         outcome
     }
 
-    /// The entry of the layer's root gives it owner, mode and time.
-    fn make_root(&mut self, entry: &Entry) -> Result<(), Refusal> {
-        if entry.kind != Kind::Folder {
-            return Err(Refusal::Hostile("the root of a layer must be a folder".into()));
+    /// Applies the root entry's owner, mode and mtime to the layer's root directory.
+    fn apply_root_entry(&mut self, entry: &Entry) -> Result<(), EntryError> {
+        if entry.kind != EntryKind::Directory {
+            return Err(EntryError::Invalid("the root of a layer must be a directory".into()));
         }
-        self.describe_folder(&self.root.open(&[])?, entry)?;
-        self.implied.remove(&Parts::new());
-        self.folder_times.push((Parts::new(), entry.mtime));
+        self.set_directory_metadata(&self.root.open(&[])?, entry)?;
+        self.implicit_directories.remove(&PathComponents::new());
+        self.directory_times.push((PathComponents::new(), entry.mtime));
         Ok(())
     }
 
-    fn make_named(&mut self, entry: &Entry, parent: &Folder, path: Parts, data: &mut impl Read) -> Result<(), Refusal> {
+    fn create_named_entry(
+        &mut self,
+        entry: &Entry,
+        parent: &DirFd,
+        path: PathComponents,
+        data: &mut impl Read,
+    ) -> Result<(), EntryError> {
         let Some(name) = path.last() else { return Ok(()) };
-        let found = parent.look(name)?;
-        if entry.kind == Kind::Folder {
-            return self.make_folder(entry, parent, path, found.as_ref());
+        let found = parent.lstat(name)?;
+        if entry.kind == EntryKind::Directory {
+            return self.create_directory(entry, parent, path, found.as_ref());
         }
-        if entry.kind == Kind::HardLink && split(&entry.link)? == path {
-            return Err(Refusal::Hostile("it is a hard link to itself".into()));
+        if entry.kind == EntryKind::HardLink && split(&entry.link)? == path {
+            return Err(EntryError::Invalid("it is a hard link to itself".into()));
         }
-        if entry.kind == Kind::Symlink && entry.link.is_empty() {
-            return Err(Refusal::Hostile("it is a symbolic link without a target".into()));
+        if entry.kind == EntryKind::Symlink && entry.link.is_empty() {
+            return Err(EntryError::Invalid("it is a symbolic link without a target".into()));
         }
         if let Some(found) = found {
             parent.remove(name)?;
-            if beneath::is_folder(&found) {
-                self.implied.retain(|known| !known.starts_with(&path));
-                self.folder_times.retain(|(known, _)| !known.starts_with(&path));
+            if safe_path::is_directory(&found) {
+                self.implicit_directories.retain(|known| !known.starts_with(&path));
+                self.directory_times.retain(|(known, _)| !known.starts_with(&path));
             }
         }
         match entry.kind {
-            Kind::File => self.make_file(entry, parent, name, data),
-            Kind::HardLink => self.make_hard_link(entry, parent, name),
-            Kind::Symlink => {
-                parent.make_symlink(name, &entry.link)?;
-                describe(entry, parent, name)
+            EntryKind::File => self.create_file(entry, parent, name, data),
+            EntryKind::HardLink => self.create_hard_link(entry, parent, name),
+            EntryKind::Symlink => {
+                parent.create_symlink(name, &entry.link)?;
+                set_metadata_at(entry, parent, name)
             }
-            Kind::CharDevice => make_node(entry, parent, name, FileType::CharacterDevice),
-            Kind::BlockDevice => make_node(entry, parent, name, FileType::BlockDevice),
-            Kind::Fifo => make_node(entry, parent, name, FileType::Fifo),
-            Kind::Folder => Ok(()),
+            EntryKind::CharDevice => create_node(entry, parent, name, FileType::CharacterDevice),
+            EntryKind::BlockDevice => create_node(entry, parent, name, FileType::BlockDevice),
+            EntryKind::Fifo => create_node(entry, parent, name, FileType::Fifo),
+            EntryKind::Directory => Ok(()),
         }
     }
 
-    fn make_folder(
+    fn create_directory(
         &mut self,
         entry: &Entry,
-        parent: &Folder,
-        path: Parts,
+        parent: &DirFd,
+        path: PathComponents,
         found: Option<&rustix::fs::Stat>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), EntryError> {
         let Some(name) = path.last() else { return Ok(()) };
-        if !found.is_some_and(beneath::is_folder) {
+        if !found.is_some_and(safe_path::is_directory) {
             if found.is_some() {
                 parent.remove(name)?;
             }
-            parent.make_folder(name)?;
+            parent.create_directory(name)?;
         }
-        let folder = parent.open(std::slice::from_ref(name))?;
-        if found.is_some_and(beneath::is_whiteout) {
-            // Removed and made anew: nothing from below shows through.
-            folder.make_opaque()?;
+        let directory = parent.open(std::slice::from_ref(name))?;
+        if found.is_some_and(safe_path::is_whiteout) {
+            // The directory was deleted and recreated, so it must hide the lower layers' content.
+            directory.set_opaque()?;
         }
-        self.describe_folder(&folder, entry)?;
-        self.implied.remove(&path);
-        self.folder_times.push((path, entry.mtime));
+        self.set_directory_metadata(&directory, entry)?;
+        self.implicit_directories.remove(&path);
+        self.directory_times.push((path, entry.mtime));
         Ok(())
     }
 
-    fn make_file(&mut self, entry: &Entry, parent: &Folder, name: &[u8], data: &mut impl Read) -> Result<(), Refusal> {
-        let mut file = parent.make_file(name)?;
+    fn create_file(
+        &mut self,
+        entry: &Entry,
+        parent: &DirFd,
+        name: &[u8],
+        data: &mut impl Read,
+    ) -> Result<(), EntryError> {
+        let mut file = parent.create_file(name)?;
         loop {
-            let count = data.read(&mut self.buffer).map_err(Refusal::Stream)?;
+            let count = data.read(&mut self.buffer).map_err(EntryError::Stream)?;
             if count == 0 {
                 break;
             }
             file.write_all(&self.buffer[..count])?;
         }
-        describe_open(&file, entry)?;
+        set_metadata(&file, entry)?;
         rustix::fs::futimens(&file, &times(entry.mtime))?;
         Ok(())
     }
 
-    fn make_hard_link(&mut self, entry: &Entry, parent: &Folder, name: &[u8]) -> Result<(), Refusal> {
+    fn create_hard_link(&mut self, entry: &Entry, parent: &DirFd, name: &[u8]) -> Result<(), EntryError> {
         let mut target = split(&entry.link)?;
-        let absent =
-            || Refusal::Hostile(format!("its hard link's target {:?} is not a file of this layer", shown(&entry.link)));
+        let absent = || {
+            EntryError::Invalid(format!("hard link target {:?} is not a file of this layer", display_path(&entry.link)))
+        };
         let last = target.pop().ok_or_else(absent)?;
-        let folder = match self.root.open(&target) {
+        let directory = match self.root.open(&target) {
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::XDEV) => return Err(absent()),
             outcome => outcome?,
         };
-        let found = folder.look(&last)?.ok_or_else(absent)?;
-        if beneath::is_folder(&found) || beneath::is_whiteout(&found) {
+        let found = directory.lstat(&last)?.ok_or_else(absent)?;
+        if safe_path::is_directory(&found) || safe_path::is_whiteout(&found) {
             return Err(absent());
         }
-        Ok(parent.make_hard_link(name, &folder, &last)?)
+        Ok(parent.create_hard_link(name, &directory, &last)?)
     }
 
-    /// Makes sure that the parent folders are there, and that [`Self::parent`] is the last of them.
-    fn enter(&mut self, parts: &[Vec<u8>]) -> Result<(), Refusal> {
+    /// Creates any missing parent directories and caches the innermost in [`Self::parent`].
+    fn open_parent(&mut self, parts: &[Vec<u8>]) -> Result<(), EntryError> {
         if self.parent.as_ref().is_some_and(|(known, _)| known == parts) {
             return Ok(());
         }
         self.parent = None;
-        let folder = match self.root.open(parts) {
-            Ok(folder) => folder,
-            Err(Errno::NOENT | Errno::NOTDIR) => self.make_parents(parts)?,
-            Err(Errno::LOOP) => return Err(Refusal::Hostile("a folder on its path is a symbolic link".into())),
+        let directory = match self.root.open(parts) {
+            Ok(directory) => directory,
+            Err(Errno::NOENT | Errno::NOTDIR) => self.create_parents(parts)?,
+            Err(Errno::LOOP) => return Err(EntryError::Invalid("a directory on its path is a symbolic link".into())),
             Err(error) => return Err(error.into()),
         };
-        self.parent = Some((parts.to_vec(), folder));
+        self.parent = Some((parts.to_vec(), directory));
         Ok(())
     }
 
-    fn make_parents(&mut self, parts: &[Vec<u8>]) -> Result<Folder, Refusal> {
-        let mut folder = self.root.open(&[])?;
+    fn create_parents(&mut self, parts: &[Vec<u8>]) -> Result<DirFd, EntryError> {
+        let mut directory = self.root.open(&[])?;
         for (depth, name) in parts.iter().enumerate() {
-            let found = folder.look(name)?;
+            let found = directory.lstat(name)?;
             let next = match &found {
-                Some(stat) if beneath::is_folder(stat) => folder.open(std::slice::from_ref(name))?,
-                Some(stat) if !beneath::is_whiteout(stat) => {
-                    return Err(Refusal::Hostile("a folder on its path is a file of the same layer".into()));
+                Some(stat) if safe_path::is_directory(stat) => directory.open(std::slice::from_ref(name))?,
+                Some(stat) if !safe_path::is_whiteout(stat) => {
+                    return Err(EntryError::Invalid("a directory on its path is a file of the same layer".into()));
                 }
                 _ => {
                     if found.is_some() {
-                        folder.remove(name)?;
+                        directory.remove(name)?;
                     }
-                    folder.make_folder(name)?;
-                    let next = folder.open(std::slice::from_ref(name))?;
+                    directory.create_directory(name)?;
+                    let next = directory.open(std::slice::from_ref(name))?;
                     rustix::fs::fchmod(&next, Mode::from_raw_mode(0o755))?;
                     if found.is_some() {
-                        next.make_opaque()?;
+                        next.set_opaque()?;
                     } else {
-                        self.implied.insert(parts[..=depth].to_vec());
+                        self.implicit_directories.insert(parts[..=depth].to_vec());
                     }
                     next
                 }
             };
-            folder = next;
+            directory = next;
         }
-        Ok(folder)
+        Ok(directory)
     }
 
-    fn describe_folder(&self, folder: &Folder, entry: &Entry) -> Result<(), Refusal> {
-        describe_open(folder, entry)
+    fn set_directory_metadata(&self, directory: &DirFd, entry: &Entry) -> Result<(), EntryError> {
+        set_metadata(directory, entry)
     }
 
     fn finish(&mut self) -> Result<(), ImageError> {
-        for (path, mtime) in &self.folder_times {
+        for (path, mtime) in &self.directory_times {
             let set = || -> Result<(), Errno> { rustix::fs::futimens(self.root.open(path)?, &times(*mtime)) };
-            set().map_err(|error| ImageError::storage("set the times in", self.target, error.into()))?;
+            set().map_err(|error| ImageError::storage("set timestamps in", self.target, error.into()))?;
         }
         Ok(())
     }
 
-    fn unreadable(&self, error: TarError) -> ImageError {
+    fn read_error(&self, error: TarError) -> ImageError {
         match error {
             TarError::Malformed { entry, reason } => ImageError::Layer { entry, reason },
             TarError::Read(error) => match Errno::from_io_error(&error) {
@@ -316,74 +329,75 @@ impl Layer<'_> {
     }
 }
 
-/// Splits a path into its parts; leading slashes and dots mean the layer's root.
-fn split(path: &[u8]) -> Result<Parts, Refusal> {
-    let parts: Parts =
+/// Splits a path into components. Leading slashes and `.` refer to the layer's root.
+fn split(path: &[u8]) -> Result<PathComponents, EntryError> {
+    let parts: PathComponents =
         path.split(|&b| b == b'/').filter(|part| !part.is_empty() && *part != b".").map(<[u8]>::to_vec).collect();
     if parts.iter().any(|part| part == b"..") {
-        return Err(Refusal::Hostile(format!("the path {:?} leads out of the layer", shown(path))));
+        return Err(EntryError::Invalid(format!("the path {:?} escapes the layer", display_path(path))));
     }
     if path.contains(&0) {
-        return Err(Refusal::Hostile("its path holds a NUL byte".into()));
+        return Err(EntryError::Invalid("its path contains a NUL byte".into()));
     }
     if parts.len() > limits::PATH_DEPTH_MAX {
-        return Err(Refusal::Hostile(format!("its path has more than {} parts", limits::PATH_DEPTH_MAX)));
+        return Err(EntryError::Invalid(format!("its path has more than {} components", limits::PATH_DEPTH_MAX)));
     }
     Ok(parts)
 }
 
-/// Hides what the layers below have under the name.
-fn hide(parent: &Folder, name: &[u8]) -> Result<(), Refusal> {
+/// Creates a whiteout that hides `name` in the lower layers.
+fn create_whiteout(parent: &DirFd, name: &[u8]) -> Result<(), EntryError> {
     if name.is_empty() || name == b"." || name == b".." {
-        return Err(Refusal::Hostile("it is a whiteout of its own folder or the one above".into()));
+        return Err(EntryError::Invalid("it is a whiteout of its own directory or its parent".into()));
     }
-    match parent.look(name)? {
-        None => Ok(parent.make_node(name, FileType::CharacterDevice, (0, 0))?),
-        // The same layer brought a folder of that name: it stays, and what is below it does not show.
-        Some(stat) if beneath::is_folder(&stat) => Ok(parent.open(&[name.to_vec()])?.make_opaque()?),
+    match parent.lstat(name)? {
+        None => Ok(parent.create_node(name, FileType::CharacterDevice, (0, 0))?),
+        // This layer has a directory with that name. Keep it, but hide the lower layers' content.
+        Some(stat) if safe_path::is_directory(&stat) => Ok(parent.open(&[name.to_vec()])?.set_opaque()?),
         Some(_) => Ok(()),
     }
 }
 
-fn make_node(entry: &Entry, parent: &Folder, name: &[u8], kind: FileType) -> Result<(), Refusal> {
-    parent.make_node(name, kind, entry.device)?;
-    describe(entry, parent, name)?;
+fn create_node(entry: &Entry, parent: &DirFd, name: &[u8], kind: FileType) -> Result<(), EntryError> {
+    parent.create_node(name, kind, entry.device)?;
+    set_metadata_at(entry, parent, name)?;
     parent.set_node_mode(name, entry.mode)?;
     parent.set_times(name, &times(entry.mtime))?;
     Ok(())
 }
 
-/// Owner, attributes and times of what cannot be opened; symbolic links have no mode.
-fn describe(entry: &Entry, parent: &Folder, name: &[u8]) -> Result<(), Refusal> {
-    parent.own(name, entry.uid, entry.gid)?;
-    for (key, value) in entry.xattrs.iter().filter(|(key, _)| is_ours_to_set(key)) {
-        tolerate(parent.set_xattr_of(name, key, value), key)?;
+/// Sets the owner, xattrs and timestamps of an entry that cannot be opened. Symlinks have no mode.
+fn set_metadata_at(entry: &Entry, parent: &DirFd, name: &[u8]) -> Result<(), EntryError> {
+    parent.chown(name, entry.uid, entry.gid)?;
+    for (key, value) in entry.xattrs.iter().filter(|(key, _)| is_allowed_xattr(key)) {
+        ignore_unsupported_xattr(parent.set_xattr_of(name, key, value), key)?;
     }
     parent.set_times(name, &times(entry.mtime))?;
     Ok(())
 }
 
-/// Owner, mode and attributes. In this order: chown takes away setuid and capabilities.
-fn describe_open(file: impl std::os::fd::AsFd, entry: &Entry) -> Result<(), Refusal> {
+/// Sets owner, mode and xattrs, in that order, because chown clears setuid bits and file capabilities.
+fn set_metadata(file: impl std::os::fd::AsFd, entry: &Entry) -> Result<(), EntryError> {
     let (uid, gid) = (rustix::fs::Uid::from_raw(entry.uid), rustix::fs::Gid::from_raw(entry.gid));
     rustix::fs::fchown(&file, Some(uid), Some(gid))?;
     rustix::fs::fchmod(&file, Mode::from_raw_mode(entry.mode))?;
-    for (key, value) in entry.xattrs.iter().filter(|(key, _)| is_ours_to_set(key)) {
-        tolerate(rustix::fs::fsetxattr(&file, key.as_slice(), value, XattrFlags::empty()), key)?;
+    for (key, value) in entry.xattrs.iter().filter(|(key, _)| is_allowed_xattr(key)) {
+        ignore_unsupported_xattr(rustix::fs::fsetxattr(&file, key.as_slice(), value, XattrFlags::empty()), key)?;
     }
     Ok(())
 }
 
-/// Overlayfs obeys its own attributes: an image must not speak to it.
-pub(super) fn is_ours_to_set(key: &[u8]) -> bool {
+/// Returns false for overlayfs control attributes, which an image must not be able to set.
+pub(super) fn is_allowed_xattr(key: &[u8]) -> bool {
     !key.starts_with(b"trusted.overlay.") && !key.starts_with(b"user.overlay.")
 }
 
-/// A filesystem without attributes loses them, but never a file capability, without which programs fail oddly.
-pub(super) fn tolerate(outcome: Result<(), Errno>, key: &[u8]) -> Result<(), Errno> {
+/// Ignores errors from filesystems without xattr support, except for file capabilities, whose loss makes programs fail
+/// in obscure ways.
+pub(super) fn ignore_unsupported_xattr(outcome: Result<(), Errno>, key: &[u8]) -> Result<(), Errno> {
     match outcome {
         Err(Errno::OPNOTSUPP) if key != b"security.capability" => Ok(()),
-        // `user.` attributes are for files and folders only.
+        // `user.` attributes are allowed only on regular files and directories.
         Err(Errno::PERM) if key.starts_with(b"user.") => Ok(()),
         outcome => outcome,
     }
@@ -394,7 +408,7 @@ pub(super) fn times((seconds, nanoseconds): (i64, u32)) -> Timestamps {
     Timestamps { last_access: time, last_modification: time }
 }
 
-/// Computes the digest of what is read through it.
+/// Reader that hashes the bytes passing through it.
 #[derive(Debug)]
 struct Hashing<R> {
     stream: R,

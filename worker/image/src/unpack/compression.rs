@@ -1,6 +1,6 @@
-//! Telling how a stream is compressed by its first bytes, and undoing it.
+//! Detects a stream's compression from its magic bytes and decompresses it.
 //!
-//! Media types are not believed: builders mislabel layers, and archives carry no label at all.
+//! Media types are ignored because builders mislabel layers and archives have no media type.
 
 use std::io::{self, BufReader, Read};
 
@@ -10,12 +10,12 @@ pub(crate) enum Compression {
     Plain,
     Gzip,
     Zstd,
-    /// Known, but not by us; the name for the message.
+    /// Recognized but not supported. Holds the name for the error message.
     Unsupported(&'static str),
 }
 
 impl Compression {
-    /// Judges by the first bytes.
+    /// Detects the compression from the first bytes.
     pub(crate) fn detect(head: &[u8]) -> Self {
         match head {
             [0x1f, 0x8b, ..] => Self::Gzip,
@@ -27,10 +27,10 @@ impl Compression {
     }
 }
 
-/// The stream without its compression.
+/// Wraps a stream in the matching decompressor.
 pub(crate) fn decoder<'a>(source: impl Read + Send + 'a) -> io::Result<Box<dyn Read + Send + 'a>> {
     let mut source = BufReader::with_capacity(BUFFER, source);
-    // A first read may be short; five bytes are needed to judge.
+    // The first read may be short, and detection needs five bytes.
     let mut head = Vec::with_capacity(HEAD);
     source.by_ref().take(HEAD as u64).read_to_end(&mut head)?;
     let compression = Compression::detect(&head);
@@ -55,24 +55,24 @@ mod tests {
 
     use super::*;
 
-    fn undo(bytes: &[u8]) -> io::Result<Vec<u8>> {
+    fn decompress(bytes: &[u8]) -> io::Result<Vec<u8>> {
         let mut out = Vec::new();
         decoder(bytes)?.read_to_end(&mut out)?;
         Ok(out)
     }
 
     #[test]
-    fn each_compression_is_undone() {
+    fn each_format_is_decompressed() {
         let text = b"layer ".repeat(1000);
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         gzip.write_all(&text).unwrap();
         let gzip = gzip.finish().unwrap();
         // Parallel compressors write several members.
-        assert_eq!(undo(&[gzip.clone(), gzip.clone()].concat()).unwrap(), text.repeat(2));
-        assert_eq!(undo(&zstd::encode_all(&text[..], 1).unwrap()).unwrap(), text);
-        assert_eq!(undo(&text).unwrap(), text);
-        assert_eq!(undo(b"").unwrap(), b"");
-        assert!(undo(&gzip[..gzip.len() - 9]).is_err());
-        assert!(undo(b"\xfd7zXZ\0...").unwrap_err().to_string().contains("xz"));
+        assert_eq!(decompress(&[gzip.clone(), gzip.clone()].concat()).unwrap(), text.repeat(2));
+        assert_eq!(decompress(&zstd::encode_all(&text[..], 1).unwrap()).unwrap(), text);
+        assert_eq!(decompress(&text).unwrap(), text);
+        assert_eq!(decompress(b"").unwrap(), b"");
+        assert!(decompress(&gzip[..gzip.len() - 9]).is_err());
+        assert!(decompress(b"\xfd7zXZ\0...").unwrap_err().to_string().contains("xz"));
     }
 }

@@ -1,21 +1,21 @@
-//! Unpacking layers: from compressed bytes to a folder that overlayfs can stack.
+//! Unpacks compressed layers into directories that overlayfs can stack.
 //!
-//! Owns reading tar, choosing the decompressor, and making files so that no entry reaches outside its folder. Leaves
-//! downloading, verifying compressed bytes, and putting the result in its place to others. Blocking throughout.
+//! Owns tar parsing, decompression and file creation, and ensures that no entry escapes its directory. Callers download
+//! and verify the compressed bytes and commit the result. All functions block.
 //!
-//! Invariants: every path is resolved by openat2 beneath the layer's folder and through no symbolic link; entries are
-//! only ever created, never opened for writing after somebody else made them; counts and sizes are bounded.
+//! Invariants: every path is resolved with openat2 beneath the layer's directory, without following symlinks. Files are
+//! always newly created; an existing file is never opened for writing. Entry counts and sizes are bounded.
 
 mod apply;
-mod beneath;
 mod compression;
-mod implied;
+mod parent_dirs;
+mod safe_path;
 mod tarball;
 
 pub(super) use apply::{Unpacked, unpack};
 pub(super) use compression::{Compression, decoder};
-pub(super) use implied::adopt;
-pub(super) use tarball::{Kind, TarError, TarReader};
+pub(super) use parent_dirs::inherit_metadata;
+pub(super) use tarball::{EntryKind, TarError, TarReader};
 
 #[cfg(test)]
 mod tests;

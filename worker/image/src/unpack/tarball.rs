@@ -1,7 +1,7 @@
-//! Reading a tar stream, entry by entry: ustar, GNU long names, and pax headers with binary values.
+//! Streaming tar reader for ustar, GNU long names and pax headers with binary values.
 //!
-//! A reader of our own because layers need what the general one does not keep: extended attributes whose values hold
-//! line feeds, sub-second times, and refusal (not silence) at forms that it does not know. Trusts nothing it reads.
+//! Layers need things that the `tar` crate's reader does not provide: xattr values that contain newlines, sub-second
+//! timestamps, and errors for unknown entry types. All input is untrusted.
 
 use std::{
     io::{self, Read},
@@ -10,22 +10,22 @@ use std::{
 
 use crate::limits;
 
-/// What an entry is.
+/// Tar entry type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum EntryKind {
     File,
     HardLink,
     Symlink,
     CharDevice,
     BlockDevice,
-    Folder,
+    Directory,
     Fifo,
 }
 
-/// One entry; its data is read from the reader that gave it, before the next one is asked for.
+/// A tar entry. Read its data from the reader before requesting the next entry.
 #[derive(Debug, Clone)]
 pub(crate) struct Entry {
-    pub(crate) kind: Kind,
+    pub(crate) kind: EntryKind,
     pub(crate) path: Vec<u8>,
     /// Target of a hard link or symbolic link.
     pub(crate) link: Vec<u8>,
@@ -42,16 +42,16 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// The path for messages.
-    pub(crate) fn shown(&self) -> String {
-        shown(&self.path)
+    /// Returns the path for use in messages.
+    pub(crate) fn display_path(&self) -> String {
+        display_path(&self.path)
     }
 }
 
-/// Why a tar stream cannot be read.
+/// Error from reading a tar stream.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TarError {
-    #[error("the stream cannot be read")]
+    #[error("failed to read the stream")]
     Read(#[from] io::Error),
     #[error("entry {entry:?}: {reason}")]
     Malformed { entry: String, reason: String },
@@ -69,7 +69,7 @@ pub(crate) struct TarReader<R> {
     position: u64,
 }
 
-/// What headers before an entry's own say about it.
+/// Overrides from the pax and GNU headers that precede an entry.
 #[derive(Debug, Default)]
 struct Extension {
     path: Option<Vec<u8>>,
@@ -86,7 +86,7 @@ impl<R: Read> TarReader<R> {
         Self { source, data: 0, padding: 0, position: 0 }
     }
 
-    /// Where in the source the current entry's data begins, as long as none of it was read.
+    /// Returns the offset in the source. Before any of an entry's data is read, this is where the data starts.
     pub(crate) fn position(&self) -> u64 {
         self.position
     }
@@ -98,8 +98,8 @@ impl<R: Read> TarReader<R> {
             self.skip()?;
             let Some(block) = self.block()? else { return Ok(None) };
             let header = tar::Header::from_byte_slice(&block);
-            if !checksum_holds(&block) {
-                return Err(malformed(&header.path_bytes(), "its header's checksum is wrong"));
+            if !checksum_is_valid(&block) {
+                return Err(malformed(&header.path_bytes(), "its header checksum is wrong"));
             }
             let size =
                 field(&block, SIZE_AT).ok_or_else(|| malformed(&header.path_bytes(), "its size is not a number"))?;
@@ -109,9 +109,9 @@ impl<R: Read> TarReader<R> {
                 b'g' => drop(self.extension(size, header)?),
                 b'L' => extension.path = Some(until_nul(self.extension(size, header)?)),
                 b'K' => extension.link = Some(until_nul(self.extension(size, header)?)),
-                letter => {
-                    let entry = extension.complete(header, letter, size)?;
-                    self.expect(entry.size)?;
+                type_flag => {
+                    let entry = extension.complete(header, type_flag, size)?;
+                    self.begin_data(entry.size)?;
                     return Ok(Some(entry));
                 }
             }
@@ -125,10 +125,10 @@ impl<R: Read> TarReader<R> {
         Ok(self.source)
     }
 
-    fn expect(&mut self, size: u64) -> Result<(), TarError> {
+    fn begin_data(&mut self, size: u64) -> Result<(), TarError> {
         let padding = size.wrapping_neg() % BLOCK as u64;
         if size > limits::LAYER_BYTES_MAX {
-            return Err(malformed(b"", "its size is beyond any limit"));
+            return Err(malformed(b"", "its size exceeds the limit"));
         }
         (self.data, self.padding) = (size, padding);
         Ok(())
@@ -139,17 +139,17 @@ impl<R: Read> TarReader<R> {
         (self.data, self.padding) = (0, 0);
         let skipped = io::copy(&mut self.source.by_ref().take(rest), &mut io::sink())?;
         self.position += skipped;
-        if skipped < rest { Err(cut_off()) } else { Ok(()) }
+        if skipped < rest { Err(truncated()) } else { Ok(()) }
     }
 
-    /// The next header; `None` at the closing zeroes, or at an end without them.
+    /// Reads the next header. Returns `None` at the end-of-archive marker or at EOF.
     fn block(&mut self) -> Result<Option<[u8; BLOCK]>, TarError> {
         let mut block = [0; BLOCK];
         let mut filled = 0;
         while filled < BLOCK {
             match self.source.read(&mut block[filled..]) {
                 Ok(0) if filled == 0 => return Ok(None),
-                Ok(0) => return Err(cut_off()),
+                Ok(0) => return Err(truncated()),
                 Ok(count) => {
                     filled += count;
                     self.position += count as u64;
@@ -165,7 +165,7 @@ impl<R: Read> TarReader<R> {
         if size > limits::TAR_EXTENSION_BYTES_MAX {
             return Err(malformed(&header.path_bytes(), "its extended header is too large"));
         }
-        self.expect(size)?;
+        self.begin_data(size)?;
         let mut bytes = Vec::new();
         self.read_to_end(&mut bytes)?;
         Ok(bytes)
@@ -180,7 +180,7 @@ impl<R: Read> Read for TarReader<R> {
         }
         let count = self.source.read(&mut buffer[..wanted])?;
         if count == 0 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, CUT_OFF));
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, TRUNCATED));
         }
         self.data -= count as u64;
         self.position += count as u64;
@@ -189,7 +189,7 @@ impl<R: Read> Read for TarReader<R> {
 }
 
 impl Extension {
-    /// Reads pax records, `length key=value\n`; the length counts all of it, so values may hold anything.
+    /// Parses pax records, `length key=value\n`. The length covers the whole record, so values may contain any byte.
     fn read_pax(&mut self, mut bytes: &[u8]) -> Result<(), TarError> {
         let broken = || malformed(b"", "its pax header is malformed");
         while !bytes.is_empty() {
@@ -220,7 +220,7 @@ impl Extension {
         Ok(())
     }
 
-    fn complete(&mut self, header: &tar::Header, letter: u8, size: u64) -> Result<Entry, TarError> {
+    fn complete(&mut self, header: &tar::Header, type_flag: u8, size: u64) -> Result<Entry, TarError> {
         let extension = std::mem::take(self);
         let path = extension.path.unwrap_or_else(|| header.path_bytes().into_owned());
         let number = |at: Range<usize>, name: &str| {
@@ -228,18 +228,18 @@ impl Extension {
         };
         let id = |given: Option<u64>, at: Range<usize>, name: &str| -> Result<u32, TarError> {
             let wide = given.map_or_else(|| number(at, name), Ok)?;
-            // The highest number means "unchanged" to chown.
+            // chown treats `u32::MAX` as "leave unchanged".
             u32::try_from(wide)
                 .ok()
                 .filter(|&id| id != u32::MAX)
-                .ok_or_else(|| malformed(&path, &format!("its {name} {wide} is beyond the system's range")))
+                .ok_or_else(|| malformed(&path, &format!("its {name} {wide} is out of range")))
         };
-        let kind = kind_of(letter, &path)?;
-        // Only files carry data, whatever the size says.
-        let size = if kind == Kind::File { extension.size.unwrap_or(size) } else { 0 };
+        let kind = kind_of(type_flag, &path)?;
+        // Only regular files have data, regardless of the size field.
+        let size = if kind == EntryKind::File { extension.size.unwrap_or(size) } else { 0 };
         let link = extension.link.or_else(|| header.link_name_bytes().map(|link| link.into_owned()));
         let device = match kind {
-            Kind::CharDevice | Kind::BlockDevice => {
+            EntryKind::CharDevice | EntryKind::BlockDevice => {
                 device_of(header).ok_or_else(|| malformed(&path, "it has no device number"))?
             }
             _ => (0, 0),
@@ -263,17 +263,17 @@ impl Extension {
     }
 }
 
-fn kind_of(letter: u8, path: &[u8]) -> Result<Kind, TarError> {
-    Ok(match letter {
-        // Before POSIX, a folder was a file whose name ends with a slash.
-        0 | b'0' | b'7' if path.ends_with(b"/") => Kind::Folder,
-        0 | b'0' | b'7' => Kind::File,
-        b'1' => Kind::HardLink,
-        b'2' => Kind::Symlink,
-        b'3' => Kind::CharDevice,
-        b'4' => Kind::BlockDevice,
-        b'5' => Kind::Folder,
-        b'6' => Kind::Fifo,
+fn kind_of(type_flag: u8, path: &[u8]) -> Result<EntryKind, TarError> {
+    Ok(match type_flag {
+        // Before POSIX, a directory was a file entry whose name ends with a slash.
+        0 | b'0' | b'7' if path.ends_with(b"/") => EntryKind::Directory,
+        0 | b'0' | b'7' => EntryKind::File,
+        b'1' => EntryKind::HardLink,
+        b'2' => EntryKind::Symlink,
+        b'3' => EntryKind::CharDevice,
+        b'4' => EntryKind::BlockDevice,
+        b'5' => EntryKind::Directory,
+        b'6' => EntryKind::Fifo,
         b'S' => return Err(malformed(path, "sparse files are not supported; build the layer without --sparse")),
         other => return Err(malformed(path, &format!("unknown type {:?}", char::from(other)))),
     })
@@ -283,14 +283,14 @@ fn device_of(header: &tar::Header) -> Option<(u32, u32)> {
     Some((header.device_major().ok()??, header.device_minor().ok()??))
 }
 
-fn checksum_holds(block: &[u8; BLOCK]) -> bool {
+fn checksum_is_valid(block: &[u8; BLOCK]) -> bool {
     let Ok(stated) = tar::Header::from_byte_slice(block).cksum() else { return false };
     let blanked = |(at, &byte): (usize, &u8)| if CHECKSUM_AT.contains(&at) { b' ' } else { byte };
     let sum: u32 = block.iter().enumerate().map(blanked).map(u32::from).sum();
     sum == stated
 }
 
-/// A number in a header: octal, or binary when the first bit is set; nothing means zero.
+/// Parses a numeric header field: octal, or binary if the first bit is set. An empty field is zero.
 fn field(block: &[u8; BLOCK], at: Range<usize>) -> Option<u64> {
     let bytes = &block[at];
     if bytes[0] == 0x80 {
@@ -329,15 +329,15 @@ fn until_nul(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 fn malformed(path: &[u8], reason: &str) -> TarError {
-    TarError::Malformed { entry: shown(path), reason: reason.into() }
+    TarError::Malformed { entry: display_path(path), reason: reason.into() }
 }
 
-fn cut_off() -> TarError {
-    TarError::Read(io::Error::new(io::ErrorKind::UnexpectedEof, CUT_OFF))
+fn truncated() -> TarError {
+    TarError::Read(io::Error::new(io::ErrorKind::UnexpectedEof, TRUNCATED))
 }
 
-/// A path as far as a message should show it.
-pub(super) fn shown(path: &[u8]) -> String {
+/// Converts a path to text for messages, truncated to 200 characters.
+pub(super) fn display_path(path: &[u8]) -> String {
     String::from_utf8_lossy(path).chars().take(200).collect()
 }
 
@@ -349,7 +349,7 @@ const GID_AT: Range<usize> = 116..124;
 const SIZE_AT: Range<usize> = 124..136;
 const MTIME_AT: Range<usize> = 136..148;
 const CHECKSUM_AT: Range<usize> = 148..156;
-const CUT_OFF: &str = "the tar stream is cut off";
+const TRUNCATED: &str = "the tar stream is truncated";
 
 #[cfg(test)]
 mod tests {
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn pax_values_may_hold_anything() {
+    fn pax_values_may_contain_any_bytes() {
         let mut builder = tar::Builder::new(Vec::new());
         let value: &[u8] = b"\x01\0\n=\n 12 path=evil\n\0";
         builder
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn long_gnu_names_are_whole() {
+    fn long_gnu_names_are_read_in_full() {
         let name = format!("{}/f", "d".repeat(300));
         let target = "t".repeat(200);
         let mut builder = tar::Builder::new(Vec::new());
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused() {
+    fn unsupported_or_corrupt_entries_are_rejected() {
         let mut builder = tar::Builder::new(Vec::new());
         builder.append_pax_extensions([("GNU.sparse.major", &b"1"[..])]).unwrap();
         builder.append_data(&mut header(tar::EntryType::Regular, 0), "x", &b""[..]).unwrap();
@@ -423,16 +423,16 @@ mod tests {
         builder.append_data(&mut header(tar::EntryType::Regular, 600), "x", &[1; 600][..]).unwrap();
         let mut bytes = builder.into_inner().unwrap();
         assert_eq!(entries(&bytes).unwrap()[0].1.len(), 600);
-        assert!(entries(&bytes[..900]).is_err(), "cut off");
-        assert!(entries(&bytes[..100]).is_err(), "cut off in the header");
+        assert!(entries(&bytes[..900]).is_err(), "truncated");
+        assert!(entries(&bytes[..100]).is_err(), "truncated in the header");
         bytes[0] ^= 1;
         assert!(entries(&bytes).unwrap_err().to_string().contains("checksum"));
     }
 
     proptest! {
         #[test]
-        fn any_bytes_end_without_panic(mut bytes in proptest::collection::vec(any::<u8>(), 0..2048), mend in any::<bool>()) {
-            if mend && bytes.len() >= BLOCK {
+        fn arbitrary_bytes_never_panic(mut bytes in proptest::collection::vec(any::<u8>(), 0..2048), fix_checksum in any::<bool>()) {
+            if fix_checksum && bytes.len() >= BLOCK {
                 bytes[CHECKSUM_AT].fill(b' ');
                 let sum: u32 = bytes[..BLOCK].iter().map(|&b| u32::from(b)).sum();
                 bytes[CHECKSUM_AT].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
@@ -441,12 +441,12 @@ mod tests {
         }
 
         #[test]
-        fn pax_records_of_any_shape_end_without_panic(text in "[0-9]{0,3} ?[a-zA-Z.]{0,12}=?[ -~]{0,20}\n?") {
+        fn arbitrary_pax_records_never_panic(text in "[0-9]{0,3} ?[a-zA-Z.]{0,12}=?[ -~]{0,20}\n?") {
             let _ = Extension::default().read_pax(text.as_bytes());
         }
 
         #[test]
-        fn what_a_builder_wrote_is_read(files in proptest::collection::vec(("[a-z/]{1,200}[a-z]", proptest::collection::vec(any::<u8>(), 0..1500)), 0..6)) {
+        fn tar_builder_output_round_trips(files in proptest::collection::vec(("[a-z/]{1,200}[a-z]", proptest::collection::vec(any::<u8>(), 0..1500)), 0..6)) {
             let mut builder = tar::Builder::new(Vec::new());
             for (name, data) in &files {
                 let name = name.trim_start_matches('/');

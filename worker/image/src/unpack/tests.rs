@@ -1,5 +1,4 @@
-//! Unpacking for real, as root: what every kind of entry becomes, what hostile layers do not reach, and what overlayfs
-//! makes of whiteouts.
+//! Unpacks real layers as root. Covers every entry type, confinement of malicious layers and overlayfs whiteouts.
 
 use std::{
     fs,
@@ -7,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{adopt, decoder, unpack};
+use super::{decoder, inherit_metadata, unpack};
 use crate::{
     digest::{Algorithm, Digest},
     error::ImageError,
@@ -49,9 +48,9 @@ fn is_opaque(path: &Path) -> bool {
 }
 
 #[test]
-fn every_kind_of_entry_keeps_its_description() {
+fn every_entry_type_keeps_its_metadata() {
     let scratch = Scratch::new();
-    // cap_net_bind_service+ep, as setcap writes it; its bytes hold a line feed.
+    // cap_net_bind_service+ep as setcap writes it. The bytes include a newline.
     let capability = vec![1, 0, 0, 2, 0, 4, 0, 0, 0, 0, 0, 0, 0x0a, 0, 0, 0, 0, 0, 0, 0];
     let program = Meta {
         mode: 0o4755,
@@ -76,42 +75,45 @@ fn every_kind_of_entry_keeps_its_description() {
         .file(&long, "deep");
     let unpacked = scratch.unpack("diff", layer).unwrap();
     let root = scratch.path("diff");
-    let of = |name: &str| fs::symlink_metadata(root.join(name)).unwrap();
+    let metadata = |name: &str| fs::symlink_metadata(root.join(name)).unwrap();
 
-    assert_eq!((fs::metadata(&root).unwrap().mode() & 0o7777, of("").mtime()), (0o711, 77));
-    let folder = of("bin");
-    assert_eq!((folder.mode() & 0o7777, folder.uid(), folder.gid(), folder.mtime()), (0o1777, 5, 6, 1_111_111_111));
-    let tool = of("bin/tool");
+    assert_eq!((fs::metadata(&root).unwrap().mode() & 0o7777, metadata("").mtime()), (0o711, 77));
+    let directory = metadata("bin");
+    assert_eq!(
+        (directory.mode() & 0o7777, directory.uid(), directory.gid(), directory.mtime()),
+        (0o1777, 5, 6, 1_111_111_111)
+    );
+    let tool = metadata("bin/tool");
     assert_eq!(
         (tool.mode() & 0o7777, tool.uid(), tool.gid(), tool.mtime(), tool.nlink()),
         (0o4755, 12, 34, 1_234_567_890, 3)
     );
-    assert_eq!(tool.ino(), of("bin/absolute").ino());
+    assert_eq!(tool.ino(), metadata("bin/absolute").ino());
     assert_eq!(xattr(&root.join("bin/tool"), "security.capability"), Some(capability));
     assert_eq!(xattr(&root.join("bin/tool"), "user.note").as_deref(), Some(&b"x\ny"[..]));
     assert_eq!(
-        (fs::read_link(root.join("bin/link")).unwrap(), of("bin/link").uid()),
+        (fs::read_link(root.join("bin/link")).unwrap(), metadata("bin/link").uid()),
         (PathBuf::from("/etc/passwd"), 9)
     );
-    assert_eq!((of("null").rdev(), of("null").mode() & 0o7777), (libc::makedev(1, 3), 0o666));
-    assert!(of("pipe").file_type().is_fifo());
+    assert_eq!((metadata("null").rdev(), metadata("null").mode() & 0o7777), (libc::makedev(1, 3), 0o666));
+    assert!(metadata("pipe").file_type().is_fifo());
     assert_eq!(fs::read(root.join("twice")).unwrap(), b"second, longer");
     assert_eq!(fs::read(root.join(&long)).unwrap(), b"deep");
     assert_eq!(unpacked.size, 7 + 5 + 14 + 4);
-    assert_eq!(unpacked.implied.len(), 12, "the long path's folders, and not those that were described");
+    assert_eq!(unpacked.implicit_directories.len(), 12, "only the long path's directories are implicit");
 }
 
-/// One layer for each way out; "/@" stands for the folder above the layer.
-fn hostile_layers() -> Vec<(&'static str, LayerBuilder)> {
+/// Returns one layer for each escape attempt. "/@" is a placeholder for the layer's parent directory.
+fn malicious_layers() -> Vec<(&'static str, LayerBuilder)> {
     vec![
         ("dots", LayerBuilder::default().file("../outside/evil", "x")),
-        ("inner dots", LayerBuilder::default().folder("a", 0o755).file("a/../../outside/evil", "x")),
-        ("folder by dots", LayerBuilder::default().folder("../outside/evil", 0o755)),
+        ("inner dots", LayerBuilder::default().directory("a", 0o755).file("a/../../outside/evil", "x")),
+        ("directory by dots", LayerBuilder::default().directory("../outside/evil", 0o755)),
         ("through a link", LayerBuilder::default().symlink("door", "../outside").file("door/evil", "x")),
         ("through an absolute link", LayerBuilder::default().symlink("door", "/@/outside").file("door/evil", "x")),
         (
             "through a link in the middle",
-            LayerBuilder::default().folder("a", 0o755).symlink("a/door", "../../outside").file("a/door/b/evil", "x"),
+            LayerBuilder::default().directory("a", 0o755).symlink("a/door", "../../outside").file("a/door/b/evil", "x"),
         ),
         ("link out", LayerBuilder::default().hard_link("stolen", "../outside/secret")),
         ("absolute link out", LayerBuilder::default().hard_link("stolen", "/@/outside/secret")),
@@ -121,14 +123,14 @@ fn hostile_layers() -> Vec<(&'static str, LayerBuilder)> {
         ),
         ("link without a target", LayerBuilder::default().symlink("a", "")),
         ("link to itself", LayerBuilder::default().file("a", "x").hard_link("a", "a")),
-        ("whiteout of the parent", LayerBuilder::default().folder("a", 0o755).file("a/.wh...", "")),
-        ("whiteout of the folder", LayerBuilder::default().folder("a", 0o755).file("a/.wh..", "")),
+        ("whiteout of the parent", LayerBuilder::default().directory("a", 0o755).file("a/.wh...", "")),
+        ("whiteout of the directory", LayerBuilder::default().directory("a", 0o755).file("a/.wh..", "")),
         ("whiteout without a name", LayerBuilder::default().file(".wh.", "")),
         ("whiteout by dots", LayerBuilder::default().file("../.wh.outside", "")),
         ("whiteout through a link", LayerBuilder::default().symlink("door", "../outside").file("door/.wh.secret", "")),
         ("opaque through a link", LayerBuilder::default().symlink("door", "../outside").file("door/.wh..wh..opq", "")),
-        ("whiteout as a folder", LayerBuilder::default().file(".wh.a/b", "")),
-        ("file as a folder", LayerBuilder::default().file("a", "").file("a/b", "")),
+        ("whiteout as a directory", LayerBuilder::default().file(".wh.a/b", "")),
+        ("file as a directory", LayerBuilder::default().file("a", "").file("a/b", "")),
         ("root is a file", LayerBuilder::default().file("./", "").file(".", "")),
         ("root is a link", LayerBuilder::default().symlink(".", "/@/outside")),
         ("too deep", LayerBuilder::default().file("a/".repeat(600).trim_end_matches('/'), "")),
@@ -145,15 +147,15 @@ fn hostile_layers() -> Vec<(&'static str, LayerBuilder)> {
 }
 
 #[test]
-fn a_hostile_layer_reaches_nothing_outside() {
+fn malicious_layer_cannot_escape_its_directory() {
     let outside = "outside";
-    for (name, layer) in hostile_layers() {
+    for (name, layer) in malicious_layers() {
         let scratch = Scratch::new();
         fs::create_dir(scratch.path(outside)).unwrap();
         fs::write(scratch.path("outside/secret"), "secret").unwrap();
         let before = fs::metadata(scratch.path("outside/secret")).unwrap();
         let here = scratch.0.path().to_str().unwrap().to_owned();
-        // "/@" stands for the scratch folder, whose name is not known above.
+        // Substitute the scratch directory for the "/@" placeholder.
         let mut bytes = layer.build();
         if let Some(at) = bytes.windows(2).position(|pair| pair == b"/@") {
             let header = at / 512 * 512;
@@ -190,7 +192,7 @@ fn a_link_that_is_replaced_is_not_followed() {
         .symlink("a", "../secret")
         .file("a", "overwritten")
         .symlink("b", "../secret")
-        .folder("b", 0o700);
+        .directory("b", 0o700);
     scratch.unpack("diff", layer).unwrap();
     assert_eq!(fs::read(scratch.path("secret")).unwrap(), b"secret");
     assert_eq!(fs::read(scratch.path("diff/a")).unwrap(), b"overwritten");
@@ -198,7 +200,7 @@ fn a_link_that_is_replaced_is_not_followed() {
 }
 
 #[test]
-fn an_image_cannot_speak_to_overlayfs() {
+fn image_cannot_set_overlayfs_xattrs() {
     let scratch = Scratch::new();
     let meta = Meta {
         mode: 0o755,
@@ -210,40 +212,40 @@ fn an_image_cannot_speak_to_overlayfs() {
         ..Meta::default()
     };
     scratch.unpack("diff", LayerBuilder::default().entry(b'5', "a", "", b"", &meta)).unwrap();
-    let folder = scratch.path("diff/a");
-    assert_eq!(xattr(&folder, "trusted.overlay.redirect"), None);
-    assert!(!is_opaque(&folder));
-    assert_eq!(xattr(&folder, "trusted.note").as_deref(), Some(&b"n"[..]));
+    let directory = scratch.path("diff/a");
+    assert_eq!(xattr(&directory, "trusted.overlay.redirect"), None);
+    assert!(!is_opaque(&directory));
+    assert_eq!(xattr(&directory, "trusted.note").as_deref(), Some(&b"n"[..]));
 }
 
 #[test]
-fn whiteouts_take_overlayfs_form_whatever_the_order() {
+fn whiteouts_are_converted_regardless_of_order() {
     let scratch = Scratch::new();
     let layer = LayerBuilder::default()
         .file("gone/.wh.file", "")
-        .folder("kept", 0o755)
+        .directory("kept", 0o755)
         .file("kept/new", "n")
         .file("kept/.wh..wh..opq", "")
         .file(".wh.remade", "")
-        .folder("remade", 0o755)
+        .directory("remade", 0o755)
         .file(".wh.implied", "")
         .file("implied/deep/f", "")
         .file("brought", "b")
         .file(".wh.brought", "")
         .file(".wh.refilled", "")
         .file("refilled", "r")
-        .folder("both", 0o755)
+        .directory("both", 0o755)
         .file("both/x", "")
         .file(".wh.both", "")
-        .folder(".wh..wh.plnk", 0o700)
+        .directory(".wh..wh.plnk", 0o700)
         .file(".wh..wh.plnk/12.34", "")
         .file(".wh..wh.aufs", "");
     let unpacked = scratch.unpack("diff", layer).unwrap();
     let root = scratch.path("diff");
     assert!(is_whiteout(&root.join("gone/file")));
     assert!(is_opaque(&root.join("kept")) && root.join("kept/new").exists());
-    for folder in ["remade", "implied", "both"] {
-        assert!(is_opaque(&root.join(folder)), "{folder}");
+    for directory in ["remade", "implied", "both"] {
+        assert!(is_opaque(&root.join(directory)), "{directory}");
     }
     assert!(!is_opaque(&root.join("implied/deep")));
     assert_eq!(fs::read(root.join("brought")).unwrap(), b"b");
@@ -251,12 +253,12 @@ fn whiteouts_take_overlayfs_form_whatever_the_order() {
     let names: std::collections::BTreeSet<_> =
         fs::read_dir(&root).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap()).collect();
     assert!(!names.iter().any(|name| name.starts_with(".wh.")), "{names:?}");
-    let implied: Vec<_> = unpacked.implied.iter().map(|parts| parts.join(&b'/')).collect();
+    let implied: Vec<_> = unpacked.implicit_directories.iter().map(|parts| parts.join(&b'/')).collect();
     assert_eq!(implied, [&b""[..], b"gone", b"implied/deep"].map(<[u8]>::to_vec));
 }
 
 #[test]
-fn implied_folders_look_as_they_do_below() {
+fn implicit_directories_inherit_metadata_from_lower_layers() {
     let scratch = Scratch::new();
     let sticky =
         Meta { mode: 0o1777, uid: 3, gid: 4, mtime: 99, xattrs: vec![("user.note", b"n".to_vec())], ..Meta::default() };
@@ -264,42 +266,46 @@ fn implied_folders_look_as_they_do_below() {
         .unpack(
             "a",
             LayerBuilder::default()
-                .folder("./", 0o750)
+                .directory("./", 0o750)
                 .entry(b'5', "tmp", "", b"", &sticky)
-                .folder("old", 0o700)
-                .folder("x", 0o700)
-                .folder("x/y", 0o700),
+                .directory("old", 0o700)
+                .directory("x", 0o700)
+                .directory("x/y", 0o700),
         )
         .unwrap();
     scratch
-        .unpack("b", LayerBuilder::default().file(".wh.old", "").folder("x", 0o711).file("x/.wh..wh..opq", ""))
+        .unpack("b", LayerBuilder::default().file(".wh.old", "").directory("x", 0o711).file("x/.wh..wh..opq", ""))
         .unwrap();
     let unpacked =
         scratch.unpack("c", LayerBuilder::default().file("tmp/f", "").file("old/f", "").file("x/y/f", "")).unwrap();
-    adopt(&scratch.path("c"), &unpacked.implied, &[scratch.path("b"), scratch.path("a")]).unwrap();
-    let of = |name: &str| fs::metadata(scratch.path("c").join(name)).unwrap();
-    assert_eq!(of("").mode() & 0o7777, 0o755, "b implies its root as well, and was not adopted here");
-    assert_eq!((of("tmp").mode() & 0o7777, of("tmp").uid(), of("tmp").gid(), of("tmp").mtime()), (0o1777, 3, 4, 99));
+    inherit_metadata(&scratch.path("c"), &unpacked.implicit_directories, &[scratch.path("b"), scratch.path("a")])
+        .unwrap();
+    let metadata = |name: &str| fs::metadata(scratch.path("c").join(name)).unwrap();
+    assert_eq!(metadata("").mode() & 0o7777, 0o755, "b's root is implicit too and has default metadata");
+    assert_eq!(
+        (metadata("tmp").mode() & 0o7777, metadata("tmp").uid(), metadata("tmp").gid(), metadata("tmp").mtime()),
+        (0o1777, 3, 4, 99)
+    );
     assert_eq!(xattr(&scratch.path("c/tmp"), "user.note").as_deref(), Some(&b"n"[..]));
-    assert_eq!(of("old").mode() & 0o7777, 0o755, "what was there is hidden");
-    assert_eq!((of("x").mode() & 0o7777, of("x/y").mode() & 0o7777), (0o711, 0o755));
+    assert_eq!(metadata("old").mode() & 0o7777, 0o755, "the lower directory is hidden by a whiteout");
+    assert_eq!((metadata("x").mode() & 0o7777, metadata("x/y").mode() & 0o7777), (0o711, 0o755));
 }
 
 #[test]
-fn overlayfs_shows_what_docker_would() {
+fn merged_overlay_matches_docker() {
     let scratch = Scratch::new();
     scratch
         .unpack(
             "lower",
             LayerBuilder::default()
-                .folder("etc", 0o755)
+                .directory("etc", 0o755)
                 .file("etc/gone", "1")
                 .file("etc/kept", "2")
-                .folder("var", 0o755)
+                .directory("var", 0o755)
                 .file("var/old", "3")
-                .folder("whole", 0o755)
+                .directory("whole", 0o755)
                 .file("whole/f", "4")
-                .folder("remade", 0o755)
+                .directory("remade", 0o755)
                 .file("remade/old", "5"),
         )
         .unwrap();
@@ -307,15 +313,15 @@ fn overlayfs_shows_what_docker_would() {
         .unpack(
             "upper",
             LayerBuilder::default()
-                .folder("etc", 0o711)
+                .directory("etc", 0o711)
                 .file("etc/.wh.gone", "")
                 .file("etc/new", "6")
-                .folder("var", 0o755)
+                .directory("var", 0o755)
                 .file("var/.wh..wh..opq", "")
                 .file("var/new", "7")
                 .file(".wh.whole", "")
                 .file(".wh.remade", "")
-                .folder("remade", 0o755)
+                .directory("remade", 0o755)
                 .file("remade/new", "8"),
         )
         .unwrap();
@@ -348,7 +354,7 @@ fn overlayfs_shows_what_docker_would() {
 }
 
 #[test]
-fn a_broken_stream_is_told_from_a_broken_disk() {
+fn truncated_stream_is_not_reported_as_a_disk_error() {
     let scratch = Scratch::new();
     let bytes = LayerBuilder::default().file("a", vec![7; 100_000]).build();
     let packed = gzip(&bytes);
@@ -365,7 +371,7 @@ mod fuzz {
 
     use super::*;
 
-    /// Paths made of what layers should not hold, often enough to be meant.
+    /// Generates paths that often contain invalid or special components.
     fn path() -> impl Strategy<Value = String> {
         let part = prop::sample::select(vec![
             "a",
@@ -389,7 +395,7 @@ mod fuzz {
 
     proptest! {
         #[test]
-        fn no_order_of_entries_reaches_outside(
+        fn no_entry_order_escapes_the_layer(
             entries in prop::collection::vec((prop::sample::select(b"0123567".to_vec()), path(), prop_oneof![path(), Just("../outside".to_owned()), Just("../outside/secret".to_owned())]), 1..12),
         ) {
             let scratch = Scratch::new();
@@ -405,7 +411,7 @@ mod fuzz {
             let target = scratch.path("diff");
             fs::create_dir(&target).unwrap();
             match unpack(&layer.build()[..], &target, Algorithm::Sha256) {
-                Ok(unpacked) => adopt(&target, &unpacked.implied, &[]).unwrap(),
+                Ok(unpacked) => inherit_metadata(&target, &unpacked.implicit_directories, &[]).unwrap(),
                 Err(error) => prop_assert!(matches!(error, ImageError::Layer { .. }), "{:?}", error),
             }
             let mut names: Vec<_> = fs::read_dir(scratch.0.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();

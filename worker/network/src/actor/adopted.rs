@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::Actor;
-use crate::plan::{NetworkPlan, PlacedNetwork, Step};
+use crate::plan::{NetworkPlan, OverlayRecord, Step};
 use crate::{AttachmentNetwork, LocalMedium, NetworkError, NetworkScope};
 
 impl Actor {
@@ -15,15 +15,17 @@ impl Actor {
         scope: NetworkScope,
         present: &BTreeSet<String>,
     ) -> Result<(), NetworkError> {
-        let mut steps: Vec<Step> = self.networks.values().filter_map(PlacedNetwork::tunnel_port).collect();
-        for placed in self.endpoints.values_mut().filter(|placed| placed.scope == scope) {
-            let apart = !self.config.bridges.inter_container || placed.request.uses_bridge_as_gateway();
-            for interface in placed.place.interfaces.iter_mut().filter(|one| one.network == AttachmentNetwork::Bridge) {
-                interface.wish.apart = apart;
+        let mut steps: Vec<Step> = self.networks.values().filter_map(OverlayRecord::tunnel_port).collect();
+        for endpoint in self.endpoints.values_mut().filter(|endpoint| endpoint.scope == scope) {
+            let isolated = !self.config.bridges.inter_container || endpoint.request.uses_bridge_as_gateway();
+            for interface in
+                endpoint.layout.interfaces.iter_mut().filter(|candidate| candidate.network == AttachmentNetwork::Bridge)
+            {
+                interface.options.isolated = isolated;
                 steps.push(interface.bridge_port());
             }
         }
-        let locals = self.locals.in_scope(scope).filter(|local| !matches!(local.wish.medium, LocalMedium::Shared(_)));
+        let locals = self.locals.in_scope(scope).filter(|local| !matches!(local.spec.medium, LocalMedium::Shared(_)));
         let overlays = self.networks.values().map(|network| &network.bridge);
         let bridges = locals.map(|local| &local.bridge).chain(overlays).chain([&self.scope(scope)?.bridge.name]);
         steps.extend(bridges.map(|name| Step::BridgeGroup { name: name.clone() }));

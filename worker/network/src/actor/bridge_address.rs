@@ -27,7 +27,7 @@ pub(super) fn bridge_address(
         (Some(requested), _) => {
             check_requested(reserved, executor, name, requested)?;
             if let Some(current) = stored {
-                if executor.routes.standing().map_err(kernel("list links"))?.has_ports(name) {
+                if executor.routes.snapshot().map_err(kernel("list links"))?.has_ports(name) {
                     return Err(NetworkError::BridgeInUse { requested, current });
                 }
                 executor.perform(&NetworkPlan::on_host([Step::LinkRemoved { name: name.to_owned() }]))?;
@@ -39,7 +39,7 @@ pub(super) fn bridge_address(
             gateway(subnet).ok_or_else(|| NetworkError::Invalid {
                 field: "bridge subnet",
                 value: subnet.to_string(),
-                remedy: "give --default-address-pool a size of at most 30",
+                remedy: "set a --default-address-pool size of at most 30",
             })
         }
     }
@@ -56,7 +56,7 @@ fn check_requested(
         return Err(NetworkError::Invalid {
             field: "--bip",
             value: requested.to_string(),
-            remedy: "give the bridge's own IPv4 address with a prefix length of at most 30, such as 10.200.0.1/24",
+            remedy: "specify the bridge's own IPv4 address with a prefix length of at most 30, such as 10.200.0.1/24",
         });
     }
     let bridges = executor.routes.bridge_subnets(name).map_err(kernel("list routes"))?;
@@ -66,7 +66,7 @@ fn check_requested(
     }
 }
 
-/// The first subnet in the pools of one family that overlaps neither a route of this host nor `taken`.
+/// Returns the first subnet in the pools of one IP family that overlaps neither a host route nor `taken`.
 pub(super) fn subnet_from_pools(
     settings: &BridgeSettings,
     executor: &mut Executor,

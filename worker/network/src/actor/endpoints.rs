@@ -1,4 +1,4 @@
-//! Containers' namespaces: made, removed, taken over after a restart.
+//! Creates and removes container network namespaces, and adopts existing ones after a restart.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -11,15 +11,15 @@ use crate::config::Tag;
 use crate::executor::is_namespace;
 use crate::limits::{ATTACHMENTS_MAX, CONTAINER_ID_LENGTH_MAX};
 use crate::plan::{
-    EndpointPlace, Interface, InterfaceRole, Leftovers, endpoint_plan, endpoint_removal, network_removal, recall_plan,
-    sweep_plan,
+    EndpointLayout, Interface, InterfaceRole, Orphans, endpoint_plan, endpoint_removal, network_removal,
+    orphan_removal, return_path_plan,
 };
 use crate::ports::{self, HeldPort};
-use crate::state::PlacedEndpoint;
+use crate::state::EndpointRecord;
 use crate::subnet::next_in_range;
 use crate::{
-    Attachment, AttachmentNetwork, Endpoint, EndpointRequest, HostPort, InterfaceWish, NetworkError, NetworkKind,
-    NetworkScope, Workarounds,
+    Attachment, AttachmentNetwork, Endpoint, EndpointRequest, Fallbacks, HostPort, InterfaceOptions, NetworkError,
+    NetworkKind, NetworkScope,
 };
 
 impl Actor {
@@ -28,68 +28,76 @@ impl Actor {
         scope: NetworkScope,
         request: EndpointRequest,
     ) -> Result<Endpoint, NetworkError> {
-        check(&request)?;
-        let passing = request.passing.clone();
-        let carried = passing.into_iter().try_for_each(|network| self.ensure_local(scope, network).map(drop));
-        let made = carried.and_then(|()| self.make_endpoint(scope, request));
-        if made.is_err() {
-            self.release_locals()?;
+        validate_request(&request)?;
+        let on_demand = request.on_demand_networks.clone();
+        let ensured = on_demand.into_iter().try_for_each(|network| self.ensure_local(scope, network).map(drop));
+        let result = ensured.and_then(|()| self.create_or_reuse_endpoint(scope, request));
+        if result.is_err() {
+            self.remove_unused_locals()?;
         }
-        made
+        result
     }
 
-    fn make_endpoint(&mut self, scope: NetworkScope, request: EndpointRequest) -> Result<Endpoint, NetworkError> {
+    fn create_or_reuse_endpoint(
+        &mut self,
+        scope: NetworkScope,
+        request: EndpointRequest,
+    ) -> Result<Endpoint, NetworkError> {
         if let Some(known) = self.endpoints.get(&request.container_id) {
             if known.request != request {
                 return Err(NetworkError::Invalid {
                     field: "container id",
                     value: request.container_id,
-                    remedy: "its endpoint stands with other attachments or ports: remove it first",
+                    remedy: "its endpoint already exists with different attachments or ports; remove it first",
                 });
             }
-            if stands(known) {
+            if is_intact(known) {
                 return Ok(known.endpoint.clone());
             }
             self.remove_endpoint(&request.container_id)?;
         }
-        let place = self.place_endpoint(scope, &request)?;
-        let (host_ports, held) = self.hold_ports(scope, &request, &place)?;
-        let placed = PlacedEndpoint {
+        let layout = self.endpoint_layout(scope, &request)?;
+        let (host_ports, held) = self.reserve_ports(scope, &request, &layout)?;
+        let record = EndpointRecord {
             endpoint: Endpoint {
-                netns_path: place.namespace.clone(),
-                addresses: place.interfaces.iter().map(|one| (one.network, one.address)).collect(),
-                beside: place.interfaces.iter().filter_map(|one| Some((one.network, one.beside?))).collect(),
+                netns_path: layout.namespace.clone(),
+                addresses: layout.interfaces.iter().map(|interface| (interface.network, interface.address)).collect(),
+                ipv6_addresses: layout
+                    .interfaces
+                    .iter()
+                    .filter_map(|interface| Some((interface.network, interface.ipv6?)))
+                    .collect(),
                 host_ports,
                 nameservers: request.nameservers.clone(),
-                links: place.interfaces.iter().map(|one| one.link.clone()).collect(),
-                closed: place.primary().is_none(),
-                host: place.host_address(),
+                links: layout.interfaces.iter().map(|interface| interface.link.clone()).collect(),
+                no_egress: layout.primary().is_none(),
+                host: layout.host_address(),
             },
             request,
-            place,
+            layout,
             complete: false,
             scope,
         };
-        let container = placed.request.container_id.clone();
-        self.save_endpoint(&placed)?;
-        let plan = endpoint_plan(&placed.place);
-        let endpoint = placed.endpoint.clone();
-        self.endpoints.insert(container.clone(), placed);
+        let container = record.request.container_id.clone();
+        self.save_endpoint(&record)?;
+        let plan = endpoint_plan(&record.layout);
+        let endpoint = record.endpoint.clone();
+        self.endpoints.insert(container.clone(), record);
         self.held_ports.insert(container.clone(), held);
-        let made = self.executor.perform(&plan);
-        let made = if endpoint.host_ports.is_empty() {
-            made
+        let result = self.executor.perform(&plan);
+        let result = if endpoint.host_ports.is_empty() {
+            result
         } else {
-            made.and_then(|()| self.data_path(scope)?.update_rules())
+            result.and_then(|()| self.data_path(scope)?.update_rules())
         };
-        match made.and_then(|()| self.complete_endpoint(&container)) {
+        match result.and_then(|()| self.complete_endpoint(&container)) {
             Ok(()) => Ok(endpoint),
             Err(error) => {
-                if let Err(left) = self.remove_endpoint(&container) {
+                if let Err(cleanup_error) = self.remove_endpoint(&container) {
                     tracing::warn!(
                         container,
-                        error = &left as &dyn std::error::Error,
-                        "could not remove a half-made endpoint"
+                        error = &cleanup_error as &dyn std::error::Error,
+                        "failed to remove a partially created endpoint"
                     );
                 }
                 Err(error)
@@ -97,51 +105,53 @@ impl Actor {
         }
     }
 
-    /// Writes down that the kernel has all of an endpoint: a daemon that died before would not believe it.
+    /// Records that the endpoint is fully set up in the kernel. After a crash, an endpoint without this mark is not
+    /// trusted.
     fn complete_endpoint(&mut self, container: &str) -> Result<(), NetworkError> {
-        let Some(placed) = self.endpoints.get_mut(container) else { return Ok(()) };
-        placed.complete = true;
+        let Some(record) = self.endpoints.get_mut(container) else { return Ok(()) };
+        record.complete = true;
         self.save_endpoint(&self.endpoints[container])?;
-        self.update_relays()
+        self.update_swarm_fast_path()
     }
 
     pub(super) fn remove_endpoint(&mut self, container: &str) -> Result<(), NetworkError> {
         let Some(known) = self.endpoints.remove(container) else { return Ok(()) };
         self.held_ports.remove(container);
         let mut path = self.data_path(known.scope)?;
-        path.forget_names(container);
+        path.forget_vip_namespace(container);
         let rules = if known.endpoint.host_ports.is_empty() { Ok(()) } else { path.update_rules() };
-        let removed = rules.and_then(|()| self.executor.perform(&endpoint_removal(&known.place)));
+        let removed = rules.and_then(|()| self.executor.perform(&endpoint_removal(&known.layout)));
         if let Err(error) = removed {
-            // Still known, so that the next try finds it.
+            // Keep the record so that a retry finds it.
             self.endpoints.insert(container.to_owned(), known);
             return Err(error);
         }
-        self.update_relays()?;
-        self.data_path(known.scope)?.forget_connections(known.place.interfaces.iter().map(|one| one.address.address));
+        self.update_swarm_fast_path()?;
+        self.data_path(known.scope)?
+            .flush_connections(known.layout.interfaces.iter().map(|interface| interface.address.address));
         self.scope(known.scope)?.files.remove_endpoint(container)?;
-        self.release_locals()
+        self.remove_unused_locals()
     }
 
     pub(super) fn adopt(
         &mut self,
         scope: NetworkScope,
-        kept: &[String],
+        container_ids: &[String],
     ) -> Result<Vec<(String, Endpoint)>, NetworkError> {
         let unwanted: Vec<String> = self
             .endpoints
             .iter()
-            .filter(|(id, placed)| placed.scope == scope && (!kept.contains(id) || !stands(placed)))
+            .filter(|(id, record)| record.scope == scope && (!container_ids.contains(id) || !is_intact(record)))
             .map(|(id, _)| id.clone())
             .collect();
         for container in unwanted {
             self.remove_endpoint(&container)?;
         }
-        self.release_locals()?;
-        self.sweep(scope)?;
+        self.remove_unused_locals()?;
+        self.remove_orphans(scope)?;
         let mut path = self.data_path(scope)?;
-        path.sweep_names();
-        Ok(path.endpoints().map(|placed| (placed.request.container_id.clone(), placed.endpoint.clone())).collect())
+        path.prune_vip_namespaces();
+        Ok(path.endpoints().map(|record| (record.request.container_id.clone(), record.endpoint.clone())).collect())
     }
 
     /// Removes a scope with all its networks, endpoints, kernel objects and files. Returns the endpoints' container IDs.
@@ -153,25 +163,25 @@ impl Actor {
             return removed;
         }
         let detached = self.detach_overlay_interfaces();
-        let cleared = self.each_path(|path| path.set_names(&[]).and_then(|()| path.update_rules()));
+        let cleared = self.each_path(|path| path.set_virtual_services(&[]).and_then(|()| path.update_rules()));
         removed.and_then(|containers| detached.and(cleared).map(|_| containers))
     }
 
     /// Marks the overlay interfaces of all remaining endpoints as detached, even if saving one of them fails.
     fn detach_overlay_interfaces(&mut self) -> Result<(), NetworkError> {
-        for interface in self.endpoints.values_mut().flat_map(|placed| &mut placed.place.interfaces) {
+        for interface in self.endpoints.values_mut().flat_map(|record| &mut record.layout.interfaces) {
             interface.detached = matches!(interface.network, AttachmentNetwork::Overlay(_));
         }
         self.endpoints
             .values()
-            .filter(|placed| placed.is_on_overlay())
-            .try_for_each(|placed| self.save_endpoint(placed))
+            .filter(|record| record.is_on_overlay())
+            .try_for_each(|record| self.save_endpoint(record))
     }
 
     fn remove_scope_objects(&mut self, scope: NetworkScope) -> Result<Vec<String>, NetworkError> {
         let path = self.data_path(scope)?;
-        let containers: Vec<String> = path.endpoints().map(|placed| placed.request.container_id.clone()).collect();
-        let locals: Vec<_> = path.locals().map(|local| local.wish.id).collect();
+        let containers: Vec<String> = path.endpoints().map(|record| record.request.container_id.clone()).collect();
+        let locals: Vec<_> = path.locals().map(|local| local.spec.id).collect();
         containers.iter().try_for_each(|container| self.remove_endpoint(container))?;
         locals.into_iter().try_for_each(|id| self.remove_local(id))?;
         if scope == NetworkScope::Swarm {
@@ -180,92 +190,95 @@ impl Actor {
             }
             self.release_tunnel()?;
             self.remove_keys()?;
-            self.work_around(Workarounds::default())?;
+            self.set_fallbacks(Fallbacks::default())?;
         }
         let mut path = self.data_path(scope)?;
         path.remove_mesh();
         path.remove_table()?;
-        path.remove_names()?;
-        let bridge = Leftovers { links: vec![path.bridge.name.clone()], ..Leftovers::default() };
-        self.sweep(scope)?;
-        self.executor.perform(&sweep_plan(&bridge))?;
+        path.remove_vips()?;
+        let bridge = Orphans { links: vec![path.bridge.name.clone()], ..Orphans::default() };
+        self.remove_orphans(scope)?;
+        self.executor.perform(&orphan_removal(&bridge))?;
         self.scope(scope)?.files.remove_all()?;
         Ok(containers)
     }
 
-    /// Whether containers themselves must remember which host sent a client's packets: programs do it for them.
-    fn namespaces_recall_hosts(&self) -> bool {
-        self.scope(NetworkScope::Swarm).is_ok_and(|swarm| swarm.keeps_clients && !swarm.mesh.has_programs())
+    /// Returns whether each container's namespace must track which host forwarded a client's packets. With eBPF, the
+    /// programs do that instead.
+    fn namespaces_track_return_path(&self) -> bool {
+        self.scope(NetworkScope::Swarm).is_ok_and(|swarm| swarm.preserves_client_ip && !swarm.mesh.has_programs())
     }
 
-    /// Gives endpoints of a former run what its programs made up for, where there are none now.
-    pub(super) fn restore_recall(&mut self) -> Result<(), NetworkError> {
-        let swarm = self.scopes.get(&NetworkScope::Swarm).filter(|_| self.namespaces_recall_hosts());
+    /// Adds the ingress return-path rules to endpoints of a previous run that relied on eBPF, if eBPF is no longer in
+    /// use.
+    pub(super) fn restore_return_path(&mut self) -> Result<(), NetworkError> {
+        let swarm = self.scopes.get(&NetworkScope::Swarm).filter(|_| self.namespaces_track_return_path());
         let Some(swarm) = swarm else { return Ok(()) };
-        for placed in self.endpoints.values_mut().filter(|placed| stands(placed)) {
-            let roles = placed.place.interfaces.iter_mut().map(|one| &mut one.role);
+        for record in self.endpoints.values_mut().filter(|record| is_intact(record)) {
+            let roles = record.layout.interfaces.iter_mut().map(|interface| &mut interface.role);
             let lacking = roles.filter_map(|role| match role {
-                InterfaceRole::Ingress { recalls_hosts: recalls @ false, .. } => Some(recalls),
+                InterfaceRole::Ingress { tracks_return_path: flag @ false, .. } => Some(flag),
                 _ => None,
             });
             let lacking: Vec<&mut bool> = lacking.collect();
             if !lacking.is_empty() {
-                lacking.into_iter().for_each(|recalls| *recalls = true);
-                self.executor.perform(&recall_plan(&placed.place))?;
-                swarm.files.save_endpoint(placed)?;
+                lacking.into_iter().for_each(|flag| *flag = true);
+                self.executor.perform(&return_path_plan(&record.layout))?;
+                swarm.files.save_endpoint(record)?;
             }
         }
         Ok(())
     }
 
-    /// Holds the ports of endpoints of a former run again.
+    /// Reserves the host ports of the previous run's endpoints again.
     pub(super) fn restore_ports(&mut self, scope: NetworkScope) {
-        for (container, placed) in self.endpoints.iter_mut().filter(|(_, placed)| placed.scope == scope) {
-            for port in &mut placed.endpoint.host_ports {
+        for (container, record) in self.endpoints.iter_mut().filter(|(_, record)| record.scope == scope) {
+            for port in &mut record.endpoint.host_ports {
                 match ports::hold(port) {
                     Ok(held) => self.held_ports.entry(container.clone()).or_default().push(held),
                     Err(error) => {
                         let error = &error as &dyn std::error::Error;
-                        tracing::warn!(container, error, "a host port was taken while the daemon was away");
+                        tracing::warn!(
+                            container,
+                            error,
+                            "another process took a host port while the daemon was stopped"
+                        );
                     }
                 }
             }
         }
     }
 
-    /// Removes links and namespace files of a scope that nothing names.
-    fn sweep(&mut self, scope: NetworkScope) -> Result<(), NetworkError> {
+    /// Removes a scope's interfaces and namespace files that no record refers to.
+    fn remove_orphans(&mut self, scope: NetworkScope) -> Result<(), NetworkError> {
         let state = self.scope(scope)?;
         let (tag, namespaces) = (state.tag, state.files.namespace_files()?);
-        let mut named = BTreeSet::from([state.bridge.name.clone()]);
-        named.extend(self.tunnel.is_up().then(|| self.tag.tunnel()));
+        let mut referenced = BTreeSet::from([state.bridge.name.clone()]);
+        referenced.extend(self.tunnel.is_up().then(|| self.tag.tunnel()));
         for network in self.networks.values() {
-            named.extend(network.tunnel.iter().chain([&network.bridge]).cloned());
+            referenced.extend(network.tunnel.iter().chain([&network.bridge]).cloned());
         }
-        named.extend(self.locals.networks.values().map(|local| local.bridge.clone()));
+        referenced.extend(self.locals.networks.values().map(|local| local.bridge.clone()));
         let mut files = BTreeSet::new();
-        for placed in self.endpoints.values() {
-            files.insert(placed.place.namespace.clone());
-            named.extend(placed.place.interfaces.iter().map(|one| one.link.clone()));
+        for record in self.endpoints.values() {
+            files.insert(record.layout.namespace.clone());
+            referenced.extend(record.layout.interfaces.iter().map(|interface| interface.link.clone()));
         }
         self.executor.wait_for_retired()?;
         let links = link_names(&mut self.executor)?;
-        let unnamed = links.into_iter().filter(|name| tag.owns_link(name) && !named.contains(name));
-        let (ports, links) = unnamed.partition(|name| tag.endpoint_number(name).is_some());
-        let leftovers = Leftovers {
-            ports,
-            links,
-            namespaces: namespaces.into_iter().filter(|file| !files.contains(file)).collect(),
-        };
-        self.executor.perform(&sweep_plan(&leftovers))?;
+        let orphaned = links.into_iter().filter(|name| tag.owns_link(name) && !referenced.contains(name));
+        let (ports, links) = orphaned.partition(|name| tag.endpoint_number(name).is_some());
+        let leftovers =
+            Orphans { ports, links, namespaces: namespaces.into_iter().filter(|file| !files.contains(file)).collect() };
+        self.executor.perform(&orphan_removal(&leftovers))?;
         self.executor.wait_for_retired()
     }
 
-    fn place_endpoint(
+    fn endpoint_layout(
         &mut self,
         scope: NetworkScope,
         request: &EndpointRequest,
-    ) -> Result<EndpointPlace, NetworkError> {
+    ) -> Result<EndpointLayout, NetworkError> {
         let mut interfaces = Vec::new();
         let tag = self.scope(scope)?.tag;
         let number = self.next_number(tag);
@@ -278,18 +291,19 @@ impl Actor {
             });
         }
         check_interfaces(&interfaces)?;
-        Ok(EndpointPlace { namespace: self.scope(scope)?.files.namespace(&request.container_id), interfaces })
+        Ok(EndpointLayout { namespace: self.scope(scope)?.files.namespace(&request.container_id), interfaces })
     }
 
-    /// A number for links' names that is not in use. Numbers come back late, after links that were retired are deleted.
+    /// Returns an unused number for interface names. Numbers are reused as late as possible, so that retired interfaces
+    /// have been deleted by then.
     pub(super) fn next_number(&mut self, tag: Tag) -> u32 {
-        let mut living = BTreeSet::new();
-        for interface in self.endpoints.values().flat_map(|placed| &placed.place.interfaces) {
-            living.extend(tag.endpoint_number(&interface.link));
+        let mut in_use = BTreeSet::new();
+        for interface in self.endpoints.values().flat_map(|record| &record.layout.interfaces) {
+            in_use.extend(tag.endpoint_number(&interface.link));
         }
         loop {
             self.last_number = self.last_number.wrapping_add(1) & 0xff_ffff;
-            if !living.contains(&self.last_number) {
+            if !in_use.contains(&self.last_number) {
                 return self.last_number;
             }
         }
@@ -313,17 +327,17 @@ impl Actor {
                 Cidr { address: next, prefix: bridge.subnet.prefix }
             }
         };
-        let apart = attachment.wish.apart || !self.config.bridges.inter_container;
+        let isolated = attachment.options.isolated || !self.config.bridges.inter_container;
         Ok(Interface {
             network: attachment.network,
             link,
             bridge: bridge.name.clone(),
             address,
-            beside: bridge.beside.and_then(|own| own.ending_as(address.address)),
-            near: Vec::new(),
+            ipv6: bridge.gateway_ipv6.and_then(|own| own.with_tail_of(address.address)),
+            other_subnets: Vec::new(),
             mtu: bridge.mtu,
             role: InterfaceRole::Bridge { gateway: bridge.gateway.address },
-            wish: InterfaceWish { apart, ..attachment.wish.clone() },
+            options: InterfaceOptions { isolated, ..attachment.options.clone() },
             detached: false,
         })
     }
@@ -331,113 +345,119 @@ impl Actor {
     pub(super) fn overlay_interface(&self, attachment: &Attachment, link: String) -> Result<Interface, NetworkError> {
         let AttachmentNetwork::Overlay(id) = attachment.network else { return Err(NetworkError::Stopped) };
         let network = self.networks.get(&id).ok_or(NetworkError::UnknownNetwork(id))?;
-        let own_subnet = |address: &Cidr| network.wish.subnets().find(|subnet| subnet.contains(address.address));
+        let own_subnet = |address: &Cidr| network.spec.subnets().find(|subnet| subnet.contains(address.address));
         let address = attachment.address.filter(|address| own_subnet(address).is_some());
         let address = address.ok_or_else(|| NetworkError::Invalid {
             field: "attachment address",
             value: attachment.address.map_or_else(|| "none".to_owned(), |address| address.to_string()),
-            remedy: "give an address of the network's subnet",
+            remedy: "use an address in the network's subnet",
         })?;
-        let role = match (network.wish.kind, network.wish.node_address) {
+        let role = match (network.spec.kind, network.spec.node_address) {
             (NetworkKind::Ingress, Some(gateway)) => {
-                let recalls_hosts = self.namespaces_recall_hosts();
-                InterfaceRole::Ingress { gateway, subnet: network.wish.subnet, metric: network.metric, recalls_hosts }
+                let tracks_return_path = self.namespaces_track_return_path();
+                InterfaceRole::Ingress {
+                    gateway,
+                    subnet: network.spec.subnet,
+                    metric: network.metric,
+                    tracks_return_path,
+                }
             }
             _ => InterfaceRole::Overlay,
         };
         let (bridge, mtu) = (network.bridge.clone(), network.mtu);
-        let subnets: Vec<Cidr> = network.wish.subnets().collect();
-        let (beside, near) = surroundings(address.address, &subnets);
-        let (network, wish) = (attachment.network, attachment.wish.clone());
-        Ok(Interface { network, link, bridge, address, beside, near, mtu, role, wish, detached: false })
+        let subnets: Vec<Cidr> = network.spec.subnets().collect();
+        let (ipv6, other_subnets) = ipv6_and_other_subnets(address.address, &subnets);
+        let (network, options) = (attachment.network, attachment.options.clone());
+        Ok(Interface { network, link, bridge, address, ipv6, other_subnets, mtu, role, options, detached: false })
     }
 
-    fn hold_ports(
+    fn reserve_ports(
         &mut self,
         scope: NetworkScope,
         request: &EndpointRequest,
-        place: &EndpointPlace,
+        layout: &EndpointLayout,
     ) -> Result<(Vec<HostPort>, Vec<HeldPort>), NetworkError> {
-        let is_on_bridge = place.primary().is_some_and(|primary| primary.network == AttachmentNetwork::Bridge);
+        let is_on_bridge = layout.primary().is_some_and(|primary| primary.network == AttachmentNetwork::Bridge);
         let default_ip =
             self.config.bridges.default_host_ip.filter(|_| is_on_bridge && !request.uses_bridge_as_gateway());
         let mut ports = request.host_ports.clone();
         let mut held = Vec::new();
         for port in &mut ports {
             port.host_ip = port.host_ip.or(default_ip).filter(|address| !address.is_unspecified());
-            if let Some(holder) = self.container_with(port) {
+            if let Some(holder) = self.container_publishing(port) {
                 let (port, protocol) = (port.published, port.protocol);
                 return Err(NetworkError::PortTaken { port, protocol, holder: format!("container {holder}") });
             }
-            // A service that publishes it is about to go, or the managers would not have given it to one container.
-            self.data_path(scope)?.fronts.release((port.protocol, port.published));
+            // Any service that still publishes this port is being removed; otherwise the managers would not have
+            // assigned it to a container.
+            self.data_path(scope)?.port_reservations.release((port.protocol, port.published));
             held.push(ports::hold(port)?);
         }
         Ok((ports, held))
     }
 
-    /// The container that has a port of the host, on an address that meets this one.
-    fn container_with(&self, wanted: &HostPort) -> Option<&str> {
-        self.endpoints.values().find_map(|placed| {
-            let taken = placed.endpoint.host_ports.iter().any(|port| {
+    /// Returns the container that already publishes this host port on an overlapping address.
+    fn container_publishing(&self, wanted: &HostPort) -> Option<&str> {
+        self.endpoints.values().find_map(|record| {
+            let taken = record.endpoint.host_ports.iter().any(|port| {
                 wanted.published != 0
                     && (port.protocol, port.published) == (wanted.protocol, wanted.published)
                     && (port.host_ip.is_none() || wanted.host_ip.is_none() || port.host_ip == wanted.host_ip)
             });
-            taken.then_some(placed.request.container_id.as_str())
+            taken.then_some(record.request.container_id.as_str())
         })
     }
 }
 
-/// What goes with an address on a network of these subnets: the IPv6 address beside it, and the subnets that neither is of.
-fn surroundings(given: IpAddr, subnets: &[Cidr]) -> (Option<Cidr>, Vec<Cidr>) {
-    let beside = Cidr::beside(given, subnets.iter().copied());
-    let is_own = |subnet: &Cidr| subnet.contains(given) || beside.is_some_and(|it| subnet.contains(it.address));
-    (beside, subnets.iter().copied().filter(|subnet| !is_own(subnet)).collect())
+/// Returns the IPv6 address paired with `allocated`, and the subnets that contain neither address.
+fn ipv6_and_other_subnets(allocated: IpAddr, subnets: &[Cidr]) -> (Option<Cidr>, Vec<Cidr>) {
+    let ipv6 = Cidr::paired_ipv6(allocated, subnets.iter().copied());
+    let is_own = |subnet: &Cidr| subnet.contains(allocated) || ipv6.is_some_and(|it| subnet.contains(it.address));
+    (ipv6, subnets.iter().copied().filter(|subnet| !is_own(subnet)).collect())
 }
 
-/// Interfaces of one container have different names, and subnets that don't meet.
+/// Checks that a container's interfaces have unique names and non-overlapping subnets.
 pub(super) fn check_interfaces(interfaces: &[Interface]) -> Result<(), NetworkError> {
-    for (position, one) in interfaces.iter().enumerate() {
+    for (position, interface) in interfaces.iter().enumerate() {
         let before = interfaces[..position].iter().flat_map(Interface::addresses);
-        let mut pairs = before.flat_map(|other| one.addresses().map(move |own| (own.network(), other.network())));
+        let mut pairs = before.flat_map(|other| interface.addresses().map(move |own| (own.network(), other.network())));
         if let Some((own, other)) = pairs.find(|(own, other)| own.overlaps(other)) {
             return Err(NetworkError::Invalid {
                 field: "network subnet",
-                value: format!("{own} beside {other}"),
-                remedy: "they overlap, and the container is on both; one may be the host's bridge that leads out: make the network anew with another --subnet",
+                value: format!("{own} and {other}"),
+                remedy: "the container's networks have overlapping subnets (one may be the gateway bridge); recreate the network with a different --subnet",
             });
         }
     }
     let mut seen = BTreeSet::new();
     match interfaces.iter().map(Interface::name).find(|name| !seen.insert(name.clone())) {
         None => Ok(()),
-        Some(twice) => Err(NetworkError::Invalid {
+        Some(duplicate) => Err(NetworkError::Invalid {
             field: "interface name",
-            value: twice,
-            remedy: "another interface of the container has it: choose another",
+            value: duplicate,
+            remedy: "another interface of the container has this name; choose a different one",
         }),
     }
 }
 
-fn check(request: &EndpointRequest) -> Result<(), NetworkError> {
+fn validate_request(request: &EndpointRequest) -> Result<(), NetworkError> {
     let id = &request.container_id;
-    let named = !id.is_empty() && id.len() <= CONTAINER_ID_LENGTH_MAX && !id.starts_with('.');
-    if !named || !id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)) {
+    let is_well_formed = !id.is_empty() && id.len() <= CONTAINER_ID_LENGTH_MAX && !id.starts_with('.');
+    if !is_well_formed || !id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)) {
         return Err(NetworkError::Invalid {
             field: "container id",
             value: id.clone(),
-            remedy: "give 1 to 128 letters, digits, dots, dashes or underscores",
+            remedy: "use 1 to 128 letters, digits, dots, dashes or underscores",
         });
     }
     if request.attachments.len() > ATTACHMENTS_MAX {
         return Err(NetworkError::Invalid {
             field: "attachments",
             value: request.attachments.len().to_string(),
-            remedy: "give at most 62 networks",
+            remedy: "attach at most 62 networks",
         });
     }
-    for attachment in request.attachments.iter().filter(|one| one.network == AttachmentNetwork::Bridge) {
+    for attachment in request.attachments.iter().filter(|candidate| candidate.network == AttachmentNetwork::Bridge) {
         attachment.address.map_or(Ok(Ipv4Addr::UNSPECIFIED), |address| ipv4("attachment address", address.address))?;
     }
     for port in &request.host_ports {
@@ -445,14 +465,14 @@ fn check(request: &EndpointRequest) -> Result<(), NetworkError> {
             return Err(NetworkError::Invalid {
                 field: "target port",
                 value: "0".to_owned(),
-                remedy: "give the container's port, 1 to 65535",
+                remedy: "specify the container's port, from 1 to 65535",
             });
         }
     }
     Ok(())
 }
 
-/// Whether an endpoint was finished, and its namespace is mounted on its file: both end with a reboot.
-fn stands(placed: &PlacedEndpoint) -> bool {
-    placed.complete && is_namespace(&placed.endpoint.netns_path)
+/// Returns whether the endpoint was fully created and its namespace is still mounted. Neither survives a reboot.
+fn is_intact(record: &EndpointRecord) -> bool {
+    record.complete && is_namespace(&record.endpoint.netns_path)
 }

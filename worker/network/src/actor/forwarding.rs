@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use super::Actor;
 use super::start::{kernel, link_names};
 use crate::NetworkError;
-use crate::executor::{has_setting, routes_ipv6};
+use crate::executor::{has_setting, ipv6_forwarding_enabled};
 use crate::firewall::{Change, FORWARD_CHAIN, IpFamily, forwarding_rules, forwarding_table_removal};
 use crate::netlink::find_chain;
 use crate::plan::{NetworkPlan, Step};
@@ -46,7 +46,7 @@ impl Actor {
             if must_enable {
                 self.executor.perform(&NetworkPlan::on_host([match family {
                     IpFamily::V4 => Step::Setting { path: IPV4_FORWARDING.to_owned(), value: "1" },
-                    IpFamily::V6 => Step::RoutesIpv6,
+                    IpFamily::V6 => Step::EnableIpv6Forwarding,
                 }]))?;
                 missing.push(format!("{version} forwarding was disabled"));
             }
@@ -63,7 +63,7 @@ impl Actor {
             if found.is_some() {
                 self.executor
                     .commit(&removal)
-                    .map_err(|refusal| kernel("remove the forwarding filter")(refusal.error))?;
+                    .map_err(|failure| kernel("remove the forwarding filter")(failure.error))?;
             }
             return Ok(false);
         }
@@ -74,7 +74,7 @@ impl Actor {
             return Ok(false);
         }
         let filter = forwarding_rules(family, &link_names(&mut self.executor)?);
-        self.executor.commit(&filter).map_err(|refusal| kernel("install the forwarding filter")(refusal.error))?;
+        self.executor.commit(&filter).map_err(|failure| kernel("install the forwarding filter")(failure.error))?;
         Ok(true)
     }
 
@@ -87,6 +87,6 @@ impl Actor {
 fn is_forwarding(family: IpFamily) -> bool {
     match family {
         IpFamily::V4 => !has_setting(IPV4_FORWARDING, "0"),
-        IpFamily::V6 => routes_ipv6(),
+        IpFamily::V6 => ipv6_forwarding_enabled(),
     }
 }

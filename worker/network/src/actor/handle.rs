@@ -1,4 +1,4 @@
-//! Handles to the network actor. Each method sends it a job and returns when the kernel has the result.
+//! Handles to the network actor. Each method sends it a job and returns once the change is applied in the kernel.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,14 +7,14 @@ use shoal_proto::model::{Cidr, NetworkId};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::start::start;
-use super::verify::Occasion;
+use super::verify::Trigger;
 use super::{Actor, Job};
-use crate::limits::COMMANDS_WAITING;
-use crate::news::News;
+use crate::limits::COMMAND_QUEUE_LENGTH;
+use crate::notifications::Notifications;
 use crate::{
-    Attachment, AttachmentNetwork, Endpoint, EndpointRequest, LocalNetwork, NetworkConfig, NetworkError,
+    Attachment, AttachmentNetwork, Endpoint, EndpointRequest, Fallbacks, LocalNetwork, NetworkConfig, NetworkError,
     NetworkPlanInput, NetworkScope, Peer, ProbeSockets, PublishedService, ResolverSockets, SwarmConfig, TunnelKeys,
-    VirtualService, Workarounds,
+    VirtualService,
 };
 
 /// The network thread of a daemon. It ends when this handle and all its [`Networks`] are dropped.
@@ -29,7 +29,7 @@ impl NetworkActor {
     /// # Errors
     /// Fails if the thread or its netlink sockets cannot be created.
     pub fn start(config: NetworkConfig) -> Result<Self, NetworkError> {
-        let (jobs, inbox) = mpsc::channel(COMMANDS_WAITING);
+        let (jobs, inbox) = mpsc::channel(COMMAND_QUEUE_LENGTH);
         start(config, inbox)?;
         Ok(Self { jobs })
     }
@@ -40,7 +40,7 @@ impl NetworkActor {
     /// # Errors
     /// Fails if the state files cannot be used, no subnet is free, or the kernel rejects the bridge or the rules.
     pub async fn open_local(&self, reserved: Vec<Cidr>) -> Result<Networks, NetworkError> {
-        let networks = self.handle(NetworkScope::Local, &News::default());
+        let networks = self.handle(NetworkScope::Local, &Notifications::default());
         self.call(move |actor| actor.open_local(&reserved)).await.map(|()| networks)
     }
 
@@ -49,9 +49,9 @@ impl NetworkActor {
     /// # Errors
     /// As [`NetworkActor::open_local`].
     pub async fn open_swarm(&self, swarm: SwarmConfig, reserved: Vec<Cidr>) -> Result<Networks, NetworkError> {
-        let news = News::default();
-        let networks = self.handle(NetworkScope::Swarm, &news);
-        self.call(move |actor| actor.open_swarm(swarm, &reserved, news)).await.map(|()| networks)
+        let notifications = Notifications::default();
+        let networks = self.handle(NetworkScope::Swarm, &notifications);
+        self.call(move |actor| actor.open_swarm(swarm, &reserved, notifications)).await.map(|()| networks)
     }
 
     /// Allows the removal of overlay networks that only standalone containers are attached to, until the swarm scope is
@@ -64,14 +64,14 @@ impl NetworkActor {
         .await
     }
 
-    fn handle(&self, scope: NetworkScope, news: &News) -> Networks {
+    fn handle(&self, scope: NetworkScope, notifications: &Notifications) -> Networks {
         Networks {
             actor: self.clone(),
             scope,
-            tunnel_keys: news.keys.subscribe(),
-            unheard: news.unheard.subscribe(),
-            filtered: news.filtered.subscribe(),
-            taken: news.taken.subscribe(),
+            tunnel_keys: notifications.keys.subscribe(),
+            unreachable_peers: notifications.unreachable_peers.subscribe(),
+            tunnel_blocked: notifications.tunnel_blocked.subscribe(),
+            port_conflicts: notifications.port_conflicts.subscribe(),
         }
     }
 
@@ -93,63 +93,60 @@ pub struct Networks {
     actor: NetworkActor,
     scope: NetworkScope,
     tunnel_keys: TunnelKeys,
-    unheard: watch::Receiver<BTreeSet<IpAddr>>,
-    filtered: watch::Receiver<bool>,
-    taken: watch::Receiver<BTreeSet<String>>,
+    unreachable_peers: watch::Receiver<BTreeSet<IpAddr>>,
+    tunnel_blocked: watch::Receiver<bool>,
+    port_conflicts: watch::Receiver<BTreeSet<String>>,
 }
 
 impl Networks {
-    /// This node's public keys of the tunnel that encrypted networks go through.
+    /// Returns this node's public WireGuard keys.
     #[must_use]
     pub fn tunnel_keys(&self) -> TunnelKeys {
         self.tunnel_keys.clone()
     }
 
-    /// Hosts that answer nothing in the tunnel that encrypted networks go through.
-    pub(crate) fn unheard(&self) -> watch::Receiver<BTreeSet<IpAddr>> {
-        self.unheard.clone()
+    /// Watches the hosts that do not respond through the WireGuard tunnel.
+    pub(crate) fn unreachable_peers(&self) -> watch::Receiver<BTreeSet<IpAddr>> {
+        self.unreachable_peers.clone()
     }
 
-    /// Whether a filter of this host drops what comes out of that tunnel.
-    pub(crate) fn filtered(&self) -> watch::Receiver<bool> {
-        self.filtered.clone()
+    /// Watches whether the host firewall drops packets that arrive through the WireGuard tunnel.
+    pub(crate) fn tunnel_blocked(&self) -> watch::Receiver<bool> {
+        self.tunnel_blocked.clone()
     }
 
-    /// Ports that services publish and others had before on this host: `PORT/PROTOCOL (HOLDER)`.
-    pub(crate) fn taken_ports(&self) -> watch::Receiver<BTreeSet<String>> {
-        self.taken.clone()
+    /// Watches the service ports that other processes on this host already use, formatted as `PORT/PROTOCOL (HOLDER)`.
+    pub(crate) fn port_conflicts(&self) -> watch::Receiver<BTreeSet<String>> {
+        self.port_conflicts.clone()
     }
 
-    /// The overlay networks that this host carries, those of a former run included.
-    ///
-    /// # Errors
-    /// Fails when the network thread has ended.
+    /// Returns the overlay networks on this host, including those from a previous run.
     pub async fn networks(&self) -> Result<Vec<NetworkId>, NetworkError> {
         self.call(move |actor, _| Ok(actor.networks.keys().copied().collect())).await
     }
 
-    /// Makes a network on this host, or changes its node address.
+    /// Creates a network on this host, or changes its node address.
     ///
     /// # Errors
-    /// Fails when a field can't be used or the kernel refuses.
+    /// Fails if a field is invalid or the kernel rejects a change.
     pub async fn ensure_network(&self, network: NetworkPlanInput) -> Result<(), NetworkError> {
         self.call(move |actor, _| actor.ensure_network(network)).await
     }
 
-    /// Removes a network from this host, its peers with it.
+    /// Removes a network and its peers from this host.
     ///
     /// # Errors
-    /// Fails while endpoints are attached to it, or when the kernel refuses.
+    /// Fails if endpoints are attached to it or the kernel rejects a change.
     pub async fn remove_network(&self, network: NetworkId) -> Result<(), NetworkError> {
         self.call(move |actor, _| actor.remove_network(network)).await
     }
 
-    /// Makes a container's namespace with its interfaces and host ports. Repeated for the same container it returns
-    /// what stands.
+    /// Creates a container's namespace with its interfaces and host ports. A repeated call returns the existing
+    /// endpoint.
     ///
     /// # Errors
-    /// Fails when a host port is taken (the text names the holder), a network is unknown, no address is free, or the
-    /// kernel refuses; then nothing is left behind.
+    /// Fails if a host port is in use (the error names its holder), a network is unknown, no address is free, or the
+    /// kernel rejects a change. Nothing is left behind.
     pub async fn create_endpoint(&self, request: EndpointRequest) -> Result<Endpoint, NetworkError> {
         self.create_endpoint_on(Vec::new(), request).await
     }
@@ -168,44 +165,39 @@ impl Networks {
         .await
     }
 
-    /// Removes a container's interfaces, host ports and namespace file; no error when there is none.
-    ///
-    /// # Errors
-    /// Fails when the kernel refuses.
+    /// Removes a container's interfaces, host ports and namespace file. Succeeds if there is no such endpoint.
     pub async fn remove_endpoint(&self, container_id: &str) -> Result<(), NetworkError> {
         let container = container_id.to_owned();
         self.call(move |actor, _| actor.remove_endpoint(&container)).await
     }
 
-    /// A subnet of one family from the address pools that overlaps no route or network of this host and none of `taken`.
+    /// Returns a subnet of one IP family from the address pools that overlaps no route or network of this host and none
+    /// of `taken`.
     ///
     /// # Errors
-    /// Fails when none is left.
+    /// Fails if the pools are exhausted.
     pub async fn free_subnet(&self, ipv4: bool, taken: Vec<Cidr>) -> Result<Cidr, NetworkError> {
         self.call(move |actor, scope| actor.free_subnet(scope, ipv4, taken)).await
     }
 
-    /// Makes a bridge of this host's own; the bridge's name.
+    /// Creates a host-local network and returns the name of its bridge.
     ///
     /// # Errors
-    /// Fails when a field can't be used, its addresses are another network's, or the kernel refuses; then nothing is
-    /// left behind.
+    /// Fails if a field is invalid, a subnet overlaps another network, or the kernel rejects a change. Nothing is left
+    /// behind.
     pub async fn ensure_local(&self, network: LocalNetwork) -> Result<String, NetworkError> {
         self.call(move |actor, scope| actor.ensure_local(scope, network)).await
     }
 
-    /// Removes it; no error when there is none.
+    /// Removes a host-local network. Succeeds if it does not exist.
     ///
     /// # Errors
-    /// Fails while endpoints are attached to it, or when the kernel refuses.
+    /// Fails if endpoints are attached to it or the kernel rejects a change.
     pub async fn remove_local(&self, network: NetworkId) -> Result<(), NetworkError> {
         self.call(move |actor, _| actor.remove_local(network)).await
     }
 
-    /// The bridge that every container gets that names no network: its name, its addresses, its own address.
-    ///
-    /// # Errors
-    /// Fails when the network thread has ended.
+    /// Returns the name, subnet and gateway address of the default bridge.
     pub async fn bridge(&self) -> Result<(String, Cidr, Cidr), NetworkError> {
         self.call(move |actor, scope| {
             let bridge = &actor.scope(scope)?.bridge;
@@ -214,11 +206,11 @@ impl Networks {
         .await
     }
 
-    /// Gives a container that stands a further interface, while it runs.
+    /// Adds an interface to a running container.
     ///
     /// # Errors
-    /// Fails when the container or the network is unknown, it is there already, no address is free, or the kernel
-    /// refuses.
+    /// Fails if the container or the network is unknown, the container is already connected, no address is free, or the
+    /// kernel rejects a change.
     pub async fn connect(&self, container_id: &str, attachment: Attachment) -> Result<Endpoint, NetworkError> {
         self.connect_on(None, container_id, attachment).await
     }
@@ -238,37 +230,38 @@ impl Networks {
         .await
     }
 
-    /// Takes it away again. Host ports go on by the network that is left.
+    /// Removes a running container's interface on a network. Its host ports move to a remaining network.
     ///
     /// # Errors
-    /// Fails when the container is not on the network, or the kernel refuses.
+    /// Fails if the container is not connected to the network or the kernel rejects a change.
     pub async fn disconnect(&self, container_id: &str, network: AttachmentNetwork) -> Result<Endpoint, NetworkError> {
         let container = container_id.to_owned();
         self.call(move |actor, _| actor.disconnect(&container, network)).await
     }
 
-    /// After a restart: keeps the endpoints of these containers as they are, removes all others of this scope, and
-    /// returns those kept that still stand.
+    /// After a restart, keeps the endpoints of these containers unchanged and removes all others in this scope. Returns
+    /// the kept endpoints that are still intact.
     ///
     /// # Errors
-    /// Fails when the kernel refuses.
+    /// Fails if the kernel rejects a change.
     pub async fn adopt(&self, container_ids: Vec<String>) -> Result<Vec<(String, Endpoint)>, NetworkError> {
         self.call(move |actor, scope| actor.adopt(scope, &container_ids)).await
     }
 
-    /// Sets all other hosts of a network and what they have there. This host itself is not among them.
+    /// Sets the complete list of other hosts on a network, with their addresses.
     ///
     /// # Errors
-    /// Fails when the network is unknown or the kernel refuses.
+    /// Fails if the network is unknown or the kernel rejects a change.
     pub async fn set_peers(&self, network: NetworkId, peers: Vec<Peer>) -> Result<(), NetworkError> {
         self.call(move |actor, _| actor.set_peers(network, &peers)).await
     }
 
-    /// Sets all published services, in one transaction, and all virtual addresses, in one transaction for each
-    /// container. Established connections go on.
+    /// Sets all published services in one transaction, and all virtual IPs in one transaction per container.
+    /// Established connections are unaffected.
     ///
     /// # Errors
-    /// Fails when two services publish one port, or when the kernel refuses; where it does, the old set still serves.
+    /// Fails if two services publish the same port or the kernel rejects a change. The previous services then stay in
+    /// effect.
     pub async fn set_services(
         &self,
         published: Vec<PublishedService>,
@@ -282,61 +275,48 @@ impl Networks {
         .await
     }
 
-    /// Opens the sockets of a container's resolver in its namespace, and leads port 53 of 127.0.0.11 there.
+    /// Opens the sockets of a container's resolver in its namespace, and redirects 127.0.0.11:53 to them.
     ///
     /// # Errors
-    /// Fails when the container has no endpoint, or when the kernel refuses.
+    /// Fails if the container has no endpoint or the kernel rejects a change.
     pub async fn open_resolver(&self, container_id: &str) -> Result<ResolverSockets, NetworkError> {
         let container = container_id.to_owned();
         self.call(move |actor, scope| actor.data_path(scope)?.open_resolver(&container)).await
     }
 
-    /// Opens the sockets for probes to other hosts on a network. They are of no use once the network is made anew.
+    /// Opens the sockets for probing other hosts on a network. They must be reopened if the network is recreated.
     ///
     /// # Errors
-    /// Fails when the network is unknown, or when the kernel refuses.
+    /// Fails if the network is unknown or a socket cannot be opened.
     pub async fn open_probe(&self, network: NetworkId) -> Result<ProbeSockets, NetworkError> {
         self.call(move |actor, _| actor.open_probe(network)).await
     }
 
-    /// Has packets get round faults of their way so, and in no other way.
-    ///
-    /// # Errors
-    /// Fails when the kernel refuses.
-    pub async fn work_around(&self, wished: Workarounds) -> Result<(), NetworkError> {
-        self.call(move |actor, scope| actor.scope(scope).map(drop).and_then(|()| actor.work_around(wished))).await
+    /// Sets the complete list of workarounds for faulty paths between hosts.
+    pub async fn set_fallbacks(&self, fallbacks: Fallbacks) -> Result<(), NetworkError> {
+        self.call(move |actor, scope| actor.scope(scope).map(drop).and_then(|()| actor.set_fallbacks(fallbacks))).await
     }
 
-    /// What the kernel shows of virtual addresses, read back from it.
-    ///
-    /// # Errors
-    /// Fails when the kernel can't be read.
-    pub async fn shown_vips(&self) -> Result<ShownVips, NetworkError> {
-        self.call(move |actor, scope| actor.data_path(scope)?.shown_vips()).await
+    /// Reads the virtual IP translations back from the kernel.
+    pub async fn programmed_vips(&self) -> Result<ProgrammedVips, NetworkError> {
+        self.call(move |actor, scope| actor.data_path(scope)?.programmed_vips()).await
     }
 
-    /// Has other hosts reach this one at another address of it. Probes need their sockets opened anew.
-    ///
-    /// # Errors
-    /// Fails when the kernel refuses.
-    pub async fn move_to(&self, address: IpAddr) -> Result<(), NetworkError> {
-        self.call(move |actor, _| actor.move_to(address)).await
+    /// Changes the address at which other hosts reach this one. The probe sockets must be reopened afterwards.
+    pub async fn set_data_path_addr(&self, address: IpAddr) -> Result<(), NetworkError> {
+        self.call(move |actor, _| actor.set_data_path_addr(address)).await
     }
 
-    /// Compares what the kernel shows with what it was told, and tells it anew what differs. Returns what differed, a
-    /// line each.
-    ///
-    /// # Errors
-    /// Fails when the kernel can't be read, or refuses.
+    /// Compares the kernel state with the desired state and repairs it. Returns one line for each difference.
     pub async fn verify(&self) -> Result<Vec<String>, NetworkError> {
-        self.call(move |actor, _| actor.verify(Occasion::Asked)).await
+        self.call(move |actor, _| actor.verify(Trigger::Requested)).await
     }
 
-    /// Removes this scope with its networks and endpoints, and returns the endpoints' container IDs. The handle must not
-    /// be used afterwards.
+    /// Removes this scope with its networks and endpoints, and returns the endpoints' container IDs. The handle must
+    /// not be used afterwards.
     ///
     /// # Errors
-    /// Fails when the kernel refuses.
+    /// Fails if the kernel rejects a change.
     pub async fn teardown(&self) -> Result<Vec<String>, NetworkError> {
         self.call(move |actor, scope| actor.teardown(scope)).await
     }
@@ -362,5 +342,5 @@ impl Networks {
     }
 }
 
-/// For each container with a resolver: virtual address -> who answers for it, sorted.
-pub type ShownVips = BTreeMap<String, BTreeMap<IpAddr, Vec<IpAddr>>>;
+/// The sorted backends of each virtual IP, for each container that has a resolver.
+pub type ProgrammedVips = BTreeMap<String, BTreeMap<IpAddr, Vec<IpAddr>>>;

@@ -7,28 +7,28 @@
 //! The thread stays in the network namespace of the thread that started it. Between two jobs, the state files, the fields
 //! of [`Actor`] and the kernel agree. A job that fails leaves nothing behind.
 
+mod address_change;
 mod adopted;
 mod bridge_address;
+mod drift;
 mod endpoints;
+mod fallbacks;
 mod forwarding;
-mod fronts;
 mod handle;
-mod homing;
+mod ipv6_loopback_nat;
 mod local;
+mod macvlan;
 mod mesh;
-mod moved;
-mod names;
 mod networks;
-mod rules;
+mod nftables;
+mod port_reservation;
 mod scope;
-mod sharing;
-mod standing;
 mod start;
-mod tunnel;
 mod verify;
-mod workarounds;
+mod vip;
+mod wireguard;
 
-pub use handle::{NetworkActor, Networks, ShownVips};
+pub use handle::{NetworkActor, Networks, ProgrammedVips};
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr};
@@ -39,17 +39,17 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::config::Tag;
 use super::executor::Executor;
-use super::limits::TUNNEL_KNOCK;
-use super::plan::{PeerTable, PlacedNetwork};
+use super::limits::TUNNEL_FIREWALL_PROBE_INTERVAL;
+use super::plan::{OverlayRecord, PeerTable};
 use super::ports::HeldPort;
-use super::state::PlacedEndpoint;
-use super::{NetworkConfig, NetworkError, NetworkScope, SwarmConfig, VirtualService, Workarounds};
+use super::state::EndpointRecord;
+use super::{Fallbacks, NetworkConfig, NetworkError, NetworkScope, SwarmConfig, VirtualService};
 use scope::{DataPath, ScopeState};
 
 /// A request from a handle. It sends its own reply.
 type Job = Box<dyn FnOnce(&mut Actor) + Send>;
 
-/// All that the network thread owns.
+/// The state of the network thread.
 #[derive(Debug)]
 struct Actor {
     config: NetworkConfig,
@@ -62,24 +62,25 @@ struct Actor {
     /// The scopes that are open.
     scopes: BTreeMap<NetworkScope, ScopeState>,
     /// Overlay networks. All have swarm scope.
-    networks: BTreeMap<NetworkId, PlacedNetwork>,
-    locals: local::Locals,
-    endpoints: BTreeMap<String, PlacedEndpoint>,
+    networks: BTreeMap<NetworkId, OverlayRecord>,
+    locals: local::LocalNetworks,
+    endpoints: BTreeMap<String, EndpointRecord>,
     /// The VXLAN port of the overlay networks that an earlier run left, until the swarm scope adopts them.
     inherited_port: Option<u16>,
     /// The swarm's virtual IPs, once they are known. Kept for a local scope that opens later.
     vips: Option<Vec<VirtualService>>,
     /// The node is leaving the swarm, so standalone containers no longer prevent the removal of an overlay network.
     is_leaving: bool,
-    /// In the name of the last endpoint's links.
+    /// The number in the interface names of the most recent endpoint.
     last_number: u32,
     held_ports: HashMap<String, Vec<HeldPort>>,
-    /// What the kernel was told; of a network without entry it is unknown, because telling it failed half-way.
+    /// The peers programmed into the kernel. A network has no entry if an update failed part-way and the kernel's state
+    /// is unknown.
     peers: BTreeMap<NetworkId, PeerTable>,
-    /// What other daemons of this very host have on networks: reached without a tunnel.
-    beside: BTreeMap<NetworkId, BTreeSet<IpAddr>>,
-    tunnel: tunnel::TunnelState,
-    workarounds: Workarounds,
+    /// Addresses that belong to other daemons on this same host. They are reached without a tunnel.
+    colocated: BTreeMap<NetworkId, BTreeSet<IpAddr>>,
+    tunnel: wireguard::TunnelState,
+    fallbacks: Fallbacks,
 }
 
 impl Actor {
@@ -87,8 +88,8 @@ impl Actor {
     async fn run(mut self) {
         let mut verify = interval(self.config.verify_period);
         verify.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut knock = interval(TUNNEL_KNOCK);
-        knock.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut firewall_probe = interval(TUNNEL_FIREWALL_PROBE_INTERVAL);
+        firewall_probe.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let open_scopes = self.scopes.len();
             tokio::select! {
@@ -98,13 +99,13 @@ impl Actor {
                 },
                 Ok(()) = sctp_socket_opened(&mut self.scopes) => {
                     if let Ok(mut path) = self.data_path(NetworkScope::Swarm) {
-                        path.serve_needs();
+                        path.reapply_vips();
                     }
                 }
-                _ = knock.tick() => self.try_filters(),
+                _ = firewall_probe.tick() => self.probe_firewall(),
                 _ = verify.tick(), if open_scopes > 0 => {
-                    self.verify_quietly();
-                    self.tend_keys();
+                    self.verify_periodically();
+                    self.rotate_keys();
                 }
             }
             if self.scopes.len() > open_scopes {
@@ -114,7 +115,7 @@ impl Actor {
     }
 
     /// Runs the jobs that are queued now.
-    fn serve_waiting(&mut self) {
+    fn serve_queued(&mut self) {
         for _ in 0..self.inbox.len() {
             if let Ok(job) = self.inbox.try_recv() {
                 job(self);
@@ -122,7 +123,7 @@ impl Actor {
         }
     }
 
-    /// Bytes that a packet of containers may have on the underlay's link, tunnel included.
+    /// Returns the MTU of the underlay interface in bytes. The tunnel headers must fit within it too.
     fn underlay_mtu(&mut self) -> Result<u32, NetworkError> {
         let link = start::underlay_link(&mut self.executor, self.swarm.data_path_addr)?;
         Ok(start::underlay_mtu(link.as_ref()))
@@ -132,7 +133,7 @@ impl Actor {
 /// Completes when a task opens its first SCTP socket. Only the swarm scope has the eBPF program that reports this.
 async fn sctp_socket_opened(scopes: &mut BTreeMap<NetworkScope, ScopeState>) -> std::io::Result<()> {
     match scopes.get_mut(&NetworkScope::Swarm) {
-        Some(swarm) => swarm.names.needed().await,
+        Some(swarm) => swarm.vip_state.update_needed().await,
         None => std::future::pending().await,
     }
 }
@@ -143,7 +144,7 @@ fn ipv4(field: &'static str, address: IpAddr) -> Result<Ipv4Addr, NetworkError> 
         IpAddr::V6(_) => Err(NetworkError::Invalid {
             field,
             value: address.to_string(),
-            remedy: "give an IPv4 address: the data path does not carry IPv6 yet",
+            remedy: "use an IPv4 address; the data path does not support IPv6 yet",
         }),
     }
 }

@@ -1,4 +1,4 @@
-//! Overlay networks of this host, and what other hosts have on them.
+//! Manages this host's overlay networks and their remote peers.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -8,112 +8,118 @@ use shoal_proto::model::NetworkId;
 
 use super::Actor;
 use super::start::{kernel, link_names, underlay_link};
-use super::tunnel::tunnel_overhead;
 use super::verify::compare_each;
-use crate::executor::knows_ipv6;
+use super::wireguard::tunnel_overhead;
+use crate::executor::ipv6_available;
 use crate::limits::{IPV6_MTU, PROBE_ETHERTYPE, VXLAN_OVERHEAD_V4, VXLAN_OVERHEAD_V6};
-use crate::netlink::TunnelForm;
-use crate::plan::{PeerTable, PlacedNetwork, TunnelPlace, Underlay, network_plan, network_removal, peer_plan};
-use crate::state::PlacedEndpoint;
+use crate::netlink::VxlanParams;
+use crate::plan::{OverlayRecord, PeerTable, TunnelDevice, Underlay, network_plan, network_removal, peer_plan};
+use crate::state::EndpointRecord;
 use crate::{
-    AttachmentNetwork, FrameSocket, MacAddress, NetworkError, NetworkKind, NetworkPlanInput, NetworkScope, PathSocket,
-    Peer, ProbeSockets, SpareSocket, SumSocket,
+    AttachmentNetwork, ChecksumSocket, FallbackSocket, FrameSocket, MacAddress, NetworkError, NetworkKind,
+    NetworkPlanInput, NetworkScope, PathSocket, Peer, ProbeSockets,
 };
 
 impl Actor {
-    pub(super) fn ensure_network(&mut self, wish: NetworkPlanInput) -> Result<(), NetworkError> {
-        check(&wish)?;
+    pub(super) fn ensure_network(&mut self, spec: NetworkPlanInput) -> Result<(), NetworkError> {
+        validate_spec(&spec)?;
         self.scope(NetworkScope::Swarm)?;
-        let placed = self.place_network(wish)?;
+        let record = self.network_record(spec)?;
         let present = link_names(&mut self.executor)?;
-        let carried = !placed.wish.encrypted || placed.tunnel.is_none() || self.tunnel.is_up();
-        let stands = carried
-            && present.contains(&placed.bridge)
-            && placed.tunnel.as_ref().is_none_or(|tunnel| present.contains(tunnel));
-        if let Some(known) = self.networks.get(&placed.wish.id).cloned() {
-            if known == placed && stands {
+        let transport_ready = !record.spec.encrypted || record.tunnel.is_none() || self.tunnel.is_up();
+        let exists = transport_ready
+            && present.contains(&record.bridge)
+            && record.tunnel.as_ref().is_none_or(|tunnel| present.contains(tunnel));
+        if let Some(known) = self.networks.get(&record.spec.id).cloned() {
+            if known == record && exists {
                 return Ok(());
             }
-            if known != placed {
+            if known != record {
                 self.replace_network(&known)?;
             }
         }
-        let id = placed.wish.id;
-        self.networks.insert(id, placed.clone());
+        let id = record.spec.id;
+        self.networks.insert(id, record.clone());
         self.save_networks()?;
-        let made = self.underlay_of(&placed).and_then(|underlay| {
+        let result = self.underlay_of(&record).and_then(|underlay| {
             let present = link_names(&mut self.executor)?;
-            self.executor.perform(&network_plan(&placed, &underlay, &present))?;
+            self.executor.perform(&network_plan(&record, &underlay, &present))?;
             self.update_all_rules()
         });
-        if let Err(error) = made {
-            // Containers that are on it keep what stands of it, and it is tried again.
+        if let Err(error) = result {
+            // If containers are attached, keep what exists of the network; the operation is retried.
             if self.user_of(id).is_none() {
-                self.forget_network(&placed)?;
+                self.forget_network(&record)?;
                 self.release_tunnel()?;
             }
             return Err(error);
         }
-        self.swarm_path()?.serve_bridges();
-        self.renew_offloads();
-        self.recall_peers(&placed)?;
-        if placed.wish.kind == NetworkKind::Ingress && self.peers.get(&id).is_some_and(PeerTable::is_empty) {
-            // A host that is alone is never told of peers.
+        self.swarm_path()?.update_ping_responders();
+        self.reapply_offloads();
+        self.load_peers(&record)?;
+        if record.spec.kind == NetworkKind::Ingress && self.peers.get(&id).is_some_and(PeerTable::is_empty) {
+            // A host with no peers never receives a peer update.
             self.swarm_path()?.set_other_hosts(BTreeSet::new())?;
         }
         self.swarm_path()?.update_links()
     }
 
-    /// What carries a network; for an encrypted one, the tunnel is brought up, and its guard before any packet may come.
-    pub(super) fn underlay_of(&mut self, placed: &PlacedNetwork) -> Result<Underlay, NetworkError> {
-        let port = placed.wish.data_path_port;
-        if placed.wish.encrypted && placed.tunnel.is_some() {
+    /// Returns a network's underlay. For an encrypted network, first starts the WireGuard tunnel and installs its
+    /// firewall rules, before any packet can arrive.
+    pub(super) fn underlay_of(&mut self, record: &OverlayRecord) -> Result<Underlay, NetworkError> {
+        let port = record.spec.data_path_port;
+        if record.spec.encrypted && record.tunnel.is_some() {
             self.ensure_tunnel(port)?;
             self.update_all_rules()?;
             return Ok(self.tunnel_underlay(port));
         }
-        self.clear_underlay(port)
+        self.plain_underlay(port)
     }
 
-    fn clear_underlay(&mut self, port: u16) -> Result<Underlay, NetworkError> {
+    fn plain_underlay(&mut self, port: u16) -> Result<Underlay, NetworkError> {
         let address = self.swarm.data_path_addr;
         let local = underlay_link(&mut self.executor, address)?.map(|_| address);
-        // A device must be told which family it speaks to other hosts.
+        // A VXLAN device needs a local address to select its IP family.
         let local = local.or_else(|| address.is_ipv6().then_some(IpAddr::V6(Ipv6Addr::UNSPECIFIED)));
         Ok(Underlay { local, port, device: None })
     }
 
     pub(super) fn remove_network(&mut self, id: NetworkId) -> Result<(), NetworkError> {
         let Some(known) = self.networks.get(&id).cloned() else { return Ok(()) };
-        self.refuse_while_attached(id)?;
+        self.ensure_unused(id)?;
         self.forget_network(&known)?;
         self.release_tunnel()?;
         self.update_all_rules()
     }
 
-    /// The sockets for probes on the bridge of a network, and in the form of its tunnel.
+    /// Opens the probe sockets for a network: on its bridge, and with its VXLAN parameters.
     pub(super) fn open_probe(&mut self, id: NetworkId) -> Result<ProbeSockets, NetworkError> {
         let network = self.networks.get(&id).cloned().ok_or(NetworkError::UnknownNetwork(id))?;
         let link = self.executor.routes.find_link(&network.bridge).map_err(kernel("find the bridge"))?;
         let link = link.ok_or(NetworkError::UnknownNetwork(id))?;
         let frames = FrameSocket::open(link.index, PROBE_ETHERTYPE).map_err(kernel("open a packet socket"))?;
-        let form = TunnelForm {
-            local: self.clear_underlay(network.wish.data_path_port)?.local.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
-            port: network.wish.data_path_port,
-            vni: network.wish.vni,
-            mac: MacAddress::of(network.wish.node_address.unwrap_or(network.wish.subnet.address)),
+        let vxlan_params = VxlanParams {
+            local: self.plain_underlay(network.spec.data_path_port)?.local.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
+            port: network.spec.data_path_port,
+            vni: network.spec.vni,
+            mac: MacAddress::from_ip(network.spec.node_address.unwrap_or(network.spec.subnet.address)),
             link_mtu: u16::try_from(self.underlay_mtu()?).unwrap_or(u16::MAX),
         };
-        let path = PathSocket::open(form).map_err(kernel("open a socket for long probes"))?;
-        let sums = match network.wish.node_address {
-            Some(IpAddr::V4(own)) => SumSocket::open(own, TunnelPlace::sums_port(network.wish.data_path_port)),
+        let path = PathSocket::open(vxlan_params).map_err(kernel("open the path MTU probe socket"))?;
+        let checksum = match network.spec.node_address {
+            Some(IpAddr::V4(own)) => {
+                ChecksumSocket::open(own, TunnelDevice::checksum_probe_port(network.spec.data_path_port))
+            }
             _ => Err(io::ErrorKind::Unsupported.into()),
         };
-        let sums = sums.inspect_err(|error| tracing::debug!(%error, "checksums are not probed")).ok();
-        let listen =
-            |sums: &SumSocket| sums.listen().inspect_err(|error| tracing::debug!(%error, "TCP is not probed")).ok();
-        let spare = SpareSocket::open(form).inspect_err(|error| tracing::debug!(%error, "there is no spare port")).ok();
-        Ok(ProbeSockets { frames, path, streams: sums.as_ref().and_then(listen), sums, spare })
+        let checksum = checksum.inspect_err(|error| tracing::debug!(%error, "checksum probing is unavailable")).ok();
+        let listen = |checksum: &ChecksumSocket| {
+            checksum.listen().inspect_err(|error| tracing::debug!(%error, "TCP probing is unavailable")).ok()
+        };
+        let fallback = FallbackSocket::open(vxlan_params)
+            .inspect_err(|error| tracing::debug!(%error, "the fallback VXLAN port is unavailable"))
+            .ok();
+        Ok(ProbeSockets { frames, path, tcp: checksum.as_ref().and_then(listen), checksum, fallback })
     }
 
     pub(super) fn set_peers(&mut self, id: NetworkId, peers: &[Peer]) -> Result<(), NetworkError> {
@@ -122,167 +128,171 @@ impl Actor {
             Some(known) => known.clone(),
             None => self.peers_in_kernel(&network)?,
         };
-        let local: Vec<IpAddr> = self.local_addresses(id).chain(network.wish.node_address).collect();
+        let local: Vec<IpAddr> = self.local_addresses(id).chain(network.spec.node_address).collect();
         let mut new = PeerTable::new();
-        let mut beside = BTreeSet::new();
+        let mut colocated = BTreeSet::new();
         for peer in peers {
             for address in &peer.addresses {
                 if peer.host == self.swarm.data_path_addr {
-                    beside.insert(*address);
+                    colocated.insert(*address);
                     continue;
                 }
-                let host = match (network.wish.encrypted, &peer.tunnel) {
+                let host = match (network.spec.encrypted, &peer.tunnel) {
                     (false, _) => peer.host,
                     (true, Some(end)) => IpAddr::V6(end.address),
-                    // Its packets may not go in the clear, and its keys are not known yet.
+                    // The peer's keys are not known yet, and its traffic must not be sent unencrypted.
                     (true, None) => continue,
                 };
-                // An address that has just become a task's here is no longer that peer's.
+                // An address that was just assigned to a local task no longer belongs to the peer.
                 if !local.contains(address) {
                     new.insert(*address, host);
                 }
             }
         }
-        if network.wish.encrypted {
-            self.set_tunnel_ends(id, network.wish.data_path_port, peers);
+        if network.spec.encrypted {
+            self.set_network_tunnel_peers(id, network.spec.data_path_port, peers);
         }
-        // Unknown until it is done: a plan cut off leaves some of each.
+        // Mark the peers as unknown, because an interrupted plan leaves a mix of old and new entries.
         self.peers.remove(&id);
         self.executor.perform(&peer_plan(&network, &old, &new))?;
         self.peers.insert(id, new);
         self.swarm_path()?.update_hosts()?;
-        let was_beside = self.beside.insert(id, beside).unwrap_or_default();
-        if network.wish.kind == NetworkKind::Ingress {
+        let was_colocated = self.colocated.insert(id, colocated).unwrap_or_default();
+        if network.spec.kind == NetworkKind::Ingress {
             self.swarm_path()?.set_other_hosts(peers.iter().filter_map(|peer| peer.own).collect())?;
             self.swarm_path()?.update_mesh()?;
         }
-        self.swarm_path()?.forget_connections(old.into_keys().chain(was_beside));
+        self.swarm_path()?.flush_connections(old.into_keys().chain(was_colocated));
         Ok(())
     }
 
-    fn place_network(&mut self, mut wish: NetworkPlanInput) -> Result<PlacedNetwork, NetworkError> {
-        if !knows_ipv6() {
-            // Its tasks here have the addresses that they can have.
-            wish.further_subnets.retain(|subnet| subnet.address.is_ipv4());
+    fn network_record(&mut self, mut spec: NetworkPlanInput) -> Result<OverlayRecord, NetworkError> {
+        if !ipv6_available() {
+            // Tasks on this host get IPv4 addresses only.
+            spec.extra_subnets.retain(|subnet| subnet.address.is_ipv4());
         }
         let underlay = self.swarm.data_path_addr;
-        let overhead = match (wish.encrypted, underlay.is_ipv4()) {
+        let overhead = match (spec.encrypted, underlay.is_ipv4()) {
             (true, _) => VXLAN_OVERHEAD_V6 + tunnel_overhead(underlay),
             (false, true) => VXLAN_OVERHEAD_V4,
             (false, false) => VXLAN_OVERHEAD_V6,
         };
-        let mtu = match wish.mtu {
+        let mtu = match spec.mtu {
             Some(mtu) => mtu,
             None => self.underlay_mtu()?.saturating_sub(overhead),
         };
-        let mtu = if wish.has_ipv6() { mtu.max(IPV6_MTU) } else { mtu };
-        let own = self.tag.vxlan(wish.vni);
-        let suffix = format!("-{:x}", wish.vni);
+        let mtu = if spec.has_ipv6() { mtu.max(IPV6_MTU) } else { mtu };
+        let own = self.tag.vxlan(spec.vni);
+        let suffix = format!("-{:x}", spec.vni);
         let links = link_names(&mut self.executor)?;
         let holder = links.iter().find(|name| name.starts_with("sx") && name.ends_with(&suffix) && **name != own);
         if let Some(holder) = holder {
-            let (vni, network) = (wish.vni, wish.id);
-            tracing::warn!(%network, vni, %holder, "another daemon in this namespace carries this network; tasks here are reached from its host only");
+            let (vni, network) = (spec.vni, spec.id);
+            tracing::warn!(%network, vni, %holder, "another daemon in this namespace owns the network's VXLAN interface; tasks here are reachable only from this host");
         }
-        Ok(PlacedNetwork {
-            bridge: self.tag.overlay_bridge(wish.vni),
+        Ok(OverlayRecord {
+            bridge: self.tag.overlay_bridge(spec.vni),
             tunnel: holder.is_none().then_some(own),
             mtu,
             metric: self.tag.route_metric(),
-            wish,
+            spec,
         })
     }
 
-    fn replace_network(&mut self, known: &PlacedNetwork) -> Result<(), NetworkError> {
-        self.refuse_while_attached(known.wish.id)?;
+    fn replace_network(&mut self, known: &OverlayRecord) -> Result<(), NetworkError> {
+        self.ensure_unused(known.spec.id)?;
         self.forget_network(known)
     }
 
-    fn forget_network(&mut self, known: &PlacedNetwork) -> Result<(), NetworkError> {
+    fn forget_network(&mut self, known: &OverlayRecord) -> Result<(), NetworkError> {
         self.executor.perform(&network_removal(known))?;
-        self.networks.remove(&known.wish.id);
-        self.peers.remove(&known.wish.id);
-        self.beside.remove(&known.wish.id);
-        self.swarm_path()?.serve_bridges();
-        self.forget_tunnel_ends(known.wish.id);
-        self.update_relays()?;
+        self.networks.remove(&known.spec.id);
+        self.peers.remove(&known.spec.id);
+        self.colocated.remove(&known.spec.id);
+        self.swarm_path()?.update_ping_responders();
+        self.remove_network_tunnel_peers(known.spec.id);
+        self.update_swarm_fast_path()?;
         self.save_networks()
     }
 
-    fn refuse_while_attached(&self, id: NetworkId) -> Result<(), NetworkError> {
+    fn ensure_unused(&self, id: NetworkId) -> Result<(), NetworkError> {
         match self.user_of(id) {
             None => Ok(()),
             Some(container) => Err(NetworkError::Attached { network: id, container: container.to_owned() }),
         }
     }
 
-    /// A container that is on a network.
+    /// Returns a container that is attached to the network, if any.
     fn user_of(&self, id: NetworkId) -> Option<&str> {
-        let is_on = |endpoint: &&PlacedEndpoint| {
-            endpoint.place.interfaces.iter().any(|one| !one.detached && one.network == AttachmentNetwork::Overlay(id))
+        let is_on = |endpoint: &&EndpointRecord| {
+            endpoint
+                .layout
+                .interfaces
+                .iter()
+                .any(|interface| !interface.detached && interface.network == AttachmentNetwork::Overlay(id))
         };
         let mut users = self.endpoints.values().filter(is_on);
         let user = users.find(|user| user.scope == NetworkScope::Swarm || !self.is_leaving);
         user.map(|user| user.request.container_id.as_str())
     }
 
-    /// Addresses that containers of this host have on a network.
+    /// Returns the addresses of this host's containers on a network.
     fn local_addresses(&self, id: NetworkId) -> impl Iterator<Item = IpAddr> {
         self.endpoints
             .values()
-            .flat_map(|endpoint| &endpoint.place.interfaces)
-            .filter(move |one| !one.detached && one.network == AttachmentNetwork::Overlay(id))
-            .map(|one| one.address.address)
+            .flat_map(|endpoint| &endpoint.layout.interfaces)
+            .filter(move |interface| !interface.detached && interface.network == AttachmentNetwork::Overlay(id))
+            .map(|interface| interface.address.address)
     }
 
-    /// Learns what a former run told the kernel of a network's peers, where that is not known.
-    pub(super) fn recall_peers(&mut self, network: &PlacedNetwork) -> Result<(), NetworkError> {
-        if !self.peers.contains_key(&network.wish.id) {
+    /// Reads a network's peers from the kernel, where a previous run left them, unless they are already known.
+    pub(super) fn load_peers(&mut self, network: &OverlayRecord) -> Result<(), NetworkError> {
+        if !self.peers.contains_key(&network.spec.id) {
             let found = self.peers_in_kernel(network)?;
-            self.peers.insert(network.wish.id, found);
+            self.peers.insert(network.spec.id, found);
         }
         Ok(())
     }
 
-    /// Reads back who is where on all networks, and tells anew what differs. Says what differed.
+    /// Verifies and repairs the peer entries of all networks. Returns the differences found.
     pub(super) fn verify_peers(&mut self) -> Result<Vec<String>, NetworkError> {
         let mut differences = Vec::new();
         for network in self.networks.values().cloned().collect::<Vec<_>>() {
-            let Some(wished) = self.peers.get(&network.wish.id).cloned() else { continue };
-            let shown = self.peers_in_kernel(&network)?;
-            if network.tunnel.is_none() || shown == wished {
+            let Some(desired) = self.peers.get(&network.spec.id).cloned() else { continue };
+            let actual = self.peers_in_kernel(&network)?;
+            if network.tunnel.is_none() || actual == desired {
                 continue;
             }
-            differences.extend(compare_each(&wished, &shown, |address| format!("host of {address}")));
-            self.executor.perform(&peer_plan(&network, &shown, &wished))?;
+            differences.extend(compare_each(&desired, &actual, |address| format!("host of {address}")));
+            self.executor.perform(&peer_plan(&network, &actual, &desired))?;
         }
         Ok(differences)
     }
 
-    /// What the kernel has: a MAC tells the address.
-    fn peers_in_kernel(&mut self, network: &PlacedNetwork) -> Result<PeerTable, NetworkError> {
+    /// Reads the peers from the kernel's FDB. Each IP address is derived from its MAC address.
+    fn peers_in_kernel(&mut self, network: &OverlayRecord) -> Result<PeerTable, NetworkError> {
         let Some(tunnel) = &network.tunnel else { return Ok(PeerTable::new()) };
         let found = self.executor.routes.tunnels(tunnel).map_err(kernel("list tunnel entries"))?;
-        Ok(found.into_iter().map(|one| (network.wish.owner_of(one.mac), one.host)).collect())
+        Ok(found.into_iter().map(|entry| (network.spec.address_of_mac(entry.mac), entry.host)).collect())
     }
 }
 
-fn check(wish: &NetworkPlanInput) -> Result<(), NetworkError> {
+fn validate_spec(spec: &NetworkPlanInput) -> Result<(), NetworkError> {
     let invalid = |field, value: String, remedy| Err(NetworkError::Invalid { field, value, remedy });
-    if !(1..=0xff_ffff).contains(&wish.vni) {
-        return invalid("vni", wish.vni.to_string(), "give 1 to 16777215");
+    if !(1..=0xff_ffff).contains(&spec.vni) {
+        return invalid("vni", spec.vni.to_string(), "use a value from 1 to 16777215");
     }
-    match wish.node_address {
-        Some(address) if !wish.subnets().any(|subnet| subnet.contains(address)) => {
-            return invalid("node address", address.to_string(), "give an address of the network's subnet");
+    match spec.node_address {
+        Some(address) if !spec.subnets().any(|subnet| subnet.contains(address)) => {
+            return invalid("node address", address.to_string(), "use an address in the network's subnet");
         }
-        None if wish.kind == NetworkKind::Ingress => {
-            return invalid("node address", "none".to_owned(), "give this host an address on the ingress network");
+        None if spec.kind == NetworkKind::Ingress => {
+            return invalid("node address", "none".to_owned(), "assign this host an address on the ingress network");
         }
         _ => {}
     }
-    match wish.mtu {
-        Some(mtu) if !(576..=65_485).contains(&mtu) => invalid("mtu", mtu.to_string(), "give 576 to 65485"),
+    match spec.mtu {
+        Some(mtu) if !(576..=65_485).contains(&mtu) => invalid("mtu", mtu.to_string(), "use a value from 576 to 65485"),
         _ => Ok(()),
     }
 }

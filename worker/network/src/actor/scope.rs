@@ -10,17 +10,17 @@ use std::net::IpAddr;
 use shoal_proto::model::{Cidr, NetworkId};
 
 use super::Actor;
-use super::fronts::Fronts;
-use super::homing::Homing;
-use super::local::Locals;
+use super::ipv6_loopback_nat::Ipv6LoopbackNat;
+use super::local::LocalNetworks;
 use super::mesh::MeshForwarding;
-use super::names::Names;
-use super::rules::KnownRules;
+use super::nftables::KnownRules;
+use super::port_reservation::PortReservations;
+use super::vip::VipState;
 use crate::config::Tag;
 use crate::executor::Executor;
-use crate::plan::{PeerTable, PlacedLocal, PlacedNetwork};
-use crate::state::{NetworkState, PlacedEndpoint, StateFiles};
-use crate::{NetworkConfig, NetworkError, NetworkScope, SwarmConfig, VirtualService, Workarounds};
+use crate::plan::{LocalRecord, OverlayRecord, PeerTable};
+use crate::state::{EndpointRecord, NetworkState, StateFiles};
+use crate::{Fallbacks, NetworkConfig, NetworkError, NetworkScope, SwarmConfig, VirtualService};
 
 /// The default bridge in the local scope, and the gateway bridge in the swarm scope.
 #[derive(Debug, Clone)]
@@ -29,7 +29,7 @@ pub(super) struct LocalBridge {
     pub(super) subnet: Cidr,
     pub(super) gateway: Cidr,
     /// The gateway's IPv6 address.
-    pub(super) beside: Option<Cidr>,
+    pub(super) gateway_ipv6: Option<Cidr>,
     pub(super) mtu: u32,
     /// The address that was allocated last.
     pub(super) last: Option<IpAddr>,
@@ -42,12 +42,12 @@ pub(super) struct ScopeState {
     pub(super) files: StateFiles,
     pub(super) bridge: LocalBridge,
     /// Whether containers see the source addresses of clients of published ports.
-    pub(super) keeps_clients: bool,
-    pub(super) fronts: Fronts,
+    pub(super) preserves_client_ip: bool,
+    pub(super) port_reservations: PortReservations,
     pub(super) rules: KnownRules,
-    pub(super) homing: Homing,
+    pub(super) loopback_nat: Ipv6LoopbackNat,
     pub(super) mesh: MeshForwarding,
-    pub(super) names: Names,
+    pub(super) vip_state: VipState,
 }
 
 /// Programs one scope's nftables tables and eBPF maps from the actor's networks and endpoints, which it cannot change.
@@ -57,34 +57,34 @@ pub(super) struct DataPath<'a> {
     pub(super) config: &'a NetworkConfig,
     pub(super) swarm: &'a SwarmConfig,
     pub(super) bridge: &'a LocalBridge,
-    pub(super) keeps_clients: bool,
+    pub(super) preserves_client_ip: bool,
     /// The overlay networks of this scope, so empty for the local scope.
-    pub(super) networks: &'a BTreeMap<NetworkId, PlacedNetwork>,
+    pub(super) networks: &'a BTreeMap<NetworkId, OverlayRecord>,
     /// The VXLAN port, to which containers of neither scope may send.
     pub(super) overlay_port: Option<u16>,
     pub(super) peers: &'a BTreeMap<NetworkId, PeerTable>,
-    pub(super) beside: &'a BTreeMap<NetworkId, BTreeSet<IpAddr>>,
-    pub(super) workarounds: &'a Workarounds,
+    pub(super) colocated: &'a BTreeMap<NetworkId, BTreeSet<IpAddr>>,
+    pub(super) fallbacks: &'a Fallbacks,
     /// The endpoints of both scopes.
-    pub(super) all_endpoints: &'a BTreeMap<String, PlacedEndpoint>,
-    all_locals: &'a Locals,
+    pub(super) all_endpoints: &'a BTreeMap<String, EndpointRecord>,
+    all_locals: &'a LocalNetworks,
 
     pub(super) executor: &'a mut Executor,
-    pub(super) fronts: &'a mut Fronts,
+    pub(super) port_reservations: &'a mut PortReservations,
     pub(super) rules: &'a mut KnownRules,
-    pub(super) homing: &'a mut Homing,
+    pub(super) loopback_nat: &'a mut Ipv6LoopbackNat,
     pub(super) mesh: &'a mut MeshForwarding,
-    pub(super) names: &'a mut Names,
+    pub(super) vip_state: &'a mut VipState,
 }
 
 impl DataPath<'_> {
     /// The endpoints of this scope.
-    pub(super) fn endpoints(&self) -> impl Iterator<Item = &PlacedEndpoint> {
-        self.all_endpoints.values().filter(|placed| placed.scope == self.scope)
+    pub(super) fn endpoints(&self) -> impl Iterator<Item = &EndpointRecord> {
+        self.all_endpoints.values().filter(|record| record.scope == self.scope)
     }
 
     /// The bridge, macvlan and ipvlan networks of this scope.
-    pub(super) fn locals(&self) -> impl Iterator<Item = &PlacedLocal> {
+    pub(super) fn locals(&self) -> impl Iterator<Item = &LocalRecord> {
         self.all_locals.in_scope(self.scope)
     }
 }
@@ -95,29 +95,29 @@ impl Actor {
     }
 
     pub(super) fn data_path(&mut self, scope: NetworkScope) -> Result<DataPath<'_>, NetworkError> {
-        static NO_NETWORKS: BTreeMap<NetworkId, PlacedNetwork> = BTreeMap::new();
+        static NO_NETWORKS: BTreeMap<NetworkId, OverlayRecord> = BTreeMap::new();
         let state = self.scopes.get_mut(&scope).ok_or(NetworkError::ScopeClosed(scope))?;
-        let port = self.networks.values().map(|network| network.wish.data_path_port).next();
+        let port = self.networks.values().map(|network| network.spec.data_path_port).next();
         Ok(DataPath {
             scope,
             tag: state.tag,
             config: &self.config,
             swarm: &self.swarm,
             bridge: &state.bridge,
-            keeps_clients: state.keeps_clients,
+            preserves_client_ip: state.preserves_client_ip,
             networks: if scope == NetworkScope::Swarm { &self.networks } else { &NO_NETWORKS },
             overlay_port: port.or(self.inherited_port),
             peers: &self.peers,
-            beside: &self.beside,
-            workarounds: &self.workarounds,
+            colocated: &self.colocated,
+            fallbacks: &self.fallbacks,
             all_endpoints: &self.endpoints,
             all_locals: &self.locals,
             executor: &mut self.executor,
-            fronts: &mut state.fronts,
+            port_reservations: &mut state.port_reservations,
             rules: &mut state.rules,
-            homing: &mut state.homing,
+            loopback_nat: &mut state.loopback_nat,
             mesh: &mut state.mesh,
-            names: &mut state.names,
+            vip_state: &mut state.vip_state,
         })
     }
 
@@ -141,13 +141,13 @@ impl Actor {
     }
 
     /// Updates eBPF forwarding between the ports of overlay bridges, after a change to an endpoint of either scope.
-    pub(super) fn update_relays(&mut self) -> Result<(), NetworkError> {
-        self.swarm_path().map_or(Ok(()), |mut path| path.update_relays())
+    pub(super) fn update_swarm_fast_path(&mut self) -> Result<(), NetworkError> {
+        self.swarm_path().map_or(Ok(()), |mut path| path.update_fast_path())
     }
 
     /// Sets the virtual IPs for the containers of both scopes.
     pub(super) fn set_vips(&mut self, vips: Vec<VirtualService>) -> Result<(), NetworkError> {
-        let result = self.each_path(|path| path.set_names(&vips));
+        let result = self.each_path(|path| path.set_virtual_services(&vips));
         self.vips = Some(vips);
         result.map(drop)
     }
@@ -160,12 +160,12 @@ impl Actor {
                 bridge_subnet: Some(state.bridge.gateway),
                 data_path_addr: is_swarm.then_some(self.swarm.data_path_addr),
                 networks: if is_swarm { self.networks.clone() } else { BTreeMap::new() },
-                locals: self.locals.in_scope(*scope).map(|local| (local.wish.id, local.clone())).collect(),
+                locals: self.locals.in_scope(*scope).map(|local| (local.spec.id, local.clone())).collect(),
             })
         })
     }
 
-    pub(super) fn save_endpoint(&self, placed: &PlacedEndpoint) -> Result<(), NetworkError> {
-        self.scope(placed.scope)?.files.save_endpoint(placed)
+    pub(super) fn save_endpoint(&self, record: &EndpointRecord) -> Result<(), NetworkError> {
+        self.scope(record.scope)?.files.save_endpoint(record)
     }
 }

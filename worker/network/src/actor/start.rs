@@ -9,23 +9,23 @@ use shoal_proto::model::Cidr;
 use tokio::sync::{mpsc, watch};
 
 use super::bridge_address::bridge_address;
-use super::fronts::Fronts;
-use super::homing::Homing;
-use super::local::Locals;
+use super::ipv6_loopback_nat::Ipv6LoopbackNat;
+use super::local::LocalNetworks;
 use super::mesh::MeshForwarding;
-use super::names::Names;
-use super::rules::KnownRules;
+use super::nftables::KnownRules;
+use super::port_reservation::PortReservations;
 use super::scope::{LocalBridge, ScopeState};
-use super::tunnel::TunnelState;
+use super::vip::VipState;
+use super::wireguard::TunnelState;
 use super::{Actor, Job};
 use crate::NetworkScope::{self, Local, Swarm};
-use crate::executor::{Executor, knows_ipv6};
-use crate::limits::UNDERLAY_MTU_USUAL;
+use crate::executor::{Executor, ipv6_available};
+use crate::limits::DEFAULT_UNDERLAY_MTU;
 use crate::netlink::FoundLink;
-use crate::news::News;
-use crate::plan::{PlacedLocal, bridge_plan};
-use crate::state::{NetworkState, PlacedEndpoint, StateFiles};
-use crate::{Mechanism, NetworkConfig, NetworkError, SwarmConfig, Workarounds, subnet};
+use crate::notifications::Notifications;
+use crate::plan::{LocalRecord, bridge_plan};
+use crate::state::{EndpointRecord, NetworkState, StateFiles};
+use crate::{Fallbacks, Mechanism, NetworkConfig, NetworkError, SwarmConfig, subnet};
 
 /// Starts the thread, which inherits the caller's network namespace, and waits until its netlink sockets are open.
 pub(super) fn start(config: NetworkConfig, inbox: mpsc::Receiver<Job>) -> Result<(), NetworkError> {
@@ -63,17 +63,17 @@ impl Actor {
             executor,
             scopes: BTreeMap::new(),
             networks: BTreeMap::new(),
-            locals: Locals::default(),
+            locals: LocalNetworks::default(),
             endpoints: BTreeMap::new(),
-            inherited_port: inherited.networks.values().map(|network| network.wish.data_path_port).next(),
+            inherited_port: inherited.networks.values().map(|network| network.spec.data_path_port).next(),
             vips: None,
             is_leaving: false,
             last_number: 0,
             held_ports: HashMap::new(),
             peers: BTreeMap::new(),
-            beside: BTreeMap::new(),
+            colocated: BTreeMap::new(),
             tunnel: TunnelState::default(),
-            workarounds: Workarounds::default(),
+            fallbacks: Fallbacks::default(),
         })
     }
 
@@ -85,18 +85,23 @@ impl Actor {
             let mut path = self.data_path(Local)?;
             // No service publishes ports in this scope, so the table's whole content is known already.
             path.set_services(&[])?;
-            vips.map_or(Ok(()), |vips| path.set_names(&vips))?;
-            self.update_relays()
+            vips.map_or(Ok(()), |vips| path.set_virtual_services(&vips))?;
+            self.update_swarm_fast_path()
         });
         opened.inspect_err(|_| self.close(Local))
     }
 
     /// Opens the swarm scope. A new gateway bridge avoids the subnets in `reserved`.
-    pub(super) fn open_swarm(&mut self, swarm: SwarmConfig, reserved: &[Cidr], news: News) -> Result<(), NetworkError> {
+    pub(super) fn open_swarm(
+        &mut self,
+        swarm: SwarmConfig,
+        reserved: &[Cidr],
+        notifications: Notifications,
+    ) -> Result<(), NetworkError> {
         self.close(Swarm);
         self.swarm = swarm;
-        let opened = self.open(Swarm, reserved, news.taken.clone()).and_then(|previous| {
-            self.tunnel = TunnelState::open(&self.swarm, news)?;
+        let opened = self.open(Swarm, reserved, notifications.port_conflicts.clone()).and_then(|previous| {
+            self.tunnel = TunnelState::open(&self.swarm, notifications)?;
             self.resume_overlays(previous)
         });
         opened.inspect_err(|_| self.close(Swarm))
@@ -105,16 +110,16 @@ impl Actor {
     /// Drops a scope from memory. Its kernel objects and files are left as they are.
     pub(super) fn close(&mut self, scope: NetworkScope) {
         self.scopes.remove(&scope);
-        self.endpoints.retain(|_, placed| placed.scope != scope);
+        self.endpoints.retain(|_, record| record.scope != scope);
         self.held_ports.retain(|container, _| self.endpoints.contains_key(container));
         self.locals.networks.retain(|_, local| local.scope != scope);
         self.executor.release_flow_maps(scope);
         if scope == Swarm {
             self.networks.clear();
             self.peers.clear();
-            self.beside.clear();
+            self.colocated.clear();
             self.tunnel = TunnelState::default();
-            self.workarounds = Workarounds::default();
+            self.fallbacks = Fallbacks::default();
             (self.vips, self.is_leaving) = (None, false);
         }
     }
@@ -124,7 +129,7 @@ impl Actor {
         &mut self,
         scope: NetworkScope,
         reserved: &[Cidr],
-        taken_ports: watch::Sender<BTreeSet<String>>,
+        port_conflicts: watch::Sender<BTreeSet<String>>,
     ) -> Result<Option<IpAddr>, NetworkError> {
         let (tag, directory) = (self.config.tag(scope), self.config.directory(scope));
         let files = StateFiles::new(directory.clone());
@@ -132,37 +137,56 @@ impl Actor {
         let state = files.load()?;
         let bridge = self.plan_bridge(scope, reserved, state.bridge_subnet)?;
         let present = link_names(&mut self.executor)?;
-        // Written down first: a daemon that dies here finds its subnet again.
+        // Persist the subnet first, so that it is reused after a crash.
         files.save(&NetworkState { bridge_subnet: Some(bridge.gateway), ..state.clone() })?;
-        self.executor.perform(&bridge_plan(&bridge.name, (bridge.gateway, bridge.beside), bridge.mtu, &present))?;
+        self.executor.perform(&bridge_plan(
+            &bridge.name,
+            (bridge.gateway, bridge.gateway_ipv6),
+            bridge.mtu,
+            &present,
+        ))?;
         let endpoints = files.load_endpoints()?;
         // The daemon's choice of mechanisms applies to services only.
-        let (keeps_clients, vip_translation, mesh_forwarding) = match scope {
+        let (preserves_client_ip, vip_translation, mesh_forwarding) = match scope {
             Local => (true, Mechanism::Nftables, Mechanism::Auto),
-            Swarm => (self.keeps_clients()?, self.config.vip_translation, self.config.mesh_forwarding),
+            Swarm => (self.preserves_client_ip()?, self.config.vip_translation, self.config.mesh_forwarding),
         };
         let inherited = endpoints.keys().cloned().collect();
-        let names = Names::start(scope, vip_translation, &directory, inherited, &mut self.executor)?;
+        let vip_state = VipState::start(scope, vip_translation, &directory, inherited, &mut self.executor)?;
         let mesh = MeshForwarding::open(scope, mesh_forwarding, &self.config, &mut self.executor)?;
-        let (fronts, rules, homing) = (Fronts::new(taken_ports), KnownRules::default(), Homing::default());
-        self.scopes.insert(scope, ScopeState { tag, files, bridge, keeps_clients, fronts, rules, homing, mesh, names });
+        let (port_reservations, rules, loopback_nat) =
+            (PortReservations::new(port_conflicts), KnownRules::default(), Ipv6LoopbackNat::default());
+        self.scopes.insert(
+            scope,
+            ScopeState {
+                tag,
+                files,
+                bridge,
+                preserves_client_ip,
+                port_reservations,
+                rules,
+                loopback_nat,
+                mesh,
+                vip_state,
+            },
+        );
 
-        let links = endpoints.values().flat_map(|placed| &placed.place.interfaces).map(|one| one.link.as_str());
+        let links = endpoints.values().flat_map(|record| &record.layout.interfaces).map(|item| item.link.as_str());
         self.last_number = links.filter_map(|link| tag.endpoint_number(link)).fold(self.last_number, u32::max);
-        self.endpoints.extend(endpoints.into_iter().map(|(id, placed)| (id, PlacedEndpoint { scope, ..placed })));
-        self.locals.networks.extend(state.locals.into_iter().map(|(id, local)| (id, PlacedLocal { scope, ..local })));
+        self.endpoints.extend(endpoints.into_iter().map(|(id, record)| (id, EndpointRecord { scope, ..record })));
+        self.locals.networks.extend(state.locals.into_iter().map(|(id, local)| (id, LocalRecord { scope, ..local })));
         if scope == Swarm {
-            self.networks = state.networks.into_iter().filter(|(_, one)| present.contains(&one.bridge)).collect();
+            self.networks = state.networks.into_iter().filter(|(_, item)| present.contains(&item.bridge)).collect();
             self.inherited_port = None;
-            self.networks.clone().values().try_for_each(|network| self.recall_peers(network))?;
-            self.restore_recall()?;
-            self.tell_offloads();
-            self.swarm_path()?.tell_detours()?;
+            self.networks.clone().values().try_for_each(|network| self.load_peers(network))?;
+            self.restore_return_path()?;
+            self.apply_offloads();
+            self.swarm_path()?.apply_fallback_rules()?;
         }
         self.update_adopted_links(scope, &present)?;
         self.restore_ports(scope);
         let mut path = self.data_path(scope)?;
-        path.remove_former_mesh()?;
+        path.detach_stale_mesh()?;
         path.start_rules()?;
         if path.rules.lacks_bridge_table && !self.config.bridges.inter_container {
             let remedy = "isolating containers needs a kernel with NF_TABLES_BRIDGE";
@@ -174,30 +198,33 @@ impl Actor {
 
     /// Restarts the tunnels of adopted overlay networks. `previous` is the data path address of the earlier run.
     fn resume_overlays(&mut self, previous: Option<IpAddr>) -> Result<(), NetworkError> {
-        self.swarm_path()?.serve_bridges();
+        self.swarm_path()?.update_ping_responders();
         if previous.is_some_and(|before| before != self.swarm.data_path_addr) {
-            self.renew_tunnels()?;
+            self.recreate_tunnels()?;
         }
-        let encrypted = self.networks.values().find(|network| network.wish.encrypted && network.tunnel.is_some());
-        if let Some(port) = encrypted.map(|network| network.wish.data_path_port)
+        let encrypted = self.networks.values().find(|network| network.spec.encrypted && network.tunnel.is_some());
+        if let Some(port) = encrypted.map(|network| network.spec.data_path_port)
             && let Err(error) = self.ensure_tunnel(port)
         {
-            // It is tried again with the network; the clear ones don't wait for it.
-            tracing::warn!(error = &error as &dyn std::error::Error, "the tunnel for encrypted networks is not up");
+            // This is retried with the network. Unencrypted networks do not depend on it.
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "failed to start the tunnel for encrypted networks"
+            );
         }
         Ok(())
     }
 
     /// Whether tasks can see the source addresses of clients of published ports.
-    fn keeps_clients(&mut self) -> Result<bool, NetworkError> {
-        let keeps_clients = match self.config.keep_client_addresses {
-            Some(wish) => wish,
-            None => self.executor.can_address_answers().map_err(kernel("try what the kernel can"))?,
+    fn preserves_client_ip(&mut self) -> Result<bool, NetworkError> {
+        let preserves_client_ip = match self.config.keep_client_addresses {
+            Some(configured) => configured,
+            None => self.executor.supports_return_path().map_err(kernel("probe kernel features"))?,
         };
-        if !keeps_clients {
-            tracing::warn!("tasks will not see the addresses of clients of published ports: that needs Linux 5.16");
+        if !preserves_client_ip {
+            tracing::warn!("tasks will not see client addresses on published ports; that requires Linux 5.16");
         }
-        Ok(keeps_clients)
+        Ok(preserves_client_ip)
     }
 
     /// Chooses the addresses and MTU of a scope's bridge.
@@ -216,22 +243,23 @@ impl Actor {
         }
         let mtu = underlay_mtu(underlay.as_ref());
         let own = if scope == Swarm { subnet::BRIDGE_IPV6 } else { subnet::LOCAL_BRIDGE_IPV6 };
-        let beside = own.ending_as(gateway.address).filter(|_| knows_ipv6());
-        Ok(LocalBridge { name, subnet: gateway.network(), gateway, beside, mtu, last: None })
+        let ipv6 = own.with_tail_of(gateway.address).filter(|_| ipv6_available());
+        Ok(LocalBridge { name, subnet: gateway.network(), gateway, gateway_ipv6: ipv6, mtu, last: None })
     }
 }
 
-/// The link with the data path address; none where the address is another device's that stands before this host.
+/// Returns the interface that has the data path address, or `None` if the address belongs to a NAT device in front of
+/// this host.
 pub(super) fn underlay_link(executor: &mut Executor, address: IpAddr) -> Result<Option<FoundLink>, NetworkError> {
     executor.routes.link_of_address(address).map_err(kernel("list addresses"))
 }
 
-/// Bytes that a packet may have on the underlay.
+/// Returns the underlay MTU in bytes.
 pub(super) fn underlay_mtu(link: Option<&FoundLink>) -> u32 {
     match link {
         Some(link) if link.name != "lo" => link.mtu,
-        // Loopback takes far more than any link that containers speak to.
-        _ => UNDERLAY_MTU_USUAL,
+        // The loopback MTU is far larger than that of any real interface.
+        _ => DEFAULT_UNDERLAY_MTU,
     }
 }
 

@@ -1,7 +1,7 @@
-//! What the kernel shows, read back and compared with what it was told; what differs is told anew.
+//! Compares the kernel's network state with the desired state and repairs any differences.
 //!
-//! Done every few seconds and whenever somebody asks. Leaves reading and telling to `standing`, `rules`, `mesh`, `networks`
-//! and `names`.
+//! Runs every few seconds and on request. The `drift`, `nftables`, `mesh`, `networks` and `vip` modules do the reading
+//! and the repairs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -11,38 +11,38 @@ use super::Actor;
 use crate::NetworkError;
 use crate::limits::DIFFERENCES_MAX;
 
-/// Why the kernel is read back.
+/// What started a verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Occasion {
-    Asked,
-    /// Changes go first.
-    Routine,
+pub(super) enum Trigger {
+    Requested,
+    /// Queued commands take priority over a periodic verification.
+    Periodic,
 }
 
-/// What can't be repaired.
-pub(super) const NOT_APART: &str =
-    "containers of different networks reach each other on this host: the kernel needs NF_TABLES_BRIDGE";
+/// Reported if the kernel cannot isolate networks. Shoal cannot repair this.
+pub(super) const NO_ISOLATION: &str =
+    "containers on different networks can reach each other on this host; the kernel needs NF_TABLES_BRIDGE";
 
-/// Compares a part and repairs it.
-type Part = fn(&mut Actor, Occasion) -> Result<Vec<String>, NetworkError>;
+/// Verifies and repairs one part of the state.
+type Check = fn(&mut Actor, Trigger) -> Result<Vec<String>, NetworkError>;
 
-/// Tunnels must be there before what leads through them.
-const PARTS: [Part; 6] = [
+/// In dependency order: tunnels must exist before the entries that use them.
+const CHECKS: [Check; 6] = [
     |actor, _| actor.ensure_forwarding(),
-    |actor, _| actor.verify_standing(),
-    |actor, occasion| Ok(actor.each_path(|path| path.verify_rules(occasion))?.concat()),
+    |actor, _| actor.repair_drift(),
+    |actor, trigger| Ok(actor.each_path(|path| path.verify_rules(trigger))?.concat()),
     |actor, _| Ok(actor.each_path(|path| path.verify_mesh())?.concat()),
     |actor, _| actor.verify_peers(),
-    |actor, _| Ok(actor.each_path(|path| path.verify_names())?.concat()),
+    |actor, _| Ok(actor.each_path(|path| path.verify_vips())?.concat()),
 ];
 
 impl Actor {
-    /// Compares all of it and repairs what differs. Says what differed, a line each.
-    pub(super) fn verify(&mut self, occasion: Occasion) -> Result<Vec<String>, NetworkError> {
-        let parts = PARTS.map(|part| {
-            let found = part(self, occasion);
-            if occasion == Occasion::Routine {
-                self.serve_waiting();
+    /// Verifies and repairs everything. Returns one line for each difference.
+    pub(super) fn verify(&mut self, trigger: Trigger) -> Result<Vec<String>, NetworkError> {
+        let parts = CHECKS.map(|part| {
+            let found = part(self, trigger);
+            if trigger == Trigger::Periodic {
+                self.serve_queued();
             }
             found
         });
@@ -51,13 +51,13 @@ impl Actor {
             found.extend(part?);
         }
         for difference in &found {
-            tracing::warn!(difference, "the kernel did not show what it was told; it was told anew");
+            tracing::warn!(difference, "kernel network state differed from the desired state; reapplied it");
         }
-        if occasion == Occasion::Asked && self.scopes.values().any(|scope| scope.rules.lacks_bridge_table) {
-            found.insert(0, NOT_APART.to_owned());
+        if trigger == Trigger::Requested && self.scopes.values().any(|scope| scope.rules.lacks_bridge_table) {
+            found.insert(0, NO_ISOLATION.to_owned());
         }
-        if occasion == Occasion::Asked {
-            found.extend(self.verify_insides());
+        if trigger == Trigger::Requested {
+            found.extend(self.check_container_interfaces());
         }
         if found.len() > DIFFERENCES_MAX {
             let more = found.len() - DIFFERENCES_MAX;
@@ -67,43 +67,40 @@ impl Actor {
         Ok(found)
     }
 
-    /// The same with nobody to tell.
-    pub(super) fn verify_quietly(&mut self) {
-        if let Err(error) = self.verify(Occasion::Routine) {
-            tracing::warn!(
-                error = &error as &dyn Error,
-                "what the kernel shows could not be compared with what it was told"
-            );
+    /// Runs a periodic verification and logs any error.
+    pub(super) fn verify_periodically(&mut self) {
+        if let Err(error) = self.verify(Trigger::Periodic) {
+            tracing::warn!(error = &error as &dyn Error, "failed to verify the kernel network state");
         }
     }
 }
 
-/// A line for each key whose values are not those that are wished.
+/// Returns one line for each key whose actual values differ from the desired ones.
 pub(super) fn compare<K: Ord, V: PartialEq>(
-    wished: &BTreeMap<K, Vec<V>>,
-    shown: &BTreeMap<K, Vec<V>>,
+    desired: &BTreeMap<K, Vec<V>>,
+    actual: &BTreeMap<K, Vec<V>>,
     name: impl Fn(&K) -> String,
     value: impl Fn(&V) -> String,
 ) -> Vec<String> {
-    let keys: BTreeSet<&K> = wished.keys().chain(shown.keys()).collect();
-    let differing = keys.into_iter().filter(|key| wished.get(key) != shown.get(key));
+    let keys: BTreeSet<&K> = desired.keys().chain(actual.keys()).collect();
+    let differing = keys.into_iter().filter(|key| desired.get(key) != actual.get(key));
     let line = |key: &K| {
         let list = |values: Option<&Vec<V>>| match values {
             None => "nothing".to_owned(),
-            Some(values) if values.is_empty() => "a refusal".to_owned(),
+            Some(values) if values.is_empty() => "a reject rule".to_owned(),
             Some(values) => values.iter().map(&value).collect::<Vec<_>>().join(" "),
         };
-        format!("{}: shows {}, should show {}", name(key), list(shown.get(key)), list(wished.get(key)))
+        format!("{}: found {}, expected {}", name(key), list(actual.get(key)), list(desired.get(key)))
     };
     differing.map(line).collect()
 }
 
-/// As [`compare`], where each key has one value.
+/// Like [`compare`], for maps with one value per key.
 pub(super) fn compare_each<K: Ord + Clone, V: PartialEq + Clone + Display>(
-    wished: &BTreeMap<K, V>,
-    shown: &BTreeMap<K, V>,
+    desired: &BTreeMap<K, V>,
+    actual: &BTreeMap<K, V>,
     name: impl Fn(&K) -> String,
 ) -> Vec<String> {
     let listed = |table: &BTreeMap<K, V>| table.iter().map(|(key, value)| (key.clone(), vec![value.clone()])).collect();
-    compare(&listed(wished), &listed(shown), name, V::to_string)
+    compare(&listed(desired), &listed(actual), name, V::to_string)
 }

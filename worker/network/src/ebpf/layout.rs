@@ -130,7 +130,9 @@ pub(super) struct Flow {
     pub(super) address: Address,
     pub(super) link: u32,
     pub(super) port: U16,
+    /// The TCP state flags `OPENED`, `FINISHED` and `RESET` of `program/mesh_maps.h`.
     pub(super) state: u8,
+    /// Nonzero if another node forwarded the connection, or if it must be distinguished from such a connection.
     pub(super) relayed: u8,
 }
 
@@ -211,6 +213,7 @@ pub(super) struct Verdict {
 #[repr(C)]
 pub(super) struct PortOf {
     pub(super) network: u32,
+    /// The port's kind: 0 for a container, 1 for a tunnel, 2 or 3 for the ingress network's tunnel.
     pub(super) is_tunnel: u32,
 }
 
@@ -233,6 +236,7 @@ pub(super) struct Tunnel {
     /// This host's data path address, or zero if only the device can encapsulate.
     pub(super) host: [u8; 4],
     pub(super) port: U16,
+    /// Nonzero on the ingress network, where other hosts forward client packets through this tunnel.
     pub(super) relays: u16,
 }
 

@@ -1,8 +1,8 @@
-//! Loads the programs for published ports, puts them on links, changes their maps, reads them back.
+//! Loads the programs for published ports, attaches them to interfaces, and updates and reads their maps.
 //!
-//! Programs and flows outlive the daemon: connections go on while it restarts. A daemon with another build of the object
-//! goes on with the flows of the former, and its programs take the place of the former's on each link. Leaves the content
-//! of the maps to `mesh_tables`, keeping them to `pins`, and which links there are to `actor`.
+//! The programs and the flow table outlive the daemon, so connections survive a restart. A daemon with a different
+//! build of the object keeps the existing flows and replaces the old programs on each interface. `mesh_maps` defines
+//! the map contents, `pins` handles pinning, and `actor` chooses the interfaces.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,24 +16,24 @@ use aya::programs::tc::{NlOptions, SchedClassifierLink, TcAttachOptions, TcHandl
 use aya::programs::{ProgramError, SchedClassifier, TcAttachType};
 use nix::time::{ClockId, clock_gettime};
 
+use super::backends::{SetChange, SetEntry};
 use super::layout::{self, Flow, Slot, SlotKey, Tuple};
-use super::mesh_tables::{
-    Face, Hosts, Judgements, MeshFlow, MeshPort, MeshTables, OF_HOSTS, PortKind, PortSays, Relays, judged_key,
-    port_value, station_key, verdicts_value,
+use super::mesh_maps::{
+    BridgeInfo, DenyRules, FastPath, Hosts, IS_HOST, MeshFlow, MeshPort, MeshTables, PortEntry, PortKind,
+    deny_rules_key, port_value, station_key, verdicts_value,
 };
-use super::pins::{EbpfError, Maps, Pins, gone, pin_classifier, program};
-use super::sets::{SetChange, SetEntry};
+use super::pins::{EbpfError, Maps, Pins, ignore_missing, pin_classifier, program};
 use crate::config::Tag;
-use crate::limits::{FLOW_IDLE_OPENING, FLOW_IDLE_OPENING_CROWDED, FLOWS_CROWDED};
+use crate::limits::{FLOW_IDLE_OPENING, FLOW_IDLE_OPENING_UNDER_LOAD, FLOWS_HIGH_WATERMARK};
 
-/// The programs of one daemon, and the doors to their maps.
+/// One daemon's programs for published ports and the handles to their maps.
 #[derive(Debug)]
 pub(crate) struct MeshPrograms {
     pins: Pins,
     published: HashMap<MapData, layout::Front, layout::Published>,
     slots: HashMap<MapData, SlotKey, Slot>,
-    judgements: HashMap<MapData, layout::Judged, layout::Verdicts>,
-    faces: HashMap<MapData, u32, layout::Face>,
+    deny_rules: HashMap<MapData, layout::Judged, layout::Verdicts>,
+    bridges: HashMap<MapData, u32, layout::Face>,
     ports: HashMap<MapData, u32, layout::PortOf>,
     stations: HashMap<MapData, layout::Station, u32>,
     tunnels: HashMap<MapData, layout::TunnelKey, layout::Tunnel>,
@@ -44,24 +44,24 @@ pub(crate) struct MeshPrograms {
     handle: TcHandle,
 }
 
-/// Which task each connection goes to.
+/// The flow table, which records the backend of each connection.
 #[derive(Debug)]
 pub(crate) struct MeshFlows {
     flows: HashMap<MapData, Tuple, Flow>,
 }
 
-/// Where a program stands.
+/// The kind of interface that a program attaches to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum MeshPlace {
-    /// On a link that clients come by.
-    Outer,
-    /// On a bridge that leads to tasks.
+pub(crate) enum AttachPoint {
+    /// An interface on which clients arrive.
+    External,
+    /// A bridge behind which tasks publish ports.
     Bridge,
-    /// On a port of an overlay network's bridge.
+    /// A port of an overlay bridge.
     Port,
 }
 
-/// As `program/build.sh` made it.
+/// The object built by `program/build.sh`.
 pub(super) static OBJECT: &[u8] = aya::include_bytes_aligned!("program/mesh.bpf.o");
 
 const MAPS: Maps = Maps {
@@ -80,7 +80,7 @@ const MAPS: Maps = Maps {
         "rests",
         "pieces",
     ],
-    lasting: &[
+    persistent: &[
         ("flows", size_of::<Tuple>(), size_of::<Flow>()),
         ("closing", size_of::<Tuple>(), size_of::<Flow>()),
         ("rests", 4, 64),
@@ -89,21 +89,22 @@ const MAPS: Maps = Maps {
 const ARRIVE: &str = "arrive";
 const LEAVE: &str = "leave";
 const RELAY: &str = "relay";
-/// What others go on with, in the order of `steps`: for packets of tunnels, for clients' packets that another host sent,
-/// and for what is out of the ordinary.
-const STEPS: [&str; 3] = ["unwrap", "receive", "leave_rest"];
-/// Early, so that programs of others see what is left over.
+/// The tail-call targets, in the order of the `steps` map: for VXLAN packets, for client packets forwarded by another
+/// host, and for unusual packets.
+const TAIL_CALLS: [&str; 3] = ["unwrap", "receive", "leave_rest"];
+/// The tc priority. These programs run early, and other programs see the packets that they pass on.
 const PRIORITY: u16 = 10;
 
 impl MeshPrograms {
-    /// Takes over what a former run pinned, or loads the programs. `tag` tells them from another daemon's on one link.
+    /// Adopts the programs that a previous run pinned, or loads them. `tag` distinguishes them from another daemon's
+    /// programs on the same interface.
     pub(crate) fn open(exec_root: &Path, tag: Tag) -> Result<Self, EbpfError> {
-        let pins = Pins::open(exec_root, "mesh", (OBJECT, MAPS), fill)?;
+        let pins = Pins::open(exec_root, "mesh", (OBJECT, MAPS), load_and_pin)?;
         Ok(Self {
             published: pins.map("published")?,
             slots: pins.map("slots")?,
-            judgements: pins.map("judgements")?,
-            faces: pins.map("faces")?,
+            deny_rules: pins.map("judgements")?,
+            bridges: pins.map("faces")?,
             ports: pins.map("ports")?,
             stations: pins.map("stations")?,
             tunnels: pins.map("tunnels")?,
@@ -116,39 +117,39 @@ impl MeshPrograms {
         })
     }
 
-    /// Whether programs of a former build may stand on links.
-    pub(crate) fn has_former(&self) -> Result<bool, EbpfError> {
-        Ok(!self.pins.former()?.is_empty())
+    /// Returns whether programs from a previous build may still be attached.
+    pub(crate) fn has_previous_build(&self) -> Result<bool, EbpfError> {
+        Ok(!self.pins.previous_builds()?.is_empty())
     }
 
-    /// Forgets what a former build pinned, once the maps are filled and the programs in place.
-    pub(crate) fn remove_former(&self) -> Result<(), EbpfError> {
-        self.pins.remove_former()
+    /// Unpins previous builds. Call this once the new maps are filled and the new programs are attached.
+    pub(crate) fn remove_previous_builds(&self) -> Result<(), EbpfError> {
+        self.pins.remove_previous_builds()
     }
 
-    /// Makes changes in their order.
-    pub(crate) fn perform(&mut self, changes: &[SetChange<MeshPort, PortSays>]) -> Result<(), EbpfError> {
+    /// Applies the changes in order.
+    pub(crate) fn perform(&mut self, changes: &[SetChange<MeshPort, PortEntry>]) -> Result<(), EbpfError> {
         for change in changes {
-            tracing::trace!(%change, "changing the tables of published ports");
+            tracing::trace!(%change, "updating the published-port maps");
             let done = match change {
                 SetChange::Slot { key, task } => self.slots.insert(key, Slot { key: *key, task: (*task).into() }, 0),
-                SetChange::SlotRemoved(key) => gone(self.slots.remove(key)),
-                SetChange::Led { key, entry } => self.published.insert(key.key(), entry.value(*key), 0),
-                SetChange::Forgotten { key } => gone(self.published.remove(&key.key())),
+                SetChange::SlotRemoved(key) => ignore_missing(self.slots.remove(key)),
+                SetChange::Set { key, entry } => self.published.insert(key.key(), entry.value(*key), 0),
+                SetChange::Removed { key } => ignore_missing(self.published.remove(&key.key())),
             };
             done.map_err(|source| EbpfError::Map { what: change.to_string(), source })?;
         }
         Ok(())
     }
 
-    /// What the kernel shows of published ports.
-    pub(crate) fn shown(&self) -> Result<MeshTables, EbpfError> {
-        let read = || changed("read the published ports");
+    /// Reads the published-port maps.
+    pub(crate) fn read_back(&self) -> Result<MeshTables, EbpfError> {
+        let read = || map_error("read the published ports");
         let mut entries = BTreeMap::new();
         for entry in &self.published {
             let (port, value) = entry.map_err(read())?;
-            if let Some(port) = MeshPort::of(port) {
-                entries.insert(port, SetEntry::<PortSays>::of_value(value));
+            if let Some(port) = MeshPort::from_key(port) {
+                entries.insert(port, SetEntry::<PortEntry>::from_value(value));
             }
         }
         let mut slots = BTreeMap::new();
@@ -156,93 +157,99 @@ impl MeshPrograms {
             let (key, value) = entry.map_err(read())?;
             slots.insert(key, value.task.ip());
         }
-        Ok(MeshTables::found(entries, slots))
+        Ok(MeshTables::from_maps(entries, slots))
     }
 
-    /// Sets the bridges that lead to tasks, by index.
-    pub(crate) fn set_faces(&mut self, wished: &BTreeMap<u32, Face>, closed_ports: [u16; 2]) -> Result<(), EbpfError> {
-        let values = wished.iter().map(|(link, face)| (*link, face.value(closed_ports))).collect();
-        replace(&mut self.faces, &values).map_err(changed("tell the bridges"))
+    /// Sets the bridges behind which tasks publish ports, by interface index.
+    pub(crate) fn set_bridges(
+        &mut self,
+        desired: &BTreeMap<u32, BridgeInfo>,
+        closed_ports: [u16; 2],
+    ) -> Result<(), EbpfError> {
+        let values = desired.iter().map(|(link, info)| (*link, info.value(closed_ports))).collect();
+        replace(&mut self.bridges, &values).map_err(map_error("update the bridge map"))
     }
 
-    /// Sets who is refused by the host's own filters.
-    pub(crate) fn set_judgements(&mut self, wished: &Judgements) -> Result<(), EbpfError> {
-        let values = wished.iter().map(|(place, verdicts)| (judged_key(*place), verdicts_value(verdicts))).collect();
-        replace(&mut self.judgements, &values).map_err(changed("tell whom the host's filters refuse"))
+    /// Sets the deny rules mirrored from the host firewall.
+    pub(crate) fn set_deny_rules(&mut self, desired: &DenyRules) -> Result<(), EbpfError> {
+        let values = desired.iter().map(|(key, verdicts)| (deny_rules_key(*key), verdicts_value(verdicts))).collect();
+        replace(&mut self.deny_rules, &values).map_err(map_error("update the deny-rule map"))
     }
 
-    /// Sets which frames are handed from port to port.
-    pub(crate) fn set_relays(&mut self, wished: &Relays) -> Result<(), EbpfError> {
+    /// Sets the maps for the fast path between bridge ports.
+    pub(crate) fn set_fast_path(&mut self, desired: &FastPath) -> Result<(), EbpfError> {
         let mut stations: BTreeMap<_, _> =
-            wished.stations.iter().map(|(station, link)| (station_key(*station), *link)).collect();
-        // Until the hosts are known again, tasks are kept apart by what a former run knew.
-        let has_hosts = wished.stations.keys().any(|(bridge, _)| bridge & OF_HOSTS != 0);
+            desired.stations.iter().map(|(station, link)| (station_key(*station), *link)).collect();
+        // Until the hosts are known again, keep the previous run's entries, so that tasks stay isolated.
+        let has_hosts = desired.stations.keys().any(|(bridge, _)| bridge & IS_HOST != 0);
         for (bridge, _) in
-            wished.tunnels.iter().filter(|(_, tunnel)| !has_hosts && matches!(tunnel.kind, PortKind::MeshTunnel(_)))
+            desired.tunnels.iter().filter(|(_, tunnel)| !has_hosts && matches!(tunnel.kind, PortKind::MeshTunnel(_)))
         {
-            let known: Vec<_> = self.stations.iter().collect::<Result<_, _>>().map_err(changed("read the stations"))?;
-            stations.extend(known.into_iter().filter(|(station, _)| station.network == bridge | OF_HOSTS));
+            let known: Vec<_> =
+                self.stations.iter().collect::<Result<_, _>>().map_err(map_error("read the MAC address map"))?;
+            stations.extend(known.into_iter().filter(|(station, _)| station.network == bridge | IS_HOST));
         }
-        replace(&mut self.stations, &stations).map_err(changed("tell the stations"))?;
-        let tunnels = wished.tunnels.iter().flat_map(|(bridge, tunnel)| tunnel.entries(*bridge)).collect();
-        replace(&mut self.tunnels, &tunnels).map_err(changed("tell the tunnels"))?;
-        let ports = wished.ports.iter().map(|(link, port)| (*link, port_value(*port))).collect();
-        replace(&mut self.ports, &ports).map_err(changed("tell the ports"))
+        replace(&mut self.stations, &stations).map_err(map_error("update the MAC address map"))?;
+        let tunnels = desired.tunnels.iter().flat_map(|(bridge, tunnel)| tunnel.entries(*bridge)).collect();
+        replace(&mut self.tunnels, &tunnels).map_err(map_error("update the tunnel map"))?;
+        let ports = desired.ports.iter().map(|(link, port)| (*link, port_value(*port))).collect();
+        replace(&mut self.ports, &ports).map_err(map_error("update the bridge-port map"))
     }
 
-    /// Changes which host has whom, from what was told before; none: nothing is known of it.
-    pub(crate) fn set_hosts(&mut self, told: Option<&Hosts>, wished: &Hosts) -> Result<(), EbpfError> {
-        let changing = || changed("tell who is on which host");
-        let Some(told) = told else {
-            let all = wished.iter().map(|(station, host)| (station_key(*station), host.octets())).collect();
+    /// Updates the MAC-to-host map incrementally from `applied`, or rewrites it if `applied` is `None`.
+    pub(crate) fn set_hosts(&mut self, applied: Option<&Hosts>, desired: &Hosts) -> Result<(), EbpfError> {
+        let changing = || map_error("update the peer map");
+        let Some(applied) = applied else {
+            let all = desired.iter().map(|(station, host)| (station_key(*station), host.octets())).collect();
             return replace(&mut self.hosts, &all).map_err(changing());
         };
-        for (station, host) in wished.iter().filter(|(station, host)| told.get(station) != Some(host)) {
+        for (station, host) in desired.iter().filter(|(station, host)| applied.get(station) != Some(host)) {
             self.hosts.insert(station_key(*station), host.octets(), 0).map_err(changing())?;
         }
-        for station in told.keys().filter(|station| !wished.contains_key(station)) {
-            gone(self.hosts.remove(&station_key(*station))).map_err(changing())?;
+        for station in applied.keys().filter(|station| !desired.contains_key(station)) {
+            ignore_missing(self.hosts.remove(&station_key(*station))).map_err(changing())?;
         }
         Ok(())
     }
 
-    /// Puts a program on a link, in the place of the one that may stand there. Says whether one stood there.
-    pub(crate) fn stand_on(&mut self, link: &str, place: MeshPlace) -> Result<bool, EbpfError> {
-        let (program, name) = match place {
-            MeshPlace::Outer => (&mut self.arrive, ARRIVE),
-            MeshPlace::Bridge => (&mut self.leave, LEAVE),
-            MeshPlace::Port => (&mut self.relay, RELAY),
+    /// Attaches a program to an interface, replacing any that this daemon attached earlier. Returns whether one was
+    /// replaced.
+    pub(crate) fn attach(&mut self, link: &str, attach_point: AttachPoint) -> Result<bool, EbpfError> {
+        let (program, name) = match attach_point {
+            AttachPoint::External => (&mut self.arrive, ARRIVE),
+            AttachPoint::Bridge => (&mut self.leave, LEAVE),
+            AttachPoint::Port => (&mut self.relay, RELAY),
         };
         let failed = |source: ProgramError| EbpfError::Link { link: link.to_owned(), name, source };
-        let standing = SchedClassifierLink::attached(link, TcAttachType::Ingress, PRIORITY, self.handle, None);
-        let standing = standing.map_err(|source| failed(io::Error::other(source).into()))?;
-        let (attached, stood) = match program.attach_to_link(standing) {
+        let existing = SchedClassifierLink::attached(link, TcAttachType::Ingress, PRIORITY, self.handle, None);
+        let existing = existing.map_err(|source| failed(io::Error::other(source).into()))?;
+        let (attached, replaced) = match program.attach_to_link(existing) {
             Ok(attached) => (attached, true),
             Err(_) => {
-                // It may stand already, for others.
-                let _stands = qdisc_add_clsact(link);
+                // Other software may already have added the qdisc.
+                let _added = qdisc_add_clsact(link);
                 let options = NlOptions { priority: PRIORITY, handle: self.handle, ..NlOptions::default() };
                 let options = TcAttachOptions::Netlink(options);
                 (program.attach_with_options(link, TcAttachType::Ingress, options).map_err(failed)?, false)
             }
         };
-        // It goes with the link, or when it is taken away by name, and not before.
+        // Leak the link so that the program stays attached until the interface is deleted or it is detached explicitly.
         std::mem::forget(program.take_link(attached).map_err(failed)?);
-        Ok(stood)
+        Ok(replaced)
     }
 
-    /// A door of its own to the connections.
+    /// Opens a separate handle to the flow table.
     pub(crate) fn flows(&self) -> Result<MeshFlows, EbpfError> {
         Ok(MeshFlows { flows: self.pins.map("flows")? })
     }
 }
 
-/// Takes the programs of one daemon off a link, if they are there.
-pub(crate) fn leave_link(link: &str, tag: Tag) {
+/// Detaches one daemon's programs from an interface, if they are attached.
+pub(crate) fn detach_from_link(link: &str, tag: Tag) {
     let handle = TcHandle::from(tag.number() | 1 << 24);
-    if let Ok(standing) = SchedClassifierLink::attached(link, TcAttachType::Ingress, PRIORITY, handle, None) {
+    if let Ok(existing) = SchedClassifierLink::attached(link, TcAttachType::Ingress, PRIORITY, handle, None) {
         // Detached on drop.
-        drop(standing);
+        drop(existing);
     }
 }
 
@@ -252,33 +259,34 @@ impl MeshFlows {
         for entry in &self.flows {
             match entry {
                 Ok((tuple, value)) => all.push(MeshFlow { tuple, value }),
-                // It ended while it was read.
+                // The flow was removed during iteration.
                 Err(MapError::KeyNotFound) => {}
-                Err(error) => return Err(changed("read the connections")(error)),
+                Err(error) => return Err(map_error("read the connections")(error)),
             }
         }
         Ok(all)
     }
 
-    /// Forgets the connections to tasks that are gone: their next packet opens another, or is refused.
+    /// Removes the flows to deleted tasks. A flow's next packet opens a new connection or is refused. Returns the
+    /// number removed.
     pub(crate) fn forget(&mut self, tasks: &BTreeSet<IpAddr>) -> Result<usize, EbpfError> {
         let stale: Vec<MeshFlow> = self.all()?.into_iter().filter(|flow| tasks.contains(&flow.task())).collect();
         stale.iter().try_for_each(|flow| self.remove(&flow.tuple))?;
         Ok(stale.len())
     }
 
-    /// Forgets connections of which both directions were silent for long.
-    pub(crate) fn sweep(&mut self) -> Result<usize, EbpfError> {
+    /// Removes the flows that have been idle too long in both directions. Returns the number removed.
+    pub(crate) fn expire(&mut self) -> Result<usize, EbpfError> {
         let now = monotonic()?;
         let all = self.all()?;
-        let opening = if all.len() > FLOWS_CROWDED { FLOW_IDLE_OPENING_CROWDED } else { FLOW_IDLE_OPENING };
+        let opening = if all.len() > FLOWS_HIGH_WATERMARK { FLOW_IDLE_OPENING_UNDER_LOAD } else { FLOW_IDLE_OPENING };
         let mut count = 0;
         for flow in all.into_iter().filter(|flow| flow.is_idle(None, now, opening)) {
-            let turned = flow.turned();
-            let answer = self.flows.get(&turned, 0).ok().map(|value| MeshFlow { tuple: turned, value });
-            if flow.is_idle(answer.as_ref(), now, opening) {
+            let reversed = flow.reverse_tuple();
+            let reply = self.flows.get(&reversed, 0).ok().map(|value| MeshFlow { tuple: reversed, value });
+            if flow.is_idle(reply.as_ref(), now, opening) {
                 self.remove(&flow.tuple)?;
-                self.remove(&turned)?;
+                self.remove(&reversed)?;
                 count += 1;
             }
         }
@@ -286,41 +294,44 @@ impl MeshFlows {
     }
 
     fn remove(&mut self, tuple: &Tuple) -> Result<(), EbpfError> {
-        gone(self.flows.remove(tuple)).map_err(changed("forget a connection"))
+        ignore_missing(self.flows.remove(tuple)).map_err(map_error("remove a connection"))
     }
 }
 
-/// Has a map hold these entries and no others.
+/// Replaces the contents of a map with `desired`.
 fn replace<K: aya::Pod + Ord, V: aya::Pod>(
     map: &mut HashMap<MapData, K, V>,
-    wished: &BTreeMap<K, V>,
+    desired: &BTreeMap<K, V>,
 ) -> Result<(), MapError> {
-    wished.iter().try_for_each(|(key, value)| map.insert(key, value, 0))?;
+    desired.iter().try_for_each(|(key, value)| map.insert(key, value, 0))?;
     let known: Vec<K> = map.keys().collect::<Result<_, _>>()?;
-    let stale = known.iter().filter(|key| !wished.contains_key(*key));
-    stale.into_iter().try_for_each(|key| gone(map.remove(key)))
+    let stale = known.iter().filter(|key| !desired.contains_key(*key));
+    stale.into_iter().try_for_each(|key| ignore_missing(map.remove(key)))
 }
 
-/// Pins the maps and programs of an object.
-fn fill(mut object: Ebpf, directory: &Path) -> Result<(), EbpfError> {
-    [ARRIVE, LEAVE, RELAY].iter().chain(&STEPS).try_for_each(|name| pin_classifier(&mut object, name, directory))?;
-    let steps = object.take_map("steps").ok_or(EbpfError::Missing("the object lacks a map"))?;
-    let mut steps = ProgramArray::try_from(steps).map_err(changed("open map steps"))?;
-    for (index, name) in (0..).zip(STEPS) {
+/// Loads and pins the object's programs, and fills the tail-call map.
+fn load_and_pin(mut object: Ebpf, directory: &Path) -> Result<(), EbpfError> {
+    [ARRIVE, LEAVE, RELAY]
+        .iter()
+        .chain(&TAIL_CALLS)
+        .try_for_each(|name| pin_classifier(&mut object, name, directory))?;
+    let steps = object.take_map("steps").ok_or(EbpfError::Missing("the eBPF object is missing a map"))?;
+    let mut steps = ProgramArray::try_from(steps).map_err(map_error("open map steps"))?;
+    for (index, name) in (0..).zip(TAIL_CALLS) {
         let step: &mut SchedClassifier = program(&mut object, name)?;
         let step = step.fd().map_err(|source| EbpfError::Program { what: "find", name, source })?;
-        steps.set(index, step, 0).map_err(changed("have programs go on with another"))?;
+        steps.set(index, step, 0).map_err(map_error("fill the tail-call map"))?;
     }
     Ok(())
 }
 
-/// The clock that the programs read.
+/// Reads the same clock as the eBPF programs.
 fn monotonic() -> Result<Duration, EbpfError> {
     let now = clock_gettime(ClockId::CLOCK_MONOTONIC);
     now.map(Duration::from)
         .map_err(|error| EbpfError::File { what: "read the clock".to_owned(), source: io::Error::other(error) })
 }
 
-fn changed(what: &'static str) -> impl FnOnce(MapError) -> EbpfError {
+fn map_error(what: &'static str) -> impl FnOnce(MapError) -> EbpfError {
     move |source| EbpfError::Map { what: what.to_owned(), source }
 }

@@ -1,38 +1,42 @@
-//! Virtual addresses translated where a socket is connected, by programs in the kernel that all containers share.
+//! The eBPF data path: translates virtual IPs when a socket connects, and forwards published ports. All containers
+//! share the same programs.
 //!
-//! `sets` and `tables` say what the programs' maps should hold and in which order they are changed (pure, printable),
-//! `kernel` loads and attaches the programs and performs those changes, `pins` keeps both beyond the daemon's end,
-//! `program/` has the source in C and the objects that are shipped. `mesh` and `mesh_tables` are the same for published
-//! ports, which programs on the host's links lead to tasks. Leaves to `actor` which namespaces and addresses there are, and what to do where the kernel can't.
+//! `backends` and `vip_maps` compute the map contents and the order of updates, without I/O. `vip_loader` loads and
+//! attaches the programs and applies those updates. `pins` keeps programs and maps alive after the daemon exits.
+//! `program/` holds the C source and the shipped objects. `mesh` and `mesh_maps` are the equivalents for published
+//! ports, whose programs attach to the host's interfaces. `actor` decides which namespaces and addresses exist, and
+//! what to do if the kernel lacks support.
 //!
-//! The programs stand at the root of the cgroup tree and act by the cookie of a socket's network namespace, not by its
-//! cgroup: what runs in a namespace is translated whatever started it, as with rules in that namespace, wherever its
-//! cgroup is and on hosts whose containers are in cgroups of version 1 alone. For all other sockets of the host a
-//! program ends after one look-up. Links and maps are pinned below the exec-root: they outlive the daemon, and the next
-//! one takes them over. SCTP passes no such program: `bell` tells who speaks it, for rules to serve. Not served: sockets of
-//! multipath TCP.
+//! The virtual IP programs attach to the root cgroup and select on the socket's network namespace cookie, not on its
+//! cgroup. Like nftables rules, they therefore apply to every process in a namespace, whoever started it and whatever
+//! its cgroup, even on hosts that keep containers in cgroup v1 only. For any other socket on the host, a program
+//! returns after one lookup. Links and maps are pinned under the exec root, so they outlive the daemon and the next one
+//! adopts them.
+//!
+//! SCTP does not pass through these hooks; `notify` reports the namespaces that use it so that nftables can serve them.
+//! Multipath TCP sockets are not supported.
 
-mod bell;
-mod kernel;
+mod backends;
 mod layout;
 mod mesh;
-mod mesh_tables;
+mod mesh_maps;
+mod notify;
 mod pins;
-mod sets;
-mod tables;
+mod vip_loader;
+mod vip_maps;
 
 #[cfg(test)]
 mod tests;
 
-pub(super) use bell::Bell;
-pub(super) use kernel::{FlowTable, VipPrograms};
-pub(super) use layout::VERDICTS_MAX;
-pub(super) use mesh::{MeshFlows, MeshPlace, MeshPrograms, leave_link};
-pub(super) use mesh_tables::{
-    Face, Hosts, Judgements, MeshPort, MeshTables, OF_HOSTS, OwnClients, PortHalf, PortKind, PortSays, PublishedSets,
-    RECALLS_HOSTS, Relays, Tunnel,
-};
-pub(super) use pins::{EbpfError, remove_programs};
 #[cfg(test)]
-pub(super) use sets::SetChange;
-pub(super) use tables::{Answerers, NetworkNumber, Space, TableChange, TablePlan, VipTables};
+pub(super) use backends::SetChange;
+pub(super) use layout::VERDICTS_MAX;
+pub(super) use mesh::{AttachPoint, MeshFlows, MeshPrograms, detach_from_link};
+pub(super) use mesh_maps::{
+    BridgeInfo, DenyRules, DirectClients, FastPath, Hosts, IS_HOST, MeshPort, MeshTables, PortEntry, PortHalf,
+    PortKind, PublishedSets, TRACKS_RETURN_PATH, Tunnel,
+};
+pub(super) use notify::Notifier;
+pub(super) use pins::{EbpfError, remove_programs};
+pub(super) use vip_loader::{FlowTable, VipPrograms};
+pub(super) use vip_maps::{NetnsEntry, NetworkNumber, TableChange, TablePlan, VipBackends, VipTables};

@@ -1,9 +1,9 @@
-//! Loaded programs and their maps, kept in a file system of the daemon's: they outlive it, and the next one takes them over.
+//! Pins eBPF programs and maps in the daemon's bpffs, so that they outlive the daemon and the next one can adopt them.
 //!
-//! Everything of one build of an object is pinned in one directory, `<exec-root>/bpf/<kind>-<hash>`, and appears there whole
-//! by a rename. A daemon with the same object takes the directory over as it is. One with another object pins its own
-//! beside, which shares what lasts; the former goes when the new maps were first filled. Leaves what is loaded and attached
-//! to `kernel` and `mesh`.
+//! Each build of an object is pinned in one directory, `<exec-root>/bpf/<kind>-<hash>`, which is published atomically
+//! by a rename. A daemon with the same object adopts that directory as it is. A daemon with a different object pins a
+//! new directory that shares the persistent maps; the old one is removed once the new maps are first filled.
+//! `vip_loader` and `mesh` decide what is loaded and attached.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -17,26 +17,26 @@ use nix::sys::statfs::{BPF_FS_MAGIC, statfs};
 
 use crate::config::stable_hash;
 
-/// Why the programs can't be used, or a map can't be changed.
+/// An error from loading eBPF programs or accessing their maps.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EbpfError {
-    /// The host lacks something.
+    /// The host or the object lacks a required feature.
     #[error("{0}")]
     Missing(&'static str),
-    /// A file or a mount.
+    /// A file or mount operation failed.
     #[error("failed to {what}")]
     File { what: String, source: io::Error },
-    /// The object or one of its programs.
-    #[error("failed to load the programs")]
+    /// The object could not be loaded.
+    #[error("failed to load the eBPF programs")]
     Load(#[source] aya::EbpfError),
-    /// A program could not be loaded, attached or taken over.
+    /// A program could not be loaded, attached or adopted.
     #[error("failed to {what} program {name}")]
     Program { what: &'static str, name: &'static str, source: ProgramError },
-    /// A program could not be put on a link.
-    #[error("failed to put program {name} on {link}")]
+    /// A program could not be attached to an interface.
+    #[error("failed to attach program {name} to {link}")]
     Link { link: String, name: &'static str, source: ProgramError },
-    /// A program could not be put on a bridge.
-    #[error("failed to answer on {link}")]
+    /// The ping responder could not be attached to a bridge.
+    #[error("failed to attach the ping responder to {link}")]
     Bridge { link: String, source: ProgramError },
     /// A map could not be pinned, opened, changed or read.
     #[error("failed to {what}")]
@@ -46,31 +46,31 @@ pub(crate) enum EbpfError {
     Pin { name: String, source: aya::pin::PinError },
 }
 
-/// What the name of a directory begins with until everything is in it. The file system takes no dots.
+/// The name prefix of a directory that is still being filled. bpffs does not allow dots in names.
 const UNFINISHED: &str = "new-";
 
 /// The maps of an object.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Maps {
-    /// All by name.
+    /// The names of all maps.
     pub(super) names: &'static [&'static str],
-    /// Those that the programs fill and connections go on by, with the bytes of a key and of a value: a daemon of another
-    /// build goes on with the same. Who changes anything else of them gives them another name.
-    pub(super) lasting: &'static [(&'static str, usize, usize)],
+    /// The maps that hold connection state, with their key and value sizes in bytes. A daemon with a different build
+    /// reuses them, so rename a map if its format changes in any way other than its size.
+    pub(super) persistent: &'static [(&'static str, usize, usize)],
 }
 
-/// Where all of one build of an object is pinned.
+/// The pin directory of one build of an object.
 #[derive(Debug)]
 pub(super) struct Pins {
-    /// The file system that everything is pinned in.
+    /// The bpffs mount point.
     root: PathBuf,
     directory: PathBuf,
     kind: &'static str,
 }
 
 impl Pins {
-    /// Takes over what a former run pinned, or has the object loaded, attached and pinned in the directory that `fill` is
-    /// given.
+    /// Adopts a previous run's pins. If there are none, loads the object and calls `fill` to attach it and pin it in
+    /// the given directory.
     pub(super) fn open(
         exec_root: &Path,
         kind: &'static str,
@@ -78,7 +78,7 @@ impl Pins {
         fill: impl FnOnce(Ebpf, &Path) -> Result<(), EbpfError>,
     ) -> Result<Self, EbpfError> {
         if cfg!(target_endian = "big") {
-            return Err(EbpfError::Missing("the programs are made for little-endian processors"));
+            return Err(EbpfError::Missing("the eBPF programs are built for little-endian CPUs"));
         }
         let root = exec_root.join("bpf");
         mount_root(&root)?;
@@ -87,19 +87,19 @@ impl Pins {
         if !pins.directory.exists() {
             let scratch = pins.root.join(format!("{UNFINISHED}{build}"));
             remove_directory(&scratch)?;
-            fs::create_dir(&scratch).map_err(file("make a directory for the programs"))?;
+            fs::create_dir(&scratch).map_err(file("create the eBPF pin directory"))?;
             let filled = pins.load(object, maps, &scratch).and_then(|loaded| fill(loaded, &scratch));
-            filled.inspect_err(|_| forget_quietly(&scratch))?;
-            fs::rename(&scratch, &pins.directory).map_err(file("name the pinned programs"))?;
+            filled.inspect_err(|_| remove_or_warn(&scratch))?;
+            fs::rename(&scratch, &pins.directory).map_err(file("rename the eBPF pin directory"))?;
         }
         Ok(pins)
     }
 
-    /// Loads an object whose maps are pinned in a directory.
+    /// Loads an object and pins its maps in `directory`.
     fn load(&self, object: &[u8], maps: Maps, directory: &Path) -> Result<Ebpf, EbpfError> {
-        maps.lasting.iter().try_for_each(|lasting| self.share(*lasting, directory))?;
+        maps.persistent.iter().try_for_each(|persistent| self.share(*persistent, directory))?;
         let mut loader = EbpfLoader::new();
-        // Nothing in an object depends on the kernel's own types.
+        // The objects do not depend on kernel types, so BTF is not needed.
         loader.btf(None);
         for name in maps.names {
             loader.map_pin_path(name, directory.join(name));
@@ -107,12 +107,12 @@ impl Pins {
         loader.load(object).map_err(EbpfError::Load)
     }
 
-    /// Pins the map of a former build, if there is one and its entries are as long.
+    /// Pins a previous build's map in `directory`, if one exists with the same key and value sizes.
     fn share(&self, (name, key, value): (&'static str, usize, usize), directory: &Path) -> Result<(), EbpfError> {
-        let former = self.former()?.into_iter().filter_map(|path| MapData::from_pin(path.join(name)).ok());
+        let previous = self.previous_builds()?.into_iter().filter_map(|path| MapData::from_pin(path.join(name)).ok());
         let sizes = |map: &MapData| map.info().map(|info| (info.key_size() as usize, info.value_size() as usize));
-        let alike = former.into_iter().find(|map| sizes(map).is_ok_and(|sizes| sizes == (key, value)));
-        alike.map_or(Ok(()), |map| {
+        let compatible = previous.into_iter().find(|map| sizes(map).is_ok_and(|sizes| sizes == (key, value)));
+        compatible.map_or(Ok(()), |map| {
             map.pin(directory.join(name)).map_err(|source| EbpfError::Pin { name: name.to_owned(), source })
         })
     }
@@ -124,31 +124,31 @@ impl Pins {
 
     pub(super) fn classifier(&self, name: &'static str) -> Result<SchedClassifier, EbpfError> {
         let opened = SchedClassifier::from_pin(self.directory.join(name));
-        opened.map_err(|source| EbpfError::Program { what: "take over", name, source })
+        opened.map_err(|source| EbpfError::Program { what: "adopt", name, source })
     }
 
-    /// Unpins what builds before this one pinned, whole or not, by which links are detached.
-    pub(super) fn remove_former(&self) -> Result<(), EbpfError> {
+    /// Unpins previous builds, complete or not, which detaches their links.
+    pub(super) fn remove_previous_builds(&self) -> Result<(), EbpfError> {
         let unfinished = self.others(UNFINISHED)?;
-        self.former()?.iter().chain(&unfinished).try_for_each(|path| remove_directory(path))
+        self.previous_builds()?.iter().chain(&unfinished).try_for_each(|path| remove_directory(path))
     }
 
-    /// What builds before this one pinned.
-    pub(super) fn former(&self) -> Result<Vec<PathBuf>, EbpfError> {
+    /// Returns the pin directories of previous builds.
+    pub(super) fn previous_builds(&self) -> Result<Vec<PathBuf>, EbpfError> {
         self.others("")
     }
 
     fn others(&self, prefix: &str) -> Result<Vec<PathBuf>, EbpfError> {
-        let begin = format!("{prefix}{}-", self.kind);
-        let is_one = |path: &PathBuf| {
+        let name_prefix = format!("{prefix}{}-", self.kind);
+        let is_other_build = |path: &PathBuf| {
             let name = path.file_name().unwrap_or_default().as_encoded_bytes();
-            name.starts_with(begin.as_bytes()) && *path != self.directory
+            name.starts_with(name_prefix.as_bytes()) && *path != self.directory
         };
-        Ok(builds(&self.root)?.into_iter().filter(is_one).collect())
+        Ok(builds(&self.root)?.into_iter().filter(is_other_build).collect())
     }
 }
 
-/// Loads a program for links and pins it.
+/// Loads and pins a tc classifier.
 pub(super) fn pin_classifier(object: &mut Ebpf, name: &'static str, directory: &Path) -> Result<(), EbpfError> {
     let classifier: &mut SchedClassifier = program(object, name)?;
     classifier.load().map_err(|source| EbpfError::Program { what: "load", name, source })?;
@@ -159,20 +159,20 @@ pub(super) fn program<'a, P>(object: &'a mut Ebpf, name: &'static str) -> Result
 where
     &'a mut P: TryFrom<&'a mut aya::programs::Program, Error = ProgramError>,
 {
-    let found = object.program_mut(name).ok_or(EbpfError::Missing("the object lacks a program"))?;
+    let found = object.program_mut(name).ok_or(EbpfError::Missing("the eBPF object is missing a program"))?;
     found.try_into().map_err(|source| EbpfError::Program { what: "find", name, source })
 }
 
-/// Detaches and removes all programs and maps that were pinned below an exec-root.
+/// Detaches and removes all programs and maps that are pinned under an exec root.
 pub(crate) fn remove_programs(exec_root: &Path) -> Result<(), EbpfError> {
     let root = exec_root.join("bpf");
     if is_mounted(&root) {
         builds(&root)?.iter().try_for_each(|path| remove_directory(path))?;
-        // Mounted twice when two daemons started at once.
+        // It is mounted twice if two daemons started at the same time.
         while umount2(&root, MntFlags::MNT_DETACH).is_ok() {}
     }
     match fs::remove_dir(&root) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(file("remove the directory of programs")(error)),
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(file("remove the bpffs mount point")(error)),
         _ => Ok(()),
     }
 }
@@ -185,13 +185,12 @@ fn mount_root(root: &Path) -> Result<(), EbpfError> {
     if is_mounted(root) {
         return Ok(());
     }
-    fs::create_dir_all(root).map_err(file("make the directory of programs"))?;
+    fs::create_dir_all(root).map_err(file("create the bpffs mount point"))?;
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
-    mount(Some("shoal"), root, Some("bpf"), flags, Some("mode=0700"))
-        .map_err(|error| file("mount a file system for the programs")(error.into()))
+    mount(Some("shoal"), root, Some("bpf"), flags, Some("mode=0700")).map_err(|error| file("mount bpffs")(error.into()))
 }
 
-/// Unpins everything in a directory, by which links are detached.
+/// Unpins everything in a directory, which detaches its links.
 fn remove_directory(directory: &Path) -> Result<(), EbpfError> {
     for path in entries(directory)? {
         fs::remove_file(&path).map_err(file("unpin a program or map"))?;
@@ -202,14 +201,17 @@ fn remove_directory(directory: &Path) -> Result<(), EbpfError> {
     }
 }
 
-/// After a failure that is told already.
-fn forget_quietly(directory: &Path) {
+/// Cleans up after a failure that is already being reported.
+fn remove_or_warn(directory: &Path) {
     if let Err(error) = remove_directory(directory) {
-        tracing::warn!(error = &error as &dyn std::error::Error, "half-loaded programs stay until the next start");
+        tracing::warn!(
+            error = &error as &dyn std::error::Error,
+            "failed to remove partially loaded eBPF programs; they remain until the next start"
+        );
     }
 }
 
-/// The directories of all builds; the kernel may have files of its own beside them.
+/// Returns the directories of all builds. The kernel may keep files of its own next to them.
 fn builds(root: &Path) -> Result<Vec<PathBuf>, EbpfError> {
     let mut found = entries(root)?;
     found.retain(|path| path.is_dir());
@@ -224,8 +226,8 @@ fn entries(directory: &Path) -> Result<Vec<PathBuf>, EbpfError> {
     }
 }
 
-/// What is not there need not be removed.
-pub(super) fn gone(outcome: Result<(), MapError>) -> Result<(), MapError> {
+/// Treats the removal of a missing key as success.
+pub(super) fn ignore_missing(outcome: Result<(), MapError>) -> Result<(), MapError> {
     match outcome {
         Err(MapError::KeyNotFound) => Ok(()),
         Err(MapError::SyscallError(error)) if error.io_error.kind() == ErrorKind::NotFound => Ok(()),

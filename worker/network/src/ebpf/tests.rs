@@ -1,4 +1,5 @@
-//! Plans never show half a set, layouts come back as they were put, and the object is what the source gives.
+//! Tests that plans never expose a partial backend set, that map layouts round-trip, and that the shipped objects match
+//! their source.
 
 use std::collections::BTreeMap;
 use std::ffi::CStr;
@@ -11,13 +12,13 @@ use proptest::prelude::*;
 use shoal_proto::model::{Id, NetworkId, PortProtocol};
 use zerocopy::{FromZeros, IntoBytes, transmute};
 
-use super::kernel::OBJECT;
+use super::backends::{SetChange, SetEntry};
 use super::layout::{self, Address, Slot, SlotKey};
 use super::mesh::OBJECT as MESH;
-use super::mesh_tables::{OwnClients, PortKind, flow_of};
-use super::sets::{SetChange, SetEntry};
-use super::tables::ServiceEntry;
-use super::{Answerers, MeshPort, NetworkNumber, PortSays, Space, TableChange, TablePlan, Tunnel, VipTables};
+use super::mesh_maps::{DirectClients, PortKind, flow_of};
+use super::vip_loader::OBJECT;
+use super::vip_maps::ServiceEntry;
+use super::{MeshPort, NetnsEntry, NetworkNumber, PortEntry, TableChange, TablePlan, Tunnel, VipBackends, VipTables};
 use crate::firewall::{IpFamily, ResolverPorts};
 
 /// The maps as the kernel keeps them.
@@ -32,93 +33,96 @@ impl Maps {
         match change {
             SetChange::Slot { key, task } => {
                 let slot = Slot { key: *key, task: (*task).into() };
-                assert!(self.slots.insert(*key, slot).is_none(), "{change}: a reader may be there");
+                assert!(
+                    self.slots.insert(*key, slot).is_none(),
+                    "{change}: overwrites a slot that a reader may be using"
+                );
             }
             SetChange::SlotRemoved(key) => assert!(self.slots.remove(key).is_some(), "{change}"),
-            SetChange::Led { key, entry } => {
+            SetChange::Set { key, entry } => {
                 self.services.insert(Address::from(*key), entry.value(*key));
             }
-            SetChange::Forgotten { key } => {
+            SetChange::Removed { key } => {
                 assert!(self.services.remove(&Address::from(*key)).is_some(), "{change}");
             }
         }
     }
 
-    /// What a reader finds under an address.
+    /// Looks up an address as the eBPF program would.
     fn read(&self, address: IpAddr) -> Option<(NetworkNumber, Vec<IpAddr>)> {
-        let entry = ServiceEntry::of_value(*self.services.get(&Address::from(address))?);
+        let entry = ServiceEntry::from_value(*self.services.get(&Address::from(address))?);
         let task = |index| {
             let key = SlotKey { set: entry.set, index };
-            let value = self.slots.get(&key).unwrap_or_else(|| panic!("{address}: {key:?} is not there"));
+            let value = self.slots.get(&key).unwrap_or_else(|| panic!("{address}: {key:?} is missing"));
             assert_eq!(value.key, key);
             value.task.ip()
         };
-        Some((entry.says, (0..entry.count).map(task).collect()))
+        Some((entry.info, (0..entry.count).map(task).collect()))
     }
 
-    fn found(&self) -> VipTables {
-        let services = self.services.iter().map(|(key, value)| (key.ip(), ServiceEntry::of_value(*value)));
+    fn read_back(&self) -> VipTables {
+        let services = self.services.iter().map(|(key, value)| (key.ip(), ServiceEntry::from_value(*value)));
         let slots = self.slots.iter().map(|(key, value)| (*key, value.task.ip()));
-        VipTables::found(services.collect(), slots.collect())
+        VipTables::from_maps(services.collect(), slots.collect())
     }
 }
 
-fn answerers() -> impl Strategy<Value = Answerers> {
+fn vip_backends() -> impl Strategy<Value = VipBackends> {
     let v4 = |third: u8| (1..6u8).prop_map(move |last| IpAddr::from([10, 0, third, last]));
     let v6 = (1..3u16).prop_map(|last| IpAddr::from([0xfd00, 0, 0, 0, 0, 0, 0, last]));
-    let network = (1..3u128).prop_map(|number| NetworkNumber::of(NetworkId::from_random(number)));
+    let network = (1..3u128).prop_map(|number| NetworkNumber::from_id(NetworkId::from_random(number)));
     let tasks = proptest::collection::vec(v4(2), 0..4);
     proptest::collection::btree_map(prop_oneof![v4(1), v6], (network, tasks), 0..6)
 }
 
 proptest! {
     #[test]
-    fn every_moment_shows_the_old_set_or_the_new(wishes in proptest::collection::vec(answerers(), 1..5), cut in 0..20usize) {
-        let (mut maps, mut told, mut old) = (Maps::default(), VipTables::default(), Answerers::new());
-        for wish in wishes {
-            let (plan, newer) = told.difference(&wish);
+    fn readers_always_see_the_old_or_the_new_set(desired_states in proptest::collection::vec(vip_backends(), 1..5), interrupted_at in 0..20usize) {
+        let (mut maps, mut applied, mut old) = (Maps::default(), VipTables::default(), VipBackends::new());
+        for desired in desired_states {
+            let (plan, newer) = applied.difference(&desired);
             for change in &plan {
                 maps.change(change);
-                for address in old.keys().chain(wish.keys()) {
+                for address in old.keys().chain(desired.keys()) {
                     let seen = maps.read(*address);
-                    prop_assert!(seen.as_ref() == old.get(address) || seen.as_ref() == wish.get(address), "{plan:?}");
+                    prop_assert!(seen.as_ref() == old.get(address) || seen.as_ref() == desired.get(address), "{plan:?}");
                 }
             }
-            prop_assert_eq!(&newer.sets(), &wish);
-            prop_assert_eq!(&maps.found().sets(), &wish);
-            prop_assert!(maps.found().difference(&wish).0.is_empty());
-            prop_assert!(newer.difference(&wish).0.is_empty());
-            (told, old) = (newer, wish);
+            prop_assert_eq!(&newer.sets(), &desired);
+            prop_assert_eq!(&maps.read_back().sets(), &desired);
+            prop_assert!(maps.read_back().difference(&desired).0.is_empty());
+            prop_assert!(newer.difference(&desired).0.is_empty());
+            (applied, old) = (newer, desired);
         }
-        // A plan that was cut off is finished by the next, from what is found.
-        let wish = Answerers::from([([10, 0, 1, 1].into(), (NetworkNumber::of(NetworkId::from_random(1)), vec![[10, 0, 2, 9].into()]))]);
-        for change in told.difference(&wish).0.iter().take(cut) {
+        // The next plan completes an interrupted one, starting from the maps' contents.
+        let desired = VipBackends::from([([10, 0, 1, 1].into(), (NetworkNumber::from_id(NetworkId::from_random(1)), vec![[10, 0, 2, 9].into()]))]);
+        for change in applied.difference(&desired).0.iter().take(interrupted_at) {
             maps.change(change);
         }
-        let (plan, newer) = maps.found().difference(&wish);
+        let (plan, newer) = maps.read_back().difference(&desired);
         plan.iter().for_each(|change| maps.change(change));
-        prop_assert_eq!(maps.found().sets(), newer.sets());
+        prop_assert_eq!(maps.read_back().sets(), newer.sets());
         prop_assert_eq!(maps.slots.len(), 1);
-        prop_assert_eq!(maps.read([10, 0, 1, 1].into()), wish.get(&IpAddr::from([10, 0, 1, 1])).cloned());
+        prop_assert_eq!(maps.read([10, 0, 1, 1].into()), desired.get(&IpAddr::from([10, 0, 1, 1])).cloned());
     }
 }
 
 #[test]
-fn a_space_is_laid_out_as_the_programs_read_it() {
+fn netns_entry_layout_matches_the_programs() {
     let networks: Vec<NetworkNumber> =
-        (1..=16).map(|number| NetworkNumber::of(NetworkId::from_random(number))).collect();
-    let space = Space { resolver: Some(ResolverPorts { udp: 0x1234, tcp: 0x5678 }), networks };
-    let value = space.value();
+        (1..=16).map(|number| NetworkNumber::from_id(NetworkId::from_random(number))).collect();
+    let entry = NetnsEntry { resolver: Some(ResolverPorts { udp: 0x1234, tcp: 0x5678 }), networks };
+    let value = entry.value();
     assert_eq!(value.as_bytes()[..8], [0x12, 0x34, 0x56, 0x78, 16, 0, 0, 0]);
     assert_eq!(value.as_bytes().len(), 504);
-    assert_eq!(Space::of(value), space);
-    assert_eq!(Space::of(layout::Space::new_zeroed()), Space::default());
+    assert_eq!(NetnsEntry::from_value(value), entry);
+    assert_eq!(NetnsEntry::from_value(layout::Space::new_zeroed()), NetnsEntry::default());
 }
 
 #[test]
-fn plans_print_one_change_a_line() {
-    let plan = TablePlan { changes: vec![TableChange::SpaceRemoved { cookie: 7 }] };
-    assert_eq!(plan.to_string(), "forget namespace 7\n");
+fn plans_print_one_change_per_line() {
+    let plan = TablePlan { changes: vec![TableChange::NamespaceRemoved { cookie: 7 }] };
+    assert_eq!(plan.to_string(), "remove namespace 7\n");
 }
 
 /// The sections of a 64-bit little-endian ELF object by name, without DWARF. The loader does not read DWARF, and it holds the
@@ -152,29 +156,29 @@ fn the_committed_objects_match_their_sources() {
 }
 
 #[test]
-fn a_published_port_comes_back_as_it_was_put() {
+fn published_port_round_trips() {
     let port = MeshPort::new((IpFamily::V6, (PortProtocol::Udp, 0x1f90))).unwrap();
     assert_eq!(port.key().port.as_bytes(), [0x1f, 0x90, 17, 1]);
-    assert_eq!(MeshPort::of(port.key()), Some(port));
-    let at_one = MeshPort { address: "fd00::7".parse().ok(), ..port };
-    assert_eq!(MeshPort::of(at_one.key()), Some(at_one));
+    assert_eq!(MeshPort::from_key(port.key()), Some(port));
+    let with_address = MeshPort { address: "fd00::7".parse().ok(), ..port };
+    assert_eq!(MeshPort::from_key(with_address.key()), Some(with_address));
     assert_eq!(MeshPort::new((IpFamily::V4, (PortProtocol::Sctp, 1))), None);
-    let entry = SetEntry { says: PortSays { target: 80, link: 7 }, set: 3, count: 2 };
+    let entry = SetEntry { info: PortEntry { target: 80, link: 7 }, set: 3, count: 2 };
     let value = entry.value(port);
     assert_eq!(value.as_bytes()[8..16], [0x1f, 0x90, 17, 1, 0, 80, 0, 0]);
-    assert_eq!(SetEntry::<PortSays>::of_value(value), entry);
+    assert_eq!(SetEntry::<PortEntry>::from_value(value), entry);
 }
 
 #[test]
-fn both_directions_of_a_connection_find_each_other_and_age_alike() {
+fn flow_directions_are_reverses_and_share_timeouts() {
     let ends = [("192.0.2.7", 4000), ("198.51.100.1", 8080), ("10.0.0.5", 80)];
     let [client, host, task] = ends.map(|(address, port)| (address.parse::<IpAddr>().unwrap(), port));
     let hour = Duration::from_secs(3600);
     let flow = |protocol, state| flow_of(client, host, task, (protocol, state, hour));
-    let [there, back] = flow(6, 1);
-    assert_eq!((there.turned(), back.turned()), (back.tuple, there.tuple));
-    assert_eq!((there.task(), back.task()), (task.0, task.0));
-    // TCP that was answered, that was not, that one side has ended; datagrams: by the second after their limit.
+    let [forward, reply] = flow(6, 1);
+    assert_eq!((forward.reverse_tuple(), reply.reverse_tuple()), (reply.tuple, forward.tuple));
+    assert_eq!((forward.task(), reply.task()), (task.0, task.0));
+    // Established TCP, unanswered TCP, half-closed TCP and UDP each expire one second after their limit.
     for (protocol, state, limit) in [(6, 1, 5 * 86_400), (6, 0, 90), (6, 3, 120), (17, 0, 300)] {
         let [flow, _] = flow(protocol, state);
         let at = |seconds| hour + Duration::from_secs(seconds);
@@ -184,45 +188,45 @@ fn both_directions_of_a_connection_find_each_other_and_age_alike() {
 }
 
 #[test]
-fn a_connection_is_idle_as_a_whole() {
+fn idleness_considers_both_directions() {
     let ends = [("192.0.2.7", 4000), ("198.51.100.1", 8080), ("10.0.0.5", 80)];
     let [client, host, task] = ends.map(|(address, port)| (address.parse::<IpAddr>().unwrap(), port));
     let seconds = Duration::from_secs;
-    let [there, _] = flow_of(client, host, task, (6, 0, seconds(1000)));
+    let [forward, _] = flow_of(client, host, task, (6, 0, seconds(1000)));
     let is_idle = |state, used, now| {
-        let [_, back] = flow_of(client, host, task, (6, state, seconds(used)));
-        there.is_idle(Some(&back), seconds(now), seconds(90))
+        let [_, reply] = flow_of(client, host, task, (6, state, seconds(used)));
+        forward.is_idle(Some(&reply), seconds(now), seconds(90))
     };
-    // The other side has sent more than its first packet, and no more than that, and lately, and its last.
+    // The reverse direction is, in turn: established, unanswered, recently active, and closed.
     assert_eq!([is_idle(1, 1000, 2000), is_idle(0, 1000, 2000)], [false, true]);
     assert_eq!([is_idle(0, 1950, 2000), is_idle(3, 1000, 2000)], [false, true]);
 }
 
 #[test]
-fn both_directions_of_a_connection_by_another_host_find_each_other() {
+fn relayed_flow_directions_are_reverses() {
     let ends = [("192.0.2.7", 4000), ("198.51.100.1", 8080), ("10.0.0.5", 80)];
     let [client, host, task] = ends.map(|(address, port)| (address.parse::<IpAddr>().unwrap(), port));
-    let [mut there, mut back] = flow_of(client, task, task, (6, 1, Duration::ZERO));
-    // The raw offsets are those of `mesh_maps.h`, so this also checks the order of the fields.
-    // The task sees port 4001, and answers the host with this MAC.
-    there.tuple.as_mut_bytes()[38..40].copy_from_slice(&[1, 9]);
-    there.value.as_mut_bytes()[44..46].copy_from_slice(&4001u16.to_be_bytes());
-    back.tuple.as_mut_bytes()[34..36].copy_from_slice(&4001u16.to_be_bytes());
-    back.value.as_mut_bytes()[44..46].copy_from_slice(&4000u16.to_be_bytes());
-    back.value.as_mut_bytes()[24..40].copy_from_slice(&[2, 0x42, 10, 255, 1, 9, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
-    (there.value.as_mut_bytes()[47], back.value.as_mut_bytes()[47]) = (1, 1);
-    assert_eq!((there.turned(), back.turned()), (back.tuple, there.tuple));
-    assert_eq!((there.task(), back.task()), (task.0, task.0));
-    // A client of this host that is kept apart from it.
-    let [mut there, mut back] = flow_of(client, host, task, (6, 1, Duration::ZERO));
-    there.value.as_mut_bytes()[47] = 2;
-    back.tuple.as_mut_bytes()[38..40].copy_from_slice(&[0xff; 2]);
-    assert_eq!((there.turned(), back.turned()), (back.tuple, there.tuple));
+    let [mut forward, mut reply] = flow_of(client, task, task, (6, 1, Duration::ZERO));
+    // The raw offsets are those of `mesh_maps.h`, so this also checks the order of the fields. The task sees port 4001
+    // and replies to the host with this MAC address.
+    forward.tuple.as_mut_bytes()[38..40].copy_from_slice(&[1, 9]);
+    forward.value.as_mut_bytes()[44..46].copy_from_slice(&4001u16.to_be_bytes());
+    reply.tuple.as_mut_bytes()[34..36].copy_from_slice(&4001u16.to_be_bytes());
+    reply.value.as_mut_bytes()[44..46].copy_from_slice(&4000u16.to_be_bytes());
+    reply.value.as_mut_bytes()[24..40].copy_from_slice(&[2, 0x42, 10, 255, 1, 9, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+    (forward.value.as_mut_bytes()[47], reply.value.as_mut_bytes()[47]) = (1, 1);
+    assert_eq!((forward.reverse_tuple(), reply.reverse_tuple()), (reply.tuple, forward.tuple));
+    assert_eq!((forward.task(), reply.task()), (task.0, task.0));
+    // A direct client of this host that must be distinguished from the relayed one.
+    let [mut forward, mut reply] = flow_of(client, host, task, (6, 1, Duration::ZERO));
+    forward.value.as_mut_bytes()[47] = 2;
+    reply.tuple.as_mut_bytes()[38..40].copy_from_slice(&[0xff; 2]);
+    assert_eq!((forward.reverse_tuple(), reply.reverse_tuple()), (reply.tuple, forward.tuple));
 }
 
 #[test]
-fn a_tunnel_is_found_by_its_bridge_and_by_its_number() {
-    let kind = PortKind::MeshTunnel(OwnClients::ByPrograms);
+fn tunnel_is_keyed_by_bridge_and_by_vni() {
+    let kind = PortKind::MeshTunnel(DirectClients::Ebpf);
     let tunnel = Tunnel { link: 9, vni: 0x123456, host: Some([192, 0, 2, 1].into()), port: 4789, kind };
     let value = [7, 0, 0, 0, 9, 0, 0, 0, 0x12, 0x34, 0x56, 0, 192, 0, 2, 1, 0x12, 0xb5, 2, 0];
     let by_number = [0, 0, 0, 0, 0x12, 0x34, 0x56, 0];

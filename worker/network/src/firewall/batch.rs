@@ -1,10 +1,10 @@
-//! Elements that come and go, gathered for one transaction.
+//! Collects set element additions and removals for one transaction.
 
 use std::collections::BTreeMap;
 
 use super::{Change, Element};
 
-/// Elements by set, removals before additions: a key may move from one value to another.
+/// Element changes by set. Removals come before additions, so that a key can change its value.
 #[derive(Debug, Default)]
 pub(super) struct ElementBatch {
     removed: BTreeMap<&'static str, Vec<Element>>,

@@ -1,12 +1,15 @@
-//! The tables of a container's namespace: answers go back to the host that sent the request. Hosts with programs for
-//! published ports do the same outside of it (`ebpf/program/mesh_relayed.h`), without the kernel's table of connections.
+//! The nftables tables in a container's namespace that send each reply back to the host that forwarded the request.
+//! Hosts that forward published ports with eBPF do this outside the namespace (`ebpf/program/mesh_relayed.h`), without
+//! conntrack.
 //!
-//! A published port keeps the client's address, so an answer can't find its way by address. Every host's MAC on the
-//! ingress network is made from its address there ([`MacAddress`](crate::MacAddress)): the first packet's
-//! sender is noted as the connection's mark, and the mark is written into the receiver's MAC of every answer. One socket
-//! of a client may come through several hosts: its connections are kept apart in one zone a host, and where their
-//! answers would be alike, translation gives one of them another port of the client's. Nothing in here depends on which
-//! hosts there are.
+//! A published port preserves the client's address, so a reply cannot be routed by its destination. Each host's MAC
+//! address on the ingress network is derived from its IP address there ([`MacAddress`](crate::MacAddress)). The source
+//! MAC of a connection's first packet is stored in the connection mark, and the mark is written into the destination
+//! MAC of every reply.
+//!
+//! One client socket may connect through several hosts. Each host's connections get their own conntrack zone, and if
+//! their reply tuples would collide, NAT changes the client port of one of them. The rules do not depend on which hosts
+//! exist.
 
 use std::net::IpAddr;
 
@@ -14,35 +17,35 @@ use shoal_proto::model::Cidr;
 
 use super::{Action, ChainHook, Change, Family, Hook, IpFamily, Match, Rule, Transaction};
 
-/// The name of both tables; the namespace is the container's own.
+/// The name of both tables. It needs no tag, because the namespace belongs to one container.
 const TABLE: &str = "shoal";
 
-/// What a container with `link` on the ingress network needs in its namespace. `ways` are its addresses there, each with
-/// its host's.
-pub(crate) fn container_rules(link: &str, ways: impl Iterator<Item = (Cidr, IpAddr)>) -> [Transaction; 2] {
-    let chain = |name: &str, hook: Hook, priority: i32, translates: bool| Change::Chain {
+/// Returns the tables for a container whose ingress interface is `link`. `addresses` pairs each of its addresses on
+/// that network with the host's.
+pub(crate) fn container_rules(link: &str, addresses: impl Iterator<Item = (Cidr, IpAddr)>) -> [Transaction; 2] {
+    let chain = |name: &str, hook: Hook, priority: i32, is_nat: bool| Change::Chain {
         name: name.to_owned(),
-        hook: Some(ChainHook { hook, priority, translates }),
+        hook: Some(ChainHook { hook, priority, is_nat }),
     };
     let rule = |chain: &str, matches: Vec<Match>, action: Action| {
         Change::Rule(Rule { chain: chain.to_owned(), matches, action })
     };
-    let arrives = || Match::InLink(link.to_owned());
+    let incoming = || Match::InLink(link.to_owned());
     let mut inet = vec![
         Change::Table,
-        // Before the kernel looks for the packet's connection.
+        // Runs before the conntrack lookup.
         chain("sorting", Hook::Prerouting, -300, false),
-        rule("sorting", vec![arrives()], Action::SeparateSenders),
+        rule("sorting", vec![incoming()], Action::ZoneFromSourceMac),
         chain("arriving", Hook::Prerouting, -150, false),
-        rule("arriving", vec![arrives(), Match::New], Action::NoteSender),
-        // Has no rule: that it is there makes the kernel tell alike answers apart.
+        rule("arriving", vec![incoming(), Match::New], Action::CtMarkFromSourceMac),
+        // An empty NAT chain is enough to make the kernel resolve colliding reply tuples.
         chain("telling-apart", Hook::Input, 100, true),
         chain("leaving", Hook::Postrouting, -150, false),
-        rule("leaving", vec![Match::OutLink(link.to_owned()), Match::Reply], Action::RecallSender),
+        rule("leaving", vec![Match::OutLink(link.to_owned()), Match::Reply], Action::MarkFromCtMark),
     ];
-    // The network is for clients: it makes no tasks neighbours.
-    for (own, host) in ways {
-        let (out, family) = (Match::OutLink(link.to_owned()), IpFamily::of(host).packets());
+    // The ingress network is for client traffic only, so tasks must not connect to each other over it.
+    for (own, host) in addresses {
+        let (out, family) = (Match::OutLink(link.to_owned()), IpFamily::of(host).packet_match());
         for (to, action) in [(Cidr::host(host), Action::Accept), (own.network(), Action::Drop)] {
             inet.push(rule("leaving", vec![out.clone(), Match::New, family.clone(), Match::DestinationIn(to)], action));
         }
@@ -50,7 +53,7 @@ pub(crate) fn container_rules(link: &str, ways: impl Iterator<Item = (Cidr, IpAd
     let netdev = vec![
         Change::Table,
         chain("answers", Hook::Egress(link.to_owned()), 0, false),
-        rule("answers", vec![Match::Marked], Action::AnswerSender),
+        rule("answers", vec![Match::Marked], Action::DestinationMacFromMark),
     ];
     [
         Transaction { family: Family::Inet, table: TABLE.to_owned(), changes: inet },

@@ -36,7 +36,7 @@ pub(crate) fn forwarding_rules(family: IpFamily, links: &BTreeSet<String>) -> Tr
         std::iter::once(Match::OutLinkPrefix("br-")).chain(lookalikes.map(Match::OutLinkNot)).collect(),
     ];
     let rule = |matches, action| Change::Rule(Rule { chain: FORWARD_CHAIN.to_owned(), matches, action });
-    let hook = Some(ChainHook { hook: Hook::Forward, priority: 0, translates: false });
+    let hook = Some(ChainHook { hook: Hook::Forward, priority: 0, is_nat: false });
     let mut transaction = forwarding_table_removal(family);
     transaction.changes.extend([
         Change::Table,

@@ -1,7 +1,7 @@
-//! Rules for the bridges of this host's own networks: who may come in, and under whose address packets leave.
+//! Rules for host-local bridge networks: inbound filtering and source NAT.
 //!
-//! Nobody reaches a bridge's addresses but its own containers and the host: neither other bridges nor other hosts that
-//! route there. Published ports are the way in: they bear the host's address when they pass here.
+//! Only a bridge's own containers and the host can reach its subnet; other bridges, and other hosts with a route to it,
+//! cannot. Published ports still work, because their packets are still addressed to the host when these rules run.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -10,49 +10,52 @@ use shoal_proto::model::Cidr;
 
 use super::{Action, Change, IpFamily, Match, Rule};
 
-/// A local network as rules see it.
+/// The properties of a local subnet that the rules depend on.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LocalRange {
     pub(crate) link: String,
     pub(crate) subnet: Cidr,
-    /// Nothing leaves.
+    /// Blocks all outbound traffic.
     pub(crate) internal: bool,
-    /// What leaves bears the host's address.
+    /// Source-NATs outbound traffic to the host's address.
     pub(crate) masquerade: bool,
 }
 
 const LOOPBACK: Cidr = Cidr { address: IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), prefix: 8 };
 
-/// Addresses of IPv6 that are good on a link alone: of one, and of many.
+/// The IPv6 link-local unicast and multicast ranges.
 const LINK_LOCAL6: [Cidr; 2] = [
     Cidr { address: IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)), prefix: 10 },
     Cidr { address: IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0)), prefix: 16 },
 ];
 
-/// Rules of the chains `guard` (before any translation) and `leaving` (after the last).
+/// Returns the rules for the `guard` chain (before NAT) and the `leaving` chain (source NAT).
 pub(super) fn local_rules(ranges: &[LocalRange]) -> Vec<Change> {
     let mut changes = Vec::new();
     for range in ranges {
         let from = || Match::InLink(range.link.clone());
-        let (packets, own) = (|| IpFamily::of(range.subnet.address).packets(), || Match::DestinationIn(range.subnet));
+        let (packets, own) =
+            (|| IpFamily::of(range.subnet.address).packet_match(), || Match::DestinationIn(range.subnet));
         if range.subnet.address.is_ipv4() {
             changes.push(rule("guard", vec![from(), Match::Ipv4, Match::DestinationIn(LOOPBACK)], Action::Drop));
         }
         changes.push(rule("guard", vec![Match::InLinkNot(range.link.clone()), packets(), own()], Action::Drop));
         if range.internal {
             changes.push(rule("guard", vec![from(), packets(), own()], Action::Accept));
-            // By these, neighbours are found.
+            // Neighbour discovery needs these.
             let on_link = LINK_LOCAL6.into_iter().filter(|_| range.subnet.address.is_ipv6());
-            let on_link = on_link.map(|near| vec![from(), Match::Ipv6, Match::DestinationIn(near)]);
+            let on_link = on_link.map(|link_local| vec![from(), Match::Ipv6, Match::DestinationIn(link_local)]);
             changes.extend(on_link.map(|matches| rule("guard", matches, Action::Accept)));
         }
     }
-    let closed: BTreeSet<&str> =
+    let internal_links: BTreeSet<&str> =
         ranges.iter().filter(|range| range.internal).map(|range| range.link.as_str()).collect();
-    changes.extend(closed.into_iter().map(|link| rule("guard", vec![Match::InLink(link.to_owned())], Action::Drop)));
+    changes.extend(
+        internal_links.into_iter().map(|link| rule("guard", vec![Match::InLink(link.to_owned())], Action::Drop)),
+    );
     for range in ranges {
         let to = || Match::OutLink(range.link.clone());
-        let packets = || IpFamily::of(range.subnet.address).packets();
+        let packets = || IpFamily::of(range.subnet.address).packet_match();
         if range.masquerade && !range.internal {
             let matches = vec![packets(), Match::SourceIn(range.subnet), Match::OutLinkNot(range.link.clone())];
             changes.push(rule("leaving", matches, Action::Masquerade));

@@ -1,37 +1,46 @@
-//! The private nftables tables, as data: what they should hold and which changes lead there.
+//! Shoal's private nftables tables as data: their desired contents and the changes that produce them.
 //!
-//! `statement` is the small language of rules (printed as `nft` prints them), `host` the table of the host (`local` its rules for the host's own bridges), `apart` that of bridges, `detours` that of the spare port, `container`
-//! the tables by which a container's answers find their way, `denials` what filters of others say of ports, `homing` the way of answers for ::1, `names` the table of virtual addresses in its namespace. Leaves the kernel's encoding to `netlink`. Invariant: a difference applied to
-//! the tables of the old wish gives the tables of the new one.
+//! - `ast`: the rule language, printed the way `nft` prints it.
+//! - `host`: the host's table. `local` adds its rules for host-local bridges.
+//! - `isolation`: the bridge-family table that isolates containers on the gateway bridge.
+//! - `forwarding`: the filter for hosts on which Shoal enabled IP forwarding.
+//! - `fallback_port`: the rewrite to the fallback VXLAN port.
+//! - `container`: the tables that route a container's replies.
+//! - `host_deny_rules`: mirrors the host firewall's rules for ports.
+//! - `ipv6_loopback`: the return path for replies to ::1.
+//! - `vip_dnat`: the virtual IP table in a container's namespace.
+//!
+//! `netlink` handles the kernel's encoding. Invariant: applying a diff to the tables of the old desired state yields
+//! the tables of the new one.
 
-mod apart;
+mod ast;
 mod batch;
 mod container;
-mod denials;
-mod detours;
+mod fallback_port;
 mod forwarding;
-mod homing;
 mod host;
+mod host_deny_rules;
+mod ipv6_loopback;
+mod isolation;
 mod local;
-mod names;
-mod statement;
+mod vip_dnat;
 
 #[cfg(test)]
 mod tests;
 
-pub(super) use apart::{APART_GROUP, apart_rules};
-use batch::ElementBatch;
-pub(super) use container::container_rules;
-pub(super) use denials::{Asks, FoundRule, FoundTable, FoundVerdict, PortVerdict, verdicts};
-pub(super) use detours::detour_rules;
-pub(super) use forwarding::{BRIDGE_GROUP, FORWARD_CHAIN, forwarding_rules, forwarding_table_removal};
-pub(super) use homing::{homing_rules, homing_table};
-pub(super) use host::{
-    Front, HOST_ADDRESS_PORTS, HOST_PORTS, HostRules, PortKey, REFUSED_PORTS, SERVICES, SourceRange, Target,
-    TunnelGuard,
-};
-pub(super) use local::LocalRange;
-pub(super) use names::{NAMES_TABLE, NameRules, REFUSED, ResolverPorts, VIPS};
-pub(super) use statement::{
+pub(super) use ast::{
     Action, ChainHook, Change, Element, ElementValue, Family, Hook, IpFamily, Key, Match, Rule, SetKind, Transaction,
 };
+use batch::ElementBatch;
+pub(super) use container::container_rules;
+pub(super) use fallback_port::fallback_port_rules;
+pub(super) use forwarding::{BRIDGE_GROUP, FORWARD_CHAIN, forwarding_rules, forwarding_table_removal};
+pub(super) use host::{
+    FamilyPort, HOST_ADDRESS_PORTS, HOST_PORTS, HostRules, PortKey, REFUSED_PORTS, SERVICES, SourceRange, Target,
+    TunnelGuard,
+};
+pub(super) use host_deny_rules::{Conditions, FoundRule, FoundTable, FoundVerdict, PortVerdict, verdicts};
+pub(super) use ipv6_loopback::{loopback_reply_rules, loopback_reply_table};
+pub(super) use isolation::{ISOLATED_GROUP, isolation_rules};
+pub(super) use local::LocalRange;
+pub(super) use vip_dnat::{REFUSED, ResolverPorts, VIP_TABLE, VIPS, VipRules};

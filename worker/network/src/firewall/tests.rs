@@ -1,4 +1,4 @@
-//! Differences lead where they should: on a table that refuses what the kernel refuses.
+//! Tests that diffs produce the desired table, using a model that rejects what the kernel would reject.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -8,11 +8,11 @@ use proptest::prelude::*;
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::{
-    Change, ElementValue, Front, HostRules, IpFamily, LocalRange, NameRules, PortKey, PortVerdict, ResolverPorts, Rule,
-    SourceRange, Target, Transaction, TunnelGuard,
+    Change, ElementValue, FamilyPort, HostRules, IpFamily, LocalRange, PortKey, PortVerdict, ResolverPorts, Rule,
+    SourceRange, Target, Transaction, TunnelGuard, VipRules,
 };
 
-/// A table as the kernel keeps it.
+/// A model of a kernel table.
 #[derive(Debug, Default, PartialEq)]
 struct Table {
     chains: BTreeMap<String, Vec<Rule>>,
@@ -58,20 +58,20 @@ impl Table {
         }
     }
 
-    fn of_names(rules: &NameRules) -> Self {
+    fn from_vip_rules(rules: &VipRules) -> Self {
         let mut table = Self::default();
-        table.commit(&rules.whole());
+        table.commit(&rules.rebuild());
         table
     }
 
-    fn of(rules: &HostRules) -> Self {
+    fn from_host_rules(rules: &HostRules) -> Self {
         let mut table = Self::default();
-        table.commit(&rules.whole("t"));
+        table.commit(&rules.rebuild("t"));
         table
     }
 }
 
-fn front(family: IpFamily) -> impl Strategy<Value = Front> {
+fn family_port(family: IpFamily) -> impl Strategy<Value = FamilyPort> {
     let key = (prop_oneof![Just(PortProtocol::Tcp), Just(PortProtocol::Udp)], 1..6u16);
     key.prop_map(move |key: PortKey| (family, key))
 }
@@ -82,29 +82,31 @@ fn target(family: IpFamily) -> impl Strategy<Value = Target> {
 
 fn address(family: IpFamily, third: u8, last: u8) -> IpAddr {
     let address = IpAddr::from([10, 0, third, last]);
-    let beside = Cidr::beside(address, ["fd00::/64".parse().unwrap()]).unwrap();
-    if family == IpFamily::V4 { address } else { beside.address }
+    let ipv6 = Cidr::paired_ipv6(address, ["fd00::/64".parse().unwrap()]).unwrap();
+    if family == IpFamily::V4 { address } else { ipv6.address }
 }
 
-/// Entries for both families, each with what is of it.
-fn of_both<K: Ord + Debug, V: Debug>(
-    one: impl Fn(IpFamily) -> BoxedStrategy<BTreeMap<K, V>>,
+/// Generates entries for both IP families.
+fn for_both_families<K: Ord + Debug, V: Debug>(
+    generate: impl Fn(IpFamily) -> BoxedStrategy<BTreeMap<K, V>>,
 ) -> impl Strategy<Value = BTreeMap<K, V>> {
-    (one(IpFamily::V4), one(IpFamily::V6)).prop_map(|(of_ipv4, of_ipv6)| of_ipv4.into_iter().chain(of_ipv6).collect())
+    (generate(IpFamily::V4), generate(IpFamily::V6))
+        .prop_map(|(of_ipv4, of_ipv6)| of_ipv4.into_iter().chain(of_ipv6).collect())
 }
 
 fn host_rules() -> impl Strategy<Value = HostRules> {
-    let host_ports = of_both(|family| {
-        let place = prop_oneof![Just(None), Just(Some(address(family, 9, 1)))];
-        proptest::collection::btree_map((place, front(family)), target(family), 0..5).boxed()
+    let host_ports = for_both_families(|family| {
+        let host_address = prop_oneof![Just(None), Just(Some(address(family, 9, 1)))];
+        proptest::collection::btree_map((host_address, family_port(family)), target(family), 0..5).boxed()
     });
-    let services = of_both(|family| {
-        proptest::collection::btree_map(front(family), proptest::collection::vec(target(family), 0..4), 0..6).boxed()
+    let services = for_both_families(|family| {
+        proptest::collection::btree_map(family_port(family), proptest::collection::vec(target(family), 0..4), 0..6)
+            .boxed()
     });
     let range = |name: &str, subnet: &str| SourceRange {
         link: name.to_owned(),
         subnet: subnet.parse().unwrap(),
-        hides_clients: false,
+        masquerades_clients: false,
     };
     let all = [range("a", "172.17.0.0/16"), range("b", "fd00::/64")];
     let tunnel = proptest::option::of((1..3u16).prop_map(|port| TunnelGuard { device: "sw".to_owned(), port }));
@@ -116,10 +118,10 @@ fn host_rules() -> impl Strategy<Value = HostRules> {
         masquerade: true,
     };
     let locals = proptest::collection::vec(any::<bool>().prop_map(local), 0..2);
-    let wish = (0..=2usize, any::<bool>(), host_ports, services, tunnel, overlay_port, locals);
-    wish.prop_map(move |(count, hides_clients, host_ports, services, tunnel, overlay_port, locals)| HostRules {
-        verdicts: refused(&services, count),
-        ranges: all[..count].iter().map(|range| SourceRange { hides_clients, ..range.clone() }).collect(),
+    let inputs = (0..=2usize, any::<bool>(), host_ports, services, tunnel, overlay_port, locals);
+    inputs.prop_map(move |(count, masquerades_clients, host_ports, services, tunnel, overlay_port, locals)| HostRules {
+        verdicts: port_verdicts(&services, count),
+        ranges: all[..count].iter().map(|range| SourceRange { masquerades_clients, ..range.clone() }).collect(),
         isolated: overlay_port.map(|_| "c".to_owned()).into_iter().collect(),
         locals,
         host_ports,
@@ -129,46 +131,46 @@ fn host_rules() -> impl Strategy<Value = HostRules> {
     })
 }
 
-/// The host's filters refuse some of the ports, by a verdict for each number up to `count`.
-fn refused(services: &BTreeMap<Front, Vec<Target>>, count: usize) -> BTreeMap<Front, Vec<PortVerdict>> {
+/// Returns `count` host firewall verdicts for each service port.
+fn port_verdicts(services: &BTreeMap<FamilyPort, Vec<Target>>, count: usize) -> BTreeMap<FamilyPort, Vec<PortVerdict>> {
     let source = |number: usize| Cidr { address: IpAddr::from([10, number as u8, 0, 0]), prefix: 16 };
     let verdict =
-        |number: usize| PortVerdict { link: None, destination: None, source: source(number), refused: number == 0 };
+        |number: usize| PortVerdict { link: None, destination: None, source: source(number), denied: number == 0 };
     let list: Vec<PortVerdict> = (0..count).map(verdict).collect();
-    services.keys().filter(|_| count > 0).map(|front| (*front, list.clone())).collect()
+    services.keys().filter(|_| count > 0).map(|port_key| (*port_key, list.clone())).collect()
 }
 
-fn name_rules() -> impl Strategy<Value = NameRules> {
-    let vips = of_both(|family| {
+fn vip_rules() -> impl Strategy<Value = VipRules> {
+    let vips = for_both_families(|family| {
         let one = |third: u8| (1..6u8).prop_map(move |last| address(family, third, last));
         proptest::collection::btree_map(one(1), proptest::collection::vec(one(2), 0..4), 0..6).boxed()
     });
     let resolver = proptest::option::of((1..3u16, 1..3u16).prop_map(|(udp, tcp)| ResolverPorts { udp, tcp }));
-    (resolver, vips).prop_map(|(resolver, vips)| NameRules { resolver, vips })
+    (resolver, vips).prop_map(|(resolver, vips)| VipRules { resolver, vips })
 }
 
 proptest! {
     #[test]
-    fn differences_of_names_lead_from_one_wish_to_the_next(old in name_rules(), new in name_rules()) {
-        let mut table = Table::of_names(&old);
+    fn vip_diffs_produce_the_new_table(old in vip_rules(), new in vip_rules()) {
+        let mut table = Table::from_vip_rules(&old);
         for step in old.difference(&new) {
             table.commit(&step);
         }
-        prop_assert_eq!(&table, &Table::of_names(&new));
-        table.commit(&old.whole());
-        prop_assert_eq!(&table, &Table::of_names(&old));
+        prop_assert_eq!(&table, &Table::from_vip_rules(&new));
+        table.commit(&old.rebuild());
+        prop_assert_eq!(&table, &Table::from_vip_rules(&old));
     }
 
     #[test]
-    fn differences_lead_from_one_wish_to_the_next(old in host_rules(), new in host_rules()) {
-        let mut table = Table::of(&old);
+    fn host_diffs_produce_the_new_table(old in host_rules(), new in host_rules()) {
+        let mut table = Table::from_host_rules(&old);
         for step in old.difference(&new, "t") {
             table.commit(&step);
         }
-        prop_assert_eq!(&table, &Table::of(&new));
-        // Whatever is there, the whole is built anew.
-        table.commit(&old.whole("t"));
-        prop_assert_eq!(&table, &Table::of(&old));
+        prop_assert_eq!(&table, &Table::from_host_rules(&new));
+        // A rebuild replaces whatever the table held.
+        table.commit(&old.rebuild("t"));
+        prop_assert_eq!(&table, &Table::from_host_rules(&old));
         prop_assert_eq!(old.chains().len(), table.chains.len());
     }
 }

@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use shoal_proto::model::{AssignmentSet, Cidr, Guest, GuestId, GuestPlace, GuestWish, Id, NetworkId};
+use shoal_proto::model::{
+    AssignmentSet, AttachmentAllocation, AttachmentId, AttachmentSpec, Cidr, Id, NetworkId, StandaloneAttachment,
+};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -15,7 +17,7 @@ use crate::limits::ALLOCATION_TIMEOUT;
 use crate::{NetworkError, NetworkPlanInput};
 
 /// All attachments that this node's standalone containers request.
-pub type RequestedAttachments = Arc<BTreeMap<GuestId, GuestWish>>;
+pub type RequestedAttachments = Arc<BTreeMap<AttachmentId, AttachmentSpec>>;
 
 #[derive(Debug)]
 pub(super) struct Attachments {
@@ -29,7 +31,7 @@ pub(super) struct Attachments {
 
 #[derive(Debug, Default)]
 struct State {
-    requests: BTreeMap<GuestId, GuestWish>,
+    requests: BTreeMap<AttachmentId, AttachmentSpec>,
     is_restored: bool,
 }
 
@@ -54,12 +56,12 @@ impl Attachments {
     /// `may_run` is true keep theirs under the same ID, and therefore keep their addresses.
     pub(super) fn join(
         &self,
-        stored: &BTreeMap<GuestId, Guest>,
+        stored: &BTreeMap<AttachmentId, StandaloneAttachment>,
         may_run: impl Fn(&str) -> bool,
     ) -> watch::Receiver<Option<RequestedAttachments>> {
-        let kept: Vec<_> = stored.iter().filter(|(_, stored)| may_run(&stored.wish.container)).collect();
+        let kept: Vec<_> = stored.iter().filter(|(_, stored)| may_run(&stored.spec.container)).collect();
         self.update(|state| {
-            for (id, Guest { wish: request, .. }) in kept {
+            for (id, StandaloneAttachment { spec: request, .. }) in kept {
                 let before = state.requests.len();
                 state.requests.retain(|_, other| !is_same(other, request));
                 // After the restore, a container without a request is known not to need one.
@@ -86,14 +88,14 @@ impl Attachments {
     }
 
     /// Adds a request. If the container already has one for the network, only its names are updated.
-    pub(super) fn request(&self, request: GuestWish) -> GuestId {
+    pub(super) fn request(&self, request: AttachmentSpec) -> AttachmentId {
         self.update(|state| match state.requests.iter_mut().find(|(_, other)| is_same(other, &request)) {
             Some((id, existing)) => {
                 existing.names = request.names;
                 *id
             }
             None => {
-                let id = GuestId::from_random(rand::random());
+                let id = AttachmentId::from_random(rand::random());
                 state.requests.insert(id, request);
                 id
             }
@@ -102,7 +104,8 @@ impl Attachments {
 
     /// Withdraws a container's request for one network, or all its requests.
     pub(super) fn withdraw(&self, container: &str, network: Option<NetworkId>) {
-        let matches = |one: &GuestWish| one.container == container && network.is_none_or(|id| id == one.network);
+        let matches =
+            |spec: &AttachmentSpec| spec.container == container && network.is_none_or(|id| id == spec.network);
         self.update(|state| state.requests.retain(|_, request| !matches(request)));
     }
 
@@ -115,13 +118,15 @@ impl Attachments {
 
     /// Returns the container's address and the network's definition, and waits for the managers if it has no address yet.
     /// The request is withdrawn if they reject it or do not reply in time.
-    pub(super) async fn allocate(&self, request: GuestWish) -> Result<(Cidr, NetworkPlanInput), HostNetworkError> {
+    pub(super) async fn allocate(&self, request: AttachmentSpec) -> Result<(Cidr, NetworkPlanInput), HostNetworkError> {
         let (container, network) = (request.container.clone(), request.network);
         let reason = match timeout(ALLOCATION_TIMEOUT, self.await_decision(request)).await {
             Ok(decision) => match decision? {
-                (GuestPlace::Given(address), Some(definition)) => return Ok((address, definition)),
-                (GuestPlace::Refused(reason), _) => reason,
-                (GuestPlace::Given(_) | GuestPlace::Awaited, _) => "the network has been removed".to_owned(),
+                (AttachmentAllocation::Allocated(address), Some(definition)) => return Ok((address, definition)),
+                (AttachmentAllocation::Rejected(reason), _) => reason,
+                (AttachmentAllocation::Allocated(_) | AttachmentAllocation::Pending, _) => {
+                    "the network has been removed".to_owned()
+                }
             },
             Err(_) => {
                 "no manager allocated an address in time: check that the swarm has a leader, and try again".into()
@@ -132,15 +137,23 @@ impl Attachments {
         Err(HostNetworkError::AttachFailed { network, reason })
     }
 
-    async fn await_decision(&self, request: GuestWish) -> Result<(GuestPlace, Option<NetworkPlanInput>), NetworkError> {
+    async fn await_decision(
+        &self,
+        request: AttachmentSpec,
+    ) -> Result<(AttachmentAllocation, Option<NetworkPlanInput>), NetworkError> {
         let stopped = |_| NetworkError::Stopped;
         self.in_swarm.subscribe().wait_for(|in_swarm| *in_swarm).await.map_err(stopped)?;
         let network = request.network;
         let id = self.request(request);
-        let decision = |set: &AssignmentSet| set.guests.get(&id).map(|guest| guest.place.clone()).unwrap_or_default();
+        let decision = |set: &AssignmentSet| {
+            set.attachments.get(&id).map(|attachment| attachment.allocation.clone()).unwrap_or_default()
+        };
         let mut assignments = self.assignments.subscribe();
-        let set = assignments.wait_for(|set| decision(set) != GuestPlace::Awaited).await.map_err(stopped)?;
-        Ok((decision(&set), set.networks.get(&network).map(|one| NetworkPlanInput::assigned(network, one))))
+        let set = assignments.wait_for(|set| decision(set) != AttachmentAllocation::Pending).await.map_err(stopped)?;
+        Ok((
+            decision(&set),
+            set.networks.get(&network).map(|assignment| NetworkPlanInput::from_assignment(network, assignment)),
+        ))
     }
 
     /// Changes the state, and publishes the requests if they changed.
@@ -154,6 +167,6 @@ impl Attachments {
     }
 }
 
-fn is_same(one: &GuestWish, other: &GuestWish) -> bool {
+fn is_same(one: &AttachmentSpec, other: &AttachmentSpec) -> bool {
     (&one.container, one.network) == (&other.container, other.network)
 }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use shoal_proto::model::{Cidr, EndpointOptions, GuestWish, Labels};
+use shoal_proto::model::{AttachmentSpec, Cidr, EndpointOptions, Labels};
 
 use super::error::HostNetworkError;
 use crate::{AttachmentNetwork, HostPort, MacAddress};
@@ -58,13 +58,15 @@ pub struct ContainerInterface {
     pub address: Cidr,
     /// The IPv6 address on a dual-stack network.
     #[serde(default)]
-    pub beside: Option<Cidr>,
+    #[serde(rename = "beside")]
+    pub ipv6: Option<Cidr>,
     /// The network's gateway, if it has one.
     #[serde(default)]
     pub gateway: Option<IpAddr>,
     /// The IPv6 gateway on a dual-stack network.
     #[serde(default)]
-    pub gateway_beside: Option<IpAddr>,
+    #[serde(rename = "gateway_beside")]
+    pub ipv6_gateway: Option<IpAddr>,
     #[serde(default)]
     pub aliases: Vec<String>,
     /// The MAC address that the user specified. With `None`, it is derived from the IP address.
@@ -76,24 +78,24 @@ impl ContainerInterface {
     /// The interface's MAC address.
     #[must_use]
     pub fn mac(&self) -> MacAddress {
-        self.mac.unwrap_or_else(|| MacAddress::of(self.address.address))
+        self.mac.unwrap_or_else(|| MacAddress::from_ip(self.address.address))
     }
 
     /// The gateway for one IP version.
     #[must_use]
     pub fn gateway_in(&self, ipv4: bool) -> Option<IpAddr> {
-        if self.address.address.is_ipv4() == ipv4 { self.gateway } else { self.gateway_beside }
+        if self.address.address.is_ipv4() == ipv4 { self.gateway } else { self.ipv6_gateway }
     }
 
     /// One address, or two on a dual-stack network.
     pub fn addresses(&self) -> impl Iterator<Item = Cidr> {
-        std::iter::once(self.address).chain(self.beside)
+        std::iter::once(self.address).chain(self.ipv6)
     }
 
     /// The address of one IP version.
     #[must_use]
     pub fn address_in(&self, ipv4: bool) -> Option<Cidr> {
-        self.addresses().find(|one| one.address.is_ipv4() == ipv4)
+        self.addresses().find(|cidr| cidr.address.is_ipv4() == ipv4)
     }
 }
 
@@ -103,7 +105,7 @@ impl EndpointConfig {
     }
 
     pub(super) fn interface_options(&self) -> Result<EndpointOptions, HostNetworkError> {
-        EndpointOptions::read(&self.options).map_err(|error| HostNetworkError::Configuration(error.to_string()))
+        EndpointOptions::parse(&self.options).map_err(|error| HostNetworkError::Configuration(error.to_string()))
     }
 
     /// The container's name, its short ID and its aliases.
@@ -113,9 +115,13 @@ impl EndpointConfig {
     }
 
     /// The request for the managers, if this is an overlay network. `held` is the address that the container already has.
-    pub(super) fn attachment_request(&self, container: ContainerRef<'_>, held: Option<IpAddr>) -> Option<GuestWish> {
+    pub(super) fn attachment_request(
+        &self,
+        container: ContainerRef<'_>,
+        held: Option<IpAddr>,
+    ) -> Option<AttachmentSpec> {
         let AttachmentNetwork::Overlay(network) = self.network else { return None };
         let address = held.or_else(|| self.static_addresses().next());
-        Some(GuestWish { network, container: container.id.to_owned(), names: self.dns_names(container), address })
+        Some(AttachmentSpec { network, container: container.id.to_owned(), names: self.dns_names(container), address })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use crate::{IpvlanMode, IpvlanReach, LinkSharing, LocalMedium, MacvlanMode, SharedLink};
+use crate::{IpvlanFlag, IpvlanMode, LinkSharing, LocalMedium, MacvlanMode, SharedLink};
 use shoal_proto::model::{Labels, LocalDriver};
 
 use super::{HostNetworkError, LocalNetworkSpec};
@@ -37,7 +37,7 @@ impl DriverOptions {
 
     /// Whether the host has no address on the network, so that it has no gateway.
     pub(super) fn excludes_host(&self) -> bool {
-        self.medium == LocalMedium::Apart
+        self.medium == LocalMedium::Detached
     }
 
     fn parse_bridge(options: &Labels, internal: bool) -> Result<Self, HostNetworkError> {
@@ -60,7 +60,7 @@ impl DriverOptions {
                 "com.docker.network.bridge.gateway_mode_ipv4" | "com.docker.network.bridge.gateway_mode_ipv6" => {
                     match value.as_str() {
                         "nat" => {}
-                        "isolated" if internal => parsed.medium = LocalMedium::Apart,
+                        "isolated" if internal => parsed.medium = LocalMedium::Detached,
                         _ => return Err(invalid("use nat, or isolated for a network with --internal")),
                     }
                 }
@@ -76,7 +76,7 @@ impl DriverOptions {
     fn parse_macvlan_or_ipvlan(spec: &LocalNetworkSpec) -> Result<Self, HostNetworkError> {
         let mut parsed = Self::default();
         let (mut parent, mut mac_mode) = ("", MacvlanMode::default());
-        let (mut ip_mode, mut reach) = (IpvlanMode::default(), IpvlanReach::default());
+        let (mut ip_mode, mut ipvlan_flag) = (IpvlanMode::default(), IpvlanFlag::default());
         let is_macvlan = spec.driver == LocalDriver::Macvlan;
         for (key, value) in &spec.options {
             let invalid = |remedy: &str| invalid(key, value, remedy);
@@ -100,10 +100,10 @@ impl DriverOptions {
                     }
                 }
                 "ipvlan_flag" if !is_macvlan => {
-                    reach = match value.as_str() {
-                        "" | "bridge" => IpvlanReach::Bridge,
-                        "private" => IpvlanReach::Private,
-                        "vepa" => IpvlanReach::Vepa,
+                    ipvlan_flag = match value.as_str() {
+                        "" | "bridge" => IpvlanFlag::Bridge,
+                        "private" => IpvlanFlag::Private,
+                        "vepa" => IpvlanFlag::Vepa,
                         _ => return Err(invalid("use bridge, private or vepa")),
                     }
                 }
@@ -114,11 +114,12 @@ impl DriverOptions {
                 }
             }
         }
-        let sharing = if is_macvlan { LinkSharing::Macvlan(mac_mode) } else { LinkSharing::Ipvlan(ip_mode, reach) };
+        let sharing =
+            if is_macvlan { LinkSharing::Macvlan(mac_mode) } else { LinkSharing::Ipvlan(ip_mode, ipvlan_flag) };
         // As in Docker, a network without external access needs no parent interface.
         if spec.internal || parent.is_empty() {
-            parsed.medium = LocalMedium::Apart;
-            parsed.inter_container = mac_mode != MacvlanMode::Private && reach != IpvlanReach::Private;
+            parsed.medium = LocalMedium::Detached;
+            parsed.inter_container = mac_mode != MacvlanMode::Private && ipvlan_flag != IpvlanFlag::Private;
         } else {
             parsed.medium = LocalMedium::Shared(SharedLink { parent: parent.to_owned(), sharing });
         }
@@ -195,8 +196,8 @@ mod tests {
         assert_eq!(medium(macvlan, false, &passthru), "eth0.50 macvlan Passthru");
         let routed = [("parent", "eth0"), ("ipvlan_mode", "l3"), ("ipvlan_flag", "private")];
         assert_eq!(medium(ipvlan, false, &routed), "eth0 ipvlan L3 Private");
-        assert_eq!(medium(macvlan, true, &[("parent", "eth0")]), "Apart");
-        assert_eq!(medium(ipvlan, false, &[]), "Apart");
+        assert_eq!(medium(macvlan, true, &[("parent", "eth0")]), "Detached");
+        assert_eq!(medium(ipvlan, false, &[]), "Detached");
         assert!(!parse(macvlan, false, &[("macvlan_mode", "private")]).unwrap().inter_container);
         for (driver, key, value) in
             [(macvlan, "ipvlan_mode", "l2"), (ipvlan, "ipvlan_mode", "l4"), (macvlan, "odd", "")]

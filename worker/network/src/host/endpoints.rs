@@ -16,7 +16,7 @@ use super::ports::{PortRequest, first_choice, next_choice};
 use super::{HostNetworks, LocalMember};
 use crate::resolver::Scope;
 use crate::{
-    Attachment, AttachmentNetwork, Endpoint, EndpointRequest, HostPort, InterfaceWish, LocalMedium, NetworkError,
+    Attachment, AttachmentNetwork, Endpoint, EndpointRequest, HostPort, InterfaceOptions, LocalMedium, NetworkError,
     NetworkPlanInput, NetworkScope,
 };
 
@@ -245,9 +245,10 @@ impl HostNetworks {
             attachments.push(attachment);
             overlays.extend(overlay);
         }
-        attachments.extend(self.needs_gateway(configs).then(Attachment::way_out));
+        attachments.extend(self.needs_gateway(configs).then(Attachment::gateway_bridge));
         let container_id = container.id.to_owned();
-        let request = EndpointRequest { container_id, attachments, host_ports, nameservers, passing: Vec::new() };
+        let request =
+            EndpointRequest { container_id, attachments, host_ports, nameservers, on_demand_networks: Vec::new() };
         let endpoint = local.networks.create_endpoint_on(overlays, request).await?;
         configs.iter().for_each(|config| self.publish("connect", config.network, Some(container.id)));
         self.register(container, configs, &endpoint).await?;
@@ -276,10 +277,10 @@ impl HostNetworks {
         container: ContainerRef<'_>,
         config: &EndpointConfig,
     ) -> Result<(Attachment, Option<NetworkPlanInput>), HostNetworkError> {
-        let EndpointOptions { name, settings } = config.interface_options()?;
-        let (further, mac) = (config.link_local.clone(), config.mac);
-        let wish = InterfaceWish { further, mac, name, settings, ..InterfaceWish::default() };
-        let mut attachment = Attachment { network: config.network, address: None, wish };
+        let EndpointOptions { name, sysctls: settings } = config.interface_options()?;
+        let (extra_addresses, mac) = (config.link_local.clone(), config.mac);
+        let options = InterfaceOptions { extra_addresses, mac, name, settings, ..InterfaceOptions::default() };
+        let mut attachment = Attachment { network: config.network, address: None, options };
         if let Some(request) = config.attachment_request(container, None) {
             let (address, overlay) = self.inner.attachments.allocate(request).await?;
             return Ok((Attachment { address: Some(address), ..attachment }, Some(overlay)));
@@ -287,7 +288,7 @@ impl HostNetworks {
         if let AttachmentNetwork::Local(_) = config.network {
             // The actor adds the network's prefix length.
             attachment.address = config.address.map(IpAddr::V4).map(Cidr::host);
-            attachment.wish.beside = config.address6.map(IpAddr::V6);
+            attachment.options.ipv6 = config.address6.map(IpAddr::V6);
         }
         Ok((attachment, None))
     }
@@ -322,7 +323,7 @@ impl HostNetworks {
         if has_gateway || !self.needs_gateway(configs) {
             return Ok(None);
         }
-        Ok(Some(self.local().await?.networks.connect(container, Attachment::way_out()).await?))
+        Ok(Some(self.local().await?.networks.connect(container, Attachment::gateway_bridge()).await?))
     }
 
     /// Returns the new endpoint if it changed.
@@ -347,11 +348,11 @@ impl HostNetworks {
         configs: &[EndpointConfig],
         endpoint: &Endpoint,
     ) -> Result<(), HostNetworkError> {
-        let mut scope = Scope { networks: Vec::new(), nameservers: endpoint.nameservers.clone(), outside: false };
+        let mut scope = Scope { networks: Vec::new(), nameservers: endpoint.nameservers.clone(), has_egress: false };
         for &(network, address) in &endpoint.addresses {
             let mut state = self.state();
             scope.networks.extend(network.id());
-            scope.outside |= match network {
+            scope.has_egress |= match network {
                 AttachmentNetwork::Local(id) => state.networks.get(&id).is_some_and(|record| !record.spec.internal),
                 AttachmentNetwork::Overlay(_) => false,
                 AttachmentNetwork::Bridge => true,
@@ -360,7 +361,7 @@ impl HostNetworks {
                 state.gateway_users.insert(container.id.to_owned());
                 continue;
             };
-            let ipv6 = address_on(&endpoint.beside, network);
+            let ipv6 = address_on(&endpoint.ipv6_addresses, network);
             let member = LocalMember { names: config.dns_names(container), address, ipv6, mac: config.mac };
             state.members.entry(network).or_default().insert(container.id.to_owned(), member);
         }
@@ -374,20 +375,20 @@ impl HostNetworks {
     fn interfaces(&self, endpoint: &Endpoint, configs: &[EndpointConfig]) -> Vec<ContainerInterface> {
         let interface = |&(network, address): &(AttachmentNetwork, Cidr)| {
             let config = configs.iter().find(|config| config.network == network)?;
-            let beside = address_on(&endpoint.beside, network);
-            let (gateway, gateway_beside) = match network {
+            let ipv6 = address_on(&endpoint.ipv6_addresses, network);
+            let (gateway, ipv6_gateway) = match network {
                 AttachmentNetwork::Bridge => (self.bridge().map(|(.., gateway)| gateway.address), None),
                 AttachmentNetwork::Overlay(_) => (None, None),
                 AttachmentNetwork::Local(id) => {
                     let state = self.state();
                     let gateway = |own: Cidr| state.networks.get(&id)?.gateway_for(own.address.is_ipv4());
-                    (gateway(address), beside.and_then(gateway))
+                    (gateway(address), ipv6.and_then(gateway))
                 }
             };
             let id = network.id().map_or_else(|| "bridge".to_owned(), |id| id.to_string());
             let name = self.name_of(network).unwrap_or_else(|| id.clone());
             let (aliases, mac) = (config.aliases.clone(), config.mac);
-            Some(ContainerInterface { network: id, name, address, beside, gateway, gateway_beside, aliases, mac })
+            Some(ContainerInterface { network: id, name, address, ipv6, gateway, ipv6_gateway, aliases, mac })
         };
         endpoint.addresses.iter().filter_map(interface).collect()
     }
@@ -400,5 +401,5 @@ struct ExternalAccess {
 }
 
 fn address_on(addresses: &[(AttachmentNetwork, Cidr)], network: AttachmentNetwork) -> Option<Cidr> {
-    addresses.iter().find(|(one, _)| *one == network).map(|(_, address)| *address)
+    addresses.iter().find(|(other, _)| *other == network).map(|(_, address)| *address)
 }

@@ -171,11 +171,15 @@ impl HostNetworks {
     /// Fails if no network or more than one matches.
     pub fn find(&self, reference: &str) -> Result<LocalNetworkView, HostNetworkError> {
         let state = self.state();
-        let exact = state.networks.values().find(|one| one.id.to_string() == reference || one.spec.name == reference);
+        let exact = state
+            .networks
+            .values()
+            .find(|candidate| candidate.id.to_string() == reference || candidate.spec.name == reference);
         if let Some(record) = exact {
             return Ok(state.view(record));
         }
-        let has_prefix = |one: &&LocalNetworkRecord| !reference.is_empty() && one.id.to_string().starts_with(reference);
+        let has_prefix =
+            |candidate: &&LocalNetworkRecord| !reference.is_empty() && candidate.id.to_string().starts_with(reference);
         let mut found = state.networks.values().filter(has_prefix);
         match (found.next(), found.next()) {
             (Some(record), None) => Ok(state.view(record)),
@@ -207,7 +211,7 @@ impl HostNetworks {
     ) -> Result<LocalNetworkRecord, HostNetworkError> {
         spec.check()?;
         let _creating = self.inner.creating.lock().await;
-        if self.state().networks.values().any(|one| one.spec.name == spec.name) {
+        if self.state().networks.values().any(|existing| existing.spec.name == spec.name) {
             return Err(HostNetworkError::NameTaken(spec.name));
         }
         let spec = match &spec.config_from {
@@ -260,7 +264,7 @@ impl HostNetworks {
         if !record.spec.config_only {
             self.local().await?.networks.remove_local(record.id).await?;
         } else if let Some(user) =
-            self.state().networks.values().find(|one| one.spec.config_from.as_ref() == Some(name))
+            self.state().networks.values().find(|other| other.spec.config_from.as_ref() == Some(name))
         {
             let user = &user.spec.name;
             let reason = format!("configuration network {name:?} is in use by network {user}: remove that first");
@@ -288,12 +292,12 @@ impl HostNetworks {
     /// # Errors
     /// Fails if the config-only network is missing or has no subnet, or if its subnet overlaps a local network.
     pub fn instantiate(&self, attachment: &HostAttachment) -> Result<(LocalNetwork, Option<IpAddr>), HostNetworkError> {
-        let config = self.config_only_network(&attachment.made.configuration)?;
+        let config = self.config_only_network(&attachment.config.configuration)?;
         let spec = LocalNetworkSpec {
             name: attachment.name.clone(),
-            driver: attachment.made.driver,
+            driver: attachment.config.driver,
             internal: attachment.internal,
-            config_from: Some(attachment.made.configuration.clone()),
+            config_from: Some(attachment.config.configuration.clone()),
             ..LocalNetworkSpec::default()
         };
         let spec = spec.with_config(&config)?;
@@ -360,7 +364,7 @@ impl HostNetworks {
                 addresses.map(move |own| (id, member.names.as_slice(), own.address))
             })
         });
-        running.resolver.set_zones(Zones::of_members(&names, members).with_swarm(state.swarm_zones.as_ref()));
+        running.resolver.set_zones(Zones::from_members(&names, members).with_swarm(state.swarm_zones.as_ref()));
     }
 
     /// Starts the actor and the resolver on first use.

@@ -133,7 +133,7 @@ impl LocalNetworkSpec {
         let all = ipv4.map(chosen).into_iter().chain(specified).chain(ipv6.map(chosen));
         let subnets = all.filter_map(|IpamConfig { subnet, range, gateway }| {
             let subnet = subnet.network();
-            let gateway = gateway.or_else(|| subnet.numbered(subnet.bounds().0 + 1))?;
+            let gateway = gateway.or_else(|| subnet.address_from_bits(subnet.bounds().0 + 1))?;
             Some(LocalSubnet { subnet, range, gateway })
         });
         subnets.collect()
@@ -179,9 +179,9 @@ impl LocalNetworkRecord {
             subnet,
             range,
             gateway,
-            further: subnets.collect(),
+            extra_subnets: subnets.collect(),
             reserved: self.spec.reserved.values().copied().collect(),
-            internal: self.spec.internal || options.medium == LocalMedium::Apart,
+            internal: self.spec.internal || options.medium == LocalMedium::Detached,
             isolated: !options.inter_container,
             masquerade: options.masquerade,
             mtu: options.mtu,

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use shoal_proto::model::{
-    Guest, GuestId, NetworkAssignment, NetworkId, NetworkService, NetworkTask, NodeId, PublishMode, ServiceEndpoints,
-    ServiceId, ServiceSet,
+    AttachmentId, NetworkAssignment, NetworkId, NetworkService, NetworkTask, NodeId, PublishMode, ServiceEndpoints,
+    ServiceId, ServiceSet, StandaloneAttachment,
 };
 use tokio::sync::watch;
 
@@ -48,7 +48,7 @@ impl HostNetworks {
     /// leader. `stored` are the attachments from before a restart, which are kept for containers that `may_run`.
     pub fn request_attachments(
         &self,
-        stored: &BTreeMap<GuestId, Guest>,
+        stored: &BTreeMap<AttachmentId, StandaloneAttachment>,
         may_run: impl Fn(&str) -> bool,
     ) -> watch::Receiver<Option<RequestedAttachments>> {
         self.inner.attachments.join(stored, may_run)
@@ -86,7 +86,7 @@ impl SwarmNetworks {
     pub async fn ensure_network(&self, network: NetworkId, assignment: &NetworkAssignment) -> Result<(), NetworkError> {
         let named = NamedNetwork { name: assignment.name.clone(), subnets: assignment.subnets().collect() };
         self.names().insert(network, named);
-        self.networks.ensure_network(NetworkPlanInput::assigned(network, assignment)).await
+        self.networks.ensure_network(NetworkPlanInput::from_assignment(network, assignment)).await
     }
 
     /// Removes an overlay network.
@@ -101,7 +101,7 @@ impl SwarmNetworks {
         let names = self.names().clone();
         let published = services.published.iter().map(|(id, service)| published(self.node, *id, service)).collect();
         let vips =
-            services.names.iter().flat_map(|((id, _), service)| virtual_ips(*id, names.get(id), service)).collect();
+            services.discovery.iter().flat_map(|((id, _), service)| virtual_ips(*id, names.get(id), service)).collect();
         let ports = services.published.values().flat_map(|service| {
             service.ports.iter().map(|port| ((port.protocol, port.published_port), service.name.clone()))
         });
@@ -153,7 +153,8 @@ impl SwarmNetworks {
         let scope = Scope {
             networks: networks().filter_map(AttachmentNetwork::id).collect(),
             nameservers: endpoint.nameservers.clone(),
-            outside: !endpoint.closed && networks().any(|network| !matches!(network, AttachmentNetwork::Overlay(_))),
+            has_egress: !endpoint.no_egress
+                && networks().any(|network| !matches!(network, AttachmentNetwork::Overlay(_))),
         };
         self.resolver.attach(container, sockets, scope).await;
         Ok(())
@@ -182,8 +183,9 @@ fn published(node: NodeId, service_id: ServiceId, service: &ServiceEndpoints) ->
 
 /// A service's virtual IPs on one network, one per IP version, with their backends.
 fn virtual_ips(network: NetworkId, named: Option<&NamedNetwork>, service: &NetworkService) -> Vec<VirtualService> {
-    let dual_stack = |address: IpAddr| std::iter::once(address).chain(named.and_then(|named| named.beside(address)));
-    let listens = |address: &IpAddr, task: &NetworkTask| task.listening.hears(address.is_ipv4());
+    let dual_stack =
+        |address: IpAddr| std::iter::once(address).chain(named.and_then(|named| named.paired_ipv6(address)));
+    let listens = |address: &IpAddr, task: &NetworkTask| task.listening.accepts(address.is_ipv4());
     let all = || service.tasks.values().flat_map(|task| dual_stack(task.address).map(move |own| (own, task)));
     // If no task listens on an IP version, all remain backends, so that clients are refused at once.
     let has_listener = [true, false].map(|ipv4| all().any(|(own, task)| own.is_ipv4() == ipv4 && listens(&own, task)));

@@ -1,7 +1,7 @@
-//! One netlink socket: many requests in one datagram, each refusal matched to its request.
+//! A netlink socket that batches requests into datagrams and matches each error to its request.
 //!
-//! Synchronous: the kernel answers before `send` returns. Leaves the content of messages to `route` and `nftables`.
-//! Invariant: after each call no answer of that call is left in the socket, or it is skipped by its sequence number.
+//! It is synchronous: the kernel replies before `send` returns. `route` and `nftables` build the messages. Invariant: a
+//! call consumes all of its replies, or later calls skip them by sequence number.
 
 use std::fs::File;
 use std::io;
@@ -16,36 +16,35 @@ use nix::sched::{CloneFlags, setns};
 use nix::sys::socket::{setsockopt, sockopt};
 use nix::sys::time::TimeVal;
 
-use super::namespace::in_throw_away_thread;
-use crate::limits::{ANSWER_SECONDS_MAX, REQUESTS_A_DATAGRAM, SEND_BUFFER};
+use super::namespace::on_temporary_thread;
+use crate::limits::{REPLY_TIMEOUT_SECONDS, REQUESTS_PER_DATAGRAM, SEND_BUFFER};
 
-/// A socket of the namespace where it was opened.
+/// A netlink socket, tied to the namespace in which it was opened.
 #[derive(Debug)]
 pub(crate) struct Channel {
     socket: Socket,
     sequence: u32,
 }
 
-/// A message and how its refusal is to be taken.
+/// A message and the errors to ignore for it.
 #[derive(Debug)]
 pub(crate) struct Request<M> {
     pub(crate) message: M,
     /// Netlink flags besides REQUEST and ACK.
     pub(crate) flags: u16,
-    /// Refusals that mean "it is so already".
+    /// Error codes that mean the change is already in effect.
     pub(crate) tolerated: &'static [i32],
 }
 
-/// The first request that the kernel refused.
+/// The first request that the kernel rejected.
 #[derive(Debug)]
-pub(crate) struct Refusal {
-    /// Its position; `None`: the whole.
+pub(crate) struct Rejection {
+    /// The request's index, or `None` if the whole batch failed.
     pub(crate) position: Option<usize>,
-    /// The kernel's answer.
     pub(crate) error: io::Error,
 }
 
-impl From<io::Error> for Refusal {
+impl From<io::Error> for Rejection {
     fn from(error: io::Error) -> Self {
         Self { position: None, error }
     }
@@ -59,28 +58,28 @@ impl Channel {
         socket.connect(&SocketAddr::new(0, 0))?;
         socket.set_cap_ack(true)?;
         setsockopt(&socket.as_fd(), sockopt::SndBufForce, &SEND_BUFFER)?;
-        setsockopt(&socket.as_fd(), sockopt::ReceiveTimeout, &TimeVal::new(ANSWER_SECONDS_MAX, 0))?;
+        setsockopt(&socket.as_fd(), sockopt::ReceiveTimeout, &TimeVal::new(REPLY_TIMEOUT_SECONDS, 0))?;
         Ok(Self { socket, sequence: 0 })
     }
 
-    /// The same in the namespace that is kept on a file.
+    /// Opens a socket in the namespace mounted at `namespace`.
     pub(crate) fn open_inside(namespace: &Path, protocol: isize) -> io::Result<Self> {
-        in_throw_away_thread(|| {
+        on_temporary_thread(|| {
             setns(File::open(namespace)?, CloneFlags::CLONE_NEWNET)?;
             Self::open(protocol)
         })
     }
 
-    /// Sends requests, a datagram at a time, and waits until the kernel has taken them all. Requests after a refused one
-    /// in the same datagram are tried all the same.
-    pub(crate) fn perform<M>(&mut self, requests: Vec<Request<M>>) -> Result<(), Refusal>
+    /// Sends requests in batches and waits for the kernel to process them. The kernel still attempts the requests that
+    /// follow a rejected one in the same datagram.
+    pub(crate) fn perform<M>(&mut self, requests: Vec<Request<M>>) -> Result<(), Rejection>
     where
         M: NetlinkSerializable + NetlinkDeserializable,
     {
         let mut done = 0;
         let mut requests = requests.into_iter().peekable();
         while requests.peek().is_some() {
-            let datagram: Vec<Request<M>> = requests.by_ref().take(REQUESTS_A_DATAGRAM).collect();
+            let datagram: Vec<Request<M>> = requests.by_ref().take(REQUESTS_PER_DATAGRAM).collect();
             let count = datagram.len();
             self.perform_datagram(datagram, done)?;
             done += count;
@@ -88,7 +87,7 @@ impl Channel {
         Ok(())
     }
 
-    fn perform_datagram<M>(&mut self, requests: Vec<Request<M>>, done: usize) -> Result<(), Refusal>
+    fn perform_datagram<M>(&mut self, requests: Vec<Request<M>>, done: usize) -> Result<(), Rejection>
     where
         M: NetlinkSerializable + NetlinkDeserializable,
     {
@@ -101,21 +100,21 @@ impl Channel {
             self.append(&mut buffer, NetlinkPayload::InnerMessage(request.message), request.flags | last);
         }
         self.socket.send(&buffer, 0)?;
-        let mut refusal = None;
-        self.answers(first, |position, error| {
+        let mut rejection = None;
+        self.read_acks(first, |position, error| {
             if let Some(error) = error
-                && refusal.is_none()
+                && rejection.is_none()
                 && !error.raw_os_error().is_some_and(|code| tolerated[position].contains(&code))
             {
-                refusal = Some(Refusal { position: Some(done + position), error });
+                rejection = Some(Rejection { position: Some(done + position), error });
             }
             position + 1 == count
         })?;
-        refusal.map_or(Ok(()), Err)
+        rejection.map_or(Ok(()), Err)
     }
 
-    /// Sends messages that the kernel takes together or not at all; the first and the last mark the batch.
-    pub(crate) fn transact<M>(&mut self, messages: Vec<(M, u16)>) -> Result<(), Refusal>
+    /// Sends an atomic batch. The first and last messages must be the batch's begin and end markers.
+    pub(crate) fn transact<M>(&mut self, messages: Vec<(M, u16)>) -> Result<(), Rejection>
     where
         M: NetlinkSerializable + NetlinkDeserializable,
     {
@@ -123,41 +122,41 @@ impl Channel {
         let count = messages.len();
         let mut buffer = Vec::new();
         for (position, (message, flags)) in messages.into_iter().enumerate() {
-            // The closing mark is never acknowledged: the message before it is.
+            // The end marker is never acknowledged, so request an ACK for the message before it.
             let last = if position + 2 == count { NLM_F_ACK } else { 0 };
             self.append(&mut buffer, NetlinkPayload::InnerMessage(message), flags | last);
         }
         self.socket.send(&buffer, 0)?;
-        let mut refusal = None;
-        self.answers(first, |position, error| {
+        let mut rejection = None;
+        self.read_acks(first, |position, error| {
             if let Some(error) = error
-                && refusal.is_none()
+                && rejection.is_none()
             {
-                refusal = Some(Refusal { position: position.checked_sub(1), error });
+                rejection = Some(Rejection { position: position.checked_sub(1), error });
             }
-            // A refusal of the opening mark is a refusal of the whole, and the only answer.
+            // An error for the begin marker rejects the whole batch and is the only reply.
             position + 2 == count || position == 0
         })?;
-        refusal.map_or(Ok(()), Err)
+        rejection.map_or(Ok(()), Err)
     }
 
-    /// Asks for all objects of a kind.
+    /// Requests all objects of a kind.
     pub(crate) fn dump<M>(&mut self, message: M) -> io::Result<Vec<M>>
     where
         M: NetlinkSerializable + NetlinkDeserializable,
     {
-        self.ask(message, NLM_F_DUMP)
+        self.query(message, NLM_F_DUMP)
     }
 
-    /// Asks for one object.
+    /// Requests one object.
     pub(crate) fn get<M>(&mut self, message: M) -> io::Result<Vec<M>>
     where
         M: NetlinkSerializable + NetlinkDeserializable,
     {
-        self.ask(message, NLM_F_ACK)
+        self.query(message, NLM_F_ACK)
     }
 
-    fn ask<M>(&mut self, message: M, flags: u16) -> io::Result<Vec<M>>
+    fn query<M>(&mut self, message: M, flags: u16) -> io::Result<Vec<M>>
     where
         M: NetlinkSerializable + NetlinkDeserializable,
     {
@@ -183,8 +182,8 @@ impl Channel {
         }
     }
 
-    /// Reads acknowledgements and refusals from sequence number `first` on until `finished` says so.
-    fn answers(&self, first: u32, mut finished: impl FnMut(usize, Option<io::Error>) -> bool) -> io::Result<()> {
+    /// Reads ACKs and errors, starting at sequence number `first`, until `finished` returns true.
+    fn read_acks(&self, first: u32, mut finished: impl FnMut(usize, Option<io::Error>) -> bool) -> io::Result<()> {
         loop {
             let (datagram, _) = self.socket.recv_from_full()?;
             for (sequence, code) in error_codes(&datagram) {
@@ -213,7 +212,7 @@ impl Channel {
     }
 }
 
-/// The messages of one datagram.
+/// Parses the messages in a datagram.
 fn messages<M: NetlinkDeserializable>(datagram: &[u8]) -> impl Iterator<Item = io::Result<NetlinkMessage<M>>> {
     frames(datagram).map(|frame| {
         NetlinkMessage::deserialize(frame)
@@ -221,7 +220,7 @@ fn messages<M: NetlinkDeserializable>(datagram: &[u8]) -> impl Iterator<Item = i
     })
 }
 
-/// Sequence number and code of each acknowledgement or refusal in a datagram.
+/// Returns the sequence number and code of each ACK or error in a datagram.
 fn error_codes(datagram: &[u8]) -> impl Iterator<Item = (u32, i32)> {
     const KIND_ERROR: u16 = 2;
     frames(datagram).filter_map(|frame| {
@@ -232,7 +231,7 @@ fn error_codes(datagram: &[u8]) -> impl Iterator<Item = (u32, i32)> {
     })
 }
 
-/// Cuts a datagram at the lengths that its messages state.
+/// Splits a datagram into messages by their length fields.
 fn frames(datagram: &[u8]) -> impl Iterator<Item = &[u8]> {
     const HEADER: usize = 16;
     let mut rest = datagram;

@@ -1,4 +1,4 @@
-//! What the kernel calls a network namespace: a number that no other namespace has until the next boot.
+//! Reads network namespace cookies, which identify a namespace uniquely until the next boot.
 #![expect(unsafe_code, reason = "no crate has this socket option")]
 
 use std::fs::File;
@@ -10,9 +10,9 @@ use std::path::Path;
 use nix::libc;
 use nix::sched::{CloneFlags, setns};
 
-use super::namespace::in_throw_away_thread;
+use super::namespace::on_temporary_thread;
 
-/// The cookie of the namespace that a socket belongs to.
+/// Returns the cookie of a socket's namespace.
 pub(crate) fn cookie_of(socket: impl AsFd) -> io::Result<u64> {
     let mut cookie = 0u64;
     let mut length = size_of::<u64>() as libc::socklen_t;
@@ -24,9 +24,9 @@ pub(crate) fn cookie_of(socket: impl AsFd) -> io::Result<u64> {
     if outcome == 0 { Ok(cookie) } else { Err(io::Error::last_os_error()) }
 }
 
-/// The cookie of the namespace that is kept on a file.
+/// Returns the cookie of the namespace mounted at `namespace`.
 pub(crate) fn namespace_cookie(namespace: &Path) -> io::Result<u64> {
-    in_throw_away_thread(|| {
+    on_temporary_thread(|| {
         setns(File::open(namespace)?, CloneFlags::CLONE_NEWNET)?;
         cookie_of(UdpSocket::bind("127.0.0.1:0")?)
     })

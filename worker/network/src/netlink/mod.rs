@@ -1,40 +1,40 @@
-//! The kernel's doors: netlink sockets, the encodings of links, routes and rules, namespaces.
+//! Low-level kernel access: netlink sockets, the encoding of interfaces, routes and rules, and network namespaces.
 //!
-//! `channel` carries messages and matches answers, `route` and `nftables` turn steps and changes into messages,
-//! `namespace` makes and mounts network namespaces. Everything here is synchronous and belongs to one thread, because a
-//! netlink socket belongs to the namespace where it was made. Leaves every decision to the plan.
+//! `channel` sends messages and matches replies to them. `route` and `nftables` encode plan steps and ruleset changes.
+//! `namespace` creates and mounts network namespaces. Everything here is synchronous and owned by one thread, because a
+//! netlink socket is tied to the namespace in which it was created. The plan makes all decisions.
 
 mod attribute;
 mod channel;
-mod connections;
+mod checksum_probe;
+mod conntrack;
 mod cookie;
 mod namespace;
 mod nftables;
 mod offload;
 mod packet;
-mod path;
-mod policies;
+mod pmtu;
 mod reaper;
 mod reconnect;
 mod route;
-mod sockets;
-mod sums;
+mod sock_diag;
 mod tun;
+mod xfrm;
 
-pub(super) use channel::{Channel, Refusal};
+pub(super) use channel::{Channel, Rejection};
+pub use checksum_probe::ChecksumSocket;
 pub(super) use cookie::{cookie_of, namespace_cookie};
-pub(super) use namespace::{Namespace, SparePool, in_throw_away_thread, mount_namespace, unmount_namespace};
+pub(super) use namespace::{Namespace, SparePool, mount_namespace, on_temporary_thread, unmount_namespace};
 pub(super) use nftables::{
     FoundChain, LegacyFilter, chains, commit, find_chain, generation, host_ports, input_rules, legacy_filters,
     published, translations,
 };
 pub(super) use offload::offload_checksums;
 pub use packet::FrameSocket;
-pub(super) use path::TunnelForm;
-pub use path::{PathSocket, SpareSocket, Way};
-pub(super) use policies::seals_packets;
+pub(super) use pmtu::VxlanParams;
+pub use pmtu::{FallbackSocket, PathSocket, ProbePort};
 pub(super) use reaper::Reaper;
 pub(super) use route::{FoundLink, RouteChannel};
-pub(super) use sockets::{ListenedPorts, Listeners};
-pub use sums::SumSocket;
+pub(super) use sock_diag::{Listeners, ListeningPorts};
 pub(super) use tun::TunQueue;
+pub(super) use xfrm::has_ipsec_policies;

@@ -1,7 +1,7 @@
-//! Network namespaces: made on throw-away threads, kept on files.
+//! Creates network namespaces on temporary threads and bind-mounts them on files.
 //!
-//! A thread that has left its namespace never runs anything else. Leaves what is in a namespace to the plan. Invariant:
-//! a [`Namespace`] holds everything needed to fill it from any thread.
+//! A thread that has switched namespaces never runs anything else. The plan decides what goes into a namespace.
+//! Invariant: a [`Namespace`] holds everything needed to configure it from any thread.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -16,23 +16,24 @@ use nix::sched::{CloneFlags, setns, unshare};
 use super::{Channel, RouteChannel};
 use crate::plan::Step;
 
-/// A network namespace and the doors to it.
+/// A network namespace and netlink sockets inside it.
 #[derive(Debug)]
 pub(crate) struct Namespace {
     pub(crate) handle: OwnedFd,
     pub(crate) routes: RouteChannel,
     pub(crate) firewall: Channel,
-    /// Nothing was in it, so that links' indexes are known before they are made: the kernel counts from the first.
+    /// Whether the namespace was empty, in which case interface indexes are predictable because the kernel assigns them
+    /// sequentially.
     pub(crate) fresh: bool,
 }
 
 impl Namespace {
-    /// Makes a fresh one with loopback up.
-    pub(crate) fn make() -> io::Result<Self> {
-        in_throw_away_thread(|| {
+    /// Creates a namespace with loopback up.
+    pub(crate) fn create() -> io::Result<Self> {
+        on_temporary_thread(|| {
             unshare(CloneFlags::CLONE_NEWNET)?;
-            // Interfaces made later take these: no address of IPv6 but those that are given, and no router's word taken; no
-            // filter on where packets come from, because answers of the routing mesh bear addresses of clients.
+            // Defaults for interfaces created later: no automatic IPv6 addresses, no router advertisements, and no
+            // reverse path filter, because routing mesh traffic carries client addresses.
             for (path, value) in [
                 ("ipv6/conf/default/disable_ipv6", "0"),
                 ("ipv6/conf/default/addr_gen_mode", "1"),
@@ -42,35 +43,38 @@ impl Namespace {
                 ("ipv4/ip_unprivileged_port_start", "0"),
             ] {
                 match fs::write(Path::new("/proc/sys/net").join(path), value) {
-                    // A kernel without IPv6 lacks its own.
+                    // A kernel without IPv6 lacks the IPv6 sysctls.
                     Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                     _ => {}
                 }
             }
-            let mut made = Self::of_this_thread(true)?;
-            made.routes.queue(&Step::LinkUp { name: "lo".to_owned() }, 0, None).map_err(|refusal| refusal.error)?;
-            made.routes.flush().map_err(|refusal| refusal.error)?;
-            Ok(made)
+            let mut namespace = Self::current(true)?;
+            namespace
+                .routes
+                .queue(&Step::LinkUp { name: "lo".to_owned() }, 0, None)
+                .map_err(|rejection| rejection.error)?;
+            namespace.routes.flush().map_err(|rejection| rejection.error)?;
+            Ok(namespace)
         })
     }
 
-    /// The one that is kept on a file.
+    /// Opens the namespace mounted at `path`.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
-        in_throw_away_thread(|| {
+        on_temporary_thread(|| {
             setns(File::open(path)?, CloneFlags::CLONE_NEWNET)?;
-            Self::of_this_thread(false)
+            Self::current(false)
         })
     }
 
-    /// Writes a setting below its /proc/sys/net.
+    /// Writes a sysctl under the namespace's `/proc/sys/net`.
     pub(crate) fn set(&self, path: &str, value: &str) -> io::Result<()> {
-        in_throw_away_thread(|| {
+        on_temporary_thread(|| {
             setns(&self.handle, CloneFlags::CLONE_NEWNET)?;
             fs::write(Path::new("/proc/sys/net").join(path), value)
         })
     }
 
-    fn of_this_thread(fresh: bool) -> io::Result<Self> {
+    fn current(fresh: bool) -> io::Result<Self> {
         Ok(Self {
             fresh,
             handle: File::open("/proc/thread-self/ns/net")?.into(),
@@ -80,16 +84,16 @@ impl Namespace {
     }
 }
 
-/// Keeps a namespace on a file, made here if need be.
+/// Bind-mounts a namespace on `path`, creating the file if necessary.
 pub(crate) fn mount_namespace(namespace: &Namespace, path: &Path) -> io::Result<()> {
     fs::OpenOptions::new().create(true).truncate(false).write(true).open(path)?;
     let source = format!("/proc/self/fd/{}", namespace.handle.as_raw_fd());
     Ok(mount(Some(source.as_str()), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
 }
 
-/// Lets go of the namespace on a file, and removes the file. The kernel takes it down once nothing runs in it.
+/// Unmounts a namespace and removes its file. The kernel destroys the namespace once no process uses it.
 pub(crate) fn unmount_namespace(path: &Path) -> io::Result<()> {
-    // Mounted twice after a crash between mounting and writing it down: until nothing is mounted.
+    // Loop, because a crash between mounting and recording it can leave it mounted twice.
     while umount2(path, MntFlags::MNT_DETACH).is_ok() {}
     match fs::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -97,38 +101,38 @@ pub(crate) fn unmount_namespace(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Namespaces made ahead of need by one thread of their own.
+/// A pool of namespaces that a background thread creates in advance.
 #[derive(Debug)]
 pub(crate) struct SparePool {
-    made: Option<Receiver<io::Result<Namespace>>>,
+    ready: Option<Receiver<io::Result<Namespace>>>,
 }
 
 impl SparePool {
-    /// Starts making namespaces; zero: none ahead of need.
+    /// Starts filling the pool. A `size` of zero disables it.
     pub(crate) fn start(size: usize) -> io::Result<Self> {
-        // The thread itself holds one that waits to be handed over.
-        let Some(waiting) = size.checked_sub(1) else { return Ok(Self { made: None }) };
-        let (sender, made) = sync_channel(waiting);
+        // The thread holds one more while it is blocked on the channel.
+        let Some(waiting) = size.checked_sub(1) else { return Ok(Self { ready: None }) };
+        let (sender, ready) = sync_channel(waiting);
         std::thread::Builder::new().name("netns-pool".to_owned()).spawn(move || fill(&sender))?;
-        Ok(Self { made: Some(made) })
+        Ok(Self { ready: Some(ready) })
     }
 
-    /// The next one.
+    /// Takes a namespace from the pool, or creates one if the pool is disabled.
     pub(crate) fn take(&self) -> io::Result<Namespace> {
-        match self.made.as_ref().map(Receiver::recv) {
-            Some(Ok(made)) => made,
-            // The pool's thread ends with the pool only.
-            Some(Err(_)) | None => Namespace::make(),
+        match self.ready.as_ref().map(Receiver::recv) {
+            Some(Ok(result)) => result,
+            // The thread exits only when the pool is dropped.
+            Some(Err(_)) | None => Namespace::create(),
         }
     }
 }
 
 fn fill(sender: &SyncSender<io::Result<Namespace>>) {
-    while sender.send(Namespace::make()).is_ok() {}
+    while sender.send(Namespace::create()).is_ok() {}
 }
 
-/// Does work on a thread that may leave its namespace, and ends.
-pub(crate) fn in_throw_away_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+/// Runs `work` on a temporary thread, which may switch namespaces.
+pub(crate) fn on_temporary_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("netns".to_owned()).spawn_scoped(scope, work)?;
         thread.join().map_err(|_| io::Error::other("the thread in the namespace panicked"))?

@@ -1,7 +1,7 @@
-//! The kernel's encoding of table changes: registers, expressions, attribute numbers.
+//! Encodes nftables changes as netlink messages: registers, expressions and attribute numbers.
 //!
-//! Numbers are those of `linux/netfilter/nf_tables.h`. The crate frames the messages; what its types lack (numbers in
-//! maps, translation, FIB) is written as plain attributes, and the rest alike, for one way of doing it.
+//! The numbers come from `linux/netfilter/nf_tables.h`. The netlink crate frames the messages. Its types lack numeric
+//! map keys, NAT and FIB, so for consistency everything is written as raw attributes.
 
 use netlink_packet_core::{DefaultNla, NLM_F_APPEND, NLM_F_CREATE};
 use netlink_packet_netfilter::nftables::NfTablesMessage;
@@ -9,27 +9,27 @@ use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
 
 use super::attribute::{bytes, nest, number, text};
-use super::channel::{Channel, Refusal};
+use super::channel::{Channel, Rejection};
 use crate::firewall::{ChainHook, Change, Element, ElementValue, Family, Hook, IpFamily, Key, SetKind, Transaction};
-use crate::limits::ELEMENTS_A_MESSAGE;
+use crate::limits::ELEMENTS_PER_MESSAGE;
 
-mod denials;
+mod dnat_dump;
+mod dump;
 mod expression;
+mod input_rules;
 mod intervals;
 mod legacy;
 mod query;
-mod survey;
-mod translation;
 mod xtables;
 
-pub(crate) use denials::input_rules;
+pub(crate) use dnat_dump::{host_ports, published, translations};
+pub(crate) use dump::{chains, find_chain, generation};
+pub(crate) use input_rules::input_rules;
 pub(crate) use legacy::{LegacyFilter, legacy_filters};
 pub(crate) use query::FoundChain;
-pub(crate) use survey::{chains, find_chain, generation};
-pub(crate) use translation::{host_ports, published, translations};
 
-/// Performs a transaction; on a refusal the position is that of the change.
-pub(crate) fn commit(channel: &mut Channel, transaction: &Transaction) -> Result<(), Refusal> {
+/// Commits a transaction. On failure, the position is the index of the rejected change.
+pub(crate) fn commit(channel: &mut Channel, transaction: &Transaction) -> Result<(), Rejection> {
     let mut encoder = Encoder { transaction, messages: Vec::new(), origins: Vec::new(), sets: 0 };
     for (origin, change) in transaction.changes.iter().enumerate() {
         encoder.change(change);
@@ -38,21 +38,21 @@ pub(crate) fn commit(channel: &mut Channel, transaction: &Transaction) -> Result
     if encoder.messages.is_empty() {
         return Ok(());
     }
-    let mut messages = vec![(mark(ControlMessage::BatchBegin), 0)];
+    let mut messages = vec![(batch_marker(ControlMessage::BatchBegin), 0)];
     messages.append(&mut encoder.messages);
-    messages.push((mark(ControlMessage::BatchEnd), 0));
-    channel.transact(messages).map_err(|refusal| Refusal {
-        position: refusal.position.and_then(|position| encoder.origins.get(position).copied()),
-        error: refusal.error,
+    messages.push((batch_marker(ControlMessage::BatchEnd), 0));
+    channel.transact(messages).map_err(|rejection| Rejection {
+        position: rejection.position.and_then(|position| encoder.origins.get(position).copied()),
+        error: rejection.error,
     })
 }
 
 struct Encoder<'a> {
     transaction: &'a Transaction,
     messages: Vec<(NetfilterMessage, u16)>,
-    /// For each message, the change that it belongs to.
+    /// For each message, the index of the change that produced it.
     origins: Vec<usize>,
-    /// Sets without a name so far, which number them in the transaction.
+    /// The number of sets created so far, used to assign set IDs within the transaction.
     sets: u32,
 }
 
@@ -89,7 +89,7 @@ impl Encoder<'_> {
     }
 
     fn base_chain(&self, hook: &ChainHook) -> Vec<DefaultNla> {
-        let (place, device) = match &hook.hook {
+        let (hook_number, device) = match &hook.hook {
             Hook::Prerouting => (0, None),
             Hook::Input => (1, None),
             Hook::Forward => (2, None),
@@ -98,14 +98,14 @@ impl Encoder<'_> {
             Hook::Ingress(device) => (0, Some(device)),
             Hook::Egress(device) => (1, Some(device)),
         };
-        let mut members = vec![number(1, place), number(2, hook.priority.cast_unsigned())];
+        let mut members = vec![number(1, hook_number), number(2, hook.priority.cast_unsigned())];
         members.extend(device.map(|device| text(3, device)));
-        let kind = if hook.translates { "nat" } else { "filter" };
+        let kind = if hook.is_nat { "nat" } else { "filter" };
         vec![nest(4, &members), text(7, kind), number(5, ACCEPT)]
     }
 
     fn elements(&mut self, message: u8, flags: u16, set: &str, elements: &[Element]) {
-        for part in elements.chunks(ELEMENTS_A_MESSAGE) {
+        for part in elements.chunks(ELEMENTS_PER_MESSAGE) {
             let members: Vec<DefaultNla> = part.iter().map(element).collect();
             let attributes = vec![text(1, &self.transaction.table), text(2, set), nest(3, &members)];
             self.push(message, flags, attributes);
@@ -158,7 +158,7 @@ fn key_of_address(family: IpFamily, data: Option<(u32, u32)>) -> (u32, u32, Opti
     (address, length, data)
 }
 
-/// `nft`'s number of a type of addresses (ipv4_addr, ipv6_addr), and bytes of one.
+/// Returns `nft`'s type number (`ipv4_addr` or `ipv6_addr`) and the size in bytes of an address.
 fn address_type(family: IpFamily) -> (u32, u32) {
     match family {
         IpFamily::V4 => (7, 4),
@@ -166,7 +166,7 @@ fn address_type(family: IpFamily) -> (u32, u32) {
     }
 }
 
-/// The same of an address and a port: ipv4_addr . inet_service.
+/// Returns the same for an address and a port (`ipv4_addr . inet_service`).
 fn target_type(family: IpFamily) -> (u32, u32) {
     let (address, length) = address_type(family);
     (address << 6 | 13, length + 4)
@@ -184,7 +184,7 @@ fn element(element: &Element) -> DefaultNla {
     nest(LIST_ELEMENT, &members)
 }
 
-/// Every part of a key takes whole registers.
+/// Encodes a key. Each field is padded to whole registers.
 fn key(key: Key) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(24);
     if let Key::Address(address) | Key::AddressPort(address, ..) = key {
@@ -198,8 +198,8 @@ fn key(key: Key) -> Vec<u8> {
     bytes
 }
 
-/// The mark that opens or closes a batch for nftables.
-fn mark(message: ControlMessage) -> NetfilterMessage {
+/// Builds the marker that begins or ends an nftables batch.
+fn batch_marker(message: ControlMessage) -> NetfilterMessage {
     const SUBSYSTEM_NFTABLES: u16 = 10;
     NetfilterMessage::new(NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, SUBSYSTEM_NFTABLES), message)
 }
@@ -219,7 +219,7 @@ const SET_MAP: u32 = 8;
 const SET_DYNAMIC: u32 = 0x20;
 const VERDICT_GOTO: i32 = -4;
 const DATA_VERDICT: u32 = 0xffff_ff00;
-/// `nft`'s numbers of types, six bits each, so that it lists our sets readably: inet_proto . inet_service.
+/// `inet_proto . inet_service` in `nft`'s type numbers (six bits each), so that `nft` can list these sets readably.
 const TYPE_PORT: u32 = (12 << 6) | 13;
 /// iface_index . iface_index.
 const TYPE_LINK_PAIR: u32 = (20 << 6) | 20;

@@ -1,6 +1,6 @@
-//! Whether a link leaves checksums to what lies beneath it: `ethtool -K LINK tx`.
+//! Sets an interface's TX checksum offload, like `ethtool -K LINK tx`.
 
-#![expect(unsafe_code, reason = "no library that is used here speaks to ethtool's ioctl")]
+#![expect(unsafe_code, reason = "no dependency wraps the ethtool ioctl")]
 
 use std::io;
 use std::net::UdpSocket;
@@ -10,7 +10,8 @@ use nix::libc;
 
 use super::tun::{checked, request_for};
 
-/// Sets it for a link of the calling thread's namespace. Without, the kernel also cuts segments itself.
+/// Enables or disables the offload for an interface in the calling thread's namespace. Disabling it also makes the
+/// kernel segment packets in software.
 pub(crate) fn offload_checksums(link: &str, is_offloaded: bool) -> io::Result<()> {
     const ETHTOOL_STXCSUM: u32 = 0x17;
     let socket = UdpSocket::bind("0.0.0.0:0")?;

@@ -1,9 +1,9 @@
-//! Frames of Ethernet on one link, below all filters: what probes between hosts travel by.
+//! Packet sockets for the Ethernet frames that probes between hosts use.
 //!
-//! A packet socket sees frames before any table of the host does, needs no address and no port, and can't be reached
-//! but by whoever is on the link. Leaves what is in a frame to its user.
+//! A packet socket sees frames before the host firewall does, needs no address or port, and is reachable only from the
+//! same link. The caller defines the frames' contents.
 
-#![expect(unsafe_code, reason = "no library that is used here has packet sockets")]
+#![expect(unsafe_code, reason = "no dependency supports packet sockets")]
 
 use std::io;
 use std::mem;
@@ -14,45 +14,39 @@ use tokio::io::unix::AsyncFd;
 
 use crate::MacAddress;
 
-/// A socket for frames of one kind on one link. Does not block.
+/// A non-blocking socket for one EtherType on one interface.
 #[derive(Debug)]
 pub struct FrameSocket {
     socket: OwnedFd,
     link: u32,
-    kind: u16,
+    ethertype: u16,
 }
 
 impl FrameSocket {
-    /// Opens one in the network namespace of the calling thread, for frames of EtherType `kind` on link number `link`.
-    pub(crate) fn open(link: u32, kind: u16) -> io::Result<Self> {
+    /// Opens the socket in the calling thread's network namespace. `link` is the interface index.
+    pub(crate) fn open(link: u32, ethertype: u16) -> io::Result<Self> {
         let flags = libc::SOCK_DGRAM | libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC;
-        // No kind of frame yet: those of other links would wait in it before it is bound.
+        // Use protocol 0 for now; otherwise frames from other interfaces would be queued before the bind.
         // SAFETY: no memory is passed.
         let socket = unsafe { libc::socket(libc::AF_PACKET, flags, 0) };
         if socket < 0 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: the descriptor was just made and belongs to nobody else.
-        let made = Self { socket: unsafe { OwnedFd::from_raw_fd(socket) }, link, kind };
-        let address = made.address(MacAddress([0; 6]));
+        // SAFETY: the descriptor was just created and has no other owner.
+        let opened = Self { socket: unsafe { OwnedFd::from_raw_fd(socket) }, link, ethertype };
+        let address = opened.address(MacAddress([0; 6]));
         // SAFETY: the address is a whole sockaddr_ll that outlives the call, and its size is given.
         let bound = unsafe { libc::bind(socket, (&raw const address).cast(), size_of_address()) };
-        if bound < 0 { Err(io::Error::last_os_error()) } else { Ok(made) }
+        if bound < 0 { Err(io::Error::last_os_error()) } else { Ok(opened) }
     }
 
-    /// Has the runtime say when frames wait.
-    ///
-    /// # Errors
-    /// As `epoll_ctl(2)`.
-    pub fn watched(self) -> io::Result<AsyncFd<Self>> {
+    /// Registers the socket with the async runtime.
+    pub fn into_async(self) -> io::Result<AsyncFd<Self>> {
         // SAFETY: the socket owns its descriptor, which is the same and open for as long as the socket lives.
         unsafe { AsyncFd::register(self) }.map_err(Into::into)
     }
 
-    /// Sends a frame; the kernel writes its header.
-    ///
-    /// # Errors
-    /// As `sendto(2)`.
+    /// Sends a frame. The kernel adds the Ethernet header.
     pub fn send(&self, to: MacAddress, payload: &[u8]) -> io::Result<()> {
         let address = self.address(to);
         // SAFETY: payload and address are borrowed for the whole call, with their sizes.
@@ -69,10 +63,10 @@ impl FrameSocket {
         if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
     }
 
-    /// The next frame that waits, cut to `buffer`, and who sent it.
+    /// Receives the next frame, truncated to `buffer`, and returns its length and sender.
     ///
     /// # Errors
-    /// As `recvfrom(2)`; `WouldBlock` when none waits.
+    /// Fails with `WouldBlock` if no frame is queued.
     pub fn receive(&self, buffer: &mut [u8]) -> io::Result<(usize, MacAddress)> {
         // SAFETY: all-zero is a valid sockaddr_ll.
         let mut address: libc::sockaddr_ll = unsafe { mem::zeroed() };
@@ -97,7 +91,7 @@ impl FrameSocket {
         let MacAddress([a, b, c, d, e, f]) = to;
         libc::sockaddr_ll {
             sll_family: libc::AF_PACKET as u16,
-            sll_protocol: self.kind.to_be(),
+            sll_protocol: self.ethertype.to_be(),
             sll_ifindex: self.link.cast_signed(),
             sll_hatype: 0,
             sll_pkttype: 0,

@@ -1,10 +1,13 @@
-//! Deletes behind the back of the network thread: retired links, connections to addresses that are gone.
+//! A background thread that deletes retired interfaces and flushes connections to removed addresses.
 //!
-//! Deleting a link makes the kernel wait until no processor looks at it any more, tens of milliseconds; for a group of
-//! links it waits once. Finding connections means reading all of them, which on a busy host are hundreds of thousands: that
-//! is done once for all addresses that go within a second, or longer where it takes long, and in namespaces only where
-//! rules in them translate. So are sockets found that wait for a service. Leaves what is retired, gone or served to others.
-//! Invariant: a retired link is deleted even when the daemon ends before: the group is deleted at the next start.
+//! Deleting an interface makes the kernel wait tens of milliseconds for an RCU grace period, but only once for a whole
+//! group. Finding connections requires reading all of them, which can be hundreds of thousands on a busy host. One
+//! sweep therefore covers all addresses removed within a second (longer if sweeps are slow), and enters only the
+//! namespaces that use nftables NAT. The same sweep reconnects sockets that were waiting for a service. Callers decide
+//! what to delete, flush or reconnect.
+//!
+//! Invariant: a retired interface is deleted even if the daemon exits first, because the group is deleted at the next
+//! start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,34 +20,34 @@ use std::time::{Duration, Instant};
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::time::ClockId;
 
-use super::connections::forget_connections;
-use super::sockets::{end_sockets, lead_waiting};
+use super::conntrack::flush_conntrack;
+use super::sock_diag::{close_sockets, reconnect_waiting};
 use super::{Channel, RouteChannel};
 use crate::NetworkScope;
 use crate::ebpf::{FlowTable, MeshFlows};
-use crate::limits::{FLOW_SWEEP, SWEEP_PAUSE, SWEEP_SHARE};
+use crate::limits::{CONNTRACK_FLUSH_IDLE_RATIO, CONNTRACK_FLUSH_INTERVAL_MIN, FLOW_EXPIRY_INTERVAL};
 
-/// The handle to the thread that deletes.
+/// The handle to the cleanup thread.
 #[derive(Debug)]
 pub(crate) struct Reaper {
-    // One waiting is enough: it comes after whatever was retired before.
-    calls: SyncSender<Option<SyncSender<()>>>,
-    gone: GoneAddresses,
+    // One queued wake-up is enough, because it is handled after everything that was retired before it.
+    wakeups: SyncSender<Option<SyncSender<()>>>,
+    pending: SharedWork,
     maps: Arc<Mutex<FlowMaps>>,
 }
 
-type GoneAddresses = Arc<Mutex<Gone>>;
+type SharedWork = Arc<Mutex<PendingWork>>;
 
-/// Connections to be forgotten.
+/// The work for the next sweep.
 #[derive(Debug, Default)]
-struct Gone {
+struct PendingWork {
     addresses: BTreeSet<IpAddr>,
-    /// Virtual addresses that lead to tasks now, and to none before.
-    served: BTreeSet<IpAddr>,
-    /// Where besides the host.
+    /// Virtual IPs that just gained their first backends.
+    newly_backed: BTreeSet<IpAddr>,
+    /// The namespaces to sweep in addition to the host's.
     namespaces: BTreeSet<PathBuf>,
-    /// Those of guests, where rules translate whatever does so in the others.
-    guests: BTreeSet<PathBuf>,
+    /// The namespaces of attached standalone containers, which always use nftables NAT.
+    attached_namespaces: BTreeSet<PathBuf>,
 }
 
 /// The eBPF maps that track connections which conntrack does not see.
@@ -63,64 +66,65 @@ fn lock(maps: &Mutex<FlowMaps>) -> MutexGuard<'_, FlowMaps> {
 struct ReaperThread {
     routes: RouteChannel,
     connections: Channel,
-    gone: GoneAddresses,
+    pending: SharedWork,
     maps: Arc<Mutex<FlowMaps>>,
 }
 
 impl Reaper {
-    /// Starts the thread, in the calling thread's network namespace.
+    /// Starts the thread in the calling thread's network namespace.
     pub(crate) fn start(group: u32) -> io::Result<Self> {
-        let (gone, maps) = (GoneAddresses::default(), Arc::default());
+        let (pending, maps) = (SharedWork::default(), Arc::default());
         let thread = ReaperThread {
             routes: RouteChannel::open(group)?,
             connections: Channel::open(NETLINK_NETFILTER)?,
-            gone: Arc::clone(&gone),
+            pending: Arc::clone(&pending),
             maps: Arc::clone(&maps),
         };
-        let (calls, inbox) = sync_channel(1);
+        let (wakeups, inbox) = sync_channel(1);
         std::thread::Builder::new().name("network-reaper".to_owned()).spawn(move || thread.run(&inbox))?;
-        Ok(Self { calls, gone, maps })
+        Ok(Self { wakeups, pending, maps })
     }
 
-    /// Asks for deletion of retired links, without waiting.
-    pub(crate) fn call(&self) -> io::Result<()> {
-        match self.calls.try_send(None) {
-            Err(TrySendError::Disconnected(_)) => Err(ended()),
+    /// Wakes the thread to delete retired interfaces. Does not wait.
+    pub(crate) fn wake(&self) -> io::Result<()> {
+        match self.wakeups.try_send(None) {
+            Err(TrySendError::Disconnected(_)) => Err(thread_exited()),
             Ok(()) | Err(TrySendError::Full(_)) => Ok(()),
         }
     }
 
-    /// Asks to forget the connections to addresses on the host and in the namespaces on these files, without waiting.
-    pub(crate) fn forget(
+    /// Schedules a flush of the connections to `addresses`, on the host and in the given namespaces. Does not wait.
+    pub(crate) fn flush_connections(
         &self,
         addresses: impl IntoIterator<Item = IpAddr>,
         namespaces: Vec<PathBuf>,
-        guests: Vec<PathBuf>,
+        attached_namespaces: Vec<PathBuf>,
     ) -> io::Result<()> {
-        let mut gone = self.gone.lock().unwrap_or_else(PoisonError::into_inner);
-        gone.addresses.extend(addresses);
-        gone.guests.extend(guests);
-        gone.namespaces.extend(namespaces);
-        if gone.addresses.is_empty() { Ok(()) } else { self.call() }
+        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        pending.addresses.extend(addresses);
+        pending.attached_namespaces.extend(attached_namespaces);
+        pending.namespaces.extend(namespaces);
+        if pending.addresses.is_empty() { Ok(()) } else { self.wake() }
     }
 
-    /// Asks to lead sockets of datagrams to tasks that waited for some, in the namespaces on these files, without waiting.
-    pub(crate) fn lead_waiting(&self, served: Vec<IpAddr>, namespaces: Vec<PathBuf>) -> io::Result<()> {
-        let mut gone = self.gone.lock().unwrap_or_else(PoisonError::into_inner);
-        gone.served.extend(served);
-        gone.namespaces.extend(namespaces);
-        self.call()
+    /// Schedules reconnection of the UDP sockets in `namespaces` that were waiting for these virtual IPs to get
+    /// backends. Does not wait.
+    pub(crate) fn reconnect_waiting(&self, vips: Vec<IpAddr>, namespaces: Vec<PathBuf>) -> io::Result<()> {
+        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        pending.newly_backed.extend(vips);
+        pending.namespaces.extend(namespaces);
+        self.wake()
     }
 
-    /// Has flows forgotten too that no rule translates.
-    pub(crate) fn forget_flows_of(&self, flows: FlowTable) {
+    /// Includes the eBPF UDP flow map in future flushes.
+    pub(crate) fn register_udp_flows(&self, flows: FlowTable) {
         lock(&self.maps).vips = Some(flows);
     }
 
-    /// Has connections forgotten too that no rule leads, to addresses that are gone and those that nobody uses.
-    pub(crate) fn tend_mesh(&self, scope: NetworkScope, flows: MeshFlows) -> io::Result<()> {
+    /// Includes the eBPF flow table in future flushes, and expires its idle flows.
+    pub(crate) fn register_mesh_flows(&self, scope: NetworkScope, flows: MeshFlows) -> io::Result<()> {
         lock(&self.maps).mesh.insert(scope, flows);
-        self.call()
+        self.wake()
     }
 
     pub(crate) fn release_flow_maps(&self, scope: NetworkScope) {
@@ -129,85 +133,81 @@ impl Reaper {
         maps.vips.take_if(|_| scope == NetworkScope::Swarm);
     }
 
-    /// Waits until what is retired or gone now is deleted.
+    /// Waits until all work scheduled so far is done.
     pub(crate) fn wait(&self) -> io::Result<()> {
         let (done, waiting) = sync_channel(1);
-        self.calls.send(Some(done)).map_err(|_| ended())?;
-        waiting.recv().map_err(|_| ended())
+        self.wakeups.send(Some(done)).map_err(|_| thread_exited())?;
+        waiting.recv().map_err(|_| thread_exited())
     }
 }
 
 impl ReaperThread {
-    /// Whether addresses are gone whose connections were not forgotten yet.
-    fn awaits_sweep(&self) -> bool {
-        let gone = self.gone.lock().unwrap_or_else(PoisonError::into_inner);
-        !gone.addresses.is_empty() || !gone.served.is_empty()
+    /// Returns whether a sweep has work to do.
+    fn has_pending_work(&self) -> bool {
+        let pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        !pending.addresses.is_empty() || !pending.newly_backed.is_empty()
     }
 
     fn sweep(&mut self, next: &mut Instant) {
-        let gone = std::mem::take(&mut *self.gone.lock().unwrap_or_else(PoisonError::into_inner));
-        if !gone.addresses.is_empty() || !gone.served.is_empty() {
-            let before = processor_time();
-            if !gone.addresses.is_empty() {
-                self.forget(&gone);
+        let pending = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
+        if !pending.addresses.is_empty() || !pending.newly_backed.is_empty() {
+            let before = thread_cpu_time();
+            if !pending.addresses.is_empty() {
+                self.flush_connections(&pending);
             }
-            if !gone.served.is_empty() && lock(&self.maps).vips.is_some() {
-                lead_all_waiting(&gone);
+            if !pending.newly_backed.is_empty() && lock(&self.maps).vips.is_some() {
+                reconnect_all_waiting(&pending);
             }
-            *next = Instant::now() + SWEEP_PAUSE.max(processor_time().saturating_sub(before) * SWEEP_SHARE);
+            *next = Instant::now()
+                + CONNTRACK_FLUSH_INTERVAL_MIN
+                    .max(thread_cpu_time().saturating_sub(before) * CONNTRACK_FLUSH_IDLE_RATIO);
         }
     }
 
-    fn forget(&mut self, gone: &Gone) {
-        let addresses = &gone.addresses;
+    fn flush_connections(&mut self, pending: &PendingWork) {
+        let addresses = &pending.addresses;
         let mut maps = lock(&self.maps);
         if let Some(flows) = &mut maps.vips
             && let Err(error) = flows.forget(addresses)
         {
-            tracing::warn!(
-                error = &error as &dyn std::error::Error,
-                "flows of datagrams to addresses that are gone stay"
-            );
+            tracing::warn!(error = &error as &dyn std::error::Error, "failed to flush UDP flows to removed addresses");
         }
         for error in maps.mesh.values_mut().filter_map(|mesh| mesh.forget(addresses).err()) {
-            tracing::warn!(
-                error = &error as &dyn std::error::Error,
-                "connections that programs lead to addresses that are gone stay"
-            );
+            tracing::warn!(error = &error as &dyn std::error::Error, "failed to flush eBPF flows to removed addresses");
         }
         let uses_ebpf = maps.vips.is_some();
         drop(maps);
-        match forget_connections(&mut self.connections, addresses) {
-            Ok(count) => tracing::debug!(count, ?addresses, "forgot connections to addresses that are gone"),
-            Err(error) => tracing::warn!(%error, ?addresses, "could not forget connections to addresses that are gone"),
+        match flush_conntrack(&mut self.connections, addresses) {
+            Ok(count) => tracing::debug!(count, ?addresses, "flushed connections to removed addresses"),
+            Err(error) => tracing::warn!(%error, ?addresses, "failed to flush connections to removed addresses"),
         }
-        for namespace in &gone.namespaces {
+        for namespace in &pending.namespaces {
             if uses_ebpf
-                && let Err(error) = end_sockets(namespace, addresses)
+                && let Err(error) = close_sockets(namespace, addresses)
                 && error.kind() != io::ErrorKind::NotFound
             {
-                tracing::debug!(%error, ?namespace, "could not end a container's sockets to addresses that are gone");
+                tracing::debug!(%error, ?namespace, "failed to close a container's sockets to removed addresses");
             }
         }
-        // Programs translate before there is a connection: none bears another address than its socket.
-        for namespace in gone.namespaces.iter().filter(|_| !uses_ebpf).chain(&gone.guests) {
-            let forgotten = Channel::open_inside(namespace, NETLINK_NETFILTER)
-                .and_then(|mut connections| forget_connections(&mut connections, addresses));
-            if let Err(error) = forgotten
-                // One that is gone has taken its connections along.
+        // eBPF translates before a connection exists, so those namespaces have no DNAT entries to flush.
+        for namespace in pending.namespaces.iter().filter(|_| !uses_ebpf).chain(&pending.attached_namespaces) {
+            let flushed = Channel::open_inside(namespace, NETLINK_NETFILTER)
+                .and_then(|mut connections| flush_conntrack(&mut connections, addresses));
+            if let Err(error) = flushed
+                // A deleted namespace has no connections left.
                 && error.kind() != io::ErrorKind::NotFound
             {
-                tracing::debug!(%error, ?namespace, "could not forget a container's connections to addresses that are gone");
+                tracing::debug!(%error, ?namespace, "failed to flush a container's connections to removed addresses");
             }
         }
     }
 
-    fn sweep_idle(&mut self) {
-        match lock(&self.maps).mesh.values_mut().map(MeshFlows::sweep).sum::<Result<usize, _>>() {
+    fn expire_idle_flows(&mut self) {
+        match lock(&self.maps).mesh.values_mut().map(MeshFlows::expire).sum::<Result<usize, _>>() {
             Ok(0) => {}
-            Ok(count) => tracing::debug!(count, "forgot connections that nobody uses"),
+            Ok(count) => tracing::debug!(count, "expired idle flows"),
             Err(error) => {
-                tracing::warn!(error = &error as &dyn std::error::Error, "connections that nobody uses stay");
+                tracing::warn!(error = &error as &dyn std::error::Error, "failed to expire idle flows");
             }
         }
     }
@@ -216,53 +216,53 @@ impl ReaperThread {
         let mut next = Instant::now();
         let mut swept_idle = Instant::now();
         loop {
-            let called = if self.awaits_sweep() {
+            let wakeup = if self.has_pending_work() {
                 inbox.recv_timeout(next.saturating_duration_since(Instant::now()))
             } else if !lock(&self.maps).mesh.is_empty() {
-                inbox.recv_timeout(FLOW_SWEEP.saturating_sub(swept_idle.elapsed()))
+                inbox.recv_timeout(FLOW_EXPIRY_INTERVAL.saturating_sub(swept_idle.elapsed()))
             } else {
                 inbox.recv().map_err(|_| RecvTimeoutError::Disconnected)
             };
-            if swept_idle.elapsed() >= FLOW_SWEEP {
-                self.sweep_idle();
+            if swept_idle.elapsed() >= FLOW_EXPIRY_INTERVAL {
+                self.expire_idle_flows();
                 swept_idle = Instant::now();
             }
-            let done = match called {
+            let done = match wakeup {
                 Ok(done) => done,
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => return,
             };
-            // Who waits is not made to wait for the pause.
+            // Skip the pause if a caller is waiting.
             if done.is_some() || Instant::now() >= next {
                 self.sweep(&mut next);
             }
             if let Err(error) = self.routes.delete_retired() {
-                tracing::warn!(%error, "could not delete retired links; they are tried again with the next");
+                tracing::warn!(%error, "failed to delete retired interfaces; will retry with the next batch");
             }
             if let Some(done) = done {
-                // Who waited may have gone.
+                // The caller may no longer be waiting.
                 let _gone = done.send(());
             }
         }
     }
 }
 
-/// In containers that are gone nobody waits.
-fn lead_all_waiting(gone: &Gone) {
-    for namespace in &gone.namespaces {
-        if let Err(error) = lead_waiting(namespace, &gone.served)
+/// Reconnects the waiting sockets in all namespaces, skipping those that no longer exist.
+fn reconnect_all_waiting(pending: &PendingWork) {
+    for namespace in &pending.namespaces {
+        if let Err(error) = reconnect_waiting(namespace, &pending.newly_backed)
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::debug!(%error, ?namespace, "sockets that wait for a service could not be led to it");
+            tracing::debug!(%error, ?namespace, "failed to reconnect sockets that were waiting for a service");
         }
     }
 }
 
-/// Of this thread: what it waits for, on a busy host or in the kernel, costs nobody anything.
-fn processor_time() -> Duration {
+/// Returns this thread's CPU time. Time spent waiting, on a busy host or in the kernel, does not count as a cost.
+fn thread_cpu_time() -> Duration {
     ClockId::CLOCK_THREAD_CPUTIME_ID.now().map_or(Duration::ZERO, Duration::from)
 }
 
-fn ended() -> io::Error {
-    io::Error::other("the thread that deletes has ended")
+fn thread_exited() -> io::Error {
+    io::Error::other("the cleanup thread has exited")
 }

@@ -1,7 +1,7 @@
-//! Sockets that send datagrams to one peer, which is gone: connected again to the address that their program asked for.
+//! Reconnects connected UDP sockets whose backend is gone to the address that their program originally asked for.
 //!
-//! Such programs (a client of a log server or of statsd) connect once and never look back. A copy of the socket is taken from
-//! the process that has it; the kernel then chooses a task as it did the first time.
+//! Programs such as syslog and statsd clients connect once and never again. This module duplicates the socket from its
+//! process with `pidfd_getfd` and connects it again, so the kernel picks a backend as it did the first time.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 use rustix::net::{connect, getpeername};
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 
-/// Connects the sockets of a namespace with these inodes again. Answers those that lead elsewhere now than to what is gone.
+/// Reconnects the sockets with these inodes in a namespace. Returns the inodes of those that no longer point to a
+/// removed address.
 pub(super) fn reconnect(
     namespace: &Path,
     inodes: &BTreeSet<u32>,
@@ -21,35 +22,35 @@ pub(super) fn reconnect(
 ) -> io::Result<BTreeSet<u32>> {
     let wanted = fs::metadata(namespace)?;
     let is_within = |process: &PathBuf| {
-        // Processes come and go meanwhile.
+        // Processes may exit during the scan.
         fs::metadata(process.join("ns/net")).is_ok_and(|own| (own.dev(), own.ino()) == (wanted.dev(), wanted.ino()))
     };
     let processes = fs::read_dir("/proc")?.flatten().map(|entry| entry.path());
     let (within, others): (Vec<PathBuf>, Vec<PathBuf>) = processes.partition(is_within);
-    let (mut left, mut led) = (inodes.clone(), BTreeSet::new());
-    // A process may have sockets of a namespace that it was in before.
+    let (mut remaining, mut reconnected) = (inodes.clone(), BTreeSet::new());
+    // A process may hold sockets from a namespace that it has since left.
     for process in within.into_iter().chain(others) {
-        if left.is_empty() {
+        if remaining.is_empty() {
             break;
         }
         let Some(pid) = number_of(&process).and_then(Pid::from_raw) else { continue };
         for file in fs::read_dir(process.join("fd")).into_iter().flatten().flatten() {
-            let Some(inode) = socket_at(&file.path()).filter(|inode| left.remove(inode)) else { continue };
+            let Some(inode) = socket_at(&file.path()).filter(|inode| remaining.remove(inode)) else { continue };
             let number = number_of(&file.path());
-            if number.is_some_and(|number| connect_again(pid, number, gone).is_ok_and(|is_led| is_led)) {
-                led.insert(inode);
+            if number.is_some_and(|number| connect_again(pid, number, gone).is_ok_and(|done| done)) {
+                reconnected.insert(inode);
             }
         }
     }
-    Ok(led)
+    Ok(reconnected)
 }
 
-/// The number that a file is named by.
+/// Parses a numeric file name.
 fn number_of(path: &Path) -> Option<i32> {
     path.file_name()?.to_str()?.parse().ok()
 }
 
-/// The inode of the socket that a process has under a number.
+/// Returns the inode of the socket behind a `/proc/PID/fd` entry.
 fn socket_at(path: &Path) -> Option<u32> {
     fs::read_link(path).ok()?.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
 }
@@ -57,11 +58,11 @@ fn socket_at(path: &Path) -> Option<u32> {
 fn connect_again(pid: Pid, number: i32, gone: &BTreeSet<IpAddr>) -> io::Result<bool> {
     let process = pidfd_open(pid, PidfdFlags::empty())?;
     let socket = pidfd_getfd(process, number, PidfdGetfdFlags::empty())?;
-    let Some(asked) = getpeername(&socket)?.and_then(|peer| SocketAddr::try_from(peer).ok()) else { return Ok(false) };
-    if gone.contains(&asked.ip().to_canonical()) {
-        // It asked for this very task.
+    let Some(target) = getpeername(&socket)?.and_then(|peer| SocketAddr::try_from(peer).ok()) else { return Ok(false) };
+    if gone.contains(&target.ip().to_canonical()) {
+        // The program connected directly to this task rather than to a virtual IP.
         return Ok(false);
     }
-    connect(&socket, &asked)?;
+    connect(&socket, &target)?;
     Ok(true)
 }

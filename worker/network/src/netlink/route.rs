@@ -1,7 +1,8 @@
-//! The kernel's encoding of links, addresses, routes, neighbours and forwarding entries.
+//! Encodes interfaces, addresses, routes, neighbour entries and FDB entries as rtnetlink messages.
 //!
-//! A [`RouteChannel`] queues the requests of steps and sends them together; names become indexes here. Firewall and
-//! namespace steps are not its own. Invariant: a step that only removes succeeds when its link is gone already.
+//! A [`RouteChannel`] queues the requests for plan steps, sends them in batches, and resolves interface names to
+//! indexes. It does not handle firewall or namespace steps. Invariant: a removal succeeds if its interface is already
+//! gone.
 
 use std::collections::HashMap;
 use std::io;
@@ -19,18 +20,18 @@ use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::libc::{EEXIST, ENODEV, EOPNOTSUPP, ESRCH};
 
-use super::channel::{Channel, Refusal, Request};
-use crate::firewall::{APART_GROUP, BRIDGE_GROUP};
+use super::channel::{Channel, Rejection, Request};
+use crate::firewall::{BRIDGE_GROUP, ISOLATED_GROUP};
 use crate::plan::{Port, Route, Step};
 
+mod drift;
+mod dump;
+mod macvlan;
 mod neighbour;
-mod sharing;
-mod standing;
-mod survey;
 
-pub(crate) use survey::FoundLink;
+pub(crate) use dump::FoundLink;
 
-/// Links, addresses, routes and neighbours of one namespace.
+/// An rtnetlink socket for one namespace, with a request queue.
 #[derive(Debug)]
 pub(crate) struct RouteChannel {
     channel: Channel,
@@ -38,12 +39,12 @@ pub(crate) struct RouteChannel {
     queued: Vec<Request<RouteNetlinkMessage>>,
     /// For each queued request, the position of its step in the plan.
     origins: Vec<usize>,
-    /// The group of links that are to be deleted together.
+    /// The interface group that is deleted as a batch.
     retired_group: u32,
 }
 
 impl RouteChannel {
-    /// Opens a channel in the calling thread's network namespace. Retired links go to a group of this number.
+    /// Opens a channel in the calling thread's network namespace. Retired interfaces are moved to `retired_group`.
     pub(crate) fn open(retired_group: u32) -> io::Result<Self> {
         Ok(Self {
             retired_group,
@@ -54,66 +55,66 @@ impl RouteChannel {
         })
     }
 
-    /// Tells the index of a link that another namespace's channel makes here.
+    /// Records the index of an interface that another namespace's channel creates here.
     pub(crate) fn expect_link(&mut self, name: &str, index: u32) {
         self.indexes.insert(name.to_owned(), index);
     }
 
-    /// Forgets what was queued and what is known of links, after a refusal.
+    /// Clears the queue and the cached indexes after an error.
     pub(crate) fn reset(&mut self) {
         self.queued.clear();
         self.origins.clear();
         self.indexes.retain(|name, _| name == "lo");
     }
 
-    /// Queues a step. The container's end of a pair goes to the namespace `inside`.
-    pub(crate) fn queue(&mut self, step: &Step, origin: usize, inside: Option<&OwnedFd>) -> Result<(), Refusal> {
+    /// Queues a step. The container end of a veth pair is created in the namespace `inside`.
+    pub(crate) fn queue(&mut self, step: &Step, origin: usize, inside: Option<&OwnedFd>) -> Result<(), Rejection> {
         match self.requests(step, inside) {
             Ok(requests) => {
                 self.origins.resize(self.origins.len() + requests.len(), origin);
                 self.queued.extend(requests);
                 Ok(())
             }
-            Err(refusal) if only_removes(step) && refusal.error.raw_os_error() == Some(ENODEV) => Ok(()),
-            Err(Refusal { position: None, error }) => Err(Refusal { position: Some(origin), error }),
-            Err(refusal) => Err(refusal),
+            Err(rejection) if only_removes(step) && rejection.error.raw_os_error() == Some(ENODEV) => Ok(()),
+            Err(Rejection { position: None, error }) => Err(Rejection { position: Some(origin), error }),
+            Err(rejection) => Err(rejection),
         }
     }
 
-    /// Sends what is queued.
-    pub(crate) fn flush(&mut self) -> Result<(), Refusal> {
+    /// Sends the queued requests.
+    pub(crate) fn flush(&mut self) -> Result<(), Rejection> {
         let origins = std::mem::take(&mut self.origins);
         let queued = std::mem::take(&mut self.queued);
-        self.channel.perform(queued).map_err(|refusal| Refusal {
-            position: refusal.position.and_then(|position| origins.get(position).copied()),
-            error: refusal.error,
+        self.channel.perform(queued).map_err(|rejection| Rejection {
+            position: rejection.position.and_then(|position| origins.get(position).copied()),
+            error: rejection.error,
         })
     }
 
-    /// Deletes all retired links; none is no error.
+    /// Deletes all retired interfaces. Succeeds if there are none.
     pub(crate) fn delete_retired(&mut self) -> io::Result<()> {
         let mut group = LinkMessage::default();
         group.attributes.push(LinkAttribute::Group(self.retired_group));
         let request = request(RouteNetlinkMessage::DelLink(group), 0, &[ENODEV]);
-        self.channel.perform(vec![request]).map_err(|refusal| refusal.error)
+        self.channel.perform(vec![request]).map_err(|rejection| rejection.error)
     }
 
     fn requests(
         &mut self,
         step: &Step,
         inside: Option<&OwnedFd>,
-    ) -> Result<Vec<Request<RouteNetlinkMessage>>, Refusal> {
+    ) -> Result<Vec<Request<RouteNetlinkMessage>>, Rejection> {
         Ok(match step {
             Step::Bridge { name, mac, mtu } => {
                 self.indexes.remove(name);
                 let data = InfoData::Bridge(vec![InfoBridge::MulticastSnooping(false)]);
                 let mut message = link(name, Some((InfoKind::Bridge, Some(data))));
                 message.attributes.extend([LinkAttribute::Address(mac.0.to_vec()), LinkAttribute::Mtu(*mtu)]);
-                vec![make(raised(with_group(message, BRIDGE_GROUP)))]
+                vec![create(set_up(with_group(message, BRIDGE_GROUP)))]
             }
             Step::BridgeGroup { name } => vec![change(with_group(link(name, None), BRIDGE_GROUP))],
             Step::Vxlan { name, vni, local, port, mtu, lower } => {
-                // One that is made again has another index.
+                // A recreated interface gets a new index.
                 self.indexes.remove(name);
                 let local = local.map(|local| match local {
                     IpAddr::V4(address) => InfoVxlan::Local(address),
@@ -122,16 +123,16 @@ impl RouteChannel {
                 let mut data = vec![InfoVxlan::Id(*vni), InfoVxlan::Port(*port)];
                 data.extend(local);
                 if let Some(lower) = lower {
-                    let bare = [InfoVxlan::UDPZeroCsumTX(true), InfoVxlan::UDPZeroCsumRX(true)];
-                    data.extend([InfoVxlan::Link(self.index(lower)?)].into_iter().chain(bare));
+                    let zero_checksums = [InfoVxlan::UDPZeroCsumTX(true), InfoVxlan::UDPZeroCsumRX(true)];
+                    data.extend([InfoVxlan::Link(self.index(lower)?)].into_iter().chain(zero_checksums));
                 }
                 data.extend([InfoVxlan::Learning(false), InfoVxlan::Proxy(true)]);
                 let mut message = link(name, Some((InfoKind::Vxlan, Some(InfoData::Vxlan(data)))));
                 message.attributes.push(LinkAttribute::Mtu(*mtu));
-                vec![make(message)]
+                vec![create(message)]
             }
-            Step::TunnelRaised { name, mac, mtu } => {
-                let mut message = raised(link(name, None));
+            Step::TunnelUp { name, mac, mtu } => {
+                let mut message = set_up(link(name, None));
                 message.header.flags |= LinkFlags::Noarp;
                 message.header.change_mask |= LinkFlags::Noarp;
                 message.attributes.extend([LinkAttribute::Address(mac.0.to_vec()), LinkAttribute::Mtu(*mtu)]);
@@ -143,12 +144,12 @@ impl RouteChannel {
                 joined.attributes.push(LinkAttribute::Controller(bridge));
                 vec![change(joined), change(port_options(name, *port))]
             }
-            Step::Pair { bridge, .. } => {
+            Step::Veth { bridge, .. } => {
                 let bridge = self.index(bridge)?;
-                pair(step, bridge, inside)?
+                veth_requests(step, bridge, inside)?
             }
-            Step::Share { .. } | Step::Vlan { .. } => vec![self.sharing_request(step, inside)?],
-            Step::LinkUp { name } => vec![change(raised(link(name, None)))],
+            Step::Subinterface { .. } | Step::Vlan { .. } => vec![self.subinterface_request(step, inside)?],
+            Step::LinkUp { name } => vec![change(set_up(link(name, None)))],
             Step::Mtu { name, mtu } => vec![change(with_mtu(link(name, None), *mtu))],
             Step::LinkRemoved { name } => {
                 self.indexes.remove(name);
@@ -158,7 +159,7 @@ impl RouteChannel {
                 self.indexes.remove(name);
                 let grouped = with_group(link(name, None), self.retired_group);
                 let disabled = port_settings(name, vec![InfoBridgePort::State(BridgePortState::Disabled)]);
-                // It may be gone, and so may its bridge.
+                // The interface or its bridge may already be gone.
                 let request = |message| request(RouteNetlinkMessage::NewLink(message), 0, &[ENODEV, EOPNOTSUPP]);
                 vec![request(disabled), request(grouped)]
             }
@@ -174,7 +175,7 @@ impl RouteChannel {
         })
     }
 
-    fn route(&mut self, route: &Route) -> Result<RouteMessage, Refusal> {
+    fn route(&mut self, route: &Route) -> Result<RouteMessage, Rejection> {
         let mut message = RouteMessage::default();
         message.header.address_family = family(route.destination.address);
         message.header.destination_prefix_length = route.destination.prefix;
@@ -195,8 +196,9 @@ impl RouteChannel {
         Ok(message)
     }
 
-    /// The index of a link; sends what is queued first if that may make it.
-    fn index(&mut self, name: &str) -> Result<u32, Refusal> {
+    /// Returns an interface's index. If it is not cached, first sends the queued requests, which may create the
+    /// interface.
+    fn index(&mut self, name: &str) -> Result<u32, Rejection> {
         if let Some(index) = self.indexes.get(name) {
             return Ok(*index);
         }
@@ -207,9 +209,9 @@ impl RouteChannel {
     }
 }
 
-/// Both links of a pair in one request, then the port's options.
-fn pair(step: &Step, bridge: u32, inside: Option<&OwnedFd>) -> io::Result<Vec<Request<RouteNetlinkMessage>>> {
-    let Step::Pair { name, port, inside: inner, index, mac, mtu, .. } = step else { return Ok(Vec::new()) };
+/// Returns the requests that create a veth pair and then set its bridge port options.
+fn veth_requests(step: &Step, bridge: u32, inside: Option<&OwnedFd>) -> io::Result<Vec<Request<RouteNetlinkMessage>>> {
+    let Step::Veth { name, port, inside: inner, index, mac, mtu, .. } = step else { return Ok(Vec::new()) };
     let namespace = inside.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
     let mut peer = link(inner, None);
     peer.header.index = *index;
@@ -221,22 +223,23 @@ fn pair(step: &Step, bridge: u32, inside: Option<&OwnedFd>) -> io::Result<Vec<Re
     let data = InfoData::Veth(InfoVeth::Peer(peer));
     let mut message = link(name, Some((InfoKind::Veth, Some(data))));
     message.attributes.extend([LinkAttribute::Controller(bridge), LinkAttribute::Mtu(*mtu)]);
-    let made = RouteNetlinkMessage::NewLink(raised(message));
-    Ok(vec![request(made, NLM_F_CREATE | NLM_F_EXCL, &[]), change(port_options(name, *port))])
+    let created = RouteNetlinkMessage::NewLink(set_up(message));
+    Ok(vec![request(created, NLM_F_CREATE | NLM_F_EXCL, &[]), change(port_options(name, *port))])
 }
 
 fn port_options(name: &str, port: Port) -> LinkMessage {
-    // Where the bridge runs its frames through the host's translations, what comes back to its sender is no loop.
-    // On the tunnel's port it is one: frames have no hop limit, and a peer address that is local returns them forever.
+    // Hairpin mode is needed because, with br_netfilter, DNAT can legitimately send a frame back to its sender. On the
+    // tunnel port it would create a loop: frames have no hop limit, and a peer address that is local returns them
+    // forever.
     let mut options = vec![InfoBridgePort::HairpinMode(port != Port::Tunnel)];
     match port {
-        Port::Learning | Port::Apart => {}
+        Port::Learning | Port::GatewayOnly => {}
         Port::Isolated => options.push(InfoBridgePort::Isolated(true)),
-        Port::Stated | Port::Tunnel => {
+        Port::Static | Port::Tunnel => {
             options.extend([InfoBridgePort::Learning(false), InfoBridgePort::UnicastFlood(false)]);
         }
     }
-    with_group(port_settings(name, options), if port == Port::Apart { APART_GROUP } else { 0 })
+    with_group(port_settings(name, options), if port == Port::GatewayOnly { ISOLATED_GROUP } else { 0 })
 }
 
 fn port_settings(name: &str, options: Vec<InfoBridgePort>) -> LinkMessage {
@@ -279,18 +282,18 @@ fn with_group(mut message: LinkMessage, group: u32) -> LinkMessage {
     message
 }
 
-fn raised(mut message: LinkMessage) -> LinkMessage {
+fn set_up(mut message: LinkMessage) -> LinkMessage {
     message.header.flags |= LinkFlags::Up;
     message.header.change_mask |= LinkFlags::Up;
     message
 }
 
-/// Makes a link; one of that name may stand already.
-fn make(message: LinkMessage) -> Request<RouteNetlinkMessage> {
+/// Creates an interface. Succeeds if one with this name already exists.
+fn create(message: LinkMessage) -> Request<RouteNetlinkMessage> {
     request(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL, &[EEXIST])
 }
 
-/// Changes a link that stands.
+/// Changes an existing interface.
 fn change(message: LinkMessage) -> Request<RouteNetlinkMessage> {
     request(RouteNetlinkMessage::NewLink(message), 0, &[])
 }

@@ -1,6 +1,6 @@
-//! The TAP device of the tunnel: one open file a queue, with the kernel's offloads for large pieces.
+//! The WireGuard tunnel's TAP device: one file per queue, with GSO offloads enabled.
 //!
-//! The device stays when its files are closed, so that a restart of the daemon changes no route and no address.
+//! The device is persistent, so its routes and addresses survive a daemon restart.
 
 #![expect(unsafe_code, reason = "the settings of a TAP device have no safe wrapper")]
 
@@ -12,7 +12,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use nix::libc::{self, IFF_MULTI_QUEUE, IFF_NO_PI, IFF_TAP, IFF_VNET_HDR, c_int, c_ulong, ifreq};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-/// Bytes of the kernel's header before each packet: that of packets within tunnels.
+/// The size of the virtio-net header before each packet, in its variant for UDP tunnels.
 const HEADER: c_int = 24;
 
 const CHECKSUMS: c_ulong = 0x01;
@@ -24,12 +24,12 @@ const TUNNELLED: c_ulong = 0x80;
 #[derive(Debug)]
 pub(crate) struct TunQueue {
     file: File,
-    /// The kernel takes and gives large pieces that lie within a UDP tunnel (Linux 6.17).
-    takes_large: bool,
+    /// Whether the kernel exchanges GSO packets that are inside a UDP tunnel (Linux 6.17).
+    supports_gso: bool,
 }
 
 impl TunQueue {
-    /// Opens a queue of the device in the calling thread's network namespace; makes the device if need be.
+    /// Opens a queue of the device in the calling thread's network namespace, and creates the device if necessary.
     pub(crate) fn open(name: &str) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NONBLOCK).open("/dev/net/tun")?;
         let descriptor = file.as_raw_fd();
@@ -42,26 +42,26 @@ impl TunQueue {
         let header = HEADER;
         // SAFETY: as above; the kernel reads one `c_int`.
         checked(unsafe { libc::ioctl(descriptor, libc::TUNSETVNETHDRSZ, &raw const header) })?;
-        let mut takes_large = true;
-        let wishes = [CHECKSUMS | TCP_SEGMENTS | UDP_SEGMENTS | TUNNELLED, CHECKSUMS];
+        let mut supports_gso = true;
+        let candidates = [CHECKSUMS | TCP_SEGMENTS | UDP_SEGMENTS | TUNNELLED, CHECKSUMS];
         let mut outcome = Ok(());
-        for wish in wishes {
+        for offloads in candidates {
             // SAFETY: as above; the argument is a number.
-            outcome = checked(unsafe { libc::ioctl(descriptor, libc::TUNSETOFFLOAD, wish) });
+            outcome = checked(unsafe { libc::ioctl(descriptor, libc::TUNSETOFFLOAD, offloads) });
             if outcome.is_ok() {
                 break;
             }
-            takes_large = false;
+            supports_gso = false;
         }
-        outcome.map(|()| Self { file, takes_large })
+        outcome.map(|()| Self { file, supports_gso })
     }
 
-    /// Whether pieces larger than a packet may be written.
-    pub(crate) fn takes_large(&self) -> bool {
-        self.takes_large
+    /// Returns whether GSO packets larger than the MTU may be written.
+    pub(crate) fn supports_gso(&self) -> bool {
+        self.supports_gso
     }
 
-    /// Reads the next frame; `WouldBlock` when there is none.
+    /// Reads the next frame. Fails with `WouldBlock` if there is none.
     pub(crate) fn read(&self, frame: &mut [u8]) -> io::Result<usize> {
         (&self.file).read(frame)
     }
@@ -71,7 +71,7 @@ impl TunQueue {
         (&self.file).write(frame).map(drop)
     }
 
-    /// Waits a while for a frame.
+    /// Waits up to `milliseconds` for a frame. Returns whether one is ready.
     pub(crate) fn wait(&self, milliseconds: u16) -> io::Result<bool> {
         let mut polled = [PollFd::new(self.file.as_fd(), PollFlags::POLLIN)];
         Ok(poll(&mut polled, PollTimeout::from(milliseconds))? > 0)
@@ -83,12 +83,12 @@ pub(super) fn request_for(link: &str) -> io::Result<ifreq> {
     if link.len() >= request.ifr_name.len() {
         return Err(io::ErrorKind::InvalidInput.into());
     }
-    for (place, byte) in request.ifr_name.iter_mut().zip(link.bytes()) {
-        *place = byte as libc::c_char;
+    for (slot, byte) in request.ifr_name.iter_mut().zip(link.bytes()) {
+        *slot = byte as libc::c_char;
     }
     Ok(request)
 }
 
-pub(super) fn checked(answer: c_int) -> io::Result<()> {
-    if answer < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+pub(super) fn checked(result: c_int) -> io::Result<()> {
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }

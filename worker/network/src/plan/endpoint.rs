@@ -9,11 +9,11 @@ use shoal_proto::model::Cidr;
 use super::{NetworkPlan, Port, Route, Step};
 use crate::config::POSITIONS;
 use crate::firewall::container_rules;
-use crate::{AttachmentNetwork, InterfaceWish, LinkSharing, MacAddress};
+use crate::{AttachmentNetwork, InterfaceOptions, LinkSharing, MacAddress};
 
-/// Where a container's network goes, all names and numbers chosen.
+/// A container's namespace and interfaces, with all names and addresses resolved.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct EndpointPlace {
+pub(crate) struct EndpointLayout {
     pub(crate) namespace: PathBuf,
     pub(crate) interfaces: Vec<Interface>,
 }
@@ -22,76 +22,82 @@ pub(crate) struct EndpointPlace {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Interface {
     pub(crate) network: AttachmentNetwork,
-    /// The host's end.
+    /// The name of the host side of the veth pair.
     pub(crate) link: String,
     pub(crate) bridge: String,
-    /// The one that was given.
+    /// The allocated address.
     pub(crate) address: Cidr,
-    /// The IPv6 address beside it.
+    /// The paired IPv6 address.
     #[serde(default)]
-    pub(crate) beside: Option<Cidr>,
-    /// Further subnets of the network, on the same link.
+    #[serde(rename = "beside")]
+    pub(crate) ipv6: Option<Cidr>,
+    /// The network's other subnets, which are on-link too.
     #[serde(default)]
-    pub(crate) near: Vec<Cidr>,
-    /// Bytes.
+    #[serde(rename = "near")]
+    pub(crate) other_subnets: Vec<Cidr>,
+    /// In bytes.
     pub(crate) mtu: u32,
     pub(crate) role: InterfaceRole,
-    /// What else was wished of it.
     #[serde(default)]
-    pub(crate) wish: InterfaceWish,
+    #[serde(rename = "wish")]
+    pub(crate) options: InterfaceOptions,
     /// The node has left the swarm of this overlay interface, so its address may now belong to another container.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) detached: bool,
 }
 
-/// What an interface is for.
+/// The purpose of an interface.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum InterfaceRole {
-    /// The host's bridge: the way out when there is no other.
+    /// The default or gateway bridge. It has the default route unless there is an ingress interface.
     Bridge { gateway: IpAddr },
-    /// A bridge of the user's: the way out when there is no other, unless it is internal.
+    /// A user-defined bridge. Unless it is internal, it has the default route if no interface has higher priority.
     Local {
         gateway: IpAddr,
         internal: bool,
         isolated: bool,
-        /// The gateway of IPv6 beside one of IPv4.
+        /// The IPv6 gateway of a dual-stack network.
         #[serde(default)]
-        beside: Option<IpAddr>,
+        #[serde(rename = "beside")]
+        ipv6_gateway: Option<IpAddr>,
     },
-    /// An interface of the host's, shared: the way out, by the gateways on the network outside, when there is no other.
+    /// A macvlan or ipvlan interface. As a last resort it has the default route, through the external network's
+    /// gateways.
     Shared { sharing: LinkSharing, gateways: Vec<IpAddr> },
-    /// The routing mesh: the way out.
+    /// The routing mesh. It always has the default route.
     Ingress {
         gateway: IpAddr,
         subnet: Cidr,
         metric: u32,
-        /// Rules of the namespace itself have answers go to the host that asked; no program of the host's does.
+        /// Whether nftables rules in the namespace, rather than eBPF on the host, send replies back to the host that
+        /// forwarded the request.
         #[serde(alias = "keeps_clients")]
-        recalls_hosts: bool,
+        #[serde(rename = "recalls_hosts")]
+        tracks_return_path: bool,
     },
-    /// Other containers of the network.
+    /// An overlay network, which reaches only its other containers.
     Overlay,
 }
 
-/// The routing table of packets that bear the ingress address.
+/// The routing table for packets whose source is the ingress address.
 const INGRESS_TABLE: u8 = 100;
 
-/// The first of the routing tables of packets that bear an address on a shared interface; each has its own.
+/// The first of the routing tables for packets whose source is a macvlan or ipvlan address. Each interface has its own.
 const SHARED_TABLES: u8 = 101;
 
-/// Bits of the network part of addresses that are good on a link alone, of IPv4 and IPv6.
+/// The prefix lengths of IPv4 and IPv6 link-local addresses.
 const LINK_LOCAL_PREFIXES: [u8; 2] = [16, 64];
 
-/// Loopback is 1, so interfaces count from here.
+/// The index of a container's first interface. Loopback is 1.
 const FIRST_INDEX: u32 = 2;
 
-impl EndpointPlace {
-    /// An address at which the container reaches its host.
+impl EndpointLayout {
+    /// Returns an address at which the container can reach its host.
     pub(crate) fn host_address(&self) -> Option<IpAddr> {
         self.interfaces.iter().filter(|one| !one.is_shared()).flat_map(Interface::gateways).next()
     }
 
-    /// The interface that carries the default route, and through which host ports are answered.
+    /// Returns the interface that has the default route and receives traffic for host ports.
     pub(crate) fn primary(&self) -> Option<&Interface> {
         let has = |wanted: fn(&InterfaceRole) -> bool| self.interfaces.iter().find(|one| wanted(&one.role));
         has(|role| matches!(role, InterfaceRole::Ingress { .. }))
@@ -101,108 +107,108 @@ impl EndpointPlace {
     }
 }
 
-/// Makes a container's namespace and interfaces.
-pub(crate) fn endpoint_plan(place: &EndpointPlace) -> NetworkPlan {
+/// Creates a container's namespace and interfaces.
+pub(crate) fn endpoint_plan(layout: &EndpointLayout) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
-    plan.host(Step::Namespace { path: place.namespace.clone() });
-    for interface in &place.interfaces {
-        plan.host(interface.made());
+    plan.host(Step::Namespace { path: layout.namespace.clone() });
+    for interface in &layout.interfaces {
+        plan.host(interface.create_step());
     }
-    for interface in &place.interfaces {
+    for interface in &layout.interfaces {
         interface.host_steps(&mut plan);
         interface.container_steps(&mut plan);
-        if place.primary() == Some(interface) {
-            interface.lead_out(&mut plan);
+        if layout.primary() == Some(interface) {
+            interface.add_default_routes(&mut plan);
         }
     }
-    for interface in place.interfaces.iter().filter(|interface| !interface.is_shared()) {
-        plan.host(Step::PortAwaited { name: interface.link.clone() });
+    for interface in layout.interfaces.iter().filter(|interface| !interface.is_shared()) {
+        plan.host(Step::AwaitPort { name: interface.link.clone() });
     }
     plan
 }
 
 /// Removes a container's interfaces and namespace.
-pub(crate) fn endpoint_removal(place: &EndpointPlace) -> NetworkPlan {
+pub(crate) fn endpoint_removal(layout: &EndpointLayout) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
-    for interface in &place.interfaces {
+    for interface in &layout.interfaces {
         interface.host_removal(&mut plan);
         plan.host(if interface.is_shared() {
-            Step::ShareEnded { namespace: place.namespace.clone(), inside: interface.name() }
+            Step::SubinterfaceRemoved { namespace: layout.namespace.clone(), inside: interface.name() }
         } else {
             Step::PortRetired { name: interface.link.clone() }
         });
     }
-    plan.host(Step::NamespaceRemoved { path: place.namespace.clone() });
+    plan.host(Step::NamespaceRemoved { path: layout.namespace.clone() });
     plan
 }
 
-/// Adds an interface to a namespace that stands. `place` has it already, wherever in its list.
-pub(crate) fn interface_plan(place: &EndpointPlace, interface: &Interface) -> NetworkPlan {
+/// Adds an interface to an existing namespace. `layout` must already include it, at any position.
+pub(crate) fn interface_plan(layout: &EndpointLayout, interface: &Interface) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
-    plan.host(Step::Entered { path: place.namespace.clone() });
-    plan.host(interface.made());
+    plan.host(Step::EnterNamespace { path: layout.namespace.clone() });
+    plan.host(interface.create_step());
     interface.host_steps(&mut plan);
     interface.container_steps(&mut plan);
     if !interface.is_shared() {
-        plan.host(Step::PortAwaited { name: interface.link.clone() });
+        plan.host(Step::AwaitPort { name: interface.link.clone() });
     }
-    way_out(&mut plan, place);
+    update_default_route(&mut plan, layout);
     plan
 }
 
-/// Takes an interface away from a namespace that stands. `place` has it no longer.
-pub(crate) fn interface_removal(place: &EndpointPlace, interface: &Interface) -> NetworkPlan {
+/// Removes an interface from an existing namespace. `layout` must no longer include it.
+pub(crate) fn interface_removal(layout: &EndpointLayout, interface: &Interface) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
-    plan.host(Step::Entered { path: place.namespace.clone() });
+    plan.host(Step::EnterNamespace { path: layout.namespace.clone() });
     interface.host_removal(&mut plan);
     if interface.is_shared() {
         plan.container(Step::LinkRemoved { name: interface.name() });
     } else {
         plan.host(Step::LinkRemoved { name: interface.link.clone() });
     }
-    way_out(&mut plan, place);
+    update_default_route(&mut plan, layout);
     plan
 }
 
-/// Gives a namespace that stands the rules that no program of the host's makes up for any longer.
-pub(crate) fn recall_plan(place: &EndpointPlace) -> NetworkPlan {
+/// Adds the ingress return-path rules to an existing namespace that previously relied on eBPF.
+pub(crate) fn return_path_plan(layout: &EndpointLayout) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
-    plan.host(Step::Entered { path: place.namespace.clone() });
-    let ingress = place.interfaces.iter().filter(|one| matches!(one.role, InterfaceRole::Ingress { .. }));
-    ingress.for_each(|interface| interface.recall_hosts(&mut plan));
+    plan.host(Step::EnterNamespace { path: layout.namespace.clone() });
+    let ingress = layout.interfaces.iter().filter(|one| matches!(one.role, InterfaceRole::Ingress { .. }));
+    ingress.for_each(|interface| interface.add_return_path_rules(&mut plan));
     plan
 }
 
-/// The default route goes where it should now.
-fn way_out(plan: &mut NetworkPlan, place: &EndpointPlace) {
-    if let Some(primary) = place.primary() {
-        primary.lead_out(plan);
+/// Points the default route at the current primary interface.
+fn update_default_route(plan: &mut NetworkPlan, layout: &EndpointLayout) {
+    if let Some(primary) = layout.primary() {
+        primary.add_default_routes(plan);
     }
 }
 
 impl Interface {
-    /// Its number inside; the last letter of the link's name says it.
+    /// Returns the interface's number in the container, which the last character of the veth name encodes.
     pub(crate) fn position(&self) -> u32 {
         POSITIONS.iter().position(|letter| self.link.as_bytes().last() == Some(letter)).unwrap_or_default() as u32
     }
 
-    /// What it is called inside.
+    /// Returns the interface's name in the container.
     pub(crate) fn name(&self) -> String {
-        self.wish.name.clone().unwrap_or_else(|| format!("eth{}", self.position()))
+        self.options.name.clone().unwrap_or_else(|| format!("eth{}", self.position()))
     }
 
     fn is_shared(&self) -> bool {
         matches!(self.role, InterfaceRole::Shared { .. })
     }
 
-    fn made(&self) -> Step {
+    fn create_step(&self) -> Step {
         let (inside, index, mtu) = (self.name(), FIRST_INDEX + self.position(), self.mtu);
         if let InterfaceRole::Shared { sharing, .. } = self.role {
             let mac = matches!(sharing, LinkSharing::Macvlan(_)).then(|| self.mac());
-            return Step::Share { parent: self.bridge.clone(), sharing, inside, index, mac, mtu };
+            return Step::Subinterface { parent: self.bridge.clone(), sharing, inside, index, mac, mtu };
         }
         let (name, bridge, port) = (self.link.clone(), self.bridge.clone(), self.port());
-        Step::Pair { name, bridge, port, inside, index, mac: self.mac(), mtu }
+        Step::Veth { name, bridge, port, inside, index, mac: self.mac(), mtu }
     }
 
     /// The step that attaches the host's end to its bridge and sets its port options.
@@ -210,8 +216,8 @@ impl Interface {
         Step::Join { name: self.link.clone(), bridge: self.bridge.clone(), port: self.port() }
     }
 
-    /// What keeps it on its bridge, once it is made; nothing for an interface of the host's that it shares.
-    pub(crate) fn standing(&self) -> NetworkPlan {
+    /// Returns the steps that keep an existing interface on its bridge. Empty for macvlan and ipvlan interfaces.
+    pub(crate) fn host_state_plan(&self) -> NetworkPlan {
         let mut plan = NetworkPlan::default();
         if !self.is_shared() {
             plan.host(self.bridge_port());
@@ -221,30 +227,30 @@ impl Interface {
         plan
     }
 
-    /// What its container must show to be reached by it.
-    pub(crate) fn standing_inside(&self) -> impl Iterator<Item = Step> {
+    /// Returns the steps that must be in effect inside the container for it to be reachable.
+    pub(crate) fn container_state_steps(&self) -> impl Iterator<Item = Step> {
         let addresses = self.addresses().map(|address| Step::Address { link: self.name(), address });
         std::iter::once(Step::LinkUp { name: self.name() }).chain(addresses)
     }
 
-    /// Its addresses, of one family or both.
+    /// Returns the interface's addresses, one per IP family.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = Cidr> {
-        std::iter::once(self.address).chain(self.beside)
+        std::iter::once(self.address).chain(self.ipv6)
     }
 
-    /// The way out goes here.
-    fn lead_out(&self, plan: &mut NetworkPlan) {
+    /// Adds default routes through this interface.
+    fn add_default_routes(&self, plan: &mut NetworkPlan) {
         for gateway in self.gateways() {
-            plan.container(Step::Route(self.way_by(gateway, Route::MAIN)));
+            plan.container(Step::Route(self.default_route(gateway, Route::MAIN)));
         }
     }
 
-    /// The default route of the gateway's family.
-    fn way_by(&self, gateway: IpAddr, table: u8) -> Route {
-        let way = Route::default_by(gateway, &self.name(), table);
+    /// Returns the default route for the gateway's IP family.
+    fn default_route(&self, gateway: IpAddr, table: u8) -> Route {
+        let route = Route::default_via(gateway, &self.name(), table);
         let is_routed = matches!(self.role, InterfaceRole::Shared { sharing, .. } if sharing.is_routed());
-        // Where the interface routes, nobody answers who has an address.
-        if is_routed { Route { gateway: None, ..way } } else { way }
+        // ipvlan L3 has no ARP or neighbour discovery, so the route cannot have a gateway.
+        if is_routed { Route { gateway: None, ..route } } else { route }
     }
 
     fn host_removal(&self, plan: &mut NetworkPlan) {
@@ -258,22 +264,22 @@ impl Interface {
     fn port(&self) -> Port {
         match self.role {
             InterfaceRole::Local { isolated: true, .. } => Port::Isolated,
-            InterfaceRole::Bridge { .. } if self.wish.apart => Port::Apart,
+            InterfaceRole::Bridge { .. } if self.options.isolated => Port::GatewayOnly,
             InterfaceRole::Bridge { .. } | InterfaceRole::Local { .. } | InterfaceRole::Shared { .. } => Port::Learning,
-            InterfaceRole::Ingress { .. } | InterfaceRole::Overlay => Port::Stated,
+            InterfaceRole::Ingress { .. } | InterfaceRole::Overlay => Port::Static,
         }
     }
 
-    /// The gateway in each family that the interface has.
+    /// Returns the interface's gateway in each IP family.
     fn gateways(&self) -> Vec<IpAddr> {
         match &self.role {
-            // Their addresses go together as its own do.
+            // The IPv6 gateway is derived from the IPv4 one in the same way as the interface's own address.
             InterfaceRole::Bridge { gateway } | InterfaceRole::Ingress { gateway, .. } => {
-                let beside = self.beside.and_then(|own| own.ending_as(*gateway));
-                std::iter::once(*gateway).chain(beside.map(|cidr| cidr.address)).collect()
+                let ipv6 = self.ipv6.and_then(|own| own.with_tail_of(*gateway));
+                std::iter::once(*gateway).chain(ipv6.map(|cidr| cidr.address)).collect()
             }
-            InterfaceRole::Local { gateway, internal: false, beside, .. } => {
-                std::iter::once(*gateway).chain(*beside).collect()
+            InterfaceRole::Local { gateway, internal: false, ipv6_gateway: ipv6, .. } => {
+                std::iter::once(*gateway).chain(*ipv6).collect()
             }
             InterfaceRole::Shared { gateways, .. } => gateways.clone(),
             InterfaceRole::Overlay | InterfaceRole::Local { .. } => Vec::new(),
@@ -281,10 +287,11 @@ impl Interface {
     }
 
     fn mac(&self) -> MacAddress {
-        self.wish.mac.unwrap_or_else(|| MacAddress::of(self.address.address))
+        self.options.mac.unwrap_or_else(|| MacAddress::from_ip(self.address.address))
     }
 
-    /// The host's ways to a task on the ingress network: exact, so that they hold beside other daemons' routes.
+    /// Returns the host's routes to a task on the ingress network. They are host routes, so they take precedence over
+    /// other daemons' subnet routes.
     fn host_routes(&self) -> Vec<Route> {
         let InterfaceRole::Ingress { metric, .. } = self.role else { return Vec::new() };
         let route = |address: Cidr| {
@@ -295,7 +302,7 @@ impl Interface {
     }
 
     fn host_steps(&self, plan: &mut NetworkPlan) {
-        if self.port() == Port::Stated {
+        if self.port() == Port::Static {
             plan.host(Step::Forward { link: self.link.clone(), mac: self.mac() });
         }
         for route in self.host_routes() {
@@ -307,61 +314,62 @@ impl Interface {
 
     fn container_steps(&self, plan: &mut NetworkPlan) {
         let name = &self.name();
-        for setting in &self.wish.settings {
+        for setting in &self.options.settings {
             plan.container(Step::SettingInside { path: setting.path(name), value: setting.value.clone() });
         }
         plan.container(Step::LinkUp { name: name.clone() });
-        let further = self.wish.further.iter().map(|address| Cidr {
+        let extra = self.options.extra_addresses.iter().map(|address| Cidr {
             address: *address,
             prefix: if address.is_ipv4() { LINK_LOCAL_PREFIXES[0] } else { LINK_LOCAL_PREFIXES[1] },
         });
-        for address in self.addresses().chain(further) {
+        for address in self.addresses().chain(extra) {
             plan.container(Step::Address { link: name.clone(), address });
         }
-        for near in &self.near {
-            plan.container(Step::Route(Route::on_link(near.network(), name)));
+        for on_link in &self.other_subnets {
+            plan.container(Step::Route(Route::on_link(on_link.network(), name)));
         }
         match self.role {
-            InterfaceRole::Ingress { subnet, recalls_hosts, .. } => {
-                self.answer_hosts(plan, subnet);
-                if recalls_hosts {
-                    self.recall_hosts(plan);
+            InterfaceRole::Ingress { subnet, tracks_return_path, .. } => {
+                self.add_ingress_routes(plan, subnet);
+                if tracks_return_path {
+                    self.add_return_path_rules(plan);
                 }
             }
-            InterfaceRole::Shared { .. } => self.answer_outside(plan),
+            InterfaceRole::Shared { .. } => self.add_source_routes(plan),
             _ => {}
         }
     }
 
-    /// Who is asked by its address on a shared interface answers there, even when the way out goes elsewhere.
-    fn answer_outside(&self, plan: &mut NetworkPlan) {
+    /// Adds source routing, so that replies from a macvlan or ipvlan address leave through that interface even if the
+    /// default route does not.
+    fn add_source_routes(&self, plan: &mut NetworkPlan) {
         let table = SHARED_TABLES + self.position() as u8;
         for gateway in self.gateways() {
             let own = self.addresses().find(|own| own.address.is_ipv4() == gateway.is_ipv4());
             let Some(own) = own else { continue };
             plan.container(Step::Route(Route { table, ..Route::on_link(own.network(), &self.name()) }));
-            plan.container(Step::Route(self.way_by(gateway, table)));
+            plan.container(Step::Route(self.default_route(gateway, table)));
             plan.container(Step::SourceRule { source: own.address, table });
         }
     }
 
-    /// Who is asked through the routing mesh answers the host that asked.
-    fn answer_hosts(&self, plan: &mut NetworkPlan, subnet: Cidr) {
+    /// Adds source routing, so that replies to routing mesh requests leave through the ingress interface.
+    fn add_ingress_routes(&self, plan: &mut NetworkPlan, subnet: Cidr) {
         let name = &self.name();
-        let subnets = std::iter::once(subnet).chain(self.beside);
+        let subnets = std::iter::once(subnet).chain(self.ipv6);
         for ((gateway, subnet), own) in self.gateways().into_iter().zip(subnets).zip(self.addresses()) {
-            let (link, mac) = (name.clone(), MacAddress::of(gateway));
+            let (link, mac) = (name.clone(), MacAddress::from_ip(gateway));
             plan.container(Step::Neighbour { link, address: gateway, mac });
-            // Packets that bear the ingress address leave here even when their receiver seems to be on another interface:
-            // hosts choose the bridge's subnet each for itself, and it may be the client's.
-            let near = Route { table: INGRESS_TABLE, ..Route::on_link(subnet.network(), name) };
-            plan.container(Step::Route(near));
-            plan.container(Step::Route(Route::default_by(gateway, name, INGRESS_TABLE)));
+            // Packets from the ingress address must leave here even if their destination seems to be on another
+            // interface. Each host chooses its own bridge subnet, which may overlap the client's.
+            let on_link = Route { table: INGRESS_TABLE, ..Route::on_link(subnet.network(), name) };
+            plan.container(Step::Route(on_link));
+            plan.container(Step::Route(Route::default_via(gateway, name, INGRESS_TABLE)));
             plan.container(Step::SourceRule { source: own.address, table: INGRESS_TABLE });
         }
     }
 
-    fn recall_hosts(&self, plan: &mut NetworkPlan) {
+    fn add_return_path_rules(&self, plan: &mut NetworkPlan) {
         for transaction in container_rules(&self.name(), self.addresses().zip(self.gateways())) {
             plan.container(Step::Firewall(transaction));
         }

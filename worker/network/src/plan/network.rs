@@ -6,105 +6,109 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::Cidr;
 
-use super::{NetworkPlan, Place, Port, Route, Step};
+use super::{NetworkPlan, Port, Route, Step, StepScope};
 use crate::{MacAddress, NetworkPlanInput};
 
-/// A network on this host, all names and numbers chosen.
+/// An overlay network on this host, with its interface names and MTU resolved.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PlacedNetwork {
-    /// The wish.
-    pub(crate) wish: NetworkPlanInput,
-    /// Its bridge.
+pub(crate) struct OverlayRecord {
+    #[serde(rename = "wish")]
+    pub(crate) spec: NetworkPlanInput,
     pub(crate) bridge: String,
-    /// Its VXLAN device. `None`: another daemon in this namespace holds the VNI, and carries it for both.
+    /// The VXLAN interface, or `None` if another daemon in this namespace owns the VNI and carries the traffic for
+    /// both.
     pub(crate) tunnel: Option<String>,
-    /// Largest packet of containers, bytes.
+    /// The containers' MTU in bytes.
     pub(crate) mtu: u32,
-    /// Of routes to it.
+    /// The metric of the routes to the network.
     pub(crate) metric: u32,
 }
 
-/// What carries overlay traffic.
+/// The transport for a network's VXLAN packets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Underlay {
-    /// This host's address; `None`: as routes have it.
+    /// This host's address. If `None`, the routing table chooses it.
     pub(crate) local: Option<IpAddr>,
     pub(crate) port: u16,
-    /// The device that alone may carry it.
+    /// If set, the only device that may carry the packets.
     pub(crate) device: Option<String>,
 }
 
-impl PlacedNetwork {
+impl OverlayRecord {
     /// The step that attaches the VXLAN device to the bridge and sets its port options.
     pub(crate) fn tunnel_port(&self) -> Option<Step> {
         Some(Step::Join { name: self.tunnel.clone()?, bridge: self.bridge.clone(), port: Port::Tunnel })
     }
 
-    /// The host's ways to tasks, from its own address of each family.
+    /// Returns the host's routes to the network's subnets, with its own address in each IP family as the source.
     fn subnet_routes(&self) -> impl Iterator<Item = Route> {
-        let own: Vec<IpAddr> = self.wish.with_beside(self.wish.node_address).collect();
+        let own: Vec<IpAddr> = self.spec.with_paired_ipv6(self.spec.node_address).collect();
         let route = move |subnet: Cidr| {
             let source = own.iter().copied().find(|address| address.is_ipv4() == subnet.address.is_ipv4())?;
             let (source, metric) = (Some(source), Some(self.metric));
             Some(Route { source, metric, ..Route::on_link(subnet.network(), &self.bridge) })
         };
-        self.wish.subnets().filter_map(route)
+        self.spec.subnets().filter_map(route)
     }
 }
 
-/// Makes the bridge for local egress, where the host has an address, or one of each family. `present` names the links that
-/// are there.
+/// Creates a bridge on which the host has a gateway address, optionally with a paired IPv6 one. `present` lists the
+/// existing interfaces.
 pub(crate) fn bridge_plan(
     bridge: &str,
-    (gateway, beside): (Cidr, Option<Cidr>),
+    (gateway, ipv6): (Cidr, Option<Cidr>),
     mtu: u32,
     present: &BTreeSet<String>,
 ) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
-    let speaks_ipv6 = std::iter::once(gateway).chain(beside).any(|own| own.address.is_ipv6());
-    bridge_steps(&mut plan, (bridge, speaks_ipv6), (gateway.address, mtu), present);
-    route_loopback(&mut plan, bridge, speaks_ipv6);
-    for address in std::iter::once(gateway).chain(beside) {
+    let host_has_ipv6 = std::iter::once(gateway).chain(ipv6).any(|own| own.address.is_ipv6());
+    bridge_steps(&mut plan, (bridge, host_has_ipv6), (gateway.address, mtu), present);
+    route_loopback(&mut plan, bridge, host_has_ipv6);
+    for address in std::iter::once(gateway).chain(ipv6) {
         plan.host(Step::Address { link: bridge.to_owned(), address });
     }
     plan
 }
 
-/// Makes a bridge that the host is not on: it does not even say there which addresses it has.
-pub(super) fn apart_plan(bridge: &str, face: (IpAddr, u32), present: &BTreeSet<String>) -> NetworkPlan {
+/// Creates a bridge on which the host has no address and answers no ARP requests.
+pub(super) fn detached_bridge_plan(
+    bridge: &str,
+    address_and_mtu: (IpAddr, u32),
+    present: &BTreeSet<String>,
+) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
-    bridge_steps(&mut plan, (bridge, false), face, present);
+    bridge_steps(&mut plan, (bridge, false), address_and_mtu, present);
     plan.host(Step::Setting { path: format!("ipv4/conf/{bridge}/arp_ignore"), value: "8" });
     plan
 }
 
-/// Makes an overlay network, or what of it is missing.
-pub(crate) fn network_plan(network: &PlacedNetwork, underlay: &Underlay, present: &BTreeSet<String>) -> NetworkPlan {
-    let wish = &network.wish;
+/// Creates an overlay network, or whatever part of it is missing.
+pub(crate) fn network_plan(network: &OverlayRecord, underlay: &Underlay, present: &BTreeSet<String>) -> NetworkPlan {
+    let spec = &network.spec;
     let mut plan = NetworkPlan::default();
-    // Receivers tell hosts apart by the bridges' MACs, so they are made from the hosts' addresses.
-    let face = wish.node_address.unwrap_or(wish.subnet.address);
-    let speaks_ipv6 = wish.has_ipv6() && wish.node_address.is_some();
-    bridge_steps(&mut plan, (&network.bridge, speaks_ipv6), (face, network.mtu), present);
+    // Receivers identify hosts by their bridge's MAC address, so it is derived from the host's address.
+    let own_address = spec.node_address.unwrap_or(spec.subnet.address);
+    let host_has_ipv6 = spec.has_ipv6() && spec.node_address.is_some();
+    bridge_steps(&mut plan, (&network.bridge, host_has_ipv6), (own_address, network.mtu), present);
     if let Some(tunnel) = &network.tunnel {
         if !present.contains(tunnel) {
             let Underlay { local, port, device } = underlay.clone();
-            let (name, vni, mtu) = (tunnel.clone(), wish.vni, network.mtu);
+            let (name, vni, mtu) = (tunnel.clone(), spec.vni, network.mtu);
             plan.host(Step::Vxlan { name, vni, local, port, mtu, lower: device });
         }
-        if wish.has_ipv6() {
-            // It answers who has which address, and must know the family for that.
+        if spec.has_ipv6() {
+            // The VXLAN interface proxies neighbour discovery, which requires IPv6 to be enabled on it.
             plan.host(Step::Setting { path: format!("ipv6/conf/{tunnel}/disable_ipv6"), value: "0" });
         }
-        plan.steps.extend(network.tunnel_port().map(|step| (Place::Host, step)));
+        plan.steps.extend(network.tunnel_port().map(|step| (StepScope::Host, step)));
         plan.host(Step::LinkUp { name: tunnel.clone() });
     }
-    if wish.node_address.is_some() {
-        route_loopback(&mut plan, &network.bridge, speaks_ipv6);
-        for address in wish.with_beside(wish.node_address) {
+    if spec.node_address.is_some() {
+        route_loopback(&mut plan, &network.bridge, host_has_ipv6);
+        for address in spec.with_paired_ipv6(spec.node_address) {
             plan.host(Step::Address { link: network.bridge.clone(), address: Cidr::host(address) });
         }
-        // Without a tunnel here, the route of the daemon that has it must win for tasks of other hosts.
+        // Without a VXLAN interface here, remote tasks must be reached through the route of the daemon that has it.
         if network.tunnel.is_some() {
             network.subnet_routes().for_each(|route| plan.host(Step::Route(route)));
         }
@@ -112,36 +116,41 @@ pub(crate) fn network_plan(network: &PlacedNetwork, underlay: &Underlay, present
     plan
 }
 
-/// Removes an overlay network; its routes, neighbours and entries go with its links.
-pub(crate) fn network_removal(network: &PlacedNetwork) -> NetworkPlan {
+/// Removes an overlay network. Its routes, neighbours and FDB entries are deleted along with its interfaces.
+pub(crate) fn network_removal(network: &OverlayRecord) -> NetworkPlan {
     let links = network.tunnel.iter().chain([&network.bridge]);
     NetworkPlan::on_host(links.map(|name| Step::LinkRemoved { name: name.clone() }))
 }
 
-/// `speaks_ipv6`: the host itself does there, beside what the bridge carries in any case.
+/// Adds the steps that create a bridge. `host_has_ipv6` says whether the host itself uses IPv6 on it; the bridge
+/// forwards IPv6 either way.
 fn bridge_steps(
     plan: &mut NetworkPlan,
-    (bridge, speaks_ipv6): (&str, bool),
-    face: (IpAddr, u32),
+    (bridge, host_has_ipv6): (&str, bool),
+    address_and_mtu: (IpAddr, u32),
     present: &BTreeSet<String>,
 ) {
     if !present.contains(bridge) {
-        plan.host(Step::Bridge { name: bridge.to_owned(), mac: MacAddress::of(face.0), mtu: face.1 });
+        plan.host(Step::Bridge {
+            name: bridge.to_owned(),
+            mac: MacAddress::from_ip(address_and_mtu.0),
+            mtu: address_and_mtu.1,
+        });
     }
     let setting = |name: &str, value| Step::Setting { path: format!("ipv6/conf/{bridge}/{name}"), value };
-    if speaks_ipv6 {
+    if host_has_ipv6 {
         plan.host(setting("accept_ra", "0"));
-        // The kernel asks for containers' MACs from the bridge's own address, which would be doubtful for two seconds.
+        // Neighbour discovery uses the bridge's own address, which DAD would keep tentative for two seconds.
         plan.host(setting("accept_dad", "0"));
     }
-    plan.host(setting("disable_ipv6", if speaks_ipv6 { "0" } else { "1" }));
+    plan.host(setting("disable_ipv6", if host_has_ipv6 { "0" } else { "1" }));
 }
 
-/// Lets the host's own clients of 127.0.0.1 and ::1 reach tasks; a guard rule keeps others from using the one, the kernel
-/// from the other.
-fn route_loopback(plan: &mut NetworkPlan, bridge: &str, speaks_ipv6: bool) {
+/// Lets local clients reach tasks through 127.0.0.1 and ::1. A firewall rule keeps others from using the former, and
+/// the kernel protects the latter.
+fn route_loopback(plan: &mut NetworkPlan, bridge: &str, host_has_ipv6: bool) {
     plan.host(Step::Setting { path: format!("ipv4/conf/{bridge}/route_localnet"), value: "1" });
-    if speaks_ipv6 {
+    if host_has_ipv6 {
         plan.host(Step::LoopbackRoute { link: bridge.to_owned() });
     }
 }

@@ -1,26 +1,27 @@
-//! Plans for what other hosts have on a network.
+//! Plans for the FDB and neighbour entries of addresses on other hosts.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::network::PlacedNetwork;
+use super::network::OverlayRecord;
 use super::{NetworkPlan, Step};
 use crate::MacAddress;
 
-/// Address that was given on the network -> host that has it.
+/// Maps each remote overlay address to the underlay address of its host.
 pub(crate) type PeerTable = BTreeMap<IpAddr, IpAddr>;
 
-/// What leads from the entries of `old` to those of `new`. Nothing is to be done where this host has no tunnel.
-pub(crate) fn peer_plan(network: &PlacedNetwork, old: &PeerTable, new: &PeerTable) -> NetworkPlan {
+/// Returns the steps that turn the entries of `old` into those of `new`. Empty if this host has no VXLAN interface for
+/// the network.
+pub(crate) fn peer_plan(network: &OverlayRecord, old: &PeerTable, new: &PeerTable) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
     let Some(tunnel) = &network.tunnel else { return plan };
     for (address, host) in old {
         if !new.contains_key(address) {
-            let mac = MacAddress::of(*address);
+            let mac = MacAddress::from_ip(*address);
             plan.host(Step::TunnelRemoved { link: tunnel.clone(), mac, host: *host });
             plan.host(Step::ForwardRemoved { link: tunnel.clone(), mac });
-            for link in resolvers(network, tunnel) {
-                for address in network.wish.with_beside([*address]) {
+            for link in neighbour_links(network, tunnel) {
+                for address in network.spec.with_paired_ipv6([*address]) {
                     plan.host(Step::NeighbourRemoved { link: link.clone(), address });
                 }
             }
@@ -31,12 +32,12 @@ pub(crate) fn peer_plan(network: &PlacedNetwork, old: &PeerTable, new: &PeerTabl
         if before == Some(host) {
             continue;
         }
-        let mac = MacAddress::of(*address);
+        let mac = MacAddress::from_ip(*address);
         plan.host(Step::Tunnel { link: tunnel.clone(), mac, host: *host });
         if before.is_none() {
             plan.host(Step::Forward { link: tunnel.clone(), mac });
-            for link in resolvers(network, tunnel) {
-                for address in network.wish.with_beside([*address]) {
+            for link in neighbour_links(network, tunnel) {
+                for address in network.spec.with_paired_ipv6([*address]) {
                     plan.host(Step::Neighbour { link: link.clone(), address, mac });
                 }
             }
@@ -45,7 +46,8 @@ pub(crate) fn peer_plan(network: &PlacedNetwork, old: &PeerTable, new: &PeerTabl
     plan
 }
 
-/// Who resolves addresses: the tunnel answers containers, the bridge serves the host where that has an address.
-fn resolvers<'a>(network: &'a PlacedNetwork, tunnel: &'a String) -> impl Iterator<Item = &'a String> {
-    std::iter::once(tunnel).chain(network.wish.node_address.map(|_| &network.bridge))
+/// Returns the interfaces that need neighbour entries: the VXLAN interface, which answers containers, and the bridge if
+/// the host has an address on it.
+fn neighbour_links<'a>(network: &'a OverlayRecord, tunnel: &'a String) -> impl Iterator<Item = &'a String> {
+    std::iter::once(tunnel).chain(network.spec.node_address.map(|_| &network.bridge))
 }

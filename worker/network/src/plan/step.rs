@@ -1,4 +1,4 @@
-//! The steps that plans are made of.
+//! The steps that make up a plan.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -9,31 +9,32 @@ use shoal_proto::model::Cidr;
 use crate::firewall::Transaction;
 use crate::{LinkSharing, MacAddress};
 
-/// Steps in their order.
+/// An ordered list of steps.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct NetworkPlan {
-    pub(crate) steps: Vec<(Place, Step)>,
+    pub(crate) steps: Vec<(StepScope, Step)>,
 }
 
-/// Where a step is done.
+/// The namespace in which a step runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
-    /// The namespace that the daemon lives in.
+pub(crate) enum StepScope {
+    /// The daemon's namespace.
     Host,
-    /// The namespace that the plan's namespace step made.
+    /// The namespace that the plan created or entered.
     Container,
 }
 
-/// One step.
+/// One change to the kernel's network configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// A setting below /proc/sys/net.
+    /// Sets a sysctl under `/proc/sys/net`.
     Setting {
         path: String,
         value: &'static str,
     },
-    /// The host hands on packets of IPv6, and goes on heeding the routers that it heeds now: the kernel would stop.
-    RoutesIpv6,
+    /// Enables IPv6 forwarding while continuing to accept router advertisements, which the kernel would otherwise stop
+    /// doing.
+    EnableIpv6Forwarding,
     Bridge {
         name: String,
         mac: MacAddress,
@@ -49,24 +50,24 @@ pub(crate) enum Step {
         local: Option<IpAddr>,
         port: u16,
         mtu: u32,
-        /// The device that alone may carry its packets, which then bear no checksums of their own.
+        /// If set, the only device that may carry the packets. They then have no UDP checksum.
         lower: Option<String>,
     },
-    /// The tunnel's device, which its engine has made, gets its address of the link and its size of packets, and is
-    /// raised. Nobody else is on its link, so nobody is asked who has an address.
-    TunnelRaised {
+    /// Sets the MAC address and MTU of the WireGuard device, which the tunnel engine has created, and brings it up. ARP
+    /// is disabled because the link has no other stations.
+    TunnelUp {
         name: String,
         mac: MacAddress,
         mtu: u32,
     },
-    /// A link becomes a port of a bridge.
+    /// Attaches an interface to a bridge.
     Join {
         name: String,
         bridge: String,
         port: Port,
     },
-    /// A pair of links: one a port of a host's bridge, one in the container.
-    Pair {
+    /// Creates a veth pair with one end on a host bridge and the other in the container.
+    Veth {
         name: String,
         bridge: String,
         port: Port,
@@ -75,33 +76,33 @@ pub(crate) enum Step {
         mac: MacAddress,
         mtu: u32,
     },
-    /// An interface of the container on an interface of the host.
-    Share {
+    /// Creates a macvlan or ipvlan interface in the container.
+    Subinterface {
         parent: String,
         sharing: LinkSharing,
         inside: String,
         index: u32,
-        /// `None`: the host's.
+        /// `None` uses the parent's MAC address.
         mac: Option<MacAddress>,
         mtu: u32,
     },
-    /// It is deleted, if the namespace on a file is still there: its address is free at once, not when the kernel gets to
-    /// taking the namespace down.
-    ShareEnded {
+    /// Deletes a macvlan or ipvlan interface if its namespace still exists. This frees its address immediately rather
+    /// than when the kernel destroys the namespace.
+    SubinterfaceRemoved {
         namespace: PathBuf,
         inside: String,
     },
-    /// One VLAN of an interface.
+    /// Creates a VLAN interface.
     Vlan {
         name: String,
-        below: String,
+        parent: String,
         number: u16,
     },
-    /// Packets for ::1 that came by this link are the host's, once an answer's address was translated back to that.
+    /// Adds a local route for ::1 on this interface, so that replies translated back to ::1 are delivered to the host.
     LoopbackRoute {
         link: String,
     },
-    /// A setting below /proc/sys/net of the container's.
+    /// Sets a sysctl under the container's `/proc/sys/net`.
     SettingInside {
         path: String,
         value: String,
@@ -116,12 +117,12 @@ pub(crate) enum Step {
     LinkRemoved {
         name: String,
     },
-    /// Waits until the bridge forwards through a port: the kernel sees to that when it gets to it.
-    PortAwaited {
+    /// Waits until a bridge port is forwarding, which the kernel does asynchronously.
+    AwaitPort {
         name: String,
     },
-    /// A port carries nothing any more, and its link is deleted soon, together with others: deleting takes the kernel
-    /// tens of milliseconds, for one link as for many.
+    /// Disables a bridge port and queues its interface for batch deletion. Deleting takes the kernel tens of
+    /// milliseconds, whether for one interface or many.
     PortRetired {
         name: String,
     },
@@ -136,7 +137,7 @@ pub(crate) enum Step {
         source: IpAddr,
         table: u8,
     },
-    /// Frames to `mac` leave through this port of its bridge.
+    /// Adds a bridge FDB entry that sends frames for `mac` through this port.
     Forward {
         link: String,
         mac: MacAddress,
@@ -145,7 +146,7 @@ pub(crate) enum Step {
         link: String,
         mac: MacAddress,
     },
-    /// A VXLAN device sends frames to `mac` to `host`.
+    /// Adds a VXLAN FDB entry that sends frames for `mac` to `host`.
     Tunnel {
         link: String,
         mac: MacAddress,
@@ -165,12 +166,12 @@ pub(crate) enum Step {
         link: String,
         address: IpAddr,
     },
-    /// A fresh namespace on a file; the container's steps after it happen there.
+    /// Creates a namespace and mounts it at `path`. Later container steps run in it.
     Namespace {
         path: PathBuf,
     },
-    /// The namespace on a file; the container's steps after it happen there.
-    Entered {
+    /// Enters the namespace mounted at `path`. Later container steps run in it.
+    EnterNamespace {
         path: PathBuf,
     },
     NamespaceRemoved {
@@ -179,44 +180,43 @@ pub(crate) enum Step {
     Firewall(Transaction),
 }
 
-/// How a bridge treats a port.
+/// The mode of a bridge port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Port {
-    /// Learns what is behind it.
+    /// A normal port with MAC learning.
     Learning,
-    /// The same, and carries nothing from or to another such port: only the host reaches it.
+    /// A learning port that cannot exchange frames with other isolated ports, only with the host.
     Isolated,
-    /// Learns, and carries nothing from or to any other port but what the host has translated.
-    Apart,
-    /// Knows what is behind it from forwarding entries only: nothing is learned, no frame to an unknown receiver.
-    Stated,
-    /// The port of a VXLAN device: like `Stated`, but a frame never leaves through the port that it arrived on.
+    /// A learning port that exchanges no frames with any other port, except those that the host has DNATed.
+    GatewayOnly,
+    /// A port with static FDB entries only: no learning and no unicast flooding.
+    Static,
+    /// The port of a VXLAN interface: like `Static`, but with hairpin mode off.
     Tunnel,
 }
 
-/// A route.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Route {
     pub(crate) destination: Cidr,
     pub(crate) link: String,
     pub(crate) gateway: Option<IpAddr>,
-    /// The address that the host's own packets bear.
+    /// The preferred source address for the host's own packets.
     pub(crate) source: Option<IpAddr>,
     pub(crate) metric: Option<u32>,
     pub(crate) table: u8,
 }
 
 impl Route {
-    /// The kernel's number of the main table.
+    /// The ID of the kernel's main routing table.
     pub(crate) const MAIN: u8 = 254;
 
-    /// A route to what is on the link.
+    /// Returns an on-link route.
     pub(crate) fn on_link(destination: Cidr, link: &str) -> Self {
         Self { destination, link: link.to_owned(), gateway: None, source: None, metric: None, table: Self::MAIN }
     }
 
-    /// The default route.
-    pub(crate) fn default_by(gateway: IpAddr, link: &str, table: u8) -> Self {
+    /// Returns a default route through `gateway`.
+    pub(crate) fn default_via(gateway: IpAddr, link: &str, table: u8) -> Self {
         let address = match gateway {
             IpAddr::V4(_) => IpAddr::from([0; 4]),
             IpAddr::V6(_) => IpAddr::from([0; 16]),
@@ -227,26 +227,26 @@ impl Route {
 }
 
 impl NetworkPlan {
-    /// A plan of steps on the host.
+    /// Returns a plan whose steps all run on the host.
     pub(crate) fn on_host(steps: impl IntoIterator<Item = Step>) -> Self {
-        Self { steps: steps.into_iter().map(|step| (Place::Host, step)).collect() }
+        Self { steps: steps.into_iter().map(|step| (StepScope::Host, step)).collect() }
     }
 
     pub(crate) fn host(&mut self, step: Step) {
-        self.steps.push((Place::Host, step));
+        self.steps.push((StepScope::Host, step));
     }
 
     pub(crate) fn container(&mut self, step: Step) {
-        self.steps.push((Place::Container, step));
+        self.steps.push((StepScope::Container, step));
     }
 }
 
 impl fmt::Display for NetworkPlan {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, step) in &self.steps {
-            let prefix = match place {
-                Place::Host => "",
-                Place::Container => "inside: ",
+        for (scope, step) in &self.steps {
+            let prefix = match scope {
+                StepScope::Host => "",
+                StepScope::Container => "inside: ",
             };
             for line in step.to_string().lines() {
                 writeln!(out, "{prefix}{line}")?;
@@ -260,7 +260,7 @@ impl fmt::Display for Step {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Setting { path, value } => write!(out, "set {path} = {value}"),
-            Self::RoutesIpv6 => write!(out, "enable IPv6 forwarding"),
+            Self::EnableIpv6Forwarding => write!(out, "enable IPv6 forwarding"),
             Self::Bridge { name, mac, mtu } => write!(out, "add bridge {name} mac {mac} mtu {mtu}"),
             Self::BridgeGroup { name } => write!(out, "set group of bridge {name}"),
             Self::Vxlan { name, vni, local, port, mtu, lower } => {
@@ -268,36 +268,38 @@ impl fmt::Display for Step {
                 local.map_or(Ok(()), |local| write!(out, " local {local}"))?;
                 lower.as_ref().map_or(Ok(()), |lower| write!(out, " dev {lower}"))
             }
-            Self::TunnelRaised { name, mac, mtu } => write!(out, "raise tunnel {name} mac {mac} mtu {mtu}"),
-            Self::Join { name, bridge, port } => write!(out, "join {name} to {bridge} {port}"),
-            Self::Pair { name, bridge, port, inside, index, mac, mtu } => {
+            Self::TunnelUp { name, mac, mtu } => write!(out, "bring up tunnel {name} mac {mac} mtu {mtu}"),
+            Self::Join { name, bridge, port } => write!(out, "attach {name} to {bridge} {port}"),
+            Self::Veth { name, bridge, port, inside, index, mac, mtu } => {
                 write!(out, "add veth {name} on {bridge} {port} to inside {inside} ({index}) mac {mac} mtu {mtu}")
             }
-            Self::Share { parent, sharing, inside, index, mac, mtu } => {
-                write!(out, "share {parent} by {sharing} to inside {inside} ({index}) mtu {mtu}")?;
+            Self::Subinterface { parent, sharing, inside, index, mac, mtu } => {
+                write!(out, "add {sharing} on {parent} to inside {inside} ({index}) mtu {mtu}")?;
                 mac.map_or(Ok(()), |mac| write!(out, " mac {mac}"))
             }
-            Self::ShareEnded { namespace, inside } => write!(out, "delete link {inside} in {}", namespace.display()),
-            Self::Vlan { name, below, number } => write!(out, "add vlan {name} on {below} number {number}"),
+            Self::SubinterfaceRemoved { namespace, inside } => {
+                write!(out, "delete link {inside} in {}", namespace.display())
+            }
+            Self::Vlan { name, parent: below, number } => write!(out, "add vlan {name} on {below} id {number}"),
             Self::LoopbackRoute { link } => write!(out, "add route local ::1/128 dev {link}"),
             Self::SettingInside { path, value } => write!(out, "set {path} = {value}"),
-            Self::LinkUp { name } => write!(out, "raise link {name}"),
+            Self::LinkUp { name } => write!(out, "bring up link {name}"),
             Self::Mtu { name, mtu } => write!(out, "set mtu of {name} to {mtu}"),
             Self::LinkRemoved { name } => write!(out, "delete link {name}"),
-            Self::PortAwaited { name } => write!(out, "await port {name}"),
+            Self::AwaitPort { name } => write!(out, "await port {name}"),
             Self::PortRetired { name } => write!(out, "retire port {name}"),
             Self::Address { link, address } => write!(out, "add address {address} dev {link}"),
             Self::Route(route) => write!(out, "add route {route}"),
             Self::RouteRemoved(route) => write!(out, "delete route {route}"),
             Self::SourceRule { source, table } => write!(out, "add rule from {source} table {table}"),
-            Self::Forward { link, mac } => write!(out, "add forward {mac} dev {link}"),
-            Self::ForwardRemoved { link, mac } => write!(out, "delete forward {mac} dev {link}"),
-            Self::Tunnel { link, mac, host } => write!(out, "add tunnel {mac} dev {link} to {host}"),
-            Self::TunnelRemoved { link, mac, host } => write!(out, "delete tunnel {mac} dev {link} to {host}"),
+            Self::Forward { link, mac } => write!(out, "add fdb {mac} dev {link}"),
+            Self::ForwardRemoved { link, mac } => write!(out, "delete fdb {mac} dev {link}"),
+            Self::Tunnel { link, mac, host } => write!(out, "add fdb {mac} dev {link} dst {host}"),
+            Self::TunnelRemoved { link, mac, host } => write!(out, "delete fdb {mac} dev {link} dst {host}"),
             Self::Neighbour { link, address, mac } => write!(out, "add neighbour {address} mac {mac} dev {link}"),
             Self::NeighbourRemoved { link, address } => write!(out, "delete neighbour {address} dev {link}"),
             Self::Namespace { path } => write!(out, "add namespace {}", path.display()),
-            Self::Entered { path } => write!(out, "enter namespace {}", path.display()),
+            Self::EnterNamespace { path } => write!(out, "enter namespace {}", path.display()),
             Self::NamespaceRemoved { path } => write!(out, "delete namespace {}", path.display()),
             Self::Firewall(transaction) => write!(out, "{transaction}"),
         }
@@ -309,8 +311,8 @@ impl fmt::Display for Port {
         out.write_str(match self {
             Self::Learning => "learning",
             Self::Isolated => "isolated",
-            Self::Apart => "apart",
-            Self::Stated => "stated",
+            Self::GatewayOnly => "gateway-only",
+            Self::Static => "static",
             Self::Tunnel => "tunnel",
         })
     }

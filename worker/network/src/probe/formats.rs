@@ -14,6 +14,6 @@ fn probes() {
         kinds.push(frame.kind);
     }
     // The recording has one probe of each kind, ordered by the kind's number.
-    use FrameKind::{Answer, AnswerLength, AnswerWay, Ask, AskLength, AskWay};
-    assert_eq!(kinds, [Ask, Answer, AskLength, AnswerLength, AskWay, AnswerWay]);
+    use FrameKind::{MtuProbe, MtuReply, Ping, Pong, PortProbe, PortReply};
+    assert_eq!(kinds, [Ping, Pong, MtuProbe, MtuReply, PortProbe, PortReply]);
 }

@@ -1,63 +1,63 @@
-//! The form of a probe: 24 bytes behind the Ethernet header, and in a long question zeros behind those.
+//! The probe format: 24 bytes after the Ethernet header, padded with zeros in a path MTU probe.
 //!
-//! Four bytes of mark and version, one of kind, three of zero, then token and sequence, both big-endian. The token is
-//! the asker's: whoever does not see the question can't answer it.
+//! It consists of a four-byte magic and version, a kind byte, three zero bytes, and the big-endian token and sequence
+//! number. The sender chooses the token, so only a host that saw the probe can reply to it.
 
-/// Bytes of a frame.
+/// The size of an encoded frame in bytes.
 pub(super) const SIZE: usize = 24;
 
-const MARK: [u8; 4] = *b"shp1";
+const MAGIC: [u8; 4] = *b"shp1";
 
-/// A probe, or the answer to one.
+/// A probe or its reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Frame {
     pub(super) kind: FrameKind,
-    /// Drawn by the asker.
+    /// A random value chosen by the prober.
     pub(super) token: u64,
-    /// The asker's own number of the question.
+    /// The prober's sequence number.
     pub(super) sequence: u64,
 }
 
-/// Question or answer.
+/// The kind of probe or reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FrameKind {
-    Ask,
-    Answer,
-    /// How long a packet may be is what it asks; the answer is short.
-    AskLength,
-    AnswerLength,
-    /// To be answered by the port that it came by.
-    AskWay,
-    AnswerWay,
+    Ping,
+    Pong,
+    /// A padded probe for the path MTU. Its reply is short.
+    MtuProbe,
+    MtuReply,
+    /// A probe that must be answered on the port on which it arrived.
+    PortProbe,
+    PortReply,
 }
 
 impl Frame {
     pub(super) fn encode(&self) -> Vec<u8> {
         let kind = match self.kind {
-            FrameKind::Ask => 1,
-            FrameKind::Answer => 2,
-            FrameKind::AskLength => 3,
-            FrameKind::AnswerLength => 4,
-            FrameKind::AskWay => 5,
-            FrameKind::AnswerWay => 6,
+            FrameKind::Ping => 1,
+            FrameKind::Pong => 2,
+            FrameKind::MtuProbe => 3,
+            FrameKind::MtuReply => 4,
+            FrameKind::PortProbe => 5,
+            FrameKind::PortReply => 6,
         };
         let (token, sequence) = (self.token.to_be_bytes(), self.sequence.to_be_bytes());
-        [&MARK[..], &[kind, 0, 0, 0], &token, &sequence].concat()
+        [&MAGIC[..], &[kind, 0, 0, 0], &token, &sequence].concat()
     }
 
-    /// `None` when it is none. What follows does not count.
+    /// Returns `None` if the bytes are not a probe. Trailing bytes are ignored.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (mark, rest) = bytes.split_first_chunk::<4>()?;
+        let (magic, rest) = bytes.split_first_chunk::<4>()?;
         let (kind, rest) = rest.split_first_chunk::<4>()?;
         let (token, rest) = rest.split_first_chunk::<8>()?;
         let (sequence, _) = rest.split_first_chunk::<8>()?;
-        let kind = match (*mark == MARK, kind) {
-            (true, [1, 0, 0, 0]) => FrameKind::Ask,
-            (true, [2, 0, 0, 0]) => FrameKind::Answer,
-            (true, [3, 0, 0, 0]) => FrameKind::AskLength,
-            (true, [4, 0, 0, 0]) => FrameKind::AnswerLength,
-            (true, [5, 0, 0, 0]) => FrameKind::AskWay,
-            (true, [6, 0, 0, 0]) => FrameKind::AnswerWay,
+        let kind = match (*magic == MAGIC, kind) {
+            (true, [1, 0, 0, 0]) => FrameKind::Ping,
+            (true, [2, 0, 0, 0]) => FrameKind::Pong,
+            (true, [3, 0, 0, 0]) => FrameKind::MtuProbe,
+            (true, [4, 0, 0, 0]) => FrameKind::MtuReply,
+            (true, [5, 0, 0, 0]) => FrameKind::PortProbe,
+            (true, [6, 0, 0, 0]) => FrameKind::PortReply,
             _ => return None,
         };
         Some(Self { kind, token: u64::from_be_bytes(*token), sequence: u64::from_be_bytes(*sequence) })
@@ -71,8 +71,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_is_read(token: u64, sequence: u64, padding in 0..30_usize) {
-            for kind in [FrameKind::Ask, FrameKind::Answer, FrameKind::AskLength, FrameKind::AnswerLength, FrameKind::AskWay, FrameKind::AnswerWay] {
+        fn frames_round_trip(token: u64, sequence: u64, padding in 0..30_usize) {
+            for kind in [FrameKind::Ping, FrameKind::Pong, FrameKind::MtuProbe, FrameKind::MtuReply, FrameKind::PortProbe, FrameKind::PortReply] {
                 let frame = Frame { kind, token, sequence };
                 let mut bytes = frame.encode();
                 prop_assert_eq!(bytes.len(), SIZE);
@@ -82,9 +82,9 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_are_too_odd(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             let decoded = Frame::decode(&bytes);
-            prop_assert!(decoded.is_none() || bytes.starts_with(&MARK));
+            prop_assert!(decoded.is_none() || bytes.starts_with(&MAGIC));
         }
     }
 }

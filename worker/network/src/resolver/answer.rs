@@ -1,4 +1,5 @@
-//! A query's bytes become an answer's, or the need to ask others. Pure; whatever the bytes are, it answers or drops them.
+//! Turns a DNS query into a response or a decision to forward it. It does no I/O, and either answers or drops any
+//! input.
 
 use std::net::IpAddr;
 
@@ -10,56 +11,62 @@ use shoal_proto::model::NetworkId;
 use super::limits::{ANSWER_BYTES, DATAGRAM_BYTES, MESSAGE_BYTES, TTL_TASK};
 use super::zones::Zones;
 
-/// What a query leads to.
+/// The outcome of handling a query.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// This, as bytes.
+    /// Send this encoded response.
     Answer(Vec<u8>),
-    /// Others know, if anybody does.
-    AskOutside,
-    /// It is no query.
+    /// Forward the query to an upstream server.
+    Forward,
+    /// The message is not a valid query.
     Drop,
 }
 
-/// How a query came.
+/// The transport on which a query arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Way {
-    Datagram,
-    Connection,
+pub(super) enum Transport {
+    Udp,
+    Tcp,
 }
 
-/// Answers a query of a container on these networks. `zones` are `None` until they are known. `shift` turns the order of
-/// addresses, so that clients that take the first spread over all.
-pub(super) fn answer(query: &[u8], zones: Option<&Zones>, on: &[NetworkId], way: Way, shift: usize) -> Verdict {
+/// Answers a query from a container on the networks `on`. `zones` is `None` until the records are known. `shift`
+/// rotates the addresses, so that clients that use the first one spread over all of them.
+pub(super) fn answer(
+    query: &[u8],
+    zones: Option<&Zones>,
+    on: &[NetworkId],
+    transport: Transport,
+    shift: usize,
+) -> Verdict {
     let Ok(message) = Message::from_vec(query) else { return Verdict::Drop };
     if message.metadata.message_type != MessageType::Query {
         return Verdict::Drop;
     }
-    let reply = Reply { message: &message, way };
-    let [question] = message.queries.as_slice() else { return reply.refuse(ResponseCode::FormErr) };
+    let reply = Reply { message: &message, transport };
+    let [question] = message.queries.as_slice() else { return reply.error_response(ResponseCode::FormErr) };
     if message.metadata.op_code != OpCode::Query {
-        return reply.refuse(ResponseCode::NotImp);
+        return reply.error_response(ResponseCode::NotImp);
     }
     if question.query_class() != DNSClass::IN {
-        return Verdict::AskOutside;
+        return Verdict::Forward;
     }
     let name = question.name().to_ascii();
-    // A name without a dot may be a service's, which is not known before the managers or the disk said so.
+    // A name without a dot may belong to a service. That is unknown until the records arrive from the managers or from
+    // disk.
     let unknown = || {
         let may_be_ours = name.trim_end_matches('.').split('.').count() < 2 || name.starts_with("tasks.");
-        if may_be_ours { reply.refuse(ResponseCode::ServFail) } else { Verdict::AskOutside }
+        if may_be_ours { reply.error_response(ResponseCode::ServFail) } else { Verdict::Forward }
     };
     let Some(zones) = zones else { return unknown() };
     if question.query_type() == RecordType::PTR {
         let address = address_of(question.name());
         let owner = address.and_then(|address| zones.reverse(on, address)).and_then(|name| Name::from_ascii(name).ok());
-        return owner
-            .map_or(Verdict::AskOutside, |owner| reply.records(question, TTL_TASK, vec![RData::PTR(PTR(owner))]));
+        return owner.map_or(Verdict::Forward, |owner| reply.records(question, TTL_TASK, vec![RData::PTR(PTR(owner))]));
     }
-    // A host name may be a real domain's, whose other records are outside.
-    let of_host = || zones.find_host(on, &name).filter(|_| question.query_type().is_ip_addr());
-    let Some(found) = zones.find(on, &name).or_else(of_host) else {
-        return if zones.are_awaited(on) { unknown() } else { Verdict::AskOutside };
+    // A task's host name may also be a real domain, so only its address records are answered here.
+    let by_hostname = || zones.find_host(on, &name).filter(|_| question.query_type().is_ip_addr());
+    let Some(found) = zones.find(on, &name).or_else(by_hostname) else {
+        return if zones.any_pending(on) { unknown() } else { Verdict::Forward };
     };
     let mut data: Vec<RData> =
         found.addresses.iter().filter_map(|address| record_data(*address, question.query_type())).collect();
@@ -70,14 +77,14 @@ pub(super) fn answer(query: &[u8], zones: Option<&Zones>, on: &[NetworkId], way:
     reply.records(question, found.ttl, data)
 }
 
-/// Whether an answer from outside says that the name does not exist.
-pub(super) fn denies(answer: &[u8]) -> bool {
+/// Returns whether an upstream response is NXDOMAIN.
+pub(super) fn is_nxdomain(answer: &[u8]) -> bool {
     const NAME_ERROR: u8 = 3;
     code(answer) == Some(NAME_ERROR)
 }
 
-/// Whether a server outside does not know, or will not say: another may.
-pub(super) fn gives_up(answer: &[u8]) -> bool {
+/// Returns whether an upstream response is SERVFAIL or REFUSED, in which case the next server is tried.
+pub(super) fn is_server_failure(answer: &[u8]) -> bool {
     const SERVER_FAILURE: u8 = 2;
     const REFUSED: u8 = 5;
     matches!(code(answer), Some(SERVER_FAILURE | REFUSED))
@@ -88,36 +95,36 @@ fn code(answer: &[u8]) -> Option<u8> {
     answer.get(3).map(|flags| flags & 0x0f)
 }
 
-/// That nobody outside answered.
-pub(super) fn failure(query: &[u8], way: Way) -> Verdict {
+/// Builds the SERVFAIL response for a query that no upstream server answered.
+pub(super) fn failure(query: &[u8], transport: Transport) -> Verdict {
     match Message::from_vec(query) {
-        Ok(message) => Reply { message: &message, way }.refuse(ResponseCode::ServFail),
+        Ok(message) => Reply { message: &message, transport }.error_response(ResponseCode::ServFail),
         Err(_) => Verdict::Drop,
     }
 }
 
-/// Whether the answer is to this query: same number, and the same question.
+/// Returns whether a response matches the query's ID and question.
 pub(super) fn is_answer_to(query: &[u8], answer: &[u8]) -> bool {
-    let (Ok(asked), Ok(said)) = (Message::from_vec(query), Message::from_vec(answer)) else { return false };
-    asked.metadata.id == said.metadata.id
-        && said.metadata.message_type == MessageType::Response
-        && (said.queries.is_empty() || said.queries == asked.queries)
+    let (Ok(request), Ok(response)) = (Message::from_vec(query), Message::from_vec(answer)) else { return false };
+    request.metadata.id == response.metadata.id
+        && response.metadata.message_type == MessageType::Response
+        && (response.queries.is_empty() || response.queries == request.queries)
 }
 
-/// An answer under way.
+/// A builder for the response to one query.
 struct Reply<'a> {
     message: &'a Message,
-    way: Way,
+    transport: Transport,
 }
 
 impl Reply<'_> {
-    fn refuse(&self, code: ResponseCode) -> Verdict {
+    fn error_response(&self, code: ResponseCode) -> Verdict {
         let mut answer = self.begin();
         answer.metadata.response_code = code;
         self.finish(answer)
     }
 
-    /// No records: the name is there, and has none of that type.
+    /// Builds an authoritative response. Empty `data` means that the name exists but has no records of this type.
     fn records(&self, question: &Query, ttl: u32, data: Vec<RData>) -> Verdict {
         let mut answer = self.begin();
         answer.metadata.authoritative = true;
@@ -126,9 +133,9 @@ impl Reply<'_> {
     }
 
     fn begin(&self) -> Message {
-        let asked = &self.message.metadata;
-        let mut answer = Message::response(asked.id, asked.op_code);
-        answer.metadata.recursion_desired = asked.recursion_desired;
+        let request = &self.message.metadata;
+        let mut answer = Message::response(request.id, request.op_code);
+        answer.metadata.recursion_desired = request.recursion_desired;
         answer.metadata.recursion_available = true;
         answer.add_queries(self.message.queries.iter().cloned());
         if self.message.edns.is_some() {
@@ -139,14 +146,14 @@ impl Reply<'_> {
         answer
     }
 
-    /// As many records as fit; a client that wants all of them asks again over TCP.
+    /// Encodes the response, truncating it if it does not fit. The client can then retry over TCP.
     fn finish(&self, mut answer: Message) -> Verdict {
-        let limit = match self.way {
-            Way::Connection => MESSAGE_BYTES,
-            Way::Datagram if self.message.edns.is_some() => {
+        let limit = match self.transport {
+            Transport::Tcp => MESSAGE_BYTES,
+            Transport::Udp if self.message.edns.is_some() => {
                 usize::from(self.message.max_payload()).clamp(ANSWER_BYTES, DATAGRAM_BYTES)
             }
-            Way::Datagram => ANSWER_BYTES,
+            Transport::Udp => ANSWER_BYTES,
         };
         loop {
             match answer.to_vec() {
@@ -170,7 +177,7 @@ fn record_data(address: IpAddr, wanted: RecordType) -> Option<RData> {
     }
 }
 
-/// The address that a reverse name asks for.
+/// Parses the address from a reverse lookup name.
 fn address_of(name: &Name) -> Option<IpAddr> {
     let net = name.parse_arpa_name().ok()?;
     (net.prefix_len() == net.max_prefix_len()).then(|| net.addr())
@@ -191,8 +198,8 @@ mod tests {
         message.to_vec().unwrap()
     }
 
-    fn said(name: &str, kind: RecordType) -> String {
-        match answer(&query(name, kind), Some(&zones()), &[network(1)], Way::Datagram, 0) {
+    fn resolve(name: &str, kind: RecordType) -> String {
+        match answer(&query(name, kind), Some(&zones()), &[network(1)], Transport::Udp, 0) {
             Verdict::Answer(bytes) => {
                 let message = Message::from_vec(&bytes).unwrap();
                 assert_eq!(message.metadata.id, 7);
@@ -205,20 +212,20 @@ mod tests {
     }
 
     #[test]
-    fn queries_are_answered_or_passed_on() {
-        assert_eq!(said("web.", RecordType::A), "No Error 10.0.1.2");
-        assert_eq!(said("web.", RecordType::AAAA), "No Error ");
-        assert_eq!(said("tasks.web.", RecordType::A), "No Error 10.0.1.3 10.0.1.4");
-        assert_eq!(said("2.1.0.10.in-addr.arpa.", RecordType::PTR), "No Error Web.front.");
-        assert_eq!(said("web.back.", RecordType::AAAA), "AskOutside", "it is on another network");
-        assert_eq!(said("example.org.", RecordType::A), "AskOutside");
-        assert_eq!(said("9.1.0.10.in-addr.arpa.", RecordType::PTR), "AskOutside");
-        assert_eq!(said("nobody.", RecordType::A), "AskOutside");
+    fn queries_are_answered_or_forwarded() {
+        assert_eq!(resolve("web.", RecordType::A), "No Error 10.0.1.2");
+        assert_eq!(resolve("web.", RecordType::AAAA), "No Error ");
+        assert_eq!(resolve("tasks.web.", RecordType::A), "No Error 10.0.1.3 10.0.1.4");
+        assert_eq!(resolve("2.1.0.10.in-addr.arpa.", RecordType::PTR), "No Error Web.front.");
+        assert_eq!(resolve("web.back.", RecordType::AAAA), "Forward", "it is on another network");
+        assert_eq!(resolve("example.org.", RecordType::A), "Forward");
+        assert_eq!(resolve("9.1.0.10.in-addr.arpa.", RecordType::PTR), "Forward");
+        assert_eq!(resolve("nobody.", RecordType::A), "Forward");
     }
 
     #[test]
-    fn what_is_not_known_yet_is_not_denied() {
-        let code = |name: &str| match answer(&query(name, RecordType::A), None, &[network(1)], Way::Datagram, 0) {
+    fn names_get_servfail_until_the_zones_are_known() {
+        let code = |name: &str| match answer(&query(name, RecordType::A), None, &[network(1)], Transport::Udp, 0) {
             Verdict::Answer(bytes) => Some(Message::from_vec(&bytes).unwrap().metadata.response_code),
             _ => None,
         };
@@ -229,20 +236,20 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_upset_it(bytes in proptest::collection::vec(any::<u8>(), 0..600), cut in any::<prop::sample::Index>()) {
+        fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..600), cut in any::<prop::sample::Index>()) {
             let zones = zones();
-            for way in [Way::Datagram, Way::Connection] {
-                answer(&bytes, Some(&zones), &[network(1)], way, 1);
+            for transport in [Transport::Udp, Transport::Tcp] {
+                answer(&bytes, Some(&zones), &[network(1)], transport, 1);
                 let mut real = query("tasks.web.", RecordType::A);
-                let place = cut.index(real.len());
-                real[place] ^= bytes.first().copied().unwrap_or(1);
-                if let Verdict::Answer(said) = answer(&real, Some(&zones), &[network(1)], way, 1) {
-                    prop_assert!(said.len() <= MESSAGE_BYTES);
+                let index = cut.index(real.len());
+                real[index] ^= bytes.first().copied().unwrap_or(1);
+                if let Verdict::Answer(response) = answer(&real, Some(&zones), &[network(1)], transport, 1) {
+                    prop_assert!(response.len() <= MESSAGE_BYTES);
                 }
-                real.truncate(place);
-                answer(&real, Some(&zones), &[network(1)], way, 1);
+                real.truncate(index);
+                answer(&real, Some(&zones), &[network(1)], transport, 1);
                 is_answer_to(&real, &bytes);
-                denies(&bytes);
+                is_nxdomain(&bytes);
             }
         }
     }

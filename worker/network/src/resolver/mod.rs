@@ -1,11 +1,12 @@
-//! The resolver of containers: names of services and tasks on their networks, everything else from outside.
+//! The embedded DNS server for containers. It resolves service and task names on their networks and forwards everything
+//! else.
 //!
-//! In: who is on which network ([`ServiceSet`](shoal_proto::model::ServiceSet)), and the sockets that each container's
-//! port 53 leads to. Out: answers. `zones` says what a name means, `answer` turns a query's bytes into an answer's or into
-//! the need to ask others, `upstream` asks them, `serve` is the actor. Leaves virtual addresses to the network.
+//! Its inputs are the network memberships ([`ServiceSet`](shoal_proto::model::ServiceSet)) and the sockets to which
+//! each container's port 53 is redirected. `zones` holds the records, `answer` turns a query into a response or a
+//! decision to forward it, `upstream` forwards it, and `serve` is the actor. The network module translates virtual IPs.
 //!
-//! Invariants: a container hears of its own networks only; what is not known yet is no reason to say that it does not
-//! exist; no query waits for another's.
+//! Invariants: a container sees only the names of its own networks; a name is never reported as nonexistent just
+//! because the records have not arrived yet; no query waits for another.
 
 mod answer;
 mod limits;

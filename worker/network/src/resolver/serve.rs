@@ -1,4 +1,4 @@
-//! The actor: one task a container, which answers what comes through its sockets.
+//! The resolver's actor. It runs one task per container to serve that container's sockets.
 
 use std::collections::HashMap;
 use std::io;
@@ -15,30 +15,30 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::answer::{Verdict, Way, answer, denies, failure};
+use super::answer::{Transport, Verdict, answer, failure, is_nxdomain};
 use super::limits::{
-    ACCEPT_PAUSE, COMMANDS, CONNECTION_IDLE, CONNECTIONS_A_CONTAINER, MESSAGE_BYTES, QUERIES_A_CONTAINER,
+    ACCEPT_PAUSE, COMMANDS, CONNECTION_IDLE, CONNECTIONS_PER_CONTAINER, MESSAGE_BYTES, QUERIES_PER_CONTAINER,
 };
-use super::upstream::{Servers, Silences, Upstream};
+use super::upstream::{Servers, Upstream, UpstreamFailures};
 use super::zones::Zones;
-use crate::{NamespaceDoor, ResolverSockets};
+use crate::{NetnsHandle, ResolverSockets};
 
-/// The handle to the resolver; cheap to clone. When the last one goes, it ends.
+/// The handle to the resolver. It is cheap to clone, and the resolver stops when the last one is dropped.
 #[derive(Debug, Clone)]
 pub(crate) struct Resolver {
     commands: mpsc::Sender<Command>,
     shared: Arc<Shared>,
 }
 
-/// What one container may ask.
+/// What one container is allowed to resolve.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Scope {
-    /// Its networks, the one whose names come first first.
+    /// The container's networks, in lookup order.
     pub(crate) networks: Vec<NetworkId>,
-    /// Its own servers outside; none: the host's.
+    /// The container's own upstream servers. If empty, the host's are used.
     pub(crate) nameservers: Vec<IpAddr>,
-    /// Whether it has a way out, and so a use for names from there.
-    pub(crate) outside: bool,
+    /// Whether the container has external connectivity, and may therefore resolve external names.
+    pub(crate) has_egress: bool,
 }
 
 #[derive(Debug)]
@@ -49,11 +49,11 @@ enum Command {
 
 #[derive(Debug)]
 struct Shared {
-    /// `None`: not known yet.
+    /// `None` until the records are known.
     zones: ArcSwapOption<Zones>,
     upstream: Upstream,
-    /// Counts answers.
-    turn: AtomicUsize,
+    /// Counts responses, to rotate the order of addresses.
+    rotation: AtomicUsize,
 }
 
 impl Resolver {
@@ -61,30 +61,30 @@ impl Resolver {
     pub(crate) fn spawn() -> Self {
         let (commands, inbox) = mpsc::channel(COMMANDS);
         let upstream = Upstream::new(PathBuf::from("/etc/resolv.conf"));
-        let shared = Arc::new(Shared { zones: ArcSwapOption::empty(), upstream, turn: AtomicUsize::new(0) });
+        let shared = Arc::new(Shared { zones: ArcSwapOption::empty(), upstream, rotation: AtomicUsize::new(0) });
         let server = Server { inbox, shared: Arc::clone(&shared), containers: HashMap::new(), serving: JoinSet::new() };
         tokio::spawn(server.run());
         Self { commands, shared }
     }
 
-    /// Answers by these names from now on.
+    /// Replaces the DNS records.
     pub(crate) fn set_zones(&self, zones: impl Into<Arc<Zones>>) {
         self.shared.zones.store(Some(zones.into()));
     }
 
-    /// Serves a container, in place of what served it before.
+    /// Starts serving a container, replacing any previous sockets for it.
     pub(crate) async fn attach(&self, container: &str, sockets: ResolverSockets, scope: Scope) {
-        self.tell(Command::Attach(container.to_owned(), sockets, scope)).await;
+        self.send_command(Command::Attach(container.to_owned(), sockets, scope)).await;
     }
 
-    /// Serves a container no longer.
+    /// Stops serving a container.
     pub(crate) async fn detach(&self, container: &str) {
-        self.tell(Command::Detach(container.to_owned())).await;
+        self.send_command(Command::Detach(container.to_owned())).await;
     }
 
-    async fn tell(&self, command: Command) {
+    async fn send_command(&self, command: Command) {
         if self.commands.send(command).await.is_err() {
-            tracing::error!("the resolver has ended: containers resolve no names");
+            tracing::error!("the DNS resolver has stopped; containers cannot resolve names");
         }
     }
 }
@@ -101,29 +101,33 @@ impl Server {
         loop {
             tokio::select! {
                 command = self.inbox.recv() => match command {
-                    Some(command) => self.obey(command),
+                    Some(command) => self.handle(command),
                     None => return,
                 },
-                Some(_ended) = self.serving.join_next() => {}
+                Some(_finished) = self.serving.join_next() => {}
             }
         }
     }
 
-    fn obey(&mut self, command: Command) {
+    fn handle(&mut self, command: Command) {
         match command {
             Command::Attach(container, sockets, scope) => {
-                let ResolverSockets { udp, tcp, door, .. } = sockets;
+                let ResolverSockets { udp, tcp, netns, .. } = sockets;
                 let opened = UdpSocket::from_std(udp).and_then(|udp| Ok((Arc::new(udp), TcpListener::from_std(tcp)?)));
                 let (udp, tcp) = match opened {
                     Ok(sockets) => sockets,
                     Err(error) => {
-                        tracing::error!(container, %error, "the container resolves no names: its sockets can't be served");
+                        tracing::error!(container, %error, "failed to serve the container's DNS sockets; it cannot resolve names");
                         return;
                     }
                 };
-                let asker =
-                    Arc::new(Asker { silences: Silences::default(), shared: Arc::clone(&self.shared), scope, door });
-                let served = self.serving.spawn(Container { udp, tcp, asker, work: JoinSet::new() }.run());
+                let lookup = Arc::new(ContainerLookup {
+                    failures: UpstreamFailures::default(),
+                    shared: Arc::clone(&self.shared),
+                    scope,
+                    netns,
+                });
+                let served = self.serving.spawn(Container { udp, tcp, lookup, work: JoinSet::new() }.run());
                 if let Some(before) = self.containers.insert(container, served) {
                     before.abort();
                 }
@@ -137,82 +141,89 @@ impl Server {
     }
 }
 
-/// Who asks, and whom.
-struct Asker {
+/// Resolves the queries of one container.
+struct ContainerLookup {
     shared: Arc<Shared>,
     scope: Scope,
-    /// Where the container's own servers are asked from: they may be on its networks alone.
-    door: NamespaceDoor,
-    silences: Silences,
+    /// The namespace from which the container's own servers are queried, because they may be reachable only on its
+    /// networks.
+    netns: NetnsHandle,
+    failures: UpstreamFailures,
 }
 
-impl Asker {
-    /// What is known here.
-    fn at_once(&self, query: &[u8], way: Way) -> Verdict {
-        let shift = self.shared.turn.fetch_add(1, Ordering::Relaxed);
+impl ContainerLookup {
+    /// Answers from the local records.
+    fn resolve_local(&self, query: &[u8], transport: Transport) -> Verdict {
+        let shift = self.shared.rotation.fetch_add(1, Ordering::Relaxed);
         let zones = self.shared.zones.load();
-        match answer(query, zones.as_deref(), &self.scope.networks, way, shift) {
-            Verdict::AskOutside if !self.scope.outside && self.scope.nameservers.is_empty() => failure(query, way),
+        match answer(query, zones.as_deref(), &self.scope.networks, transport, shift) {
+            Verdict::Forward if !self.scope.has_egress && self.scope.nameservers.is_empty() => {
+                failure(query, transport)
+            }
             verdict => verdict,
         }
     }
 
-    /// The tasks, in turn, where this is a service's virtual address, which leads containers alone.
-    fn behind(&self, server: IpAddr) -> Vec<IpAddr> {
+    /// If `server` is a virtual IP, returns its backends in rotating order, because virtual IPs are translated only for
+    /// containers. Otherwise returns `server` itself.
+    fn server_addresses(&self, server: IpAddr) -> Vec<IpAddr> {
         let zones = self.shared.zones.load();
-        let mut tasks = zones.as_ref().map(|zones| zones.behind(&self.scope.networks, server)).unwrap_or_default();
-        let Some(turn) = self.shared.turn.load(Ordering::Relaxed).checked_rem(tasks.len()) else { return vec![server] };
-        tasks.rotate_left(turn);
+        let mut tasks =
+            zones.as_ref().map(|zones| zones.vip_backends(&self.scope.networks, server)).unwrap_or_default();
+        let Some(offset) = self.shared.rotation.load(Ordering::Relaxed).checked_rem(tasks.len()) else {
+            return vec![server];
+        };
+        tasks.rotate_left(offset);
         tasks
     }
 
-    /// What others know.
-    async fn outside(&self, query: &[u8], way: Way) -> Verdict {
+    /// Forwards a query to the upstream servers.
+    async fn forward(&self, query: &[u8], transport: Transport) -> Verdict {
         let servers = match self.scope.nameservers.as_slice() {
-            [] => Servers::OfHost,
+            [] => Servers::Host,
             own => {
-                // One on loopback is the host's, and would be a way out for who has none.
-                let allowed = own.iter().filter(|server| self.scope.outside || !server.is_loopback());
-                Servers::Own(allowed.flat_map(|server| self.behind(*server)).collect(), &self.door)
+                // A loopback server is the host's, and would give an isolated container a channel to the outside.
+                let allowed = own.iter().filter(|server| self.scope.has_egress || !server.is_loopback());
+                Servers::Own(allowed.flat_map(|server| self.server_addresses(*server)).collect(), &self.netns)
             }
         };
-        // Until the names of its networks are known, what others deny may be one of those.
-        let is_known = self.shared.zones.load().as_ref().is_some_and(|zones| !zones.are_awaited(&self.scope.networks));
+        // Until the records of its networks are known, an upstream NXDOMAIN may be wrong for a local name.
+        let is_known = self.shared.zones.load().as_ref().is_some_and(|zones| !zones.any_pending(&self.scope.networks));
         let answered = self
             .shared
             .upstream
-            .ask(query, servers, &self.silences, way)
+            .forward(query, servers, &self.failures, transport)
             .await
-            .filter(|said| is_known || !denies(said));
-        answered.map_or_else(|| failure(query, way), Verdict::Answer)
+            .filter(|response| is_known || !is_nxdomain(response));
+        answered.map_or_else(|| failure(query, transport), Verdict::Answer)
     }
 }
 
-/// One container's resolver.
+/// The DNS server of one container.
 struct Container {
     udp: Arc<UdpSocket>,
     tcp: TcpListener,
-    asker: Arc<Asker>,
-    /// Queries that wait for others, and connections.
+    lookup: Arc<ContainerLookup>,
+    /// Forwarded queries in flight, and TCP connections.
     work: JoinSet<()>,
 }
 
 impl Container {
     async fn run(mut self) {
         let mut buffer = vec![0; MESSAGE_BYTES];
-        // When connections are taken again, while they are not.
+        // While accepting is paused, the time at which it resumes.
         let mut resume: Option<Instant> = None;
         loop {
             tokio::select! {
                 received = self.udp.recv_from(&mut buffer) => match received {
-                    Ok((length, client)) => self.take(&buffer[..length], client).await,
-                    // A client's port that is closed by now shows up as an error of this socket.
-                    Err(error) => tracing::trace!(%error, "a datagram was not received"),
+                    Ok((length, client)) => self.handle_datagram(&buffer[..length], client).await,
+                    // An ICMP error for a client port that has since closed shows up on this socket.
+                    Err(error) => tracing::trace!(%error, "failed to receive a DNS query"),
                 },
                 accepted = self.tcp.accept(), if resume.is_none() => match accepted {
                     Ok((stream, _)) => self.connect(stream),
                     Err(error) => {
-                        tracing::debug!(%error, "a connection to the resolver was not accepted");
+                        tracing::debug!(%error, "failed to accept a DNS connection");
                         resume = Some(Instant::now() + ACCEPT_PAUSE);
                     }
                 },
@@ -222,15 +233,15 @@ impl Container {
         }
     }
 
-    async fn take(&mut self, query: &[u8], client: SocketAddr) {
-        match self.asker.at_once(query, Way::Datagram) {
+    async fn handle_datagram(&mut self, query: &[u8], client: SocketAddr) {
+        match self.lookup.resolve_local(query, Transport::Udp) {
             Verdict::Answer(bytes) => send(&self.udp, &bytes, client).await,
             Verdict::Drop => {}
-            Verdict::AskOutside if self.work.len() >= QUERIES_A_CONTAINER => {}
-            Verdict::AskOutside => {
-                let (udp, asker, query) = (Arc::clone(&self.udp), Arc::clone(&self.asker), query.to_vec());
+            Verdict::Forward if self.work.len() >= QUERIES_PER_CONTAINER => {}
+            Verdict::Forward => {
+                let (udp, lookup, query) = (Arc::clone(&self.udp), Arc::clone(&self.lookup), query.to_vec());
                 self.work.spawn(async move {
-                    if let Verdict::Answer(bytes) = asker.outside(&query, Way::Datagram).await {
+                    if let Verdict::Answer(bytes) = lookup.forward(&query, Transport::Udp).await {
                         send(&udp, &bytes, client).await;
                     }
                 });
@@ -239,26 +250,26 @@ impl Container {
     }
 
     fn connect(&mut self, stream: TcpStream) {
-        if self.work.len() >= QUERIES_A_CONTAINER.min(CONNECTIONS_A_CONTAINER) {
+        if self.work.len() >= QUERIES_PER_CONTAINER.min(CONNECTIONS_PER_CONTAINER) {
             return;
         }
-        let asker = Arc::clone(&self.asker);
+        let lookup = Arc::clone(&self.lookup);
         self.work.spawn(async move {
-            if let Err(error) = converse(stream, &asker).await {
-                tracing::trace!(%error, "a connection to the resolver broke");
+            if let Err(error) = serve_connection(stream, &lookup).await {
+                tracing::trace!(%error, "a DNS connection failed");
             }
         });
     }
 }
 
-/// Answers queries of one connection, one after the other, until it ends or says nothing for long.
-async fn converse(mut stream: TcpStream, asker: &Asker) -> io::Result<()> {
+/// Answers a connection's queries in order until it closes or times out.
+async fn serve_connection(mut stream: TcpStream, lookup: &ContainerLookup) -> io::Result<()> {
     loop {
         let Ok(length) = timeout(CONNECTION_IDLE, stream.read_u16()).await else { return Ok(()) };
         let mut query = vec![0; usize::from(length?)];
         timeout(CONNECTION_IDLE, stream.read_exact(&mut query)).await??;
-        let verdict = match asker.at_once(&query, Way::Connection) {
-            Verdict::AskOutside => asker.outside(&query, Way::Connection).await,
+        let verdict = match lookup.resolve_local(&query, Transport::Tcp) {
+            Verdict::Forward => lookup.forward(&query, Transport::Tcp).await,
             verdict => verdict,
         };
         let Verdict::Answer(bytes) = verdict else { return Ok(()) };
@@ -269,6 +280,6 @@ async fn converse(mut stream: TcpStream, asker: &Asker) -> io::Result<()> {
 
 async fn send(udp: &UdpSocket, bytes: &[u8], client: SocketAddr) {
     if let Err(error) = udp.send_to(bytes, client).await {
-        tracing::trace!(%client, %error, "an answer was not sent");
+        tracing::trace!(%client, %error, "failed to send a DNS response");
     }
 }

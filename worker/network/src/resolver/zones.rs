@@ -1,4 +1,4 @@
-//! What names mean, network by network. Pure.
+//! The DNS records of each network. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -8,7 +8,7 @@ use shoal_proto::model::{Cidr, NetworkId, NetworkService, ServiceSet, short_cont
 
 use super::limits::{TTL_TASK, TTL_VIP};
 
-/// All names of this host's networks.
+/// The records of all of this host's networks.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Zones {
     networks: BTreeMap<NetworkId, Arc<Zone>>,
@@ -16,7 +16,7 @@ pub(crate) struct Zones {
     awaits_swarm: bool,
 }
 
-/// What a network is called, and its subnets.
+/// A network's name and subnets.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NamedNetwork {
     pub(crate) name: String,
@@ -24,45 +24,46 @@ pub(crate) struct NamedNetwork {
 }
 
 impl NamedNetwork {
-    /// The IPv6 address beside one that was given there.
-    pub(crate) fn beside(&self, given: IpAddr) -> Option<IpAddr> {
-        Cidr::beside(given, self.subnets.iter().copied()).map(|cidr| cidr.address)
+    /// Returns the IPv6 address that is paired with an allocated address.
+    pub(crate) fn paired_ipv6(&self, allocated: IpAddr) -> Option<IpAddr> {
+        Cidr::paired_ipv6(allocated, self.subnets.iter().copied()).map(|cidr| cidr.address)
     }
 }
 
-/// The names of one network, in lower case.
+/// The records of one network. Names are in lower case.
 #[derive(Debug, Clone, Default)]
 struct Zone {
     name: String,
     names: HashMap<String, Addresses>,
-    /// Of tasks. They count where no service, alias or container has the name.
+    /// The tasks' host names. They apply only if no service, alias or container has the name.
     hostnames: HashMap<String, Addresses>,
     reverse: HashMap<IpAddr, String>,
 }
 
-/// Where a name leads.
+/// The address records of a name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Addresses {
-    /// In no order; none while no task of a service runs.
+    /// Empty while a service has no running task.
     pub(crate) addresses: BTreeSet<IpAddr>,
-    /// Seconds that they may be remembered.
+    /// In seconds.
     pub(crate) ttl: u32,
 }
 
 impl Zones {
-    /// From what services and guests are on networks, and what is known of these.
+    /// Builds the records of the services and the attached standalone containers on `networks`.
     pub(crate) fn new(services: &ServiceSet, networks: &BTreeMap<NetworkId, NamedNetwork>) -> Self {
-        let guests = services.guests.iter().map(|((network, address), names)| (*network, names.as_slice(), *address));
-        let mut zones = Self::of_members(networks, guests);
+        let attached =
+            services.standalone_names.iter().map(|((network, address), names)| (*network, names.as_slice(), *address));
+        let mut zones = Self::from_members(networks, attached);
         let unknown = NamedNetwork::default();
-        for ((network, _), service) in &services.names {
+        for ((network, _), service) in &services.discovery {
             zones.zone(*network, networks).add(service, networks.get(network).unwrap_or(&unknown));
         }
         zones
     }
 
-    /// From what is known of networks, and who is on which by which names: the first of them is its own.
-    pub(crate) fn of_members<'a>(
+    /// Builds records from each member's network, names and address. The first name is used for reverse lookups.
+    pub(crate) fn from_members<'a>(
         networks: &BTreeMap<NetworkId, NamedNetwork>,
         members: impl Iterator<Item = (NetworkId, &'a [String], IpAddr)>,
     ) -> Self {
@@ -72,10 +73,10 @@ impl Zones {
         }
         for (network, names, address) in members {
             let zone = zones.zone(network, networks);
-            let beside = networks.get(&network).and_then(|known| known.beside(address));
-            let addresses: BTreeSet<IpAddr> = std::iter::once(address).chain(beside).collect();
+            let ipv6 = networks.get(&network).and_then(|known| known.paired_ipv6(address));
+            let addresses: BTreeSet<IpAddr> = std::iter::once(address).chain(ipv6).collect();
             for name in names {
-                zone.lead(name.to_lowercase(), &addresses, TTL_TASK);
+                zone.add_record(name.to_lowercase(), &addresses, TTL_TASK);
             }
             if let Some(own) = names.first() {
                 zone.reverse.extend(addresses.iter().map(|address| (*address, own.clone())));
@@ -90,8 +91,8 @@ impl Zones {
         Self { awaits_swarm: swarm.is_none(), ..self }
     }
 
-    /// Whether a name that is not found may still be one of these networks.
-    pub(crate) fn are_awaited(&self, on: &[NetworkId]) -> bool {
+    /// Returns whether the records of any of these networks have not arrived yet.
+    pub(crate) fn any_pending(&self, on: &[NetworkId]) -> bool {
         self.awaits_swarm && on.iter().any(|id| !self.networks.contains_key(id))
     }
 
@@ -103,12 +104,13 @@ impl Zones {
         zone
     }
 
-    /// Where a name leads for who is on these networks; the first that knows it answers. `NAME.NETWORK` asks that one.
+    /// Looks up a name for a container on the networks `on`. The first network that has it wins; `NAME.NETWORK` selects
+    /// one.
     pub(crate) fn find(&self, on: &[NetworkId], name: &str) -> Option<&Addresses> {
         self.find_among(|zone| &zone.names, on, name)
     }
 
-    /// The same among the host names of tasks.
+    /// Like [`find`](Self::find), for the host names of tasks.
     pub(crate) fn find_host(&self, on: &[NetworkId], name: &str) -> Option<&Addresses> {
         self.find_among(|zone| &zone.hostnames, on, name)
     }
@@ -121,14 +123,14 @@ impl Zones {
     ) -> Option<&Addresses> {
         let name = name.trim_end_matches('.').to_lowercase();
         on.iter().filter_map(|id| self.networks.get(id)).find_map(|zone| {
-            let of_network =
+            let unqualified =
                 || name.strip_suffix(zone.name.as_str())?.strip_suffix('.').filter(|_| !zone.name.is_empty());
-            names(zone).get(&name).or_else(|| names(zone).get(of_network()?))
+            names(zone).get(&name).or_else(|| names(zone).get(unqualified()?))
         })
     }
 
-    /// The tasks of the service that has a virtual address, in its family; none where it is no such address.
-    pub(crate) fn behind(&self, on: &[NetworkId], address: IpAddr) -> Vec<IpAddr> {
+    /// Returns the backends of a virtual IP in its IP family. Empty if `address` is not a virtual IP.
+    pub(crate) fn vip_backends(&self, on: &[NetworkId], address: IpAddr) -> Vec<IpAddr> {
         let tasks = on.iter().filter_map(|id| self.networks.get(id)).find_map(|zone| {
             let name = zone.reverse.get(&address)?.to_lowercase();
             zone.names.get(&format!("tasks.{name}")).filter(|tasks| !tasks.addresses.contains(&address))
@@ -137,7 +139,7 @@ impl Zones {
         tasks.filter(|task| task.is_ipv4() == address.is_ipv4()).copied().collect()
     }
 
-    /// Who has an address: `NAME.NETWORK`.
+    /// Returns the `NAME.NETWORK` that an address belongs to.
     pub(crate) fn reverse(&self, on: &[NetworkId], address: IpAddr) -> Option<String> {
         on.iter().filter_map(|id| self.networks.get(id)).find_map(|zone| {
             let name = zone.reverse.get(&address)?;
@@ -148,7 +150,7 @@ impl Zones {
 
 impl Zone {
     fn add(&mut self, service: &NetworkService, network: &NamedNetwork) {
-        let both = |given: IpAddr| std::iter::once(given).chain(network.beside(given));
+        let both = |allocated: IpAddr| std::iter::once(allocated).chain(network.paired_ipv6(allocated));
         let tasks: BTreeSet<IpAddr> = service.tasks.values().flat_map(|task| both(task.address)).collect();
         let (addresses, ttl) = match service.vip {
             Some(vip) => (both(vip).collect(), TTL_VIP),
@@ -156,26 +158,26 @@ impl Zone {
         };
         for name in std::iter::once(&service.name).chain(&service.aliases) {
             let name = name.to_lowercase();
-            self.lead(format!("tasks.{name}"), &tasks, TTL_TASK);
-            self.lead(name, &addresses, ttl);
+            self.add_record(format!("tasks.{name}"), &tasks, TTL_TASK);
+            self.add_record(name, &addresses, ttl);
         }
         for (id, task) in &service.tasks {
             let addresses = both(task.address).collect();
-            self.lead(task.name.to_lowercase(), &addresses, TTL_TASK);
-            // Its host name, unless it was given another.
-            self.lead(short_container_id(*id), &addresses, TTL_TASK);
+            self.add_record(task.name.to_lowercase(), &addresses, TTL_TASK);
+            // The short container ID is the default host name.
+            self.add_record(short_container_id(*id), &addresses, TTL_TASK);
             if let Some(name) = &task.hostname {
                 let none = Addresses { addresses: BTreeSet::new(), ttl: TTL_TASK };
                 self.hostnames.entry(name.to_lowercase()).or_insert(none).addresses.extend(addresses);
             }
             self.reverse.extend(both(task.address).map(|address| (address, task.name.clone())));
         }
-        let virtual_ones = service.vip.into_iter().flat_map(both);
-        self.reverse.extend(virtual_ones.map(|address| (address, service.name.clone())));
+        let vips = service.vip.into_iter().flat_map(both);
+        self.reverse.extend(vips.map(|address| (address, service.name.clone())));
     }
 
-    /// Services may share an alias: then it leads to all of them.
-    fn lead(&mut self, name: String, addresses: &BTreeSet<IpAddr>, ttl: u32) {
+    /// Adds addresses to a name. If services share an alias, it resolves to all of them.
+    fn add_record(&mut self, name: String, addresses: &BTreeSet<IpAddr>, ttl: u32) {
         let entry = self.names.entry(name).or_insert_with(|| Addresses { addresses: BTreeSet::new(), ttl });
         entry.addresses.extend(addresses);
         entry.ttl = entry.ttl.min(ttl);
@@ -207,16 +209,16 @@ pub(super) mod tests {
         }
     }
 
-    /// `web` by VIP and `db` by tasks on network 1, another `web` on network 2.
+    /// Network 1 has `web` with a VIP and `db` with DNS round-robin. Network 2 has another `web`.
     pub(crate) fn zones() -> Zones {
         let mut set = ServiceSet::default();
         let id = ServiceId::from_random;
-        set.names.insert(
+        set.discovery.insert(
             (network(1), id(1)),
             Arc::new(service("Web", Some([10, 0, 1, 2]), &[[10, 0, 1, 3], [10, 0, 1, 4]])),
         );
-        set.names.insert((network(1), id(2)), Arc::new(service("db", None, &[[10, 0, 1, 7]])));
-        set.names.insert((network(2), id(3)), Arc::new(service("web", Some([10, 0, 2, 2]), &[])));
+        set.discovery.insert((network(1), id(2)), Arc::new(service("db", None, &[[10, 0, 1, 7]])));
+        set.discovery.insert((network(2), id(3)), Arc::new(service("web", Some([10, 0, 2, 2]), &[])));
         let known = |name: &str, subnets: &[&str]| NamedNetwork {
             name: name.to_owned(),
             subnets: subnets.iter().map(|subnet| subnet.parse().unwrap()).collect(),
@@ -234,10 +236,14 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn names_lead_where_the_networks_say() {
+    fn names_resolve_per_network() {
         assert_eq!(found(&[1], "web"), ["10.0.1.2"]);
         assert_eq!(found(&[1], "WEB."), ["10.0.1.2"]);
-        assert_eq!(found(&[2, 1], "web"), ["10.0.2.2", "fd00:2::a00:202"], "of both families where the network is");
+        assert_eq!(
+            found(&[2, 1], "web"),
+            ["10.0.2.2", "fd00:2::a00:202"],
+            "a dual-stack network returns both families"
+        );
         assert_eq!(found(&[2, 1], "web.front"), ["10.0.1.2"]);
         assert_eq!(found(&[1], "tasks.web"), ["10.0.1.3", "10.0.1.4"]);
         assert_eq!(found(&[2], "tasks.web"), Vec::<String>::new());
@@ -257,7 +263,7 @@ pub(super) mod tests {
         let address = |last: u8| IpAddr::from([10, 93, 1, last]);
         let members = [(network(1), a.as_slice(), address(2)), (network(1), b.as_slice(), address(3))];
         let own = NamedNetwork { name: "Own".to_owned(), subnets: Vec::new() };
-        let zones = Zones::of_members(&[(network(1), own)].into(), members.into_iter());
+        let zones = Zones::from_members(&[(network(1), own)].into(), members.into_iter());
         let found = |name: &str| zones.find(&[network(1)], name).map(|it| it.addresses.clone()).unwrap_or_default();
         assert_eq!(found("db"), BTreeSet::from([address(2), address(3)]));
         assert_eq!(found("a.own"), BTreeSet::from([address(2)]));
@@ -267,22 +273,22 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn tasks_are_behind_virtual_addresses_alone() {
-        let behind = |on: u128, address: [u8; 4]| zones().behind(&[network(on)], IpAddr::from(address));
-        assert_eq!(behind(1, [10, 0, 1, 2]), [[10, 0, 1, 3], [10, 0, 1, 4]].map(IpAddr::from));
+    fn only_virtual_ips_have_backends() {
+        let backends = |on: u128, address: [u8; 4]| zones().vip_backends(&[network(on)], IpAddr::from(address));
+        assert_eq!(backends(1, [10, 0, 1, 2]), [[10, 0, 1, 3], [10, 0, 1, 4]].map(IpAddr::from));
         assert!(
-            [[10, 0, 1, 3], [10, 0, 1, 7], [10, 0, 2, 2], [9, 9, 9, 9]].iter().all(|one| behind(1, *one).is_empty())
+            [[10, 0, 1, 3], [10, 0, 1, 7], [10, 0, 2, 2], [9, 9, 9, 9]].iter().all(|one| backends(1, *one).is_empty())
         );
     }
 
     #[test]
-    fn addresses_lead_back() {
+    fn reverse_lookups() {
         let zones = zones();
         let reverse = |on: u128, address: [u8; 4]| zones.reverse(&[network(on)], IpAddr::from(address));
         assert_eq!(reverse(1, [10, 0, 1, 2]).as_deref(), Some("Web.front"));
         assert_eq!(reverse(1, [10, 0, 1, 7]).as_deref(), Some("db.1.x.front"));
         assert_eq!(reverse(2, [10, 0, 1, 7]), None);
-        let of_ipv6 = zones.reverse(&[network(2)], "fd00:2::a00:202".parse().unwrap());
-        assert_eq!(of_ipv6.as_deref(), Some("web.back"));
+        let ipv6_name = zones.reverse(&[network(2)], "fd00:2::a00:202".parse().unwrap());
+        assert_eq!(ipv6_name.as_deref(), Some("web.back"));
     }
 }

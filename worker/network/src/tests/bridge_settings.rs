@@ -1,4 +1,4 @@
-//! `--icc`, `--ip`, `--bip` and the address pools, also across restarts that change them.
+//! Tests `--icc`, `--ip`, `--bip` and the address pools, including restarts that change them.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::Command;
@@ -48,7 +48,7 @@ async fn icc_applies_to_running_containers_and_leaves_published_ports_open() {
         let c = networks.create_endpoint(request("c", on_bridge(), Vec::new())).await.unwrap();
         serve(&c, "c");
         assert!(is_dropped(&b.netns_path, own_address(&a)));
-        assert!(is_dropped(&b.netns_path, SocketAddr::new(a.beside[0].1.address, 80)));
+        assert!(is_dropped(&b.netns_path, SocketAddr::new(a.ipv6_addresses[0].1.address, 80)));
         assert!(is_dropped(&b.netns_path, own_address(&c)));
         greeting(&b.netns_path, (host.address(), 8080)).unwrap();
         route_through_host(&a, &c);
@@ -87,7 +87,7 @@ async fn the_default_host_ip_applies_only_to_the_default_bridge() {
         ("default", on_bridge(), None, loopback),
         ("all", on_bridge(), Some(Ipv4Addr::UNSPECIFIED), None),
         ("user", vec![on(1)], None, None),
-        ("gateway", vec![Attachment::way_out()], None, None),
+        ("gateway", vec![Attachment::gateway_bridge()], None, None),
     ] {
         let endpoint = networks.create_endpoint(request(name, attachments, vec![port(host_ip, 0)])).await.unwrap();
         assert_eq!(endpoint.host_ports[0].host_ip, expected, "{name}");

@@ -1,4 +1,4 @@
-//! Hosts, clients and tasks for tests, all gone when dropped.
+//! Test hosts, clients and tasks. Everything is cleaned up on drop.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Write};
@@ -26,14 +26,14 @@ pub(super) struct Fabric {
     pub(super) hosts: Vec<Host>,
 }
 
-/// A namespace on the switch.
+/// A simulated host: a namespace attached to the switch.
 pub(super) struct Host {
     pub(super) number: u8,
     pub(super) namespace: PathBuf,
     pub(super) exec_root: PathBuf,
 }
 
-/// The ingress network of tests.
+/// The VNI of the test ingress network.
 pub(super) const VNI: u32 = 4096;
 
 pub(super) fn ingress() -> NetworkId {
@@ -57,8 +57,8 @@ impl Fabric {
         Self { label, hosts }
     }
 
-    /// Lets packets of so many bytes through from and to a host and no longer ones; nobody is told.
-    pub(super) fn narrow(&self, host: &Host, bytes: u32) {
+    /// Sets the MTU of a host's switch port. Larger packets are dropped silently.
+    pub(super) fn set_port_mtu(&self, host: &Host, bytes: u32) {
         ip(&format!("-n {}-sw link set p{} mtu {bytes}", self.label, host.number));
     }
 }
@@ -87,7 +87,7 @@ impl Host {
         ip(&format!("-n {label}-sw link add p{number} type veth peer name up0 netns {name}"));
         ip(&format!("-n {label}-sw link set p{number} master sw up"));
         ip(&format!("-n {name} addr add 192.168.77.{number}/24 dev up0"));
-        // Nobody else has its addresses; looking for that would go on while tests compare what there is.
+        // Disable DAD, which would still be running while tests compare the host's state.
         within(&Path::new("/run/netns").join(&name), || {
             fs::write("/proc/sys/net/ipv6/conf/up0/accept_dad", "0").unwrap();
         });
@@ -95,11 +95,11 @@ impl Host {
         ip(&format!("-n {name} link set up0 up"));
         let exec_root = std::env::temp_dir().join(&name);
         let host = Self { number, namespace: Path::new("/run/netns").join(&name), exec_root };
-        // Links have further addresses where packets are handed on.
+        // Interfaces gain extra addresses when forwarding is enabled, so enable it from the start.
         host.set("ipv6/conf/all/forwarding", "1");
         // A new namespace inherits this from the machine.
         host.set("ipv4/ip_forward", "0");
-        // Hosts differ in whether bridged frames pass the host's translations: with Docker's module they do.
+        // Even-numbered hosts pass bridged frames through iptables, as hosts that run Docker do.
         assert!(
             Path::new("/proc/sys/net/bridge").exists(),
             "these tests need br_netfilter: run `modprobe br_netfilter`"
@@ -161,18 +161,18 @@ impl Host {
 
     pub(super) async fn start_with_ingress(&self) -> Networks {
         let networks = self.start();
-        networks.ensure_network(self.ingress_wish()).await.unwrap();
+        networks.ensure_network(self.ingress_spec()).await.unwrap();
         networks
     }
 
-    pub(super) fn ingress_wish(&self) -> NetworkPlanInput {
+    pub(super) fn ingress_spec(&self) -> NetworkPlanInput {
         NetworkPlanInput {
             id: ingress(),
             vni: VNI,
             data_path_port: 4789,
             encrypted: false,
             subnet: "10.0.0.0/24".parse().unwrap(),
-            further_subnets: vec!["fd00::/64".parse().unwrap()],
+            extra_subnets: vec!["fd00::/64".parse().unwrap()],
             kind: NetworkKind::Ingress,
             mtu: None,
             node_address: Some(self.node_address()),
@@ -198,7 +198,7 @@ impl Host {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Writes a setting below /proc/sys/net.
+    /// Writes a sysctl under `/proc/sys/net`.
     pub(super) fn set(&self, setting: &str, value: &str) {
         let path = Path::new("/proc/sys/net").join(setting);
         within(&self.namespace, || fs::write(&path, value))
@@ -255,8 +255,8 @@ pub(super) fn service(port: u16, tasks: &[u8]) -> PublishedService {
     }
 }
 
-/// Serves `name client-address` on TCP and UDP port 80 until the process ends; a TCP client may then send lines and gets
-/// them back, and is left when it says [`BYE`]. A datagram that is a number is answered by one of that length.
+/// Serves the greeting `name client-address` on TCP and UDP port 80 until the process exits. It then echoes TCP data
+/// until the client sends [`BYE`]. A datagram that contains a number gets a reply of that length.
 pub(super) fn serve(endpoint: &Endpoint, name: &str) {
     let name = name.to_owned();
     within(&endpoint.netns_path, move || {
@@ -266,9 +266,9 @@ pub(super) fn serve(endpoint: &Endpoint, name: &str) {
         std::thread::spawn(move || {
             let mut buffer = [0; 2000];
             while let Ok((length, client)) = datagrams.recv_from(&mut buffer) {
-                let wished = std::str::from_utf8(&buffer[..length]).ok().and_then(|text| text.parse().ok());
+                let requested = std::str::from_utf8(&buffer[..length]).ok().and_then(|text| text.parse().ok());
                 let greeting = format!("{datagram_name} {}", client.ip().to_canonical()).into_bytes();
-                let answer = wished.map_or(greeting, |length| vec![b'.'; length]);
+                let answer = requested.map_or(greeting, |length| vec![b'.'; length]);
                 drop(datagrams.send_to(&answer, client));
             }
         });
@@ -290,32 +290,33 @@ pub(super) fn serve(endpoint: &Endpoint, name: &str) {
     });
 }
 
-/// To it a task answers by ending the connection, which it remembers for a minute then.
+/// Makes the task close the connection, which then stays in TIME_WAIT for a minute.
 pub(super) const BYE: &[u8] = b"bye";
 
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Connects and returns the stream and the greeting: `name client-address`.
 pub(super) fn connect(address: SocketAddr) -> std::io::Result<(TcpStream, String)> {
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut buffer = [0; 100];
     let length = stream.read(&mut buffer)?;
     Ok((stream, String::from_utf8_lossy(&buffer[..length]).into_owned()))
 }
 
-/// Whether a connection attempt gets no answer. The wait is short, so a test must also show that the path works otherwise.
+/// Returns whether a connection attempt times out. The timeout is short, so a test must also show that the path works
+/// otherwise.
 pub(super) fn is_dropped(from: &Path, to: SocketAddr) -> bool {
     let outcome = within(from, || TcpStream::connect_timeout(&to, Duration::from_millis(300)));
     outcome.is_err_and(|error| error.kind() == ErrorKind::TimedOut)
 }
 
-/// Sends a datagram and returns the answer: `name client-address`.
-pub(super) fn ask(address: SocketAddr) -> std::io::Result<String> {
+/// Sends a datagram and returns the reply, `name client-address`.
+pub(super) fn query_udp(address: SocketAddr) -> std::io::Result<String> {
     let any: IpAddr = if address.is_ipv4() { [0; 4].into() } else { [0; 16].into() };
     let socket = UdpSocket::bind((any, 0))?;
     socket.connect(address)?;
-    socket.set_read_timeout(Some(PATIENCE))?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
     socket.send(b"?")?;
     let mut buffer = [0; 100];
     let length = socket.recv(&mut buffer)?;

@@ -1,4 +1,5 @@
-//! Published ports led past a host's filters, or by its rules where those have a say; nothing is lost between the two.
+//! Tests that published ports are forwarded by eBPF past the host firewall, or by nftables if the firewall has forward
+//! rules, and that switching between the two loses nothing.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -13,7 +14,7 @@ use nix::sys::socket::{
 use nix::sys::time::TimeVal;
 
 use super::fabric::{Host, connect, within};
-use super::mesh::{Mesh, answers, at, one_socket_by_all_hosts};
+use super::mesh::{Mesh, at, one_socket_via_all_hosts, sample_backends};
 use crate::{Mechanism, NetworkConfig};
 
 fn run(namespace: &Path, program: &str, arguments: &[&str]) -> String {
@@ -22,7 +23,7 @@ fn run(namespace: &Path, program: &str, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// A mesh whose hosts look at themselves only when they are asked to.
+/// Creates a mesh whose hosts verify their state only on request.
 async fn mesh(mesh_forwarding: Mechanism) -> Mesh {
     let verify_period = Duration::from_secs(3600);
     Mesh::with(|config| NetworkConfig { mesh_forwarding, verify_period, ..config }).await
@@ -32,7 +33,7 @@ fn filter(host: &Host, rules: &str) {
     run(&host.namespace, "nft", &[rules]);
 }
 
-async fn verified(mesh: &Mesh) -> Vec<String> {
+async fn verify_all(mesh: &Mesh) -> Vec<String> {
     let mut differences = Vec::new();
     for daemon in &mesh.daemons {
         differences.extend(daemon.verify().await.unwrap());
@@ -52,59 +53,60 @@ const DENIES: &str =
     "table ip filter { chain FORWARD { type filter hook forward priority 0; ip saddr 192.168.77.4 drop; }; }";
 
 #[tokio::test]
-async fn a_filter_that_drops_what_it_does_not_know_stops_no_published_port() {
+async fn default_drop_firewall_does_not_block_published_ports() {
     let mesh = mesh(Mechanism::Auto).await;
     for host in &mesh.fabric.hosts[..3] {
         filter(host, DROPS);
     }
-    assert_eq!(verified(&mesh).await, Vec::<String>::new());
+    assert_eq!(verify_all(&mesh).await, Vec::<String>::new());
     for host in &mesh.fabric.hosts[..3] {
-        let (tasks, clients) = answers(&mesh.client().namespace, at(host.address()), 6);
+        let (tasks, clients) = sample_backends(&mesh.client().namespace, at(host.address()), 6);
         assert_eq!((tasks.len(), clients), (6, vec!["192.168.77.4".to_owned()]), "host {}", host.number);
-        let (tasks, clients) = answers(&mesh.client().namespace, at(host.address6()), 6);
+        let (tasks, clients) = sample_backends(&mesh.client().namespace, at(host.address6()), 6);
         assert_eq!((tasks.len(), clients), (6, vec!["fd77::4".to_owned()]), "host {}", host.number);
     }
 }
 
 #[tokio::test]
-async fn a_filter_that_drops_what_it_does_not_know_stops_no_container() {
+async fn default_drop_firewall_does_not_block_egress() {
     let mesh = mesh(Mechanism::Auto).await;
     let host = &mesh.fabric.hosts[1];
     mesh.fabric.hosts[..3].iter().for_each(|host| filter(host, DROPS));
-    assert_eq!(verified(&mesh).await, Vec::<String>::new());
+    assert_eq!(verify_all(&mesh).await, Vec::<String>::new());
     let client = mesh.client();
-    reach_the_world(&mesh, host.address().into(), client.address().into());
-    reach_the_world(&mesh, host.address6().into(), client.address6().into());
+    check_egress(&mesh, host.address().into(), client.address().into());
+    check_egress(&mesh, host.address6().into(), client.address6().into());
 }
 
-/// A container of the second host reaches a program elsewhere under the host's address, and hears what goes wrong.
-fn reach_the_world(mesh: &Mesh, host_address: IpAddr, world: IpAddr) {
+/// Checks that a container on the second host reaches an external server from the host's address, and receives its
+/// errors.
+fn check_egress(mesh: &Mesh, host_address: IpAddr, external: IpAddr) {
     let host = &mesh.fabric.hosts[1];
-    let any = SocketAddr::new(if world.is_ipv4() { [0; 4].into() } else { [0; 16].into() }, 0);
+    let any = SocketAddr::new(if external.is_ipv4() { [0; 4].into() } else { [0; 16].into() }, 0);
     within(&mesh.client().namespace, || {
-        let listener = TcpListener::bind((world, 9000)).unwrap();
-        let datagrams = UdpSocket::bind((world, 9000)).unwrap();
-        // When the client fails, nobody comes.
+        let listener = TcpListener::bind((external, 9000)).unwrap();
+        let datagrams = UdpSocket::bind((external, 9000)).unwrap();
+        // Time out in case the client fails and never connects.
         setsockopt(&listener, sockopt::ReceiveTimeout, &TimeVal::new(10, 0)).unwrap();
         datagrams.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         let inside = host.exec_root.join("netns/task103");
         let client = std::thread::spawn(move || {
             within(&inside, || {
-                let mut first = TcpStream::connect_timeout(&(world, 9000).into(), Duration::from_secs(3)).unwrap();
+                let mut first = TcpStream::connect_timeout(&(external, 9000).into(), Duration::from_secs(3)).unwrap();
                 let socket = UdpSocket::bind(any).unwrap();
-                socket.connect((world, 9000)).unwrap();
+                socket.connect((external, 9000)).unwrap();
                 socket.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
                 socket.send(b"?").unwrap();
                 assert_eq!(socket.recv(&mut [0; 10]).unwrap(), 1);
                 assert_eq!(echo(&mut first, b"round").unwrap(), b"round");
-                // Nobody listens: refused by the other side, or told so by an error.
-                let refused = TcpStream::connect_timeout(&(world, 9001).into(), Duration::from_secs(3));
+                // Nothing listens on this port, so expect a TCP reset and an ICMP error.
+                let refused = TcpStream::connect_timeout(&(external, 9001).into(), Duration::from_secs(3));
                 assert_eq!(refused.unwrap_err().kind(), ErrorKind::ConnectionRefused);
-                socket.connect((world, 9001)).unwrap();
+                socket.connect((external, 9001)).unwrap();
                 socket.send(b"?").unwrap();
                 assert_eq!(socket.recv(&mut [0; 10]).unwrap_err().kind(), ErrorKind::ConnectionRefused);
             });
-            run(&inside, "busybox", &["ping", "-c", "2", "-i", "0.2", "-W", "3", &world.to_string()]);
+            run(&inside, "busybox", &["ping", "-c", "2", "-i", "0.2", "-W", "3", &external.to_string()]);
         });
         let (mut stream, from) = listener.accept().unwrap();
         assert_eq!(from.ip(), host_address);
@@ -120,33 +122,33 @@ fn reach_the_world(mesh: &Mesh, host_address: IpAddr, world: IpAddr) {
 }
 
 #[tokio::test]
-async fn a_filter_that_denies_is_obeyed_and_connections_outlive_the_change_of_ways() {
+async fn deny_rules_apply_and_connections_survive_a_backend_switch() {
     let mesh = mesh(Mechanism::Auto).await;
     let host = &mesh.fabric.hosts[0];
     mesh.publish(&[103]).await;
     let client = &mesh.client().namespace;
-    let (mut by_programs, _) = within(client, || connect(at(host.address())).unwrap());
-    // A rule of another's, so rules lead from here on.
+    let (mut via_ebpf, _) = within(client, || connect(at(host.address())).unwrap());
+    // The host firewall now has a rule, so nftables forwards new connections.
     filter(host, "table ip filter { chain FORWARD { type filter hook forward priority 0; tcp dport 9 drop; }; }");
-    verified(&mesh).await;
-    let (mut by_rules, _) = within(client, || connect(at(host.address())).unwrap());
-    for stream in [&mut by_programs, &mut by_rules] {
+    verify_all(&mesh).await;
+    let (mut via_nftables, _) = within(client, || connect(at(host.address())).unwrap());
+    for stream in [&mut via_ebpf, &mut via_nftables] {
         assert_eq!(echo(stream, b"still here").unwrap(), b"still here");
     }
     filter(host, "delete table ip filter");
-    verified(&mesh).await;
+    verify_all(&mesh).await;
     let (mut again, _) = within(client, || connect(at(host.address())).unwrap());
-    for stream in [&mut by_programs, &mut by_rules, &mut again] {
+    for stream in [&mut via_ebpf, &mut via_nftables, &mut again] {
         assert_eq!(echo(stream, b"still here").unwrap(), b"still here");
     }
     filter(host, DENIES);
-    verified(&mesh).await;
+    verify_all(&mesh).await;
     let refused = within(client, || TcpStream::connect_timeout(&at(host.address()), Duration::from_millis(300)));
     assert_eq!(refused.unwrap_err().kind(), ErrorKind::TimedOut);
 }
 
 #[tokio::test]
-async fn long_streams_and_full_datagrams_arrive_whole() {
+async fn long_streams_and_large_datagrams_arrive_intact() {
     let mesh = mesh(Mechanism::Ebpf).await;
     let host = &mesh.fabric.hosts[0];
     for task in [101, 103] {
@@ -176,16 +178,16 @@ async fn long_streams_and_full_datagrams_arrive_whole() {
 }
 
 #[tokio::test]
-async fn one_socket_reaches_a_task_whose_host_is_led_by_rules() {
+async fn one_socket_reaches_a_task_on_an_nftables_host() {
     let mesh = mesh(Mechanism::Auto).await;
     mesh.publish(&[103]).await;
-    let judge = "table ip filter { chain FORWARD { type filter hook forward priority 0; tcp dport 9 drop; }; }";
-    filter(&mesh.fabric.hosts[1], judge);
-    verified(&mesh).await;
-    one_socket_by_all_hosts(&mesh);
+    let rules = "table ip filter { chain FORWARD { type filter hook forward priority 0; tcp dport 9 drop; }; }";
+    filter(&mesh.fabric.hosts[1], rules);
+    verify_all(&mesh).await;
+    one_socket_via_all_hosts(&mesh);
 }
 
-/// As a socket of IPv6 reaches it.
+/// Returns the address as an IPv6 socket sees it.
 fn mapped(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V4(address) => address.to_ipv6_mapped().into(),
@@ -193,8 +195,8 @@ fn mapped(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Answers that tasks send in several pieces.
-async fn long_answers_to_short_questions(mesh_forwarding: Mechanism) {
+/// Checks replies that are large enough to be fragmented.
+async fn check_fragmented_replies(mesh_forwarding: Mechanism) {
     let mesh = mesh(mesh_forwarding).await;
     for (task, host) in [(101, 0), (103, 0), (101, 1)] {
         mesh.publish(&[task]).await;
@@ -215,23 +217,23 @@ async fn long_answers_to_short_questions(mesh_forwarding: Mechanism) {
 }
 
 #[tokio::test]
-async fn long_answers_arrive_whole_by_programs() {
-    long_answers_to_short_questions(Mechanism::Ebpf).await;
+async fn fragmented_replies_arrive_with_ebpf() {
+    check_fragmented_replies(Mechanism::Ebpf).await;
 }
 
 #[tokio::test]
-async fn long_answers_arrive_whole_by_rules() {
-    long_answers_to_short_questions(Mechanism::Nftables).await;
+async fn fragmented_replies_arrive_with_nftables() {
+    check_fragmented_replies(Mechanism::Nftables).await;
 }
 
 #[tokio::test]
-async fn errors_about_packets_reach_who_sent_them() {
+async fn icmp_errors_reach_the_sender() {
     let mesh = mesh(Mechanism::Ebpf).await;
     let host = &mesh.fabric.hosts[0];
     mesh.publish(&[103]).await;
     let client = &mesh.client().namespace;
     let inside = mesh.fabric.hosts[1].exec_root.join("netns/task103");
-    // Nobody listens any more: the task's host says so to the client, under the name that it asked.
+    // The task rejects the port. The client must get the ICMP error for the address that it used.
     run(&inside, "nft", &["table ip deaf { chain in { type filter hook input priority 0; udp dport 80 reject; }; }"]);
     within(client, || {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
@@ -240,7 +242,7 @@ async fn errors_about_packets_reach_who_sent_them() {
         socket.send(b"?").unwrap();
         assert_eq!(socket.recv(&mut [0; 10]).unwrap_err().kind(), ErrorKind::ConnectionRefused);
     });
-    // The client has gone before it is answered: its host says so to the task.
+    // The client closes its socket before the reply arrives. The task must get the ICMP error.
     run(&inside, "nft", &["delete table ip deaf"]);
     let counter =
         "table ip told { chain in { type filter hook input priority 0; icmp type 3 ct state related counter; }; }";
@@ -248,35 +250,35 @@ async fn errors_about_packets_reach_who_sent_them() {
     let deadline = Instant::now() + Duration::from_secs(5);
     loop {
         within(client, || UdpSocket::bind("0.0.0.0:0").unwrap().send_to(b"?", at(host.address())).unwrap());
-        let told = run(&inside, "nft", &["list table ip told"]);
-        if told.contains("counter packets") && !told.contains("packets 0") {
+        let listing = run(&inside, "nft", &["list table ip told"]);
+        if listing.contains("counter packets") && !listing.contains("packets 0") {
             break;
         }
-        assert!(Instant::now() < deadline, "{told}");
+        assert!(Instant::now() < deadline, "{listing}");
     }
 }
 
 #[tokio::test]
-async fn a_new_connection_of_the_same_port_is_led_anew() {
+async fn reused_source_port_is_balanced_again() {
     let mesh = mesh(Mechanism::Ebpf).await;
     let host: SocketAddr = at(mesh.fabric.hosts[0].address());
     within(&mesh.client().namespace, || {
         let mut seen = std::collections::BTreeSet::new();
         let mut port = 0;
         for _ in 0..4 {
-            let socket = super::mesh::connect_by(port, host);
+            let socket = super::mesh::connect_and_reset(port, host);
             port = socket.0;
             seen.insert(socket.1);
         }
-        // Ended by a reset each time, so that the port is free at once.
+        // Each connection ends with a reset, so the port is free again immediately.
         assert!(seen.len() > 1, "{seen:?}");
     });
 }
 
 #[tokio::test]
-async fn a_forged_reset_ends_no_connection() {
+async fn a_forged_reset_does_not_close_a_connection() {
     let mesh = mesh(Mechanism::Ebpf).await;
-    // On the host that is asked, and on another.
+    // One task is on the host that the client connects to, and one is on another host.
     for task in [101, 103] {
         mesh.publish(&[task]).await;
         within(&mesh.client().namespace, || {
@@ -289,7 +291,7 @@ async fn a_forged_reset_ends_no_connection() {
     }
 }
 
-/// Sends what tells the other side that a connection is reset, but for its place in the stream, and its sum.
+/// Sends a TCP RST with a wrong sequence number and checksum.
 fn reset(from: u16, to: SocketAddr) {
     let kind = (AddressFamily::Inet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::Tcp);
     let socket = socket(kind.0, kind.1, kind.2, kind.3).unwrap();
@@ -301,53 +303,53 @@ fn reset(from: u16, to: SocketAddr) {
 }
 
 #[tokio::test]
-async fn what_somebody_took_away_is_found_and_put_back() {
+async fn a_detached_program_is_detected_and_reattached() {
     let mesh = mesh(Mechanism::Ebpf).await;
     let host = &mesh.fabric.hosts[0];
-    assert_eq!(verified(&mesh).await, Vec::<String>::new());
+    assert_eq!(verify_all(&mesh).await, Vec::<String>::new());
     run(&host.namespace, "tc", &["filter", "del", "dev", "up0", "ingress"]);
-    assert_eq!(verified(&mesh).await, ["link up0: its program for published ports was gone"]);
-    assert_eq!(verified(&mesh).await, Vec::<String>::new());
-    let shown = run(&host.namespace, "tc", &["filter", "show", "dev", "up0", "ingress"]);
-    assert!(shown.contains("arrive"), "{shown}");
+    assert_eq!(verify_all(&mesh).await, ["interface up0: the eBPF program for published ports was missing"]);
+    assert_eq!(verify_all(&mesh).await, Vec::<String>::new());
+    let listing = run(&host.namespace, "tc", &["filter", "show", "dev", "up0", "ingress"]);
+    assert!(listing.contains("arrive"), "{listing}");
     mesh.daemons[0].teardown().await.unwrap();
-    let shown = run(&host.namespace, "tc", &["filter", "show", "dev", "up0", "ingress"]);
-    assert!(!shown.contains("arrive"), "{shown}");
+    let listing = run(&host.namespace, "tc", &["filter", "show", "dev", "up0", "ingress"]);
+    assert!(!listing.contains("arrive"), "{listing}");
 }
 
 #[tokio::test]
-async fn packets_that_ipsec_has_a_say_in_meet_it() {
+async fn ipsec_policies_are_not_bypassed() {
     let mesh = mesh(Mechanism::Auto).await;
     let host = &mesh.fabric.hosts[0];
-    // On the other host.
+    // This task is on another host.
     mesh.publish(&[103]).await;
     assert!(is_open(mesh.client(), host));
     let to_others = ["dir", "out", "src", "192.168.77.0/24", "dst", "192.168.77.0/24", "proto", "udp"];
     run(&host.namespace, "ip", &[&["xfrm", "policy", "add"], &to_others[..], &["action", "block"]].concat());
-    verified(&mesh).await;
-    assert!(!is_open(mesh.client(), host), "packets between hosts went past the policy");
+    verify_all(&mesh).await;
+    assert!(!is_open(mesh.client(), host), "packets between hosts bypassed the policy");
     run(&host.namespace, "ip", &["xfrm", "policy", "flush"]);
-    verified(&mesh).await;
+    verify_all(&mesh).await;
     assert!(is_open(mesh.client(), host));
 }
 
-/// Whether a client reaches port 8080 of a host.
+/// Returns whether a client can reach port 8080 of a host.
 fn is_open(client: &Host, host: &Host) -> bool {
     within(&client.namespace, || TcpStream::connect_timeout(&at(host.address()), Duration::from_millis(400))).is_ok()
 }
 
-/// One host refuses the port by rules of its input hook, which the packets never meet; the others let it in.
-async fn what_the_host_refuses_is_refused(mesh_forwarding: Mechanism) {
+/// One host denies the port with input rules, which DNATed packets never pass through. The other hosts allow it.
+async fn check_host_deny_rules(mesh_forwarding: Mechanism) {
     let mesh = mesh(mesh_forwarding).await;
     let (host, client) = (&mesh.fabric.hosts[0], mesh.client());
-    // What is between the hosts is let in.
+    // Allow VXLAN traffic between the hosts.
     let drops = "table inet g { chain in { type filter hook input priority 5; policy drop; udp dport 4789 accept; ct state established accept; }; }";
     filter(host, "table inet f { chain in { type filter hook input priority 0; }; }");
     filter(host, drops);
-    verified(&mesh).await;
-    // It names no port.
+    verify_all(&mesh).await;
+    // A drop policy that names no port does not apply.
     assert!(is_open(client, host));
-    let ruled = [
+    let cases = [
         ("nft", "add rule inet f in tcp dport 8080 drop", false),
         ("nft", "flush chain inet f in", true),
         ("nft", "add rule inet f in ip saddr 192.168.77.0/24 tcp dport { 80, 8000-8100 } reject", false),
@@ -390,25 +392,25 @@ async fn what_the_host_refuses_is_refused(mesh_forwarding: Mechanism) {
             false,
         ),
     ];
-    for (program, arguments, open) in ruled {
+    for (program, arguments, open) in cases {
         run(&host.namespace, program, &arguments.split(' ').collect::<Vec<_>>());
-        verified(&mesh).await;
+        verify_all(&mesh).await;
         assert_eq!(is_open(client, host), open, "{program} {arguments}: {}", host.nft());
         assert!(is_open(client, &mesh.fabric.hosts[1]));
     }
-    // The host itself, and who is refused nowhere, still reach it.
+    // The host itself, and clients that no rule denies, can still connect.
     filter(host, "add rule inet g in iifname lo accept");
     assert!(within(&host.namespace, || TcpStream::connect(at(std::net::Ipv4Addr::LOCALHOST)).is_ok()));
     assert!(is_open(&mesh.fabric.hosts[1], host));
-    assert_eq!(verified(&mesh).await, Vec::<String>::new());
+    assert_eq!(verify_all(&mesh).await, Vec::<String>::new());
 }
 
 #[tokio::test]
-async fn what_the_host_refuses_is_refused_by_programs() {
-    what_the_host_refuses_is_refused(Mechanism::Ebpf).await;
+async fn host_deny_rules_apply_with_ebpf() {
+    check_host_deny_rules(Mechanism::Ebpf).await;
 }
 
 #[tokio::test]
-async fn what_the_host_refuses_is_refused_by_rules() {
-    what_the_host_refuses_is_refused(Mechanism::Nftables).await;
+async fn host_deny_rules_apply_with_nftables() {
+    check_host_deny_rules(Mechanism::Nftables).await;
 }

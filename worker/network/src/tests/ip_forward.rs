@@ -1,4 +1,4 @@
-//! IP forwarding: when Shoal enables it, and what the host routes afterwards.
+//! Tests when Shoal enables IP forwarding, and what the host routes afterwards.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
@@ -12,7 +12,8 @@ use crate::{BridgeSettings, LocalNetwork, NetworkConfig, Networks};
 const FAR_IPV4: &str = "10.55.0.2:9";
 const FAR_IPV6: &str = "[fd55::2]:9";
 
-/// The first host has forwarding off, the second host on one of its networks, and the third behind its link `far`.
+/// Creates three hosts. The first has forwarding off, the second is on one of its networks, and the third is behind its
+/// interface `far`.
 fn two_networks() -> Fabric {
     let fabric = Fabric::new(3);
     let [router, near, far] = [0, 1, 2].map(|index| &fabric.hosts[index]);
@@ -66,7 +67,7 @@ async fn a_host_routes_between_its_networks_only_if_the_filter_is_turned_off() {
     let fabric = two_networks();
     let (router, near) = (&fabric.hosts[0], &fabric.hosts[1]);
     let networks = start(router, BridgeSettings { enable_forwarding: false, ..BridgeSettings::default() });
-    networks.ensure_network(router.ingress_wish()).await.unwrap();
+    networks.ensure_network(router.ingress_spec()).await.unwrap();
     networks.ensure_local(local(1)).await.unwrap();
     assert_eq!(networks.verify().await.unwrap(), Vec::<String>::new());
     assert_eq!(forwarding(router), [false; 2]);
@@ -80,7 +81,8 @@ async fn a_host_routes_between_its_networks_only_if_the_filter_is_turned_off() {
     assert_reaches(&near.namespace, FAR_IPV4);
     assert_reaches(&near.namespace, FAR_IPV6);
 
-    // Forwarding is on at this start, but the daemon remembers who enabled it. It also does after leaving the swarm.
+    // Forwarding is already on at this start, but the daemon remembers that it enabled it, even after leaving the
+    // swarm.
     start(router, BridgeSettings::default()).teardown().await.unwrap();
     assert_dropped(near, &[FAR_IPV4, FAR_IPV6]);
     let networks = start(router, BridgeSettings::default());

@@ -1,4 +1,4 @@
-//! This host's own bridges: who reaches whom, published ports, interfaces that come and go, restarts.
+//! Tests host-local bridges: isolation, published ports, connect and disconnect, and restarts.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -12,7 +12,7 @@ use crate::{
     Networks,
 };
 
-const SOON: std::time::Duration = std::time::Duration::from_secs(2);
+const SHORT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 fn start(host: &Host) -> Networks {
     host.start_local(host.config())
@@ -24,7 +24,7 @@ pub(super) fn local(number: u8) -> LocalNetwork {
         subnet: Cidr { address: IpAddr::from([10, 93, number, 0]), prefix: 24 },
         range: None,
         gateway: IpAddr::from([10, 93, number, 1]),
-        further: Vec::new(),
+        extra_subnets: Vec::new(),
         reserved: Vec::new(),
         medium: LocalMedium::Bridge,
         internal: false,
@@ -57,7 +57,7 @@ pub(super) fn greeting(from: &Path, to: impl Into<SocketAddr>) -> Result<String,
 }
 
 #[tokio::test]
-async fn bridges_are_closed_but_for_published_ports() {
+async fn bridges_are_isolated_except_for_published_ports() {
     let fabric = Fabric::new(2);
     let (host, other) = (&fabric.hosts[0], &fabric.hosts[1]);
     let networks = start(host);
@@ -66,7 +66,7 @@ async fn bridges_are_closed_but_for_published_ports() {
     }
     networks.ensure_local(LocalNetwork { internal: true, ..local(3) }).await.unwrap();
     networks.ensure_local(LocalNetwork { isolated: true, ..local(4) }).await.unwrap();
-    let mut made = Vec::new();
+    let mut endpoints = Vec::new();
     for (name, number, ports) in [
         ("a", 1, vec![port(None, 8080)]),
         ("b", 1, vec![]),
@@ -78,16 +78,17 @@ async fn bridges_are_closed_but_for_published_ports() {
     ] {
         let endpoint = networks.create_endpoint(request(name, vec![on(number)], ports)).await.unwrap();
         serve(&endpoint, name);
-        made.push(endpoint);
+        endpoints.push(endpoint);
     }
-    let [a, b, c, d, e, f, g] = made.as_slice() else { panic!("{made:?}") };
+    let [a, b, c, d, e, f, g] = endpoints.as_slice() else { panic!("{endpoints:?}") };
     let from = |one: &Endpoint, to: &Endpoint| greeting(&one.netns_path, own_address(to));
     assert_eq!(from(b, a), Ok("a 10.93.1.3".to_owned()));
     assert_eq!(from(e, d), Ok("d 10.93.3.3".to_owned()));
     for (one, to) in [(c, a), (a, c), (d, a), (a, d), (f, g)] {
         assert!(from(one, to).is_err(), "{one:?} reaches {to:?}");
     }
-    // By the published port everybody comes in; by the address only the host, however others route.
+    // Everyone can use the published port. Only the host can use the container's address, even if others have a route
+    // to it.
     let published = SocketAddr::from((host.address(), 8080));
     assert_eq!(greeting(&other.namespace, published), Ok("a 192.168.77.2".to_owned()));
     assert!(greeting(&c.netns_path, published).unwrap().starts_with("a "));
@@ -95,18 +96,18 @@ async fn bridges_are_closed_but_for_published_ports() {
     assert_eq!(greeting(&host.namespace, own_address(g)), Ok("g 10.93.4.1".to_owned()));
     other.ip("route add 10.93.0.0/16 via 192.168.77.1");
     assert_eq!(greeting(&other.namespace, own_address(a)), Err(ErrorKind::TimedOut));
-    // The world is reached under the host's address, but not from an internal network.
+    // Outbound traffic is masqueraded to the host's address, and blocked from an internal network.
     let listener = within(&other.namespace, || std::net::TcpListener::bind("0.0.0.0:99").unwrap());
-    let world = SocketAddr::from((other.address(), 99));
-    let stream = within(&a.netns_path, || std::net::TcpStream::connect(world).unwrap());
+    let external = SocketAddr::from((other.address(), 99));
+    let stream = within(&a.netns_path, || std::net::TcpStream::connect(external).unwrap());
     assert_eq!(listener.accept().unwrap().1.ip(), host.address());
     drop(stream);
-    assert!(within(&d.netns_path, || std::net::TcpStream::connect(world)).is_err());
+    assert!(within(&d.netns_path, || std::net::TcpStream::connect(external)).is_err());
     networks.teardown().await.unwrap();
 }
 
 #[tokio::test]
-async fn a_filter_that_drops_what_it_does_not_know_stops_nobody() {
+async fn default_drop_firewall_does_not_block_local_networks() {
     let fabric = Fabric::new(2);
     let (host, other) = (&fabric.hosts[0], &fabric.hosts[1]);
     let rules = "table ip filter { chain FORWARD { type filter hook forward priority 0; policy drop; }; }";
@@ -120,16 +121,16 @@ async fn a_filter_that_drops_what_it_does_not_know_stops_nobody() {
     let published = SocketAddr::from((host.address(), 8080));
     assert_eq!(greeting(&other.namespace, published), Ok("a 192.168.77.2".to_owned()));
     let listener = within(&other.namespace, || std::net::TcpListener::bind("0.0.0.0:99").unwrap());
-    let world = SocketAddr::from((other.address(), 99));
-    let stream = within(&a.netns_path, || std::net::TcpStream::connect_timeout(&world, SOON).unwrap());
+    let external = SocketAddr::from((other.address(), 99));
+    let stream = within(&a.netns_path, || std::net::TcpStream::connect_timeout(&external, SHORT_TIMEOUT).unwrap());
     assert_eq!(listener.accept().unwrap().1.ip(), host.address());
     drop(stream);
-    assert!(within(&b.netns_path, || std::net::TcpStream::connect_timeout(&world, SOON)).is_err());
+    assert!(within(&b.netns_path, || std::net::TcpStream::connect_timeout(&external, SHORT_TIMEOUT)).is_err());
     networks.teardown().await.unwrap();
 }
 
 #[tokio::test]
-async fn a_port_of_loopback_is_the_hosts_own_alone() {
+async fn a_port_on_loopback_is_reachable_only_from_the_host() {
     let fabric = Fabric::new(2);
     let (host, other) = (&fabric.hosts[0], &fabric.hosts[1]);
     let networks = start(host);
@@ -143,21 +144,21 @@ async fn a_port_of_loopback_is_the_hosts_own_alone() {
         assert_eq!(greeting(&host.namespace, (host.address(), number)), Err(ErrorKind::ConnectionRefused));
         assert_eq!(greeting(&other.namespace, (host.address(), number)), Err(ErrorKind::ConnectionRefused));
     }
-    // Not even where the host lets loopback addresses in, and another routes them there.
+    // This holds even if the host accepts loopback addresses on its uplink and another host routes them there.
     within(&host.namespace, || std::fs::write("/proc/sys/net/ipv4/conf/up0/route_localnet", "1").unwrap());
     within(&other.namespace, || std::fs::write("/proc/sys/net/ipv4/conf/up0/route_localnet", "1").unwrap());
     other.ip("addr del 127.0.0.1/8 dev lo");
     other.ip("route add 127.0.0.0/8 via 192.168.77.1 dev up0");
     assert_eq!(greeting(&other.namespace, (Ipv4Addr::LOCALHOST, 8080)), Err(ErrorKind::ConnectionRefused));
-    // An address that the host has not is refused, never widened.
-    let strange = port(Some(Ipv4Addr::new(192, 168, 77, 9)), 8081);
-    let refused = networks.create_endpoint(request("b", vec![on(1)], vec![strange])).await.unwrap_err();
+    // An address that the host does not have is rejected rather than replaced by the wildcard.
+    let foreign = port(Some(Ipv4Addr::new(192, 168, 77, 9)), 8081);
+    let refused = networks.create_endpoint(request("b", vec![on(1)], vec![foreign])).await.unwrap_err();
     assert!(matches!(refused, NetworkError::Invalid { field: "host ip of a published port", .. }), "{refused}");
     networks.teardown().await.unwrap();
 }
 
 #[tokio::test]
-async fn interfaces_come_and_go_while_a_container_runs() {
+async fn networks_connect_and_disconnect_while_a_container_runs() {
     let fabric = Fabric::new(1);
     let host = &fabric.hosts[0];
     let networks = start(host);
@@ -178,7 +179,7 @@ async fn interfaces_come_and_go_while_a_container_runs() {
     assert!(matches!(taken, Err(NetworkError::AddressTaken(_))), "{taken:?}");
     let used = networks.remove_local(on(2).network.local()).await.unwrap_err();
     assert!(matches!(used, NetworkError::Attached { .. }), "{used}");
-    // The first network goes: published ports and the way out go over to the other.
+    // After the first network is disconnected, published ports and the default route move to the other.
     networks.disconnect("a", on(1).network).await.unwrap();
     let address = (Ipv4Addr::LOCALHOST, 8080);
     assert!(greeting(&host.namespace, address).unwrap().starts_with("a "));
@@ -188,30 +189,30 @@ async fn interfaces_come_and_go_while_a_container_runs() {
     networks.connect("a", on(1)).await.unwrap();
     networks.disconnect("a", on(2).network).await.unwrap();
     assert!(greeting(&host.namespace, address).unwrap().starts_with("a "));
-    assert!(networks.disconnect("a", on(2).network).await.unwrap_err().to_string().contains("not on"));
+    assert!(networks.disconnect("a", on(2).network).await.unwrap_err().to_string().contains("not connected to"));
     networks.teardown().await.unwrap();
 }
 
 #[tokio::test]
-async fn a_restart_finds_bridges_and_containers_again() {
+async fn a_restart_adopts_bridges_and_containers() {
     let fabric = Fabric::new(1);
     let host = &fabric.hosts[0];
     let networks = start(host);
     let named = LocalNetwork { bridge_name: Some("br-own".to_owned()), ..local(1) };
     assert_eq!(networks.ensure_local(named.clone()).await.unwrap(), "br-own");
-    let made_up = networks.ensure_local(local(2)).await.unwrap();
+    let generated = networks.ensure_local(local(2)).await.unwrap();
     let endpoint = networks.create_endpoint(request("a", vec![on(1), on(2)], vec![port(None, 8080)])).await.unwrap();
     serve(&endpoint, "a");
     networks.create_endpoint(request("b", vec![on(2)], Vec::new())).await.unwrap();
     drop(networks);
     let networks = start(host);
     assert_eq!(networks.ensure_local(named).await.unwrap(), "br-own");
-    assert_eq!(networks.ensure_local(local(2)).await.unwrap(), made_up);
+    assert_eq!(networks.ensure_local(local(2)).await.unwrap(), generated);
     assert_eq!(networks.adopt(vec!["a".to_owned()]).await.unwrap(), [("a".to_owned(), endpoint)]);
     networks.set_services(Vec::new(), Vec::new()).await.unwrap();
     assert!(greeting(&host.namespace, (Ipv4Addr::LOCALHOST, 8080)).unwrap().starts_with("a "));
     assert_eq!(networks.verify().await.unwrap(), Vec::<String>::new());
-    // What meets another network is refused, and a free subnet meets none.
+    // An overlapping network is rejected, and a free subnet overlaps nothing.
     let overlap = networks.ensure_local(LocalNetwork { id: NetworkId::from_random(9), ..local(2) }).await.unwrap_err();
     assert!(matches!(overlap, NetworkError::Overlap { .. }), "{overlap}");
     let free = networks.free_subnet(true, vec!["172.16.0.0/13".parse().unwrap()]).await.unwrap();
@@ -220,7 +221,7 @@ async fn a_restart_finds_bridges_and_containers_again() {
     networks.remove_local(on(1).network.local()).await.unwrap();
     assert!(!host.ip("-o link").contains("br-own"));
     networks.teardown().await.unwrap();
-    assert!(!host.ip("-o link").contains(&made_up));
+    assert!(!host.ip("-o link").contains(&generated));
 }
 
 impl AttachmentNetwork {

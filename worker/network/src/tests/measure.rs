@@ -1,4 +1,4 @@
-//! How fast it is. Run by hand: `cargo test -p shoal-network --release tests::measure -- --ignored --nocapture`.
+//! Benchmarks. Run them manually: `cargo test -p shoal-network --release tests::measure -- --ignored --nocapture`.
 
 use std::time::Instant;
 
@@ -33,8 +33,8 @@ async fn services_of_ten_tasks_each() {
 async fn peers_of_a_large_swarm() {
     let fabric = Fabric::new(1);
     let networks = fabric.hosts[0].start();
-    let wish = NetworkPlanInput { subnet: "10.0.0.0/16".parse().unwrap(), ..fabric.hosts[0].ingress_wish() };
-    networks.ensure_network(wish).await.unwrap();
+    let spec = NetworkPlanInput { subnet: "10.0.0.0/16".parse().unwrap(), ..fabric.hosts[0].ingress_spec() };
+    networks.ensure_network(spec).await.unwrap();
     let mut peers: Vec<Peer> = (1..=100u8)
         .map(|host| Peer {
             own: None,

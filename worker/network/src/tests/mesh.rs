@@ -1,4 +1,5 @@
-//! The routing mesh over several hosts: every host answers, evenly, with the client's address kept.
+//! Tests the routing mesh across hosts: every host accepts connections, balances them evenly and preserves the client's
+//! address.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -15,10 +16,13 @@ use nix::sys::socket::{
 };
 use nix::sys::time::TimeVal;
 
-use super::fabric::{BYE, Fabric, Host, ask, connect, ingress, serve, service, task_address, task_request, within};
+use super::fabric::{
+    BYE, Fabric, Host, connect, ingress, query_udp, serve, service, task_address, task_request, within,
+};
 use crate::{Mechanism, NetworkConfig, Networks, Peer};
 
-/// Three hosts with two tasks each, 10.0.0.101 on, all published on port 8080; host 4 is a client and has no daemon.
+/// Three hosts with two tasks each, from 10.0.0.101 upwards, all published on port 8080. Host 4 is a client without a
+/// daemon.
 pub(super) struct Mesh {
     pub(super) fabric: Fabric,
     pub(super) daemons: Vec<Networks>,
@@ -35,7 +39,7 @@ impl Mesh {
         for host in &fabric.hosts[..3] {
             let config = adjust(host.config());
             let networks = host.start_swarm(config);
-            networks.ensure_network(host.ingress_wish()).await.unwrap();
+            networks.ensure_network(host.ingress_spec()).await.unwrap();
             for number in tasks_of(host) {
                 let endpoint = networks.create_endpoint(task_request(number)).await.unwrap();
                 serve(&endpoint, &format!("task{number}"));
@@ -72,8 +76,13 @@ pub(super) fn at(address: impl Into<IpAddr>) -> SocketAddr {
     SocketAddr::new(address.into(), 8080)
 }
 
-/// Connects `times` from a namespace; how often each task answered, and the clients' addresses that they saw.
-pub(super) fn answers(namespace: &Path, address: SocketAddr, times: usize) -> (BTreeMap<String, usize>, Vec<String>) {
+/// Connects `times` times each over TCP and UDP from a namespace. Returns how often each task replied and the client
+/// addresses that the tasks saw.
+pub(super) fn sample_backends(
+    namespace: &Path,
+    address: SocketAddr,
+    times: usize,
+) -> (BTreeMap<String, usize>, Vec<String>) {
     within(namespace, || {
         let (mut tasks, mut clients) = (BTreeMap::new(), Vec::new());
         for _ in 0..times {
@@ -116,7 +125,7 @@ fn greeting_from_new_port(kind: SockType, to: SocketAddr) -> String {
 async fn every_host_reaches_all_tasks(mesh_forwarding: Mechanism) {
     let mesh = Mesh::with(|config| NetworkConfig { mesh_forwarding, ..config }).await;
     for host in &mesh.fabric.hosts[..3] {
-        let (tasks, clients) = answers(&mesh.client().namespace, at(host.address()), 12);
+        let (tasks, clients) = sample_backends(&mesh.client().namespace, at(host.address()), 12);
         assert_eq!(tasks.len(), 6, "host {}: {tasks:?}", host.number);
         assert!(tasks.values().all(|count| *count == 4), "host {}: {tasks:?}", host.number);
         assert_eq!(clients, ["192.168.77.4"], "host {}", host.number);
@@ -124,12 +133,12 @@ async fn every_host_reaches_all_tasks(mesh_forwarding: Mechanism) {
 }
 
 #[tokio::test]
-async fn every_host_reaches_all_tasks_evenly_and_keeps_the_client_by_programs() {
+async fn balances_evenly_and_preserves_the_client_ip_with_ebpf() {
     every_host_reaches_all_tasks(Mechanism::Ebpf).await;
 }
 
 #[tokio::test]
-async fn every_host_reaches_all_tasks_evenly_and_keeps_the_client_by_rules() {
+async fn balances_evenly_and_preserves_the_client_ip_with_nftables() {
     every_host_reaches_all_tasks(Mechanism::Nftables).await;
 }
 
@@ -137,11 +146,12 @@ async fn every_host_reaches_all_tasks_evenly_and_keeps_the_client_by_rules() {
 async fn one_socket_of_a_client_reaches_one_task_through_several_hosts() {
     let mesh = Mesh::new().await;
     mesh.publish(&[103]).await;
-    one_socket_by_all_hosts(&mesh);
+    one_socket_via_all_hosts(&mesh);
 }
 
-/// A client speaks to task 103 through all hosts from one port at a time, which sees it as the same client.
-pub(super) fn one_socket_by_all_hosts(mesh: &Mesh) {
+/// Connects to task 103 through all hosts at once from one source port, so the task sees the same client address each
+/// time.
+pub(super) fn one_socket_via_all_hosts(mesh: &Mesh) {
     within(&mesh.client().namespace, || {
         let first = connect_from(None, at(mesh.fabric.hosts[0].address()));
         let port = first.local_addr().unwrap().port();
@@ -173,12 +183,13 @@ pub(super) fn one_socket_by_all_hosts(mesh: &Mesh) {
 }
 
 #[tokio::test]
-async fn a_port_that_a_task_remembers_from_another_host_opens_at_once() {
+async fn a_port_in_time_wait_via_another_host_connects_immediately() {
     let mesh = Mesh::with(|config| NetworkConfig { mesh_forwarding: Mechanism::Ebpf, ..config }).await;
     mesh.publish(&[103]).await;
     within(&mesh.client().namespace, || {
-        let before = repeated_openings();
-        // Whether a task refuses a port that it remembers depends on what hosts' clocks count from: half of all do.
+        let before = syn_retransmissions();
+        // Whether a task rejects a SYN for a port in TIME_WAIT depends on the timestamp offset, so about half of the
+        // attempts would fail.
         for _ in 0..8 {
             let mut port = None;
             for host in [0, 1, 2, 1, 0, 2] {
@@ -188,31 +199,31 @@ async fn a_port_that_a_task_remembers_from_another_host_opens_at_once() {
                 assert_eq!(stream.read(&mut [0]).unwrap(), 0);
             }
         }
-        assert_eq!(repeated_openings() - before, 0);
+        assert_eq!(syn_retransmissions() - before, 0);
     });
 }
 
-/// The kernel's count for the thread's namespace.
-fn repeated_openings() -> u64 {
+/// Returns the number of SYN retransmissions in the thread's namespace.
+fn syn_retransmissions() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/net/netstat").unwrap();
     let mut lines = text.lines().filter(|line| line.starts_with("TcpExt:")).map(str::split_whitespace);
     let (names, values) = (lines.next().unwrap(), lines.next().unwrap());
     names.zip(values).find(|(name, _)| *name == "TCPSynRetrans").unwrap().1.parse().unwrap()
 }
 
-/// The host of task 103 starts again, and leads packets in another way than when the task began.
+/// Restarts the daemon on task 103's host with a different mechanism than the task started with.
 async fn restart_with(before: Mechanism, after: Mechanism) {
     let mut mesh = Mesh::with(|config| NetworkConfig { mesh_forwarding: before, ..config }).await;
     mesh.publish(&[103]).await;
-    one_socket_by_all_hosts(&mesh);
+    one_socket_via_all_hosts(&mesh);
     drop(mesh.daemons.remove(1));
-    start_again(&mut mesh, 1, after).await;
+    start_replacement(&mut mesh, 1, after).await;
     mesh.publish(&[103]).await;
-    one_socket_by_all_hosts(&mesh);
+    one_socket_via_all_hosts(&mesh);
 }
 
-/// A daemon in the place of one that has gone.
-async fn start_again(mesh: &mut Mesh, index: usize, mesh_forwarding: Mechanism) {
+/// Starts a daemon to replace one that was dropped.
+async fn start_replacement(mesh: &mut Mesh, index: usize, mesh_forwarding: Mechanism) {
     let host = &mesh.fabric.hosts[index];
     let config = NetworkConfig { mesh_forwarding, ..host.config() };
     let networks = host.start_swarm(config);
@@ -222,7 +233,7 @@ async fn start_again(mesh: &mut Mesh, index: usize, mesh_forwarding: Mechanism) 
 }
 
 #[tokio::test]
-async fn connections_go_on_by_the_programs_of_another_build() {
+async fn connections_survive_an_ebpf_upgrade() {
     let mut mesh = Mesh::with(|config| NetworkConfig { mesh_forwarding: Mechanism::Ebpf, ..config }).await;
     mesh.publish(&[103]).await;
     let hosts = &mesh.fabric.hosts[..2];
@@ -240,10 +251,10 @@ async fn connections_go_on_by_the_programs_of_another_build() {
         let host = &mesh.fabric.hosts[index];
         host.run_nft("table inet filter { chain FORWARD { type filter hook forward priority 0; policy drop; }; }");
         let address = at(host.address());
-        start_again(&mut mesh, index, Mechanism::Ebpf).await;
+        start_replacement(&mut mesh, index, Mechanism::Ebpf).await;
         within(&mesh.client().namespace, || connect(address).expect("the old programs serve until they are replaced"));
         mesh.publish(&[103]).await;
-        assert!(!pins.join("mesh-former").exists(), "the former programs are still there");
+        assert!(!pins.join("mesh-former").exists(), "the previous build's programs are still pinned");
         for stream in &mut streams {
             stream.write_all(b"on").unwrap();
             let mut buffer = [0; 2];
@@ -254,16 +265,16 @@ async fn connections_go_on_by_the_programs_of_another_build() {
 }
 
 #[tokio::test]
-async fn containers_of_programs_answer_all_hosts_by_rules_after_a_restart() {
+async fn return_path_survives_a_switch_from_ebpf_to_nftables() {
     restart_with(Mechanism::Ebpf, Mechanism::Nftables).await;
 }
 
 #[tokio::test]
-async fn containers_of_rules_answer_all_hosts_by_programs_after_a_restart() {
+async fn return_path_survives_a_switch_from_nftables_to_ebpf() {
     restart_with(Mechanism::Nftables, Mechanism::Ebpf).await;
 }
 
-/// A connection from a port, which other connections may share, with its greeting read.
+/// Connects from a source port that other connections may share, and reads the greeting.
 fn connect_from(port: Option<u16>, to: SocketAddr) -> TcpStream {
     let socket = shareable(port);
     connect_socket(&socket, to);
@@ -275,14 +286,14 @@ fn connect_from(port: Option<u16>, to: SocketAddr) -> TcpStream {
     stream
 }
 
-/// Connects from a port, or from any for zero; the port and the task's name. Ended at once by a reset.
-pub(super) fn connect_by(port: u16, to: SocketAddr) -> (u16, String) {
+/// Connects from `port` (any port if zero), then resets the connection. Returns the port and the task's name.
+pub(super) fn connect_and_reset(port: u16, to: SocketAddr) -> (u16, String) {
     let deadline = Instant::now() + Duration::from_secs(5);
     let socket = loop {
         let socket = shareable((port != 0).then_some(port));
         match nix::sys::socket::connect(socket.as_raw_fd(), &SockaddrStorage::from(to)) {
             Ok(()) => break socket,
-            // A program that another test has just begun holds the former socket until it is loaded.
+            // A process that another test has just forked holds the previous socket until it calls exec.
             Err(nix::errno::Errno::EADDRNOTAVAIL) if Instant::now() < deadline => std::thread::yield_now(),
             Err(error) => panic!("{error}"),
         }
@@ -310,48 +321,49 @@ fn connect_socket(socket: &OwnedFd, to: SocketAddr) {
 }
 
 #[tokio::test]
-async fn a_kernel_that_cannot_keep_clients_serves_all_the_same() {
+async fn mesh_works_without_client_ip_preservation() {
     let mesh = Mesh::with(|config| NetworkConfig { keep_client_addresses: Some(false), ..config }).await;
     for host in &mesh.fabric.hosts[..3] {
-        let (tasks, clients) = answers(&mesh.client().namespace, at(host.address()), 6);
+        let (tasks, clients) = sample_backends(&mesh.client().namespace, at(host.address()), 6);
         assert_eq!((tasks.len(), clients), (6, vec![host.node_address().to_string()]), "{tasks:?}");
-        let (tasks, _) = answers(&host.namespace, at(Ipv4Addr::LOCALHOST), 6);
+        let (tasks, _) = sample_backends(&host.namespace, at(Ipv4Addr::LOCALHOST), 6);
         assert_eq!(tasks.len(), 6, "{tasks:?}");
     }
 }
 
 #[tokio::test]
-async fn hosts_reach_tasks_by_every_address_of_their_own() {
+async fn hosts_reach_tasks_through_each_of_their_addresses() {
     let mesh = Mesh::new().await;
     for host in &mesh.fabric.hosts[..3] {
-        let (tasks, clients) = answers(&host.namespace, at(Ipv4Addr::LOCALHOST), 6);
+        let (tasks, clients) = sample_backends(&host.namespace, at(Ipv4Addr::LOCALHOST), 6);
         assert_eq!((tasks.len(), clients), (6, vec![host.node_address().to_string()]), "{tasks:?}");
-        let (tasks, clients) = answers(&host.namespace, at(host.address()), 6);
+        let (tasks, clients) = sample_backends(&host.namespace, at(host.address()), 6);
         assert_eq!((tasks.len(), clients), (6, vec![host.address().to_string()]), "{tasks:?}");
         let next = &mesh.fabric.hosts[usize::from(host.number % 3)];
-        let (tasks, clients) = answers(&host.namespace, at(next.address()), 6);
+        let (tasks, clients) = sample_backends(&host.namespace, at(next.address()), 6);
         assert_eq!((tasks.len(), clients), (6, vec![host.address().to_string()]), "{tasks:?}");
     }
 }
 
 #[tokio::test]
-async fn containers_reach_the_mesh_their_host_and_the_world() {
+async fn containers_reach_published_ports_on_their_own_and_other_hosts() {
     let mesh = Mesh::new().await;
     let host = &mesh.fabric.hosts[0];
     let inside = host.exec_root.join("netns/task101");
-    // Its own host, itself among the tasks, and another host, which sees this host as the client.
-    let (tasks, _) = answers(&inside, at(host.address()), 6);
+    // First through its own host, where the container is itself a backend. Then through another host, where its host
+    // appears as the client.
+    let (tasks, _) = sample_backends(&inside, at(host.address()), 6);
     assert_eq!(tasks.len(), 6, "{tasks:?}");
-    let (tasks, clients) = answers(&inside, at(mesh.fabric.hosts[1].address()), 6);
+    let (tasks, clients) = sample_backends(&inside, at(mesh.fabric.hosts[1].address()), 6);
     assert_eq!((tasks.len(), clients), (6, vec![host.address().to_string()]), "{tasks:?}");
 }
 
-async fn removed_tasks_keep_the_old(mesh_forwarding: Mechanism) {
+async fn check_connection_draining(mesh_forwarding: Mechanism) {
     let mesh = Mesh::with(|config| NetworkConfig { mesh_forwarding, ..config }).await;
     let address = at(mesh.fabric.hosts[0].address());
     let open = within(&mesh.client().namespace, || (0..6).map(|_| connect(address).unwrap()).collect::<Vec<_>>());
     mesh.publish(&[101, 103, 105]).await;
-    let (tasks, _) = answers(&mesh.client().namespace, address, 12);
+    let (tasks, _) = sample_backends(&mesh.client().namespace, address, 12);
     assert_eq!(tasks.keys().collect::<Vec<_>>(), ["task101", "task103", "task105"]);
     for (mut stream, greeting) in open {
         stream.write_all(b"still here").unwrap();
@@ -361,24 +373,24 @@ async fn removed_tasks_keep_the_old(mesh_forwarding: Mechanism) {
 }
 
 #[tokio::test]
-async fn removed_tasks_get_no_new_connection_and_keep_the_old_by_programs() {
-    removed_tasks_keep_the_old(Mechanism::Ebpf).await;
+async fn removed_backends_keep_only_existing_connections_with_ebpf() {
+    check_connection_draining(Mechanism::Ebpf).await;
 }
 
 #[tokio::test]
-async fn removed_tasks_get_no_new_connection_and_keep_the_old_by_rules() {
-    removed_tasks_keep_the_old(Mechanism::Nftables).await;
+async fn removed_backends_keep_only_existing_connections_with_nftables() {
+    check_connection_draining(Mechanism::Nftables).await;
 }
 
 #[tokio::test]
-async fn a_service_without_tasks_refuses_at_once() {
+async fn a_service_without_tasks_refuses_immediately() {
     let mesh = Mesh::new().await;
     mesh.publish(&[]).await;
     for host in &mesh.fabric.hosts[..3] {
         let begin = Instant::now();
         within(&mesh.client().namespace, || {
             assert_eq!(connect(at(host.address())).unwrap_err().kind(), ErrorKind::ConnectionRefused);
-            assert_eq!(ask(at(host.address())).unwrap_err().kind(), ErrorKind::ConnectionRefused);
+            assert_eq!(query_udp(at(host.address())).unwrap_err().kind(), ErrorKind::ConnectionRefused);
         });
         assert!(begin.elapsed() < Duration::from_secs(1));
         within(&host.namespace, || {
@@ -386,7 +398,7 @@ async fn a_service_without_tasks_refuses_at_once() {
         });
     }
     mesh.publish(&[106]).await;
-    let (tasks, _) = answers(&mesh.client().namespace, at(mesh.fabric.hosts[0].address()), 2);
+    let (tasks, _) = sample_backends(&mesh.client().namespace, at(mesh.fabric.hosts[0].address()), 2);
     assert_eq!(tasks.keys().collect::<Vec<_>>(), ["task106"]);
 }
 
@@ -408,13 +420,13 @@ async fn a_task_moves_between_hosts_with_its_address() {
     }
     mesh.publish(&[101]).await;
     for host in &mesh.fabric.hosts[..3] {
-        let (tasks, clients) = answers(&mesh.client().namespace, at(host.address()), 2);
+        let (tasks, clients) = sample_backends(&mesh.client().namespace, at(host.address()), 2);
         assert_eq!(tasks.keys().collect::<Vec<_>>(), ["moved"], "host {}", host.number);
         assert_eq!(clients, ["192.168.77.4"]);
     }
 }
 
-async fn a_task_that_is_gone(mesh_forwarding: Mechanism) {
+async fn check_deleted_task(mesh_forwarding: Mechanism) {
     let mesh = Mesh::with(|config| NetworkConfig { mesh_forwarding, ..config }).await;
     let address = at(mesh.fabric.hosts[0].address());
     mesh.publish(&[103]).await;
@@ -435,26 +447,26 @@ async fn a_task_that_is_gone(mesh_forwarding: Mechanism) {
         daemon.set_peers(ingress(), peers).await.unwrap();
     }
     let begin = Instant::now();
-    // The next packets find no connection: TCP is reset, datagrams go to the task that there is.
-    let ended = loop {
+    // The flows were flushed, so TCP is reset and datagrams go to the remaining task.
+    let write_error = loop {
         assert!(begin.elapsed() < Duration::from_secs(3));
         if let Err(error) = stream.write_all(b"anyone?") {
             break error;
         }
     };
-    assert!(matches!(ended.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe), "{ended}");
+    assert!(matches!(write_error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe), "{write_error}");
     socket.send(b"?").unwrap();
     assert!(socket.recv(&mut buffer).is_ok_and(|length| buffer[..length].starts_with(b"task101")));
 }
 
 #[tokio::test]
-async fn a_task_that_is_gone_ends_its_connections_by_programs() {
-    a_task_that_is_gone(Mechanism::Ebpf).await;
+async fn deleting_a_task_closes_its_connections_with_ebpf() {
+    check_deleted_task(Mechanism::Ebpf).await;
 }
 
 #[tokio::test]
-async fn a_task_that_is_gone_ends_its_connections_by_rules() {
-    a_task_that_is_gone(Mechanism::Nftables).await;
+async fn deleting_a_task_closes_its_connections_with_nftables() {
+    check_deleted_task(Mechanism::Nftables).await;
 }
 
 #[tokio::test]

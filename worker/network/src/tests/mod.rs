@@ -1,21 +1,21 @@
-//! The data path on the real kernel: hosts are network namespaces joined by a switch, tasks are threads that echo.
+//! Tests the data path on the real kernel. Hosts are network namespaces joined by a switch, and tasks are echo threads.
 //!
-//! Needs root. `fabric` builds and removes hosts; the other files hold one part of the promise each.
+//! These tests need root. `fabric` creates and removes the hosts; each other file covers one feature.
 
 mod bridge_settings;
 mod fabric;
 mod forwarding;
-mod fronts;
 mod ip_forward;
 mod local;
 mod measure;
 mod mesh;
-mod names;
-mod names_measure;
-mod names_restart;
 mod paths;
+mod port_conflicts;
 mod scopes;
 mod sctp;
 mod single;
 mod tunnel_loop;
 mod verify;
+mod vip;
+mod vip_measure;
+mod vip_restart;

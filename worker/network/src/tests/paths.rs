@@ -1,4 +1,4 @@
-//! Ways between hosts that take shorter packets than the hosts' links, and probes that find that.
+//! Tests paths whose MTU is lower than that of the hosts' interfaces, and the probes that detect them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, UdpSocket};
@@ -7,98 +7,100 @@ use std::time::{Duration, Instant};
 use shoal_proto::model::{Id, NodeId, PathFaults, ProbedHost};
 use tokio::sync::mpsc;
 
-use super::fabric::{Fabric, Host, ask, ingress, within};
+use super::fabric::{Fabric, Host, ingress, query_udp, within};
 use super::mesh::{Mesh, at};
 use crate::probe::Prober;
 use crate::{Mechanism, NetworkConfig, NetworkPlanInput, Networks};
 
-/// Datagrams that fill the client's link are too long for the tasks' network, whether or not the client lets them be cut:
-/// they go where its short ones went. The first two hosts lead packets as is said.
-async fn long_follow_short(leading: [Mechanism; 2]) {
+/// A datagram that fills the client's MTU is too large for the tasks' network. With or without the DF bit, it must
+/// reach the same task as the client's small ones. `mechanisms` applies to the first host and to the others.
+async fn check_large_datagrams(mechanisms: [Mechanism; 2]) {
     let mesh = Mesh::with(|config| {
-        let of_first = config.exec_root.to_string_lossy().ends_with("-1");
-        NetworkConfig { mesh_forwarding: leading[usize::from(!of_first)], ..config }
+        let is_first_host = config.exec_root.to_string_lossy().ends_with("-1");
+        NetworkConfig { mesh_forwarding: mechanisms[usize::from(!is_first_host)], ..config }
     });
     let mesh = mesh.await;
     let address = at(mesh.fabric.hosts[0].address());
     for no_discovery in ["1", "0"] {
         within(&mesh.client().namespace, || {
             std::fs::write("/proc/sys/net/ipv4/ip_no_pmtu_disc", no_discovery).unwrap();
-            // Programs and rules take turns of their own: these are not the same from now on.
-            ask(address).unwrap();
-            // To a task on each host.
-            (0..6).for_each(|_| ask_short_and_long(address));
+            // eBPF and nftables keep separate round-robin counters. This request puts them out of step.
+            query_udp(address).unwrap();
+            // Six flows reach tasks on every host.
+            (0..6).for_each(|_| query_small_and_large(address));
         });
     }
 }
 
-fn ask_short_and_long(address: SocketAddr) {
+fn query_small_and_large(address: SocketAddr) {
     let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
     socket.connect(address).unwrap();
     socket.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
-    let ask = |length: usize| {
+    let query = |length: usize| {
         let mut buffer = [0; 100];
         let sent = socket.send(&vec![0; length]);
         sent.and_then(|_| socket.recv(&mut buffer)).map(|length| buffer[..length].to_vec())
     };
-    let task = ask(1).unwrap();
-    // One may be lost: by it a client learns how long they may be.
+    let task = query(1).unwrap();
+    // The first one may be lost, which is how the client learns the path MTU.
     let begin = Instant::now();
     let answer = loop {
-        match ask(1472) {
+        match query(1472) {
             Ok(answer) => break answer,
             Err(error) => assert!(begin.elapsed() < Duration::from_secs(3), "long datagrams are lost: {error}"),
         }
     };
     assert_eq!(answer, task);
-    assert_eq!(ask(1).unwrap(), task);
+    assert_eq!(query(1).unwrap(), task);
 }
 
 #[tokio::test]
-async fn long_datagrams_follow_short_ones_by_programs() {
-    long_follow_short([Mechanism::Ebpf; 2]).await;
+async fn large_datagrams_reach_the_same_task_with_ebpf() {
+    check_large_datagrams([Mechanism::Ebpf; 2]).await;
 }
 
 #[tokio::test]
-async fn long_datagrams_follow_short_ones_by_rules() {
-    long_follow_short([Mechanism::Nftables; 2]).await;
+async fn large_datagrams_reach_the_same_task_with_nftables() {
+    check_large_datagrams([Mechanism::Nftables; 2]).await;
 }
 
 #[tokio::test]
-async fn long_datagrams_follow_short_ones_from_programs_to_bridges() {
-    long_follow_short([Mechanism::Ebpf, Mechanism::Nftables]).await;
+async fn large_datagrams_reach_the_same_task_with_mixed_backends() {
+    check_large_datagrams([Mechanism::Ebpf, Mechanism::Nftables]).await;
 }
 
-/// A daemon with its prober, which is told to probe one other host before its network is there.
-struct Watch {
+/// A daemon and its prober, which is given one peer to probe before the network exists.
+struct ProbingHost {
     networks: Networks,
     _prober: Prober,
     faults: mpsc::Receiver<PathFaults>,
 }
 
-impl Watch {
+impl ProbingHost {
     async fn start(host: &Host, other: &Host) -> Self {
         let networks = host.start();
         let (inputs, faults) = mpsc::channel(8);
         let prober = Prober::spawn(networks.clone(), inputs);
         let probed = ProbedHost { address: other.node_address(), host: other.address().into(), watched: true };
         prober.set(Some(ingress()), BTreeMap::from([(node(other), probed)]));
-        let watch = Self { networks, _prober: prober, faults };
-        watch.join(other, host.ingress_wish()).await;
-        watch
+        let probing = Self { networks, _prober: prober, faults };
+        probing.join(other, host.ingress_spec()).await;
+        probing
     }
 
-    async fn join(&self, other: &Host, wish: NetworkPlanInput) {
-        self.networks.ensure_network(wish).await.unwrap();
+    async fn join(&self, other: &Host, spec: NetworkPlanInput) {
+        self.networks.ensure_network(spec).await.unwrap();
         self.networks.set_peers(ingress(), vec![other.peer(&[])]).await.unwrap();
     }
 
-    /// Waits until these hosts do not answer.
-    async fn until_silent(&mut self, hosts: &[&Host]) {
-        let silent: BTreeSet<NodeId> = hosts.iter().map(|host| node(host)).collect();
-        let wished = PathFaults { silent, ..PathFaults::default() };
-        let heard = async { while self.faults.recv().await.expect("the prober runs") != wished {} };
-        tokio::time::timeout(Duration::from_secs(10), heard).await.expect("it is found within ten seconds");
+    /// Waits until exactly these hosts are reported as unreachable.
+    async fn until_unreachable(&mut self, hosts: &[&Host]) {
+        let unreachable: BTreeSet<NodeId> = hosts.iter().map(|host| node(host)).collect();
+        let expected = PathFaults { unreachable, ..PathFaults::default() };
+        let reported = async { while self.faults.recv().await.expect("the prober runs") != expected {} };
+        tokio::time::timeout(Duration::from_secs(10), reported)
+            .await
+            .expect("the fault must be reported within ten seconds");
     }
 }
 
@@ -107,31 +109,31 @@ fn node(host: &Host) -> NodeId {
 }
 
 #[tokio::test]
-async fn a_host_probes_others_whatever_becomes_of_its_network() {
+async fn probing_continues_when_the_network_is_recreated() {
     let fabric = Fabric::new(2);
     let [host, other] = [&fabric.hosts[0], &fabric.hosts[1]];
-    let mut watch = Watch::start(host, other).await;
-    watch.until_silent(&[other]).await;
-    let answering = Watch::start(other, host).await;
-    watch.until_silent(&[]).await;
-    // It is made anew.
-    watch.join(other, NetworkPlanInput { mtu: Some(1400), ..host.ingress_wish() }).await;
+    let mut probing = ProbingHost::start(host, other).await;
+    probing.until_unreachable(&[other]).await;
+    let answering = ProbingHost::start(other, host).await;
+    probing.until_unreachable(&[]).await;
+    // Changing the MTU recreates the network.
+    probing.join(other, NetworkPlanInput { mtu: Some(1400), ..host.ingress_spec() }).await;
     drop(answering);
-    watch.until_silent(&[other]).await;
-    let _answering = Watch::start(other, host).await;
-    watch.until_silent(&[]).await;
+    probing.until_unreachable(&[other]).await;
+    let _answering = ProbingHost::start(other, host).await;
+    probing.until_unreachable(&[]).await;
 }
 
 #[tokio::test]
-async fn the_kernel_is_told_what_a_path_takes() {
+async fn the_kernel_learns_the_path_mtu() {
     let fabric = Fabric::new(2);
     let [host, other] = [&fabric.hosts[0], &fabric.hosts[1]];
-    let _watches = [Watch::start(host, other).await, Watch::start(other, host).await];
-    fabric.narrow(other, 1400);
+    let _probers = [ProbingHost::start(host, other).await, ProbingHost::start(other, host).await];
+    fabric.set_port_mtu(other, 1400);
     let begin = Instant::now();
     for (from, to) in [(host, other), (other, host)] {
         while !from.ip(&format!("route get {}", to.address())).contains("mtu 1400") {
-            assert!(begin.elapsed() < Duration::from_secs(10), "host {} does not know", from.number);
+            assert!(begin.elapsed() < Duration::from_secs(10), "host {} did not learn the path MTU", from.number);
             tokio::task::yield_now().await;
         }
     }

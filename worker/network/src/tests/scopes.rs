@@ -1,11 +1,11 @@
-//! One actor with both scopes: standalone containers on overlay networks, restarts, and leaving the swarm.
+//! Tests one actor with both scopes: standalone containers on overlay networks, restarts, and leaving the swarm.
 
 use std::io::{Read, Write};
 use std::net::SocketAddr;
 
 use super::fabric::{Fabric, Host, connect, serve, within};
 use super::local::{self, greeting, on, port};
-use super::names::{overlay, request, task, vip, wish};
+use super::vip::{overlay, overlay_spec, request, task, vip};
 use crate::{NetworkActor, NetworkError, NetworkScope, Networks, Peer};
 
 fn start(host: &Host) -> NetworkActor {
@@ -22,13 +22,13 @@ fn has_objects(host: &Host, scope: NetworkScope) -> bool {
 
 /// Creates the overlay network again, and checks that the interface that container `a` kept does not count as part of it.
 async fn assert_overlay_is_unused(host: &Host, other: &Host, swarm: &Networks) {
-    swarm.ensure_network(wish(overlay(), 1)).await.unwrap();
+    swarm.ensure_network(overlay_spec(overlay(), 1)).await.unwrap();
     let peer = Peer { host: other.address().into(), addresses: vec![task(12)], own: None, tunnel: None };
     swarm.set_peers(overlay(), vec![peer]).await.unwrap();
     let neighbours = host.ip("neigh show nud permanent");
     assert!(neighbours.contains(&format!("{} ", task(12))), "another host now has the address: {neighbours}");
     let repairs = swarm.verify().await.unwrap();
-    assert!(!repairs.iter().any(|repair| repair.contains("somebody else undid")), "{repairs:?}");
+    assert!(!repairs.iter().any(|repair| repair.contains("reverted by another process")), "{repairs:?}");
     swarm.remove_network(overlay()).await.unwrap();
 }
 
@@ -38,7 +38,7 @@ async fn a_restart_adopts_both_scopes_and_leaving_removes_only_the_swarm_scope()
     let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
     let actor = start(host);
     let swarm = join(host, &actor).await;
-    swarm.ensure_network(wish(overlay(), 1)).await.unwrap();
+    swarm.ensure_network(overlay_spec(overlay(), 1)).await.unwrap();
     serve(&swarm.create_endpoint(request("task", overlay(), task(11))).await.unwrap(), "task");
     swarm.set_services(Vec::new(), vec![vip(&[11])]).await.unwrap();
     assert!(!has_objects(host, NetworkScope::Local), "a host with only tasks has no default bridge");

@@ -1,4 +1,4 @@
-//! SCTP to virtual addresses. Its first two packets are made by hand, because not every kernel speaks it.
+//! Tests SCTP to virtual IPs. The first two packets are built by hand, because not every kernel supports SCTP.
 
 use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
@@ -7,15 +7,15 @@ use std::time::Duration;
 use rustix::net::{AddressFamily, SocketType, ipproto, socket};
 
 use super::fabric::within;
-use super::names::{Stage, VIP, overlay, request, task};
+use super::vip::{VIP, VipFixture, overlay, request, task};
 use crate::Mechanism;
 
-/// Kinds of chunks: RFC 9260, section 3.2.
+/// Chunk types from RFC 9260, section 3.2.
 const INIT: u8 = 1;
 const INIT_ACK: u8 = 2;
 const TAG: u32 = 7;
 
-/// It has the calls of one for datagrams.
+/// Opens a raw SCTP socket, wrapped in a `UdpSocket` because the system calls are the same.
 fn raw_socket(namespace: &Path) -> UdpSocket {
     let raw = within(namespace, || socket(AddressFamily::INET, SocketType::RAW, Some(ipproto::SCTP)).unwrap());
     let raw = UdpSocket::from(raw);
@@ -38,14 +38,14 @@ fn sender(socket: &UdpSocket) -> Option<IpAddr> {
     socket.recv_from(&mut [0; 100]).ok().map(|(_, from)| from.ip())
 }
 
-async fn associations_reach_the_present_task(translation: Mechanism) {
-    let stage = Stage::new(translation).await;
+async fn associations_reach_the_current_task(translation: Mechanism) {
+    let fixture = VipFixture::new(translation).await;
     let mut client = None;
     for number in [21, 22] {
-        let made = stage.networks.create_endpoint(request(&format!("t{number}"), overlay(), task(number))).await;
-        let server = raw_socket(&made.unwrap().netns_path);
-        stage.lead(&[number]).await;
-        let client = client.get_or_insert_with(|| raw_socket(&stage.client));
+        let endpoint = fixture.networks.create_endpoint(request(&format!("t{number}"), overlay(), task(number))).await;
+        let server = raw_socket(&endpoint.unwrap().netns_path);
+        fixture.set_backends(&[number]).await;
+        let client = client.get_or_insert_with(|| raw_socket(&fixture.client));
         let reached = (0..15).map(|tries| u16::from(number) * 100 + tries).find_map(|port| {
             client.send_to(&packet(INIT, [port, 80]), (VIP, 0)).unwrap();
             Some((sender(&server)?, port))
@@ -55,15 +55,15 @@ async fn associations_reach_the_present_task(translation: Mechanism) {
         server.send_to(&packet(INIT_ACK, [80, port]), (seen, 0)).unwrap();
         assert_eq!(sender(client), Some(VIP.into()));
     }
-    assert_eq!(stage.networks.verify().await.unwrap(), Vec::<String>::new());
+    assert_eq!(fixture.networks.verify().await.unwrap(), Vec::<String>::new());
 }
 
 #[tokio::test]
-async fn associations_reach_the_present_task_beside_programs() {
-    associations_reach_the_present_task(Mechanism::Ebpf).await;
+async fn associations_reach_the_current_task_with_ebpf() {
+    associations_reach_the_current_task(Mechanism::Ebpf).await;
 }
 
 #[tokio::test]
-async fn associations_reach_the_present_task_by_rules() {
-    associations_reach_the_present_task(Mechanism::Nftables).await;
+async fn associations_reach_the_current_task_with_nftables() {
+    associations_reach_the_current_task(Mechanism::Nftables).await;
 }

@@ -1,4 +1,4 @@
-//! One host: egress, host ports, restarts, leaving; and two daemons in one namespace.
+//! Single-host tests: egress, host ports, restarts, teardown, and two daemons in one namespace.
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};
@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 
 use shoal_proto::model::{AddressFamilies, Cidr, PortProtocol};
 
-use super::fabric::{Fabric, Host, ask, connect, ingress, ip, serve, service, task_address, task_request, within};
+use super::fabric::{
+    Fabric, Host, connect, ingress, ip, query_udp, serve, service, task_address, task_request, within,
+};
 use crate::ebpf::remove_programs;
 use crate::netlink::{Channel, chains};
 use crate::{
@@ -29,7 +31,7 @@ fn host_port(published: u16) -> HostPort {
 }
 
 #[tokio::test]
-async fn containers_reach_the_world_under_the_hosts_address() {
+async fn egress_is_masqueraded_to_the_host_address() {
     let fabric = Fabric::new(2);
     let host = &fabric.hosts[0];
     let networks = host.start();
@@ -57,7 +59,10 @@ async fn a_host_port_answers_on_every_address_of_the_host() {
         within(&host.namespace, || connect(SocketAddr::from((host.address(), port))).unwrap());
         within(&endpoint.netns_path, || connect(SocketAddr::from((host.address(), port))).unwrap());
     }
-    assert_eq!(within(&client.namespace, || ask(SocketAddr::from((host.address(), 8081))).unwrap()), "a 192.168.77.2");
+    assert_eq!(
+        within(&client.namespace, || query_udp(SocketAddr::from((host.address(), 8081))).unwrap()),
+        "a 192.168.77.2"
+    );
     networks.remove_endpoint("a").await.unwrap();
     within(&client.namespace, || {
         let refused = connect(SocketAddr::from((host.address(), 8081))).unwrap_err();
@@ -66,7 +71,7 @@ async fn a_host_port_answers_on_every_address_of_the_host() {
 }
 
 #[tokio::test]
-async fn a_host_port_of_one_address_answers_there_only() {
+async fn a_host_port_on_one_address_answers_only_there() {
     let fabric = Fabric::new(2);
     let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
     let networks = host.start();
@@ -99,13 +104,13 @@ async fn a_taken_host_port_is_refused_with_its_holder() {
     while let Err(refused) = networks.create_endpoint(bridged("second", vec![host_port(8082)])).await {
         assert!(begin.elapsed() < Duration::from_secs(3), "{refused}");
     }
-    // And our own holding keeps others off.
+    // Shoal's own reservation blocks other processes too.
     let late = within(&host.namespace, || TcpListener::bind("0.0.0.0:8081").unwrap_err());
     assert_eq!(late.kind(), ErrorKind::AddrInUse);
 }
 
 #[tokio::test]
-async fn who_listens_is_seen_from_outside() {
+async fn listening_ports_are_detected_from_outside() {
     let fabric = Fabric::new(1);
     let networks = fabric.hosts[0].start();
     let endpoint = networks.create_endpoint(bridged("a", Vec::new())).await.unwrap();
@@ -113,16 +118,17 @@ async fn who_listens_is_seen_from_outside() {
     let ports = BTreeSet::from([80, 8080]);
     let _open = within(namespace, || TcpListener::bind("0.0.0.0:8080").unwrap());
     let _hidden = within(namespace, || TcpListener::bind("127.0.0.1:80").unwrap());
-    let heard = await_listeners(namespace, &ports, Duration::ZERO).await.unwrap();
-    assert_eq!(heard.silent, BTreeSet::from([80]), "loopback is reached by nobody outside");
-    assert_eq!(heard.listening.alone(), Some("IPv4"));
+    let readiness = await_listeners(namespace, &ports, Duration::ZERO).await.unwrap();
+    assert_eq!(readiness.closed, BTreeSet::from([80]), "a loopback listener is not reachable from outside");
+    assert_eq!(readiness.listening.only_family(), Some("IPv4"));
     let ports = BTreeSet::from([8080, 8081]);
     let waiting = await_listeners(namespace, &ports, Duration::from_secs(30));
-    let (heard, _late) = tokio::join!(waiting, async { within(namespace, || TcpListener::bind("[::]:8081").unwrap()) });
-    assert_eq!(heard.unwrap().silent, BTreeSet::new());
+    let (readiness, _late) =
+        tokio::join!(waiting, async { within(namespace, || TcpListener::bind("[::]:8081").unwrap()) });
+    assert_eq!(readiness.unwrap().closed, BTreeSet::new());
     let both = await_listeners(namespace, &BTreeSet::from([8081]), Duration::ZERO).await.unwrap();
-    assert_eq!(both.listening.0, Some(AddressFamilies::Both), "one socket hears both");
-    let _alone = within(namespace, || {
+    assert_eq!(both.listening.0, Some(AddressFamilies::Both), "a dual-stack socket accepts both families");
+    let _v6_only_socket = within(namespace, || {
         let socket = nix::sys::socket::socket(
             nix::sys::socket::AddressFamily::Inet6,
             nix::sys::socket::SockType::Stream,
@@ -137,12 +143,12 @@ async fn who_listens_is_seen_from_outside() {
         nix::sys::socket::listen(&socket, nix::sys::socket::Backlog::new(1).unwrap()).unwrap();
         socket
     });
-    let alone = await_listeners(namespace, &BTreeSet::from([8082]), Duration::ZERO).await.unwrap();
-    assert_eq!(alone.listening.alone(), Some("IPv6"));
+    let v6_only = await_listeners(namespace, &BTreeSet::from([8082]), Duration::ZERO).await.unwrap();
+    assert_eq!(v6_only.listening.only_family(), Some("IPv6"));
 }
 
 #[tokio::test]
-async fn bad_wishes_are_refused_and_leave_nothing() {
+async fn invalid_requests_are_rejected_and_leave_nothing() {
     let fabric = Fabric::new(1);
     let host = &fabric.hosts[0];
     let networks = host.start();
@@ -151,8 +157,8 @@ async fn bad_wishes_are_refused_and_leave_nothing() {
     assert!(matches!(refused, NetworkError::Invalid { field: "container id", .. }), "{refused}");
     let refused = networks.create_endpoint(task_request(101)).await.unwrap_err();
     assert!(matches!(refused, NetworkError::UnknownNetwork(_)), "{refused}");
-    let wish = NetworkPlanInput { node_address: None, ..host.ingress_wish() };
-    let refused = networks.ensure_network(wish).await.unwrap_err();
+    let spec = NetworkPlanInput { node_address: None, ..host.ingress_spec() };
+    let refused = networks.ensure_network(spec).await.unwrap_err();
     assert!(matches!(refused, NetworkError::Invalid { field: "node address", .. }), "{refused}");
     let refused = networks.set_services(vec![service(80, &[]), service(80, &[1])], Vec::new()).await.unwrap_err();
     assert!(matches!(refused, NetworkError::Invalid { field: "published port", .. }), "{refused}");
@@ -160,7 +166,7 @@ async fn bad_wishes_are_refused_and_leave_nothing() {
 }
 
 #[tokio::test]
-async fn a_restart_keeps_connections_and_removes_what_is_not_kept() {
+async fn a_restart_keeps_connections_and_removes_unadopted_endpoints() {
     let fabric = Fabric::new(2);
     let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
     let networks = host.start_with_ingress().await;
@@ -178,11 +184,11 @@ async fn a_restart_keeps_connections_and_removes_what_is_not_kept() {
     drop(networks);
 
     let networks = host.start();
-    // Before it is told anything the new daemon serves what the old one did.
+    // Before it receives any state, the new daemon serves what the old one did.
     assert_eq!(within(&client.namespace, || connect(published).unwrap().1), "task101 192.168.77.2");
     let kept = networks.adopt(vec!["task101".to_owned(), "unknown".to_owned()]).await.unwrap();
     assert_eq!(kept.iter().map(|(id, _)| id.as_str()).collect::<Vec<_>>(), ["task101"]);
-    networks.ensure_network(host.ingress_wish()).await.unwrap();
+    networks.ensure_network(host.ingress_spec()).await.unwrap();
     let mut request = task_request(101);
     request.host_ports = vec![host_port(9101)];
     assert_eq!(networks.create_endpoint(request).await.unwrap(), kept[0].1);
@@ -200,13 +206,13 @@ async fn a_restart_keeps_connections_and_removes_what_is_not_kept() {
 }
 
 #[tokio::test]
-async fn an_endpoint_that_was_never_finished_is_made_anew() {
+async fn an_incomplete_endpoint_is_recreated() {
     let fabric = Fabric::new(1);
     let host = &fabric.hosts[0];
     let networks = host.start();
     networks.create_endpoint(bridged("a", Vec::new())).await.unwrap();
     drop(networks);
-    // As if the daemon had died before the interfaces stood.
+    // Simulate a crash before the interfaces were created.
     let file = host.exec_root.join("endpoints/a.json");
     let text = std::fs::read_to_string(&file).unwrap();
     assert!(text.contains("\"complete\":true"));
@@ -224,7 +230,7 @@ async fn an_endpoint_that_was_never_finished_is_made_anew() {
 }
 
 #[tokio::test]
-async fn filters_of_others_that_drop_forwarded_packets_are_seen() {
+async fn default_drop_forward_chains_are_detected() {
     let fabric = Fabric::new(1);
     let host = &fabric.hosts[0];
     let rules = "table ip filter { chain FORWARD { type filter hook forward priority 0; policy drop; } ; chain INPUT { type filter hook input priority 0; policy drop; } ; }";
@@ -241,7 +247,7 @@ async fn filters_of_others_that_drop_forwarded_packets_are_seen() {
 async fn teardown_leaves_nothing() {
     let fabric = Fabric::new(2);
     let host = &fabric.hosts[0];
-    // Otherwise the forwarding filter would stay, as it must.
+    // If Shoal enabled forwarding itself, the forwarding filter would deliberately remain after teardown.
     host.set("ipv4/ip_forward", "1");
     let before = snapshot(host);
     let networks = host.start_with_ingress().await;
@@ -257,7 +263,7 @@ async fn teardown_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_ruleset_that_others_flushed_is_made_anew() {
+async fn a_flushed_ruleset_is_rebuilt_on_the_next_update() {
     let fabric = Fabric::new(2);
     let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
     let networks = host.start_with_ingress().await;
@@ -273,13 +279,13 @@ async fn a_ruleset_that_others_flushed_is_made_anew() {
 }
 
 #[tokio::test]
-async fn a_ruleset_that_others_flushed_is_repaired_unasked() {
+async fn a_flushed_ruleset_is_repaired_periodically() {
     let fabric = Fabric::new(2);
     let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
     let mut config = host.config();
     config.verify_period = Duration::from_millis(20);
     let networks = host.start_swarm(config);
-    networks.ensure_network(host.ingress_wish()).await.unwrap();
+    networks.ensure_network(host.ingress_spec()).await.unwrap();
     let endpoint = networks.create_endpoint(task_request(101)).await.unwrap();
     serve(&endpoint, "task101");
     networks.set_services(vec![service(8080, &[101])], Vec::new()).await.unwrap();
@@ -302,7 +308,7 @@ async fn two_daemons_in_one_namespace_serve_each_others_tasks() {
         config.exec_root = host.exec_root.join(format!("d{number}"));
         let networks = host.start_swarm(config);
         let node_address = Some(IpAddr::from([10, 0, 0, number]));
-        networks.ensure_network(NetworkPlanInput { node_address, ..host.ingress_wish() }).await.unwrap();
+        networks.ensure_network(NetworkPlanInput { node_address, ..host.ingress_spec() }).await.unwrap();
         let endpoint = networks.create_endpoint(task_request(number + 100)).await.unwrap();
         serve(&endpoint, &format!("task{}", number + 100));
         daemons.push(networks);
@@ -314,7 +320,7 @@ async fn two_daemons_in_one_namespace_serve_each_others_tasks() {
     let mut greetings = within(&client.namespace, || [0; 2].map(|_| connect(address).unwrap().1));
     greetings.sort();
     assert_eq!(greetings, ["task111 192.168.77.2", "task112 192.168.77.2"]);
-    // One leaves; the other goes on.
+    // One daemon is torn down and the other keeps working.
     daemons[0].teardown().await.unwrap();
     daemons[1].set_services(vec![service(8080, &[112])], Vec::new()).await.unwrap();
     assert_eq!(within(&client.namespace, || connect(address).unwrap().1), "task112 192.168.77.2");
@@ -339,7 +345,7 @@ async fn the_bridge_subnet_avoids_routes_and_is_kept() {
     assert_eq!(endpoint.addresses, [(AttachmentNetwork::Bridge, expected)]);
 }
 
-/// What a host has of links, routes, rules and tables; without what changes by itself.
+/// Returns a host's interfaces, routes, rules and tables, without the parts that change on their own.
 fn snapshot(host: &Host) -> [String; 5] {
     let links: Vec<String> =
         host.ip("-o link").lines().filter_map(|line| line.split(": ").nth(1).map(str::to_owned)).collect();

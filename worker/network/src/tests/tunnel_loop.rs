@@ -1,7 +1,7 @@
-//! A frame that arrived through a VXLAN tunnel never goes back into it.
+//! Tests that a frame that arrived through a VXLAN tunnel is never sent back into it.
 //!
-//! A circulating frame uses whole CPU cores and outlives every process. These tests therefore check the port options before
-//! they send anything, and delete the links that could carry a loop however they end.
+//! A looping frame saturates CPU cores and outlives every process. These tests therefore check the port options before
+//! they send anything, and always delete the interfaces that could carry a loop, even on failure.
 
 use std::fs::{self, File};
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
@@ -10,9 +10,9 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use super::fabric::{Fabric, Host, ask, ingress, serve, task_address, task_request, within};
+use super::fabric::{Fabric, Host, ingress, query_udp, serve, task_address, task_request, within};
 use super::mesh::{Mesh, at};
-use super::names::{overlay, wish};
+use super::vip::{overlay, overlay_spec};
 use crate::{Mechanism, NetworkConfig, NetworkPlanInput, Peer, SwarmConfig};
 
 /// Holds a host's namespace open, and deletes its VXLAN devices and its uplink when dropped.
@@ -30,7 +30,7 @@ impl Links {
         format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd()).into()
     }
 
-    /// Name and number of received packets of each link whose name has this prefix.
+    /// Returns the name and received packet count of each interface whose name has this prefix.
     fn named(&self, prefix: &str) -> Vec<(String, u64)> {
         let table = within(&self.namespace(), || fs::read_to_string("/proc/thread-self/net/dev").unwrap());
         let rows = table.lines().filter_map(|line| line.trim().split_once(':'));
@@ -62,7 +62,7 @@ async fn tunnel_ports_have_no_hairpin_mode_when_created_or_adopted() {
     let host = &fabric.hosts[0];
     let links = Links::of(host);
     let networks = host.start_with_ingress().await;
-    networks.ensure_network(NetworkPlanInput { encrypted: true, ..wish(overlay(), 1) }).await.unwrap();
+    networks.ensure_network(NetworkPlanInput { encrypted: true, ..overlay_spec(overlay(), 1) }).await.unwrap();
     assert_no_hairpin(host, 2);
     drop(networks);
     // Format version 1 enabled it. There are no peers, so no frame can enter a tunnel.
@@ -84,9 +84,9 @@ async fn a_frame_for_a_peer_at_a_local_address_passes_the_tunnel_once() {
         let config = NetworkConfig { mesh_forwarding, ..host.config() };
         let swarm = SwarmConfig { data_path_addr, ..host.swarm_config(&config) };
         let networks = host.start_actor(config, async |actor| actor.open_swarm(swarm, Vec::new()).await.unwrap());
-        networks.ensure_network(host.ingress_wish()).await.unwrap();
+        networks.ensure_network(host.ingress_spec()).await.unwrap();
         assert_no_hairpin(host, 1);
-        // What a second daemon in the same namespace looks like to the first.
+        // This is how a second daemon in the same namespace appears to the first.
         let other = IpAddr::from([10, 0, 0, 2]);
         let peer = Peer { host: [127, 0, 0, 3].into(), addresses: vec![other], own: Some(other), tunnel: None };
         networks.set_peers(ingress(), vec![peer]).await.unwrap();
@@ -120,7 +120,7 @@ async fn stale_flows_do_not_bounce_a_fragmented_reply_between_hosts() {
     let before = links.received(UPLINK);
     socket.send_to(b"3000", at(hosts[0].address())).unwrap();
     // The task answers in order, so it has sent the long reply when this one arrives.
-    within(&mesh.client().namespace, || ask(at(hosts[0].address())).unwrap());
+    within(&mesh.client().namespace, || query_udp(at(hosts[0].address())).unwrap());
     // Two requests, three fragments and one short reply, plus neighbour discovery.
     let received = links.received(UPLINK) - before;
     assert!((6..50).contains(&received), "{received} packets");

@@ -1,11 +1,11 @@
-//! What somebody else changed in the kernel is found, told, and made good.
+//! Tests that external changes to the kernel state are detected, reported and repaired.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use super::fabric::{Fabric, connect, ingress, serve, service, task_address, task_request, within};
-use super::names::{Stage, VIP};
+use super::vip::{VIP, VipFixture};
 use crate::ebpf::{SetChange, VipPrograms};
 use crate::{Mechanism, NetworkConfig};
 
@@ -16,13 +16,13 @@ fn nft(namespace: &Path, arguments: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn published_ports_and_hosts_of_addresses() {
+async fn published_ports_and_peer_entries() {
     let fabric = Fabric::new(2);
     let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
-    // Nothing is found but when it is asked for.
+    // Verify only on request.
     let config = NetworkConfig { verify_period: Duration::from_secs(3600), ..host.config() };
     let networks = host.start_swarm(config);
-    networks.ensure_network(host.ingress_wish()).await.unwrap();
+    networks.ensure_network(host.ingress_spec()).await.unwrap();
     serve(&networks.create_endpoint(task_request(101)).await.unwrap(), "task101");
     networks.set_peers(ingress(), vec![client.peer(&[task_address(103)])]).await.unwrap();
     networks.set_services(vec![service(8080, &[101])], Vec::new()).await.unwrap();
@@ -38,48 +38,45 @@ async fn published_ports_and_hosts_of_addresses() {
     assert!(removed.success());
 
     let found = networks.verify().await.unwrap();
-    assert!(
-        found.contains(&"published port 8080/tcp: shows nothing, should show 10.0.0.101:80".to_owned()),
-        "{found:?}"
-    );
-    assert!(found.contains(&"host of 10.0.0.103: shows nothing, should show 192.168.77.2".to_owned()), "{found:?}");
+    assert!(found.contains(&"published port 8080/tcp: found nothing, expected 10.0.0.101:80".to_owned()), "{found:?}");
+    assert!(found.contains(&"host of 10.0.0.103: found nothing, expected 192.168.77.2".to_owned()), "{found:?}");
     assert_eq!(networks.verify().await.unwrap(), Vec::<String>::new());
     within(&client.namespace, || connect((host.address(), 8080).into()).unwrap());
 }
 
-/// Things that people and other programs do to a host in passing.
+/// Changes that operators and other programs make to a host by accident.
 #[tokio::test]
 async fn links_addresses_neighbours_routes_and_settings() {
     let fabric = Fabric::new(2);
     let (host, other) = (&fabric.hosts[0], &fabric.hosts[1]);
     let config = NetworkConfig { verify_period: Duration::from_secs(3600), ..host.config() };
     let networks = host.start_swarm(config);
-    networks.ensure_network(host.ingress_wish()).await.unwrap();
+    networks.ensure_network(host.ingress_spec()).await.unwrap();
     networks.set_peers(ingress(), vec![other.peer(&[task_address(103)])]).await.unwrap();
     let endpoint = networks.create_endpoint(task_request(101)).await.unwrap();
     serve(&endpoint, "task101");
     networks.set_services(vec![service(8080, &[101])], Vec::new()).await.unwrap();
     assert_eq!(networks.verify().await.unwrap(), Vec::<String>::new());
     let links = host.ip("-br link");
-    let mut of_mesh = links.split_whitespace().filter(|word| word.ends_with("-1000"));
-    let (one, two) = (of_mesh.next().unwrap(), of_mesh.next().unwrap());
+    let mut ingress_links = links.split_whitespace().filter(|word| word.ends_with("-1000"));
+    let (one, two) = (ingress_links.next().unwrap(), ingress_links.next().unwrap());
     let (tunnel, bridge) = if one.starts_with("sx") { (one, two) } else { (two, one) };
-    let spoilt = [
+    let cases = [
         (vec![format!("link set {tunnel} down"), format!("link set {tunnel} up")], "add neighbour 10.0.0.103"),
-        (vec![format!("link set {tunnel} down")], "raise link sx"),
-        (vec![format!("link set {tunnel} nomaster")], "join sx"),
+        (vec![format!("link set {tunnel} down")], "bring up link sx"),
+        (vec![format!("link set {tunnel} nomaster")], "attach sx"),
         (vec![format!("link set {tunnel} mtu 1000")], "set mtu of sx"),
         (vec![format!("addr flush dev {bridge}")], "add address 10.0.0."),
         (vec![format!("neigh flush dev {bridge} nud permanent")], "add neighbour 10.0.0.103"),
         (vec![format!("route flush dev {bridge}")], "add route 10.0.0.0/24"),
         (vec![format!("link del {tunnel}")], "add vxlan sx"),
-        (vec![format!("link del {bridge}")], "join sv"),
+        (vec![format!("link del {bridge}")], "attach sv"),
     ];
-    for (deeds, expected) in spoilt {
-        deeds.iter().for_each(|deed| drop(host.ip(deed)));
+    for (commands, expected) in cases {
+        commands.iter().for_each(|command| drop(host.ip(command)));
         let found = networks.verify().await.unwrap();
-        assert!(found.iter().any(|line| line.contains(expected)), "{deeds:?}: {found:?}");
-        assert_eq!(networks.verify().await.unwrap(), Vec::<String>::new(), "after {deeds:?}");
+        assert!(found.iter().any(|line| line.contains(expected)), "{commands:?}: {found:?}");
+        assert_eq!(networks.verify().await.unwrap(), Vec::<String>::new(), "after {commands:?}");
     }
     within(&other.namespace, || connect((host.address(), 8080).into()).unwrap());
     let forwards = "/proc/sys/net/ipv4/ip_forward";
@@ -95,33 +92,33 @@ async fn links_addresses_neighbours_routes_and_settings() {
     let found = networks.verify().await.unwrap();
     assert_eq!(
         found,
-        ["container task101 undid, and has it again when it is replaced: add address 172.17.0.2/16 dev eth0"]
+        ["reverted by container task101 (restored when the container is replaced): add address 172.17.0.2/16 dev eth0"]
     );
 }
 
-async fn virtual_addresses(translation: Mechanism, expected: &str) {
-    let stage = Stage::new(translation).await;
-    assert_eq!(stage.networks.verify().await.unwrap(), Vec::<String>::new());
+async fn check_virtual_ips(translation: Mechanism, expected: &str) {
+    let fixture = VipFixture::new(translation).await;
+    assert_eq!(fixture.networks.verify().await.unwrap(), Vec::<String>::new());
     if translation == Mechanism::Ebpf {
-        let mut programs = VipPrograms::open(&stage.host().exec_root).unwrap();
-        programs.perform(&vec![SetChange::Forgotten { key: VIP.into() }].into()).unwrap();
+        let mut programs = VipPrograms::open(&fixture.host().exec_root).unwrap();
+        programs.perform(&vec![SetChange::Removed { key: VIP.into() }].into()).unwrap();
     } else {
-        nft(&stage.client, &["delete", "element", "inet", "shoal-names", "vips", &format!("{{ {VIP} }}")]);
+        nft(&fixture.client, &["delete", "element", "inet", "shoal-names", "vips", &format!("{{ {VIP} }}")]);
     }
-    assert_eq!(stage.networks.verify().await.unwrap(), [expected]);
-    assert_eq!(stage.networks.verify().await.unwrap(), Vec::<String>::new());
-    assert_eq!(stage.answers(30).len(), 3);
+    assert_eq!(fixture.networks.verify().await.unwrap(), [expected]);
+    assert_eq!(fixture.networks.verify().await.unwrap(), Vec::<String>::new());
+    assert_eq!(fixture.sample_backends(30).len(), 3);
 }
 
 #[tokio::test]
-async fn virtual_addresses_by_programs() {
-    let expected = "virtual address 10.91.1.2: shows nothing, should show 10.91.1.11 10.91.1.12 10.91.1.13";
-    virtual_addresses(Mechanism::Ebpf, expected).await;
+async fn virtual_ips_with_ebpf() {
+    let expected = "virtual address 10.91.1.2: found nothing, expected 10.91.1.11 10.91.1.12 10.91.1.13";
+    check_virtual_ips(Mechanism::Ebpf, expected).await;
 }
 
 #[tokio::test]
-async fn virtual_addresses_by_rules() {
+async fn virtual_ips_with_nftables() {
     let expected =
-        "virtual address 10.91.1.2 in container client: shows nothing, should show 10.91.1.11 10.91.1.12 10.91.1.13";
-    virtual_addresses(Mechanism::Nftables, expected).await;
+        "virtual address 10.91.1.2 in container client: found nothing, expected 10.91.1.11 10.91.1.12 10.91.1.13";
+    check_virtual_ips(Mechanism::Nftables, expected).await;
 }

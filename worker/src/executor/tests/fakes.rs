@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use shoal_network::PortsHeard;
+use shoal_network::PortReadiness;
 use shoal_proto::model::{
     GenericResources, Id, LocalNetwork, Meta, NetworkAssignment, NetworkId, NodeId, Peers, PullCredentials, ServiceId,
     ServiceSet, Task, TaskAssignment, TaskExit, TaskId, TaskSpec, TaskState, TaskStatus, TaskTraffic, Timestamp,
@@ -17,7 +17,7 @@ use shoal_worker_core::{
 };
 use tokio::sync::{mpsc, watch};
 
-use crate::executor::traits::{Containers, CreateRequest, Endpoints, Found, Images, Started, TaskEndpoint};
+use crate::executor::traits::{Containers, CreateRequest, Endpoints, ExistingContainer, Images, Started, TaskEndpoint};
 use crate::testing::task_id;
 
 pub(super) fn node() -> NodeId {
@@ -56,7 +56,7 @@ pub(super) fn task(n: u128, desired: TaskState) -> TaskAssignment {
 #[derive(Debug, Default)]
 pub(in crate::executor) struct FakeImages {
     pulls: Mutex<u32>,
-    refusal: Mutex<Option<String>>,
+    pull_error: Mutex<Option<String>>,
 }
 
 impl FakeImages {
@@ -64,8 +64,8 @@ impl FakeImages {
         *self.pulls.lock().unwrap()
     }
 
-    pub(super) fn refuse(&self, message: &str) {
-        *self.refusal.lock().unwrap() = Some(message.to_owned());
+    pub(super) fn fail_pulls(&self, message: &str) {
+        *self.pull_error.lock().unwrap() = Some(message.to_owned());
     }
 }
 
@@ -79,7 +79,7 @@ impl Images for FakeImages {
     ) -> Result<String, Failure> {
         report("half of it".to_owned());
         *self.pulls.lock().unwrap() += 1;
-        match &*self.refusal.lock().unwrap() {
+        match &*self.pull_error.lock().unwrap() {
             Some(message) => Err(Failure { message: message.clone(), kind: FailureKind::Fatal }),
             None => Ok("sha256:1".to_owned()),
         }
@@ -105,7 +105,7 @@ impl FakeEndpoints {
 
 #[async_trait]
 impl Endpoints for FakeEndpoints {
-    async fn networks_found(&self) -> Result<Vec<NetworkId>, Failure> {
+    async fn existing_networks(&self) -> Result<Vec<NetworkId>, Failure> {
         Ok(Vec::new())
     }
     async fn ensure_network(&self, _: NetworkId, _: &NetworkAssignment) -> Result<(), Failure> {
@@ -133,8 +133,8 @@ impl Endpoints for FakeEndpoints {
     async fn remove(&self, _: &str) -> Result<(), Failure> {
         Ok(())
     }
-    async fn await_ports(&self, _: &Path, _: &BTreeSet<u16>, _: Duration) -> Result<PortsHeard, Failure> {
-        Ok(PortsHeard::default())
+    async fn await_ports(&self, _: &Path, _: &BTreeSet<u16>, _: Duration) -> Result<PortReadiness, Failure> {
+        Ok(PortReadiness::default())
     }
     async fn adopt(&self, _: Vec<String>) -> Result<Vec<(String, TaskEndpoint)>, Failure> {
         Ok(Vec::new())
@@ -190,13 +190,13 @@ impl FakeContainers {
     }
 
     /// Makes a container exit.
-    pub(super) async fn end(&self, task: TaskId, code: i32) {
+    pub(super) async fn exit_container(&self, task: TaskId, code: i32) {
         self.states.send_modify(|states| {
             assert_eq!(states.insert(task, FakeState::Exited(code)), Some(FakeState::Running));
         });
         let inputs = self.inputs.lock().unwrap().clone();
         if let Some(inputs) = inputs {
-            let _nobody = inputs.send(Input::ContainerExited { task, exit: exit(code) }).await;
+            let _closed = inputs.send(Input::ContainerExited { task, exit: exit(code) }).await;
         }
     }
 
@@ -225,8 +225,8 @@ impl Containers for FakeContainers {
         *self.inputs.lock().unwrap() = Some(inputs);
     }
 
-    async fn found(&self) -> Result<Vec<Found>, Failure> {
-        let found = |(task, state): (&TaskId, &FakeState)| Found {
+    async fn existing(&self) -> Result<Vec<ExistingContainer>, Failure> {
+        let found = |(task, state): (&TaskId, &FakeState)| ExistingContainer {
             container: task.to_string(),
             task: *task,
             state: match state {
@@ -262,7 +262,7 @@ impl Containers for FakeContainers {
     }
 
     async fn stop(&self, container: &str, _: Option<String>, _: Duration) -> Result<(), Failure> {
-        self.end(self.task_of(container), 143).await;
+        self.exit_container(self.task_of(container), 143).await;
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! The publisher against a manager of the test's own, with containers that say what the test has them say.
+//! Tests the log publisher against a mock manager and scripted container logs.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use futures_util::stream::{StreamExt, pending, repeat, unfold};
 use shoal_engine::OutputStream;
 use shoal_proto::grpc::logs_server::{Logs, LogsServer};
-use shoal_proto::grpc::{LogsPublished, LogsWantedOfNode, LogsWantedTold};
+use shoal_proto::grpc::{LogsPublished, LogsWantedOfNode, LogsWantedReply};
 use shoal_proto::model::{Id, LogOptions, LogResume, ServiceId, Timestamp};
 use tokio::net::TcpListener;
 use tokio::sync::{broadcast, oneshot};
@@ -20,30 +20,30 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::*;
 use crate::limits::LOG_BATCH_BYTES;
-use crate::testing::{Plain, task_id};
+use crate::testing::{PlaintextConnector, task_id};
 
-/// A container's task, and the times of its lines until they are read.
-type Written = (TaskId, Option<mpsc::Receiver<i64>>);
+/// A container's task, and the timestamps of its lines until the log is opened.
+type ContainerLog = (TaskId, Option<mpsc::Receiver<i64>>);
 
-/// Containers with a live log each, and what they were asked.
+/// Mock log source with one live log per container. Records the queries it receives.
 #[derive(Debug, Default)]
 struct Host {
-    logs: Mutex<BTreeMap<String, Written>>,
-    made: Option<broadcast::Sender<()>>,
-    asked: Mutex<Vec<LogQuery>>,
+    logs: Mutex<BTreeMap<String, ContainerLog>>,
+    created: Option<broadcast::Sender<()>>,
+    last_verification: Mutex<Vec<LogQuery>>,
 }
 
 impl Host {
     fn new() -> Arc<Self> {
-        Arc::new(Self { made: Some(broadcast::channel(8).0), ..Self::default() })
+        Arc::new(Self { created: Some(broadcast::channel(8).0), ..Self::default() })
     }
 
-    /// Makes a container of task `n`; it ends when the sender is dropped.
-    fn make(&self, n: u128) -> mpsc::Sender<i64> {
-        let (says, lines) = mpsc::channel(64);
+    /// Creates a container for task `n`. Its log ends when the returned sender is dropped.
+    fn add_container(&self, n: u128) -> mpsc::Sender<i64> {
+        let (writer, lines) = mpsc::channel(64);
         self.logs.lock().unwrap().insert(format!("c{n}"), (task_id(n), Some(lines)));
-        drop(self.made.as_ref().unwrap().send(()));
-        says
+        drop(self.created.as_ref().unwrap().send(()));
+        writer
     }
 }
 
@@ -55,13 +55,13 @@ impl LogSource for Host {
         all.filter(|(_, task)| !matches!(target, LogTarget::Task(wanted) if wanted != *task)).collect()
     }
 
-    fn arrivals(&self) -> BoxStream<'static, ()> {
-        let made = self.made.as_ref().unwrap().subscribe();
-        unfold(made, |mut made| async move { made.recv().await.ok().map(|()| ((), made)) }).boxed()
+    fn container_creations(&self) -> BoxStream<'static, ()> {
+        let created = self.created.as_ref().unwrap().subscribe();
+        unfold(created, |mut created| async move { created.recv().await.ok().map(|()| ((), created)) }).boxed()
     }
 
     async fn lines(&self, container: &str, query: LogQuery) -> Result<Lines, ContainerError> {
-        self.asked.lock().unwrap().push(query);
+        self.last_verification.lock().unwrap().push(query);
         let taken = self.logs.lock().unwrap().get_mut(container).unwrap().1.take();
         let lines = taken.ok_or(ContainerError::NoLog)?;
         let next = |mut lines: mpsc::Receiver<i64>| async move {
@@ -74,7 +74,7 @@ impl LogSource for Host {
     }
 }
 
-/// A manager that runner on what is published to it.
+/// A mock manager that passes each publish call to the test.
 struct Manager {
     address: String,
     calls: mpsc::Receiver<Call>,
@@ -83,21 +83,21 @@ struct Manager {
 
 struct Call {
     batches: Streaming<LogBatch>,
-    answer: oneshot::Sender<Result<(), Status>>,
+    response: oneshot::Sender<Result<(), Status>>,
 }
 
 struct Service(mpsc::Sender<Call>);
 
 #[tonic::async_trait]
 impl Logs for Service {
-    async fn want(&self, _: Request<LogsWantedOfNode>) -> Result<Response<LogsWantedTold>, Status> {
-        Err(Status::unimplemented("workers are not asked this"))
+    async fn want(&self, _: Request<LogsWantedOfNode>) -> Result<Response<LogsWantedReply>, Status> {
+        Err(Status::unimplemented("workers do not receive this call"))
     }
 
     async fn publish(&self, request: Request<Streaming<LogBatch>>) -> Result<Response<LogsPublished>, Status> {
-        let (answer, answered) = oneshot::channel();
-        drop(self.0.send(Call { batches: request.into_inner(), answer }).await);
-        answered.await.map_err(|_| Status::cancelled("the test is over"))?.map(|()| Response::new(LogsPublished {}))
+        let (response, response_rx) = oneshot::channel();
+        drop(self.0.send(Call { batches: request.into_inner(), response }).await);
+        response_rx.await.map_err(|_| Status::cancelled("the test is over"))?.map(|()| Response::new(LogsPublished {}))
     }
 }
 
@@ -119,8 +119,8 @@ impl Manager {
     }
 
     async fn call(&mut self) -> Call {
-        let call = tokio::time::timeout(LIMIT, self.calls.recv()).await.expect("a publication in time");
-        call.expect("the manager serves")
+        let call = tokio::time::timeout(LIMIT, self.calls.recv()).await.expect("timed out waiting for a publish call");
+        call.expect("the mock manager is running")
     }
 }
 
@@ -132,11 +132,11 @@ impl Drop for Manager {
 
 impl Call {
     async fn batch(&mut self) -> LogBatch {
-        let batch = tokio::time::timeout(LIMIT, self.batches.message()).await.expect("a batch in time");
-        batch.unwrap().expect("the publication goes on")
+        let batch = tokio::time::timeout(LIMIT, self.batches.message()).await.expect("timed out waiting for a batch");
+        batch.unwrap().expect("the stream is still open")
     }
 
-    /// The texts of so many lines.
+    /// Reads at least `count` lines and returns their text.
     async fn lines(&mut self, count: usize) -> Vec<String> {
         let mut lines = Vec::new();
         while lines.len() < count {
@@ -147,11 +147,11 @@ impl Call {
     }
 }
 
-/// Starts a publisher of this host.
+/// Starts a publisher for this host.
 fn publisher(host: &Arc<Host>) -> (mpsc::Sender<LogRequest>, JoinHandle<()>) {
     let (send, requests) = mpsc::channel(4);
     let source: Arc<dyn LogSource> = host.clone();
-    (send, tokio::spawn(LogPublisher { source, connect: Arc::new(Plain), requests }.run()))
+    (send, tokio::spawn(LogPublisher { source, connect: Arc::new(PlaintextConnector), requests }.run()))
 }
 
 const LIMIT: Duration = Duration::from_secs(20);
@@ -161,14 +161,14 @@ fn service() -> LogTarget {
 }
 
 #[tokio::test]
-async fn what_is_there_is_published_and_the_end_is_said() {
+async fn existing_lines_are_published_followed_by_a_last_batch() {
     let (host, mut manager) = (Host::new(), Manager::start().await);
-    let says = host.make(1);
+    let writer = host.add_container(1);
     for time in 0..5 {
-        says.send(time).await.unwrap();
+        writer.send(time).await.unwrap();
     }
-    drop(says);
-    drop(host.make(2));
+    drop(writer);
+    drop(host.add_container(2));
     host.logs.lock().unwrap().get_mut("c2").unwrap().1 = None;
     let (requests, _running) = publisher(&host);
     requests.send(manager.request(service(), false)).await.unwrap();
@@ -187,56 +187,60 @@ async fn what_is_there_is_published_and_the_end_is_said() {
     assert!(lines.iter().all(|line| line.task_id == task_id(1).to_string() && !line.is_stderr));
     assert_eq!(gaps.len(), 1);
     assert!(gaps[0].task_id == task_id(2).to_string() && gaps[0].reason.contains("does not support reading"));
-    assert!(host.asked.lock().unwrap().iter().all(|query| query.tail == Some(3) && query.since.is_none()));
+    assert!(host.last_verification.lock().unwrap().iter().all(|query| query.tail == Some(3) && query.since.is_none()));
 }
 
 #[tokio::test]
-async fn following_takes_in_containers_to_come_until_the_manager_wants_no_more() {
+async fn follow_includes_new_containers_until_the_manager_ends_the_call() {
     let (host, mut manager) = (Host::new(), Manager::start().await);
-    let first = host.make(1);
+    let first = host.add_container(1);
     let (requests, _running) = publisher(&host);
     requests.send(manager.request(service(), true)).await.unwrap();
-    // The same again is the same publication.
+    // A duplicate request does not start a second stream.
     requests.send(manager.request(service(), true)).await.unwrap();
     let mut call = manager.call().await;
     first.send(1).await.unwrap();
     assert_eq!(call.lines(1).await, ["line 1\n"]);
-    let second = host.make(2);
+    let second = host.add_container(2);
     second.send(2).await.unwrap();
     assert_eq!(call.lines(1).await, ["line 2\n"]);
-    assert_eq!(host.asked.lock().unwrap().last().unwrap().tail, None, "of a new container everything is wanted");
+    assert_eq!(
+        host.last_verification.lock().unwrap().last().unwrap().tail,
+        None,
+        "a new container's log is read from the start"
+    );
     drop(first);
     second.send(3).await.unwrap();
     assert_eq!(call.lines(1).await, ["line 3\n"]);
-    call.answer.send(Ok(())).unwrap();
-    tokio::time::timeout(LIMIT, second.closed()).await.expect("nobody reads on");
+    call.response.send(Ok(())).unwrap();
+    tokio::time::timeout(LIMIT, second.closed()).await.expect("the log is no longer read");
     assert!(manager.calls.try_recv().is_err(), "there was one publication");
 }
 
 #[tokio::test]
-async fn a_task_that_ended_ends_its_publication_and_a_resumed_one_goes_on_where_it_was() {
+async fn task_exit_ends_the_stream_and_a_resumed_request_continues_from_its_cursor() {
     let (host, mut manager) = (Host::new(), Manager::start().await);
     let (requests, _running) = publisher(&host);
-    let resume = LogResume { begun: Timestamp(50), after: BTreeMap::from([(task_id(1), Timestamp(70))]) };
+    let resume = LogResume { started_at: Timestamp(50), after: BTreeMap::from([(task_id(1), Timestamp(70))]) };
     let request = LogRequest { resume: Some(resume), ..manager.request(LogTarget::Task(task_id(1)), true) };
     requests.send(request).await.unwrap();
     let mut call = manager.call().await;
     assert!(call.batch().await.lines.is_empty());
-    let says = host.make(1);
-    says.send(71).await.unwrap();
-    drop(says);
+    let writer = host.add_container(1);
+    writer.send(71).await.unwrap();
+    drop(writer);
     assert_eq!(call.lines(1).await, ["line 71\n"]);
     assert!(call.batch().await.last);
-    drop(host.make(2));
+    drop(host.add_container(2));
     let (known, later) = (LogTarget::Task(task_id(1)), LogTarget::Task(task_id(2)));
     for (id, target, since) in [(8, known, 71), (9, later, 50)] {
-        let resume = LogResume { begun: Timestamp(50), after: BTreeMap::from([(task_id(1), Timestamp(70))]) };
+        let resume = LogResume { started_at: Timestamp(50), after: BTreeMap::from([(task_id(1), Timestamp(70))]) };
         let id = LogRequestId(id);
         requests.send(LogRequest { id, resume: Some(resume), ..manager.request(target, false) }).await.unwrap();
         let mut call = manager.call().await;
         while !call.batch().await.last {}
-        let asked = host.asked.lock().unwrap().last().cloned().unwrap();
-        assert_eq!((asked.since, asked.tail), (Some(Timestamp(since)), None));
+        let query = host.last_verification.lock().unwrap().last().cloned().unwrap();
+        assert_eq!((query.since, query.tail), (Some(Timestamp(since)), None));
     }
 }
 
@@ -250,14 +254,14 @@ impl LogSource for Flood {
         vec![("c1".to_owned(), task_id(1))]
     }
 
-    fn arrivals(&self) -> BoxStream<'static, ()> {
+    fn container_creations(&self) -> BoxStream<'static, ()> {
         pending().boxed()
     }
 
     async fn lines(&self, _: &str, _: LogQuery) -> Result<Lines, ContainerError> {
         let read = Arc::clone(&self.0);
         let line = move |()| {
-            assert!(read.fetch_add(1, Ordering::Relaxed) < 1 << 20, "nobody takes this, and it is read");
+            assert!(read.fetch_add(1, Ordering::Relaxed) < 1 << 20, "lines are read although nothing consumes them");
             let (stream, line) = (OutputStream::Stdout, "a line of some length\n".into());
             Ok(LogRecord { stream, time: Timestamp(1), details: BTreeMap::new(), line })
         };
@@ -266,13 +270,13 @@ impl LogSource for Flood {
 }
 
 #[test]
-fn what_is_not_taken_is_not_read() {
+fn backpressure_stops_reading() {
     let flood = Arc::new(Flood::default());
     let read = Arc::clone(&flood.0);
     let options = LogOptions { follow: true, stdout: true, ..LogOptions::default() };
     let request = LogRequest { id: LogRequestId(1), manager: String::new(), target: service(), options, resume: None };
-    let (batches, _nobody_takes) = mpsc::channel(LOG_BATCHES_WAITING);
-    let held_up = Reading::new(flood, &request).send(batches).now_or_never().is_none();
+    let (batches, _undrained) = mpsc::channel(LOG_BATCH_QUEUE_CAPACITY);
+    let blocked = Batcher::new(flood, &request).send(batches).now_or_never().is_none();
     let bytes = read.load(Ordering::Relaxed) * "a line of some length\n".len();
-    assert!(held_up && bytes > 0 && bytes <= (LOG_BATCHES_WAITING + 1) * LOG_BATCH_BYTES, "{bytes}");
+    assert!(blocked && bytes > 0 && bytes <= (LOG_BATCH_QUEUE_CAPACITY + 1) * LOG_BATCH_BYTES, "{bytes}");
 }

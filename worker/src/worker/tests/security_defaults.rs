@@ -1,4 +1,5 @@
-//! The daemon's `no-new-privileges` and seccomp defaults reach every process of tasks and standalone containers.
+//! Tests that the daemon's `no-new-privileges` and seccomp defaults apply to every process of tasks and standalone
+//! containers.
 //!
 //! Needs a statically linked `/bin/busybox`.
 
@@ -8,7 +9,7 @@ use shoal_engine::{ContainerSpec, ExecOutput, ExecRequest};
 use shoal_proto::model::{BindOptions, HealthCheck, Mount, MountKind, Privileges, TaskAssignment, TaskState};
 use tokio::io::AsyncReadExt;
 
-use super::stage::{Running, Stage, in_namespace, in_time, task};
+use super::test_host::{RunningWorker, TestHost, in_namespace, task, with_timeout};
 use super::{first_lines, set, spec};
 use crate::config::SeccompProfile;
 use crate::executor::common_fields;
@@ -24,17 +25,17 @@ const REPORT: &str = "echo $(/busybox grep -E '^(NoNewPrivs|Seccomp):' /proc/sel
 #[test]
 fn daemon_defaults_apply_unless_the_container_overrides_them() {
     in_namespace(async {
-        let stage = Stage::new().await;
+        let host = TestHost::new().await;
         let mut manager = FakeManager::start().await;
-        let mut config = stage.config();
+        let mut config = host.config();
         config.no_new_privileges = true;
         config.default_seccomp_profile = SeccompProfile::parse(DENY_MKDIR).unwrap();
-        let worker = stage.start_with(config, &manager).await;
-        let mut leader = in_time(manager.session()).await;
+        let worker = host.start_with(config, &manager).await;
+        let mut leader = with_timeout(manager.session()).await;
 
-        leader.tell(&set(&[&reporting_task(Privileges::default())])).await;
-        let id = in_time(leader.until(1, TaskState::Running)).await.container_id.unwrap();
-        in_time(assert_all_processes_report(&worker, &id, "NoNewPrivs: 1 Seccomp: 2 denied")).await;
+        leader.send_assignments(&set(&[&reporting_task(Privileges::default())])).await;
+        let id = with_timeout(leader.until(1, TaskState::Running)).await.container_id.unwrap();
+        with_timeout(assert_all_processes_report(&worker, &id, "NoNewPrivs: 1 Seccomp: 2 denied")).await;
 
         let builtin = Privileges { seccomp_profile: Some("builtin".into()), ..Privileges::default() };
         let unconfined = Privileges { seccomp_unconfined: true, ..Privileges::default() };
@@ -51,10 +52,10 @@ fn daemon_defaults_apply_unless_the_container_overrides_them() {
             };
             let id = worker.handle.containers().create(container).await.unwrap();
             worker.handle.containers().start(&id).await.unwrap();
-            in_time(assert_all_processes_report(&worker, &id, expected)).await;
+            with_timeout(assert_all_processes_report(&worker, &id, expected)).await;
             worker.handle.containers().remove(&id, true, true).await.unwrap();
         }
-        stage.end(worker).await;
+        host.shut_down(worker).await;
     });
 }
 
@@ -75,7 +76,7 @@ fn reporting_task(privileges: Privileges) -> TaskAssignment {
     assignment
 }
 
-async fn assert_all_processes_report(worker: &Running, id: &str, expected: &str) {
+async fn assert_all_processes_report(worker: &RunningWorker, id: &str, expected: &str) {
     assert_eq!(first_lines(worker, id, 1).await, [expected], "main process");
 
     let containers = worker.handle.containers();

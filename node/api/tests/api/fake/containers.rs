@@ -1,4 +1,4 @@
-//! One container, and execs in it, which are processes of this host.
+//! A single fake container, whose execs run as processes on the test host.
 
 use std::fs::File;
 use std::os::fd::OwnedFd;
@@ -40,7 +40,7 @@ fn container(id: &str) -> Result<(), ApiError> {
 impl ContainerBackend for Fake {
     async fn list_containers(&self, query: ContainerListQuery) -> Result<Vec<ContainerSummary>, ApiError> {
         let ContainerListQuery { all, limit, size, filters } = query;
-        self.note(format!("list_containers(all: {all}, limit: {limit:?}, size: {size}, {})", filters.to_json()));
+        self.record(format!("list_containers(all: {all}, limit: {limit:?}, size: {size}, {})", filters.to_json()));
         Ok(vec![ContainerSummary {
             id: CONTAINER_ID.into(),
             names: vec!["/web.1".into()],
@@ -55,7 +55,7 @@ impl ContainerBackend for Fake {
     }
 
     async fn inspect_container(&self, id: &str, size: bool) -> Result<ContainerInspect, ApiError> {
-        self.note(format!("inspect_container({id}, {size})"));
+        self.record(format!("inspect_container({id}, {size})"));
         container(id)?;
         Ok(ContainerInspect {
             id: CONTAINER_ID.into(),
@@ -67,7 +67,7 @@ impl ContainerBackend for Fake {
     }
 
     async fn container_logs(&self, id: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
-        self.note(format!("container_logs({id}, {query:?})"));
+        self.record(format!("container_logs({id}, {query:?})"));
         container(id)?;
         let record = |stream, line: &'static str| {
             Ok(LogRecord { stream, time: time(5), details: StringMap::new(), line: line.into() })
@@ -88,9 +88,9 @@ impl ContainerBackend for Fake {
     }
 
     async fn create_exec(&self, id: &str, request: ExecCreateRequest) -> Result<String, ApiError> {
-        let mut state = self.noted(format!("create_exec({id}, {:?}, tty: {})", request.cmd, request.tty));
+        let mut state = self.record_and_lock(format!("create_exec({id}, {:?}, tty: {})", request.cmd, request.tty));
         container(id)?;
-        let id = format!("exec{:0>60}", state.number());
+        let id = format!("exec{:0>60}", state.next_number());
         let inspect = ExecInspect {
             id: id.clone(),
             container_id: CONTAINER_ID.into(),
@@ -102,7 +102,7 @@ impl ContainerBackend for Fake {
     }
 
     async fn start_exec(&self, id: &str, start: ExecStartRequest) -> Result<ExecStarted, ApiError> {
-        let mut state = self.noted(format!("start_exec({start:?})"));
+        let mut state = self.record_and_lock(format!("start_exec({start:?})"));
         let exec =
             state.execs.get_mut(id).ok_or_else(|| ApiError::not_found(format!("No such exec instance: {id}")))?;
         if exec.inspect.exit_code.is_some() || exec.inspect.running {
@@ -129,7 +129,7 @@ impl ContainerBackend for Fake {
     }
 
     async fn resize_exec(&self, id: &str, size: TerminalSize) -> Result<(), ApiError> {
-        let mut state = self.noted(format!("resize_exec({size:?})"));
+        let mut state = self.record_and_lock(format!("resize_exec({size:?})"));
         let exec = state.execs.get_mut(id).ok_or_else(|| no_such("exec", id))?;
         exec.size = size;
         exec.apply_size();
@@ -137,7 +137,7 @@ impl ContainerBackend for Fake {
     }
 
     async fn inspect_exec(&self, id: &str) -> Result<ExecInspect, ApiError> {
-        let state = self.noted("inspect_exec()".into());
+        let state = self.record_and_lock("inspect_exec()".into());
         state.execs.get(id).map(|exec| exec.inspect.clone()).ok_or_else(|| no_such("exec", id))
     }
 }

@@ -1,4 +1,4 @@
-//! Images: one, and a registry that has nearly everything.
+//! A single fake image, and a fake registry that has almost every name.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -19,7 +19,7 @@ type Messages = BoxStream<'static, Result<ProgressMessage, ApiError>>;
 #[async_trait]
 impl ImageBackend for Fake {
     async fn pull_image(&self, request: PullRequest) -> Result<Messages, ApiError> {
-        self.note(format!("pull_image({}, {:?})", request.reference(), request.auth));
+        self.record(format!("pull_image({}, {:?})", request.reference(), request.auth));
         if request.image.contains("missing") {
             return Err(ApiError::not_found(format!("pull access denied for {}", request.image)));
         }
@@ -42,7 +42,7 @@ impl ImageBackend for Fake {
         mut archive: BoxStream<'static, std::io::Result<Bytes>>,
         quiet: bool,
     ) -> Result<Messages, ApiError> {
-        self.note(format!("load_image(quiet: {quiet})"));
+        self.record(format!("load_image(quiet: {quiet})"));
         let mut read = Vec::new();
         while let Some(chunk) = archive.next().await {
             read.extend_from_slice(&chunk.map_err(|error| ApiError::from_source(&error))?);
@@ -56,7 +56,7 @@ impl ImageBackend for Fake {
     }
 
     async fn list_images(&self, query: ImageListQuery) -> Result<Vec<ImageSummary>, ApiError> {
-        self.note(format!("list_images({}, all: {})", query.filters.to_json(), query.all));
+        self.record(format!("list_images({}, all: {})", query.filters.to_json(), query.all));
         Ok(vec![ImageSummary {
             id: DIGEST.into(),
             repo_tags: vec!["web:1".into()],
@@ -69,7 +69,7 @@ impl ImageBackend for Fake {
     }
 
     async fn inspect_image(&self, name: &str) -> Result<ImageInspect, ApiError> {
-        self.note(format!("inspect_image({name})"));
+        self.record(format!("inspect_image({name})"));
         if !name.contains("web") {
             return Err(ApiError::not_found(format!("No such image: {name}")));
         }
@@ -87,24 +87,24 @@ impl ImageBackend for Fake {
     }
 
     async fn remove_image(&self, name: &str, query: ImageRemoveQuery) -> Result<Vec<ImageDeleteItem>, ApiError> {
-        self.note(format!("remove_image({name}, {query:?})"));
+        self.record(format!("remove_image({name}, {query:?})"));
         Ok(vec![ImageDeleteItem { untagged: name.into(), ..ImageDeleteItem::default() }])
     }
 
     async fn tag_image(&self, name: &str, repository: &str, tag: &str) -> Result<(), ApiError> {
-        self.note(format!("tag_image({name}, {repository}, {tag})"));
+        self.record(format!("tag_image({name}, {repository}, {tag})"));
         Ok(())
     }
 
     async fn image_history(&self, name: &str) -> Result<Vec<ImageHistoryItem>, ApiError> {
-        self.note(format!("image_history({name})"));
+        self.record(format!("image_history({name})"));
         let step =
             ImageHistoryItem { id: DIGEST.into(), created_by: "COPY web /".into(), ..ImageHistoryItem::default() };
         Ok(vec![step])
     }
 
     async fn inspect_distribution(&self, name: &str, auth: AuthConfig) -> Result<DistributionInspect, ApiError> {
-        self.note(format!("inspect_distribution({name}, {auth:?})"));
+        self.record(format!("inspect_distribution({name}, {auth:?})"));
         let media_type = "application/vnd.oci.image.manifest.v1+json".into();
         let platform = OciPlatform { architecture: "amd64".into(), os: "linux".into(), ..OciPlatform::default() };
         Ok(DistributionInspect {

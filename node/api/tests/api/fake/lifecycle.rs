@@ -1,4 +1,4 @@
-//! What is asked about containers of persons, noted.
+//! Records the calls for standalone containers.
 
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
@@ -21,47 +21,47 @@ impl LifecycleBackend for Fake {
             .flat_map(|(port, all)| all.iter().map(move |one| format!("{}:{}:{port}", one.host_ip, one.host_port)))
             .collect();
         let mode = &request.host_config.network_mode;
-        self.note(format!("create_container({name}, {}, {mode}, {})", request.config.image, ports.join(" ")));
+        self.record(format!("create_container({name}, {}, {mode}, {})", request.config.image, ports.join(" ")));
         Ok(CONTAINER_ID.into())
     }
 
     async fn start_container(&self, id: &str) -> Result<(), ApiError> {
-        self.note(format!("start_container({id})"));
+        self.record(format!("start_container({id})"));
         Ok(())
     }
 
     async fn stop_container(&self, id: &str, stop: StopQuery) -> Result<(), ApiError> {
-        self.note(format!("stop_container({id}, {:?})", stop.grace));
+        self.record(format!("stop_container({id}, {:?})", stop.grace));
         if id == "stopped" { Err(ApiError::not_modified()) } else { Ok(()) }
     }
 
     async fn restart_container(&self, id: &str, stop: StopQuery) -> Result<(), ApiError> {
-        self.note(format!("restart_container({id}, {:?})", stop.grace));
+        self.record(format!("restart_container({id}, {:?})", stop.grace));
         Ok(())
     }
 
     async fn kill_container(&self, id: &str, signal: &str) -> Result<(), ApiError> {
-        self.note(format!("kill_container({id}, {signal})"));
+        self.record(format!("kill_container({id}, {signal})"));
         Ok(())
     }
 
     async fn rename_container(&self, id: &str, name: &str) -> Result<(), ApiError> {
-        self.note(format!("rename_container({id}, {name})"));
+        self.record(format!("rename_container({id}, {name})"));
         Ok(())
     }
 
     async fn remove_container(&self, id: &str, query: ContainerRemoveQuery) -> Result<(), ApiError> {
-        self.note(format!("remove_container({id}, {query:?})"));
+        self.record(format!("remove_container({id}, {query:?})"));
         Ok(())
     }
 
     async fn wait_container(&self, id: &str, condition: WaitCondition) -> Result<BoxFuture<'static, i64>, ApiError> {
-        self.note(format!("wait_container({id}, {condition:?})"));
+        self.record(format!("wait_container({id}, {condition:?})"));
         Ok(std::future::ready(7).boxed())
     }
 
     async fn attach_container(&self, id: &str, query: AttachQuery) -> Result<AttachedContainer, ApiError> {
-        self.note(format!("attach_container({id}, {query:?})"));
+        self.record(format!("attach_container({id}, {query:?})"));
         let output =
             ExecOutput::Pipes { stdout: Some(Box::pin(&b"said\n"[..])), stderr: Some(Box::pin(&b"complained\n"[..])) };
         let streams = ExecStreams { stdin: None, output, finished: std::future::ready(()).boxed() };
@@ -69,19 +69,19 @@ impl LifecycleBackend for Fake {
     }
 
     async fn resize_container(&self, id: &str, size: TerminalSize) -> Result<(), ApiError> {
-        self.note(format!("resize_container({id}, {size:?})"));
+        self.record(format!("resize_container({id}, {size:?})"));
         Ok(())
     }
 
     async fn connect_network(&self, network: &str, request: NetworkConnectRequest) -> Result<(), ApiError> {
         let endpoint = request.endpoint_config.unwrap_or_default();
         let address = endpoint.ipam_config.unwrap_or_default().ipv4_address;
-        self.note(format!("connect({network}, {}, {:?}, {address})", request.container, endpoint.aliases));
+        self.record(format!("connect({network}, {}, {:?}, {address})", request.container, endpoint.aliases));
         if network == "none" { Err(ApiError::new(ErrorKind::Forbidden, "private")) } else { Ok(()) }
     }
 
     async fn disconnect_network(&self, network: &str, request: NetworkDisconnectRequest) -> Result<(), ApiError> {
-        self.note(format!("disconnect({network}, {}, {})", request.container, request.force));
+        self.record(format!("disconnect({network}, {}, {})", request.container, request.force));
         Ok(())
     }
 }

@@ -1,5 +1,5 @@
-//! A backend in memory: one manager, services whose tasks run at once, a container whose execs are real processes.
-//! It notes every call, so that a test can see what the server made of a request.
+//! An in-memory backend with one manager, services whose tasks run immediately, and a container whose execs are real
+//! processes. It records every call, so that tests can check how the server parsed a request.
 
 mod containers;
 mod images;
@@ -22,13 +22,12 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const NODE_ID: &str = "nodeaaaaaaaaaaaaaaaaaaaaa";
 pub(crate) const CONTAINER_ID: &str = "c0ffee0000000000000000000000000000000000000000000000000000000000";
 
-/// The backend.
 pub(crate) struct Fake {
     myself: Weak<Self>,
     state: Mutex<State>,
     pub(crate) events: broadcast::Sender<EventMessage>,
     pub(crate) log_lines: broadcast::Sender<LogRecord>,
-    /// Calls of `leave_swarm` without force end only as permits are added.
+    /// A call to `leave_swarm` without force blocks until a permit is added.
     pub(crate) leaving: Semaphore,
 }
 
@@ -42,8 +41,8 @@ struct State {
     execs: BTreeMap<String, containers::Exec>,
     loaded: Vec<u8>,
     next: u64,
-    /// How often a container was asked what it uses.
-    moments: u64,
+    /// Number of stats samples taken so far.
+    stats_samples: u64,
 }
 
 impl Fake {
@@ -57,12 +56,12 @@ impl Fake {
         })
     }
 
-    /// The calls since the last time that this was asked.
+    /// Returns and clears the recorded calls.
     pub(crate) fn take_calls(&self) -> Vec<String> {
         std::mem::take(&mut self.lock().calls)
     }
 
-    /// Waits until the backend is asked something.
+    /// Waits until at least one call has been recorded, and takes the calls.
     pub(crate) async fn next_calls(&self) -> Vec<String> {
         loop {
             match self.take_calls() {
@@ -72,13 +71,13 @@ impl Fake {
         }
     }
 
-    /// What `images/load` was given.
+    /// Returns the bytes uploaded to `images/load`.
     pub(crate) fn loaded(&self) -> Vec<u8> {
         self.lock().loaded.clone()
     }
 
-    /// Makes something happen.
-    pub(crate) fn happen(&self, event: EventMessage) {
+    /// Publishes an event and adds it to the history.
+    pub(crate) fn emit_event(&self, event: EventMessage) {
         self.lock().past_events.push(event.clone());
         drop(self.events.send(event));
     }
@@ -95,12 +94,12 @@ impl Fake {
         self.state.lock().unwrap()
     }
 
-    fn note(&self, call: String) {
-        drop(self.noted(call));
+    fn record(&self, call: String) {
+        drop(self.record_and_lock(call));
     }
 
-    /// Notes a call and goes on with the state.
-    fn noted(&self, call: String) -> MutexGuard<'_, State> {
+    /// Records a call and returns the locked state.
+    fn record_and_lock(&self, call: String) -> MutexGuard<'_, State> {
         let mut state = self.lock();
         state.calls.push(call);
         state
@@ -108,30 +107,30 @@ impl Fake {
 }
 
 impl State {
-    fn number(&mut self) -> u64 {
+    fn next_number(&mut self) -> u64 {
         self.next += 1;
         self.next
     }
 }
 
-/// A running server in front of a fake.
-pub(crate) struct Running {
+/// A running API server with a fake backend.
+pub(crate) struct TestServer {
     pub(crate) fake: Arc<Fake>,
     pub(crate) socket: PathBuf,
     pub(crate) shutdown: CancellationToken,
     pub(crate) ended: tokio::task::JoinHandle<()>,
-    pub(crate) folder: tempfile::TempDir,
+    pub(crate) directory: tempfile::TempDir,
 }
 
-impl Running {
+impl TestServer {
     pub(crate) async fn start() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("api.sock");
+        let directory = tempfile::tempdir().unwrap();
+        let socket = directory.path().join("api.sock");
         let fake = Fake::new();
         let shutdown = CancellationToken::new();
         let listener = ListenAddress::Unix(socket.clone()).bind(&ListenAccess::default()).await.unwrap();
         let ended = tokio::spawn(serve(vec![listener], fake.clone(), shutdown.clone()));
-        Self { fake, socket, shutdown, ended, folder }
+        Self { fake, socket, shutdown, ended, directory }
     }
 }
 

@@ -1,9 +1,9 @@
-//! Services, whose tasks run as soon as they are wanted.
+//! Fake services, whose tasks are running as soon as they are desired.
 
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use shoal_api::types::{
-    DomainSurvival, Endpoint, Filters, Forecast, NodeVerdict, PlanRequest, ReplicatedService, Service,
+    DomainSurvival, Endpoint, Filters, Forecast, NodeFilterResult, PlanRequest, ReplicatedService, Service,
     ServiceCreateResponse, ServiceExplanation, ServiceSpec, ServiceStatus, ServiceUpdateResponse, StringMap, Survival,
     Task, TaskEndpoint, TaskExplanation, TaskState, TaskStatus, TaskTraffic, Version,
 };
@@ -47,16 +47,16 @@ fn tasks(state: &State) -> Vec<Task> {
     state.services.iter().flat_map(of_service).collect()
 }
 
-fn explained(task_id: String, name: String) -> TaskExplanation {
-    let refusal = NodeVerdict {
+fn sample_explanation(task_id: String, name: String) -> TaskExplanation {
+    let rejection = NodeFilterResult {
         node_id: NODE_ID.into(),
         hostname: "host-1".into(),
         filter: "ready".into(),
         reason: "drained".into(),
         refusals: 1,
-        ..NodeVerdict::default()
+        ..NodeFilterResult::default()
     };
-    TaskExplanation { task_id, name, stage: "placement".into(), nodes: vec![refusal], ..TaskExplanation::default() }
+    TaskExplanation { task_id, name, stage: "placement".into(), nodes: vec![rejection], ..TaskExplanation::default() }
 }
 
 fn log_feed(query: &LogsQuery, task: &Task) -> LogFeed {
@@ -84,7 +84,8 @@ fn log_feed(query: &LogsQuery, task: &Task) -> LogFeed {
 #[async_trait]
 impl ServiceBackend for Fake {
     async fn list_services(&self, query: ServiceListQuery) -> Result<Vec<Service>, ApiError> {
-        let state = self.noted(format!("list_services({}, status: {})", query.filters.to_json(), query.status));
+        let state =
+            self.record_and_lock(format!("list_services({}, status: {})", query.filters.to_json(), query.status));
         let mut services = state.services.clone();
         services.retain(|service| {
             query.filters.matches_prefix("name", &service.spec.name) && query.filters.matches_prefix("id", &service.id)
@@ -106,11 +107,11 @@ impl ServiceBackend for Fake {
         spec: ServiceSpec,
         query: ServiceCreateQuery,
     ) -> Result<ServiceCreateResponse, ApiError> {
-        let mut state = self.noted(format!("create_service({:?}, {query:?})", spec.name));
+        let mut state = self.record_and_lock(format!("create_service({:?}, {query:?})", spec.name));
         if state.services.iter().any(|service| service.spec.name == spec.name) {
             return Err(ApiError::conflict(format!("service {} already exists", spec.name)));
         }
-        let id = format!("service{:0>18}", state.number());
+        let id = format!("service{:0>18}", state.next_number());
         state.services.push(Service {
             id: id.clone(),
             version: Version { index: 10 },
@@ -124,7 +125,7 @@ impl ServiceBackend for Fake {
     }
 
     async fn inspect_service(&self, id: &str, insert_defaults: bool) -> Result<Service, ApiError> {
-        let state = self.noted(format!("inspect_service({id}, {insert_defaults})"));
+        let state = self.record_and_lock(format!("inspect_service({id}, {insert_defaults})"));
         find(&state.services, id, names).cloned().ok_or_else(|| no_such("service", id))
     }
 
@@ -134,7 +135,7 @@ impl ServiceBackend for Fake {
         spec: ServiceSpec,
         query: ServiceUpdateQuery,
     ) -> Result<ServiceUpdateResponse, ApiError> {
-        let mut state = self.noted(format!("update_service({id}, {query:?})"));
+        let mut state = self.record_and_lock(format!("update_service({id}, {query:?})"));
         let service = state
             .services
             .iter_mut()
@@ -149,41 +150,41 @@ impl ServiceBackend for Fake {
     }
 
     async fn remove_service(&self, id: &str) -> Result<Vec<String>, ApiError> {
-        let mut state = self.noted(format!("remove_service({id})"));
+        let mut state = self.record_and_lock(format!("remove_service({id})"));
         find(&state.services, id, names).ok_or_else(|| no_such("service", id))?;
         state.services.retain(|service| !names(service).contains(&id));
         Ok(Vec::new())
     }
 
     async fn service_logs(&self, id: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
-        let state = self.noted(format!("service_logs({id}, {query:?})"));
+        let state = self.record_and_lock(format!("service_logs({id}, {query:?})"));
         let service = find(&state.services, id, names).ok_or_else(|| no_such("service", id))?;
         let task = tasks(&state).into_iter().find(|task| task.service_id == service.id).unwrap();
         Ok(log_feed(&query, &task))
     }
 
     async fn list_tasks(&self, filters: Filters) -> Result<Vec<Task>, ApiError> {
-        let state = self.noted(format!("list_tasks({})", filters.to_json()));
+        let state = self.record_and_lock(format!("list_tasks({})", filters.to_json()));
         let mut tasks = tasks(&state);
         tasks.retain(|task| filters.matches_exact("service", &task.service_id));
         Ok(tasks)
     }
 
     async fn inspect_task(&self, id: &str) -> Result<Task, ApiError> {
-        let state = self.noted(format!("inspect_task({id})"));
+        let state = self.record_and_lock(format!("inspect_task({id})"));
         find(&tasks(&state), id, task_name).cloned().ok_or_else(|| no_such("task", id))
     }
 
     async fn explain_task(&self, id: &str) -> Result<TaskExplanation, ApiError> {
-        let state = self.noted(format!("explain_task({id})"));
+        let state = self.record_and_lock(format!("explain_task({id})"));
         let task = find(&tasks(&state), id, task_name).cloned().ok_or_else(|| no_such("task", id))?;
-        Ok(explained(task.id, format!("web.{}", task.slot)))
+        Ok(sample_explanation(task.id, format!("web.{}", task.slot)))
     }
 
     async fn explain_service(&self, id: &str) -> Result<ServiceExplanation, ApiError> {
-        let state = self.noted(format!("explain_service({id})"));
+        let state = self.record_and_lock(format!("explain_service({id})"));
         let service = find(&state.services, id, names).cloned().ok_or_else(|| no_such("service", id))?;
-        let tasks = vec![explained("t1".into(), "web.1".into())];
+        let tasks = vec![sample_explanation("t1".into(), "web.1".into())];
         Ok(ServiceExplanation {
             service_id: service.id,
             name: service.spec.name,
@@ -194,7 +195,7 @@ impl ServiceBackend for Fake {
     }
 
     async fn service_endpoints(&self, id: &str) -> Result<Vec<TaskEndpoint>, ApiError> {
-        let state = self.noted(format!("service_endpoints({id})"));
+        let state = self.record_and_lock(format!("service_endpoints({id})"));
         let service = find(&state.services, id, names).ok_or_else(|| no_such("service", id))?;
         let endpoint = TaskEndpoint {
             name: format!("{}.1", service.spec.name),
@@ -209,18 +210,18 @@ impl ServiceBackend for Fake {
 
     async fn plan(&self, request: PlanRequest) -> Result<Forecast, ApiError> {
         let name = request.spec.map(|spec| spec.name);
-        self.note(format!("plan({name:?}, drain {:?}, lose {:?})", request.drain, request.lose));
+        self.record(format!("plan({name:?}, drain {:?}, lose {:?})", request.drain, request.lose));
         Ok(Forecast { notes: vec!["service web is created".into()], whole: true, ..Forecast::default() })
     }
 
     async fn survive(&self, by: &str) -> Result<Survival, ApiError> {
-        self.note(format!("survive({by})"));
+        self.record(format!("survive({by})"));
         let domain = DomainSurvival { name: "host-1".into(), survives: true, whole: true, ..DomainSurvival::default() };
         Ok(Survival { by: by.to_owned(), domains: vec![domain], managers: 1, ..Survival::default() })
     }
 
     async fn task_logs(&self, id: &str, query: LogsQuery) -> Result<LogFeed, ApiError> {
-        let state = self.noted(format!("task_logs({id}, {query:?})"));
+        let state = self.record_and_lock(format!("task_logs({id}, {query:?})"));
         find(&tasks(&state), id, task_name).map(|task| log_feed(&query, task)).ok_or_else(|| no_such("task", id))
     }
 }

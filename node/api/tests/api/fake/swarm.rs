@@ -1,4 +1,4 @@
-//! The swarm: one manager.
+//! A fake swarm with one manager.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -41,74 +41,74 @@ fn only_node(id: &str) -> Result<(), ApiError> {
 #[async_trait]
 impl SwarmBackend for Fake {
     async fn inspect_swarm(&self) -> Result<Swarm, ApiError> {
-        self.note("inspect_swarm()".into());
+        self.record("inspect_swarm()".into());
         let join_tokens = JoinTokens { worker: "SWMTKN-1-w".into(), manager: "SWMTKN-1-m".into() };
         Ok(Swarm { join_tokens, ..Swarm::default() })
     }
 
     async fn init_swarm(&self, request: InitRequest) -> Result<String, ApiError> {
-        self.note(format!("init_swarm({:?}, {:?})", request.listen_addr, request.default_addr_pool));
+        self.record(format!("init_swarm({:?}, {:?})", request.listen_addr, request.default_addr_pool));
         Ok(NODE_ID.into())
     }
 
     async fn join_swarm(&self, request: JoinRequest) -> Result<(), ApiError> {
-        self.note(format!("join_swarm({request:?})"));
+        self.record(format!("join_swarm({request:?})"));
         Err(ApiError::unavailable(
             "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm",
         ))
     }
 
     async fn leave_swarm(&self, force: bool) -> Result<(), ApiError> {
-        self.note(format!("leave_swarm({force})"));
+        self.record(format!("leave_swarm({force})"));
         if !force {
             self.leaving.acquire().await.unwrap().forget();
-            self.note("left the swarm".into());
+            self.record("left the swarm".into());
         }
         Ok(())
     }
 
     async fn update_swarm(&self, query: SwarmUpdateQuery, spec: SwarmSpec) -> Result<(), ApiError> {
-        self.note(format!("update_swarm({query:?}, {:?})", spec.name));
+        self.record(format!("update_swarm({query:?}, {:?})", spec.name));
         Ok(())
     }
 
     async fn unlock_key(&self) -> Result<String, ApiError> {
-        self.note("unlock_key()".into());
+        self.record("unlock_key()".into());
         Ok(String::new())
     }
 
     async fn unlock_swarm(&self, key: String) -> Result<(), ApiError> {
-        self.note(format!("unlock_swarm({key:?})"));
+        self.record(format!("unlock_swarm({key:?})"));
         Err(ApiError::conflict("swarm is not locked"))
     }
 
     async fn backup_swarm(&self, request: BackupRequest) -> Result<Bytes, ApiError> {
-        self.note(format!("backup_swarm({request:?})"));
+        self.record(format!("backup_swarm({request:?})"));
         Ok(vec![7; 600_000].into())
     }
 
     async fn restore_swarm(&self, query: RestoreQuery, file: Bytes) -> Result<BackupSummary, ApiError> {
-        self.note(format!("restore_swarm({query:?}, {} bytes, {:?})", file.len(), query.passphrase));
+        self.record(format!("restore_swarm({query:?}, {} bytes, {:?})", file.len(), query.passphrase));
         Ok(BackupSummary { services: 3, ..BackupSummary::default() })
     }
 
     async fn list_nodes(&self, filters: Filters) -> Result<Vec<Node>, ApiError> {
-        self.note(format!("list_nodes({})", filters.to_json()));
+        self.record(format!("list_nodes({})", filters.to_json()));
         Ok(vec![node()])
     }
 
     async fn inspect_node(&self, id: &str) -> Result<Node, ApiError> {
-        self.note(format!("inspect_node({id})"));
+        self.record(format!("inspect_node({id})"));
         only_node(id).map(|()| node())
     }
 
     async fn update_node(&self, id: &str, version: u64, spec: NodeSpec) -> Result<(), ApiError> {
-        self.note(format!("update_node({id}, {version}, {spec:?})"));
+        self.record(format!("update_node({id}, {version}, {spec:?})"));
         only_node(id)
     }
 
     async fn remove_node(&self, id: &str, force: bool) -> Result<(), ApiError> {
-        self.note(format!("remove_node({id}, {force})"));
+        self.record(format!("remove_node({id}, {force})"));
         only_node(id)
     }
 }
@@ -116,27 +116,27 @@ impl SwarmBackend for Fake {
 #[async_trait]
 impl NetworkBackend for Fake {
     async fn list_networks(&self, filters: Filters) -> Result<Vec<NetworkResource>, ApiError> {
-        self.note(format!("list_networks({})", filters.to_json()));
+        self.record(format!("list_networks({})", filters.to_json()));
         Ok(vec![host_network()])
     }
 
     async fn inspect_network(&self, id: &str, query: NetworkInspectQuery) -> Result<NetworkResource, ApiError> {
-        self.note(format!("inspect_network({id}, {query:?})"));
+        self.record(format!("inspect_network({id}, {query:?})"));
         if id == "host" { Ok(host_network()) } else { Err(no_such("network", id)) }
     }
 
     async fn create_network(&self, request: NetworkCreateRequest) -> Result<NetworkCreateResponse, ApiError> {
-        self.note(format!("create_network({})", request.name));
+        self.record(format!("create_network({})", request.name));
         Ok(NetworkCreateResponse { id: "net1".into(), warning: String::new() })
     }
 
     async fn remove_network(&self, id: &str) -> Result<(), ApiError> {
-        self.note(format!("remove_network({id})"));
+        self.record(format!("remove_network({id})"));
         Ok(())
     }
 
     async fn verify_networks(&self) -> Result<Vec<HostVerification>, ApiError> {
-        let differences = vec!["host of 10.0.0.3: shows nothing, should show 192.168.0.2".to_owned()];
+        let differences = vec!["host of 10.0.0.3: found nothing, expected 192.168.0.2".to_owned()];
         let host = HostVerification {
             node_id: NODE_ID.into(),
             hostname: "host-1".into(),
@@ -147,7 +147,7 @@ impl NetworkBackend for Fake {
     }
 
     async fn prune_networks(&self, query: PruneQuery) -> Result<NetworkPruneResponse, ApiError> {
-        self.note(format!(
+        self.record(format!(
             "prune_networks({:?}, {})",
             query.until.map(|until| until.unix_nanos()),
             query.filters.to_json()
@@ -156,7 +156,7 @@ impl NetworkBackend for Fake {
     }
 
     async fn create_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
-        self.note(format!("create_volume({}, {:?})", request.name, request.labels));
+        self.record(format!("create_volume({}, {:?})", request.name, request.labels));
         Ok(Volume { name: request.name, driver: "local".into(), scope: "local".into(), ..Volume::default() })
     }
 
@@ -165,12 +165,12 @@ impl NetworkBackend for Fake {
     }
 
     async fn remove_volume(&self, name: &str, force: bool) -> Result<(), ApiError> {
-        self.note(format!("remove_volume({name}, {force})"));
+        self.record(format!("remove_volume({name}, {force})"));
         Ok(())
     }
 
     async fn list_volumes(&self, filters: Filters) -> Result<VolumeListResponse, ApiError> {
-        self.note(format!("list_volumes({})", filters.to_json()));
+        self.record(format!("list_volumes({})", filters.to_json()));
         let volume = Volume { name: "data".into(), driver: "local".into(), scope: "local".into(), ..Volume::default() };
         Ok(VolumeListResponse { volumes: vec![volume], warnings: None })
     }

@@ -1,4 +1,4 @@
-//! The daemon itself.
+//! Fake daemon information and events.
 
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
@@ -22,7 +22,7 @@ impl SystemBackend for Fake {
     }
 
     async fn version(&self) -> Result<SystemVersion, ApiError> {
-        self.note("version()".into());
+        self.record("version()".into());
         Ok(SystemVersion {
             version: "0.1.0".into(),
             os: "linux".into(),
@@ -38,7 +38,7 @@ impl SystemBackend for Fake {
     }
 
     async fn info(&self) -> Result<SystemInfo, ApiError> {
-        self.note("info()".into());
+        self.record("info()".into());
         Ok(SystemInfo {
             id: "engine".into(),
             containers: 1,
@@ -74,12 +74,12 @@ impl SystemBackend for Fake {
     }
 
     async fn disk_usage(&self) -> Result<DiskUsage, ApiError> {
-        self.note("disk_usage()".into());
+        self.record("disk_usage()".into());
         Ok(DiskUsage { layers_size: 7, ..DiskUsage::default() })
     }
 
     async fn authenticate(&self, auth: AuthConfig) -> Result<AuthStatus, ApiError> {
-        self.note(format!("authenticate({auth:?})"));
+        self.record(format!("authenticate({auth:?})"));
         if auth.password != "right" {
             return Err(ApiError::unauthorized("incorrect username or password"));
         }
@@ -87,7 +87,7 @@ impl SystemBackend for Fake {
     }
 
     async fn events(&self, _since: Option<Timestamp>) -> Result<EventFeed, ApiError> {
-        let state = self.noted("events()".into());
+        let state = self.record_and_lock("events()".into());
         let live = futures_util::stream::unfold(self.events.subscribe(), |mut receiver| async move {
             match receiver.recv().await {
                 Ok(event) => Some((Ok(event), receiver)),

@@ -1,4 +1,4 @@
-//! What is asked about the use of the host, noted.
+//! Records the calls for stats and pruning.
 
 use async_trait::async_trait;
 use shoal_api::types::{
@@ -12,21 +12,21 @@ use super::{CONTAINER_ID, Fake, no_such, time};
 #[async_trait]
 impl UsageBackend for Fake {
     async fn container_stats(&self, id: &str) -> Result<ContainerStats, ApiError> {
-        // Each moment is a second later, and used half a second of one of two processors.
-        let moment = {
-            let mut state = self.noted(format!("container_stats({id})"));
-            state.moments += 1;
-            state.moments
+        // Each sample is one second after the previous one, with half a second of CPU time used on a two-CPU host.
+        let sample = {
+            let mut state = self.record_and_lock(format!("container_stats({id})"));
+            state.stats_samples += 1;
+            state.stats_samples
         };
         let named = ContainerStats { id: CONTAINER_ID.into(), name: "/web.1".into(), ..ContainerStats::default() };
         match id {
             "stopped" => Ok(named),
             "gone" => Err(no_such("container", id)),
             _ => Ok(ContainerStats {
-                read: time(i64::try_from(moment).unwrap()),
+                read: time(i64::try_from(sample).unwrap()),
                 cpu_stats: CpuStats {
-                    cpu_usage: CpuUsage { total_usage: moment * 500_000_000, ..CpuUsage::default() },
-                    system_cpu_usage: moment * 2_000_000_000,
+                    cpu_usage: CpuUsage { total_usage: sample * 500_000_000, ..CpuUsage::default() },
+                    system_cpu_usage: sample * 2_000_000_000,
                     online_cpus: 2,
                     ..CpuStats::default()
                 },
@@ -37,27 +37,27 @@ impl UsageBackend for Fake {
     }
 
     async fn list_processes(&self, id: &str, ps_arguments: &str) -> Result<ProcessList, ApiError> {
-        self.note(format!("list_processes({id}, {ps_arguments})"));
+        self.record(format!("list_processes({id}, {ps_arguments})"));
         let titles = ["PID", "CMD"].map(str::to_owned).to_vec();
         Ok(ProcessList { titles, processes: vec![vec!["42".into(), "serve 80".into()]] })
     }
 
     async fn prune_containers(&self, query: PruneQuery) -> Result<ContainersPruneResponse, ApiError> {
-        self.note(format!("prune_containers({})", shown(&query)));
+        self.record(format!("prune_containers({})", format_query(&query)));
         Ok(ContainersPruneResponse { containers_deleted: Some(vec![CONTAINER_ID.into()]), space_reclaimed: 5 })
     }
 
     async fn prune_images(&self, query: PruneQuery) -> Result<ImagesPruneResponse, ApiError> {
-        self.note(format!("prune_images({})", shown(&query)));
+        self.record(format!("prune_images({})", format_query(&query)));
         Ok(ImagesPruneResponse::default())
     }
 
     async fn prune_volumes(&self, query: PruneQuery, all: bool) -> Result<VolumesPruneResponse, ApiError> {
-        self.note(format!("prune_volumes({}, all: {all})", shown(&query)));
+        self.record(format!("prune_volumes({}, all: {all})", format_query(&query)));
         Ok(VolumesPruneResponse { volumes_deleted: Some(vec!["old".into()]), space_reclaimed: 7 })
     }
 }
 
-fn shown(query: &PruneQuery) -> String {
+fn format_query(query: &PruneQuery) -> String {
     format!("{:?}, {}", query.until.map(|until| until.unix_nanos()), query.filters.to_json())
 }

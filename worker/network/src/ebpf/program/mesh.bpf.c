@@ -19,7 +19,7 @@
  *
  * What is not certain goes on to the host's stack as it came, where the rules of the daemon's table do the same more
  * slowly: packets of connections that are not known, fragments, options, ports that no task answers for. The daemon
- * fills all maps but `flows`, `closing`, `rests` and `pieces` (mesh_tables.rs has the same layouts), and takes idle flows
+ * fills all maps but `flows`, `closing`, `rests` and `pieces` (mesh_maps.rs has the same layouts), and takes idle flows
  * away.
  *
  * Readers never see half of a change: vip.bpf.c says how.

@@ -62,7 +62,7 @@ enum {
 	/* Ports that containers' connections to the world have: above those that hosts give out by themselves. */
 	FIRST_PORT = 61000,
 	PORTS = (65536 - FIRST_PORT) / 2,
-	/* mesh_tables.rs, VERDICTS_MAX. */
+	/* mesh_maps.rs, VERDICTS_MAX. */
 	VERDICTS_MAX = 16,
 	/* Flags of TCP. */
 	FIN = 1,

@@ -1,7 +1,7 @@
-//! Matches and actions as the expressions of the kernel's rule machine.
+//! Encodes matches and actions as expressions for the nftables virtual machine.
 //!
-//! Every match loads into the first register and compares there; keys of several fields lie in the registers after it.
-//! Invariant: an expression reads only registers that the same match or action has loaded.
+//! Each match loads into the first register and compares there; the further fields of a compound key use the following
+//! registers. Invariant: an expression reads only registers that the same match or action loaded.
 
 use std::net::IpAddr;
 
@@ -13,13 +13,13 @@ use super::{Encoder, LIST_ELEMENT, NEW_ELEMENTS, NEW_SET, SET_MAP, address_type,
 use crate::firewall::{Action, IpFamily, Match, Rule};
 
 impl Encoder<'_> {
-    /// The expressions of a rule; makes the nameless map of a balancing action first.
+    /// Returns a rule's expressions. For a load-balancing action, first emits its anonymous map.
     pub(super) fn expressions(&mut self, rule: &Rule) -> Vec<DefaultNla> {
         let mut program = Program::default();
-        for one in &rule.matches {
-            program.match_on(one);
+        for condition in &rule.matches {
+            program.match_on(condition);
         }
-        let family = rule.action.translates_to().unwrap_or(IpFamily::V4);
+        let family = rule.action.dnat_family().unwrap_or(IpFamily::V4);
         let map = match &rule.action {
             Action::Balance(targets) => {
                 let targets = targets.iter().map(|(address, port)| target(*address, *port));
@@ -34,14 +34,15 @@ impl Encoder<'_> {
         program.0
     }
 
-    /// Makes a map from a number to data of a type, which lives as long as the rule that uses it.
+    /// Emits an anonymous map from an index to `data`, and returns its ID. The map lives as long as the rule that uses
+    /// it.
     fn balance_map(&mut self, (data_type, length): (u32, u32), data: impl Iterator<Item = Vec<u8>>) -> u32 {
         self.sets += 1;
         let id = self.sets;
         let table = text(1, &self.transaction.table);
         let attributes = vec![
             table.clone(),
-            text(2, NAMELESS_MAP),
+            text(2, ANONYMOUS_MAP),
             number(3, SET_ANONYMOUS | SET_CONSTANT | SET_MAP),
             number(4, TYPE_INTEGER),
             number(5, 4),
@@ -51,7 +52,7 @@ impl Encoder<'_> {
         ];
         self.push(NEW_SET, NLM_F_CREATE, attributes);
         let numbered: Vec<(u32, Vec<u8>)> = (0..).zip(data).collect();
-        for part in numbered.chunks(crate::limits::ELEMENTS_A_MESSAGE) {
+        for part in numbered.chunks(crate::limits::ELEMENTS_PER_MESSAGE) {
             let members: Vec<DefaultNla> = part
                 .iter()
                 .map(|(key, data)| {
@@ -59,7 +60,7 @@ impl Encoder<'_> {
                     nest(LIST_ELEMENT, &[key, nest(2, &[bytes(1, data)])])
                 })
                 .collect();
-            let attributes = vec![table.clone(), text(2, NAMELESS_MAP), nest(3, &members), number(4, id)];
+            let attributes = vec![table.clone(), text(2, ANONYMOUS_MAP), nest(3, &members), number(4, id)];
             self.push(NEW_ELEMENTS, NLM_F_CREATE, attributes);
         }
         id
@@ -71,8 +72,8 @@ impl Encoder<'_> {
 struct Program(Vec<DefaultNla>);
 
 impl Program {
-    fn match_on(&mut self, one: &Match) {
-        match one {
+    fn match_on(&mut self, condition: &Match) {
+        match condition {
             Match::Ipv4 => self.meta_is(META_NFPROTO, &[NFPROTO_IPV4]),
             Match::Ipv6 => self.meta_is(META_NFPROTO, &[NFPROTO_IPV6]),
             Match::InLink(name) => self.meta_is(META_IIFNAME, &link_name(name)),
@@ -137,13 +138,13 @@ impl Program {
         }
     }
 
-    /// `map` is the transaction's number of the nameless map of a balancing action.
+    /// Encodes an action. `map` is the set ID of a load-balancing action's anonymous map.
     fn act(&mut self, action: &Action, map: u32) {
         match action {
-            Action::Accept => self.conclude(VERDICT_ACCEPT, None),
-            Action::Drop => self.conclude(VERDICT_DROP, None),
+            Action::Accept => self.emit_verdict(VERDICT_ACCEPT, None),
+            Action::Drop => self.emit_verdict(VERDICT_DROP, None),
             Action::Untracked => self.add("notrack", Vec::new()),
-            Action::Jump(chain) => self.conclude(VERDICT_JUMP, Some(chain)),
+            Action::Jump(chain) => self.emit_verdict(VERDICT_JUMP, Some(chain)),
             Action::Masquerade => self.add("masq", Vec::new()),
             Action::Reset => self.add("reject", vec![number(1, REJECT_RESET), bytes(2, &[0])]),
             Action::Unreachable => {
@@ -169,12 +170,12 @@ impl Program {
                 self.add("lookup", vec![text(1, map), number(2, FIRST), number(3, REGISTER_VERDICT)]);
             }
             Action::Balance(targets) => {
-                self.number_of(targets.len(), IN_TURN, map);
-                self.translate(action.translates_to().unwrap_or(IpFamily::V4), true);
+                self.load_backend(targets.len(), NUMGEN_INCREMENTAL, map);
+                self.translate(action.dnat_family().unwrap_or(IpFamily::V4), true);
             }
             Action::BalanceAddresses(addresses) => {
-                self.number_of(addresses.len(), AT_RANDOM, map);
-                self.translate(action.translates_to().unwrap_or(IpFamily::V4), false);
+                self.load_backend(addresses.len(), NUMGEN_RANDOM, map);
+                self.translate(action.dnat_family().unwrap_or(IpFamily::V4), false);
             }
             Action::Translate(address, port) => {
                 self.load_value(&address.octets());
@@ -182,19 +183,19 @@ impl Program {
                 self.translate(IpFamily::V4, true);
             }
             Action::WritePort(port) => self.write_port(*port),
-            Action::SeparateSenders => {
+            Action::ZoneFromSourceMac => {
                 self.load_payload(PAYLOAD_LINK, 10, 2, FIRST);
                 self.add("ct", vec![number(2, CONNECTION_ZONE), bytes(3, &[DIRECTION_ORIGINAL]), number(4, FIRST)]);
             }
-            Action::NoteSender => {
+            Action::CtMarkFromSourceMac => {
                 self.load_payload(PAYLOAD_LINK, 8, 4, FIRST);
                 self.add("ct", vec![number(2, CONNECTION_MARK), number(4, FIRST)]);
             }
-            Action::RecallSender => {
+            Action::MarkFromCtMark => {
                 self.load_connection(CONNECTION_MARK);
                 self.add("meta", vec![number(2, META_MARK), number(3, FIRST)]);
             }
-            Action::AnswerSender => {
+            Action::DestinationMacFromMark => {
                 self.load_meta(META_MARK, FIRST);
                 self.write_link_header(2, 4);
             }
@@ -202,7 +203,7 @@ impl Program {
                 self.load_value(&mark.to_ne_bytes());
                 self.add("meta", vec![number(2, META_MARK), number(3, FIRST)]);
             }
-            Action::HandToLoopback => self.forward_to_loopback(),
+            Action::ForwardToLoopback => self.forward_to_loopback(),
             Action::AddInLinkPair(set) => {
                 self.load_meta(META_IIF, FIRST);
                 self.load_meta(META_IIF, FIRST + 1);
@@ -223,43 +224,43 @@ impl Program {
         self.add("immediate", vec![number(1, FIRST), nest(2, &[bytes(1, value)])]);
     }
 
-    /// Bytes of the frame's header := the first register, and those after it.
+    /// Writes the registers, starting at the first, into the link-layer header.
     fn write_link_header(&mut self, offset: u32, length: u32) {
-        let place = [number(2, PAYLOAD_LINK), number(3, offset), number(4, length)];
+        let location = [number(2, PAYLOAD_LINK), number(3, offset), number(4, length)];
         let no_checksum = [number(6, 0), number(7, 0), number(8, 0)];
-        self.add("payload", [&[number(5, FIRST)][..], &place, &no_checksum].concat());
+        self.add("payload", [&[number(5, FIRST)][..], &location, &no_checksum].concat());
     }
 
     fn write_port(&mut self, port: u16) {
-        /// NFT_PAYLOAD_L4CSUM_PSEUDOHDR: the one way that leaves a datagram without a checksum so.
-        const MENDS_CHECKSUM: u32 = 1;
+        /// `NFT_PAYLOAD_L4CSUM_PSEUDOHDR`: the only checksum mode that preserves a zero UDP checksum.
+        const UPDATE_CHECKSUM: u32 = 1;
         self.load_value(&port.to_be_bytes());
-        let place = [number(2, PAYLOAD_TRANSPORT), number(3, 2), number(4, 2)];
-        self.add("payload", [&[number(5, FIRST)][..], &place, &[number(8, MENDS_CHECKSUM)]].concat());
+        let location = [number(2, PAYLOAD_TRANSPORT), number(3, 2), number(4, 2)];
+        self.add("payload", [&[number(5, FIRST)][..], &location, &[number(8, UPDATE_CHECKSUM)]].concat());
     }
 
-    /// Loads what a nameless map has for a number below `count`.
-    fn number_of(&mut self, count: usize, choice: u32, map: u32) {
+    /// Generates a number below `count` and loads its value from the anonymous map.
+    fn load_backend(&mut self, count: usize, choice: u32, map: u32) {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         self.add("numgen", vec![number(1, FIRST), number(2, count), number(3, choice), number(4, 0)]);
         self.add(
             "lookup",
-            vec![text(1, NAMELESS_MAP), number(2, FIRST), number(3, FIRST), number(5, 0), number(4, map)],
+            vec![text(1, ANONYMOUS_MAP), number(2, FIRST), number(3, FIRST), number(5, 0), number(4, map)],
         );
     }
 
-    /// Destination := the address from the first register on, and the port in the register after it if it changes as well.
-    fn translate(&mut self, family: IpFamily, port_too: bool) {
+    /// DNATs to the address in the first registers and, if `with_port` is set, to the port in the following register.
+    fn translate(&mut self, family: IpFamily, with_port: bool) {
         const DESTINATION: u32 = 1;
         let protocol = if family == IpFamily::V4 { NFPROTO_IPV4 } else { NFPROTO_IPV6 };
         let mut attributes = vec![number(1, DESTINATION), number(2, u32::from(protocol)), number(3, FIRST)];
-        if port_too {
+        if with_port {
             attributes.push(number(5, after_address(family)));
         }
         self.add("nat", attributes);
     }
 
-    fn conclude(&mut self, code: i32, chain: Option<&str>) {
+    fn emit_verdict(&mut self, code: i32, chain: Option<&str>) {
         self.add("immediate", vec![number(1, REGISTER_VERDICT), nest(2, &[verdict(code, chain)])]);
     }
 
@@ -285,7 +286,7 @@ impl Program {
         self.compare(true, &octets(subnet.network().address));
     }
 
-    /// Loads a packet's address from the first register on; the register after it.
+    /// Loads a packet's address starting at the first register. Returns the next free register.
     fn load_address(&mut self, family: IpFamily, side: Side) -> u32 {
         let (offset, length) = match (family, side) {
             (IpFamily::V4, Side::Source) => (12, 4),
@@ -330,26 +331,26 @@ impl Program {
     }
 }
 
-/// A verdict as data of an expression or of a set's element.
+/// Encodes a verdict as the data of an expression or a set element.
 pub(super) fn verdict(code: i32, chain: Option<&str>) -> DefaultNla {
     let mut members = vec![number(1, code.cast_unsigned())];
     members.extend(chain.map(|chain| text(2, chain)));
     nest(2, &members)
 }
 
-/// Whose address.
+/// Which of a packet's addresses to load.
 #[derive(Debug, Clone, Copy)]
 enum Side {
     Source,
     Destination,
 }
 
-/// The register after an address that lies from the first on.
+/// Returns the register that follows an address stored in the first registers.
 fn after_address(family: IpFamily) -> u32 {
     FIRST + address_type(family).1 / 4
 }
 
-/// An address as packets have it.
+/// Returns an address in network byte order.
 pub(super) fn octets(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => address.octets().to_vec(),
@@ -357,12 +358,12 @@ pub(super) fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// An address and port as they lie in registers.
+/// Returns an address and a port in their register layout.
 pub(super) fn target(address: IpAddr, port: u16) -> Vec<u8> {
     [&octets(address)[..], &port.to_be_bytes(), &[0; 2]].concat()
 }
 
-/// The number of a transport in the IP header.
+/// Returns the IP protocol number.
 pub(super) fn protocol_number(protocol: PortProtocol) -> u8 {
     match protocol {
         PortProtocol::Tcp => 6,
@@ -371,27 +372,27 @@ pub(super) fn protocol_number(protocol: PortProtocol) -> u8 {
     }
 }
 
-/// Names are compared over the 16 bytes that the kernel keeps for them.
+/// Pads an interface name to the 16 bytes that the kernel compares.
 fn link_name(name: &str) -> [u8; 16] {
     let mut padded = [0; 16];
-    for (place, byte) in padded.iter_mut().zip(name.bytes().take(15)) {
-        *place = byte;
+    for (slot, byte) in padded.iter_mut().zip(name.bytes().take(15)) {
+        *slot = byte;
     }
     padded
 }
 
-/// How a number generator chooses.
-const IN_TURN: u32 = 0;
-const AT_RANDOM: u32 = 1;
+/// The modes of the `numgen` expression.
+const NUMGEN_INCREMENTAL: u32 = 0;
+const NUMGEN_RANDOM: u32 = 1;
 
-const NAMELESS_MAP: &str = "__map%d";
+const ANONYMOUS_MAP: &str = "__map%d";
 const SET_ANONYMOUS: u32 = 1;
 const SET_CONSTANT: u32 = 2;
 const TYPE_INTEGER: u32 = 4;
 const DYNSET_ADD: u32 = 0;
 
 const REGISTER_VERDICT: u32 = 0;
-/// The first of sixteen registers of four bytes; longer values run on into those after it.
+/// The first of the sixteen 4-byte registers. Longer values continue in the following ones.
 const FIRST: u32 = 8;
 
 const VERDICT_DROP: i32 = 0;

@@ -1,4 +1,4 @@
-//! What a set of ports or addresses holds, from its keys as the kernel lists them.
+//! Converts the keys of an nftables set, as the kernel lists them, into port ranges or subnets.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
@@ -8,19 +8,19 @@ use shoal_proto::model::Cidr;
 use crate::firewall::IpFamily;
 use crate::limits::SUBNETS_IN_SET_MAX;
 
-/// The ports of a set.
+/// Returns the port ranges of a set.
 pub(super) fn ranges(keys: &[(Vec<u8>, bool)]) -> Option<Vec<RangeInclusive<u16>>> {
     let port = |number: u128| u16::try_from(number).ok();
     intervals(keys, 2)?.into_iter().map(|range| Some(port(*range.start())?..=port(*range.end())?)).collect()
 }
 
-/// The addresses of a set; `None` of more than [`SUBNETS_IN_SET_MAX`] subnets too.
+/// Returns the subnets of a set, or `None` if the keys are invalid or need more than [`SUBNETS_IN_SET_MAX`] subnets.
 pub(super) fn subnets(keys: &[(Vec<u8>, bool)], family: Option<IpFamily>) -> Option<Vec<Cidr>> {
     let bits: u8 = if family? == IpFamily::V4 { 32 } else { 128 };
     let mut found = Vec::new();
     for range in intervals(keys, usize::from(bits / 8))? {
         let (mut start, end) = (*range.start(), *range.end());
-        // The widest subnets that begin there and end in it.
+        // Repeatedly take the widest subnet that begins at `start` and fits in the range.
         loop {
             let free = u8::try_from(start.trailing_zeros().min(u32::from(bits))).ok()?;
             let last = |size: u8| start | 1_u128.checked_shl(u32::from(size)).map_or(u128::MAX, |count| count - 1);
@@ -42,7 +42,7 @@ pub(super) fn subnets(keys: &[(Vec<u8>, bool)], family: Option<IpFamily>) -> Opt
     Some(found)
 }
 
-/// The ranges of a set's keys, each of which is one value, the first of a range, or the first after one.
+/// Converts keys to ranges. Each key is a single value, the start of a range, or the exclusive end of one.
 fn intervals(keys: &[(Vec<u8>, bool)], length: usize) -> Option<Vec<RangeInclusive<u128>>> {
     let number = |key: &Vec<u8>| {
         (key.len() == length).then(|| key.iter().fold(0, |number, byte| number << 8 | u128::from(*byte)))
@@ -52,15 +52,15 @@ fn intervals(keys: &[(Vec<u8>, bool)], length: usize) -> Option<Vec<RangeInclusi
         bounds.push((number(key)?, *is_end));
     }
     bounds.sort_unstable();
-    let is_of_ranges = bounds.iter().any(|(_, is_end)| *is_end);
+    let is_interval_set = bounds.iter().any(|(_, is_end)| *is_end);
     let highest = u128::MAX >> (128 - 8 * length);
     let mut ranges: Vec<RangeInclusive<u128>> = Vec::new();
     for (value, is_end) in bounds {
         match (is_end, ranges.last_mut()) {
             (true, Some(last)) => *last = *last.start()..=value.saturating_sub(1),
-            // The set begins with the end of nothing.
+            // An interval set may begin with an end marker that closes no range.
             (true, None) => {}
-            (false, _) => ranges.push(value..=if is_of_ranges { highest } else { value }),
+            (false, _) => ranges.push(value..=if is_interval_set { highest } else { value }),
         }
     }
     Some(ranges)
@@ -71,17 +71,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_of_addresses_are_subnets() {
+    fn address_ranges_become_subnets() {
         let key = |last: u8, is_end| (vec![10, 0, 0, last], is_end);
-        let shown = |keys: &[(Vec<u8>, bool)]| {
+        let formatted = |keys: &[(Vec<u8>, bool)]| {
             let found = subnets(keys, Some(IpFamily::V4)).unwrap();
             found.iter().map(ToString::to_string).collect::<Vec<_>>()
         };
-        assert_eq!(shown(&[key(1, false), key(3, false)]), ["10.0.0.1/32", "10.0.0.3/32"]);
+        assert_eq!(formatted(&[key(1, false), key(3, false)]), ["10.0.0.1/32", "10.0.0.3/32"]);
         let range = [key(0, true), key(1, false), key(7, true)];
-        assert_eq!(shown(&range), ["10.0.0.1/32", "10.0.0.2/31", "10.0.0.4/31", "10.0.0.6/32"]);
+        assert_eq!(formatted(&range), ["10.0.0.1/32", "10.0.0.2/31", "10.0.0.4/31", "10.0.0.6/32"]);
         let all = [(vec![0; 4], false), (vec![255, 255, 255, 255], false), (vec![1, 0, 0, 0], true)];
-        assert_eq!(shown(&all)[..2], ["0.0.0.0/8", "255.255.255.255/32"]);
+        assert_eq!(formatted(&all)[..2], ["0.0.0.0/8", "255.255.255.255/32"]);
         assert_eq!(subnets(&[(vec![0; 16], false), (vec![255; 16], true)], Some(IpFamily::V6)).unwrap().len(), 128);
         assert_eq!(subnets(&[(vec![0; 3], false)], Some(IpFamily::V4)), None);
         let many = |count: usize| {
@@ -93,7 +93,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn subnets_are_the_range(first: u32, last: u32) {
+        fn subnets_cover_the_range(first: u32, last: u32) {
             let (first, last) = (first.min(last), first.max(last));
             let keys = [(first.to_be_bytes().to_vec(), false), (last.to_be_bytes().to_vec(), true)];
             let found = subnets(&keys, Some(IpFamily::V4)).unwrap();

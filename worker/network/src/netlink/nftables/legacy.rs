@@ -1,7 +1,8 @@
-//! Reads the table `filter` of iptables-legacy, which nftables does not show (linux/netfilter_ipv4/ip_tables.h and its
-//! twin for IPv6).
+//! Reads the iptables-legacy `filter` table, which nftables does not show (`linux/netfilter_ipv4/ip_tables.h` and its
+//! IPv6 counterpart).
 //!
-//! The kernel hands over all rules in one piece, in which a chain is known by where it begins: that is its name here.
+//! The kernel returns all rules as one blob in which a chain is identified by its offset. That offset serves as the
+//! chain's name here.
 #![expect(unsafe_code, reason = "no crate has these socket options")]
 
 use std::io;
@@ -12,39 +13,39 @@ use nix::libc;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use shoal_proto::model::Cidr;
 
+use super::dnat_dump::{address_in, protocol_of};
 use super::query::FoundChain;
-use super::translation::{address_in, protocol_of};
-use super::xtables::{Matched, asked_by_match};
-use crate::firewall::{Asks, FoundRule, FoundTable, FoundVerdict, IpFamily};
+use super::xtables::{Matched, parse_match};
+use crate::firewall::{Conditions, FoundRule, FoundTable, FoundVerdict, IpFamily};
 
-/// The table of one family.
+/// The `filter` table of one IP family.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LegacyFilter {
-    /// What it says of packets for the host.
+    /// The rules for packets addressed to the host.
     pub(crate) input: FoundTable,
     pub(crate) forward: FoundChain,
 }
 
-/// Those that the calling thread's namespace has.
+/// Reads the legacy `filter` tables that exist in the calling thread's namespace.
 pub(crate) fn legacy_filters() -> io::Result<Vec<LegacyFilter>> {
-    // Who asks for a table that is not there makes it.
-    let is_there = |layout: &&Layout| {
+    // Querying a table that does not exist would create it.
+    let exists = |layout: &&Layout| {
         let names = std::fs::read_to_string(format!("/proc/thread-self/net/{}_names", layout.module));
         names.is_ok_and(|names| names.lines().any(|name| name == TABLE))
     };
-    LAYOUTS.iter().filter(is_there).map(Layout::fetch).collect()
+    LAYOUTS.iter().filter(exists).map(Layout::fetch).collect()
 }
 
-/// Where `ipt_entry` and `ip6t_entry` differ. Places are bytes from the beginning of one.
+/// The differences between `ipt_entry` and `ip6t_entry`. Offsets are in bytes from the start of an entry.
 struct Layout {
     family: IpFamily,
     module: &'static str,
     socket: (AddressFamily, libc::c_int),
     address_bytes: usize,
-    /// Flags, then what is turned round.
+    /// The offset of `flags`, which `invflags` follows.
     flags_at: usize,
     goto_flag: u8,
-    /// The place of its target, then its length.
+    /// The offset of `target_offset`, which `next_offset` follows.
     offsets_at: usize,
     matches_at: usize,
 }
@@ -53,10 +54,10 @@ impl Layout {
     fn fetch(&self) -> io::Result<LegacyFilter> {
         let (family, level) = self.socket;
         let socket = socket_with(family, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
-        let info = ask(&socket, (level, GET_INFO), 0, INFO_BYTES)?;
+        let info = query(&socket, (level, GET_INFO), 0, INFO_BYTES)?;
         let number = |at| array(&info, at).map_or(0, u32::from_ne_bytes);
         let size = number(INFO_BYTES - 4);
-        let entries = ask(&socket, (level, GET_ENTRIES), size, ENTRIES_AT + size as usize)?;
+        let entries = query(&socket, (level, GET_ENTRIES), size, ENTRIES_AT + size as usize)?;
         let hooks = HOOKS_AT.map(|at| number(at) as usize);
         self.filter(&entries[ENTRIES_AT..], hooks).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
@@ -73,11 +74,11 @@ impl Layout {
             }
             at += length;
             if text(target.get(2..DATA_AT)?) == "ERROR" {
-                // It stands before each chain of a user's.
+                // An ERROR entry precedes each user-defined chain.
                 chain = at;
                 continue;
             }
-            let rule = FoundRule { asks: self.asks(head)?, verdict: self.verdict(head, target)? };
+            let rule = FoundRule { conditions: self.conditions(head)?, verdict: self.verdict(head, target)? };
             table.chains.entry(chain.to_string()).or_default().push(rule);
         }
         let (policy, rules) = table.chains.get(&forward.to_string())?.split_last()?;
@@ -85,7 +86,7 @@ impl Layout {
             table: format!("{TABLE} of {}", self.module),
             name: "FORWARD".to_owned(),
             uses: u32::try_from(rules.len()).ok()?,
-            drops_forwarded: policy.refuses_all() || rules.iter().any(FoundRule::refuses_all),
+            drops_forwarded: policy.denies_all() || rules.iter().any(FoundRule::denies_all),
             forward: true,
             filters: true,
             ..FoundChain::default()
@@ -95,9 +96,9 @@ impl Layout {
 
     fn verdict(&self, head: &[u8], target: &[u8]) -> Option<FoundVerdict> {
         Some(match text(target.get(2..DATA_AT)?) {
-            "REJECT" => FoundVerdict::Refuse,
+            "REJECT" => FoundVerdict::Deny,
             "" => match i32::from_ne_bytes(array(target, DATA_AT)?) {
-                DROP => FoundVerdict::Refuse,
+                DROP => FoundVerdict::Deny,
                 ACCEPT => FoundVerdict::Accept,
                 RETURN => FoundVerdict::Return,
                 chain if head.get(self.flags_at)? & self.goto_flag != 0 => FoundVerdict::Goto(chain.to_string()),
@@ -107,43 +108,50 @@ impl Layout {
         })
     }
 
-    /// An entry begins with sender, receiver, their masks, both links, their masks, and the protocol.
-    fn asks(&self, head: &[u8]) -> Option<Asks> {
-        let mut asks = Asks { family: Some(self.family), ..Asks::default() };
+    /// Parses an entry's conditions. An entry starts with the source, the destination, their masks, both interfaces,
+    /// their masks, and the protocol.
+    fn conditions(&self, head: &[u8]) -> Option<Conditions> {
+        let mut conditions = Conditions { family: Some(self.family), ..Conditions::default() };
         let inverted = *head.get(self.flags_at + 1)?;
-        asks.more = inverted & !(NOT_LINK | NOT_SOURCE) != 0;
+        conditions.unsupported = inverted & !(NOT_LINK | NOT_SOURCE) != 0;
         let (addresses, rest) = head.split_at_checked(4 * self.address_bytes)?;
         let parts: Vec<&[u8]> = addresses.chunks(self.address_bytes).collect();
         match subnet(address_in(parts[0])?, parts[2]) {
-            Some(source) if inverted & NOT_SOURCE != 0 => asks.way.not_sources.push(source),
-            source => asks.way.sources = source.map(|source| vec![source]),
+            Some(source) if inverted & NOT_SOURCE != 0 => conditions.path.not_sources.push(source),
+            source => conditions.path.sources = source.map(|source| vec![source]),
         }
-        asks.way.destination = subnet(address_in(parts[1])?, parts[3]);
+        conditions.path.destination = subnet(address_in(parts[1])?, parts[3]);
         match text(rest.get(..libc::IFNAMSIZ)?) {
             "" => {}
-            link if link.ends_with('+') => asks.some_links = true,
-            link if inverted & NOT_LINK != 0 => asks.way.not_links.push(link.to_owned()),
-            link => asks.way.link = Some(link.to_owned()),
+            link if link.ends_with('+') => conditions.interface_set = true,
+            link if inverted & NOT_LINK != 0 => conditions.path.not_links.push(link.to_owned()),
+            link => conditions.path.link = Some(link.to_owned()),
         }
         let protocol = u8::try_from(short(rest, 4 * libc::IFNAMSIZ)?).ok()?;
-        asks.protocols = (protocol != 0).then(|| protocol_of(protocol).into_iter().collect());
+        conditions.protocols = (protocol != 0).then(|| protocol_of(protocol).into_iter().collect());
         let mut matches = head.get(self.matches_at..)?;
         while !matches.is_empty() {
             let (one, rest) = matches.split_at_checked(short(matches, 0)?)?;
-            match asked_by_match(text(one.get(2..DATA_AT)?), &one[DATA_AT..]) {
-                Some(Matched::Nothing) => {}
-                Some(Matched::Never) => asks.never = true,
-                Some(Matched::Ports(ports)) if asks.ports.is_none() => asks.ports = Some(ports),
-                _ => asks.more = true,
+            match parse_match(text(one.get(2..DATA_AT)?), &one[DATA_AT..]) {
+                Some(Matched::Always) => {}
+                Some(Matched::Never) => conditions.never = true,
+                Some(Matched::Ports(ports)) if conditions.ports.is_none() => conditions.ports = Some(ports),
+                _ => conditions.unsupported = true,
             }
             matches = rest;
         }
-        Some(asks)
+        Some(conditions)
     }
 }
 
-/// Both questions begin with the table's name and a number, and are answered in their own place.
-fn ask(socket: &OwnedFd, (level, option): (libc::c_int, libc::c_int), size: u32, bytes: usize) -> io::Result<Vec<u8>> {
+/// Calls `getsockopt`. Both requests start with the table name and a size, and the kernel writes the reply into the
+/// same buffer.
+fn query(
+    socket: &OwnedFd,
+    (level, option): (libc::c_int, libc::c_int),
+    size: u32,
+    bytes: usize,
+) -> io::Result<Vec<u8>> {
     let mut buffer = vec![0; bytes];
     buffer[..TABLE.len()].copy_from_slice(TABLE.as_bytes());
     buffer[DATA_AT..DATA_AT + 4].copy_from_slice(&size.to_ne_bytes());
@@ -154,7 +162,7 @@ fn ask(socket: &OwnedFd, (level, option): (libc::c_int, libc::c_int), size: u32,
     if outcome == 0 { Ok(buffer) } else { Err(io::Error::last_os_error()) }
 }
 
-/// `None`: everybody.
+/// Returns `None` if the mask matches every address.
 fn subnet(address: IpAddr, mask: &[u8]) -> Option<Cidr> {
     let prefix = mask.iter().map(|byte| byte.count_ones() as u8).sum();
     (prefix > 0).then_some(Cidr { address, prefix })
@@ -175,12 +183,12 @@ fn text(bytes: &[u8]) -> &str {
 const TABLE: &str = "filter";
 const GET_INFO: libc::c_int = 64;
 const GET_ENTRIES: libc::c_int = 65;
-/// `ipt_getinfo`, and where in it stands where INPUT, FORWARD and OUTPUT begin.
+/// The size of `ipt_getinfo`, and the positions in it of the INPUT, FORWARD and OUTPUT chain offsets.
 const INFO_BYTES: usize = 84;
 const HOOKS_AT: [usize; 3] = [40, 44, 48];
-/// In `ipt_get_entries`.
+/// The offset of the entries in `ipt_get_entries`.
 const ENTRIES_AT: usize = 40;
-/// Behind the name of a table, a match or a target.
+/// The offset just past the name of a table, a match or a target.
 const DATA_AT: usize = 32;
 const DROP: i32 = -1;
 const ACCEPT: i32 = -2;
@@ -219,7 +227,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_entries_are_understood_or_not(bytes in prop::collection::vec(prop_oneof![Just(0), any::<u8>()], 0..900)) {
+        fn arbitrary_entries_do_not_panic(bytes in prop::collection::vec(prop_oneof![Just(0), any::<u8>()], 0..900)) {
             for layout in &LAYOUTS {
                 drop(layout.filter(&bytes, [0, 0, 0]));
             }

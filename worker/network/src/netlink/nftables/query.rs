@@ -3,27 +3,27 @@
 use netlink_packet_netfilter::nftables::NfTablesMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
 
-/// A chain that is there, whoever made it.
+/// An existing chain, from any table.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FoundChain {
     pub(crate) table: String,
     pub(crate) name: String,
-    /// Rules in it and references to it.
+    /// The number of rules in the chain plus references to it.
     pub(crate) uses: u32,
-    /// It sees forwarded packets and drops what no rule accepts.
+    /// Whether it is a forward chain that drops whatever no rule accepts.
     pub(crate) drops_forwarded: bool,
-    /// It may refuse packets that arrive or are forwarded, if it has rules.
+    /// Whether it is a prerouting or forward filter chain, whose rules could deny packets.
     pub(crate) filters: bool,
-    /// It filters forwarded packets.
+    /// Whether it is on the forward hook.
     pub(crate) forward: bool,
-    /// It filters what is for the host itself.
+    /// Whether it is a filter chain on the input hook.
     pub(crate) input: bool,
     /// Lower is earlier.
     pub(crate) priority: i32,
-    /// As the kernel numbers protocol families.
+    /// The kernel's `NFPROTO_*` number.
     pub(crate) family: u8,
 }
 
-pub(super) fn question(message: NfTablesMessage) -> NetfilterMessage {
+pub(super) fn request_message(message: NfTablesMessage) -> NetfilterMessage {
     NetfilterMessage::new(NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0), message)
 }

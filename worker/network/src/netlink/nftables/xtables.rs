@@ -1,22 +1,22 @@
-//! What iptables' own matches ask of a client's first packet, where it writes them into nftables as they are
-//! (linux/netfilter/xt_*.h). Releases before 1.8.8 write every port so.
+//! Evaluates xtables matches (`linux/netfilter/xt_*.h`), which iptables embeds unchanged in nftables rules, for a
+//! client's first packet. Releases before 1.8.8 encode every port match this way.
 
 use std::ops::RangeInclusive;
 
-/// What a match asks.
+/// The condition that a match imposes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Matched {
-    Nothing,
-    /// To one of these ports.
+    Always,
+    /// Matches these destination ports.
     Ports(Vec<RangeInclusive<u16>>),
-    /// What no first packet is.
+    /// Never matches a first packet.
     Never,
 }
 
-/// By the match's name and its data; `None`: something else.
-pub(super) fn asked_by_match(name: &str, info: &[u8]) -> Option<Matched> {
+/// Parses a match from its name and data. Returns `None` if it is not supported.
+pub(super) fn parse_match(name: &str, info: &[u8]) -> Option<Matched> {
     match name {
-        "comment" => Some(Matched::Nothing),
+        "comment" => Some(Matched::Always),
         "multiport" => multiport(info).map(Matched::Ports),
         "tcp" => tcp(info),
         "udp" => udp(info),
@@ -29,8 +29,7 @@ pub(super) fn asked_by_match(name: &str, info: &[u8]) -> Option<Matched> {
 
 const ANY_PORT: RangeInclusive<u16> = 0..=u16::MAX;
 
-/// xt_tcp: ports of the sender and of the receiver, an option, which flags are looked at and which are set, and what of it
-/// all is turned round.
+/// Parses `xt_tcp`: source ports, destination ports, option, flag mask, flag values and inversion flags.
 fn tcp(info: &[u8]) -> Option<Matched> {
     const INVERTED_FLAGS: u8 = 4;
     let [option, mask, flags, inverted] = *info.get(8..12)? else { return None };
@@ -41,14 +40,14 @@ fn tcp(info: &[u8]) -> Option<Matched> {
     Some(if is_first { to_ports(ports(info, 4)?) } else { Matched::Never })
 }
 
-/// xt_udp: the same without option and flags.
+/// Parses `xt_udp`, which is the same without the option and the TCP flags.
 fn udp(info: &[u8]) -> Option<Matched> {
     let is_plain = ports(info, 0)? == ANY_PORT && *info.get(8)? == 0;
     is_plain.then(|| ports(info, 4).map(to_ports))?
 }
 
 fn to_ports(ports: RangeInclusive<u16>) -> Matched {
-    if ports == ANY_PORT { Matched::Nothing } else { Matched::Ports(vec![ports]) }
+    if ports == ANY_PORT { Matched::Always } else { Matched::Ports(vec![ports]) }
 }
 
 fn ports(info: &[u8], at: usize) -> Option<RangeInclusive<u16>> {
@@ -59,19 +58,20 @@ fn number(info: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_ne_bytes(info.get(at..at + 2)?.try_into().ok()?))
 }
 
-/// xt_conntrack_mtinfo2 and 3: after addresses and ports which of all is asked, what is turned round, and the states.
+/// Parses `xt_conntrack_mtinfo2` and `xt_conntrack_mtinfo3`. The match flags, inversion flags and state mask follow the
+/// addresses and ports.
 fn conntrack(info: &[u8]) -> Option<Matched> {
     const STATE: u16 = 1;
-    let (asked, inverted, states) = (number(info, 146)?, number(info, 148)?, number(info, 150)?);
-    (asked == STATE).then(|| first_packet_is(u32::from(if inverted & STATE == 0 { states } else { !states })))
+    let (match_flags, inverted, states) = (number(info, 146)?, number(info, 148)?, number(info, 150)?);
+    (match_flags == STATE).then(|| first_packet_is(u32::from(if inverted & STATE == 0 { states } else { !states })))
 }
 
 fn first_packet_is(states: u32) -> Matched {
-    if states & STATE_NEW == 0 { Matched::Never } else { Matched::Nothing }
+    if states & STATE_NEW == 0 { Matched::Never } else { Matched::Always }
 }
 
-/// iptables' xt_multiport_v1: which ports (1: of the receiver), how many, fifteen of them, whether each begins a range,
-/// whether all is turned round.
+/// Parses `xt_multiport_v1`: the direction (1 means destination), the count, 15 ports, 15 range flags and the inversion
+/// flag.
 fn multiport(info: &[u8]) -> Option<Vec<RangeInclusive<u16>>> {
     let (which, count, inverted) = (*info.first()?, usize::from(*info.get(1)?), *info.get(47)?);
     if which != 1 || inverted != 0 || count > 15 {
@@ -90,10 +90,10 @@ fn multiport(info: &[u8]) -> Option<Vec<RangeInclusive<u16>>> {
     Some(ranges)
 }
 
-/// NF_CT_STATE_BIT(IP_CT_NEW), linux/netfilter/nf_conntrack_common.h: that of a client's first packet.
+/// `NF_CT_STATE_BIT(IP_CT_NEW)` in `linux/netfilter/nf_conntrack_common.h`: the state of a client's first packet.
 pub(super) const STATE_NEW: u32 = 1 << 3;
 
-/// What a TCP client's first packet has.
+/// The flags of a TCP client's first packet.
 pub(super) const TCP_SYN: u8 = 2;
 
 #[cfg(test)]
@@ -105,30 +105,30 @@ mod tests {
     }
 
     #[test]
-    fn ports_and_first_packets_are_understood() {
+    fn parses_port_and_first_packet_matches() {
         let web = || Some(Matched::Ports(vec![8080..=8090]));
-        let tcp = |flags: &[u8]| asked_by_match("tcp", &data(&[0, u16::MAX, 8080, 8090], flags));
+        let tcp = |flags: &[u8]| parse_match("tcp", &data(&[0, u16::MAX, 8080, 8090], flags));
         assert_eq!(tcp(&[0, 0, 0, 0]), web());
         assert_eq!(tcp(&[0, 0x17, 2, 0]), web(), "--syn");
         assert_eq!(tcp(&[0, 0x17, 2, 4]), Some(Matched::Never), "! --syn");
         assert_eq!(tcp(&[0, 0, 0, 2]), None, "! --dport");
-        assert_eq!(asked_by_match("tcp", &data(&[53, 53, 0, u16::MAX], &[0; 4])), None, "--sport");
-        assert_eq!(asked_by_match("udp", &data(&[0, u16::MAX, 8080, 8090], &[0, 0])), web());
-        let conntrack = |asked, inverted, states| {
-            asked_by_match("conntrack", &[vec![0; 146], data(&[asked, inverted, states, 0], &[])].concat())
+        assert_eq!(parse_match("tcp", &data(&[53, 53, 0, u16::MAX], &[0; 4])), None, "--sport");
+        assert_eq!(parse_match("udp", &data(&[0, u16::MAX, 8080, 8090], &[0, 0])), web());
+        let conntrack = |match_flags, inverted, states| {
+            parse_match("conntrack", &[vec![0; 146], data(&[match_flags, inverted, states, 0], &[])].concat())
         };
-        assert_eq!(conntrack(1, 0, 8), Some(Matched::Nothing), "NEW");
+        assert_eq!(conntrack(1, 0, 8), Some(Matched::Always), "NEW");
         assert_eq!(conntrack(1, 0, 6), Some(Matched::Never), "RELATED,ESTABLISHED");
-        assert_eq!(conntrack(1, 1, 6), Some(Matched::Nothing), "! RELATED,ESTABLISHED");
+        assert_eq!(conntrack(1, 1, 6), Some(Matched::Always), "! RELATED,ESTABLISHED");
         assert_eq!(conntrack(3, 0, 8), None);
-        assert_eq!(asked_by_match("limit", &[0; 40]), None);
+        assert_eq!(parse_match("limit", &[0; 40]), None);
     }
 
     proptest::proptest! {
         #[test]
-        fn any_data_is_understood_or_not(name in 0..6_usize, info in proptest::collection::vec(0..=u8::MAX, 0..160)) {
+        fn arbitrary_data_does_not_panic(name in 0..6_usize, info in proptest::collection::vec(0..=u8::MAX, 0..160)) {
             let name = ["comment", "multiport", "tcp", "udp", "conntrack", "state"][name];
-            let _ = asked_by_match(name, &info);
+            let _ = parse_match(name, &info);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Requests for addresses, neighbours, forwarding and tunnel entries, and the way back to ::1.
+//! Builds requests for addresses, neighbour entries, bridge and VXLAN FDB entries, and the return route to ::1.
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
@@ -12,12 +12,12 @@ use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol, R
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use nix::libc::{EEXIST, ENOENT};
 
-use super::{Refusal, Request, RouteChannel, family, request};
+use super::{Rejection, Request, RouteChannel, family, request};
 use crate::MacAddress;
 use crate::plan::Step;
 
 impl RouteChannel {
-    pub(super) fn neighbour_requests(&mut self, step: &Step) -> Result<Vec<Request<RouteNetlinkMessage>>, Refusal> {
+    pub(super) fn neighbour_requests(&mut self, step: &Step) -> Result<Vec<Request<RouteNetlinkMessage>>, Rejection> {
         Ok(match step {
             Step::Address { link, address } => {
                 let mut message = AddressMessage::default();
@@ -25,7 +25,7 @@ impl RouteChannel {
                 message.header.prefix_len = address.prefix;
                 message.header.index = self.index(link)?;
                 if address.address.is_ipv6() {
-                    // Nobody else has it: it is good at once, without asking around.
+                    // IPAM guarantees that the address is unique, so skip duplicate address detection.
                     message.header.flags |= AddressHeaderFlags::Nodad;
                 }
                 message.attributes.push(AddressAttribute::Local(address.address));
@@ -48,7 +48,7 @@ impl RouteChannel {
     }
 }
 
-/// One a link: each has a metric of its own, or it would take another's place.
+/// Builds one interface's route to ::1. Each interface needs its own metric, or the routes would replace each other.
 fn loopback_route(index: u32) -> Request<RouteNetlinkMessage> {
     let mut message = RouteMessage::default();
     message.header.address_family = AddressFamily::Inet6;
@@ -64,12 +64,12 @@ fn loopback_route(index: u32) -> Request<RouteNetlinkMessage> {
     request(RouteNetlinkMessage::NewRoute(message), NLM_F_CREATE | NLM_F_EXCL, &[EEXIST])
 }
 
-/// The kernel's number of the table of the host's own addresses.
+/// The ID of the kernel's `local` routing table.
 const LOCAL_TABLE: u8 = 255;
-/// Behind that of the loopback interface itself.
+/// A higher metric than that of the loopback interface's own route.
 const LOOPBACK_METRIC: u32 = 4096;
 
-/// An entry for a MAC in the table of a link or of its bridge.
+/// Builds an FDB entry for an interface or its bridge.
 fn entry(index: u32, mac: MacAddress) -> NeighbourMessage {
     let mut message = NeighbourMessage::default();
     message.header.family = AddressFamily::Bridge;
@@ -80,7 +80,7 @@ fn entry(index: u32, mac: MacAddress) -> NeighbourMessage {
 
 fn forward(index: u32, mac: MacAddress) -> NeighbourMessage {
     let mut message = entry(index, mac);
-    // A bridge takes "no ARP" for: never aged, and "permanent" for: its own address.
+    // For a bridge, NUD_NOARP means a static entry, whereas NUD_PERMANENT means one of its own addresses.
     message.header.state = NeighbourState::Noarp;
     message.header.flags = NeighbourFlags::Controller;
     message

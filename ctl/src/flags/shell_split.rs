@@ -1,0 +1,74 @@
+//! Splits a command given as one flag value (`--entrypoint "sh -c 'exit 1'"`) into words, as a shell would.
+
+use std::str::FromStr;
+
+/// The words of one command.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ShellWords(pub(crate) Vec<String>);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ShellWordsError {
+    #[error("EOF found when expecting closing quote")]
+    OpenQuote,
+    #[error("EOF found after escape character")]
+    TrailingBackslash,
+}
+
+impl FromStr for ShellWords {
+    type Err = ShellWordsError;
+
+    fn from_str(text: &str) -> Result<Self, ShellWordsError> {
+        let mut words = Vec::new();
+        let mut word: Option<String> = None;
+        let mut chars = text.chars();
+        while let Some(character) = chars.next() {
+            match character {
+                ' ' | '\t' | '\r' | '\n' => words.extend(word.take()),
+                '#' if word.is_none() => {
+                    // A comment runs to the end of its line.
+                    chars.by_ref().find(|next| *next == '\n');
+                }
+                '\'' => {
+                    let word = word.get_or_insert_default();
+                    loop {
+                        match chars.next().ok_or(ShellWordsError::OpenQuote)? {
+                            '\'' => break,
+                            inner => word.push(inner),
+                        }
+                    }
+                }
+                '"' => double_quoted(&mut chars, word.get_or_insert_default())?,
+                '\\' => word.get_or_insert_default().push(chars.next().ok_or(ShellWordsError::TrailingBackslash)?),
+                other => word.get_or_insert_default().push(other),
+            }
+        }
+        words.extend(word);
+        Ok(Self(words))
+    }
+}
+
+fn double_quoted(chars: &mut std::str::Chars<'_>, word: &mut String) -> Result<(), ShellWordsError> {
+    loop {
+        match chars.next().ok_or(ShellWordsError::OpenQuote)? {
+            '"' => return Ok(()),
+            '\\' => word.push(chars.next().ok_or(ShellWordsError::OpenQuote)?),
+            inner => word.push(inner),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn splits_as_a_shell_does() {
+        let split = |text: &str| text.parse::<ShellWords>().unwrap().0;
+        assert_eq!(split("sh -c 'exit 1'"), ["sh", "-c", "exit 1"]);
+        assert_eq!(split(r#"a "b \"c\"" d\ e"#), ["a", "b \"c\"", "d e"]);
+        assert_eq!(split("a''b \"\" # not this"), ["ab", ""]);
+        assert!(split("  ").is_empty());
+        assert!(matches!("'open".parse::<ShellWords>(), Err(ShellWordsError::OpenQuote)));
+        assert!(matches!("end\\".parse::<ShellWords>(), Err(ShellWordsError::TrailingBackslash)));
+    }
+}

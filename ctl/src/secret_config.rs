@@ -1,0 +1,9 @@
+//! `shoal secret` and `shoal config`, which manage data that tasks see as files. The two commands are nearly identical.
+
+mod change;
+mod command;
+mod kind;
+mod show;
+
+pub(crate) use command::{ConfigCommand, SecretCommand};
+pub(crate) use kind::Kind;

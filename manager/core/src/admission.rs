@@ -1,0 +1,85 @@
+//! Admission control: all validation of requests before they change the store.
+//!
+//! A check collects every problem before it returns. Messages name the field, the value and the fix. Where users and
+//! tools depend on a swarm mode message, ours starts with the same text.
+
+mod cluster;
+mod control_characters;
+mod image_watch;
+mod name;
+mod network;
+mod node;
+mod ports;
+mod secret_config;
+mod secret_refs;
+mod service;
+mod subnets;
+mod task;
+mod templates;
+mod volume;
+
+pub(crate) use cluster::check_cluster;
+pub use control_characters::check_node_description;
+pub use image_watch::{WATCH_IMAGE, watch_interval};
+pub(crate) use network::{admit_network, check_network_removal, is_encrypted};
+pub(crate) use node::{check_at_most_one_tasks, check_node_removal, check_node_update};
+pub(crate) use secret_config::{
+    SecretOrConfigChange, VERSION_OF, check_secret_or_config, check_secret_or_config_change,
+    check_secret_or_config_removal, check_secret_or_config_size, is_unused_old_version,
+};
+pub(crate) use service::{check_service, check_service_change};
+pub(crate) use subnets::requested_mtu;
+pub(crate) use volume::{check_volume, check_volume_removal};
+
+use serde::Serialize;
+use shoal_proto::codec;
+use shoal_proto::model::{ControlError, ControlErrorKind};
+
+use crate::limits::{PROBLEM_BYTES, PROBLEMS_REPORTED, SPEC_BYTES};
+
+/// The validation errors collected for one request.
+#[derive(Debug, Default)]
+struct Problems(Vec<String>);
+
+impl Problems {
+    fn add(&mut self, problem: impl Into<String>) {
+        self.0.push(problem.into());
+    }
+
+    fn add_if(&mut self, condition: bool, problem: impl FnOnce() -> String) {
+        if condition {
+            self.0.push(problem());
+        }
+    }
+
+    /// Rejects a spec whose encoding is too large to share a Raft log entry with other objects.
+    fn check_size(&mut self, what: &str, spec: &impl Serialize, remedy: &str) {
+        let bytes = codec::encode(spec).map_or(usize::MAX, |bytes| bytes.len());
+        self.add_if(bytes > SPEC_BYTES, || {
+            format!("the {what}'s spec is too large: {bytes} bytes, at most {SPEC_BYTES}; {remedy}")
+        });
+    }
+
+    fn into_result(self) -> Result<(), ControlError> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        let omitted = self.0.len().saturating_sub(PROBLEMS_REPORTED);
+        let mut reported: Vec<String> = self.0.into_iter().take(PROBLEMS_REPORTED).map(truncate_middle).collect();
+        if omitted > 0 {
+            reported.push(format!("and {omitted} more"));
+        }
+        Err(ControlError::new(ControlErrorKind::Invalid, reported.join("; ")))
+    }
+}
+
+/// Shortens an overlong message by cutting out its middle. The middle is an echoed value; the field name comes before
+/// it and the fix after it.
+pub(crate) fn truncate_middle(text: String) -> String {
+    if text.len() <= PROBLEM_BYTES {
+        return text;
+    }
+    let (head, tail) =
+        (text.floor_char_boundary(PROBLEM_BYTES / 2), text.ceil_char_boundary(text.len() - PROBLEM_BYTES / 2));
+    format!("{}[...]{}", &text[..head], &text[tail..])
+}

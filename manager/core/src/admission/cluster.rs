@@ -1,0 +1,32 @@
+//! Validation of the cluster settings.
+
+use shoal_proto::model::{ClusterSpec, ControlError, LogConfig};
+
+use super::Problems;
+use super::control_characters::check_default_log_tag;
+use crate::limits::{CERTIFICATE_LIFETIME_MAX, CERTIFICATE_LIFETIME_MIN, HEARTBEAT_MIN};
+
+/// Validates a cluster spec. Zero values select the defaults.
+pub(crate) fn check_cluster(spec: &ClusterSpec) -> Result<(), ControlError> {
+    let mut problems = Problems::default();
+    let expiry = spec.ca.node_certificate_expiry;
+    problems.add_if(!expiry.is_zero() && expiry < CERTIFICATE_LIFETIME_MIN, || {
+        format!("minimum certificate expiry time is 1h0m0s: NodeCertExpiry is {expiry:?}")
+    });
+    problems.add_if(expiry > CERTIFICATE_LIFETIME_MAX, || {
+        let [max_hours, requested_hours] = [CERTIFICATE_LIFETIME_MAX, expiry].map(|time| time.as_secs() / 3600);
+        format!("maximum certificate expiry time is {max_hours}h: NodeCertExpiry is {requested_hours}h")
+    });
+    let period = spec.heartbeat_period;
+    problems.add_if(!period.is_zero() && period < HEARTBEAT_MIN, || {
+        format!(
+            "Dispatcher.HeartbeatPeriod {period:?} is too short: use at least {HEARTBEAT_MIN:?}, or 0 for the default"
+        )
+    });
+    if let Some(Err(errors)) = spec.log_driver.as_ref().map(LogConfig::parse) {
+        errors.into_iter().for_each(|problem| problems.add(format!("TaskDefaults: {problem}")));
+    }
+    check_default_log_tag(spec.log_driver.as_ref(), &mut problems);
+    problems.check_size("swarm", spec, "shorten its labels");
+    problems.into_result()
+}

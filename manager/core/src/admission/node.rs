@@ -1,0 +1,65 @@
+//! Validation of node updates and removal.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{ControlError, ControlErrorKind, Node, NodeSpec, NodeState, Role, Task, Timestamp};
+
+use super::Problems;
+use crate::limits::NODE_NAME_LENGTH;
+use crate::reconcile::membership::MembersView;
+use crate::reconcile::predicates::confirm_stopped;
+use crate::store::Tables;
+
+/// Validates a new spec for the node, including that a demotion keeps the Raft quorum.
+pub(crate) fn check_node_update(node: &Node, spec: &NodeSpec, members: &MembersView) -> Result<(), ControlError> {
+    let mut problems = Problems::default();
+    problems.check_size("node", spec, "shorten its labels");
+    problems.add_if(spec.name.len() > NODE_NAME_LENGTH, || {
+        format!("name must be {NODE_NAME_LENGTH} characters or fewer: this one has {}", spec.name.len())
+    });
+    problems.into_result()?;
+    let demoted = node.spec.role == Role::Manager && spec.role == Role::Worker;
+    let Some(manager) = node.manager.as_ref().filter(|_| demoted) else { return Ok(()) };
+    members.can_remove(manager.raft_id).map_err(|error| {
+        let remedy = "first promote another node or bring the other managers back online";
+        ControlError::new(ControlErrorKind::FailedPrecondition, format!("{error}; {remedy}"))
+    })
+}
+
+/// Checks that the node may be removed.
+pub(crate) fn check_node_removal(node: &Node, force: bool) -> Result<(), ControlError> {
+    let reject = |text: String| Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
+    let id = node.id;
+    if node.spec.role == Role::Manager && node.manager.is_some() {
+        return reject(format!(
+            "node {id} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before \
+             removal"
+        ));
+    }
+    if node.manager.is_some() {
+        return reject(format!("node {id} is still leaving the raft cluster; try again in a moment"));
+    }
+    if node.status.state == NodeState::Ready && !force {
+        return reject(format!(
+            "node {id} is not down and can't be removed: let it leave the swarm first, or use force"
+        ));
+    }
+    Ok(())
+}
+
+/// Rejects the removal of a node that may still be running an at-most-one task. Without the node, nothing would wait
+/// for that task to stop.
+pub(crate) fn check_at_most_one_tasks(tables: &Tables, node: &Node, now: Timestamp) -> Result<(), ControlError> {
+    let at_most_one = tables.node_tasks(node.id).filter(|task| task.is_at_most_one());
+    let may_run = |task: &'_ Arc<Task>| Some((task.clone(), confirm_stopped(tables, task, now).err()?));
+    let Some((task, until)) = at_most_one.into_iter().find_map(may_run) else { return Ok(()) };
+    let remedy = match until {
+        Some(until) => format!("its lease expires in {} s; try again then", until.since(now).as_secs() + 1),
+        None => "drain the node, or stop its host and wait until it is down".to_owned(),
+    };
+    let text = format!(
+        "node {} may still be running task {} of at-most-one service {}: {remedy}",
+        node.id, task.id, task.service_name
+    );
+    Err(ControlError::new(ControlErrorKind::FailedPrecondition, text))
+}

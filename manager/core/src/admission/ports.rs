@@ -1,0 +1,77 @@
+//! Validation of published ports, within one service and against other services.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_proto::model::{EndpointMode, EndpointSpec, PortConfig, PortProtocol, PublishMode, ServiceId};
+
+use super::Problems;
+use crate::store::Tables;
+
+pub(super) fn check_endpoint(spec: &EndpointSpec, problems: &mut Problems) {
+    let ingress = spec.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
+    problems.add_if(spec.mode == EndpointMode::DnsRoundRobin && ingress.count() > 0, || {
+        "EndpointSpec: port published with ingress mode can't be used with dnsrr mode: publish with mode=host, or use \
+         endpoint mode vip"
+            .to_owned()
+    });
+    let mut seen: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for port in &spec.ports {
+        problems.add_if(port.target_port == 0, || {
+            "EndpointSpec: target port 0 is invalid: use the container's port, 1 to 65535".to_owned()
+        });
+        let published = port.published_port;
+        let bindings = seen.entry((port.protocol, published)).or_default();
+        let is_duplicate = !bindings.insert(&port.host_address) || (bindings.len() > 1 && bindings.contains(&None));
+        problems.add_if(published != 0 && is_duplicate, || {
+            format!("EndpointSpec: duplicate published ports provided: {published} is listed twice; publish it once")
+        });
+    }
+}
+
+/// The default manager port. It is reserved on every node because any node may be promoted.
+const DEFAULT_MANAGER_PORT: u16 = 2377;
+
+/// Rejects ports that nodes use for cluster traffic. A service on such a port would cut the nodes off from each other.
+pub(super) fn check_reserved_ports(tables: &Tables, spec: &EndpointSpec, problems: &mut Problems) {
+    let manager_ports =
+        tables.members().into_iter().filter_map(|member| member.address.rsplit_once(':')?.1.parse().ok());
+    let manager_ports: BTreeSet<u16> = manager_ports.chain([DEFAULT_MANAGER_PORT]).collect();
+    let data_path_port = tables.cluster().map_or(0, |cluster| cluster.data_path_port);
+    for port in spec.ports.iter().filter(|port| port.published_port != 0) {
+        let number = port.published_port;
+        let used_by = match port.protocol {
+            _ if manager_ports.contains(&number) => "managers",
+            PortProtocol::Udp if [data_path_port, data_path_port.saturating_sub(3)].contains(&number) => {
+                "overlay networks"
+            }
+            PortProtocol::Udp if number == data_path_port.saturating_add(1) => "encrypted networks",
+            _ => continue,
+        };
+        problems.add(format!("port '{number}' can't be published: the swarm uses it for {used_by}; choose another"));
+    }
+}
+
+/// Rejects ports that another service already publishes. Two services may share a port in host mode; their tasks are
+/// then never placed on the same node.
+pub(super) fn check_conflicts(tables: &Tables, own: Option<ServiceId>, spec: &EndpointSpec, problems: &mut Problems) {
+    for requested in spec.ports.iter().filter(|port| port.published_port != 0) {
+        for service in tables.services().filter(|service| Some(service.id) != own) {
+            let theirs = service.spec.endpoint.ports.iter().chain(&service.endpoint.ports);
+            if let Some(taken) = theirs.into_iter().find(|port| conflicts(port, requested)) {
+                let port_kind = match taken.mode {
+                    PublishMode::Ingress => "an ingress port",
+                    PublishMode::Host => "a host-published port",
+                };
+                let (port, name, id) = (requested.published_port, &service.spec.name, service.id);
+                problems.add(format!("port '{port}' is already in use by service '{name}' ({id}) as {port_kind}"));
+                break;
+            }
+        }
+    }
+}
+
+fn conflicts(one: &PortConfig, other: &PortConfig) -> bool {
+    one.published_port == other.published_port
+        && one.protocol == other.protocol
+        && (one.mode == PublishMode::Ingress || other.mode == PublishMode::Ingress)
+}

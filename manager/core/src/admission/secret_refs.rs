@@ -1,0 +1,103 @@
+//! Validation of a service's references to secrets and configs.
+
+use std::collections::BTreeMap;
+
+use shoal_proto::model::{
+    ContainerSpec, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget,
+};
+
+use super::Problems;
+use super::secret_config::VERSION_OF;
+use crate::limits::{SECRET_OR_CONFIG_MODE_MAX, SECRETS_AND_CONFIGS_PER_TASK};
+use crate::store::Tables;
+
+pub(super) fn check_secret_and_config_refs(tables: &Tables, container: &ContainerSpec, problems: &mut Problems) {
+    let references = &container.secrets_and_configs;
+    for kind in [SecretOrConfigKind::Secret, SecretOrConfigKind::Config] {
+        check_existence(tables, kind, references, problems);
+    }
+    problems.add_if(references.len() > SECRETS_AND_CONFIGS_PER_TASK, || {
+        format!(
+            "{} secrets and configs are referenced: a task can have at most {SECRETS_AND_CONFIGS_PER_TASK}",
+            references.len()
+        )
+    });
+    references.iter().for_each(|reference| check_target(reference, problems));
+    check_target_conflicts(container, problems);
+}
+
+fn check_existence(
+    tables: &Tables,
+    kind: SecretOrConfigKind,
+    references: &[SecretOrConfigRef],
+    problems: &mut Problems,
+) {
+    let exists = |reference: &&SecretOrConfigRef| {
+        let found = tables.secret_or_config(reference.id).filter(|object| object.kind == kind);
+        // A reference to a superseded version uses the name that the version originally had.
+        let is_named = |spec: &SecretOrConfigSpec| {
+            spec.name == reference.name || spec.labels.get(VERSION_OF) == Some(&reference.name)
+        };
+        found.is_some_and(|object| is_named(&object.spec))
+    };
+    let missing: Vec<String> = references
+        .iter()
+        .filter(|reference| reference.kind == kind && !exists(reference))
+        .map(|reference| format!("{} ({})", reference.name, reference.id))
+        .collect();
+    if let [first, ..] = missing.as_slice() {
+        let kinds = if missing.len() == 1 { kind.to_string() } else { format!("{kind}s") };
+        let name = first.split(' ').next().unwrap_or_default();
+        problems.add(format!(
+            "{kinds} not found: {}; create it with `{kind} create {name}`, and refer to it by name and ID",
+            missing.join(", ")
+        ));
+    }
+}
+
+fn check_target(reference: &SecretOrConfigRef, problems: &mut Problems) {
+    let (kind, name) = (reference.kind, &reference.name);
+    let SecretOrConfigTarget::File(file) = &reference.target else {
+        problems.add_if(kind == SecretOrConfigKind::Secret, || {
+            format!("malformed secret reference '{name}': a secret needs a File target")
+        });
+        return;
+    };
+    let escapes = file.name.split('/').any(|segment| segment == "..");
+    problems.add_if(file.name.is_empty() || file.name.ends_with('/') || file.name.contains('\0') || escapes, || {
+        format!(
+            "malformed {kind} reference '{name}': File.Name '{}' must be the path of a file without '..'",
+            file.name.escape_debug()
+        )
+    });
+    problems.add_if(file.mode > SECRET_OR_CONFIG_MODE_MAX, || {
+        format!("{kind} reference '{name}': File.Mode {:o} has bits beyond permissions: use up to 0777", file.mode)
+    });
+}
+
+/// Rejects secrets and configs whose target path collides with each other or with a mount.
+fn check_target_conflicts(container: &ContainerSpec, problems: &mut Problems) {
+    let mut taken: BTreeMap<String, &SecretOrConfigRef> = BTreeMap::new();
+    for reference in &container.secrets_and_configs {
+        let Some(path) = reference.path().map(|path| normalize_path(&path)) else { continue };
+        let (kind, name) = (reference.kind, &reference.name);
+        if let Some(other) = taken.get(&path) {
+            problems.add(format!(
+                "{} references '{}' and '{name}' have a conflicting target: '{path}'; give each a target of its own",
+                if other.kind == kind { kind.to_string() } else { "secret and config".to_owned() },
+                other.name
+            ));
+        }
+        problems.add_if(container.mounts.iter().any(|mount| normalize_path(&mount.target) == path), || {
+            format!("{kind} reference '{name}' and a mount have a conflicting target: '{path}'; move one of them")
+        });
+        taken.insert(path, reference);
+    }
+}
+
+/// Removes `.` and empty segments from a path.
+fn normalize_path(path: &str) -> String {
+    path.split('/')
+        .filter(|segment| !segment.is_empty() && *segment != ".")
+        .fold(String::new(), |path, segment| path + "/" + segment)
+}

@@ -1,0 +1,62 @@
+//! Validation of cluster volumes.
+
+use shoal_proto::model::{ControlError, ControlErrorKind, SecretOrConfigKind, Volume, VolumeSpec};
+
+use super::Problems;
+use crate::limits::{VOLUME_NAME_LENGTH, VOLUME_SECRET_BYTES, VOLUMES_MAX};
+use crate::store::Tables;
+
+/// Validates the spec of a new volume.
+pub(crate) fn check_volume(tables: &Tables, spec: &VolumeSpec) -> Result<(), ControlError> {
+    let mut problems = Problems::default();
+    let is_name = |text: &str| {
+        let is_plain = text.chars().all(|char| char.is_ascii_alphanumeric() || "_.-".contains(char));
+        is_plain && (1..=VOLUME_NAME_LENGTH).contains(&text.len())
+    };
+    let group = Some(("group", &spec.group)).filter(|_| !spec.group.is_empty());
+    for (field, text) in group.into_iter().chain([("name", &spec.name)]).filter(|(_, text)| !is_name(text)) {
+        problems.add(format!(
+            "{field} '{text}' is invalid: use 1 to {VOLUME_NAME_LENGTH} letters, digits, '_', '.' and '-'"
+        ));
+    }
+    problems.add_if(matches!(spec.driver.as_str(), "" | "local"), || {
+        "driver must be specified: use a plugin that was passed to the daemons with --csi-plugin".to_owned()
+    });
+    let (required, limit) = (spec.required_bytes, spec.limit_bytes);
+    problems.add_if(required < 0 || (limit != 0 && limit < required), || {
+        format!(
+            "a capacity of {required} to {limit} bytes is invalid: the required size must be between 0 and the limit"
+        )
+    });
+    let mut bytes = 0;
+    for name in spec.secrets.values() {
+        match tables
+            .secret_or_config_named(SecretOrConfigKind::Secret, name)
+            .filter(|secret| secret.spec.driver.is_none())
+        {
+            Some(secret) => bytes += secret.spec.data.len(),
+            None => problems.add(format!("secret {name} not found: create it first, without a driver")),
+        }
+    }
+    problems.add_if(bytes > VOLUME_SECRET_BYTES, || {
+        format!("the volume's secrets total {bytes} bytes: plugins accept at most {VOLUME_SECRET_BYTES}")
+    });
+    problems.add_if(tables.volumes().count() >= VOLUMES_MAX, || {
+        format!("the swarm has reached its limit of {VOLUMES_MAX} cluster volumes: remove some")
+    });
+    problems.check_size("volume", spec, "shorten its options and labels");
+    problems.into_result()?;
+    let Some(other) = tables.volumes_by_source(&spec.name).next() else { return Ok(()) };
+    let remedy = if other.removed { "wait until its plugin has deleted it" } else { "choose another name" };
+    Err(ControlError::new(ControlErrorKind::Conflict, format!("volume {} already exists: {remedy}", spec.name)))
+}
+
+/// Checks that no task uses the volume, so that its plugin may delete it.
+pub(crate) fn check_volume_removal(tables: &Tables, volume: &Volume) -> Result<(), ControlError> {
+    let Some(task) = volume.users.keys().find_map(|task| tables.task(*task)) else { return Ok(()) };
+    let (name, task) = (&volume.spec.name, task.name());
+    let text = format!(
+        "volume {name} is still in use by task {task}: remove its service, or run volume update --availability drain {name}"
+    );
+    Err(ControlError::new(ControlErrorKind::FailedPrecondition, text))
+}

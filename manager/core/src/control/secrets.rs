@@ -1,0 +1,116 @@
+//! Creates, updates, removes and redacts secrets and configs.
+//!
+//! The content of an object never changes while tasks use it. Updating the content creates a new object that takes over
+//! the name. Redeployed services resolve the name to the new object, update according to their update policy, and can
+//! roll back. The old version is kept under a versioned name until nothing refers to it.
+
+use shoal_proto::model::{
+    ControlError, ControlReply, Meta, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigSpec,
+    SensitiveBytes, Version,
+};
+
+use super::find_secret_or_config;
+use super::objects::{check_version, unused_id};
+use crate::ObjectKey;
+use crate::admission::{
+    SecretOrConfigChange, VERSION_OF, check_secret_or_config, check_secret_or_config_change,
+    check_secret_or_config_removal, is_unused_old_version,
+};
+use crate::limits::SECRET_OR_CONFIG_NAME_LENGTH;
+use crate::random::Random;
+use crate::store::{PendingState, Tables};
+
+pub(super) fn create(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    kind: SecretOrConfigKind,
+    mut spec: SecretOrConfigSpec,
+) -> Result<ControlReply, ControlError> {
+    spec.labels.remove(VERSION_OF);
+    check_secret_or_config(pending_state.tables(), kind, &spec)?;
+    Ok(ControlReply::SecretOrConfigCreated { id: put(pending_state, random, kind, spec) })
+}
+
+fn put(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    kind: SecretOrConfigKind,
+    spec: SecretOrConfigSpec,
+) -> SecretOrConfigId {
+    let id = unused_id(random, |id: &SecretOrConfigId| pending_state.tables().secret_or_config(*id).is_none());
+    let meta = Meta { created_at: pending_state.now(), ..Meta::default() };
+    pending_state.put_secret_or_config(SecretOrConfig { id, meta, kind, spec });
+    id
+}
+
+pub(super) fn update(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    (kind, reference): (SecretOrConfigKind, &str),
+    version: Version,
+    mut spec: SecretOrConfigSpec,
+) -> Result<ControlReply, ControlError> {
+    let mut object = SecretOrConfig::clone(find_secret_or_config(pending_state.tables(), kind, reference)?);
+    // Only managers may set this label.
+    spec.labels.remove(VERSION_OF);
+    spec.labels.extend(object.spec.labels.get(VERSION_OF).map(|name| (VERSION_OF.to_owned(), name.clone())));
+    check_version(pending_state, ObjectKey::SecretOrConfig(object.id), version)?;
+    match check_secret_or_config_change(pending_state.tables(), &object, &spec)? {
+        SecretOrConfigChange::Labels => {
+            object.spec.labels = spec.labels;
+            pending_state.put_secret_or_config(object);
+        }
+        SecretOrConfigChange::Content => {
+            object.spec.name = versioned_name(pending_state.tables(), &object);
+            object.spec.labels.insert(VERSION_OF.to_owned(), spec.name.clone());
+            pending_state.put_secret_or_config(object);
+            spec.labels.remove(VERSION_OF);
+            put(pending_state, random, kind, spec);
+            remove_unused_versions(pending_state);
+        }
+    }
+    Ok(ControlReply::Done)
+}
+
+/// Returns a free name for a superseded version, such as `settings.17`. The suffix is the log index at which it was
+/// created or last relabelled.
+fn versioned_name(tables: &Tables, object: &SecretOrConfig) -> String {
+    let free = |number: &u64| {
+        let number = format!(".{number}");
+        let stem = object.spec.name.chars().take(SECRET_OR_CONFIG_NAME_LENGTH - number.len()).collect::<String>();
+        let name = stem + &number;
+        tables.secret_or_config_named(object.kind, &name).is_none().then_some(name)
+    };
+    (object.meta.version.0..).find_map(|number| free(&number)).unwrap_or_default()
+}
+
+/// Removes superseded versions that nothing refers to.
+fn remove_unused_versions(pending_state: &mut PendingState) {
+    let tables = pending_state.tables();
+    let unused = tables.secrets_and_configs().filter(|object| is_unused_old_version(tables, object));
+    let unused: Vec<SecretOrConfigId> = unused.map(|object| object.id).collect();
+    unused.into_iter().for_each(|id| pending_state.remove(ObjectKey::SecretOrConfig(id)));
+}
+
+pub(super) fn remove(
+    pending_state: &mut PendingState,
+    kind: SecretOrConfigKind,
+    reference: &str,
+) -> Result<ControlReply, ControlError> {
+    let object = find_secret_or_config(pending_state.tables(), kind, reference)?;
+    check_secret_or_config_removal(pending_state.tables(), object)?;
+    let id = object.id;
+    pending_state.remove(ObjectKey::SecretOrConfig(id));
+    Ok(ControlReply::Done)
+}
+
+/// Returns a copy that is safe for the API. Secret data leaves the managers only for tasks.
+pub(super) fn redacted(object: &SecretOrConfig) -> SecretOrConfig {
+    let SecretOrConfig { id, meta, kind, spec } = object;
+    let data = match kind {
+        SecretOrConfigKind::Secret => SensitiveBytes::default(),
+        SecretOrConfigKind::Config => spec.data.clone(),
+    };
+    let spec = SecretOrConfigSpec { data, ..spec.clone() };
+    SecretOrConfig { id: *id, meta: *meta, kind: *kind, spec }
+}

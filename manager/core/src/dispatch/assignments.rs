@@ -1,0 +1,245 @@
+//! Builds the entries of a worker's assignment set from the store.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    HostAttachment, LocalNetwork, MountKind, NetworkAssignment, NetworkDriver, NetworkId, NetworkService, NetworkTask,
+    Node, NodeId, NodeState, PeerEndpoints, PublicationState, PublishMode, Service, ServiceBackend, ServiceEndpoints,
+    ServiceId, Task, TaskAssignment, TaskId, TaskState, Volume, VolumeAssignment, VolumeId,
+};
+use shoal_proto::template::{Budget, Scope, TaskContext, Template};
+
+use crate::admission::{is_encrypted, requested_mtu};
+use crate::reconcile::allocator::overlays;
+use crate::reconcile::predicates::is_down_or_removed;
+use crate::reconcile::volumes::plugin_view;
+use crate::store::Tables;
+
+/// Returns the task if it belongs in the node's assignments, which it does from assignment until deletion. An orphaned
+/// task is never sent again.
+pub(super) fn task(tables: &Tables, node: NodeId, id: TaskId) -> Option<&Arc<Task>> {
+    tables.task(id).filter(|task| is_assigned(task, node))
+}
+
+/// Builds the assignment for a task.
+pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
+    let per_host: Vec<HostAttachment> = per_host(tables, task).collect();
+    let mut sent = task.clone();
+    if let Some(driver) = tables.cluster().and_then(|cluster| cluster.spec.log_driver.as_ref()) {
+        Arc::make_mut(&mut sent.spec).log_driver.get_or_insert_with(|| driver.clone());
+    }
+    for volume in tables.task_volumes(task) {
+        let mounts = Arc::make_mut(&mut sent.spec).container.mounts.iter_mut().enumerate();
+        for (_, mount) in mounts.filter(|(index, _)| volume.users[&task.id].mounts.contains(index)) {
+            mount.kind = MountKind::Cluster { source: volume.id.to_string() };
+        }
+    }
+    TaskAssignment { task: sent, local_network: local_network(tables, task, &per_host), per_host }
+}
+
+/// Returns the cluster volumes that a node must mount or unmount.
+pub(super) fn volumes(tables: &Tables, node: NodeId) -> BTreeMap<VolumeId, Arc<VolumeAssignment>> {
+    let entry = |volume: &Arc<Volume>| {
+        let publication = volume.publications.get(&node)?;
+        let is_attached =
+            matches!(publication.state, PublicationState::Published | PublicationState::PendingNodeUnpublish);
+        is_attached.then(|| (volume.id, Arc::new((plugin_view(tables, volume), publication.clone()))))
+    };
+    tables.node_volumes(node).filter_map(entry).collect()
+}
+
+/// Returns the task's node-local networks.
+fn per_host<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = HostAttachment> + 'a {
+    let requested = task.spec.networks.iter().filter_map(|attachment| tables.resolve_network(&attachment.target));
+    requested.filter_map(|network| {
+        let (network, spec) = (network.id, &network.spec);
+        Some(HostAttachment {
+            network,
+            name: spec.name.clone(),
+            config: spec.per_host.clone()?,
+            internal: spec.internal,
+        })
+    })
+}
+
+/// Chooses the task's local network. At most one of its networks is `host`, `bridge` or `none`. A task on overlay
+/// networks also gets the gateway bridge for egress, unless all of them are internal. Node-local networks provide their
+/// own egress.
+fn local_network(tables: &Tables, task: &Task, per_host: &[HostAttachment]) -> LocalNetwork {
+    let requested = task.spec.networks.iter().find_map(|attachment| match attachment.target.as_str() {
+        "none" => Some(LocalNetwork::None),
+        "host" => Some(LocalNetwork::Host),
+        target => match tables.resolve_network(target).filter(|network| network.spec.per_host.is_none())?.spec.driver {
+            NetworkDriver::Host => Some(LocalNetwork::Host),
+            NetworkDriver::Bridge => Some(LocalNetwork::Bridge),
+            NetworkDriver::Overlay => None,
+        },
+    });
+    let mut overlays = overlays(tables, &task.spec).map(|(network, _)| network.spec.internal).peekable();
+    let has_others = overlays.peek().is_some() || !per_host.is_empty();
+    let needs_no_bridge = has_others && overlays.all(|internal| internal) && task.host_ports.is_empty();
+    requested.unwrap_or(if needs_no_bridge { LocalNetwork::None } else { LocalNetwork::Bridge })
+}
+
+pub(super) fn is_assigned(task: &Task, node: NodeId) -> bool {
+    let state = task.status.state;
+    task.node == Some(node) && state >= TaskState::Assigned && state != TaskState::Orphaned
+}
+
+/// Returns whether the task is a load-balancing backend of its service.
+pub(super) fn is_backend(task: &Task) -> bool {
+    can_serve(task) && task.desired == TaskState::Running && !task.status.draining
+}
+
+/// Returns the backends of a service. Tasks on down nodes are included only if there are no others, because possibly
+/// only their daemons are down.
+fn backends(tables: &Tables, service: ServiceId) -> impl Iterator<Item = &Arc<Task>> {
+    let is_on_down_node = |task: &&Arc<Task>| task.node.is_some_and(|node| is_down_or_removed(tables, node));
+    let all = move || tables.service_tasks(service).filter(|task| is_backend(task));
+    let are_all_lost = all().all(|task| is_on_down_node(&task));
+    all().filter(move |task| are_all_lost || !is_on_down_node(task))
+}
+
+/// Returns whether the task could serve connections if it were sent any.
+pub(super) fn can_serve(task: &Task) -> bool {
+    task.status.effective_state() == TaskState::Running && !task.attachments.is_empty()
+}
+
+/// Returns the network, node and address of each attachment of an assigned, non-terminal task.
+pub(super) fn task_addresses(task: &Task) -> impl Iterator<Item = (NetworkId, NodeId, IpAddr)> {
+    let is_active = task.status.state >= TaskState::Assigned && !task.status.state.is_terminal();
+    let node = task.node.filter(|_| is_active);
+    task.attachments.iter().filter_map(move |attachment| Some((attachment.network, node?, attachment.address.address)))
+}
+
+/// Returns the networks that a node needs: ingress, and those of its tasks and standalone containers.
+pub(super) fn networks_needed(tables: &Tables, node: NodeId) -> BTreeSet<NetworkId> {
+    let of_tasks = tables.node_tasks(node).flat_map(|task| task_addresses(task)).map(|(network, ..)| network);
+    let standalone =
+        tables.node(node).into_iter().flat_map(|node| node.attachment_addresses()).map(|(network, _)| network);
+    of_tasks.chain(standalone).chain(tables.ingress().map(|network| network.id)).collect()
+}
+
+/// Returns the nodes that have an address on a network.
+pub(super) fn nodes_on(tables: &Tables, network: NetworkId) -> BTreeSet<NodeId> {
+    let of_tasks = tables.network_tasks(network).flat_map(|task| task_addresses(task)).map(|(_, node, _)| node);
+    let is_ingress = tables.ingress().is_some_and(|ingress| ingress.id == network);
+    let has_attachments = |node: &Node| node.attachment_addresses().any(|(attached, _)| attached == network);
+    of_tasks.chain(tables.nodes().filter(|node| is_ingress || has_attachments(node)).map(|node| node.id)).collect()
+}
+
+/// Returns the user-defined networks that a service is attached to.
+pub(super) fn networks_of(tables: &Tables, service: &Service) -> BTreeSet<NetworkId> {
+    let with_vips = service.endpoint.virtual_ips.iter().map(|vip| vip.network);
+    overlays(tables, &service.spec.task).map(|(network, _)| network.id).chain(with_vips).collect()
+}
+
+pub(super) fn service_endpoints(
+    tables: &Tables,
+    suspects: &BTreeSet<NodeId>,
+    id: ServiceId,
+) -> Option<ServiceEndpoints> {
+    let service = tables.service(id)?;
+    let ingress = tables.ingress()?.id;
+    let ports = service.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
+    let ports: Vec<_> = ports.filter(|port| port.published_port != 0).cloned().collect();
+    if ports.is_empty() {
+        return None;
+    }
+    let backend = |task: &Arc<Task>| {
+        let (_, node, address) = task_addresses(task).find(|(network, ..)| *network == ingress)?;
+        Some((task.id, ServiceBackend { address, node, listening: task.status.ports.listening }))
+    };
+    let mut backends: BTreeMap<_, _> = backends(tables, id).filter_map(backend).collect();
+    exclude_suspects(&mut backends, |backend| suspects.contains(&backend.node));
+    Some(ServiceEndpoints { name: service.spec.name.clone(), ports, backends })
+}
+
+pub(super) fn network_service(
+    tables: &Tables,
+    suspects: &BTreeSet<NodeId>,
+    (network, id): (NetworkId, ServiceId),
+) -> Option<NetworkService> {
+    let service = tables.service(id)?;
+    let (_, attachment) = overlays(tables, &service.spec.task).find(|(requested, _)| requested.id == network)?;
+    let on_network = |task: &Arc<Task>| {
+        let (_, node, address) = task_addresses(task).find(|(held, ..)| *held == network)?;
+        let hostname = tables.node(node).and_then(|node| hostname(task, node));
+        Some((
+            task.id,
+            NetworkTask { name: task.name(), hostname, address, node, listening: task.status.ports.listening },
+        ))
+    };
+    let mut tasks: BTreeMap<_, _> = backends(tables, id).filter_map(on_network).collect();
+    exclude_suspects(&mut tasks, |task| suspects.contains(&task.node));
+    Some(NetworkService {
+        name: service.spec.name.clone(),
+        aliases: attachment.aliases.clone(),
+        vip: service.endpoint.virtual_ips.iter().find(|held| held.network == network).map(|held| held.address.address),
+        tasks,
+    })
+}
+
+/// Returns the task's expanded hostname, if its spec sets one.
+fn hostname(task: &Task, node: &Node) -> Option<String> {
+    let template = Template::parse(task.spec.container.hostname.as_ref()?, Scope::Spec).ok()?;
+    template.expand(&TaskContext::new(task, &node.description), &mut Budget::for_name()).ok()
+}
+
+/// Removes suspected backends, unless none would remain, because the suspicion may be wrong.
+fn exclude_suspects<T>(backends: &mut BTreeMap<TaskId, T>, is_suspect: impl Fn(&T) -> bool) {
+    if backends.values().any(|backend| !is_suspect(backend)) {
+        backends.retain(|_, backend| !is_suspect(backend));
+    }
+}
+
+pub(super) fn peer_endpoints(tables: &Tables, (network, node): (NetworkId, NodeId)) -> Option<PeerEndpoints> {
+    let stored = tables.node(node)?;
+    let host = stored.data_path_address.parse().ok()?;
+    let is_ingress = tables.ingress().is_some_and(|ingress| ingress.id == network);
+    let own = stored.ingress_address.filter(|_| is_ingress).map(|address| address.address);
+    let held = tables.node_tasks(node).flat_map(|task| task_addresses(task));
+    let tasks = held.filter(|(held, ..)| *held == network).map(|(.., address)| address);
+    let standalone = stored.attachment_addresses().filter(|(held, _)| *held == network).map(|(_, held)| held.address);
+    let mut addresses: Vec<IpAddr> = own.into_iter().chain(tasks).chain(standalone).collect();
+    addresses.sort_unstable();
+    let tunnels = tables.network(network).is_some_and(|network| is_encrypted(&network.spec));
+    let tunnel_keys = if tunnels { stored.description.tunnel_keys.clone() } else { Vec::new() };
+    (!addresses.is_empty()).then_some(PeerEndpoints {
+        host,
+        addresses,
+        node_address: own,
+        tunnel_keys,
+        standalone_names: standalone_names(stored, network),
+    })
+}
+
+/// Returns the DNS names of the node's standalone containers. A down node has none, so that they get no traffic.
+fn standalone_names(node: &Node, network: NetworkId) -> BTreeMap<IpAddr, Vec<String>> {
+    let attached = node.attachments.values().filter(|attachment| attachment.spec.network == network);
+    let attached = attached.filter(|_| node.status.state != NodeState::Down);
+    attached.filter_map(|attachment| Some((attachment.address()?.address, attachment.spec.names.clone()))).collect()
+}
+
+/// Builds a node's view of a network. The ingress network is sent only once the node has an address on it.
+pub(super) fn network(tables: &Tables, id: NetworkId, node: &Node) -> Option<NetworkAssignment> {
+    let network = tables.network(id)?;
+    let node_address = node.ingress_address.filter(|_| network.spec.ingress);
+    if network.spec.ingress && node_address.is_none() {
+        return None;
+    }
+    Some(NetworkAssignment {
+        name: network.spec.name.clone(),
+        ingress: network.spec.ingress,
+        subnet: network.subnet?,
+        extra_subnets: network.extra_subnets.clone(),
+        vni: network.vni?,
+        data_path_port: tables.cluster()?.data_path_port,
+        node_address,
+        mtu: requested_mtu(&network.spec),
+        internal: network.spec.internal,
+        encrypted: is_encrypted(&network.spec),
+    })
+}

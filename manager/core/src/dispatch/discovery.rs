@@ -1,0 +1,192 @@
+//! The service discovery records that all workers share: service endpoints, and the peers on each network.
+//!
+//! The records are built from the store, compared and kept once, however many workers receive them. Each session tracks
+//! which networks its worker has. A worker that has a network has been sent all of that network's records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    AssignmentDiff, EndpointDigest, NetworkId, NetworkService, NodeId, PeerEndpoints, ServiceEndpoints, ServiceId,
+};
+
+use super::assignments;
+use crate::store::Tables;
+
+/// The records that every worker with a session has been sent, except for those marked stale.
+#[derive(Debug, Default)]
+pub(super) struct Discovery {
+    pub(super) stale: StaleRecords,
+    /// The services with published ports. `None` until the first worker needs them.
+    services: Option<BTreeMap<ServiceId, Arc<ServiceEndpoints>>>,
+    /// The networks that some worker has or had.
+    networks: BTreeMap<NetworkId, NetworkRecords>,
+    /// The names of the networks that standalone containers may attach to.
+    attachable: Option<Arc<BTreeMap<NetworkId, String>>>,
+}
+
+/// The records that may have changed.
+#[derive(Debug, Default)]
+pub(super) struct StaleRecords {
+    pub(super) services: BTreeSet<ServiceId>,
+    pub(super) peers: BTreeSet<(NetworkId, NodeId)>,
+    pub(super) names: BTreeSet<(NetworkId, ServiceId)>,
+    /// The set of networks, or their properties, may have changed.
+    pub(super) networks: bool,
+}
+
+/// The records of one network.
+#[derive(Debug)]
+struct NetworkRecords {
+    peers: BTreeMap<NodeId, Arc<PeerEndpoints>>,
+    names: BTreeMap<ServiceId, Arc<NetworkService>>,
+}
+
+/// The records that have changed. `None` means removed.
+#[derive(Debug, Default)]
+pub(super) struct DiscoveryChanges {
+    services: BTreeMap<ServiceId, Option<Arc<ServiceEndpoints>>>,
+    peers: BTreeMap<(NetworkId, NodeId), Option<Arc<PeerEndpoints>>>,
+    names: BTreeMap<(NetworkId, ServiceId), Option<Arc<NetworkService>>>,
+    /// Each worker's set of networks may also have changed.
+    pub(super) networks: bool,
+}
+
+impl DiscoveryChanges {
+    pub(super) fn is_empty(&self) -> bool {
+        !self.networks && self.services.is_empty() && self.peers.is_empty() && self.names.is_empty()
+    }
+
+    /// Adds the changes to the diff of a worker that was up to date. `has` selects the networks that it had and still
+    /// has.
+    pub(super) fn add_to_diff(&self, node: NodeId, has: impl Fn(&NetworkId) -> bool, diff: &mut AssignmentDiff) {
+        diff.services.extend(self.services.iter().map(|(id, record)| (*id, record.clone())));
+        let peers = self.peers.iter().filter(|((network, peer), _)| *peer != node && has(network));
+        diff.peers.extend(peers.map(|(key, record)| (*key, record.clone())));
+        let names = self.names.iter().filter(|((network, _), _)| has(network));
+        diff.discovery.extend(names.map(|(key, record)| (*key, record.clone())));
+    }
+}
+
+impl Discovery {
+    /// Rebuilds the stale records and returns those that changed.
+    pub(super) fn update(&mut self, tables: &Tables, suspects: &BTreeSet<NodeId>) -> DiscoveryChanges {
+        let stale = std::mem::take(&mut self.stale);
+        let mut changes = DiscoveryChanges { networks: stale.networks, ..DiscoveryChanges::default() };
+        if stale.networks {
+            self.attachable = None;
+        }
+        if let Some(services) = &mut self.services {
+            for id in stale.services {
+                let record = assignments::service_endpoints(tables, suspects, id);
+                changes.services.extend(replace(services, id, record).map(|record| (id, record)));
+            }
+        }
+        for key in stale.peers {
+            if let Some(records) = self.networks.get_mut(&key.0) {
+                let record = assignments::peer_endpoints(tables, key);
+                changes.peers.extend(replace(&mut records.peers, key.1, record).map(|record| (key, record)));
+            }
+        }
+        for key in stale.names {
+            if let Some(records) = self.networks.get_mut(&key.0) {
+                let record = assignments::network_service(tables, suspects, key);
+                changes.names.extend(replace(&mut records.names, key.1, record).map(|record| (key, record)));
+            }
+        }
+        changes
+    }
+
+    /// Drops the records of removed networks.
+    pub(super) fn forget_networks(&mut self, tables: &Tables) {
+        self.networks.retain(|id, _| tables.network(*id).is_some());
+    }
+
+    /// Returns the names of the networks that standalone containers may attach to.
+    pub(super) fn attachable(&mut self, tables: &Tables) -> Arc<BTreeMap<NetworkId, String>> {
+        let build = || {
+            let open = tables.networks().filter(|network| network.spec.attachable && !network.spec.ingress);
+            Arc::new(open.map(|network| (network.id, network.spec.name.clone())).collect())
+        };
+        Arc::clone(self.attachable.get_or_insert_with(build))
+    }
+
+    /// Adds all published services to a worker's diff.
+    pub(super) fn add_services(&mut self, (tables, suspects): (&Tables, &BTreeSet<NodeId>), diff: &mut AssignmentDiff) {
+        let build = || {
+            let entry = |id| Some((id, Arc::new(assignments::service_endpoints(tables, suspects, id)?)));
+            tables.services().filter_map(|service| entry(service.id)).collect()
+        };
+        let services = self.services.get_or_insert_with(build);
+        diff.services = services.iter().map(|(id, record)| (*id, Some(Arc::clone(record)))).collect();
+    }
+
+    /// Adds all records of a network that is new to the worker.
+    pub(super) fn add_network(
+        &mut self,
+        (network, node): (NetworkId, NodeId),
+        (tables, suspects): (&Tables, &BTreeSet<NodeId>),
+        diff: &mut AssignmentDiff,
+    ) {
+        let records = self.networks.entry(network).or_insert_with(|| NetworkRecords::build(network, tables, suspects));
+        let peers = records.peers.iter().filter(|(peer, _)| **peer != node);
+        diff.peers.extend(peers.map(|(peer, record)| ((network, *peer), Some(Arc::clone(record)))));
+        diff.discovery
+            .extend(records.names.iter().map(|(service, record)| ((network, *service), Some(Arc::clone(record)))));
+    }
+
+    /// Removes all records of a network from the worker.
+    pub(super) fn retract_network(
+        &self,
+        (network, node): (NetworkId, NodeId),
+        changes: &DiscoveryChanges,
+        diff: &mut AssignmentDiff,
+    ) {
+        let records = self.networks.get(&network);
+        let peers = records.into_iter().flat_map(|records| records.peers.keys().map(|peer| (network, *peer)));
+        let names = records.into_iter().flat_map(|records| records.names.keys().map(|service| (network, *service)));
+        // The changes include the records that were just removed.
+        let peers = peers.chain(changes.peers.keys().copied().filter(|(id, _)| *id == network));
+        let names = names.chain(changes.names.keys().copied().filter(|(id, _)| *id == network));
+        diff.peers.extend(peers.filter(|(_, peer)| *peer != node).map(|key| (key, None)));
+        diff.discovery.extend(names.map(|key| (key, None)));
+    }
+
+    /// Returns the digest of the endpoints sent to a worker that has these networks.
+    pub(super) fn digest<'a>(&'a self, node: NodeId, networks: impl Iterator<Item = &'a NetworkId> + Clone) -> u64 {
+        let records = networks.filter_map(|id| Some((*id, self.networks.get(id)?)));
+        let names = records.clone().flat_map(|(network, records)| {
+            records.names.iter().map(move |(service, record)| ((network, *service), &**record))
+        });
+        let peers = records.flat_map(|(network, records)| {
+            records.peers.iter().map(move |(peer, record)| ((network, *peer), &**record))
+        });
+        let services = self.services.iter().flatten().map(|(id, record)| (*id, &**record));
+        EndpointDigest::compute(services, names, peers.filter(|((_, peer), _)| *peer != node))
+    }
+}
+
+impl NetworkRecords {
+    fn build(network: NetworkId, tables: &Tables, suspects: &BTreeSet<NodeId>) -> Self {
+        let peer = |node| Some((node, Arc::new(assignments::peer_endpoints(tables, (network, node))?)));
+        let name =
+            |service| Some((service, Arc::new(assignments::network_service(tables, suspects, (network, service))?)));
+        Self {
+            peers: assignments::nodes_on(tables, network).into_iter().filter_map(peer).collect(),
+            names: tables.services().filter_map(|service| name(service.id)).collect(),
+        }
+    }
+}
+
+/// Sets or removes an entry, and returns the change if there was one.
+fn replace<K: Ord, V: PartialEq>(map: &mut BTreeMap<K, Arc<V>>, key: K, record: Option<V>) -> Option<Option<Arc<V>>> {
+    if map.get(&key).map(|known| &**known) == record.as_ref() {
+        return None;
+    }
+    let record = record.map(Arc::new);
+    match &record {
+        Some(value) => map.insert(key, Arc::clone(value)),
+        None => map.remove(&key),
+    };
+    Some(record)
+}

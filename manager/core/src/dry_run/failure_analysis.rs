@@ -1,0 +1,215 @@
+//! Simulates the loss of each failure domain in turn, each time starting from the current state.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use shoal_proto::model::{
+    ControlError, ControlErrorKind, DomainSurvival, HostName, MountKind, NodeId, ServiceId, ServiceLoss, ServiceMode,
+    Stage, Survival, Task, TaskState,
+};
+
+use super::quorum::Quorum;
+use super::sandbox::{Budget, Sandbox};
+use crate::explain;
+use crate::limits::LOSSES_MAX;
+use crate::reconcile::allocator::AllocatorCursor;
+use crate::reconcile::constraint::display_name;
+use crate::reconcile::leader_cache::LeaderCache;
+use crate::reconcile::membership::MembersView;
+use crate::reconcile::predicates::{is_down_or_removed, is_live, node_name};
+use crate::reconcile::scheduler::{label_value, volume_name};
+use crate::store::{Tables, occupies};
+
+/// A failure analysis in progress.
+#[derive(Debug)]
+pub(crate) struct FailureAnalysis {
+    by: String,
+    sandbox: Sandbox,
+    cursor: AllocatorCursor,
+    remaining: VecDeque<FailureDomain>,
+    results: Vec<DomainSurvival>,
+}
+
+/// A group of nodes that fail together.
+#[derive(Debug)]
+struct FailureDomain {
+    name: String,
+    hosts: Vec<HostName>,
+}
+
+impl FailureDomain {
+    /// Returns the result for a domain that was not simulated.
+    fn unanalyzed(self, tables: &Tables, members: &MembersView) -> DomainSurvival {
+        let quorum = Quorum::without(tables, members, &self.hosts.iter().map(|host| host.node).collect());
+        DomainSurvival {
+            name: self.name,
+            hosts: self.hosts,
+            managers: quorum.lost as u64,
+            loses_quorum: quorum.is_lost(),
+            losses: Vec::new(),
+            omitted: 0,
+            volumes: Vec::new(),
+            is_complete: false,
+        }
+    }
+}
+
+impl FailureAnalysis {
+    /// Groups nodes into failure domains by the label `by`, written as in placement preferences. If `by` is empty, each
+    /// node is its own domain.
+    pub(crate) fn new(sandbox: Sandbox, by: &str) -> Result<Self, ControlError> {
+        let is_label = ["node.labels.", "engine.labels."].iter().any(|prefix| {
+            by.get(..prefix.len()).is_some_and(|head| head.eq_ignore_ascii_case(prefix)) && by.len() > prefix.len()
+        });
+        if !by.is_empty() && !is_label {
+            let text = format!("invalid failure domain label '{by}': use node.labels.NAME or engine.labels.NAME");
+            return Err(ControlError::new(ControlErrorKind::Invalid, text));
+        }
+        let remaining = domains(sandbox.tables(), by);
+        let cursor = sandbox.cursor().clone();
+        Ok(Self { by: by.to_owned(), sandbox, cursor, remaining, results: Vec::new() })
+    }
+
+    /// Analyzes more domains. Returns true once none remain.
+    pub(crate) fn advance(&mut self, cache: &LeaderCache, members: &MembersView, budget: &mut Budget) -> bool {
+        while !budget.is_spent() {
+            let Some(domain) = self.remaining.pop_front() else { break };
+            let result = self.lose(domain, (cache, members), budget);
+            self.results.push(result);
+            self.sandbox.reset(&self.cursor);
+        }
+        self.remaining.is_empty()
+    }
+
+    /// Builds the result.
+    pub(crate) fn finish(self, members: &MembersView) -> Survival {
+        let tables = self.sandbox.tables();
+        let quorum = Quorum::without(tables, members, &BTreeSet::new());
+        let unanalyzed = self.remaining.into_iter().map(|domain| domain.unanalyzed(tables, members));
+        Survival {
+            by: self.by,
+            domains: self.results.into_iter().chain(unanalyzed).collect(),
+            managers: quorum.voters as u64,
+            managers_reachable: quorum.reachable as u64,
+            managers_expendable: quorum.expendable() as u64,
+        }
+    }
+
+    fn lose(
+        &mut self,
+        domain: FailureDomain,
+        (cache, members): (&LeaderCache, &MembersView),
+        budget: &mut Budget,
+    ) -> DomainSurvival {
+        let lost: BTreeSet<NodeId> = domain.hosts.iter().map(|host| host.node).collect();
+        let tables = self.sandbox.tables();
+        let quorum = Quorum::without(tables, members, &lost);
+        let affected = lost.iter().flat_map(|node| tables.node_tasks(*node));
+        let affected: BTreeSet<ServiceId> =
+            affected.filter(|task| is_live(task) && occupies(task)).map(|task| task.service).collect();
+        let before: BTreeMap<ServiceId, u64> = affected.iter().map(|id| (*id, expected(tables, *id, &lost))).collect();
+        let volumes = local_volumes_on(tables, &lost);
+        lost.iter().for_each(|node| self.sandbox.lose(*node));
+        // Only placement matters, so there is no need to simulate until the tasks run.
+        self.sandbox.replace_lost(cache, budget);
+        let mut losses: Vec<ServiceLoss> =
+            before.into_iter().filter_map(|(id, before)| self.loss(id, before)).collect();
+        losses.sort_by(|left, right| (&left.name, left.service).cmp(&(&right.name, right.service)));
+        let omitted = losses.len().saturating_sub(LOSSES_MAX) as u64;
+        losses.truncate(LOSSES_MAX);
+        DomainSurvival {
+            name: domain.name,
+            hosts: domain.hosts,
+            managers: quorum.lost as u64,
+            loses_quorum: quorum.is_lost(),
+            losses,
+            omitted,
+            volumes,
+            is_complete: true,
+        }
+    }
+
+    /// Returns a service's loss of tasks, or `None` if it lost none.
+    fn loss(&self, id: ServiceId, before: u64) -> Option<ServiceLoss> {
+        let tables = self.sandbox.tables();
+        let service = tables.service(id)?;
+        let after = assigned_tasks(tables, id).count() as u64;
+        if after >= before {
+            return None;
+        }
+        let explanation = explain::service(tables, service, self.sandbox.pending_state.now());
+        let waiting = explanation.tasks.iter().find(|task| matches!(task.stage, Stage::Placement | Stage::Allocation));
+        let (reason, remedy) = match waiting.or(explanation.tasks.first()) {
+            Some(task) => (task.reason.clone(), task.remedy.clone()),
+            None => {
+                ("no remaining node is active and meets its constraints".to_owned(), "add one that does".to_owned())
+            }
+        };
+        Some(ServiceLoss { service: id, name: service.spec.name.clone(), before, after, reason, remedy })
+    }
+}
+
+/// Returns how many of a service's tasks should still have a node after these nodes are lost. A global service has one
+/// per node, so it loses none unless that was its last node.
+fn expected(tables: &Tables, id: ServiceId, lost: &BTreeSet<NodeId>) -> u64 {
+    let Some(service) = tables.service(id) else { return 0 };
+    let is_lost = |task: &Task| task.node.is_some_and(|node| lost.contains(&node));
+    let elsewhere = assigned_tasks(tables, id).filter(|task| !is_lost(task)).count() as u64;
+    // Include unreplaced tasks on nodes that are already down.
+    let count = elsewhere
+        + tables.service_tasks(id).filter(|task| is_lost(task) && is_live(task) && occupies(task)).count() as u64;
+    match service.spec.mode {
+        ServiceMode::Replicated { replicas } => count.min(replicas),
+        ServiceMode::ReplicatedJob { max_concurrent, .. } => count.min(max_concurrent),
+        ServiceMode::Global | ServiceMode::GlobalJob => elsewhere.max(1),
+    }
+}
+
+/// Returns the service's live tasks that are assigned to a node that is not down.
+fn assigned_tasks(tables: &Tables, id: ServiceId) -> impl Iterator<Item = &Task> {
+    tables.service_tasks(id).map(AsRef::as_ref).filter(move |task| is_live(task) && host(tables, task).is_some())
+}
+
+/// Lists the local volumes used by tasks on these nodes, each as `VOLUME of TASK`.
+#[must_use]
+pub fn local_volumes_on(tables: &Tables, lost: &BTreeSet<NodeId>) -> Vec<String> {
+    let tasks = lost.iter().flat_map(|node| tables.node_tasks(*node)).filter(|task| is_live(task) && task.slot > 0);
+    let named = |task: &Task| {
+        let local = task.spec.container.mounts.iter().filter_map(|mount| match &mount.kind {
+            MountKind::Volume { source, options } if !source.is_empty() => {
+                matches!(options.driver.as_str(), "" | "local").then(|| volume_of(tables, task, source))
+            }
+            _ => None,
+        });
+        let task = explain::task_name(task);
+        local.map(|volume| format!("{volume} of {task}")).collect::<Vec<_>>()
+    };
+    let all: BTreeSet<String> = tasks.flat_map(|task| named(task)).collect();
+    all.into_iter().take(LOSSES_MAX).collect()
+}
+
+/// Expands a volume name, which may be a template.
+fn volume_of(tables: &Tables, task: &Task, source: &str) -> String {
+    let node = task.node.and_then(|node| tables.node(node));
+    volume_name(task, &node.map(|node| node.description.clone()).unwrap_or_default(), source)
+}
+
+fn domains(tables: &Tables, by: &str) -> VecDeque<FailureDomain> {
+    let mut domains: BTreeMap<(String, Option<NodeId>), Vec<HostName>> = BTreeMap::new();
+    for node in tables.nodes() {
+        let host = HostName { node: node.id, hostname: display_name(node) };
+        // A node without the label is its own domain.
+        let key = match label_value(by, node) {
+            Some(value) => (value.to_owned(), None),
+            None => (host.hostname.clone(), Some(node.id)),
+        };
+        domains.entry(key).or_default().push(host);
+    }
+    domains.into_iter().map(|((name, _), hosts)| FailureDomain { name, hosts }).collect()
+}
+
+/// Returns the task's node if the task is assigned, not terminal, and the node is not down.
+pub(super) fn host(tables: &Tables, task: &Task) -> Option<HostName> {
+    let state = task.status.state;
+    let node: NodeId = task.node.filter(|_| state >= TaskState::Assigned && !state.is_terminal())?;
+    (!is_down_or_removed(tables, node)).then(|| HostName { node, hostname: node_name(tables, node) })
+}

@@ -1,0 +1,242 @@
+//! Computes the result of `plan`: which tasks of each service start, move, stop or wait after a change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    Availability, ControlError, ControlErrorKind, ControlRequest, Forecast, HostName, NodeId, NodeSpec, Rollback,
+    Service, ServiceForecast, ServiceId, ServiceSpec, Task, TaskChange, TaskExplanation, TaskForecast, TaskId,
+    TaskState, Timestamp, UpdateStatus, WhatIf,
+};
+
+use super::failure_analysis::{host, local_volumes_on};
+use super::quorum::Quorum;
+use super::sandbox::{Budget, RunningCounts, Sandbox};
+use crate::control::{find_node, status, write};
+use crate::cron::SCHEDULE;
+use crate::explain;
+use crate::limits::FORECAST_TASKS_MAX;
+use crate::reconcile::leader_cache::LeaderCache;
+use crate::reconcile::membership::MembersView;
+use crate::reconcile::migration::is_paused;
+use crate::reconcile::predicates::is_live;
+use crate::store::{Slot, Tables};
+
+/// A change that is being simulated in a sandbox.
+#[derive(Debug)]
+pub(crate) struct PlanRun {
+    sandbox: Sandbox,
+    notes: Vec<String>,
+    is_complete: bool,
+}
+
+impl PlanRun {
+    /// Applies the change to the sandbox.
+    ///
+    /// # Errors
+    /// Fails with the error that the real change would get.
+    pub(crate) fn new(mut sandbox: Sandbox, what_if: &WhatIf, members: &MembersView) -> Result<Self, ControlError> {
+        let notes = apply(&mut sandbox, what_if, members)?;
+        Ok(Self { sandbox, notes, is_complete: false })
+    }
+
+    /// Continues the simulation. Returns true once it has finished.
+    pub(crate) fn advance(&mut self, cache: &LeaderCache, budget: &mut Budget) -> bool {
+        self.is_complete = self.sandbox.run(cache, budget);
+        self.is_complete
+    }
+
+    /// Builds the forecast.
+    pub(crate) fn finish(mut self) -> Forecast {
+        let (duration, now) = (self.sandbox.elapsed(), self.sandbox.now());
+        let touched = self.sandbox.touched().clone();
+        let after: Vec<ServiceSnapshot> =
+            touched.keys().map(|id| ServiceSnapshot::capture(self.sandbox.tables(), *id, Some(now))).collect();
+        // One copy of the store serves for both ends: read the final state, then revert it to read the initial one.
+        self.sandbox.undo();
+        let before = touched.keys().map(|id| ServiceSnapshot::capture(self.sandbox.tables(), *id, None));
+        let pairs = before.zip(after).zip(&touched);
+        let forecasts =
+            pairs.filter_map(|((before, after), (id, counts))| service_forecast(*id, *counts, (before, after)));
+        let mut services: Vec<ServiceForecast> = forecasts.collect();
+        services.sort_by(|left, right| (&left.name, left.service).cmp(&(&right.name, right.service)));
+        Forecast { services, notes: self.notes, duration, is_complete: self.is_complete }
+    }
+}
+
+/// The state of a service before or after the change.
+struct ServiceSnapshot {
+    service: Option<Arc<Service>>,
+    desired: u64,
+    slots: BTreeMap<Slot, SlotTask>,
+    /// The number of unassigned tasks.
+    unplaced: usize,
+    waiting: Vec<TaskExplanation>,
+}
+
+/// The live task of a slot.
+struct SlotTask {
+    task: TaskId,
+    name: String,
+    host: Option<HostName>,
+}
+
+impl ServiceSnapshot {
+    /// Captures a service. If `at` is given, also explains its waiting tasks at that time.
+    fn capture(tables: &Tables, id: ServiceId, at: Option<Timestamp>) -> Self {
+        let service = tables.service(id).cloned();
+        let slot_task = |(slot, tasks): (Slot, Vec<&Arc<Task>>)| {
+            let task = live_task(&tasks)?;
+            Some((slot, SlotTask { task: task.id, name: explain::task_name(task), host: host(tables, task) }))
+        };
+        let explained = service.as_deref().zip(at).map(|(service, at)| explain::service(tables, service, at));
+        Self {
+            desired: service.as_ref().map_or(0, |service| status(tables, service).desired),
+            slots: tables.service_slots(id).filter_map(slot_task).collect(),
+            unplaced: tables.service_tasks(id).filter(|task| is_unplaced(task)).count(),
+            waiting: explained.map(|explanation| explanation.tasks).unwrap_or_default(),
+            service,
+        }
+    }
+
+    fn update(&self) -> Option<&UpdateStatus> {
+        self.service.as_ref()?.update_status.as_ref()
+    }
+}
+
+/// Warns about what tasks lose by leaving the nodes: local volume data, or a working version during a paused update.
+fn evacuation_warnings(tables: &Tables, what_if: &WhatIf) -> Result<Vec<String>, ControlError> {
+    let nodes = what_if.drain.iter().chain(&what_if.lose).map(|reference| Ok(find_node(tables, reference)?.id));
+    let nodes: BTreeSet<NodeId> = nodes.collect::<Result<_, ControlError>>()?;
+    let volumes = local_volumes_on(tables, &nodes).join(", ");
+    let data = (!volumes.is_empty()).then(|| format!("the data in these volumes stays behind on its host: {volumes}"));
+    let runs_on_nodes = |service: &Service| nodes.iter().any(|node| tables.active_on(service.id, *node) > 0);
+    let paused = tables.services().filter(|service| is_paused(service) && runs_on_nodes(service)).map(|service| {
+        let name = &service.spec.name;
+        format!("the update of {name} is paused, and tasks that move get the version that failed: roll it back first")
+    });
+    Ok(data.into_iter().chain(paused).collect())
+}
+
+/// Applies the change with the same validation as a real request. Returns notes for the user.
+fn apply(sandbox: &mut Sandbox, what_if: &WhatIf, members: &MembersView) -> Result<Vec<String>, ControlError> {
+    if what_if.spec.is_none() && what_if.drain.is_empty() && what_if.lose.is_empty() {
+        let text = "nothing to plan: specify a service spec, nodes to drain, or nodes to lose";
+        return Err(ControlError::new(ControlErrorKind::Invalid, text));
+    }
+    let mut notes = Vec::new();
+    if let Some(spec) = &what_if.spec {
+        notes.push(apply_spec(sandbox, spec, members)?);
+        if spec.labels.contains_key(SCHEDULE) {
+            notes.push(
+                "the job is scheduled: its tasks are created when a run is due, and are not shown here".to_owned(),
+            );
+        } else if spec.mode.is_job() {
+            notes.push("this is a job: its first tasks are shown, and more follow as those complete".to_owned());
+        }
+    }
+    notes.extend(evacuation_warnings(sandbox.tables(), what_if)?);
+    for reference in &what_if.drain {
+        let node = find_node(sandbox.tables(), reference)?;
+        let spec = NodeSpec { availability: Availability::Drain, ..node.spec.clone() };
+        let request = ControlRequest::UpdateNode { node: node.id, version: node.meta.version, spec };
+        write(&mut sandbox.pending_state, &mut sandbox.random, members, request)?;
+    }
+    let mut lost = BTreeSet::new();
+    for reference in &what_if.lose {
+        lost.insert(find_node(sandbox.tables(), reference)?.id);
+    }
+    let quorum = Quorum::without(sandbox.tables(), members, &lost);
+    if quorum.is_lost() {
+        let Quorum { voters, reachable, lost: lost_voters } = quorum;
+        notes.push(format!(
+            "the managers lose their quorum: of {voters} voters, {lost_voters} are lost and {reachable} remain reachable; none of the following happens until enough return"
+        ));
+    }
+    lost.iter().for_each(|node| sandbox.lose(*node));
+    Ok(notes)
+}
+
+/// Creates the service, or updates the existing one with that name.
+fn apply_spec(sandbox: &mut Sandbox, spec: &ServiceSpec, members: &MembersView) -> Result<String, ControlError> {
+    let mut spec = Box::new(spec.clone());
+    let name = spec.name.clone();
+    let (request, note) = match sandbox.tables().service_named(&name) {
+        None => (ControlRequest::CreateService { spec }, format!("service {name} is created")),
+        Some(existing) => {
+            let credentials = &mut spec.task.container.pull_credentials;
+            if credentials.is_none() {
+                credentials.clone_from(&existing.spec.task.container.pull_credentials);
+            }
+            let (service, version, rollback) = (existing.id, existing.meta.version, Rollback::No);
+            let request = ControlRequest::UpdateService { service, version, spec, rollback };
+            (request, format!("service {name} is updated"))
+        }
+    };
+    write(&mut sandbox.pending_state, &mut sandbox.random, members, request)?;
+    Ok(note)
+}
+
+/// Builds a service's forecast, or returns `None` if the change does not affect it.
+fn service_forecast(
+    id: ServiceId,
+    counts: RunningCounts,
+    (before, after): (ServiceSnapshot, ServiceSnapshot),
+) -> Option<ServiceForecast> {
+    let service = after.service.as_ref().or(before.service.as_ref())?;
+    let update = after.update().filter(|status| before.update() != Some(status));
+    let same_spec = before.service.as_ref().is_some_and(|was| was.spec == service.spec);
+    let (tasks, unchanged) = changes(&before, &after);
+    if tasks.is_empty() && update.is_none() && same_spec && after.unplaced <= before.unplaced {
+        return None;
+    }
+    Some(ServiceForecast {
+        service: id,
+        name: service.spec.name.clone(),
+        desired: after.desired,
+        before: counts.before,
+        after: counts.now,
+        min_running: counts.fewest,
+        update: update.map(UpdateStatus::text).unwrap_or_default(),
+        omitted: tasks.len().saturating_sub(FORECAST_TASKS_MAX) as u64,
+        tasks: tasks.into_iter().take(FORECAST_TASKS_MAX).collect(),
+        unchanged,
+        waiting: after.waiting,
+    })
+}
+
+/// Returns the change for each affected slot, and the number of unchanged slots.
+fn changes(before: &ServiceSnapshot, after: &ServiceSnapshot) -> (Vec<TaskForecast>, u64) {
+    let slots: BTreeSet<Slot> = before.slots.keys().chain(after.slots.keys()).copied().collect();
+    let (mut changed, mut unchanged) = (Vec::new(), 0);
+    for slot in slots {
+        let (was, is) = (before.slots.get(&slot), after.slots.get(&slot));
+        let host = |slot_task: Option<&SlotTask>| slot_task.and_then(|slot_task| slot_task.host.clone());
+        let (from, to) = (host(was), host(is));
+        let change = match (was, is, &from, &to) {
+            (Some(was), Some(is), ..) if was.task == is.task && from == to => {
+                unchanged += u64::from(to.is_some());
+                continue;
+            }
+            (_, None, ..) => TaskChange::Stops,
+            (_, Some(_), _, None) => TaskChange::Waits,
+            (_, Some(_), None, Some(_)) => TaskChange::Starts,
+            (_, Some(_), Some(from), Some(to)) if from == to => TaskChange::Replaced,
+            (_, Some(_), Some(_), Some(_)) => TaskChange::Moves,
+        };
+        if let Some(slot_task) = is.or(was) {
+            changed.push(TaskForecast { name: slot_task.name.clone(), change, from, to });
+        }
+    }
+    (changed, unchanged)
+}
+
+/// Returns the slot's live task, preferring a running one.
+fn live_task<'a>(tasks: &[&'a Arc<Task>]) -> Option<&'a Arc<Task>> {
+    let live = || tasks.iter().rev().copied().filter(|task| is_live(task));
+    live().find(|task| task.status.state == TaskState::Running).or_else(|| live().next())
+}
+
+fn is_unplaced(task: &Task) -> bool {
+    is_live(task) && task.status.state < TaskState::Assigned
+}

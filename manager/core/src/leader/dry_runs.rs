@@ -1,0 +1,113 @@
+//! Runs `plan` and `survive` requests on the leader. They advance a bounded amount per tick so that they do not block
+//! other work. One that finishes in its first step is answered at once.
+
+use shoal_proto::model::{ControlError, ControlErrorKind, ControlReply, ControlRequest, Timestamp};
+
+use super::LeaderState;
+use crate::dry_run::{Budget, FailureAnalysis, PlanRun, Sandbox, SandboxInit};
+use crate::limits::{DRY_RUN_TASKS_MAX, DRY_RUN_TIMEOUT, DRY_RUN_WORK_PER_TICK, DRY_RUNS_MAX};
+use crate::reconcile::membership::MembersView;
+use crate::store::Tables;
+use crate::{Answer, Output, RequestId};
+
+/// The dry runs in progress.
+#[derive(Debug, Default)]
+pub(super) struct DryRuns {
+    in_progress: Vec<DryRun>,
+    /// The dry runs may advance now.
+    pub(super) are_due: bool,
+}
+
+#[derive(Debug)]
+struct DryRun {
+    id: RequestId,
+    deadline: Timestamp,
+    kind: DryRunKind,
+}
+
+#[derive(Debug)]
+enum DryRunKind {
+    Plan(PlanRun),
+    FailureAnalysis(FailureAnalysis),
+}
+
+impl DryRuns {
+    pub(super) fn len(&self) -> usize {
+        self.in_progress.len()
+    }
+
+    pub(super) fn ids(&self) -> Vec<RequestId> {
+        self.in_progress.iter().map(|run| run.id).collect()
+    }
+}
+
+impl LeaderState {
+    /// Starts a dry run, whose reply comes from [`LeaderState::advance_dry_runs`]. Returns `None` if the request is not
+    /// a dry run.
+    pub(super) fn start_dry_run(
+        &mut self,
+        id: RequestId,
+        request: &ControlRequest,
+        members: &MembersView,
+    ) -> Option<Result<(), ControlError>> {
+        let started = match request {
+            ControlRequest::Plan { what_if } => {
+                self.new_sandbox().and_then(|sandbox| PlanRun::new(sandbox, what_if, members)).map(DryRunKind::Plan)
+            }
+            ControlRequest::Survive { by } => self
+                .new_sandbox()
+                .and_then(|sandbox| FailureAnalysis::new(sandbox, by))
+                .map(DryRunKind::FailureAnalysis),
+            _ => return None,
+        };
+        Some(started.map(|kind| {
+            self.dry_runs.in_progress.push(DryRun { id, deadline: self.now + DRY_RUN_TIMEOUT, kind });
+            self.dry_runs.are_due = true;
+        }))
+    }
+
+    fn new_sandbox(&self) -> Result<Sandbox, ControlError> {
+        if self.dry_runs.len() >= DRY_RUNS_MAX {
+            let text = format!("too many dry runs in progress (limit {DRY_RUNS_MAX}); retry shortly");
+            return Err(ControlError::new(ControlErrorKind::Unavailable, text));
+        }
+        let tables = self.pending_state.tables();
+        let count = tables.task_count();
+        if count > DRY_RUN_TASKS_MAX {
+            let text = format!("the swarm has {count} tasks: dry runs support at most {DRY_RUN_TASKS_MAX}");
+            return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
+        }
+        let (random, cursor) = (self.random.clone(), self.cursor.clone());
+        Ok(Sandbox::new(SandboxInit { tables, next: self.pending_state.index(), now: self.now, random, cursor }))
+    }
+
+    /// Returns whether dry runs should advance now. It is true at most once per tick or new request.
+    pub(crate) fn take_dry_runs_due(&mut self) -> bool {
+        std::mem::take(&mut self.dry_runs.are_due) && !self.dry_runs.in_progress.is_empty()
+    }
+
+    /// Advances the dry runs, and replies for those that have finished or timed out.
+    pub(crate) fn advance_dry_runs(&mut self, tables: &Tables, members: &MembersView) -> Vec<Output> {
+        let mut outputs = Vec::new();
+        for mut run in std::mem::take(&mut self.dry_runs.in_progress) {
+            let mut budget = Budget(DRY_RUN_WORK_PER_TICK);
+            let is_done = match &mut run.kind {
+                DryRunKind::Plan(plan_run) => plan_run.advance(&self.cache, &mut budget),
+                DryRunKind::FailureAnalysis(analysis) => analysis.advance(&self.cache, members, &mut budget),
+            };
+            if !is_done && self.now < run.deadline {
+                self.dry_runs.in_progress.push(run);
+                continue;
+            }
+            let reply = match run.kind {
+                DryRunKind::Plan(plan_run) => ControlReply::Planned(Box::new(plan_run.finish())),
+                DryRunKind::FailureAnalysis(analysis) => {
+                    ControlReply::FailuresAnalyzed(Box::new(analysis.finish(members)))
+                }
+            };
+            let outcome = Ok(Answer::Control(reply));
+            outputs.push(Output::Reply { id: run.id, outcome, index: tables.index() });
+        }
+        outputs
+    }
+}

@@ -1,0 +1,157 @@
+//! Heartbeat deadlines, measured in time during which this leader was listening.
+//!
+//! A leader that was stopped or busy for seconds received no heartbeats, which is not the workers' fault. Workers must
+//! also find a new leader and process their full assignments. When a thousand do so at once, the slowest are not marked
+//! down as long as others keep arriving.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use shoal_proto::model::NodeId;
+
+use crate::limits::{LISTENING_GAP_MAX, NEW_LEADER_GRACE, NEW_LEADER_GRACE_MAX};
+
+/// Each node's heartbeat deadline. Times are listening time since the start of this leader's term.
+#[derive(Debug, Default)]
+pub(super) struct Heartbeats {
+    listened: Duration,
+    deadlines: BTreeMap<NodeId, Deadline>,
+    /// The nodes that are still connecting to this leader. They are not overdue before `arriving_until`, which each
+    /// arrival extends.
+    awaited: BTreeSet<NodeId>,
+    arriving_until: Duration,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Deadline {
+    at: Duration,
+    /// The heartbeat timeout for the period that the node was last sent.
+    grace: Duration,
+}
+
+impl Heartbeats {
+    /// Advances the listening time by the time since the last call, up to a cap.
+    pub(super) fn advance(&mut self, time: Duration) {
+        self.listened += time.min(LISTENING_GAP_MAX);
+    }
+
+    /// Starts waiting for a node to connect. `grace` is the heartbeat timeout.
+    pub(super) fn expect(&mut self, node: NodeId, grace: Duration) {
+        self.deadlines.insert(node, Deadline { at: self.listened + grace * NEW_LEADER_GRACE, grace });
+        self.awaited.insert(node);
+    }
+
+    /// Records that a node has connected and is receiving its assignments.
+    pub(super) fn on_connect(&mut self, node: NodeId, grace: Duration) {
+        self.expect(node, grace);
+        self.wait_for_others(grace);
+    }
+
+    /// Records a heartbeat. The longer of the old and new timeouts applies, because the node may have scheduled its
+    /// next heartbeat before it learns the new period.
+    pub(super) fn on_heartbeat(&mut self, node: NodeId, grace: Duration) {
+        let before = self.deadlines.get(&node).map_or(grace, |deadline| deadline.grace);
+        self.deadlines.insert(node, Deadline { at: self.listened + grace.max(before), grace });
+        if self.awaited.remove(&node) {
+            self.wait_for_others(grace);
+        }
+    }
+
+    fn wait_for_others(&mut self, grace: Duration) {
+        self.arriving_until = (self.listened + grace).min(grace * NEW_LEADER_GRACE_MAX);
+    }
+
+    /// Drops a removed node.
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.deadlines.remove(&node);
+        self.awaited.remove(&node);
+    }
+
+    /// Returns whether the node has missed its deadline.
+    pub(super) fn is_overdue(&self, node: NodeId) -> bool {
+        let is_past = self.deadlines.get(&node).is_some_and(|deadline| self.listened >= deadline.at);
+        is_past && (self.listened >= self.arriving_until || !self.awaited.contains(&node))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::Id;
+
+    use super::*;
+
+    const GRACE: Duration = Duration::from_secs(3);
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn node(number: u128) -> NodeId {
+        NodeId::from_random(number)
+    }
+
+    fn expecting(count: u128) -> Heartbeats {
+        let mut heartbeats = Heartbeats::default();
+        (0..count).for_each(|number| heartbeats.expect(node(number), GRACE));
+        heartbeats
+    }
+
+    fn pass(heartbeats: &mut Heartbeats, time: Duration) {
+        (0..time.as_millis() / 100).for_each(|_| heartbeats.advance(Duration::from_millis(100)));
+    }
+
+    #[test]
+    fn waits_for_late_nodes_while_others_keep_arriving() {
+        let mut heartbeats = expecting(20);
+        for number in 0..8 {
+            pass(&mut heartbeats, SECOND);
+            heartbeats.on_heartbeat(node(number), GRACE);
+            assert!(!heartbeats.is_overdue(node(19)), "after {number} others");
+        }
+        assert!(heartbeats.is_overdue(node(0)), "a node that connected and then stopped gets no extension");
+        pass(&mut heartbeats, GRACE);
+        assert!(heartbeats.is_overdue(node(19)));
+    }
+
+    #[test]
+    fn newly_connected_node_gets_extra_time() {
+        let mut heartbeats = expecting(2);
+        heartbeats.on_heartbeat(node(1), GRACE);
+        heartbeats.on_connect(node(0), GRACE);
+        pass(&mut heartbeats, GRACE + SECOND);
+        assert!(heartbeats.is_overdue(node(1)) && !heartbeats.is_overdue(node(0)));
+        pass(&mut heartbeats, GRACE);
+        assert!(heartbeats.is_overdue(node(0)));
+    }
+
+    #[test]
+    fn a_shorter_period_counts_once_the_node_knows_it() {
+        let mut heartbeats = expecting(1);
+        heartbeats.on_heartbeat(node(0), GRACE * 5);
+        pass(&mut heartbeats, SECOND);
+        // The node learns the shorter period after it has scheduled its next heartbeat with the longer one.
+        heartbeats.on_heartbeat(node(0), GRACE);
+        pass(&mut heartbeats, GRACE * 5 - SECOND);
+        assert!(!heartbeats.is_overdue(node(0)));
+        heartbeats.on_heartbeat(node(0), GRACE);
+        pass(&mut heartbeats, GRACE);
+        assert!(heartbeats.is_overdue(node(0)));
+    }
+
+    #[test]
+    fn extension_for_late_nodes_is_bounded() {
+        let mut heartbeats = expecting(1000);
+        for number in 0..60 {
+            pass(&mut heartbeats, SECOND);
+            heartbeats.on_heartbeat(node(number), GRACE);
+        }
+        assert!(heartbeats.is_overdue(node(999)));
+    }
+
+    #[test]
+    fn time_while_leader_was_stalled_does_not_count() {
+        let mut heartbeats = expecting(1);
+        heartbeats.on_heartbeat(node(0), GRACE);
+        heartbeats.advance(SECOND * 60);
+        assert!(!heartbeats.is_overdue(node(0)));
+        pass(&mut heartbeats, GRACE);
+        assert!(heartbeats.is_overdue(node(0)));
+    }
+}

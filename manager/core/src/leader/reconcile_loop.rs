@@ -1,0 +1,196 @@
+//! The leader's reconcile loop. It reconciles what changed, then what that changed in turn, until nothing is dirty.
+
+use shoal_proto::model::{NodeId, ServiceId, Task, TaskState, Timestamp};
+
+use super::{LeaderState, LeadershipLost};
+use crate::dirty::Sweep;
+use crate::dispatch::Dispatcher;
+use crate::limits::{
+    BATCH_WEIGHT, FULL_PASS_PERIOD, ITERATION_WORK, PASS_ROUNDS, PLAN_STEPS, PROPOSALS_IN_FLIGHT, STEP_WORK,
+};
+use crate::output::{Change, CloseReason};
+use crate::raft::RaftNode;
+use crate::reconcile::allocator::AllocatorCursor;
+use crate::reconcile::leader_cache::LeaderCache;
+use crate::reconcile::{Plan, Step, ca_rotation, execute, liveness, node_status};
+use crate::reconcile_round::{ReconcileFn, ReconcileTarget, run_round, slots_to_examine};
+use crate::store::Tables;
+
+/// The leader state as the target of a reconcile round, with the Raft node that takes its proposals.
+struct ReconcileCtx<'a> {
+    leader: &'a mut LeaderState,
+    raft: &'a mut RaftNode,
+}
+
+impl ReconcileTarget for ReconcileCtx<'_> {
+    type Stop = LeadershipLost;
+
+    fn tables(&self) -> &Tables {
+        self.leader.pending_state.tables()
+    }
+
+    fn now(&self) -> Timestamp {
+        self.leader.now
+    }
+
+    fn wall_clock(&self) -> Option<Timestamp> {
+        Some(self.leader.wall_clock())
+    }
+
+    fn cache(&self) -> &LeaderCache {
+        &self.leader.cache
+    }
+
+    fn lagging(&self, service: ServiceId) -> Vec<NodeId> {
+        let tables = self.tables();
+        // Reconciliation runs ahead of the log, but workers are sent only committed state.
+        let is_ahead = |task: &Task| task.meta.version.0 > self.raft.applied();
+        let leaves = |task: &Task| task.status.state == TaskState::Running && task.desired > TaskState::Running;
+        if tables.service_tasks(service).any(|task| leaves(task) && is_ahead(task)) {
+            return Dispatcher::all_lagging(tables);
+        }
+        self.leader.dispatcher.lagging(service, tables).collect()
+    }
+
+    fn cursor(&mut self) -> &mut AllocatorCursor {
+        &mut self.leader.cursor
+    }
+
+    fn perform(&mut self, plan: Plan) -> Result<(), LeadershipLost> {
+        self.leader.perform(self.raft, plan)
+    }
+
+    fn spend(&mut self, work: usize) -> bool {
+        self.leader.effort += work;
+        self.leader.effort < ITERATION_WORK
+    }
+
+    fn reconcile_throttled(
+        &mut self,
+        service: ServiceId,
+        reconcile: ReconcileFn<Self>,
+    ) -> Result<bool, LeadershipLost> {
+        let (now, before) = (self.leader.now, self.leader.effort);
+        if let Some(end) = self.leader.throttle.paused_until(service, now) {
+            self.set_timer(service, Some(end));
+            return Ok(true);
+        }
+        let slots = slots_to_examine(self.tables(), service);
+        let is_complete = reconcile(self, service, self.leader.throttle.step_limit(service, slots, now))?;
+        self.leader.effort += slots;
+        self.leader.throttle.record_work(service, self.leader.effort - before, now);
+        Ok(is_complete)
+    }
+
+    fn set_timer(&mut self, service: ServiceId, at: Option<Timestamp>) {
+        let timers = &mut self.leader.timers;
+        match at {
+            None => drop(timers.remove(&service)),
+            Some(at) => {
+                let timer = timers.entry(service).or_insert(at);
+                *timer = (*timer).min(at);
+            }
+        }
+    }
+}
+
+impl LeaderState {
+    /// Runs reconcile rounds until nothing is dirty, the log is too far behind, or this iteration's work limit is
+    /// reached.
+    pub(super) fn run_passes(&mut self, raft_node: &mut RaftNode) -> Result<(), LeadershipLost> {
+        self.wake();
+        for _ in 0..PASS_ROUNDS {
+            self.absorb_changes();
+            let behind = raft_node.next_index().saturating_sub(raft_node.applied()) > PROPOSALS_IN_FLIGHT;
+            if self.dirty.is_empty() || behind || self.effort >= ITERATION_WORK {
+                return Ok(());
+            }
+            let mut dirty = std::mem::take(&mut self.dirty);
+            if std::mem::take(&mut dirty.liveness) {
+                let plan =
+                    liveness::decide(self.pending_state.tables(), |node| self.heartbeats.is_overdue(node), self.now);
+                self.perform(raft_node, plan)?;
+                let plan = node_status::decide(
+                    self.pending_state.tables(),
+                    &self.fault_reports,
+                    &self.clock_offsets,
+                    self.now,
+                );
+                self.perform(raft_node, plan)?;
+                let plan = ca_rotation::decide(self.pending_state.tables());
+                self.perform(raft_node, plan)?;
+            }
+            run_round(&mut ReconcileCtx { leader: self, raft: raft_node }, &mut dirty)?;
+            self.dirty = dirty;
+            // Propose only between rounds, so that a round's successive changes to one object enter the log together.
+            if self.pending_state.weight() >= PLAN_STEPS {
+                self.propose(raft_node)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Marks the work that is due because time has passed.
+    fn wake(&mut self) {
+        if self.now >= self.full_pass_at && matches!(self.sweep, Sweep::Done) {
+            self.full_pass_at = self.now + FULL_PASS_PERIOD;
+            self.begin_sweep();
+        }
+        if std::mem::take(&mut self.sweep_due) {
+            self.sweep.advance(&mut self.dirty, self.pending_state.tables());
+        }
+        let now = self.now;
+        let due: Vec<ServiceId> = self.timers.iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id).collect();
+        for id in due {
+            self.timers.remove(&id);
+            self.dirty.services.insert(id);
+        }
+    }
+
+    /// Starts a full resync.
+    pub(super) fn begin_sweep(&mut self) {
+        (self.dirty.allocate, self.dirty.schedule, self.dirty.liveness) = (true, true, true);
+        (self.sweep, self.sweep_due) = (Sweep::Services(None), true);
+    }
+
+    /// Updates the caches and the dirty set from the latest changes.
+    fn absorb_changes(&mut self) {
+        for change in self.pending_state.take_changes() {
+            match &change {
+                Change::Task(it) => self.cache.observe(it.before.as_deref(), it.after.as_deref(), self.now),
+                Change::Service(it) if it.after.is_none() => {
+                    if let Some(id) = it.id(|service| service.id) {
+                        self.cache.forget_service(id);
+                        self.timers.remove(&id);
+                    }
+                }
+                Change::Node(it) if it.after.is_none() => {
+                    it.id(|node| node.id).into_iter().for_each(|id| self.heartbeats.forget(id));
+                }
+                _ => {}
+            }
+            self.dirty.mark(&change, self.pending_state.tables());
+        }
+    }
+
+    /// Executes a plan, splitting it into log entries of bounded size.
+    fn perform(&mut self, raft_node: &mut RaftNode, plan: Plan) -> Result<(), LeadershipLost> {
+        self.effort += plan.steps.len() * STEP_WORK;
+        for step in plan.steps {
+            let marked_down = if let Step::SetNodeState { node, .. } = &step { Some(*node) } else { None };
+            execute(&mut self.pending_state, &mut self.random, step);
+            if let Some(node) = marked_down {
+                self.closed_sessions.extend(self.dispatcher.close(node, CloseReason::HeartbeatTimeout));
+                self.fault_reports.remove(node);
+                self.clock_offsets.remove(node);
+                self.update_suspects();
+                let until = self.leases.until(node);
+                self.pending_state.change_node(node, |node| node.status.leased_until = until);
+            }
+            if self.pending_state.weight() >= BATCH_WEIGHT {
+                self.propose(raft_node)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,109 @@
+//! Election timeouts. The order in which members campaign after losing a leader is fixed in advance, and everything
+//! else is determined by the seed.
+//!
+//! Members that lose contact with the leader campaign one after another, in the order of their Raft IDs and two ticks
+//! apart. They never split the vote, and the first is elected before the second starts. If no leader was known, or
+//! after an election without a winner, timeouts are random.
+//!
+//! A candidate starts with a pre-vote. A member that heard from the leader more recently does not respond yet, so the
+//! pre-vote is repeated on each tick. A member that grants it delays its own campaign to give the candidate time. A
+//! member that rejects it because its own log is longer has the better chance, and campaigns at once.
+//!
+//! raft-rs picks a timeout from the thread's RNG whenever it resets its election clock, and reads it only when it
+//! ticks. This module overwrites it just before each tick, and picks a new value whenever the clock was reset, so the
+//! raft-rs value is never used.
+
+use raft::eraftpb::{Message, MessageType};
+use raft::{INVALID_ID, Raft, RawNode, StateRole, Storage};
+
+use crate::limits::{ELECTION_STAGGER_TICKS, ELECTION_TIMEOUT_SPREAD, PRE_VOTE_TICKS};
+use crate::random::Random;
+
+/// The current election timeout.
+#[derive(Debug)]
+pub(super) struct ElectionTimeout {
+    random: Random,
+    bounds: (usize, usize),
+    /// The randomly chosen timeout.
+    current: usize,
+    elapsed: usize,
+    term: u64,
+    /// Do not campaign before this tick count, because another member is about to be elected.
+    yields_until: usize,
+    /// A member with a shorter log has requested a pre-vote.
+    is_ahead: bool,
+}
+
+impl ElectionTimeout {
+    /// Creates timeouts in the range `bounds.0..bounds.1`, in ticks.
+    pub(super) fn new(random: Random, bounds: (usize, usize)) -> Self {
+        let mut timeout =
+            Self { random, bounds, current: bounds.0, elapsed: 0, term: 0, yields_until: 0, is_ahead: false };
+        timeout.randomize();
+        timeout
+    }
+
+    /// Ticks the node with this timeout, and campaigns early if that is due.
+    pub(super) fn tick<T: Storage>(&mut self, node: &mut RawNode<T>) {
+        self.override_timeout(node);
+        let was_pre_candidate = node.raft.state == StateRole::PreCandidate;
+        node.tick();
+        let is_ahead = std::mem::take(&mut self.is_ahead);
+        let is_due = match node.raft.state {
+            StateRole::PreCandidate => is_ahead || (was_pre_candidate && node.raft.election_elapsed <= PRE_VOTE_TICKS),
+            StateRole::Follower => is_ahead && !has_recent_leader(&node.raft) && node.raft.promotable(),
+            StateRole::Candidate | StateRole::Leader => false,
+        };
+        if is_due {
+            // This cannot fail for a member that is eligible for election.
+            let _ = node.campaign();
+        }
+    }
+
+    /// Observes a message from another member before raft-rs handles it.
+    pub(super) fn observe<T: Storage>(&mut self, raft: &Raft<T>, message: &Message) {
+        if message.get_msg_type() != MessageType::MsgRequestPreVote
+            || has_recent_leader(raft)
+            || message.term <= raft.term
+        {
+            return;
+        }
+        if raft.raft_log.is_up_to_date(message.index, message.log_term) {
+            self.yields_until = raft.election_elapsed + PRE_VOTE_TICKS;
+        } else {
+            self.is_ahead = true;
+        }
+    }
+
+    fn override_timeout<T: Storage>(&mut self, node: &mut RawNode<T>) {
+        let raft = &mut node.raft;
+        if raft.election_elapsed < self.elapsed || raft.term != self.term {
+            self.randomize();
+        }
+        self.term = raft.term;
+        let timeout = self.staggered_timeout(raft).unwrap_or(self.current).max(self.yields_until);
+        raft.set_randomized_election_timeout(timeout.min(self.bounds.0 * ELECTION_TIMEOUT_SPREAD - 1));
+        // The value after this tick. A lower value before the next tick reveals a reset.
+        self.elapsed = raft.election_elapsed + 1;
+    }
+
+    /// Returns this member's staggered timeout if it follows a known leader. The first one is just above the shortest
+    /// timeout, because the others grant votes only after that many of their own ticks.
+    fn staggered_timeout<T: Storage>(&self, raft: &Raft<T>) -> Option<usize> {
+        let voters = raft.prs().conf().voters().ids();
+        let follows = raft.leader_id != INVALID_ID && raft.leader_id != raft.id;
+        let before = voters.iter().filter(|id| *id < raft.id && *id != raft.leader_id).count();
+        follows.then_some(self.bounds.0 + 1 + before * ELECTION_STAGGER_TICKS)
+    }
+
+    fn randomize(&mut self) {
+        self.yields_until = 0;
+        let (low, high) = self.bounds;
+        self.current = low + usize::try_from(self.random.below((high - low) as u64)).unwrap_or(0);
+    }
+}
+
+/// Returns whether the member has heard from its leader recently, and therefore votes for no other.
+fn has_recent_leader<T: Storage>(raft: &Raft<T>) -> bool {
+    raft.leader_id != INVALID_ID && raft.election_elapsed < raft.election_timeout()
+}

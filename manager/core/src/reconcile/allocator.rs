@@ -1,0 +1,246 @@
+//! Allocates cluster-wide resources: published ports and network addresses.
+//!
+//! Allocations are stored in the objects that hold them and tracked by the store's indexes. The allocator keeps no
+//! record of its own, so nothing can leak. Values are allocated round-robin so that a freed one is not reused at once.
+//! Subnets are chosen when the network is created, in [`super::subnet`].
+
+mod attachments;
+mod pool;
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    Endpoint, EndpointMode, Network, NetworkAttachment, NetworkAttachmentSpec, NetworkDriver, NetworkId, PortConfig,
+    PortProtocol, PublishMode, Service, ServiceId, Task, TaskSpec, VirtualIp,
+};
+
+use super::plan::{Plan, Step};
+use super::predicates::needs_ingress;
+use crate::limits::DYNAMIC_PORTS;
+use crate::store::Tables;
+pub use attachments::decide_attachments;
+pub use pool::AllocatorCursor;
+use pool::Pools;
+
+/// Returns the overlay networks of a task spec in spec order, excluding the ingress network.
+pub fn overlays<'a>(
+    tables: &'a Tables,
+    spec: &'a TaskSpec,
+) -> impl Iterator<Item = (&'a Arc<Network>, &'a NetworkAttachmentSpec)> {
+    let found =
+        spec.networks.iter().filter_map(|requested| Some((tables.resolve_network(&requested.target)?, requested)));
+    found.filter(|(network, _)| network.spec.driver == NetworkDriver::Overlay && !network.spec.ingress)
+}
+
+/// Allocates the ports and virtual IPs of one service. Existing allocations are kept.
+#[must_use]
+pub fn decide_service(tables: &Tables, service: &Service, cursor: &mut AllocatorCursor) -> Plan {
+    let mut plan = Plan::default();
+    cursor.starved.remove(&service.id);
+    if is_fully_allocated(tables, service) {
+        return plan;
+    }
+    let ports = allocate_ports(tables, service, cursor);
+    let Some((ports, virtual_ips)) = ports.and_then(|ports| Some((ports, virtual_ips(tables, service, cursor)?)))
+    else {
+        cursor.starved.insert(service.id);
+        return plan;
+    };
+    let endpoint = Endpoint { spec: service.spec.endpoint.clone(), ports, virtual_ips };
+    plan.push(Step::Publish { service: service.id, endpoint: Box::new(endpoint) });
+    plan
+}
+
+/// Returns the requested ports with dynamic ones allocated, or `None` if any is unavailable.
+fn allocate_ports(tables: &Tables, service: &Service, cursor: &mut AllocatorCursor) -> Option<Vec<PortConfig>> {
+    let mut taken: BTreeSet<(PortProtocol, u16)> = BTreeSet::new();
+    let explicit = service.spec.endpoint.ports.iter().filter(|port| port.published_port != 0);
+    taken.extend(explicit.map(|port| (port.protocol, port.published_port)));
+    // A rollback may request a port that another service has taken in the meantime.
+    if service.spec.endpoint.ports.iter().any(|port| is_taken_by_other_service(tables, service.id, port)) {
+        return None;
+    }
+    let mut ports = Vec::new();
+    for requested in &service.spec.endpoint.ports {
+        let mut port = requested.clone();
+        if port.mode == PublishMode::Ingress && port.published_port == 0 {
+            let kept = previously_allocated_port(service, requested)
+                .filter(|number| !taken.contains(&(requested.protocol, *number)));
+            port.published_port =
+                kept.or_else(|| free_port(tables, service.id, (requested.protocol, &taken), cursor))?;
+            taken.insert((port.protocol, port.published_port));
+        }
+        ports.push(port);
+    }
+    Some(ports)
+}
+
+/// Returns a virtual IP for each of the service's networks, or `None` if a network is exhausted.
+fn virtual_ips(tables: &Tables, service: &Service, cursor: &mut AllocatorCursor) -> Option<Vec<VirtualIp>> {
+    let mut pools = Pools::new(tables);
+    let allocate = |network: NetworkId| {
+        let kept = service.endpoint.virtual_ips.iter().find(|vip| vip.network == network).cloned();
+        kept.or_else(|| Some(VirtualIp { network, address: pools.take(network, cursor)? }))
+    };
+    vip_networks(tables, service).map(allocate).collect()
+}
+
+/// Returns the networks on which the service needs a virtual IP.
+fn vip_networks<'a>(tables: &'a Tables, service: &'a Service) -> impl Iterator<Item = NetworkId> + 'a {
+    let has_vip = service.spec.endpoint.mode == EndpointMode::Vip;
+    overlays(tables, &service.spec.task).filter(move |_| has_vip).map(|(network, _)| network.id)
+}
+
+fn is_taken_by_other_service(tables: &Tables, own: ServiceId, port: &PortConfig) -> bool {
+    port.mode == PublishMode::Ingress
+        && port.published_port != 0
+        && tables.publisher(port.protocol, port.published_port).is_some_and(|owner| owner != own)
+}
+
+/// Returns whether the service has all the ports and virtual IPs that its current spec requires.
+fn is_fully_allocated(tables: &Tables, service: &Service) -> bool {
+    has_ports(service) && vip_networks(tables, service).eq(service.endpoint.virtual_ips.iter().map(|vip| vip.network))
+}
+
+fn has_ports(service: &Service) -> bool {
+    if service.endpoint.spec != service.spec.endpoint {
+        return false;
+    }
+    let numbered = |port: &PortConfig| port.mode == PublishMode::Host || port.published_port != 0;
+    service.endpoint.ports.len() == service.spec.endpoint.ports.len() && service.endpoint.ports.iter().all(numbered)
+}
+
+/// Explains why the service's ports cannot be allocated and how to fix it. Returns `None` if they can.
+pub(crate) fn port_allocation_error(tables: &Tables, service: &Service) -> Option<String> {
+    allocate_ports(tables, service, &mut AllocatorCursor::default())
+        .is_none()
+        .then(|| service_allocation_error(tables, service))
+}
+
+/// Returns the port number that was previously allocated for the same port config.
+fn previously_allocated_port(service: &Service, requested: &PortConfig) -> Option<u16> {
+    let mut before = service.endpoint.spec.ports.iter().zip(&service.endpoint.ports);
+    before.find(|(config, _)| *config == requested).map(|(_, port)| port.published_port).filter(|number| *number != 0)
+}
+
+fn free_port(
+    tables: &Tables,
+    service: ServiceId,
+    (protocol, taken): (PortProtocol, &BTreeSet<(PortProtocol, u16)>),
+    cursor: &mut AllocatorCursor,
+) -> Option<u16> {
+    let after = cursor.ports.get(&protocol).map_or(*DYNAMIC_PORTS.start(), |last| last + 1);
+    let candidates = (after..=*DYNAMIC_PORTS.end()).chain(DYNAMIC_PORTS);
+    let is_free = |port: &u16| {
+        !taken.contains(&(protocol, *port)) && tables.publisher(protocol, *port).is_none_or(|owner| owner == service)
+    };
+    let port = candidates.into_iter().find(is_free)?;
+    cursor.ports.insert(protocol, port);
+    Some(port)
+}
+
+/// Allocates an ingress address to each node that lacks one. If there is no ingress network, releases the addresses
+/// from the previous one.
+#[must_use]
+pub fn decide_nodes(tables: &Tables, cursor: &mut AllocatorCursor) -> Plan {
+    let mut plan = Plan::default();
+    let Some(ingress) = tables.ingress().map(|network| network.id) else {
+        plan.steps.extend(tables.addressed_nodes().map(|node| Step::SetIngressAddress { node, address: None }));
+        return plan;
+    };
+    let mut pools = Pools::new(tables);
+    for node in tables.unaddressed_nodes() {
+        let Some(address) = pools.take(ingress, cursor) else { break };
+        plan.push(Step::SetIngressAddress { node, address: Some(address) });
+    }
+    plan
+}
+
+/// Allocates addresses to new tasks and makes them ready for scheduling, until the plan is full. Tasks that need no
+/// address are made ready at once.
+#[must_use]
+pub fn decide_tasks(tables: &Tables, cursor: &mut AllocatorCursor) -> Plan {
+    let mut plan = Plan::default();
+    let mut pools = Pools::new(tables);
+    // If allocation fails for one task, it fails for every task with the same spec.
+    let mut errors = BTreeMap::new();
+    for task in tables.new_tasks().filter(|task| super::predicates::is_live(task)) {
+        if plan.is_full() {
+            break;
+        }
+        let Some(service) = tables.service(task.service) else {
+            plan.push(Step::Admit { task: task.id, attachments: Vec::new() });
+            continue;
+        };
+        let error = match errors.entry((task.service, task.spec_version)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unknown) => match attachments(tables, (service, task), &mut pools, cursor) {
+                Ok(attachments) => {
+                    plan.push(Step::Admit { task: task.id, attachments });
+                    continue;
+                }
+                Err(error) => unknown.insert(error),
+            },
+        };
+        if *error != task.status.error {
+            plan.push(Step::SetError { task: task.id, error: error.clone() });
+        }
+    }
+    plan
+}
+
+/// Allocates an address on each of the task's networks. The error explains what is missing and how to fix it.
+fn attachments(
+    tables: &Tables,
+    (service, task): (&Service, &Task),
+    pools: &mut Pools<'_>,
+    cursor: &mut AllocatorCursor,
+) -> Result<Vec<NetworkAttachment>, String> {
+    let published = needs_ingress(service);
+    let mut networks: Vec<(&Network, &[String])> = Vec::new();
+    if published {
+        let ingress = tables.ingress().ok_or("service needs ingress network, but no ingress network is present")?;
+        networks.push((ingress, &[]));
+    }
+    for requested in &task.spec.networks {
+        let is_local = matches!(requested.target.as_str(), "host" | "bridge" | "none");
+        if !is_local && tables.resolve_network(&requested.target).is_none() {
+            let target = &requested.target;
+            return Err(format!("network {target} was removed: update the service to use existing networks"));
+        }
+    }
+    networks
+        .extend(overlays(tables, &task.spec).map(|(network, requested)| (&**network, requested.aliases.as_slice())));
+    if !networks.is_empty() && !is_fully_allocated(tables, service) {
+        return Err(service_allocation_error(tables, service));
+    }
+    let mut allocated = Vec::new();
+    for (network, aliases) in networks {
+        let Some(address) = pools.take(network.id, cursor) else {
+            pools.release(&allocated);
+            return Err(pools.exhaustion_message(network));
+        };
+        allocated.push(NetworkAttachment { network: network.id, address, aliases: aliases.to_vec() });
+    }
+    Ok(allocated)
+}
+
+/// Explains which allocation the service lacks and how to fix it.
+fn service_allocation_error(tables: &Tables, service: &Service) -> String {
+    let taken = service.spec.endpoint.ports.iter().find(|port| is_taken_by_other_service(tables, service.id, port));
+    if let Some(port) = taken {
+        return format!("port {} is published by another service: choose another one", port.published_port);
+    }
+    if !has_ports(service) {
+        let (first, last) = DYNAMIC_PORTS.into_inner();
+        return format!("no free port: all of {first}-{last} are published; specify a port, or remove a service");
+    }
+    let lacks = |network: &NetworkId| !service.endpoint.virtual_ips.iter().any(|vip| vip.network == *network);
+    let network = vip_networks(tables, service).find(lacks).and_then(|network| tables.network(network));
+    network.map_or_else(
+        || "the service's addresses are being allocated".to_owned(),
+        |network| Pools::new(tables).exhaustion_message(network),
+    )
+}

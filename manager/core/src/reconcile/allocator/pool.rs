@@ -1,0 +1,165 @@
+//! Finds free addresses on networks.
+//!
+//! No two addresses on a network share their last four bytes, because the MAC address and the IPv6 address paired with
+//! an IPv4 address are both derived from those bytes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use shoal_proto::model::{Cidr, Network, NetworkAttachment, NetworkId, PortProtocol, ServiceId, address_tail};
+
+use crate::store::Tables;
+
+/// The allocator's round-robin positions, and the services whose allocation failed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AllocatorCursor {
+    /// The address last allocated on each network.
+    pub addresses: BTreeMap<NetworkId, IpAddr>,
+    /// The port last allocated for each protocol.
+    pub ports: BTreeMap<PortProtocol, u16>,
+    /// Services whose allocation is incomplete because a pool is exhausted.
+    pub starved: BTreeSet<ServiceId>,
+}
+
+/// The free addresses of all networks, taking into account allocations that are not in the store yet.
+pub(super) struct Pools<'a> {
+    tables: &'a Tables,
+    allocated: BTreeSet<(NetworkId, IpAddr)>,
+    /// Exhausted ranges, keyed by their first address. They are cached because searching a large range takes
+    /// milliseconds.
+    full: BTreeSet<(NetworkId, u128)>,
+}
+
+/// The allocatable addresses of one subnet, as integers.
+struct AddressRange {
+    subnet: Cidr,
+    first: u128,
+    last: u128,
+}
+
+impl<'a> Pools<'a> {
+    pub(super) fn new(tables: &'a Tables) -> Self {
+        Self { tables, allocated: BTreeSet::new(), full: BTreeSet::new() }
+    }
+
+    /// Allocates the next free address after the last allocated one, wrapping around, from the first subnet that has
+    /// one.
+    pub(super) fn take(&mut self, network: NetworkId, cursor: &mut AllocatorCursor) -> Option<Cidr> {
+        let stored = self.tables.network(network)?;
+        let ranges = allocatable_ranges(stored);
+        let reserved: Vec<u32> = reserved_addresses(stored).map(address_tail).collect();
+        let is_held = |address: IpAddr| {
+            self.tables.addresses().is_held(network, address) || self.allocated.contains(&(network, address))
+        };
+        let same_tail = |address: IpAddr| ranges.iter().filter_map(move |part| part.subnet.with_tail_of(address));
+        let is_free = |address: &IpAddr| {
+            !reserved.contains(&address_tail(*address))
+                && !is_held(*address)
+                && !same_tail(*address).any(|other| is_held(other.address))
+        };
+        let last = cursor.addresses.get(&network).copied();
+        let found = ranges.iter().find_map(|part| {
+            if self.full.contains(&(network, part.first)) {
+                return None;
+            }
+            let address = part.after(last).find(is_free);
+            self.full.extend(address.is_none().then_some((network, part.first)));
+            Some(Cidr { address: address?, prefix: part.subnet.prefix })
+        })?;
+        cursor.addresses.insert(network, found.address);
+        self.allocated.insert((network, found.address));
+        Some(found)
+    }
+
+    /// Allocates a specific address, or explains why it is unavailable.
+    pub(super) fn claim(&mut self, network: &Network, address: IpAddr) -> Result<Cidr, String> {
+        let (id, name) = (network.id, &network.spec.name);
+        let is_ipv4 = network.subnet.is_some_and(|first| first.address.is_ipv4());
+        let contains_address = |subnet: &Cidr| subnet.address.is_ipv4() == is_ipv4 && subnet.contains(address);
+        let Some(subnet) = network.subnets().find(contains_address) else {
+            let candidates = network.subnets().filter(|subnet| subnet.address.is_ipv4() == is_ipv4);
+            let candidates: Vec<String> = candidates.map(|subnet| subnet.to_string()).collect();
+            return Err(format!(
+                "address {address} is not in network {name}: use an address in {}",
+                candidates.join(", ")
+            ));
+        };
+        let is_held =
+            |other: IpAddr| self.tables.addresses().is_held(id, other) || self.allocated.contains(&(id, other));
+        let mut same_tail = network.subnets().filter_map(|subnet| subnet.with_tail_of(address));
+        let is_reserved = reserved_addresses(network).any(|other| address_tail(other) == address_tail(address));
+        if is_reserved || is_held(address) || same_tail.any(|other| is_held(other.address)) {
+            return Err(format!("Address already in use: {address} is taken on network {name}"));
+        }
+        self.allocated.insert((id, address));
+        Ok(Cidr { address, prefix: subnet.prefix })
+    }
+
+    /// Releases addresses from an allocation that could not be completed.
+    pub(super) fn release(&mut self, attachments: &[NetworkAttachment]) {
+        for attachment in attachments {
+            self.allocated.remove(&(attachment.network, attachment.address.address));
+        }
+    }
+
+    /// Returns the message for an exhausted network, with a suggested fix.
+    pub(super) fn exhaustion_message(&self, network: &Network) -> String {
+        let allocated = self.allocated.iter().filter(|(id, _)| *id == network.id).count();
+        let used = self.tables.addresses().count(network.id) + allocated;
+        let name = &network.spec.name;
+        let size = size(network);
+        let remedy = if network.spec.ingress {
+            "remove tasks of services with published ports"
+        } else {
+            "remove tasks or services from it, or move services to a network with a larger subnet"
+        };
+        format!("no free address on network {name}: {used} of {size} are in use; {remedy}")
+    }
+}
+
+impl AddressRange {
+    /// Iterates over the whole range, starting after `last` if it is in this subnet.
+    fn after(&self, last: Option<IpAddr>) -> impl Iterator<Item = IpAddr> {
+        let last = last.filter(|last| self.subnet.contains(*last));
+        let next = last.map_or(self.first, |address| number_of(address) + 1);
+        let numbers = (next.max(self.first)..=self.last).chain(self.first..next.min(self.last + 1));
+        numbers.filter_map(|number| self.subnet.address_from_bits(number))
+    }
+}
+
+/// Returns the allocatable range of each subnet, using the IPv4 subnets if there are any. The network address and the
+/// broadcast address are excluded.
+fn allocatable_ranges(network: &Network) -> Vec<AddressRange> {
+    let is_primary_family =
+        |subnet: &Cidr| network.subnet.is_some_and(|first| first.address.is_ipv4() == subnet.address.is_ipv4());
+    let range_of = |subnet: Cidr| {
+        let (lowest, highest) = subnet.bounds();
+        let (mut first, mut last) = (lowest.checked_add(1)?, highest.checked_sub(1)?);
+        if let Some((low, high)) = network.range(subnet).map(|range| range.bounds()) {
+            (first, last) = (first.max(low), last.min(high));
+        }
+        (first <= last).then_some(AddressRange { subnet, first, last })
+    };
+    network.subnets().filter(is_primary_family).filter_map(range_of).collect()
+}
+
+/// Returns the addresses that are never allocated: gateways and the user's auxiliary addresses.
+fn reserved_addresses(network: &Network) -> impl Iterator<Item = IpAddr> {
+    network.subnets().filter_map(|subnet| network.gateway(subnet)).chain(network.spec.reserved.values().copied())
+}
+
+/// Returns how many addresses a network has for services and tasks.
+fn size(network: &Network) -> u128 {
+    let range_size = |part: &AddressRange| {
+        let reserved: BTreeSet<u128> = reserved_addresses(network).map(number_of).collect();
+        part.last - part.first + 1 - reserved.range(part.first..=part.last).count() as u128
+    };
+    allocatable_ranges(network).iter().map(range_size).sum()
+}
+
+fn number_of(address: IpAddr) -> u128 {
+    match address {
+        IpAddr::V4(address) => u32::from(address).into(),
+        IpAddr::V6(address) => address.into(),
+    }
+}

@@ -1,0 +1,53 @@
+//! Evicts tasks from a node that no longer satisfies their constraints or reservations, because its labels changed or
+//! its resources shrank.
+
+use shoal_proto::model::{Availability, GenericResources, Node, ResourceReservations, Task, TaskState};
+
+use super::constraint::satisfies_all;
+use super::plan::{Plan, Step};
+use super::predicates::is_live;
+use crate::store::Tables;
+
+/// Plans the evictions from one node.
+#[must_use]
+pub fn decide(tables: &Tables, node: &Node) -> Plan {
+    let mut plan = Plan::default();
+    if node.spec.availability != Availability::Active {
+        return plan;
+    }
+    let mut tasks: Vec<_> = tables.node_tasks(node.id).filter(|task| is_bound(task)).collect();
+    tasks.sort_by_key(|task| (task.meta.created_at, task.id));
+    let mut free = node.description.resources;
+    let mut free_generic = node.description.generic.clone();
+    for task in tasks {
+        let service = tables.service(task.service);
+        let constraints = service.map_or(&task.spec.placement.constraints, |it| &it.spec.task.placement.constraints);
+        // If only the service's constraints changed, the rolling update replaces the task at its own pace.
+        let satisfies_constraints =
+            satisfies_all(constraints, node) || satisfies_all(&task.spec.placement.constraints, node);
+        let reserved = task.spec.resources.reservations;
+        let has_generic = |free: &mut GenericResources| {
+            task.generic.iter().all(|(kind, amount)| free.get_mut(kind).is_some_and(|free| free.take(amount)))
+        };
+        if satisfies_constraints && fits(reserved, free) && has_generic(&mut free_generic) {
+            free.nano_cpus -= reserved.nano_cpus;
+            free.memory_bytes -= reserved.memory_bytes;
+        } else if is_live(task) && task.is_at_most_one() {
+            // Only the worker's report or the expiry of the lease proves that an at-most-one task has stopped.
+            plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+        } else if is_live(task) {
+            let message = "assigned node no longer meets constraints";
+            plan.push(Step::SetObserved { task: task.id, state: TaskState::Rejected, message });
+        }
+    }
+    plan
+}
+
+fn is_bound(task: &Task) -> bool {
+    task.status.state >= TaskState::Assigned && task.status.state < TaskState::Complete
+}
+
+fn fits(wanted: ResourceReservations, free: ResourceReservations) -> bool {
+    (wanted.nano_cpus == 0 || wanted.nano_cpus <= free.nano_cpus)
+        && (wanted.memory_bytes == 0 || wanted.memory_bytes <= free.memory_bytes)
+}

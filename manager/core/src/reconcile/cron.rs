@@ -1,0 +1,109 @@
+//! Starts the runs of scheduled jobs and records their outcomes.
+//!
+//! Each run is stored with its due time. The next leader continues after that time, whatever its own clock says, so no
+//! run starts twice. Missed runs are either caught up with a single run or skipped, as the labels specify. All times
+//! here are wall-clock times.
+
+use shoal_proto::model::{CronState, JobRun, RunEnd, RunOutcome, Service, SkippedRun, Timestamp, Version};
+
+use super::job;
+use super::plan::{Plan, Step};
+use crate::cron::{Concurrency, Schedule};
+use crate::limits::{MISSED_RUNS_PER_PASS, RUNS_AT_ONCE};
+use crate::store::Tables;
+
+/// Plans the runs of one service. The plan's wake time is also a wall-clock time.
+#[must_use]
+pub fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
+    let mut plan = Plan::default();
+    // Admission validates the labels, so unparsable ones were written by another version.
+    let (Some(stored), Ok(Some(schedule))) = (&service.cron_state, Schedule::from_labels(&service.spec.labels)) else {
+        return plan;
+    };
+    let mut state = stored.clone();
+    for run in state.runs.iter_mut().filter(|run| run.end.is_none()) {
+        run.end = job::outcome(tables, service, run.iteration).map(|outcome| RunEnd { at: now, outcome });
+    }
+    if state.processed_until == Timestamp::default() {
+        state.processed_until = now;
+    }
+    let mut context = CronContext { schedule: &schedule, state, now };
+    context.evaluate(&mut plan);
+    if context.state != *stored {
+        plan.push(Step::Schedule { service: service.id, cron_state: Box::new(context.state) });
+    }
+    plan
+}
+
+struct CronContext<'a> {
+    schedule: &'a Schedule,
+    state: CronState,
+    now: Timestamp,
+}
+
+impl CronContext<'_> {
+    /// Starts a run that is due, skips one that is too late, or sets the next wake time.
+    fn evaluate(&mut self, plan: &mut Plan) {
+        if self.state.run_requested && !self.is_busy() {
+            self.state.run_requested = false;
+            self.start_run(self.now);
+        }
+        let Some(first) = self.schedule.after(self.state.processed_until) else { return };
+        let (due, next) = self.last_due(first);
+        plan.wake = next;
+        if due > self.now {
+            plan.wake_at(due);
+            return;
+        }
+        let late = self.now.since(due);
+        if self.schedule.start_deadline.is_some_and(|deadline| late > deadline) {
+            let reason =
+                if self.is_busy() { "the previous run was still running" } else { "no manager could start it in time" };
+            self.state.last_skipped = Some(SkippedRun { due, reason: reason.to_owned() });
+            self.state.processed_until = due;
+        } else if !self.is_busy() {
+            self.state.processed_until = due;
+            self.start_run(due);
+        } else if let Some(deadline) = self.schedule.start_deadline {
+            // The end of the current run triggers a reconcile anyway. This wake is for the next run's deadline.
+            plan.wake_at(due + deadline + std::time::Duration::from_nanos(1));
+        }
+    }
+
+    /// Returns the latest due time, whose run catches up for all earlier ones, and the due time after it.
+    fn last_due(&self, first: Timestamp) -> (Timestamp, Option<Timestamp>) {
+        let mut due = first;
+        for _ in 0..MISSED_RUNS_PER_PASS {
+            match self.schedule.after(due) {
+                Some(next) if next <= self.now => due = next,
+                next => return (due, next),
+            }
+        }
+        (due, Some(self.now))
+    }
+
+    fn is_busy(&self) -> bool {
+        let running = self.state.runs.iter().filter(|run| run.end.is_none()).count();
+        match self.schedule.concurrency {
+            Concurrency::Forbid => running > 0,
+            Concurrency::Allow => running >= RUNS_AT_ONCE,
+            Concurrency::Replace => false,
+        }
+    }
+
+    fn start_run(&mut self, due: Timestamp) {
+        let (now, runs) = (self.now, &mut self.state.runs);
+        if self.schedule.concurrency == Concurrency::Replace {
+            let running = runs.iter_mut().filter(|run| run.end.is_none());
+            running.for_each(|run| run.end = Some(RunEnd { at: now, outcome: RunOutcome::Replaced }));
+        }
+        let mut excess =
+            (runs.iter().filter(|run| run.end.is_some()).count() + 1).saturating_sub(self.schedule.history);
+        runs.retain(|run| {
+            let expired = run.end.is_some() && excess > 0;
+            excess -= usize::from(expired);
+            !expired
+        });
+        runs.push(JobRun { iteration: Version::default(), due, started_at: now, end: None });
+    }
+}

@@ -1,0 +1,159 @@
+//! Applies plan steps to the leader's pending state.
+
+use std::time::Duration;
+
+use shoal_proto::model::{
+    Cluster, CronState, GenericResources, Meta, NextRootCa, NodeId, PublishMode, RootCa, ServiceId, Task, TaskId,
+    TaskState, TaskStatus, Timestamp, UpdateStatus, Version,
+};
+
+use super::plan::Step;
+use super::{backoff, scheduler};
+use crate::ObjectKey;
+use crate::random::Random;
+use crate::store::{PendingState, Slot, Tables};
+
+/// Applies one step. New tasks get their IDs here.
+pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Step) {
+    let now = pending.now();
+    match step {
+        Step::Create { service, slot, run, desired } => {
+            if let Some(task) =
+                new_task((pending.tables(), now), fresh_id(pending, random), (service, slot, run), desired)
+            {
+                pending.put_task(task);
+            }
+        }
+        Step::SetDesired { task, state } => pending.change_task(task, |task| task.desired = task.desired.max(state)),
+        Step::SetObserved { task, state, message } => pending.change_task(task, |task| {
+            let (message, ran_from) = (message.to_owned(), task.status.running_since());
+            // Clients display the error rather than the message, so put the rejection reason there.
+            let error = if state == TaskState::Rejected { message.clone() } else { task.status.error.clone() };
+            task.status = TaskStatus { state, message, error, timestamp: now, ran_from, ..task.status.clone() };
+        }),
+        Step::SetError { task, error } => pending.change_task(task, |task| task.status.error = error),
+        Step::Admit { task, attachments } => pending.change_task(task, |task| {
+            task.attachments = attachments;
+            task.status = status(TaskState::Pending, "pending task scheduling", now);
+        }),
+        Step::Assign { task, node, message } => {
+            let generic = generic_share(pending, task, node);
+            for (volume, volume_user) in scheduler::chosen_volumes(pending.tables(), task, node) {
+                pending.change_volume(volume, |volume| drop(volume.users.insert(task, volume_user)));
+            }
+            pending.change_task(task, |task| {
+                task.node = Some(node);
+                task.generic = generic;
+                task.status = status(TaskState::Assigned, message, now);
+            });
+        }
+        Step::Release { volume, task } => pending.change_volume(volume, |volume| drop(volume.users.remove(&task))),
+        Step::Attach { volume, node, publication } => {
+            pending.change_volume(volume, |volume| drop(volume.publications.insert(node, *publication)));
+        }
+        Step::DeleteTask { task } => pending.remove(ObjectKey::Task(task)),
+        Step::Publish { service, endpoint } => pending.change_service(service, |service| service.endpoint = *endpoint),
+        Step::SetUpdateStatus { service, status } => {
+            pending.change_service(service, |service| service.update_status = Some(status));
+        }
+        Step::RollBack { service, status } => pending.change_service(service, |service| {
+            if let (Some(spec), Some(version)) = (service.previous_spec.take(), service.previous_spec_version.take()) {
+                let abandoned_image = std::mem::replace(&mut service.spec, *spec).task.container.image;
+                service.spec_version = version;
+                service.update_status = Some(UpdateStatus { abandoned_image, ..status });
+            }
+        }),
+        Step::Schedule { service, cron_state } => store_cron_state(pending, service, *cron_state),
+        Step::SetIngressAddress { node, address } => pending.change_node(node, |node| node.ingress_address = address),
+        Step::AllocateAttachment { node, attachment, allocation } => pending.change_node(node, |node| {
+            if let Some(entry) = node.attachments.get_mut(&attachment) {
+                entry.allocation = allocation;
+            }
+        }),
+        Step::ReleaseAttachments { node } => pending.change_node(node, |node| node.attachments.clear()),
+        Step::SetNodeMessage { node, message } => pending.change_node(node, |node| node.status.message = message),
+        Step::CompleteCaRotation { root } => pending.change_cluster(|cluster| complete_ca_rotation(cluster, &root)),
+        Step::SetNodeState { node, state, message } => pending.change_node(node, |node| {
+            node.status.state = state;
+            message.clone_into(&mut node.status.message);
+            node.status.since = now;
+        }),
+    }
+}
+
+/// Returns the task's share of the node's generic resources. The scheduler has already checked that there is enough.
+fn generic_share(pending: &PendingState, task: TaskId, node: NodeId) -> GenericResources {
+    let tables = pending.tables();
+    let wanted = tables.task(task).map(|task| &task.spec.resources.generic).filter(|wanted| !wanted.is_empty());
+    let share = wanted.and_then(|wanted| tables.load(node).pick_generic(tables.node(node)?, wanted));
+    share.unwrap_or_default()
+}
+
+/// Stores a job's cron state. A run that is starting takes the version of this write as its iteration.
+fn store_cron_state(pending: &mut PendingState, service: ServiceId, mut cron_state: CronState) {
+    let version = pending.version();
+    pending.change_service(service, |service| {
+        if let Some(run) = cron_state.runs.iter_mut().find(|run| run.iteration == Version::default()) {
+            run.iteration = version;
+            service.job_iteration = Some(version);
+        }
+        service.cron_state = Some(cron_state);
+    });
+}
+
+/// Completes a root CA rotation: the new root and its join tokens replace the old ones.
+fn complete_ca_rotation(cluster: &mut Cluster, fingerprint: &str) {
+    if let Some(next) = cluster.root_ca.next_root.take_if(|next| next.fingerprint == fingerprint) {
+        let NextRootCa { certificate_pem, key_pem, cross_signed_pem, join_tokens, .. } = *next;
+        cluster.root_ca = RootCa { certificate_pem, key_pem, cross_signed_pem, next_root: None };
+        cluster.join_tokens = join_tokens;
+    }
+}
+
+/// Builds a task from the service's current spec.
+pub(crate) fn new_task(
+    (tables, now): (&Tables, Timestamp),
+    id: TaskId,
+    (service, slot, run): (ServiceId, Slot, Option<Version>),
+    desired: TaskState,
+) -> Option<Task> {
+    let service = tables.service(service)?;
+    // Creation times order the tasks of a slot, so they must differ even if one iteration creates two.
+    let last = tables.slot_tasks((service.id, slot)).last().map(|last| last.meta.created_at + Duration::from_nanos(1));
+    let created_at = last.map_or(now, |next| next.max(now));
+    let host_ports = service.spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
+    Some(Task {
+        id,
+        meta: Meta { created_at, ..Meta::default() },
+        spec: tables.shared_spec(service.id, service.spec_version)?,
+        spec_version: service.spec_version,
+        service: service.id,
+        service_name: service.spec.name.clone(),
+        service_labels: service.spec.labels.clone(),
+        slot: slot.number(),
+        node: match slot {
+            Slot::Node(node) => Some(node),
+            Slot::Number(_) => None,
+        },
+        status: status(TaskState::New, "created", now),
+        desired,
+        host_ports: host_ports.cloned().collect(),
+        attachments: Vec::new(),
+        job_iteration: run,
+        failures: backoff::failures(tables, service, slot, run),
+        generic: GenericResources::default(),
+    })
+}
+
+fn fresh_id(pending: &PendingState, random: &mut Random) -> TaskId {
+    loop {
+        let id = random.id();
+        if pending.tables().task(id).is_none() {
+            return id;
+        }
+    }
+}
+
+fn status(state: TaskState, message: &str, timestamp: Timestamp) -> TaskStatus {
+    TaskStatus::new(state, message, timestamp)
+}

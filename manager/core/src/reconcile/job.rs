@@ -1,0 +1,144 @@
+//! Reconciles jobs, whose tasks run to completion: a fixed total for a replicated job, or one per node for a global
+//! job.
+//!
+//! A job has one execution at a time, started by its creation and by each update. A scheduled job has one execution per
+//! run, and runs may overlap. Each execution fills its slots independently and ignores the tasks of the others.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    Availability, Node, NodeId, NodeState, RunOutcome, Service, ServiceMode, Task, TaskState, Version,
+};
+
+use super::plan::{Plan, Step};
+use super::predicates::{is_eligible, is_live, is_stuck};
+use crate::limits::PLAN_STEPS;
+use crate::store::{Slot, Tables};
+
+/// Plans the changes for a replicated job. Slots are numbered from 1.
+#[must_use]
+pub fn decide_replicated(tables: &Tables, service: &Service, max_concurrent: u64, total: u64) -> Plan {
+    let mut plan = clean_up_old_runs(tables, service);
+    if is_stuck(tables, service) {
+        return plan;
+    }
+    for run in service.active_iterations() {
+        let progress = Progress::compute(tables, service, run);
+        let to_start = max_concurrent.saturating_sub(progress.running).min(progress.missing(total));
+        let free = (1..=total).filter(|number| !progress.taken.contains(number));
+        for number in free.take(usize::try_from(to_start).unwrap_or(usize::MAX).min(PLAN_STEPS)) {
+            let (slot, run) = (Slot::Number(number), Some(run));
+            plan.push(Step::Create { service: service.id, slot, run, desired: TaskState::Complete });
+        }
+    }
+    plan
+}
+
+/// Plans the changes for a global job.
+#[must_use]
+pub fn decide_global(tables: &Tables, service: &Service) -> Plan {
+    let mut plan = clean_up_old_runs(tables, service);
+    for run in service.active_iterations() {
+        for node in tables.nodes() {
+            let slot = Slot::Node(node.id);
+            let current = tasks_of_run(&tables.slot_tasks((service.id, slot)), run);
+            if !is_eligible(service, node) {
+                let live = current.iter().filter(|task| is_live(task) && !task.status.state.is_terminal());
+                live.for_each(|task| plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown }));
+                continue;
+            }
+            if needs_job_task(service, node) && node.status.state == NodeState::Ready && current.is_empty() {
+                plan.push(Step::Create { service: service.id, slot, run: Some(run), desired: TaskState::Complete });
+            }
+        }
+    }
+    plan
+}
+
+/// Returns the outcome of an execution, or `None` if it is still running. Call this after the restart reconciler has
+/// handled failures.
+pub(super) fn outcome(tables: &Tables, service: &Service, run: Version) -> Option<RunOutcome> {
+    let progress = Progress::compute(tables, service, run);
+    let is_over = progress.running == 0
+        && match service.spec.mode {
+            ServiceMode::ReplicatedJob { total_completions, .. } => progress.missing(total_completions) == 0,
+            // A node that becomes eligible later gets its task in the next run.
+            _ => !tables.nodes().any(|node| needs_job_task(service, node) && !progress.nodes.contains(&node.id)),
+        };
+    let outcome = if progress.exhausted == 0 { RunOutcome::Complete } else { RunOutcome::Failed };
+    is_over.then_some(outcome)
+}
+
+/// The progress of an execution, counted in slots.
+#[derive(Debug, Default)]
+struct Progress {
+    complete: u64,
+    running: u64,
+    /// Slots whose restart attempts are exhausted.
+    exhausted: u64,
+    taken: BTreeSet<u64>,
+    nodes: BTreeSet<NodeId>,
+}
+
+impl Progress {
+    fn compute(tables: &Tables, service: &Service, run: Version) -> Self {
+        let mut progress = Self::default();
+        for (slot, tasks) in tables.service_slots(service.id) {
+            let tasks = tasks_of_run(&tasks, run);
+            if tasks.is_empty() {
+                continue;
+            }
+            match slot {
+                Slot::Number(number) => progress.taken.insert(number),
+                Slot::Node(node) => progress.nodes.insert(node),
+            };
+            if tasks.iter().any(|task| task.status.state == TaskState::Complete) {
+                progress.complete += 1;
+            } else if tasks.iter().any(|task| is_live(task)) {
+                progress.running += 1;
+            } else {
+                progress.exhausted += 1;
+            }
+        }
+        progress
+    }
+
+    fn missing(&self, total: u64) -> u64 {
+        total.saturating_sub(self.complete + self.running + self.exhausted)
+    }
+}
+
+/// Plans the cleanup of tasks that belong to no active execution. They are removed, unless the job's run history
+/// retains their run; then they are only shut down.
+fn clean_up_old_runs(tables: &Tables, service: &Service) -> Plan {
+    let mut plan = Plan::default();
+    let active: BTreeSet<Version> = service.active_iterations().collect();
+    let is_retained = |run: Version| {
+        service
+            .cron_state
+            .as_ref()
+            .is_some_and(|cron_state| cron_state.runs.iter().any(|is_retained| is_retained.iteration == run))
+    };
+    for task in tables.service_tasks(service.id) {
+        let state = match task.job_iteration {
+            Some(run) if active.contains(&run) => continue,
+            Some(run) if is_retained(run) && task.status.state.is_terminal() => continue,
+            Some(run) if is_retained(run) => TaskState::Shutdown,
+            _ => TaskState::Remove,
+        };
+        if task.desired < state {
+            plan.push(Step::SetDesired { task: task.id, state });
+        }
+    }
+    plan
+}
+
+/// Returns whether the node gets a task of a global job once it is ready.
+fn needs_job_task(service: &Service, node: &Node) -> bool {
+    is_eligible(service, node) && node.spec.availability == Availability::Active
+}
+
+fn tasks_of_run<'a>(tasks: &[&'a Arc<Task>], run: Version) -> Vec<&'a Arc<Task>> {
+    tasks.iter().copied().filter(|task| task.job_iteration == Some(run)).collect()
+}

@@ -1,0 +1,54 @@
+//! Leader-local data that is not in the store. It is derived from observed changes and dropped with leadership. Losing
+//! it only makes scheduling less precise.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use shoal_proto::model::{NodeId, ServiceId, Task, TaskState, Timestamp, Version};
+
+use crate::limits::{FAILURE_WINDOW, FAILURES_REMEMBERED};
+
+/// The recent task failures that this leader has observed.
+#[derive(Debug, Default)]
+pub struct LeaderCache {
+    failures: BTreeMap<ServiceId, VecDeque<Failure>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Failure {
+    version: Version,
+    node: NodeId,
+    at: Timestamp,
+}
+
+impl LeaderCache {
+    /// Records a failure if the task changed to `Failed` or `Rejected`.
+    pub fn observe(&mut self, before: Option<&Task>, after: Option<&Task>, now: Timestamp) {
+        let Some(after) = after else { return };
+        let failed = |task: &Task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
+        if let Some(node) = after.node.filter(|_| failed(after) && !before.is_some_and(failed)) {
+            let failures = self.failures.entry(after.service).or_default();
+            failures.push_back(Failure { version: after.spec_version, node, at: now });
+            while failures.len() > FAILURES_REMEMBERED
+                || failures.front().is_some_and(|oldest| now.since(oldest.at) >= FAILURE_WINDOW)
+            {
+                failures.pop_front();
+            }
+        }
+    }
+
+    /// Drops the entries of a removed service.
+    pub fn forget_service(&mut self, service: ServiceId) {
+        self.failures.remove(&service);
+    }
+
+    /// Counts the recent failures of one version of a service, by node.
+    #[must_use]
+    pub fn failures(&self, service: ServiceId, version: Version, now: Timestamp) -> BTreeMap<NodeId, usize> {
+        let mut counts = BTreeMap::new();
+        let recent = |failure: &&Failure| failure.version == version && now.since(failure.at) < FAILURE_WINDOW;
+        for failure in self.failures.get(&service).into_iter().flatten().filter(recent) {
+            *counts.entry(failure.node).or_default() += 1;
+        }
+        counts
+    }
+}

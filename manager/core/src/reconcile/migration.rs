@@ -1,0 +1,164 @@
+//! Migrates running tasks start-first: a replacement starts on another node, and the original stops once the
+//! replacement is running.
+//!
+//! This is how tasks leave a drained node, or a node that `scheduler::rebalance` has found a better alternative to. A
+//! service migrates as many slots at once as its update parallelism allows. If the replacement cannot be scheduled, the
+//! original keeps running, because stopping it before its host stops would gain nothing. The replacement's status gives
+//! the reason, and the node's status lists the remaining tasks.
+//!
+//! Tasks on an unreachable node are replaced the same way, but all at once: see `unreachable`.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    Availability, Node, NodeState, Service, ServiceMode, Task, TaskState, Timestamp, UpdateState,
+};
+
+use super::backoff;
+use super::plan::{Plan, Step};
+use super::predicates::{exited_on_its_own, is_current, is_live, may_overlap};
+use super::restart_policy::is_finished;
+use super::unreachable::{is_presumed_running, replacement_due, unreachable_since};
+use crate::limits::DRAIN_BLOCKED_NAMES;
+use crate::store::{Slot, Tables, occupies};
+
+/// Plans the migrations of one service, slot by slot.
+pub(super) struct Migrations<'a> {
+    tables: &'a Tables,
+    service: &'a Service,
+    now: Timestamp,
+    in_progress: u64,
+    waiting: Vec<Slot>,
+}
+
+impl<'a> Migrations<'a> {
+    pub(super) fn new(tables: &'a Tables, service: &'a Service, now: Timestamp) -> Self {
+        Self { tables, service, now, in_progress: 0, waiting: Vec::new() }
+    }
+
+    /// Reconciles one slot, given its tasks oldest first. Completes a migration whose replacement is running, cancels
+    /// one that is no longer needed, and queues one that should start.
+    pub(super) fn reconcile_slot(&mut self, slot: Slot, tasks: &[&Arc<Task>], plan: &mut Plan) {
+        let (tables, service) = (self.tables, self.service);
+        let mut live = tasks.iter().rev().filter(|task| is_live(task));
+        let Some(newest) = live.next() else { return };
+        let mut earlier = live.peekable();
+        if earlier.peek().is_none() {
+            let failed = tasks.last().filter(|last| last.id != newest.id && exited_on_its_own(last));
+            if should_migrate(tables, service, newest) {
+                // A failed migration is retried according to the restart policy.
+                match failed.filter(|last| is_current(tables, service, last)).map(|last| backoff::retry_at(last)) {
+                    Some(_) if is_finished(service, tasks) => {}
+                    Some(due) if self.now < due => plan.wake_at(due),
+                    _ => self.waiting.push(slot),
+                }
+            } else if is_replaceable_unreachable(tables, service, newest)
+                && failed.is_none_or(|last| last.meta.created_at < unreachable_since(tables, newest))
+            {
+                self.replace_unreachable(slot, newest, plan);
+            }
+            return;
+        }
+        if service.spec.mode.is_job() || !is_current(tables, service, newest) {
+            return;
+        }
+        for task in earlier {
+            let (is_leaving, unreachable) =
+                (should_migrate(tables, service, task), is_replaceable_unreachable(tables, service, task));
+            if !is_leaving && !unreachable && !is_current(tables, service, task) && !is_paused(service) {
+                // The updater handles this task.
+                continue;
+            }
+            if newest.status.state == TaskState::Running {
+                plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+            } else if is_leaving || (is_progressing(newest) && !unreachable) {
+                self.in_progress += 1;
+            } else if !unreachable {
+                plan.push(Step::SetDesired { task: newest.id, state: TaskState::Shutdown });
+            }
+        }
+    }
+
+    fn replace_unreachable(&self, slot: Slot, task: &Task, plan: &mut Plan) {
+        let due = replacement_due(self.tables, self.service, task);
+        if self.now < due {
+            plan.wake_at(due);
+        } else {
+            plan.push(Step::Create { service: self.service.id, slot, run: None, desired: TaskState::Running });
+        }
+    }
+
+    /// Starts as many queued migrations as the update parallelism allows.
+    pub(super) fn start_queued(self, plan: &mut Plan) {
+        let limit = match self.service.spec.update.parallelism {
+            0 => usize::MAX,
+            limit => usize::try_from(limit.saturating_sub(self.in_progress)).unwrap_or(usize::MAX),
+        };
+        for slot in self.waiting.into_iter().take(limit) {
+            plan.push(Step::Create { service: self.service.id, slot, run: None, desired: TaskState::Running });
+        }
+    }
+}
+
+/// Returns whether the task should leave its drained node start-first. Other tasks leave a drained node at once: those
+/// that are not running yet, and those that must not run twice.
+pub(super) fn should_migrate(tables: &Tables, service: &Service, task: &Task) -> bool {
+    let is_drained =
+        |node: &Arc<Node>| node.spec.availability == Availability::Drain && node.status.state != NodeState::Down;
+    task.status.state == TaskState::Running
+        && is_live(task)
+        && task.node.and_then(|node| tables.node(node)).is_some_and(is_drained)
+        && may_overlap(service, &task.spec)
+}
+
+/// Returns whether the task's node is unreachable and a replacement may run alongside it.
+fn is_replaceable_unreachable(tables: &Tables, service: &Service, task: &Task) -> bool {
+    matches!(service.spec.mode, ServiceMode::Replicated { .. }) && is_presumed_running(tables, service, task)
+}
+
+/// Returns whether an update or rollback is paused until the user acts.
+pub(crate) fn is_paused(service: &Service) -> bool {
+    let state = service.update_status.as_ref().map(|status| status.state);
+    matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused))
+}
+
+/// Describes the progress of a drain, or returns `None` if the node is not drained.
+pub(super) fn drain_status(tables: &Tables, node: &Node) -> Option<String> {
+    if node.spec.availability != Availability::Drain {
+        return None;
+    }
+    let remaining: Vec<&Arc<Task>> = tables.node_tasks(node.id).filter(|task| occupies(task)).collect();
+    let count = match remaining.len() {
+        0 => return Some("drained".to_owned()),
+        1 => "draining: 1 task left".to_owned(),
+        count => format!("draining: {count} tasks left"),
+    };
+    let stuck: Vec<(&Task, String)> =
+        remaining.iter().filter_map(|task| Some((task.as_ref(), migration_blocker(tables, task)?))).collect();
+    let Some((_, reason)) = stuck.first() else { return Some(count) };
+    let named = stuck.iter().take(DRAIN_BLOCKED_NAMES).map(|(task, _)| format!("{}.{}", task.service_name, task.slot));
+    let names = named.collect::<Vec<_>>().join(", ");
+    let more = stuck.len().saturating_sub(DRAIN_BLOCKED_NAMES);
+    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    Some(format!("{count}; no other node can run {names}{more}, left running until this node stops: {reason}"))
+}
+
+/// Explains why a migrating task has no replacement. Returns `None` if it has or will have one.
+fn migration_blocker(tables: &Tables, task: &Task) -> Option<String> {
+    let tasks = tables.slot_tasks((task.service, Slot::of(task)));
+    let next = tasks.last().filter(|next| next.id != task.id && is_live(task))?;
+    if is_live(next) && next.status.state < TaskState::Assigned && !next.status.error.is_empty() {
+        return Some(next.status.error.clone());
+    }
+    // A task whose desired state is `Ready` is waiting out the restart delay, so also look at the attempt before it.
+    let tried = tasks.iter().rev().take(if next.desired == TaskState::Ready { 2 } else { 1 });
+    let failed = tried.take_while(|tried| tried.id != task.id).find(|tried| exited_on_its_own(tried))?;
+    let why = if failed.status.error.is_empty() { "it exited" } else { &failed.status.error };
+    Some(format!("replacement task {} failed: {why}", failed.id))
+}
+
+/// Returns whether the task is assigned, or is waiting to be scheduled without an error.
+fn is_progressing(task: &Task) -> bool {
+    let is_placed = task.status.state >= TaskState::Assigned && !task.status.state.is_terminal();
+    is_placed || (task.status.state < TaskState::Assigned && task.status.error.is_empty())
+}

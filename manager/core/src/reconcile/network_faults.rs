@@ -1,0 +1,221 @@
+//! Reports data-path faults in the status of the node that detects them: blocked tunnels, a path MTU too low for IPv6,
+//! bad checksums, and published ports that are already in use.
+//!
+//! Workers report the results of their probes. An unreachable peer is reported only after the time it takes to mark a
+//! dead node as down. `failure_detector` decides which nodes receive no new connections.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use shoal_proto::model::{Node, NodeId, NodeState, PathFaults, Timestamp};
+
+use super::liveness;
+use crate::limits::{PATH_FAULT_DELAY_MAX, PATH_FAULT_NAMES, PATH_MTU_IPV6};
+use crate::store::Tables;
+
+/// The faults that each worker has reported, and since when.
+#[derive(Debug, Default)]
+pub struct FaultReports {
+    by_node: BTreeMap<NodeId, FaultReport>,
+}
+
+#[derive(Debug, Default)]
+struct FaultReport {
+    unreachable_since: BTreeMap<NodeId, Timestamp>,
+    faults: PathFaults,
+}
+
+impl FaultReports {
+    /// Replaces a worker's report.
+    pub fn set(&mut self, reporter: NodeId, faults: PathFaults, now: Timestamp) {
+        let known = self.by_node.remove(&reporter).unwrap_or_default();
+        if faults == PathFaults::default() {
+            return;
+        }
+        let since = |host: &NodeId| known.unreachable_since.get(host).copied().unwrap_or(now);
+        let unreachable_since = faults.unreachable.iter().map(|host| (*host, since(host))).collect();
+        self.by_node.insert(reporter, FaultReport { unreachable_since, faults });
+    }
+
+    /// Drops a worker's report.
+    pub fn remove(&mut self, reporter: NodeId) {
+        self.by_node.remove(&reporter);
+    }
+
+    /// Returns the nodes that each worker cannot reach.
+    pub fn unreachable_peers(&self) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
+        self.by_node
+            .iter()
+            .map(|(reporter, report)| (*reporter, report.unreachable_since.keys().copied().collect()))
+            .collect()
+    }
+
+    /// Returns a status message for each node that reports faults involving itself or ready peers.
+    #[must_use]
+    pub fn status_messages(&self, tables: &Tables, now: Timestamp) -> BTreeMap<NodeId, String> {
+        let grace = liveness::heartbeat_timeout(tables.cluster().map(AsRef::as_ref));
+        let min_duration = (grace + Duration::from_secs(1)).min(PATH_FAULT_DELAY_MAX);
+        let port = tables.cluster().map_or(0, |cluster| cluster.data_path_port);
+        let message = |(reporter, report): (&NodeId, &FaultReport)| {
+            (*reporter, report.message(tables, (now, min_duration), port))
+        };
+        self.by_node.iter().map(message).filter(|(_, text)| !text.is_empty()).collect()
+    }
+}
+
+impl FaultReport {
+    fn message(&self, tables: &Tables, (now, min_duration): (Timestamp, Duration), port: u16) -> String {
+        let is_ready = |host: &NodeId| {
+            tables.node(*host).map(AsRef::as_ref).filter(|node: &&Node| node.status.state == NodeState::Ready)
+        };
+        let lasting = self.unreachable_since.iter().filter(|(_, since)| now.since(**since) >= min_duration);
+        let blocked = names(lasting.filter_map(|(host, _)| is_ready(host)));
+        let low_mtu = names(self.faults.low_mtu.iter().filter_map(is_ready));
+        let bad_checksums = names(self.faults.bad_checksum.iter().filter_map(is_ready));
+        let encrypted_blocked = names(self.faults.tunnel_unreachable.iter().filter_map(is_ready));
+        let mut parts = Vec::new();
+        if let Some(hosts) = blocked {
+            parts.push(format!(
+                "no reply to overlay packets from {hosts}, which the managers can reach: allow UDP port {port} between the hosts"
+            ));
+        }
+        if let Some(hosts) =
+            names(self.faults.on_fallback_port.difference(&self.faults.unreachable).filter_map(is_ready))
+        {
+            let fallback_port = port.saturating_sub(3);
+            parts.push(format!(
+                "overlay packets to {hosts} use the slower fallback UDP port {fallback_port} because {port} is blocked: allow it between the hosts"
+            ));
+        }
+        if let Some(hosts) = encrypted_blocked {
+            let port = port.saturating_add(1);
+            parts.push(format!(
+                "no reply to encrypted overlay packets from {hosts}: allow UDP port {port} between the hosts"
+            ));
+        }
+        if self.faults.tunnel_filtered {
+            let port = port.saturating_sub(1);
+            parts.push(format!(
+                "this host's firewall drops packets of encrypted networks after decryption: allow inbound UDP port {port} over IPv6"
+            ));
+        }
+        if let Some(hosts) = low_mtu {
+            parts.push(format!(
+                "the path MTU to {hosts} is too low for IPv6 in overlay networks: raise the MTU between the hosts to {PATH_MTU_IPV6} bytes or more"
+            ));
+        }
+        if let Some(hosts) = bad_checksums {
+            parts.push(format!(
+                "overlay packets to {hosts} have bad checksums, written by this host's network card: disable TX checksum offload (ethtool -K DEVICE tx off)"
+            ));
+        } else if self.faults.software_checksums {
+            parts.push(
+                "overlay packets had bad checksums, so checksums are now computed in software, which is slower: restart shoald to retry checksum offload".to_owned()
+            );
+        }
+        if let Some(hosts) = names(self.faults.tcp_black_hole.iter().filter_map(is_ready)) {
+            parts.push(format!(
+                "TCP on overlay networks to {hosts} stalls while UDP works: disable TX checksum and segmentation offload (ethtool -K DEVICE tx off), and check for a firewall between the hosts"
+            ));
+        }
+        if !self.faults.ports_in_use.is_empty() {
+            let ports = self.faults.ports_in_use.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+            parts.push(format!(
+                "published ports {ports} are already in use on this node, so it does not forward them; free the ports or publish different ones"
+            ));
+        }
+        parts.join("; ")
+    }
+}
+
+/// Lists the first few hostnames, or returns `None` if there are none.
+fn names<'a>(hosts: impl Iterator<Item = &'a Node>) -> Option<String> {
+    let all: Vec<&str> = hosts.map(|node| node.description.hostname.as_str()).collect();
+    let more = all.len().saturating_sub(PATH_FAULT_NAMES);
+    let listed = all.get(..all.len().min(PATH_FAULT_NAMES))?.join(", ");
+    match (all.is_empty(), more) {
+        (true, _) => None,
+        (false, 0) => Some(listed),
+        (false, more) => Some(format!("{listed} and {more} more")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::leader::new_node;
+    use crate::store::PendingState;
+    use shoal_proto::model::{Availability, Id, Role};
+
+    fn node(n: u128) -> NodeId {
+        NodeId::from_random(n)
+    }
+
+    fn faults(unreachable: &[u128], low_mtu: &[u128]) -> PathFaults {
+        let hosts = |numbers: &[u128]| numbers.iter().map(|n| node(*n)).collect();
+        PathFaults { unreachable: hosts(unreachable), low_mtu: hosts(low_mtu), ..PathFaults::default() }
+    }
+
+    /// Creates nodes named `h0`, `h1` and so on. The last one is down.
+    fn tables(count: u128) -> Tables {
+        let mut pending_state = PendingState::new(Tables::default(), 1, Timestamp(1));
+        for n in 0..count {
+            let mut node_record = new_node(node(n), Role::Worker, Availability::Active, Timestamp(1));
+            node_record.description.hostname = format!("h{n}");
+            node_record.status.state = if n + 1 == count { NodeState::Down } else { NodeState::Ready };
+            pending_state.put_node(node_record);
+        }
+        pending_state.tables().clone()
+    }
+
+    fn messages(tables: &Tables, reports: &FaultReports, seconds: u64) -> Vec<(NodeId, String)> {
+        reports.status_messages(tables, Timestamp(1) + Duration::from_secs(seconds)).into_iter().collect()
+    }
+
+    #[test]
+    fn persistent_faults_are_reported_for_ready_peers() {
+        let tables = tables(4);
+        let mut reports = FaultReports::default();
+        reports.set(node(0), faults(&[1, 3], &[]), Timestamp(1));
+        assert_eq!(messages(&tables, &reports, 1), []);
+        // A repeated fault is timed from its first report.
+        reports.set(node(0), faults(&[1, 3], &[2]), Timestamp(1) + Duration::from_secs(5));
+        let [(reporter, message)] = &messages(&tables, &reports, 60)[..] else {
+            panic!("expected a message for exactly one node")
+        };
+        assert_eq!(*reporter, node(0));
+        assert!(message.starts_with("no reply to overlay packets from h1, which"), "{message}");
+        assert!(message.contains("; the path MTU to h2 is too low"), "{message}");
+        reports.set(node(0), PathFaults { bad_checksum: [node(1)].into(), ..PathFaults::default() }, Timestamp(1));
+        let [(_, message)] = &messages(&tables, &reports, 1)[..] else {
+            panic!("expected a message for exactly one node")
+        };
+        assert!(message.starts_with("overlay packets to h1 have bad checksums"), "{message}");
+        reports.set(
+            node(0),
+            PathFaults { tunnel_unreachable: [node(2)].into(), ..PathFaults::default() },
+            Timestamp(1),
+        );
+        let [(_, message)] = &messages(&tables, &reports, 1)[..] else {
+            panic!("expected a message for exactly one node")
+        };
+        assert!(message.starts_with("no reply to encrypted overlay packets from h2: allow UDP port"), "{message}");
+        let taken = ["80/tcp (process 7, nginx)".to_owned()].into();
+        reports.set(node(0), PathFaults { ports_in_use: taken, ..PathFaults::default() }, Timestamp(1));
+        let [(_, message)] = &messages(&tables, &reports, 1)[..] else {
+            panic!("expected a message for exactly one node")
+        };
+        assert!(message.contains("published ports 80/tcp (process 7, nginx) are already in use on this node, so it does not forward them; free the ports"), "{message}");
+        reports.remove(node(0));
+        assert_eq!(messages(&tables, &reports, 60), []);
+    }
+
+    #[test]
+    fn long_host_lists_are_truncated() {
+        let tables = tables(9);
+        let mut reports = FaultReports::default();
+        reports.set(node(0), faults(&[], &[1, 2, 3, 4, 5, 6, 7]), Timestamp(1));
+        let reported = messages(&tables, &reports, 1);
+        assert!(reported[0].1.starts_with("the path MTU to h1, h2, h3 and 4 more is too low"), "{reported:?}");
+    }
+}

@@ -1,0 +1,77 @@
+//! Composes each node's status message, which all clients display: drain progress, network faults, clock skew and
+//! shadowed host routes.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{Cidr, HostRoute, Network, NodeState, Timestamp};
+
+use super::clock_skew::ClockOffsets;
+use super::migration;
+use super::network_faults::FaultReports;
+use super::plan::{Plan, Step};
+use crate::store::Tables;
+
+/// Updates the status messages of all ready nodes.
+#[must_use]
+pub fn decide(tables: &Tables, reports: &FaultReports, clocks: &ClockOffsets, now: Timestamp) -> Plan {
+    let mut plan = Plan::default();
+    let (mut faults, mut clocks) = (reports.status_messages(tables, now), clocks.status_messages(tables));
+    let subnets: Vec<(&Arc<Network>, Cidr)> =
+        tables.networks().flat_map(|network| network.subnets().map(move |subnet| (network, subnet))).collect();
+    for node in tables.nodes().filter(|node| node.status.state == NodeState::Ready) {
+        let routes = shadowed_route(&subnets, &node.description.routes);
+        let parts = [migration::drain_status(tables, node), faults.remove(&node.id), clocks.remove(&node.id), routes];
+        let message = parts.into_iter().flatten().collect::<Vec<_>>().join("; ");
+        if node.status.message != message {
+            plan.push(Step::SetNodeMessage { node: node.id, message });
+        }
+    }
+    plan
+}
+
+/// Describes a host route that containers cannot use because a network has the same addresses.
+fn shadowed_route(subnets: &[(&Arc<Network>, Cidr)], routes: &[HostRoute]) -> Option<String> {
+    let (network, route) = routes.iter().find_map(|route| {
+        let (network, _) = subnets.iter().find(|(_, subnet)| route.is_shadowed_by(subnet))?;
+        Some((&network.spec.name, route.subnet))
+    })?;
+    Some(format!(
+        "containers on network {network} can't reach {route}, which this host has a route to: the network's subnet overlaps it"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::leader::new_node;
+    use crate::store::PendingState;
+    use shoal_proto::model::{Availability, Id, NodeId, PathFaults, Role};
+
+    #[test]
+    fn message_combines_all_faults_and_clears_with_them() {
+        let node = NodeId::from_random(0);
+        let mut pending_state = PendingState::new(Tables::default(), 1, Timestamp(1));
+        for id in [node, NodeId::from_random(1)] {
+            let mut node_record = new_node(id, Role::Worker, Availability::Active, Timestamp(1));
+            node_record.status.state = NodeState::Ready;
+            pending_state.put_node(node_record);
+        }
+        let (mut reports, mut clocks) = (FaultReports::default(), ClockOffsets::default());
+        let faults = PathFaults { bad_checksum: [NodeId::from_random(1)].into(), ..PathFaults::default() };
+        reports.set(node, faults, Timestamp(1));
+        clocks.set(node, 9_000);
+        let decided = |pending_state: &PendingState, reports: &FaultReports, clocks: &ClockOffsets| {
+            let plan = decide(pending_state.tables(), reports, clocks, Timestamp(1));
+            plan.steps.into_iter().map(|step| step.to_string()).collect::<Vec<_>>()
+        };
+        let both = decided(&pending_state, &reports, &clocks).pop().unwrap();
+        assert!(both.contains("have bad checksums"), "{both}");
+        assert!(both.contains("; this host's clock is 9 seconds ahead"), "{both}");
+        let message = both.split_once(": ").unwrap().1.to_owned();
+        pending_state.change_node(node, |node| node.status.message = message);
+        assert_eq!(decided(&pending_state, &reports, &clocks), Vec::<String>::new());
+        reports.remove(node);
+        clocks.remove(node);
+        assert_eq!(decided(&pending_state, &reports, &clocks), [format!("set-node-message {node}: ")]);
+    }
+}

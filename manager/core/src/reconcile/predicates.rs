@@ -1,0 +1,184 @@
+//! Predicates on tasks and nodes that several reconcilers share.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    Availability, Mount, MountKind, Node, NodeId, NodeState, PublishMode, Service, ServiceMode, Task, TaskSpec,
+    TaskState, Timestamp,
+};
+
+use super::constraint::{display_name, satisfies_all};
+use super::scheduler::is_host_local;
+use crate::limits::{BLOCKED_TASKS_MAX, RESTART_DELAY, STOP_GRACE};
+use crate::store::Tables;
+
+/// Returns whether the task is desired to run, now or later.
+pub(crate) fn is_live(task: &Task) -> bool {
+    task.desired <= TaskState::Complete
+}
+
+/// Returns whether the task completed, failed or was rejected, rather than being shut down.
+pub(crate) fn exited_on_its_own(task: &Task) -> bool {
+    matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+}
+
+/// Returns whether the node is down or has been removed.
+pub(crate) fn is_down_or_removed(tables: &Tables, node: NodeId) -> bool {
+    tables.node(node).is_none_or(|node| node.status.state == NodeState::Down)
+}
+
+/// Returns the display names of the nodes, separated by commas.
+pub(crate) fn node_names(tables: &Tables, nodes: &[NodeId]) -> String {
+    nodes.iter().map(|node| node_name(tables, *node)).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns the display name of a node, or its ID if the node is unknown.
+pub(crate) fn node_name(tables: &Tables, node: NodeId) -> String {
+    tables.node(node).map_or_else(|| node.to_string(), |node| display_name(node))
+}
+
+/// Returns whether tasks must leave the node because it is down, removed or drained.
+pub(super) fn must_evacuate(tables: &Tables, node: NodeId) -> bool {
+    is_down_or_removed(tables, node)
+        || tables.node(node).is_some_and(|node| node.spec.availability == Availability::Drain)
+}
+
+/// Returns whether the task is on a node that tasks must leave.
+pub(super) fn is_on_evacuated_node(tables: &Tables, task: &Task) -> bool {
+    task.node.is_some_and(|node| must_evacuate(tables, node))
+}
+
+/// Returns whether the task holds no resources: it is terminal, was never assigned, or its node is down or removed.
+pub(super) fn is_stopped(tables: &Tables, task: &Task) -> bool {
+    task.status.state.is_terminal()
+        || task.status.state < TaskState::Assigned
+        || task.node.is_some_and(|node| is_down_or_removed(tables, node))
+}
+
+/// Returns whether the task has been asked to stop and has not exited yet.
+pub(super) fn is_stopping(tables: &Tables, task: &Task) -> bool {
+    !is_live(task) && !is_stopped(tables, task)
+}
+
+/// Returns `Ok` if the task is known to have stopped, either from its worker's report or because its lease has expired.
+///
+/// `Err(Some(time))` means that it may run until `time`. `Err(None)` means that it may run until its worker reports
+/// otherwise.
+pub(crate) fn confirm_stopped(tables: &Tables, task: &Task, now: Timestamp) -> Result<(), Option<Timestamp>> {
+    if task.status.state.is_terminal() || task.status.state < TaskState::Assigned {
+        return Ok(());
+    }
+    // Admission rejects the removal of a node that may still be running an at-most-one task.
+    let Some(node) = task.node.and_then(|node| tables.node(node)) else { return Ok(()) };
+    match node.status.state {
+        NodeState::Down if !task.is_at_most_one() || now >= node.status.leased_until => Ok(()),
+        NodeState::Down => Err(Some(node.status.leased_until)),
+        _ => Err(None),
+    }
+}
+
+/// Returns the initial desired state of a new task. An at-most-one task goes no further than `Ready`; `restart` starts
+/// it once no other task can be running.
+pub(super) fn initial_desired_state(service: &Service, desired: TaskState) -> TaskState {
+    if service.spec.is_at_most_one() { desired.min(TaskState::Ready) } else { desired }
+}
+
+/// Returns whether a global service should have a task on the node.
+pub(crate) fn is_eligible(service: &Service, node: &Node) -> bool {
+    node.status.state != NodeState::Down && would_be_eligible(service, node)
+}
+
+/// Like `is_eligible`, but ignores whether the node is down.
+pub(super) fn would_be_eligible(service: &Service, node: &Node) -> bool {
+    node.spec.availability != Availability::Drain && satisfies_all(&service.spec.task.placement.constraints, node)
+}
+
+/// Returns whether the node is active and not down.
+pub(crate) fn accepts_tasks(node: &Node) -> bool {
+    node.spec.availability == Availability::Active && node.status.state != NodeState::Down
+}
+
+/// Compares two specs, by pointer first.
+pub(super) fn same_spec(one: &Arc<TaskSpec>, other: &Arc<TaskSpec>) -> bool {
+    Arc::ptr_eq(one, other) || one == other
+}
+
+/// Returns whether the task matches its service's current spec, so that an update need not replace it.
+pub(crate) fn is_current(tables: &Tables, service: &Service, task: &Task) -> bool {
+    is_current_by(|spec| **spec == service.spec.task, (tables, service), task)
+}
+
+/// Like `is_current`, but `matches_spec` compares a task spec with the service's. Callers use it to avoid a full
+/// comparison for each task.
+pub(super) fn is_current_by(
+    matches_spec: impl Fn(&Arc<TaskSpec>) -> bool,
+    (tables, service): (&Tables, &Service),
+    task: &Task,
+) -> bool {
+    if task.is_at_most_one() != service.spec.is_at_most_one() {
+        // Whether a task runs under a lease is fixed for its lifetime.
+        return false;
+    }
+    if task.spec_version == service.spec_version {
+        return true;
+    }
+    let desired_spec = &service.spec.task;
+    let host_ports = service.spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
+    if !host_ports.eq(task.host_ports.iter()) {
+        return false;
+    }
+    // The routing mesh reaches tasks by their ingress address, so a newly published service needs new tasks.
+    let ingress = tables.ingress().map(|network| network.id);
+    let is_on_ingress = task.attachments.iter().any(|attachment| Some(attachment.network) == ingress);
+    if needs_ingress(service) && !is_on_ingress && task.status.state != TaskState::New {
+        return false;
+    }
+    if matches_spec(&task.spec) {
+        return true;
+    }
+    let mut adjusted = (*task.spec).clone();
+    let up = (TaskState::Ready..=TaskState::Running).contains(&task.status.state);
+    if up && task.desired <= TaskState::Running {
+        adjusted.container.pull_credentials.clone_from(&desired_spec.container.pull_credentials);
+    }
+    // A placement change matters only if the task's node no longer satisfies it.
+    let node = task.node.and_then(|node| tables.node(node));
+    if node.is_some_and(|node| satisfies_all(&desired_spec.placement.constraints, node)) {
+        adjusted.placement.clone_from(&desired_spec.placement);
+    }
+    // A client that resubmits the output of an inspect sets the defaults explicitly.
+    if adjusted.restart.delay.is_none() && desired_spec.restart.delay == Some(RESTART_DELAY) {
+        adjusted.restart.delay = desired_spec.restart.delay;
+    }
+    if adjusted.container.stop_grace_period.is_none() && desired_spec.container.stop_grace_period == Some(STOP_GRACE) {
+        adjusted.container.stop_grace_period = desired_spec.container.stop_grace_period;
+    }
+    adjusted == *desired_spec
+}
+
+/// Returns whether so many of the service's tasks lack a node or an address that no more should be created.
+pub(crate) fn is_stuck(tables: &Tables, service: &Service) -> bool {
+    let is_blocked =
+        |task: &Task| task.service == service.id && !task.status.error.is_empty() && is_current(tables, service, task);
+    let mut blocked = tables.new_tasks().chain(tables.unassigned_tasks()).filter(|task| is_blocked(task));
+    let is_large = tables.service_tasks(service.id).nth(BLOCKED_TASKS_MAX - 1).is_some();
+    is_large && blocked.nth(BLOCKED_TASKS_MAX - 1).is_some()
+}
+
+/// Returns whether the service publishes a port through the routing mesh.
+#[must_use]
+pub(crate) fn needs_ingress(service: &Service) -> bool {
+    service.spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress)
+}
+
+/// Returns whether two tasks may briefly run in the same slot.
+pub(super) fn may_overlap(service: &Service, spec: &TaskSpec) -> bool {
+    let is_replicated = matches!(service.spec.mode, ServiceMode::Replicated { .. });
+    is_replicated && !service.spec.is_at_most_one() && !spec.container.mounts.iter().any(is_shared)
+}
+
+/// Returns whether tasks on two hosts would write to the same data through this mount, because the volume is not
+/// host-local.
+fn is_shared(mount: &Mount) -> bool {
+    mount.is_cluster() || (matches!(mount.kind, MountKind::Volume { .. }) && !mount.read_only && !is_host_local(mount))
+}

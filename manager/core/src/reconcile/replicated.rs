@@ -1,0 +1,95 @@
+//! Reconciles a replicated service to its desired number of slots.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use shoal_proto::model::{NodeId, Service, Task, TaskState};
+
+use super::plan::{Plan, Step};
+use super::predicates::{initial_desired_state, is_down_or_removed, is_live, is_stuck};
+use super::restart_policy::is_finished;
+use crate::limits::SLOTS_REMOVED_AT_ONCE;
+use crate::store::{Slot, Tables};
+
+/// Plans the scaling of one service, creating at most `max_created` tasks.
+#[must_use]
+pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: usize) -> Plan {
+    let mut plan = Plan::default();
+    let is_kept = |tasks: &[&Arc<Task>]| tasks.iter().any(|task| is_live(task)) || is_finished(service, tasks);
+    let mut kept: usize = tables.steady_slots(service.id).map(|(_, count)| count).sum();
+    let mut dead = BTreeSet::new();
+    for slot in tables.open_slots(service.id) {
+        let tasks = tables.slot_tasks((service.id, slot));
+        if is_kept(&tasks) {
+            kept += 1;
+        } else {
+            remove_all(&tasks, &mut plan);
+            dead.insert(slot);
+        }
+    }
+    let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);
+    if kept > wanted {
+        let staying = wanted.max(kept.saturating_sub(SLOTS_REMOVED_AT_ONCE));
+        let kept = tables.service_slots(service.id).filter(|(slot, _)| !dead.contains(slot));
+        for (_, tasks) in scale_down_order(tables, kept.collect()).into_iter().skip(staying) {
+            remove_all(&tasks, &mut plan);
+        }
+        return plan;
+    }
+    let missing = (wanted - kept).min(max_created);
+    if missing == 0 || is_stuck(tables, service) {
+        return plan;
+    }
+    let desired = initial_desired_state(service, TaskState::Running);
+    let taken_from = |number| {
+        tables.slots_from((service.id, Slot::Number(number))).map(|(_, slot)| slot).filter(|slot| !dead.contains(slot))
+    };
+    // If no slot number exceeds the slot count, there are no gaps to search for.
+    let first = if taken_from(kept as u64 + 1).next().is_none() { kept as u64 + 1 } else { 1 };
+    let mut taken = taken_from(first).peekable();
+    let free = (first..).map(Slot::Number).filter(|slot| {
+        while taken.next_if(|taken| taken < slot).is_some() {}
+        taken.next_if_eq(slot).is_none()
+    });
+    for slot in free.take(missing) {
+        plan.push(Step::Create { service: service.id, slot, run: None, desired });
+    }
+    plan
+}
+
+type SlotTasks<'a> = (Slot, Vec<&'a Arc<Task>>);
+
+/// Orders slots by preference for keeping them: running ones first, spread across nodes.
+fn scale_down_order<'a>(tables: &Tables, mut slots: Vec<SlotTasks<'a>>) -> Vec<SlotTasks<'a>> {
+    slots.sort_by_key(|(slot, tasks)| (!is_running(tables, tasks), slot.number()));
+    let mut copies: BTreeMap<NodeId, u64> = BTreeMap::new();
+    let mut ranked: Vec<(u64, SlotTasks<'a>)> = Vec::with_capacity(slots.len());
+    for slot in slots {
+        let live: Vec<_> = slot.1.iter().filter(|task| is_live(task)).collect();
+        let rank = match live.as_slice() {
+            [task] => task.node.filter(|node| !is_down_or_removed(tables, *node)).map_or(u64::MAX, |node| {
+                let copy = copies.entry(node).or_default();
+                *copy += 1;
+                *copy
+            }),
+            _ => u64::MAX,
+        };
+        ranked.push((rank, slot));
+    }
+    // The sort is stable, so slots of equal rank keep the order above.
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.into_iter().map(|(_, slot)| slot).collect()
+}
+
+fn is_running(tables: &Tables, tasks: &[&Arc<Task>]) -> bool {
+    let is_on_live_node = |task: &Task| task.node.is_some_and(|node| !is_down_or_removed(tables, node));
+    tasks
+        .iter()
+        .any(|task| is_live(task) && task.status.effective_state() == TaskState::Running && is_on_live_node(task))
+}
+
+pub(super) fn remove_all(tasks: &[&Arc<Task>], plan: &mut Plan) {
+    for task in tasks.iter().filter(|task| task.desired < TaskState::Remove) {
+        plan.push(Step::SetDesired { task: task.id, state: TaskState::Remove });
+    }
+}

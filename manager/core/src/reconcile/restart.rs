@@ -1,0 +1,234 @@
+//! The restart reconciler. It replaces exited tasks one step at a time, slot by slot.
+//!
+//! A task that has exited, or must leave its node, is shut down. If the restart policy allows, a replacement is created
+//! in its slot with desired state `Ready`. It becomes `Running` once the delay has passed and the slot's other tasks
+//! have stopped. The restart count comes from the slot's task history. `backoff` computes the delay if the service sets
+//! none.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use shoal_proto::model::{RestartCondition, Service, Task, TaskId, TaskState, Timestamp, Version};
+
+use super::backoff;
+use super::migration::{Migrations, should_migrate};
+use super::plan::{Plan, Step};
+use super::predicates::{
+    confirm_stopped, exited_on_its_own, initial_desired_state, is_current, is_down_or_removed, is_live,
+    is_on_evacuated_node, is_stopped, is_stopping, must_evacuate, node_name, same_spec,
+};
+use super::restart_policy::may_restart;
+use super::unreachable::is_presumed_running;
+use crate::limits::{AT_MOST_ONE_POLL, STOP_GRACE, STOP_WAIT_MARGIN};
+use crate::store::{Slot, Tables};
+
+/// Plans the restarts and migrations of one service.
+#[must_use]
+pub fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
+    let mut plan = Plan::default();
+    let mut migrations = Migrations::new(tables, service, now);
+    for slot in slots_to_reconcile(tables, service) {
+        let tasks = tables.slot_tasks((service.id, slot));
+        migrations.reconcile_slot(slot, &tasks, &mut plan);
+        for tasks in by_run(service, tasks) {
+            let slot = SlotView { tables, service, slot, tasks };
+            slot.replace(now, &mut plan);
+            slot.promote(now, &mut plan);
+        }
+    }
+    migrations.start_queued(&mut plan);
+    plan
+}
+
+/// Returns the slots that may need a step: those that have not converged, and those with a task on a node being
+/// evacuated.
+fn slots_to_reconcile(tables: &Tables, service: &Service) -> BTreeSet<Slot> {
+    let evacuated = tables.nodes_with(service.id).filter(|(node, _)| must_evacuate(tables, *node));
+    let displaced = evacuated.flat_map(|(node, _)| tables.node_tasks(node)).filter(|task| task.service == service.id);
+    tables.open_slots(service.id).chain(displaced.map(|task| Slot::of(task))).collect()
+}
+
+/// Groups the tasks of a slot by job execution.
+fn by_run<'a>(service: &Service, tasks: Vec<&'a Arc<Task>>) -> Vec<Vec<&'a Arc<Task>>> {
+    if service.cron_state.is_none() {
+        return vec![tasks];
+    }
+    let mut runs: BTreeMap<Option<Version>, Vec<&Arc<Task>>> = BTreeMap::new();
+    tasks.into_iter().for_each(|task| runs.entry(task.job_iteration).or_default().push(task));
+    runs.into_values().collect()
+}
+
+/// Returns whether this is a job task that may have started and must never be repeated.
+fn must_not_repeat(tables: &Tables, task: &Task) -> bool {
+    let is_unreachable = task.node.is_some_and(|node| is_down_or_removed(tables, node));
+    task.job_iteration.is_some()
+        && task.spec.restart.condition == RestartCondition::None
+        && task.status.state >= if is_unreachable { TaskState::Assigned } else { TaskState::Starting }
+}
+
+/// The reason why a task with desired state `Ready` has not been started yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct StartHold {
+    /// When the hold ends or must be checked again.
+    pub(crate) until: Timestamp,
+    /// The earlier tasks that must stop first. Empty if the task is waiting for the restart delay.
+    pub(crate) stopping: Vec<TaskId>,
+}
+
+/// Returns what a task with desired state `Ready` is waiting for, or `None` if it can start.
+pub(crate) fn start_hold(tables: &Tables, service: &Service, task: &Task, now: Timestamp) -> Option<StartHold> {
+    let slot = Slot::of(task);
+    let mut tasks = tables.slot_tasks((service.id, slot));
+    tasks.retain(|other| other.job_iteration == task.job_iteration || service.cron_state.is_none());
+    let index = tasks.iter().position(|other| other.id == task.id)?;
+    SlotView { tables, service, slot, tasks }.hold(index, now)
+}
+
+/// A slot and its tasks, oldest first.
+struct SlotView<'a> {
+    tables: &'a Tables,
+    service: &'a Service,
+    slot: Slot,
+    tasks: Vec<&'a Arc<Task>>,
+}
+
+impl SlotView<'_> {
+    fn replace(&self, now: Timestamp, plan: &mut Plan) {
+        for (index, task) in self.tasks.iter().enumerate() {
+            let displaced = is_on_evacuated_node(self.tables, task) && !should_migrate(self.tables, self.service, task);
+            let done = self.service.spec.mode.is_job() && task.status.state == TaskState::Complete;
+            let waits = is_presumed_running(self.tables, self.service, task);
+            if !is_live(task) || done || waits || !(task.status.state.is_terminal() || displaced) {
+                continue;
+            }
+            // A task that failed while being prepared is shut down only at its start time, so that its replacement does
+            // not skip the delay.
+            let due = self.start_time(index);
+            if task.desired == TaskState::Ready && !displaced && now < due {
+                plan.wake_at(due);
+                continue;
+            }
+            plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+            let is_replaced = self.tasks[index + 1..].iter().any(|newer| is_live(newer));
+            // A global service gets no replacement on a node that tasks must leave.
+            let is_global_evacuation = displaced && matches!(self.slot, Slot::Node(_));
+            let is_active_run = |run| self.service.active_iterations().any(|execution| execution == run);
+            let outdated = self.service.spec.mode.is_job() && !task.job_iteration.is_some_and(is_active_run);
+            let allowed =
+                (displaced && !must_not_repeat(self.tables, task)) || may_restart(self.service, &self.tasks, task);
+            if !is_replaced && !is_global_evacuation && !outdated && allowed && !self.is_served_by_earlier_task(index) {
+                self.create_replacement(task, plan);
+            }
+        }
+    }
+
+    /// Returns whether an earlier, up-to-date task still serves the slot. The task at `index` was then only a
+    /// rebalancing attempt.
+    fn is_served_by_earlier_task(&self, index: usize) -> bool {
+        let (tables, service) = (self.tables, self.service);
+        // After a rollback, an earlier task that is still starting is enough.
+        let is_abandoned = !is_current(tables, service, self.tasks[index]);
+        let serves = |task: &Task| {
+            is_live(task)
+                && (task.status.state == TaskState::Running || (is_abandoned && !task.status.state.is_terminal()))
+        };
+        self.tasks[..index]
+            .iter()
+            .any(|task| serves(task) && !is_on_evacuated_node(tables, task) && is_current(tables, service, task))
+    }
+
+    fn create_replacement(&self, task: &Task, plan: &mut Plan) {
+        let stopped = is_stopped(self.tables, task);
+        let others =
+            || self.tasks.iter().all(|other| other.id == task.id || is_live(other) || is_stopped(self.tables, other));
+        let at_once = stopped && self.restarts_immediately(task) && others();
+        let desired = initial_desired_state(self.service, if at_once { self.final_state() } else { TaskState::Ready });
+        let run = task.job_iteration;
+        plan.push(Step::Create { service: self.service.id, slot: self.slot, run, desired });
+    }
+
+    fn promote(&self, now: Timestamp, plan: &mut Plan) {
+        for (index, task) in self.tasks.iter().enumerate() {
+            if task.desired != TaskState::Ready || task.status.state.is_terminal() {
+                continue;
+            }
+            match self.hold(index, now) {
+                Some(hold) => {
+                    plan.wake_at(hold.until);
+                    self.explain(task, &hold, plan);
+                }
+                None => plan.push(Step::SetDesired { task: task.id, state: self.final_state() }),
+            }
+        }
+    }
+
+    /// Records in the task's status why an at-most-one task is waiting, because the wait can last as long as a lease.
+    fn explain(&self, task: &Task, hold: &StartHold, plan: &mut Plan) {
+        let Some(other) = hold.stopping.first().filter(|_| self.service.spec.is_at_most_one()) else { return };
+        let node = self.tables.task(*other).and_then(|other| other.node);
+        let node = node.map_or_else(String::new, |node| format!(" on {}", node_name(self.tables, node)));
+        let error = format!("at-most-one service: waiting until task {other}{node} is known to have stopped");
+        if task.status.state >= TaskState::Assigned && task.status.error != error {
+            plan.push(Step::SetError { task: task.id, error });
+        }
+    }
+
+    /// Returns what the task at `index` must wait for before it starts.
+    fn hold(&self, index: usize, now: Timestamp) -> Option<StartHold> {
+        let task = self.tasks[index];
+        let due = self.start_time(index);
+        if now < due {
+            return Some(StartHold { until: due, stopping: Vec::new() });
+        }
+        if self.service.spec.is_at_most_one() {
+            return self.hold_at_most_one(task, now);
+        }
+        let before = self.tasks[..index].iter().filter(|other| is_stopping(self.tables, other));
+        let grace = before.clone().filter_map(|other| other.spec.container.stop_grace_period);
+        let until = task.meta.created_at + grace.fold(STOP_GRACE, Duration::max) + STOP_WAIT_MARGIN;
+        let stopping: Vec<TaskId> = before.map(|other| other.id).collect();
+        (now < until && !stopping.is_empty()).then_some(StartHold { until, stopping })
+    }
+
+    /// Holds an at-most-one task, without a time limit, while any other task of the service or of a removed service
+    /// with the same name may be running.
+    fn hold_at_most_one(&self, task: &Task, now: Timestamp) -> Option<StartHold> {
+        let mut until = now + AT_MOST_ONE_POLL;
+        let mut may_run = |other: &&Arc<Task>| {
+            // A task that was never told to run is itself being held.
+            let ends = if other.desired > TaskState::Ready { confirm_stopped(self.tables, other, now) } else { Ok(()) };
+            until = ends.err().flatten().map_or(until, |end| until.min(end));
+            ends.is_err()
+        };
+        let others = self.tables.service_tasks(self.service.id).filter(|other| other.id != task.id);
+        let former = self.tables.leased_tasks(&self.service.spec.name).filter(|other| other.service != task.service);
+        let stopping: Vec<TaskId> = others.chain(former).filter(|other| may_run(other)).map(|other| other.id).collect();
+        (!stopping.is_empty()).then_some(StartHold { until, stopping })
+    }
+
+    /// Returns the earliest time at which the task at `index` may start.
+    fn start_time(&self, index: usize) -> Timestamp {
+        let task = self.tasks[index];
+        let delay = self.tasks[..index].last().map_or(Duration::ZERO, |before| {
+            // Updates skip the restart delay, because the previous task had a different spec.
+            let (tables, service) = (self.tables, self.service);
+            let was_replaced_by_update = !exited_on_its_own(before) && !is_current(tables, service, before);
+            let differs = !same_spec(&before.spec, &task.spec) || was_replaced_by_update;
+            let updated = differs && is_current(tables, service, task);
+            let at_once = updated || before.desired == TaskState::Remove || self.restarts_immediately(before);
+            if at_once { Duration::ZERO } else { before.spec.restart.delay.unwrap_or_else(|| backoff::delay(task)) }
+        });
+        task.meta.created_at + delay
+    }
+
+    /// Returns whether the replacement of `ended` starts without delay, because its node was evacuated or its restart
+    /// delay is zero.
+    fn restarts_immediately(&self, ended: &Task) -> bool {
+        is_on_evacuated_node(self.tables, ended) || ended.spec.restart.delay == Some(Duration::ZERO)
+    }
+
+    fn final_state(&self) -> TaskState {
+        if self.service.spec.mode.is_job() { TaskState::Complete } else { TaskState::Running }
+    }
+}

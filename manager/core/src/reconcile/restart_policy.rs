@@ -1,0 +1,40 @@
+//! Decides whether a task's restart policy allows it to be replaced after it exits.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use shoal_proto::model::{RestartCondition, Service, Task, TaskState};
+
+use super::predicates::{exited_on_its_own, same_spec};
+
+/// Returns whether the slot's newest task exited on its own and the restart policy forbids a replacement.
+pub(crate) fn is_finished(service: &Service, tasks: &[&Arc<Task>]) -> bool {
+    let Some(newest) = tasks.last() else { return false };
+    newest.desired != TaskState::Remove && exited_on_its_own(newest) && !may_restart(service, tasks, newest)
+}
+
+/// Returns whether the restart policy allows a replacement for `ended`, which exited on its own. The window ends at
+/// that task's exit, so an exhausted slot stays exhausted.
+pub(super) fn may_restart(service: &Service, tasks: &[&Arc<Task>], ended: &Task) -> bool {
+    let policy = &ended.spec.restart;
+    let condition = match (policy.condition, service.spec.mode.is_job()) {
+        // A job task that completed successfully is never restarted.
+        (RestartCondition::Any, true) => RestartCondition::OnFailure,
+        (condition, _) => condition,
+    };
+    match condition {
+        RestartCondition::None => return false,
+        RestartCondition::OnFailure if ended.status.state == TaskState::Complete => return false,
+        RestartCondition::OnFailure | RestartCondition::Any => {}
+    }
+    if policy.max_attempts == 0 {
+        return true;
+    }
+    let mut same = tasks.iter().filter(|task| task.desired != TaskState::Remove && same_spec(&task.spec, &ended.spec));
+    // The first task is the initial start, not a restart.
+    same.next();
+    let in_window = |task: &&&Arc<Task>| {
+        policy.window == Duration::ZERO || ended.status.timestamp.since(task.meta.created_at) < policy.window
+    };
+    (same.filter(in_window).count() as u64) < policy.max_attempts
+}

@@ -1,0 +1,151 @@
+//! Assigns tasks to nodes. Filters determine where a task may run. It then goes to the node with the fewest tasks of
+//! its service, and after that the fewest tasks overall.
+//!
+//! Tasks of the same service version are placed as a batch. Each placement counts against the node immediately. A task
+//! that fits nowhere reports which filters rejected how many nodes, and why.
+
+mod candidate;
+mod conflicts;
+mod filter;
+mod filter_reasons;
+mod filter_results;
+mod node_set;
+mod rebalance;
+mod requirements;
+mod spread;
+mod units;
+mod volume_affinity;
+mod volumes;
+
+use std::sync::Arc;
+
+use shoal_proto::model::{NodeId, Task, Timestamp};
+
+use super::leader_cache::LeaderCache;
+use super::plan::{Plan, Step};
+use crate::limits::PLAN_STEPS;
+use crate::store::Tables;
+use node_set::NodeSet;
+use volume_affinity::VolumeAffinity;
+
+pub(crate) use conflicts::{capacity_conflict, exclusive_conflict};
+pub(crate) use filter_results::evaluate_filters;
+pub use rebalance::{REBALANCE, is_rebalance_enabled, rebalance};
+pub(crate) use spread::label_value;
+pub(crate) use volume_affinity::{WAIT_FOR_VOLUMES, has_left_data, is_host_local, waits_for_data};
+pub(crate) use volumes::{chosen_volumes, volume_name};
+
+/// Schedules pending tasks until the plan is full. At most one task with cluster volumes is placed per pass, because
+/// its volume claims are known only after the step is executed, which triggers the next pass.
+#[must_use]
+pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
+    let mut plan = Plan::default();
+    if tables.unplaced_tasks().next().is_none() {
+        return plan;
+    }
+    let mut node_set = NodeSet::new(tables);
+    let mut volume_task_placed = false;
+    for task in tables.preassigned_tasks() {
+        if !task.has_cluster_volumes() {
+            confirm(task, &mut node_set, &mut plan);
+        } else if !volume_task_placed {
+            volume_task_placed = plan.assigns_any(|plan| confirm(task, &mut node_set, plan));
+        }
+    }
+    let mut waiting = tables.unassigned_tasks().peekable();
+    while !plan.is_full()
+        && let Some(first) = waiting.next()
+    {
+        let (service, version) = (first.service, first.spec_version);
+        let mut tasks = vec![first];
+        while tasks.len() < PLAN_STEPS
+            && let Some(next) = waiting.next_if(|next| (next.service, next.spec_version) == (service, version))
+        {
+            tasks.push(next);
+        }
+        node_set.select_service(tables, service, &cache.failures(service, version, now));
+        if first.has_cluster_volumes() {
+            let mut is_placed = |task| plan.assigns_any(|plan| place_with_volumes(tables, task, &mut node_set, plan));
+            volume_task_placed = volume_task_placed || tasks.into_iter().any(&mut is_placed);
+            continue;
+        }
+        tasks.retain(|task| !place_by_volume_affinity(tables, task, &mut node_set, &mut plan));
+        tasks.retain(|task| {
+            let better =
+                rebalance::rebalance_source(tables, task).and_then(|from| node_set.place_better(from, task, now));
+            better.inspect(|node| plan.push(Step::Assign { task: task.id, node: *node, message: ASSIGNED })).is_none()
+        });
+        place(&tasks, &mut node_set, &mut plan);
+    }
+    plan
+}
+
+/// Confirms that a global service's task fits on its preassigned node.
+fn confirm<'a>(task: &'a Arc<Task>, node_set: &mut NodeSet<'a>, plan: &mut Plan) {
+    match node_set.confirm(task) {
+        None => {}
+        Some(Ok(node)) => {
+            let message = "scheduler confirmed task can run on preassigned node";
+            plan.push(Step::Assign { task: task.id, node, message });
+        }
+        Some(Err(error)) => set_error(task, error, plan),
+    }
+}
+
+/// Places a task on the node that has its local volume, or makes it wait for that node. Returns whether it did either.
+fn place_by_volume_affinity<'a>(
+    tables: &'a Tables,
+    task: &'a Arc<Task>,
+    node_set: &mut NodeSet<'a>,
+    plan: &mut Plan,
+) -> bool {
+    let Some(affinity) = VolumeAffinity::for_task(tables, task)
+        .filter(|affinity| affinity.is_required || !node_set.fails_often(affinity.node.id))
+    else {
+        return false;
+    };
+    match node_set.place_at(affinity.node.id, task) {
+        Ok(()) => plan.push(Step::Assign { task: task.id, node: affinity.node.id, message: AT_VOLUMES }),
+        Err(reasons) if affinity.is_required => set_error(task, affinity.explain(&reasons), plan),
+        Err(_) => return false,
+    }
+    true
+}
+
+fn place_with_volumes<'a>(tables: &'a Tables, task: &'a Arc<Task>, node_set: &mut NodeSet<'a>, plan: &mut Plan) {
+    if place_by_volume_affinity(tables, task, node_set, plan) {
+        return;
+    }
+    let accepts = |node: &NodeId| !node_set.fails_often(*node) && node_set.place_at(*node, task).is_ok();
+    match volumes::nodes_with_idle_volumes(tables, task).into_iter().find(accepts) {
+        Some(node) => plan.push(Step::Assign { task: task.id, node, message: AT_VOLUMES }),
+        None => place(&[task], node_set, plan),
+    }
+}
+
+fn place<'a>(tasks: &[&'a Arc<Task>], node_set: &mut NodeSet<'a>, plan: &mut Plan) {
+    let Some(first) = tasks.first() else { return };
+    let nodes = node_set.place(tasks.len(), first);
+    let unplaced = &tasks[nodes.len()..];
+    for (node, task) in nodes.into_iter().zip(tasks) {
+        plan.push(Step::Assign { task: task.id, node, message: ASSIGNED });
+    }
+    if unplaced.is_empty() {
+        return;
+    }
+    // Compute the reasons now, after the placements above have taken up capacity.
+    let error = node_set.reasons(first);
+    unplaced.iter().for_each(|task| set_error(task, error.clone(), plan));
+}
+
+fn set_error(task: &Task, error: String, plan: &mut Plan) {
+    if task.status.error != error {
+        plan.push(Step::SetError { task: task.id, error });
+    }
+}
+
+const ASSIGNED: &str = "scheduler assigned task to node";
+const AT_VOLUMES: &str = "scheduler assigned task to the node that has its volumes";
+
+/// The node that a task was assigned to.
+type AssignedNode = NodeId;

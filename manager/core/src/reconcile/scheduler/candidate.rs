@@ -1,0 +1,75 @@
+//! A node under consideration by the scheduler, including the placements made in this pass.
+
+use std::borrow::Cow;
+
+use shoal_proto::model::{Node, NodeId, Task};
+
+use crate::limits::FAILURES_MAX;
+use crate::store::{NodeLoad, Tables};
+
+/// A node, its load, and its counts for the service being scheduled.
+#[derive(Debug)]
+pub(super) struct Candidate<'a> {
+    pub(super) tables: &'a Tables,
+    pub(super) node: &'a Node,
+    pub(super) load: Cow<'a, NodeLoad>,
+    /// The number of active tasks of the service being scheduled.
+    pub(super) service_tasks: u64,
+    pub(super) failures: usize,
+}
+
+/// Whether the node is under resource pressure, then its number of active tasks. Lower is better.
+pub(super) type Weight = (bool, u64);
+
+/// Lower is better.
+pub(super) type Rank = (usize, u64, Weight, NodeId);
+
+impl<'a> Candidate<'a> {
+    /// Creates a candidate with no service selected. A `load` of `None` means an empty node.
+    pub(super) fn new(tables: &'a Tables, node: &'a Node, load: Option<&'a NodeLoad>) -> Self {
+        let load = load.map_or_else(|| Cow::Owned(NodeLoad::default()), Cow::Borrowed);
+        Self { tables, node, load, service_tasks: 0, failures: 0 }
+    }
+
+    /// Clears the counts for the service being scheduled.
+    pub(super) fn reset_service(&mut self) {
+        (self.service_tasks, self.failures) = (0, 0);
+    }
+
+    /// Returns whether the node ranks behind nodes that have never run the service.
+    pub(super) fn is_penalized(&self) -> bool {
+        self.service_tasks > 0 || self.failures >= FAILURES_MAX
+    }
+
+    /// Ranks by failures (ignored below the threshold), then by the service's tasks, then by overall load.
+    pub(super) fn rank(&self) -> Rank {
+        let failures = if self.has_few_failures() { 0 } else { self.failures };
+        (failures, self.service_tasks, self.weight(), self.node.id)
+    }
+
+    /// Returns the part of the rank that does not depend on the service.
+    pub(super) fn weight(&self) -> Weight {
+        (self.node.status.pressure.is_any(), self.load.active)
+    }
+
+    /// Returns whether the node's failures are too few to lower its rank.
+    pub(super) fn has_few_failures(&self) -> bool {
+        self.failures < FAILURES_MAX
+    }
+
+    /// Accounts for a task placed on this node.
+    pub(super) fn add_task(&mut self, task: &Task) {
+        let reservations = task.spec.resources.reservations;
+        self.service_tasks += 1;
+        let load = self.load.to_mut();
+        load.reserved.nano_cpus += reservations.nano_cpus;
+        load.reserved.memory_bytes += reservations.memory_bytes;
+        for (kind, count) in &task.spec.resources.generic {
+            load.generic.entry(kind.clone()).or_default().count += count;
+        }
+        load.active += 1;
+        for port in task.host_ports.iter().filter(|port| port.published_port != 0) {
+            *load.host_ports.entry((port.protocol, port.published_port)).or_default() += 1;
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Detects when one task blocks another by holding a resource that they cannot share.
+
+use shoal_proto::model::{GenericAmount, PortConfig, Task};
+
+use super::candidate::Candidate;
+use super::filter::rejections;
+use super::filter_reasons::FilterReason;
+use super::units::{Cpus, Mebibytes};
+use super::volumes::ObstacleCause;
+use crate::store::{Tables, occupies};
+
+/// Describes the exclusive resource that `holder` holds and `task` needs, if that is all that keeps `task` off the
+/// holder's node.
+pub(crate) fn exclusive_conflict(tables: &Tables, task: &Task, holder: &Task) -> Option<String> {
+    let node = tables.node(holder.node?)?;
+    let load = tables.load(node.id);
+    let mut candidate = Candidate::new(tables, node, Some(&load));
+    candidate.service_tasks = tables.active_on(task.service, node.id);
+    let holds = |reason: &FilterReason<'_>| match *reason {
+        FilterReason::HostPort { protocol, port } => {
+            let same = |config: &PortConfig| config.protocol == protocol && config.published_port == port;
+            holder.host_ports.iter().any(same)
+        }
+        FilterReason::MaxReplicas { limit, current } => current <= limit,
+        FilterReason::Generic { kind, needed, free, .. } => {
+            free + holder.generic.get(kind).map_or(0, GenericAmount::count) >= needed
+        }
+        FilterReason::Volume(obstacle) => {
+            obstacle.cause == ObstacleCause::InUse && tables.task_volumes(holder).next().is_some()
+        }
+        _ => false,
+    };
+    let first = rejections(task, &candidate).next()?;
+    rejections(task, &candidate).all(|reason| holds(&reason)).then(|| first.detail())
+}
+
+/// Describes the CPU or memory that `task` lacks on the holder's node, if it would fit once `holder` is gone. This is
+/// no reason to stop `holder` first, because capacity may free up soon.
+pub(crate) fn capacity_conflict(tables: &Tables, task: &Task, holder: &Task) -> Option<String> {
+    let node = tables.node(holder.node.filter(|_| occupies(holder))?)?;
+    let mut load = tables.load(node.id);
+    let lacking = rejections(task, &Candidate::new(tables, node, Some(&load))).find_map(|reason| match reason {
+        FilterReason::Cpus { needed, free, .. } => Some(format!("{} CPUs", Cpus(needed - free))),
+        FilterReason::Memory { needed, free, .. } => {
+            let rounded_up = needed - free + (1 << 20) - 1;
+            Some(format!("{} of memory", Mebibytes(rounded_up)))
+        }
+        _ => None,
+    })?;
+    load.subtract(holder);
+    let mut without = Candidate::new(tables, node, Some(&load));
+    without.service_tasks = tables.active_on(task.service, node.id).saturating_sub(1);
+    rejections(task, &without).next().is_none().then_some(lacking)
+}

@@ -1,0 +1,126 @@
+//! The scheduling filters, in swarm mode's order. Their rejection reasons are in [`super::filter_reasons`].
+
+use shoal_proto::model::{Availability, GenericAmount, MountKind, NodeState, Platform, Task};
+
+use super::candidate::Candidate;
+use super::filter_reasons::FilterReason;
+use super::volumes::choose;
+use crate::reconcile::constraint::first_unmet;
+use crate::versions::required;
+
+/// A filter. It returns a reason if it rejects the node.
+type Check = for<'a> fn(&'a Task, &'a Candidate<'_>) -> Option<FilterReason<'a>>;
+
+/// The filters, in evaluation order.
+const CHECKS: [Check; 9] =
+    [ready, resources, plugin, constraint, platform, format_version, host_port, max_replicas, volumes];
+
+/// Returns the first reason why the node cannot run the task, or `None` if it can.
+pub(super) fn first_rejection<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
+    rejections(task, node).next()
+}
+
+/// Returns the reason of every filter that rejects the node, in filter order.
+pub(super) fn rejections<'a>(
+    task: &'a Task,
+    node: &'a Candidate<'_>,
+) -> impl Iterator<Item = FilterReason<'a>> + Clone {
+    CHECKS.iter().filter_map(move |check| check(task, node))
+}
+
+fn ready<'a>(_: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
+    let (state, availability) = (node.node.status.state, node.node.spec.availability);
+    match (state, availability) {
+        (NodeState::Ready, Availability::Active) => None,
+        (NodeState::Ready, Availability::Pause) => Some(FilterReason::Paused),
+        (NodeState::Ready, Availability::Drain) => Some(FilterReason::Drained),
+        (NodeState::Down, _) => Some(FilterReason::Down),
+        (NodeState::Unknown | NodeState::Disconnected, _) => Some(FilterReason::Unreachable),
+    }
+}
+
+fn resources<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
+    let (wanted, all) = (task.spec.resources.reservations, node.node.description.resources);
+    let free = all.nano_cpus - node.load.reserved.nano_cpus;
+    if wanted.nano_cpus > 0 && wanted.nano_cpus > free {
+        return Some(FilterReason::Cpus { needed: wanted.nano_cpus, free, all: all.nano_cpus });
+    }
+    let free = all.memory_bytes - node.load.reserved.memory_bytes;
+    if wanted.memory_bytes > 0 && wanted.memory_bytes > free {
+        return Some(FilterReason::Memory { needed: wanted.memory_bytes, free, all: all.memory_bytes });
+    }
+    task.spec.resources.generic.iter().find_map(|(kind, needed)| {
+        let all = node.node.description.generic.get(kind).map_or(0, GenericAmount::count);
+        let free = all.saturating_sub(node.load.generic.get(kind).map_or(0, |usage| usage.count));
+        (*needed > free).then_some(FilterReason::Generic { kind, needed: *needed, free, all })
+    })
+}
+
+fn plugin<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
+    let plugins = &node.node.description.plugins;
+    let lacks = |kind: &str, name: &str| !plugins.iter().any(|plugin| plugin.kind == kind && plugin.name == name);
+    for mount in &task.spec.container.mounts {
+        if let MountKind::Volume { options, .. } = &mount.kind {
+            let driver = options.driver.as_str();
+            if !driver.is_empty() && driver != "local" && lacks("Volume", driver) {
+                return Some(FilterReason::VolumeDriver(driver));
+            }
+        }
+    }
+    let reports_plugins = |kind: &str| plugins.iter().any(|plugin| plugin.kind == kind);
+    for network in task.spec.networks.iter().filter_map(|attachment| node.tables.resolve_network(&attachment.target)) {
+        let driver = network.spec.driver_name();
+        if reports_plugins("Network") && lacks("Network", driver) {
+            return Some(FilterReason::NetworkDriver(driver));
+        }
+    }
+    let log = task.spec.log_driver.as_ref().map_or("", |driver| driver.name.as_str());
+    (!log.is_empty() && log != "none" && reports_plugins("Log") && lacks("Log", log))
+        .then_some(FilterReason::LogDriver(log))
+}
+
+fn constraint<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
+    let all = task.spec.placement.constraints.as_slice();
+    first_unmet(all, node.node).map(|unmet| FilterReason::Constraint { unmet, all })
+}
+
+fn platform<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
+    let wanted = task.spec.placement.platforms.as_slice();
+    let own = &node.node.description.platform;
+    let matches = |required: &Platform| {
+        (required.os.is_empty() || required.os.eq_ignore_ascii_case(&own.os))
+            && (required.architecture.is_empty() || go_name(&required.architecture) == go_name(&own.architecture))
+    };
+    let rejected = !wanted.is_empty() && !wanted.iter().any(matches);
+    rejected.then_some(FilterReason::Platform { wanted, own })
+}
+
+fn format_version<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
+    let required = required::for_task(&task.spec);
+    (node.node.description.format_version < required).then_some(FilterReason::Outdated { required })
+}
+
+/// Converts a `uname` architecture name to Go's name.
+fn go_name(architecture: &str) -> &str {
+    match architecture {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    }
+}
+
+fn host_port<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
+    let wanted = task.host_ports.iter().filter(|port| port.published_port != 0);
+    let mut taken = wanted.filter(|port| node.load.host_ports.contains_key(&(port.protocol, port.published_port)));
+    taken.next().map(|port| FilterReason::HostPort { protocol: port.protocol, port: port.published_port })
+}
+
+fn max_replicas<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
+    let limit = task.spec.placement.max_replicas;
+    (limit > 0 && node.service_tasks >= limit)
+        .then_some(FilterReason::MaxReplicas { limit, current: node.service_tasks })
+}
+
+fn volumes<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
+    choose(node.tables, task, node.node).err().map(FilterReason::Volume)
+}

@@ -1,0 +1,354 @@
+//! The reasons why filters reject nodes. They are either counted over all nodes with swarm mode's messages, or detailed
+//! for one node with what is needed, what is free and a suggested fix.
+//!
+//! Suggested fixes contain no figures that change as tasks come and go. The nearest fix is part of a task's status, so
+//! every placement elsewhere would otherwise rewrite every pending task.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt;
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{Node, NodeId, PlacementFilter, Platform, PortProtocol};
+
+use super::units::{Cpus, Mebibytes};
+use super::volumes::{ObstacleCause, VolumeObstacle};
+use crate::reconcile::constraint::{self, Constraint, ConstraintFix, display_name};
+use crate::versions::name_list;
+
+/// The reason why one filter rejected one node. It borrows its data because it is created for every node in every pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FilterReason<'a> {
+    Down,
+    Unreachable,
+    Paused,
+    Drained,
+    Cpus {
+        needed: i64,
+        free: i64,
+        all: i64,
+    },
+    Memory {
+        needed: i64,
+        free: i64,
+        all: i64,
+    },
+    Generic {
+        kind: &'a str,
+        needed: u64,
+        free: u64,
+        all: u64,
+    },
+    VolumeDriver(&'a str),
+    NetworkDriver(&'a str),
+    LogDriver(&'a str),
+    /// The first unmet constraint, and all of the task's constraints.
+    Constraint {
+        unmet: &'a str,
+        all: &'a [String],
+    },
+    Platform {
+        wanted: &'a [Platform],
+        own: &'a Platform,
+    },
+    /// The node's format version is too old for the task's spec.
+    Outdated {
+        required: FormatVersion,
+    },
+    HostPort {
+        protocol: PortProtocol,
+        port: u16,
+    },
+    MaxReplicas {
+        limit: u64,
+        current: u64,
+    },
+    Volume(VolumeObstacle<'a>),
+}
+
+/// The kind of work that a fix takes, from easiest to hardest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Effort {
+    Command,
+    Label,
+    FreeCapacity,
+    Spec,
+    Repair,
+    Install,
+}
+
+impl FilterReason<'_> {
+    /// Returns the filter that produced this reason.
+    pub(super) fn filter(&self) -> PlacementFilter {
+        match self {
+            Self::Down | Self::Unreachable | Self::Paused | Self::Drained => PlacementFilter::Ready,
+            Self::Cpus { .. } | Self::Memory { .. } | Self::Generic { .. } => PlacementFilter::Resources,
+            Self::VolumeDriver(_) | Self::NetworkDriver(_) | Self::LogDriver(_) => PlacementFilter::Plugin,
+            Self::Volume(_) => PlacementFilter::Volumes,
+            Self::Constraint { .. } => PlacementFilter::Constraint,
+            Self::Platform { .. } | Self::Outdated { .. } => PlacementFilter::Platform,
+            Self::HostPort { .. } => PlacementFilter::HostPort,
+            Self::MaxReplicas { .. } => PlacementFilter::MaxReplicas,
+        }
+    }
+
+    /// Describes the reason. Nodes with the same description are counted together.
+    pub(super) fn detail(&self) -> String {
+        match self {
+            Self::Down => "down".to_owned(),
+            Self::Unreachable => "unreachable".to_owned(),
+            Self::Paused => "paused".to_owned(),
+            Self::Drained => "drained".to_owned(),
+            Self::Cpus { needed, .. } => format!("less than {} CPUs free", Cpus(*needed)),
+            Self::Memory { needed, .. } => format!("less than {} MiB of memory free", needed >> 20),
+            Self::Generic { kind, needed, .. } => format!("less than {needed} {kind} free"),
+            Self::VolumeDriver(driver) => format!("no volume driver {driver}"),
+            Self::Volume(obstacle) => obstacle.detail(),
+            Self::NetworkDriver(driver) => format!("no network driver {driver}"),
+            Self::LogDriver(driver) => format!("no log driver {driver}"),
+            Self::Constraint { unmet, .. } => format!("'{unmet}' is not met"),
+            Self::Platform { own, .. } => format!("it is {}", PlatformName(own)),
+            Self::Outdated { required } => format!("format version {required} is not supported"),
+            Self::HostPort { port, .. } => format!("port {port} is taken"),
+            Self::MaxReplicas { limit, .. } => format!("{limit} per node"),
+        }
+    }
+
+    /// Describes what the task needs and what the node offers.
+    pub(super) fn needed_and_free(&self, node: &Node) -> (String, String) {
+        let active = || "ready and active".to_owned();
+        match self {
+            Self::Down | Self::Unreachable | Self::Paused | Self::Drained => (active(), self.detail()),
+            Self::Cpus { needed, free, all } => {
+                (format!("{} CPUs", Cpus(*needed)), format!("{} of {} CPUs", Cpus(*free), Cpus(*all)))
+            }
+            Self::Memory { needed, free, all } => {
+                (Mebibytes(*needed).to_string(), format!("{} of {}", Mebibytes(*free), Mebibytes(*all)))
+            }
+            Self::Generic { kind, needed, free, all } => {
+                (format!("{needed} {kind}"), format!("{free} of {all} {kind}"))
+            }
+            Self::VolumeDriver(driver) => (format!("volume driver {driver}"), drivers(node, "Volume")),
+            Self::Volume(obstacle) => (format!("volume {}", obstacle.source), obstacle.detail()),
+            Self::NetworkDriver(driver) => (format!("network driver {driver}"), drivers(node, "Network")),
+            Self::LogDriver(driver) => (format!("log driver {driver}"), drivers(node, "Log")),
+            Self::Constraint { unmet, .. } => {
+                let constraint = Constraint::parse(unmet).ok();
+                let found = constraint.as_ref().and_then(|constraint| constraint.node_value(node));
+                let found = found.filter(|found| !found.is_empty());
+                ((*unmet).to_owned(), found.map_or_else(|| "nothing".to_owned(), Cow::into_owned))
+            }
+            Self::Platform { wanted, own } => {
+                let names: Vec<String> = wanted.iter().map(|platform| PlatformName(platform).to_string()).collect();
+                (names.join(" or "), PlatformName(own).to_string())
+            }
+            Self::Outdated { required } => {
+                (format!("format version {required}"), format!("format version {}", node.description.format_version))
+            }
+            Self::HostPort { protocol, port } => {
+                (format!("port {port}/{}", protocol_name(*protocol)), "taken".to_owned())
+            }
+            Self::MaxReplicas { limit, current } => {
+                (format!("fewer than {limit} tasks of the service"), current.to_string())
+            }
+        }
+    }
+
+    /// Estimates the cost of a fix: the kind of effort, and its amount.
+    fn fix_cost(&self, node: &Node) -> (Effort, i64) {
+        match self {
+            Self::Paused | Self::Drained => (Effort::Command, 0),
+            Self::Constraint { all, .. } if matches!(constraint::remedy(all, node), ConstraintFix::Label(_)) => {
+                (Effort::Label, 0)
+            }
+            Self::Cpus { needed, all, .. } | Self::Memory { needed, all, .. } if needed <= all => {
+                (Effort::FreeCapacity, -*all)
+            }
+            Self::Cpus { needed, all, .. } | Self::Memory { needed, all, .. } => (Effort::Spec, needed - all),
+            Self::Generic { needed, all, .. } if needed <= all => (Effort::FreeCapacity, 0),
+            Self::Generic { all, .. } if *all > 0 => (Effort::Spec, 0),
+            Self::Constraint { .. } | Self::MaxReplicas { .. } | Self::HostPort { .. } => (Effort::Spec, 0),
+            Self::Unreachable | Self::Down => (Effort::Repair, 0),
+            Self::Volume(obstacle) if obstacle.cause > ObstacleCause::OutsideTopology => (Effort::FreeCapacity, 0),
+            Self::Generic { .. }
+            | Self::Volume(_)
+            | Self::NetworkDriver(_)
+            | Self::VolumeDriver(_)
+            | Self::LogDriver(_)
+            | Self::Outdated { .. }
+            | Self::Platform { .. } => (Effort::Install, 0),
+        }
+    }
+
+    /// Suggests a fix for this node.
+    pub(super) fn remedy(&self, node: &Node) -> String {
+        let name = display_name(node);
+        match self {
+            Self::Paused | Self::Drained => format!("make {name} available: node update --availability active {name}"),
+            Self::Constraint { all, .. } => constraint::remedy(all, node).text(node),
+            Self::Cpus { needed, all, .. } if needed <= all => format!("free CPUs on {name}, or reserve less"),
+            Self::Memory { needed, all, .. } if needed <= all => format!("free memory on {name}, or reserve less"),
+            Self::Cpus { all, .. } => format!("reserve at most the {} CPUs that {name} has", Cpus(*all)),
+            Self::Memory { all, .. } => format!("reserve at most the {} that {name} has", Mebibytes(*all)),
+            Self::Generic { kind, needed, all, .. } if needed <= all => {
+                format!("free {kind} on {name}, or reserve fewer")
+            }
+            Self::Generic { kind, all: 0, .. } => {
+                format!("start shoald with --node-generic-resource {kind}=... on a host that has {kind}")
+            }
+            Self::Generic { kind, all, .. } => format!("reserve at most the {all} {kind} that {name} has"),
+            Self::MaxReplicas { limit, .. } => format!("allow more than {limit} replicas per node, or add a node"),
+            Self::HostPort { port, .. } => {
+                format!("publish a port other than {port}, or use ingress mode, or add a node")
+            }
+            Self::Unreachable => format!("check that the daemon on {name} is running"),
+            Self::Down => format!("bring {name} back"),
+            Self::VolumeDriver(driver) => format!("install volume driver {driver} on {name}"),
+            Self::Volume(obstacle) => obstacle.remedy(&name),
+            Self::NetworkDriver(driver) => format!("upgrade {name} to a release with network driver {driver}"),
+            Self::LogDriver(driver) => format!("choose a log driver other than {driver}"),
+            Self::Platform { own, .. } => format!("use an image that is available for {}", PlatformName(own)),
+            Self::Outdated { .. } => format!("upgrade {name}"),
+        }
+    }
+}
+
+fn drivers(node: &Node, kind: &str) -> String {
+    let names: Vec<&str> = (node.description.plugins.iter())
+        .filter(|plugin| plugin.kind == kind)
+        .map(|plugin| plugin.name.as_str())
+        .collect();
+    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
+}
+
+fn protocol_name(protocol: PortProtocol) -> &'static str {
+    match protocol {
+        PortProtocol::Tcp => "tcp",
+        PortProtocol::Udp => "udp",
+        PortProtocol::Sctp => "sctp",
+    }
+}
+
+/// Displays a platform as `os/architecture`.
+struct PlatformName<'a>(&'a Platform);
+
+impl fmt::Display for PlatformName<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let or_any = |part: &'_ str| if part.is_empty() { "any".to_owned() } else { part.to_owned() };
+        write!(out, "{}/{}", or_any(&self.0.os), or_any(&self.0.architecture))
+    }
+}
+
+/// Counts the nodes that each filter rejected, by reason, and tracks the easiest fix.
+#[derive(Debug, Default)]
+pub(super) struct RejectionSummary {
+    counts: BTreeMap<PlacementFilter, BTreeMap<String, usize>>,
+    nearest: Option<(FixCost, String)>,
+    /// A node that would fit if it were not down.
+    fits_but_down: Option<String>,
+    /// Nodes that could run the task if they were upgraded.
+    outdated: Vec<String>,
+}
+
+/// The cost of fixing one node: the number of fixes, the hardest effort, and the amount. The node ID breaks ties so
+/// that the result is stable.
+type FixCost = (usize, Effort, i64, NodeId);
+
+impl RejectionSummary {
+    /// Counts a node under the first filter that rejects it.
+    pub(super) fn add<'a>(&mut self, node: &Node, reasons: impl Iterator<Item = FilterReason<'a>> + Clone) {
+        let Some(first) = reasons.clone().next() else { return };
+        *self.counts.entry(first.filter()).or_default().entry(first.detail()).or_default() += 1;
+        let none: FixCost = (0, Effort::Command, 0, node.id);
+        let cost = reasons.clone().fold(none, |(count, hardest, amount, id), reason| {
+            let (effort, more) = reason.fix_cost(node);
+            (count + 1, hardest.max(effort), amount.saturating_add(more), id)
+        });
+        if cost.0 == 1 && matches!(first, FilterReason::Down) {
+            self.fits_but_down = self.fits_but_down.take().into_iter().chain([display_name(node)]).min();
+        }
+        if cost.0 == 1 && matches!(first, FilterReason::Outdated { .. }) {
+            self.outdated.push(display_name(node));
+        }
+        if self.nearest.as_ref().is_none_or(|(nearest, _)| cost < *nearest) {
+            self.nearest = Some((cost, remedies(node, reasons)));
+        }
+    }
+
+    /// Returns the easiest fix in one sentence, or an empty string if none is known.
+    pub(super) fn remedy(&self) -> String {
+        if !self.outdated.is_empty() {
+            return format!("upgrade {}", name_list(self.outdated.clone()));
+        }
+        let Some(((_, effort, ..), text)) = &self.nearest else { return String::new() };
+        match &self.fits_but_down {
+            Some(name) if *effort != Effort::Repair => format!("{text} ({name} fits, but is down)"),
+            _ => text.clone(),
+        }
+    }
+}
+
+/// Lists all the fixes that one node needs.
+pub(super) fn remedies<'a>(node: &Node, reasons: impl Iterator<Item = FilterReason<'a>>) -> String {
+    reasons.map(|reason| reason.remedy(node)).collect::<Vec<_>>().join(", and ")
+}
+
+/// The number of details shown per filter. The rest are replaced by "...".
+const DETAILS_SHOWN: usize = 3;
+
+/// Formats swarm mode's `no suitable node (...)` message, most frequent reason first, followed by the details and the
+/// easiest fix.
+impl fmt::Display for RejectionSummary {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.reason())?;
+        match self.remedy().as_str() {
+            "" => Ok(()),
+            remedy => write!(out, "; nearest remedy: {remedy}"),
+        }
+    }
+}
+
+impl RejectionSummary {
+    /// Returns the message without the suggested fix.
+    pub(super) fn reason(&self) -> String {
+        if self.counts.is_empty() {
+            return "no suitable node".to_owned();
+        }
+        let mut reasons: Vec<_> =
+            self.counts.iter().map(|(filter, counts)| (counts.values().sum::<usize>(), *filter)).collect();
+        reasons.sort_by_key(|(count, filter)| (Reverse(*count), *filter));
+        let texts: Vec<String> = reasons.iter().map(|(count, filter)| swarm_text(*filter, *count)).collect();
+        let details: Vec<String> = reasons.iter().map(|(_, filter)| details(&self.counts[filter])).collect();
+        format!("no suitable node ({}): {}", texts.join("; "), details.join("; "))
+    }
+}
+
+fn details(counts: &BTreeMap<String, usize>) -> String {
+    let mut sorted: Vec<_> = counts.iter().collect();
+    sorted.sort_by_key(|(text, count)| (Reverse(**count), (*text).clone()));
+    let mut shown: Vec<String> =
+        sorted.iter().take(DETAILS_SHOWN).map(|(text, count)| format!("{text} on {}", nodes(**count))).collect();
+    if sorted.len() > DETAILS_SHOWN {
+        shown.push("...".to_owned());
+    }
+    shown.join(", ")
+}
+
+fn nodes(count: usize) -> String {
+    if count == 1 { "1 node".to_owned() } else { format!("{count} nodes") }
+}
+
+fn swarm_text(filter: PlacementFilter, count: usize) -> String {
+    let nodes = nodes(count);
+    match filter {
+        PlacementFilter::Ready => format!("{nodes} not available for new tasks"),
+        PlacementFilter::Resources => format!("insufficient resources on {nodes}"),
+        PlacementFilter::Plugin => format!("missing plugin on {nodes}"),
+        PlacementFilter::Constraint => format!("scheduling constraints not satisfied on {nodes}"),
+        PlacementFilter::Platform => format!("unsupported platform on {nodes}"),
+        PlacementFilter::HostPort => format!("host-mode port already in use on {nodes}"),
+        PlacementFilter::MaxReplicas => "max replicas per node limit exceed".to_owned(),
+        PlacementFilter::Volumes => format!("cannot fulfill requested CSI volume mounts on {nodes}"),
+    }
+}

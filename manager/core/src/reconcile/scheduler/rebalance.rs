@@ -1,0 +1,226 @@
+//! Rebalances tasks onto nodes that have joined or returned, which would otherwise stay idle.
+//!
+//! Rebalancing is off unless a label enables it. A move must improve the service's spread by a whole task, by placement
+//! preference first and then by node. If the service's spread stays the same, it must improve the overall spread. Tasks
+//! that write to a local volume do not move. A migrating task counts on its destination. Every move therefore makes
+//! progress, and none is undone.
+
+use std::cmp::{Ordering, Reverse};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use shoal_proto::model::{
+    MountKind, Node, NodeId, NodeState, Service, Task, TaskSpec, TaskState, Timestamp, UpdateState,
+};
+
+use super::candidate::Candidate;
+use super::filter::first_rejection;
+use super::spread::{has_spread_label, label_value};
+use crate::limits::{REBALANCE_COOLDOWN, REBALANCED_AT_ONCE};
+use crate::reconcile::backoff;
+use crate::reconcile::leader_cache::LeaderCache;
+use crate::reconcile::plan::{Plan, Step};
+use crate::reconcile::predicates::{accepts_tasks, exited_on_its_own, is_current, is_live, may_overlap};
+use crate::reconcile::unreachable::is_presumed_running;
+use crate::store::{Slot, Tables};
+
+/// The label that enables rebalancing when set to `true`, on a service or on the swarm for all services.
+pub const REBALANCE: &str = "shoal.rebalance";
+
+/// Returns whether rebalancing is enabled for the service. The service's label overrides the swarm's.
+#[must_use]
+pub fn is_rebalance_enabled(tables: &Tables, service: &Service) -> bool {
+    let swarm_label = || tables.cluster().and_then(|cluster| cluster.spec.labels.get(REBALANCE));
+    service.spec.labels.get(REBALANCE).or_else(swarm_label).is_some_and(|value| value == "true")
+}
+
+/// Starts rebalancing moves, at most one per service.
+#[must_use]
+pub fn rebalance(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
+    let mut plan = Plan::default();
+    let services: Vec<&Arc<Service>> =
+        tables.services().filter(|service| is_rebalance_enabled(tables, service)).collect();
+    if services.is_empty() {
+        return plan;
+    }
+    let mut nodes: Vec<Candidate<'_>> =
+        tables.loaded_nodes().map(|(_, node, load)| Candidate::new(tables, node, load)).collect();
+    let mut moves_left = REBALANCED_AT_ONCE;
+    let mut stable = Vec::new();
+    for service in services {
+        match stable_tasks(tables, service, now) {
+            Ok(tasks) => stable.push((service, tasks)),
+            Err(leaving) => {
+                moves_left = moves_left.saturating_sub(leaving.len());
+                leaving.into_iter().for_each(|task| remove_from_load(&mut nodes, task));
+            }
+        }
+    }
+    for (service, tasks) in stable {
+        if moves_left == 0 {
+            break;
+        }
+        let failures = cache.failures(service.id, service.spec_version, now);
+        for node in &mut nodes {
+            node.service_tasks = tables.active_on(service.id, node.node.id);
+            node.failures = failures.get(&node.node.id).copied().unwrap_or(0);
+        }
+        if let Some((task, to)) = best_move(service, &tasks, &nodes, now) {
+            let slot = Slot::of(task);
+            plan.push(Step::Create { service: service.id, slot, run: None, desired: TaskState::Running });
+            nodes[to].add_task(task);
+            remove_from_load(&mut nodes, task);
+            moves_left -= 1;
+        }
+    }
+    plan
+}
+
+/// Returns the service's tasks if each slot has one running, movable task and no change is pending. Otherwise returns
+/// `Err` with the tasks that are being migrated.
+fn stable_tasks<'a>(
+    tables: &'a Tables,
+    service: &Service,
+    now: Timestamp,
+) -> Result<Vec<&'a Arc<Task>>, Vec<&'a Arc<Task>>> {
+    let (mut tasks, mut leaving) = (Vec::new(), Vec::new());
+    let state = service.update_status.as_ref().map(|status| status.state);
+    let mut is_stable = !matches!(
+        state,
+        Some(UpdateState::Updating | UpdateState::RollbackStarted | UpdateState::Paused | UpdateState::RollbackPaused)
+    );
+    for (_, slot_tasks) in tables.service_slots(service.id) {
+        is_stable &= !slot_tasks.last().is_some_and(|last| failed_recently(last, now));
+        let mut live = slot_tasks.into_iter().filter(|task| is_live(task));
+        let Some(first) = live.next() else { continue };
+        if live.next().is_some() {
+            leaving.push(first);
+        }
+        is_stable &= first.status.state == TaskState::Running
+            && may_overlap(service, &first.spec)
+            && !has_data(&first.spec)
+            && !is_presumed_running(tables, service, first)
+            && is_current(tables, service, first);
+        tasks.push(first);
+    }
+    if is_stable && leaving.is_empty() { Ok(tasks) } else { Err(leaving) }
+}
+
+/// Returns whether the task exited on its own too recently for another move.
+fn failed_recently(task: &Task, now: Timestamp) -> bool {
+    exited_on_its_own(task) && now < backoff::retry_at(task).max(task.status.timestamp + REBALANCE_COOLDOWN)
+}
+
+/// Returns whether the task writes to a named volume, whose data would be left behind.
+fn has_data(spec: &TaskSpec) -> bool {
+    spec.container.mounts.iter().any(|mount| match &mount.kind {
+        MountKind::Volume { source, .. } => !source.is_empty() && !mount.read_only,
+        _ => false,
+    })
+}
+
+/// Returns the worst-placed task that is worth moving, and the index of its best destination.
+fn best_move<'a>(
+    service: &Service,
+    tasks: &[&'a Arc<Task>],
+    nodes: &[Candidate<'_>],
+    now: Timestamp,
+) -> Option<(&'a Arc<Task>, usize)> {
+    let scores = SpreadScore::all(&service.spec.task, nodes);
+    let index_of = |task: &Task| nodes.iter().position(|node| Some(node.node.id) == task.node);
+    let mut placed: Vec<_> = tasks.iter().filter_map(|task| Some((*task, index_of(task)?))).collect();
+    // Among equally placed tasks, the newest has the least to lose.
+    placed.sort_by_key(|(task, index)| Reverse((&scores[*index].weights, task.meta.created_at, task.id)));
+    // If the worst task of a branch cannot move, neither can the others.
+    let mut branches = BTreeSet::new();
+    let mut worst = placed.into_iter().filter(|(_, index)| branches.insert(&scores[*index].path));
+    worst.find_map(|(task, from)| Some((task, better_node(task, from, (&scores, nodes), now)?)))
+}
+
+/// Returns the source node if `next` is the replacement in a rebalancing move and the service has spread preferences.
+/// The preferences alone would send it to the emptiest branch, even if the move is within a branch.
+pub(super) fn rebalance_source(tables: &Tables, next: &Task) -> Option<NodeId> {
+    if !has_spread_label(&next.spec.placement.preferences) {
+        return None;
+    }
+    let service = tables.service(next.service).filter(|service| is_rebalance_enabled(tables, service))?;
+    let tasks = tables.slot_tasks((service.id, Slot::of(next)));
+    let moves = |task: &&&Arc<Task>| {
+        is_live(task) && task.status.state == TaskState::Running && is_current(tables, service, task)
+    };
+    let node = tables.node(tasks.iter().find(moves)?.node?)?;
+    accepts_tasks(node).then_some(node.id)
+}
+
+/// Returns the best node for the task among those that are better than node `from`.
+pub(super) fn destination(task: &Task, from: usize, nodes: &[Candidate<'_>], now: Timestamp) -> Option<usize> {
+    better_node(task, from, (&SpreadScore::all(&task.spec, nodes), nodes), now)
+}
+
+fn better_node(
+    task: &Task,
+    from: usize,
+    (scores, nodes): (&[SpreadScore], &[Candidate<'_>]),
+    now: Timestamp,
+) -> Option<usize> {
+    let is_settled =
+        |node: &Node| node.status.state == NodeState::Ready && now.since(node.status.since) >= REBALANCE_COOLDOWN;
+    let fits = |index: &usize| {
+        let node = &nodes[*index];
+        is_settled(node.node) && node.has_few_failures() && first_rejection(task, node).is_none()
+    };
+    let better = (0..nodes.len()).filter(|index| scores[from].is_worse_than(&scores[*index]));
+    better.filter(fits).min_by_key(|index| &scores[*index].weights)
+}
+
+/// The task counts around a node, from the outermost spread preference down to the node itself.
+#[derive(Debug)]
+struct SpreadScore {
+    /// The node's values for the preference labels.
+    path: Vec<String>,
+    /// The service's task count for each prefix of the path, then its count on the node, then the node's total task
+    /// count.
+    weights: Vec<u64>,
+}
+
+impl SpreadScore {
+    fn all(spec: &TaskSpec, nodes: &[Candidate<'_>]) -> Vec<Self> {
+        let labels = &spec.placement.preferences;
+        let path = |node: &Node| -> Vec<String> {
+            labels.iter().map(|label| label_value(&label.spread, node).unwrap_or_default().to_owned()).collect()
+        };
+        let paths: Vec<Vec<String>> = nodes.iter().map(|node| path(node.node)).collect();
+        let mut counts: BTreeMap<&[String], u64> = BTreeMap::new();
+        for (path, node) in paths.iter().zip(nodes) {
+            (1..=path.len()).for_each(|length| *counts.entry(&path[..length]).or_default() += node.service_tasks);
+        }
+        let weights = |(path, node): (&Vec<String>, &Candidate<'_>)| {
+            let branches = (1..=path.len()).map(|length| counts[&path[..length]]);
+            branches.chain([node.service_tasks, node.load.active]).collect()
+        };
+        let weights: Vec<Vec<u64>> = paths.iter().zip(nodes).map(weights).collect();
+        paths.into_iter().zip(weights).map(|(path, weights)| Self { path, weights }).collect()
+    }
+
+    /// Returns whether moving a task from this node to `other` evens out some level without worsening an outer one.
+    fn is_worse_than(&self, other: &Self) -> bool {
+        for (level, (here, there)) in self.weights.iter().zip(&other.weights).enumerate() {
+            if level < self.path.len() && self.path[..=level] == other.path[..=level] {
+                continue;
+            }
+            match here.cmp(&(there + 1)) {
+                Ordering::Greater => return true,
+                Ordering::Equal => {}
+                Ordering::Less => return false,
+            }
+        }
+        false
+    }
+}
+
+fn remove_from_load(nodes: &mut [Candidate<'_>], task: &Task) {
+    if let Some(node) = nodes.iter_mut().find(|node| Some(node.node.id) == task.node) {
+        let load = node.load.to_mut();
+        load.active = load.active.saturating_sub(1);
+    }
+}

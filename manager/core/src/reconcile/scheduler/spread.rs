@@ -1,0 +1,174 @@
+//! Implements spread preferences: distributes tasks over label values, level by level, and then over the nodes in each
+//! group.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_proto::model::{Node, Preference, Task};
+
+use super::AssignedNode;
+use super::candidate::{Candidate, Rank};
+use super::filter::first_rejection;
+
+/// A tree of nodes grouped by the values of the preference labels.
+#[derive(Debug)]
+pub(super) enum SpreadTree {
+    /// One child per label value.
+    Branch { tasks: u64, children: BTreeMap<String, SpreadTree> },
+    /// The indexes of the candidates that pass the filters, best first.
+    Leaf { tasks: u64, nodes: BTreeSet<(Rank, usize)> },
+}
+
+impl SpreadTree {
+    /// Builds the tree. Every node creates branches and contributes to the counts, but only nodes that pass the filters
+    /// receive tasks.
+    pub(super) fn new(preferences: &[Preference], nodes: &[Candidate<'_>], task: &Task) -> Self {
+        let labels: Vec<&str> =
+            preferences.iter().map(|it| it.spread.as_str()).filter(|it| parse_descriptor(it).is_some()).collect();
+        let mut root = Self::empty(!labels.is_empty());
+        for (index, node) in nodes.iter().enumerate() {
+            let leaf = root.descend(&labels, node);
+            if let SpreadTree::Leaf { nodes, .. } = leaf
+                && first_rejection(task, node).is_none()
+            {
+                nodes.insert((node.rank(), index));
+            }
+        }
+        root
+    }
+
+    fn empty(branches: bool) -> Self {
+        if branches {
+            Self::Branch { tasks: 0, children: BTreeMap::new() }
+        } else {
+            Self::Leaf { tasks: 0, nodes: BTreeSet::new() }
+        }
+    }
+
+    /// Returns the node's leaf, adding its task count to each level on the way.
+    fn descend(&mut self, labels: &[&str], node: &Candidate<'_>) -> &mut Self {
+        let mut tree = self;
+        let mut rest = labels;
+        loop {
+            match tree {
+                SpreadTree::Leaf { tasks, .. } => {
+                    *tasks += node.service_tasks;
+                    return tree;
+                }
+                SpreadTree::Branch { tasks, children } => {
+                    *tasks += node.service_tasks;
+                    let value = rest.first().map_or_else(String::new, |name| value(name, node.node));
+                    rest = rest.get(1..).unwrap_or_default();
+                    tree = children.entry(value).or_insert_with(|| Self::empty(!rest.is_empty()));
+                }
+            }
+        }
+    }
+
+    fn tasks(&self) -> u64 {
+        match self {
+            SpreadTree::Branch { tasks, .. } | SpreadTree::Leaf { tasks, .. } => *tasks,
+        }
+    }
+
+    /// Places up to `count` tasks and returns their nodes.
+    pub(super) fn distribute(&mut self, count: usize, nodes: &mut [Candidate<'_>], task: &Task) -> Vec<AssignedNode> {
+        match self {
+            SpreadTree::Leaf { tasks, nodes: ranked } => {
+                let assigned = fill(count, ranked, nodes, task);
+                *tasks += assigned.len() as u64;
+                assigned
+            }
+            SpreadTree::Branch { tasks, children } => {
+                let assigned = spread(count, children, nodes, task);
+                *tasks += assigned.len() as u64;
+                assigned
+            }
+        }
+    }
+}
+
+/// Places tasks one at a time on the best node, re-ranking that node after each.
+pub(super) fn fill(
+    count: usize,
+    ranked: &mut BTreeSet<(Rank, usize)>,
+    nodes: &mut [Candidate<'_>],
+    task: &Task,
+) -> Vec<AssignedNode> {
+    let mut assigned = Vec::new();
+    while assigned.len() < count {
+        let Some((_, index)) = ranked.pop_first() else { break };
+        let node = &mut nodes[index];
+        // The node passed the filters earlier, but may have filled up since.
+        if first_rejection(task, node).is_some() {
+            continue;
+        }
+        node.add_task(task);
+        assigned.push(node.node.id);
+        ranked.insert((node.rank(), index));
+    }
+    assigned
+}
+
+/// Distributes tasks so that the children's counts become equal, as far as their capacity allows.
+fn spread(
+    count: usize,
+    children: &mut BTreeMap<String, SpreadTree>,
+    nodes: &mut [Candidate<'_>],
+    task: &Task,
+) -> Vec<AssignedNode> {
+    let mut assigned = Vec::new();
+    let mut full: BTreeSet<String> = BTreeSet::new();
+    while assigned.len() < count && full.len() < children.len() {
+        let open = children.iter().filter(|(value, _)| !full.contains(*value));
+        let usable: u64 = open.clone().map(|(_, child)| child.tasks()).sum();
+        let total = usable + (count - assigned.len()) as u64;
+        let number = (children.len() - full.len()) as u64;
+        let (want, mut rest) = (total / number, total % number);
+        let before = (assigned.len(), full.len());
+        for (value, child) in children.iter_mut() {
+            let had = child.tasks();
+            if full.contains(value) || had > want || (had == want && rest == 0) || assigned.len() == count {
+                continue;
+            }
+            let requested =
+                usize::try_from(want - had + u64::from(rest > 0)).unwrap_or(usize::MAX).min(count - assigned.len());
+            let got = child.distribute(requested, nodes, task);
+            if got.len() < requested {
+                full.insert(value.clone());
+            } else {
+                rest = rest.saturating_sub(1);
+            }
+            assigned.extend(got);
+        }
+        if (assigned.len(), full.len()) == before {
+            break;
+        }
+    }
+    assigned
+}
+
+/// Returns whether any preference names a label. Other preferences are ignored.
+pub(super) fn has_spread_label(preferences: &[Preference]) -> bool {
+    preferences.iter().any(|it| parse_descriptor(&it.spread).is_some())
+}
+
+/// Parses a spread descriptor into whether it is a node label (rather than an engine label) and its key. Returns `None`
+/// if it names no label.
+fn parse_descriptor(descriptor: &str) -> Option<(bool, &str)> {
+    let after = |prefix: &str| {
+        let head = descriptor.get(..prefix.len())?;
+        head.eq_ignore_ascii_case(prefix).then(|| &descriptor[prefix.len()..])
+    };
+    after("node.labels.").map(|key| (true, key)).or_else(|| after("engine.labels.").map(|key| (false, key)))
+}
+
+fn value(descriptor: &str, node: &Node) -> String {
+    label_value(descriptor, node).unwrap_or_default().to_owned()
+}
+
+/// Returns the node's value for the label in a spread descriptor, or `None` if the descriptor names no label or the
+/// node lacks it.
+pub(crate) fn label_value<'a>(descriptor: &str, node: &'a Node) -> Option<&'a str> {
+    let labels = |is_node_label: bool| if is_node_label { &node.spec.labels } else { &node.description.engine_labels };
+    parse_descriptor(descriptor).and_then(|(is_node_label, key)| labels(is_node_label).get(key)).map(String::as_str)
+}

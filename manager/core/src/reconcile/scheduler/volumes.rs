@@ -1,0 +1,164 @@
+//! Selects the cluster volumes that a task gets on a node, or explains why it cannot have them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_proto::model::{
+    Availability, MountKind, Node, NodeDescription, NodeId, Task, TaskId, Volume, VolumeId, VolumeScope, VolumeSharing,
+    VolumeUse,
+};
+use shoal_proto::template::{Budget, Scope, TaskContext, Template};
+
+use crate::limits::VOLUME_USERS_MAX;
+use crate::store::Tables;
+
+/// The reason why a cluster volume mount cannot be satisfied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct VolumeObstacle<'a> {
+    /// The mount source as written in the spec.
+    pub(super) source: &'a str,
+    pub(super) cause: ObstacleCause<'a>,
+}
+
+/// Ordered from the furthest from success to the closest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ObstacleCause<'a> {
+    Missing,
+    /// Contains the plugin's last error, if any.
+    NotCreated(&'a str),
+    NoPlugin(&'a str),
+    OutsideTopology,
+    ReadOnly,
+    NotActive,
+    NodeFull,
+    InUse,
+}
+
+impl VolumeObstacle<'_> {
+    pub(super) fn detail(&self) -> String {
+        let source = self.source;
+        match self.cause {
+            ObstacleCause::Missing => format!("no volume {source}"),
+            ObstacleCause::NotCreated("") => format!("volume {source} is not created yet"),
+            ObstacleCause::NotCreated(error) => format!("volume {source} is not created ({error})"),
+            ObstacleCause::NoPlugin(driver) => format!("no CSI plugin {driver}"),
+            ObstacleCause::OutsideTopology => format!("volume {source} is not accessible"),
+            ObstacleCause::ReadOnly => format!("volume {source} is shared read-only"),
+            ObstacleCause::NotActive => format!("volume {source} is paused or drained"),
+            ObstacleCause::NodeFull => "volume limit reached".to_owned(),
+            ObstacleCause::InUse => format!("volume {source} is in use"),
+        }
+    }
+
+    pub(super) fn remedy(&self, node: &str) -> String {
+        let source = self.source;
+        match self.cause {
+            ObstacleCause::Missing => format!("create cluster volume {source}"),
+            ObstacleCause::NotCreated(_) => format!("check that the plugin of {source} works on the leader's host"),
+            ObstacleCause::NoPlugin(driver) => {
+                format!("start the plugin on {node}, and shoald with --csi-plugin {driver}=SOCKET")
+            }
+            ObstacleCause::OutsideTopology | ObstacleCause::NodeFull => {
+                format!("add a node in the topology of {source}")
+            }
+            ObstacleCause::ReadOnly => format!("mount {source} readonly"),
+            ObstacleCause::NotActive => format!("make {source} available: volume update --availability active"),
+            ObstacleCause::InUse => {
+                format!("stop the task that uses {source}; if its node is permanently down, remove that node")
+            }
+        }
+    }
+}
+
+/// Returns the volumes for a task that is being assigned to a node. The scheduler has already checked that all are
+/// available.
+pub(crate) fn chosen_volumes(tables: &Tables, task: TaskId, node: NodeId) -> VolumeChoice {
+    let task = tables.task(task).filter(|task| task.has_cluster_volumes());
+    task.and_then(|task| choose(tables, task, tables.node(node)?).ok()).unwrap_or_default()
+}
+
+type VolumeChoice = BTreeMap<VolumeId, VolumeUse>;
+
+/// Selects a volume for each mount. Within a group, a volume that is already published on the node is preferred.
+pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Result<VolumeChoice, VolumeObstacle<'a>> {
+    let mut chosen = VolumeChoice::new();
+    for (index, mount) in task.spec.container.mounts.iter().enumerate() {
+        let MountKind::Cluster { source } = &mount.kind else { continue };
+        let mut volumes: Vec<_> = tables.volumes_by_source(&volume_name(task, &node.description, source)).collect();
+        volumes.sort_by_key(|it| (chosen.contains_key(&it.id), !it.publications.contains_key(&node.id)));
+        let mut cause = ObstacleCause::Missing;
+        let found = volumes.into_iter().find(|volume| {
+            let fits =
+                check_accessible(tables, volume, node, &chosen).and(check_sharing(volume, node.id, !mount.read_only));
+            fits.map_err(|other_cause| cause = cause.max(other_cause)).is_ok()
+        });
+        let unused = VolumeUse { node: node.id, mounts: BTreeSet::new(), writes: false };
+        let volume_user = chosen.entry(found.ok_or(VolumeObstacle { source, cause })?.id).or_insert(unused);
+        volume_user.mounts.insert(index);
+        volume_user.writes |= !mount.read_only;
+    }
+    Ok(chosen)
+}
+
+/// Returns the nodes that have an unused volume published that the task could use, which avoids another attach.
+pub(super) fn nodes_with_idle_volumes(tables: &Tables, task: &Task) -> BTreeSet<NodeId> {
+    let sources = task.spec.container.mounts.iter().filter_map(|mount| match &mount.kind {
+        MountKind::Cluster { source } => Some(volume_name(task, &NodeDescription::default(), source)),
+        _ => None,
+    });
+    let idle = sources.flat_map(|source| tables.volumes_by_source(&source)).filter(|volume| volume.users.is_empty());
+    idle.flat_map(|volume| volume.publications.keys().copied()).collect()
+}
+
+/// Expands a mount source, which may be a template. If expansion fails, returns the source unchanged, which matches no
+/// volume.
+pub(crate) fn volume_name(task: &Task, node: &NodeDescription, source: &str) -> String {
+    let expand = |template: Template| template.expand(&TaskContext::new(task, node), &mut Budget::for_spec());
+    Template::parse(source, Scope::Spec).and_then(expand).unwrap_or_else(|_| source.to_owned())
+}
+
+fn check_accessible<'a>(
+    tables: &Tables,
+    volume: &'a Volume,
+    node: &Node,
+    chosen: &VolumeChoice,
+) -> Result<(), ObstacleCause<'a>> {
+    let driver = &volume.spec.driver;
+    let info = volume.info.as_ref().ok_or(ObstacleCause::NotCreated(&volume.error))?;
+    let plugin = node.description.csi.get(driver).ok_or(ObstacleCause::NoPlugin(driver))?;
+    let is_here = |(key, value)| plugin.topology.get::<String>(key) == Some(value);
+    let others = || {
+        let on_node = tables.node_volumes(node.id).chain(chosen.keys().filter_map(|id| tables.volume(*id)));
+        on_node.filter(|it| it.id != volume.id && it.spec.driver == *driver).map(|it| it.id).collect::<BTreeSet<_>>()
+    };
+    if volume.removed {
+        Err(ObstacleCause::Missing)
+    } else if !info.topologies.is_empty() && !info.topologies.iter().any(|topology| topology.iter().all(is_here)) {
+        Err(ObstacleCause::OutsideTopology)
+    } else if volume.spec.availability != Availability::Active {
+        Err(ObstacleCause::NotActive)
+    } else if plugin.volumes_max > 0 && others().len() as u64 >= plugin.volumes_max {
+        Err(ObstacleCause::NodeFull)
+    } else {
+        Ok(())
+    }
+}
+
+fn check_sharing(volume: &Volume, node: NodeId, writes: bool) -> Result<(), ObstacleCause<'static>> {
+    let access = &volume.spec.access;
+    let excludes = |user: &VolumeUse| {
+        (access.scope == VolumeScope::Single && user.node != node)
+            || access.sharing == VolumeSharing::None
+            || (access.sharing == VolumeSharing::OneWriter && user.writes && writes)
+    };
+    // A task that the managers have abandoned may keep writing until its node has unmounted the volume.
+    let is_leaving = |other: &NodeId| *other != node && volume.users.values().all(|user| user.node != *other);
+    let may_be_written =
+        access.sharing == VolumeSharing::OneWriter && writes && volume.publications.keys().any(is_leaving);
+    if access.sharing == VolumeSharing::ReadOnly && writes {
+        Err(ObstacleCause::ReadOnly)
+    } else if may_be_written || volume.users.len() >= VOLUME_USERS_MAX || volume.users.values().any(excludes) {
+        Err(ObstacleCause::InUse)
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,51 @@
+//! Handles tasks that were running when their node became unreachable. They are assumed to still be running there.
+//!
+//! Tasks of a global service are kept indefinitely, because no other node could run them. For other tasks a replacement
+//! starts elsewhere, either at once or after the delay that the service sets. The original is shut down once the
+//! replacement is running, and is kept if its node returns before the replacement has been assigned.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use shoal_proto::model::{Availability, Labels, Node, NodeState, Service, Task, TaskState, Timestamp};
+
+use super::predicates::may_overlap;
+use crate::cron::parse_duration;
+use crate::store::Tables;
+
+/// The service label that sets how long an unreachable node keeps its tasks before they are replaced, such as `60s`.
+pub const RESCHEDULE_AFTER: &str = "shoal.reschedule-after";
+
+/// Returns whether the task is assumed to keep running although its node is down, so that it is kept if the node
+/// returns.
+pub(super) fn is_presumed_running(tables: &Tables, service: &Service, task: &Task) -> bool {
+    let is_global = task.slot == 0 && task.job_iteration.is_none() && !service.spec.is_at_most_one();
+    let is_unreachable =
+        |node: &Arc<Node>| node.status.state == NodeState::Down && node.spec.availability != Availability::Drain;
+    task.status.state == TaskState::Running
+        && task.node.and_then(|node| tables.node(node)).is_some_and(is_unreachable)
+        && (is_global || may_overlap(service, &task.spec))
+}
+
+/// Returns when a replacement for a task on an unreachable node should start.
+pub(super) fn replacement_due(tables: &Tables, service: &Service, task: &Task) -> Timestamp {
+    unreachable_since(tables, task) + reschedule_delay(&service.spec.labels).unwrap_or_default()
+}
+
+/// Returns when the task's node became unreachable.
+pub(super) fn unreachable_since(tables: &Tables, task: &Task) -> Timestamp {
+    task.node.and_then(|node| tables.node(node)).map(|node| node.status.since).unwrap_or_default()
+}
+
+/// Returns how long a service waits before it replaces tasks on an unreachable node.
+///
+/// # Errors
+/// Fails if the label is not a duration.
+pub(crate) fn reschedule_delay(labels: &Labels) -> Result<Duration, String> {
+    let Some(text) = labels.get(RESCHEDULE_AFTER) else { return Ok(Duration::ZERO) };
+    parse_duration(text.trim()).ok_or_else(|| {
+        format!(
+            "label {RESCHEDULE_AFTER}: invalid duration '{text}': specify how long an unreachable node keeps its tasks, such as 60s or 5m"
+        )
+    })
+}

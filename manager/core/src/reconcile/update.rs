@@ -1,0 +1,496 @@
+//! Rolling updates: replaces tasks slot by slot according to the parallelism, order and failure action.
+//!
+//! All state is derived from the store. A slot is dirty while it has no live task with the new spec. It counts against
+//! the parallelism until its new task has run and the update delay has passed. The first tasks are canaries: they keep
+//! counting until one of them has passed the monitor period.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use shoal_proto::model::{
+    FailureAction, Node, NodeId, NodeState, Service, Task, TaskId, TaskSpec, TaskState, Timestamp, UpdateConfig,
+    UpdateOrder, UpdateState, UpdateStatus,
+};
+
+use super::plan::{Plan, Step};
+use super::predicates::{
+    accepts_tasks, exited_on_its_own, initial_desired_state, is_current, is_current_by, is_live, is_stopping,
+    node_names, same_spec,
+};
+use super::restart_policy::is_finished;
+use super::scheduler::exclusive_conflict;
+use super::unreachable::is_presumed_running;
+use crate::limits::{CONVERGENCE_MAX, CONVERGENCE_POLL, ORPHAN_AFTER};
+use crate::store::{Slot, Tables};
+
+/// Returns the nodes whose data path may not yet route the service's connections as the store specifies.
+pub type Lagging<'a> = &'a dyn Fn() -> Vec<NodeId>;
+
+/// Plans the rolling update of one service that is not a job.
+#[must_use]
+pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Timestamp) -> Plan {
+    let state = service.update_status.as_ref().map(|status| status.state);
+    if matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused)) {
+        return Plan::default();
+    }
+    let rolling_back = state == Some(UpdateState::RollbackStarted);
+    let in_progress = rolling_back || state == Some(UpdateState::Updating);
+    if !in_progress && !may_be_outdated(tables, service) {
+        return Plan::default();
+    }
+    let config = config(service, rolling_back);
+    let slots = tables.service_slots(service.id).filter_map(|slot_tasks| SlotView::new(tables, service, slot_tasks));
+    let slots = slots.collect();
+    let mut update = Update { tables, service, config, lagging, now, slots, started: Timestamp::default() };
+    if !in_progress {
+        if update.slots.iter().all(|slot| !slot.is_dirty()) {
+            return Plan::default();
+        }
+        let mut plan = Plan::default();
+        plan.push(update.progress(UpdateState::Updating, "update in progress", now));
+        update.started = now;
+        update.roll(&mut plan);
+        return plan;
+    }
+    update.started = service.update_status.as_ref().map(|status| status.started_at).unwrap_or_default();
+    if let Some(plan) = update.handle_failures(rolling_back) {
+        return plan;
+    }
+    let mut plan = Plan::default();
+    update.roll(&mut plan);
+    if update.slots.iter().all(|slot| slot.is_done(&update)) {
+        update.complete(rolling_back, &mut plan);
+    }
+    if plan.steps.is_empty() {
+        update.record_obstacle(&mut plan);
+    }
+    plan
+}
+
+/// Returns the tasks of a slot that the current update depends on, which the reaper must keep: its first failure, and
+/// an old task that was never assigned.
+pub(super) fn tasks_to_retain(service: &Service, tasks: &[&Arc<Task>]) -> Vec<TaskId> {
+    let Some(status) = service.update_status.as_ref().filter(|_| service.is_updating()) else { return Vec::new() };
+    let config = config(service, status.state == UpdateState::RollbackStarted);
+    let mut created = tasks.iter().filter(|task| is_created_by_update(service, status.started_at, task));
+    let failure = created.find(|task| is_failure(config, task)).map(|task| task.id);
+    failure.into_iter().chain(unplaced_before(service, status.started_at, tasks)).collect()
+}
+
+/// Returns the slot's last task from before the update, if it was never assigned.
+fn unplaced_before(service: &Service, started: Timestamp, tasks: &[&Arc<Task>]) -> Option<TaskId> {
+    let before = tasks.iter().rfind(|task| !is_created_by_update(service, started, task));
+    before.filter(|task| task.node.is_none()).map(|task| task.id)
+}
+
+fn config(service: &Service, rolling_back: bool) -> &UpdateConfig {
+    if rolling_back { &service.spec.rollback } else { &service.spec.update }
+}
+
+fn is_created_by_update(service: &Service, started: Timestamp, task: &Task) -> bool {
+    task.meta.created_at >= started && task.spec_version == service.spec_version
+}
+
+/// Returns whether a task exited within the monitor period or without ever running.
+fn is_failure(config: &UpdateConfig, task: &Task) -> bool {
+    exited_on_its_own(task)
+        && task.status.ran_from.is_none_or(|from| task.status.timestamp.since(from) < config.monitor)
+}
+
+/// Returns whether any task may have an outdated spec. This is faster than examining every slot.
+fn may_be_outdated(tables: &Tables, service: &Service) -> bool {
+    // A service that was only scaled shares its spec with its existing tasks.
+    let shared = tables.shared_spec(service.id, service.spec_version);
+    let matches_spec = |spec: &Arc<TaskSpec>| shared.as_ref().is_some_and(|shared| same_spec(shared, spec));
+    let is_outdated = |task: &&Arc<Task>| !is_current_by(matches_spec, (tables, service), task);
+    let has_others = tables.steady_slots(service.id).any(|(version, _)| version != service.spec_version);
+    let mut in_open_slots = tables.open_slots(service.id).flat_map(|slot| tables.slot_tasks((service.id, slot)));
+    (has_others && tables.service_tasks(service.id).filter(|task| is_live(task)).any(|task| is_outdated(&task)))
+        || in_open_slots.any(|task| is_outdated(&task))
+}
+
+/// A service and the progress of its update.
+struct Update<'a> {
+    tables: &'a Tables,
+    service: &'a Service,
+    config: &'a UpdateConfig,
+    lagging: Lagging<'a>,
+    now: Timestamp,
+    started: Timestamp,
+    slots: Vec<SlotView<'a>>,
+}
+
+/// A slot that the service keeps, and its tasks, oldest first.
+struct SlotView<'a> {
+    slot: Slot,
+    tasks: Vec<&'a Arc<Task>>,
+    /// The live tasks with the current spec.
+    current: Vec<&'a Arc<Task>>,
+    /// The live tasks with an earlier spec.
+    old: Vec<&'a Arc<Task>>,
+    /// The slot has no live task, and its last task had an earlier spec.
+    ended_old: bool,
+    /// The slot's node accepts no new tasks.
+    frozen: bool,
+}
+
+impl<'a> SlotView<'a> {
+    fn new(tables: &'a Tables, service: &Service, (slot, tasks): (Slot, Vec<&'a Arc<Task>>)) -> Option<Self> {
+        // Tasks on an unreachable node are replaced or waited for separately, whatever their spec.
+        let counts = |task: &&Arc<Task>| is_live(task) && !is_presumed_running(tables, service, task);
+        let live = tasks.iter().copied().filter(counts);
+        let (current, old): (Vec<_>, Vec<_>) = live.partition(|task| is_current(tables, service, task));
+        let settled = current.is_empty() && old.is_empty();
+        if settled && !is_finished(service, &tasks) {
+            return None;
+        }
+        let ended_old = settled && tasks.last().is_some_and(|newest| !is_current(tables, service, newest));
+        let frozen = match slot {
+            Slot::Node(node) => !tables.node(node).is_some_and(|node| accepts_tasks(node)),
+            Slot::Number(_) => false,
+        };
+        Some(Self { slot, tasks, current, old, ended_old, frozen })
+    }
+
+    /// Returns whether the update has work to do in this slot.
+    fn is_dirty(&self) -> bool {
+        // Several tasks with the new spec are a migration, which is not part of the update.
+        let differs = !self.old.is_empty() || self.ended_old;
+        differs && !self.is_blocked()
+    }
+
+    /// Returns whether the slot needs a new task but its node accepts none.
+    fn is_blocked(&self) -> bool {
+        self.frozen && self.current.is_empty()
+    }
+
+    /// Returns whether a new task has yet to be created in this slot.
+    fn is_untouched(&self) -> bool {
+        self.is_dirty() && self.current.is_empty()
+    }
+
+    /// Returns the tasks that this update created in the slot.
+    fn new_tasks<'b>(&'b self, update: &'b Update<'_>) -> impl Iterator<Item = &'b Arc<Task>> {
+        self.tasks.iter().filter(|task| is_created_by_update(update.service, update.started, task)).copied()
+    }
+
+    /// Returns when a new task first ran or exited on its own. A task that was shut down before that, for example by a
+    /// drain, does not count; its replacement does.
+    fn reached_at(&self, update: &Update<'_>) -> Option<Timestamp> {
+        let ended = |task: &Arc<Task>| exited_on_its_own(task).then_some(task.status.timestamp);
+        // A slot that was scaled away and then refilled starts over, even if its removed task is still stopping.
+        let kept = self.new_tasks(update).filter(|task| task.desired != TaskState::Remove);
+        kept.filter_map(|task| task.status.running_since().or_else(|| ended(task))).min()
+    }
+
+    /// Returns whether the slot counts against the update's parallelism.
+    fn is_in_progress(&self, update: &Update<'_>) -> bool {
+        if self.is_blocked() || (self.new_tasks(update).next().is_none() && !self.is_taken_over(update)) {
+            return false;
+        }
+        match self.reached_at(update) {
+            None => !self.has_running_new_task() && self.tasks.last().is_some_and(|newest| is_live(newest)),
+            Some(at) => update.now < at + update.config.delay,
+        }
+    }
+
+    /// Returns whether an earlier update already started the task that this one wants, for example if only a label has
+    /// changed since.
+    fn is_taken_over(&self, update: &Update<'_>) -> bool {
+        let before = self.tasks.iter().nth_back(1);
+        !self.current.is_empty() && before.is_some_and(|task| !is_current(update.tables, update.service, task))
+    }
+
+    /// Returns whether a task with the new spec is running.
+    fn has_running_new_task(&self) -> bool {
+        self.current.iter().any(|task| task.status.state == TaskState::Running)
+    }
+
+    /// Returns the old task that keeps serving until a new one replaces it.
+    fn serving(&self) -> Option<&Arc<Task>> {
+        let running = |task: &&&Arc<Task>| task.status.state == TaskState::Running;
+        self.old.iter().find(running).or(self.old.last()).copied()
+    }
+
+    /// Returns whether nothing is left to do in this slot.
+    fn is_done(&self, update: &Update<'_>) -> bool {
+        !self.is_dirty() && !self.is_in_progress(update)
+    }
+}
+
+impl Update<'_> {
+    /// Stops old tasks that have been replaced, and starts updating as many slots as the parallelism allows.
+    fn roll(&self, plan: &mut Plan) {
+        let conflicts: Vec<String> = self.slots.iter().filter_map(|slot| self.stop_old_tasks(slot, plan)).collect();
+        if let Some(conflict) = conflicts.first() {
+            self.record_conflict(conflict, plan);
+        }
+        let in_progress = self.slots.iter().filter(|slot| slot.is_in_progress(self)).count();
+        let limit = match usize::try_from(self.config.parallelism) {
+            Ok(0) | Err(_) => usize::MAX,
+            Ok(limit) => limit.saturating_add(self.surplus()).saturating_sub(in_progress),
+        };
+        let mut waiting: Vec<_> = self.slots.iter().filter(|slot| slot.is_untouched()).collect();
+        // Update slots without a running task first, because that costs no availability.
+        let runs =
+            |slot: &&SlotView<'_>| slot.old.iter().any(|task| task.status.effective_state() == TaskState::Running);
+        waiting.sort_by_key(runs);
+        // One old task keeps serving until a new one runs. Any others come from superseded updates or from a node that
+        // has returned.
+        let keeps_old_task = |slot: &&SlotView<'_>| slot.current.is_empty() || self.waits_for_new_task(slot);
+        for slot in self.slots.iter().filter(keeps_old_task) {
+            let kept = slot.serving().map(|task| task.id);
+            for old in slot.old.iter().filter(|old| Some(old.id) != kept) {
+                plan.push(Step::SetDesired { task: old.id, state: TaskState::Shutdown });
+            }
+        }
+        let canaries = self.canaries();
+        for (position, slot) in waiting.into_iter().take(limit).enumerate() {
+            match canaries.iter().min().filter(|_| runs(&slot) && position + canaries.len() >= limit) {
+                Some(end) => plan.wake_at(*end),
+                None => self.start_slot(slot, plan),
+            }
+        }
+        let ends = self.slots.iter().filter_map(|slot| slot.reached_at(self)).map(|at| at + self.config.delay);
+        if let Some(next) = ends.filter(|end| *end > self.now).min() {
+            plan.wake_at(next);
+        }
+    }
+
+    /// Counts the new tasks that are unschedulable only because the service has more replicas than fit, as it had
+    /// before the update. They do not count against the parallelism.
+    fn surplus(&self) -> usize {
+        let desired_spec = &self.service.spec.task;
+        let frees_capacity = |old: &&Arc<Task>| {
+            let needs_as_much =
+                (&old.spec.placement, &old.spec.resources) == (&desired_spec.placement, &desired_spec.resources);
+            old.status.state == TaskState::Running && needs_as_much
+        };
+        let is_unschedulable =
+            |slot: &&SlotView<'_>| slot.is_in_progress(self) && slot.current.iter().any(|it| fits_nowhere(it));
+        let had_no_node = |slot: &&SlotView<'_>| unplaced_before(self.service, self.started, &slot.tasks).is_some();
+        match self.slots.iter().filter(is_unschedulable).count() {
+            unschedulable @ 1.. if self.slots.iter().flat_map(|slot| &slot.old).any(frees_capacity) => {
+                unschedulable.min(self.slots.iter().filter(had_no_node).count())
+            }
+            _ => 0,
+        }
+    }
+
+    /// Returns when each canary's monitor period ends. There are no canaries once a new task has passed that period,
+    /// and a failed canary makes way for the next. A rollback has none, because it returns to a spec that has run
+    /// before.
+    fn canaries(&self) -> Vec<Timestamp> {
+        let end = |slot: &SlotView<'_>| {
+            let running = slot.current.iter().find(|task| task.status.state == TaskState::Running)?;
+            Some(running.status.timestamp + self.config.monitor)
+        };
+        let is_rollback =
+            self.service.update_status.as_ref().is_some_and(|it| it.state == UpdateState::RollbackStarted);
+        let is_proven = self.slots.iter().filter_map(end).any(|end| end <= self.now);
+        if is_rollback || is_proven || self.config.failure_action == FailureAction::Continue {
+            return Vec::new();
+        }
+        let is_watched = |slot: &&SlotView<'_>| {
+            !slot.is_in_progress(self) && !slot.new_tasks(self).any(|task| is_failure(self.config, task))
+        };
+        self.slots.iter().filter(is_watched).filter_map(end).collect()
+    }
+
+    fn start_slot(&self, slot: &SlotView<'_>, plan: &mut Plan) {
+        let (service, slot_id) = (self.service.id, slot.slot);
+        // The new tasks have exhausted their restart attempts and the update continues. Leave the slot as if the old
+        // task had stopped first.
+        let was_tried = slot.new_tasks(self).last().map(|task| task.id) == slot.tasks.last().map(|task| task.id);
+        if let Some(old) = slot.serving().filter(|_| was_tried && is_finished(self.service, &slot.tasks)) {
+            return plan.push(Step::SetDesired { task: old.id, state: TaskState::Shutdown });
+        }
+        let starts_first = self.config.order == UpdateOrder::StartFirst || slot.old.is_empty();
+        // A task that an earlier update stopped may still be in its grace period.
+        let must_wait =
+            self.config.order == UpdateOrder::StopFirst && slot.tasks.iter().any(|task| is_stopping(self.tables, task));
+        let desired = initial_desired_state(
+            self.service,
+            if starts_first && !must_wait { TaskState::Running } else { TaskState::Ready },
+        );
+        plan.push(Step::Create { service, slot: slot_id, run: None, desired });
+        if let Some(old) = slot.serving().filter(|_| !starts_first) {
+            plan.push(Step::SetDesired { task: old.id, state: TaskState::Shutdown });
+        }
+    }
+
+    /// Stops the old tasks once a new one is running, or at once for stop-first. If an exclusive resource forced them
+    /// to stop first despite a start-first order, returns its description.
+    fn stop_old_tasks(&self, slot: &SlotView<'_>, plan: &mut Plan) -> Option<String> {
+        let new = slot.current.last()?;
+        let waits = self.waits_for_new_task(slot);
+        let conflict = if waits { self.find_conflict(slot, new) } else { None };
+        if !waits || conflict.is_some() {
+            for old in &slot.old {
+                plan.push(Step::SetDesired { task: old.id, state: TaskState::Shutdown });
+            }
+        }
+        // A task stops counting against the per-node replica limit as soon as it is told to stop. Replace the new task
+        // with one that waits for the old one to exit.
+        if conflict.is_some() && new.spec.placement.max_replicas > 0 {
+            plan.push(Step::SetDesired { task: new.id, state: TaskState::Remove });
+            plan.push(Step::Create { service: self.service.id, slot: slot.slot, run: None, desired: TaskState::Ready });
+        }
+        conflict
+    }
+
+    /// Returns whether an old task keeps running until a new one runs.
+    fn waits_for_new_task(&self, slot: &SlotView<'_>) -> bool {
+        !slot.has_running_new_task() && self.config.order == UpdateOrder::StartFirst
+    }
+
+    /// Describes the exclusive resource that an old task of the slot holds and that an unschedulable new task needs.
+    fn find_conflict(&self, slot: &SlotView<'_>, new: &Task) -> Option<String> {
+        slot.old.iter().filter(|_| fits_nowhere(new)).find_map(|old| exclusive_conflict(self.tables, new, old))
+    }
+
+    /// Records in the update status why old tasks stop first despite a start-first order.
+    fn record_conflict(&self, conflict: &str, plan: &mut Plan) {
+        let known = self.service.update_status.as_ref().filter(|status| status.stopped_first.is_empty());
+        let Some(status) = known.cloned() else { return };
+        let message = with_conflict(status.message.clone(), conflict);
+        let status = UpdateStatus { message, stopped_first: conflict.to_owned(), ..status };
+        plan.push(Step::SetUpdateStatus { service: self.service.id, status });
+    }
+
+    /// Records in the update status why a new task cannot be scheduled, for as long as that lasts.
+    fn record_obstacle(&self, plan: &mut Plan) {
+        let Some(status) = &self.service.update_status else { return };
+        let mut new = self.slots.iter().filter(|slot| !slot.is_done(self)).flat_map(|slot| &slot.current);
+        let blocked = new.find(|task| task.status.state < TaskState::Assigned && !task.status.error.is_empty());
+        let obstacle = blocked.map(|task| task.status.error.clone()).unwrap_or_default();
+        if obstacle != status.pending_reason {
+            plan.push(Step::SetUpdateStatus {
+                service: self.service.id,
+                status: UpdateStatus { pending_reason: obstacle, ..status.clone() },
+            });
+        }
+    }
+
+    /// Applies the failure action. Returns `None` if the failure ratio is within the limit.
+    fn handle_failures(&self, rolling_back: bool) -> Option<Plan> {
+        if self.config.failure_action == FailureAction::Continue {
+            return None;
+        }
+        let failed: Vec<_> = self
+            .slots
+            .iter()
+            .filter_map(|slot| slot.new_tasks(self).find(|task| is_failure(self.config, task)))
+            .collect();
+        let touched = |slot: &&SlotView<'_>| slot.is_dirty() || slot.new_tasks(self).next().is_some();
+        let total = self.slots.iter().filter(touched).count().max(1);
+        #[expect(clippy::cast_precision_loss, reason = "slot counts are far below 2^23")]
+        let ratio = failed.len() as f32 / total as f32;
+        let last = failed.last().filter(|_| ratio > self.config.max_failure_ratio)?;
+        let cause = format!("due to failure or early termination of task {}", last.id);
+        let mut plan = Plan::default();
+        match (rolling_back, self.config.failure_action) {
+            (false, FailureAction::Rollback) if self.service.previous_spec.is_some() => {
+                let status = self.status(UpdateState::RollbackStarted, format!("{ROLLED_BACK} {cause}"), self.now);
+                plan.push(Step::RollBack { service: self.service.id, status });
+            }
+            (false, FailureAction::Rollback) => return None,
+            (false, _) => {
+                plan.push(self.progress(UpdateState::Paused, format!("update paused {cause}"), self.started));
+            }
+            (true, FailureAction::Rollback) => {
+                let text = format!("rollback paused {cause}");
+                plan.push(self.progress(UpdateState::RollbackPaused, text, self.started));
+            }
+            (true, _) => {
+                plan.push(self.progress(UpdateState::RollbackPaused, format!("update paused {cause}"), self.started));
+            }
+        }
+        Some(plan)
+    }
+
+    /// Marks the update as completed once the monitor period has passed and every node's data path has converged.
+    fn complete(&self, rolling_back: bool, plan: &mut Plan) {
+        let last = self.slots.iter().filter_map(|slot| slot.reached_at(self)).max().unwrap_or(self.started);
+        let monitor_period = if self.config.delay >= self.config.monitor {
+            self.config.delay + Duration::from_secs(1)
+        } else {
+            self.config.monitor
+        };
+        if self.now < last + monitor_period {
+            plan.wake_at(last + monitor_period);
+            return;
+        }
+        let (state, waiting, text) = if rolling_back {
+            (UpdateState::RollbackCompleted, UpdateState::RollbackStarted, "rollback completed")
+        } else {
+            (UpdateState::Completed, UpdateState::Updating, "update completed")
+        };
+        let lagging = (self.lagging)();
+        let mut text = self.with_cause(text);
+        if !lagging.is_empty() {
+            let names = node_names(self.tables, &lagging);
+            if self.now < last + monitor_period + CONVERGENCE_MAX {
+                let text = self.with_cause(&format!("waiting for {names} to confirm the new service routing"));
+                let status = self.status(waiting, text, self.started);
+                if self.service.update_status.as_ref() != Some(&status) {
+                    plan.push(Step::SetUpdateStatus { service: self.service.id, status });
+                }
+                plan.wake_at(self.now + CONVERGENCE_POLL);
+                return;
+            }
+            text = format!("{text}, but {names} did not confirm the new service routing");
+        }
+        let unreachable = self.unreachable_nodes();
+        if !unreachable.is_empty() {
+            let names = node_names(self.tables, &unreachable);
+            text = format!("{text}; unreachable nodes may still route connections to stopped tasks: {names}");
+        }
+        let mut status = self.status(state, text, self.started);
+        status.completed_at = Some(self.now);
+        plan.push(Step::SetUpdateStatus { service: self.service.id, status });
+    }
+
+    /// Appends the cause of a rollback, so that the final status still shows it.
+    fn with_cause(&self, text: &str) -> String {
+        let message = self.service.update_status.as_ref().map_or("", |status| status.message.as_str());
+        match message.find(ROLLED_BACK).and_then(|at| message[at..].split(';').next()) {
+            Some(cause) => format!("{text}: {cause}"),
+            None => text.to_owned(),
+        }
+    }
+
+    /// Returns the unreachable nodes that may still forward the service's published ports with stale rules.
+    fn unreachable_nodes(&self) -> Vec<NodeId> {
+        let is_unreachable = |node: &&Arc<Node>| {
+            node.status.state == NodeState::Down && self.now.since(node.status.since) < ORPHAN_AFTER
+        };
+        let is_published = !self.service.spec.endpoint.ports.is_empty();
+        self.tables.nodes().filter(|node| is_published && is_unreachable(node)).map(|node| node.id).collect()
+    }
+
+    fn progress(&self, state: UpdateState, message: impl Into<String>, started_at: Timestamp) -> Step {
+        Step::SetUpdateStatus { service: self.service.id, status: self.status(state, message, started_at) }
+    }
+
+    fn status(&self, state: UpdateState, message: impl Into<String>, started_at: Timestamp) -> UpdateStatus {
+        let known = self.service.update_status.as_ref();
+        let stopped_first = known.map(|status| status.stopped_first.clone()).unwrap_or_default();
+        let message = with_conflict(message.into(), &stopped_first);
+        let abandoned_image = known.map(|status| status.abandoned_image.clone()).unwrap_or_default();
+        UpdateStatus { stopped_first, abandoned_image, ..UpdateStatus::new(state, message, started_at) }
+    }
+}
+
+fn fits_nowhere(task: &Task) -> bool {
+    task.status.state == TaskState::Pending && !task.status.error.is_empty()
+}
+
+const ROLLED_BACK: &str = "update rolled back";
+
+fn with_conflict(message: String, conflict: &str) -> String {
+    if conflict.is_empty() {
+        return message;
+    }
+    format!("{message}; old tasks were stopped before new ones started because of a conflict: {conflict}")
+}

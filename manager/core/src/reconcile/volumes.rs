@@ -1,0 +1,114 @@
+//! Publishes cluster volumes to the nodes whose tasks use them, and unpublishes them afterwards.
+//!
+//! The scheduler decides which task gets which volume. Invariant: a single-node volume is attached to the next node
+//! only after the previous node has unmounted it (or was removed from the swarm) and the plugin has detached it.
+
+use std::collections::BTreeSet;
+
+use shoal_proto::model::{
+    Availability, CsiVolume, Labels, NodeId, Publication, PublicationState, SecretOrConfigKind, Task, TaskState,
+    Volume, VolumeOperation, VolumeScope, VolumeSharing,
+};
+
+use super::plan::{Plan, Step};
+use super::predicates::node_name;
+use crate::store::{Tables, occupies};
+
+/// Releases a volume from tasks that have exited, and rejects the tasks of a drained volume.
+#[must_use]
+pub fn decide_users(tables: &Tables, volume: &Volume) -> Plan {
+    let mut plan = Plan::default();
+    for task in volume.users.keys().copied() {
+        if !tables.task(task).is_some_and(|task| occupies(task)) {
+            plan.push(Step::Release { volume: volume.id, task });
+        } else if volume.spec.availability == Availability::Drain {
+            plan.push(Step::SetObserved { task, state: TaskState::Rejected, message: "its volume is drained" });
+        }
+    }
+    plan
+}
+
+/// Starts publishing a volume to nodes that need it, and unpublishing it from nodes that do not.
+#[must_use]
+pub fn decide_publications(tables: &Tables, volume: &Volume) -> Plan {
+    use PublicationState::{PendingNodeUnpublish, PendingPublish, PendingUnpublish, Published};
+    let mut plan = Plan::default();
+    let mut set_publication =
+        |node, publication| plan.push(Step::Attach { volume: volume.id, node, publication: Box::new(publication) });
+    let wanted: BTreeSet<NodeId> = volume.users.values().map(|user| user.node).collect();
+    for (node, publication) in &volume.publications {
+        let state = match publication.state {
+            // The CSI controller may already be publishing it.
+            PendingPublish if !wanted.contains(node) => PendingUnpublish,
+            Published if !wanted.contains(node) => PendingNodeUnpublish,
+            PendingNodeUnpublish if tables.node(*node).is_none() => PendingUnpublish,
+            _ => continue,
+        };
+        set_publication(*node, Publication { state, ..publication.clone() });
+    }
+    let may_publish = |node: &NodeId| !volume.publications.contains_key(node) && holder(volume, *node).is_none();
+    for node in wanted.into_iter().filter(may_publish) {
+        if let Some(plugin) = tables.node(node).and_then(|node| node.description.csi.get(&volume.spec.driver)) {
+            let (since, node_handle) = (volume.meta.version, plugin.handle.clone());
+            set_publication(node, Publication { state: PendingPublish, since, node_handle, context: Labels::new() });
+        }
+    }
+    plan
+}
+
+/// Returns another node that must release the volume before this node can have it.
+fn holder(volume: &Volume, node: NodeId) -> Option<NodeId> {
+    let access = &volume.spec.access;
+    let is_exclusive = access.scope == VolumeScope::Single || access.sharing == VolumeSharing::None;
+    volume.publications.keys().copied().find(|other| is_exclusive && *other != node)
+}
+
+/// Returns the pending CSI controller operations. The operations for one volume may run in any order.
+#[must_use]
+pub fn controller_operations(tables: &Tables) -> Vec<(CsiVolume, VolumeOperation)> {
+    let for_publication = |(node, publication): (&NodeId, &Publication)| {
+        let (node, handle) = (*node, publication.node_handle.clone());
+        match publication.state {
+            PublicationState::PendingPublish => Some(VolumeOperation::Publish { node, handle }),
+            PublicationState::PendingUnpublish => Some(VolumeOperation::Unpublish { node, handle }),
+            PublicationState::Published | PublicationState::PendingNodeUnpublish => None,
+        }
+    };
+    let for_volume = |volume: &Volume| match volume.info {
+        // Create even a removed volume: it may be half created, and deleting it requires its handle.
+        None => vec![VolumeOperation::Create],
+        Some(_) if volume.removed && volume.publications.is_empty() => vec![VolumeOperation::Delete],
+        Some(_) => volume.publications.iter().filter_map(for_publication).collect(),
+    };
+    tables
+        .volumes()
+        .flat_map(|it| for_volume(it).into_iter().map(|operation| (plugin_view(tables, it), operation)))
+        .collect()
+}
+
+/// Returns the volume data that is passed to its plugin, including the secrets.
+pub(crate) fn plugin_view(tables: &Tables, volume: &Volume) -> CsiVolume {
+    let data = |name: &str| Some(tables.secret_or_config_named(SecretOrConfigKind::Secret, name)?.spec.data.clone());
+    let secrets = volume.spec.secrets.iter().filter_map(|(key, name)| Some((key.clone(), data(name)?))).collect();
+    CsiVolume { id: volume.id, spec: volume.spec.clone(), info: volume.info.clone().unwrap_or_default(), secrets }
+}
+
+/// Explains why an assigned task's volume is not published on its node yet. Returns the reason and a suggested fix.
+pub(crate) fn publish_delay(tables: &Tables, task: &Task) -> Option<(String, String)> {
+    let node = task.node?;
+    let is_published =
+        |it: &Volume| it.publications.get(&node).is_some_and(|it| it.state == PublicationState::Published);
+    let volume = tables.task_volumes(task).find(|volume| !is_published(volume))?;
+    let (name, driver) = (&volume.spec.name, &volume.spec.driver);
+    Some(match holder(volume, node).map(|other| node_name(tables, other)) {
+        _ if !volume.error.is_empty() => (
+            format!("waiting for volume {name}: {}", volume.error),
+            format!("check plugin {driver} on the leader's host"),
+        ),
+        Some(other) => (
+            format!("waiting for {other} to release volume {name}"),
+            format!("if {other} is permanently down: node rm --force {other}"),
+        ),
+        None => (format!("waiting for plugin {driver} to attach volume {name}"), String::new()),
+    })
+}

@@ -1,0 +1,248 @@
+//! One reconcile round: runs each reconciler on what is dirty, ordered so that each one's output feeds the next.
+//!
+//! This module owns that order. The [`ReconcileTarget`] decides where the steps go: to the leader's pending state and
+//! from there to the log, or to a dry-run copy.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use shoal_proto::model::{NodeId, Service, ServiceId, ServiceMode, Timestamp, Volume, VolumeId};
+
+use crate::dirty::Dirty;
+use crate::limits::PLAN_STEPS;
+use crate::reconcile::allocator::AllocatorCursor;
+use crate::reconcile::leader_cache::LeaderCache;
+use crate::reconcile::{
+    Plan, allocator, constraint_enforcer, cron, global, job, reaper, replicated, restart, scheduler, update, volumes,
+};
+use crate::store::{SlotKey, Tables};
+
+/// The state that a reconcile round reads and modifies.
+pub(crate) trait ReconcileTarget {
+    /// The error that aborts a round.
+    type Stop;
+
+    /// Returns the store with all steps so far applied.
+    fn tables(&self) -> &Tables;
+
+    /// Returns the time used for all decisions in the round.
+    fn now(&self) -> Timestamp;
+
+    /// Returns the wall-clock time, which differs from `now` if the clock was stepped. `None` disables job schedules.
+    fn wall_clock(&self) -> Option<Timestamp>;
+
+    /// Returns the leader-local cache.
+    fn cache(&self) -> &LeaderCache;
+
+    /// Returns the nodes whose data path may not yet route the service's connections as the store specifies.
+    fn lagging(&self, service: ServiceId) -> Vec<NodeId>;
+
+    /// Returns the allocator's round-robin positions.
+    fn cursor(&mut self) -> &mut AllocatorCursor;
+
+    /// Executes a plan.
+    fn perform(&mut self, plan: Plan) -> Result<(), Self::Stop>;
+
+    /// Accounts for work, in tasks examined. Returns false if the rest must wait for the next round.
+    fn spend(&mut self, work: usize) -> bool;
+
+    /// Reconciles a service now, or sets a timer for it if it is throttled.
+    fn reconcile_throttled(&mut self, service: ServiceId, reconcile: ReconcileFn<Self>) -> Result<bool, Self::Stop> {
+        reconcile(self, service, PLAN_STEPS)
+    }
+
+    /// Sets when to reconcile a service again. `None` means only when it changes.
+    fn set_timer(&mut self, service: ServiceId, at: Option<Timestamp>);
+}
+
+/// Reconciles one service with a limit on the steps per plan. Returns false if work remains for the next round.
+pub(crate) type ReconcileFn<F> = fn(&mut F, ServiceId, usize) -> Result<bool, <F as ReconcileTarget>::Stop>;
+
+/// Reconciles everything that is dirty, except liveness, which the caller handles first. Work beyond one round's limits
+/// stays dirty.
+pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -> Result<(), F::Stop> {
+    let (mut changed, mut unfinished) = (BTreeSet::new(), BTreeSet::new());
+    while let Some(service) = dirty.take_service() {
+        changed.insert(service);
+        if !target.reconcile_throttled(service, orchestrate)? {
+            unfinished.insert(service);
+        }
+        if !target.spend(1) {
+            break;
+        }
+    }
+    // Allocate for a large plan's tasks in the same round that created them.
+    dirty.allocate |= !unfinished.is_empty();
+    dirty.services.append(&mut unfinished);
+    let mut needs_scheduling = std::mem::take(&mut dirty.schedule);
+    if dirty.allocate {
+        // Newly created tasks also need a node.
+        needs_scheduling |= target.tables().new_tasks().next().is_some();
+        if std::mem::take(&mut dirty.allocate_all) {
+            changed.extend(target.tables().services().map(|service| service.id));
+        }
+        // The services that remain dirty may have changed too.
+        dirty.allocate = !allocate(target, changed)? || !dirty.services.is_empty();
+    }
+    // Release before scheduling and unpublish after it, so that a volume stays on its node for a replacement task
+    // there.
+    let changed_volumes = std::mem::take(&mut dirty.volumes);
+    reconcile_volumes(target, &changed_volumes, volumes::decide_users)?;
+    if needs_scheduling {
+        let plan = scheduler::decide(target.tables(), target.cache(), target.now());
+        dirty.schedule = plan.is_full();
+        target.perform(plan)?;
+    }
+    reconcile_volumes(target, &changed_volumes, volumes::decide_publications)?;
+    if std::mem::take(&mut dirty.rebalance) {
+        let plan = scheduler::rebalance(target.tables(), target.cache(), target.now());
+        target.perform(plan)?;
+    }
+    enforce(target, &mut dirty.nodes)?;
+    reap(target, &mut dirty.slots)
+}
+
+/// Runs only the part of a round that replaces tasks that lost their node and schedules the replacements.
+pub(crate) fn replace_lost<F: ReconcileTarget>(target: &mut F, services: BTreeSet<ServiceId>) -> Result<(), F::Stop> {
+    for id in services {
+        let Some(service) = target.tables().service(id).cloned() else { continue };
+        let plan = restart::decide(target.tables(), &service, target.now());
+        target.perform(plan)?;
+        if service.spec.mode.is_global() {
+            // A global service has no replacements, only its tasks on other nodes.
+            let plan = reconcile_slots(target.tables(), &service, PLAN_STEPS);
+            target.perform(plan)?;
+        }
+    }
+    run_allocator(target, allocator::decide_tasks)?;
+    loop {
+        let waiting = |target: &F| target.tables().unplaced_tasks().filter(|task| task.has_cluster_volumes()).count();
+        let (before, plan) = (waiting(target), scheduler::decide(target.tables(), target.cache(), target.now()));
+        target.perform(plan)?;
+        if waiting(target) == before {
+            return Ok(());
+        }
+    }
+}
+
+fn reconcile_volumes<F: ReconcileTarget>(
+    target: &mut F,
+    volumes: &BTreeSet<VolumeId>,
+    decide: fn(&Tables, &Volume) -> Plan,
+) -> Result<(), F::Stop> {
+    for id in volumes {
+        let plan = target.tables().volume(*id).map(|volume| decide(target.tables(), volume));
+        target.perform(plan.unwrap_or_default())?;
+    }
+    Ok(())
+}
+
+/// Moves one service toward its desired state as far as possible now. Returns false if there was more work than fits in
+/// one plan.
+fn orchestrate<F: ReconcileTarget>(target: &mut F, id: ServiceId, steps_max: usize) -> Result<bool, F::Stop> {
+    target.set_timer(id, None);
+    let now = target.now();
+    let Some(service) = target.tables().service(id).cloned() else {
+        let plan = reaper::decide_removed(target.tables(), id, steps_max);
+        let is_complete = plan.steps.len() < steps_max;
+        return target.perform(plan).map(|()| is_complete);
+    };
+    let plan = restart::decide(target.tables(), &service, now);
+    perform_for(target, id, plan)?;
+    let service = if service.cron_state.is_some() { schedule(target, &service)? } else { service };
+    let plan = reconcile_slots(target.tables(), &service, steps_max);
+    let is_complete = plan.steps.len() < steps_max;
+    perform_for(target, id, plan)?;
+    if !service.spec.mode.is_job() {
+        let plan = update::decide(target.tables(), &service, &|| target.lagging(id), now);
+        perform_for(target, id, plan)?;
+    }
+    Ok(is_complete)
+}
+
+/// Estimates how many slots the reconcilers examine for a service.
+pub(crate) fn slots_to_examine(tables: &Tables, service: ServiceId) -> usize {
+    if tables.service(service).is_some_and(|service| service.is_updating()) {
+        return tables.service_task_count(service);
+    }
+    tables.open_slots(service).count()
+}
+
+/// Starts the runs of a job that are due. Returns the updated service.
+fn schedule<F: ReconcileTarget>(target: &mut F, service: &Arc<Service>) -> Result<Arc<Service>, F::Stop> {
+    let Some(wall) = target.wall_clock() else { return Ok(service.clone()) };
+    let now = target.now();
+    let mut plan = cron::decide(target.tables(), service, wall);
+    plan.wake = plan.wake.map(|at| now + at.since(wall));
+    perform_for(target, service.id, plan)?;
+    Ok(target.tables().service(service.id).unwrap_or(service).clone())
+}
+
+fn reconcile_slots(tables: &Tables, service: &Arc<Service>, steps_max: usize) -> Plan {
+    match service.spec.mode {
+        ServiceMode::Replicated { replicas } => replicated::decide(tables, service, replicas, steps_max),
+        ServiceMode::Global => global::decide(tables, service),
+        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
+            job::decide_replicated(tables, service, max_concurrent, total_completions)
+        }
+        ServiceMode::GlobalJob => job::decide_global(tables, service),
+    }
+}
+
+/// Runs the allocator for changed services, for those whose allocation failed earlier, and for nodes, attachments and
+/// tasks. Returns false if there was more work than fits in one plan.
+fn allocate<F: ReconcileTarget>(target: &mut F, mut services: BTreeSet<ServiceId>) -> Result<bool, F::Stop> {
+    services.extend(&target.cursor().starved);
+    for id in services {
+        if let Some(service) = target.tables().service(id).cloned() {
+            run_allocator(target, |tables, cursor| allocator::decide_service(tables, &service, cursor))?;
+        } else {
+            target.cursor().starved.remove(&id);
+        }
+    }
+    run_allocator(target, allocator::decide_nodes)?;
+    run_allocator(target, allocator::decide_attachments)?;
+    run_allocator(target, allocator::decide_tasks)
+}
+
+/// Runs one allocator function. Returns false if its plan was full.
+fn run_allocator<F: ReconcileTarget>(
+    target: &mut F,
+    decide: impl FnOnce(&Tables, &mut AllocatorCursor) -> Plan,
+) -> Result<bool, F::Stop> {
+    let mut cursor = std::mem::take(target.cursor());
+    let plan = decide(target.tables(), &mut cursor);
+    *target.cursor() = cursor;
+    let is_complete = !plan.is_full();
+    target.perform(plan).map(|()| is_complete)
+}
+
+fn enforce<F: ReconcileTarget>(target: &mut F, nodes: &mut BTreeSet<NodeId>) -> Result<(), F::Stop> {
+    while let Some(id) = nodes.pop_first() {
+        let Some(node) = target.tables().node(id) else { continue };
+        let plan = constraint_enforcer::decide(target.tables(), node);
+        target.perform(plan)?;
+        if !target.spend(1 + target.tables().node_task_count(id)) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn reap<F: ReconcileTarget>(target: &mut F, slots: &mut BTreeSet<SlotKey>) -> Result<(), F::Stop> {
+    while let Some(slot) = slots.pop_first() {
+        let plan = reaper::decide(target.tables(), slot);
+        target.perform(plan)?;
+        if !target.spend(1) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn perform_for<F: ReconcileTarget>(target: &mut F, service: ServiceId, plan: Plan) -> Result<(), F::Stop> {
+    if plan.wake.is_some() {
+        target.set_timer(service, plan.wake);
+    }
+    target.perform(plan)
+}

@@ -1,0 +1,139 @@
+//! Tracks the resources that tasks use on each node, so that the scheduler need not sum them for every placement.
+
+use std::collections::BTreeMap;
+
+use shoal_proto::model::{GenericAmount, GenericResources, Node, PortProtocol, ResourceReservations, Task, TaskState};
+
+/// The resources that the tasks on one node use.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NodeLoad {
+    /// The number of live tasks.
+    pub active: u64,
+    /// The reservations of non-terminal tasks.
+    pub reserved: ResourceReservations,
+    /// The allocated generic resources, by kind.
+    pub generic: BTreeMap<String, GenericUsage>,
+    /// The host-mode ports of non-terminal tasks, each with its number of users.
+    pub host_ports: BTreeMap<(PortProtocol, u16), u32>,
+}
+
+/// The allocations of one kind of generic resource.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct GenericUsage {
+    /// The total, including named resources.
+    pub count: u64,
+    /// The number of tasks that hold each name. Within one log entry, the new holder may be applied before the old
+    /// one's exit.
+    pub names: BTreeMap<String, u32>,
+}
+
+/// Returns whether the task counts for spreading.
+#[must_use]
+pub fn is_active(task: &Task) -> bool {
+    occupies(task) && task.desired <= TaskState::Complete
+}
+
+/// Returns whether the task holds its reservations, which it does from assignment until it is terminal.
+#[must_use]
+pub fn occupies(task: &Task) -> bool {
+    task.node.is_some() && task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
+}
+
+impl NodeLoad {
+    pub(super) fn add(&mut self, task: &Task) {
+        let reservations = task.spec.resources.reservations;
+        self.active += u64::from(is_active(task));
+        self.reserved.nano_cpus += reservations.nano_cpus;
+        self.reserved.memory_bytes += reservations.memory_bytes;
+        for (kind, amount) in &task.generic {
+            let usage = self.generic.entry(kind.clone()).or_default();
+            usage.count += amount.count();
+            if let GenericAmount::Names(names) = amount {
+                names.iter().for_each(|name| *usage.names.entry(name.clone()).or_default() += 1);
+            }
+        }
+        for port in task.host_ports.iter().filter(|port| port.published_port != 0) {
+            *self.host_ports.entry((port.protocol, port.published_port)).or_default() += 1;
+        }
+    }
+
+    /// Removes a task that occupies this node.
+    pub(crate) fn subtract(&mut self, task: &Task) {
+        let reservations = task.spec.resources.reservations;
+        self.active -= u64::from(is_active(task));
+        self.reserved.nano_cpus -= reservations.nano_cpus;
+        self.reserved.memory_bytes -= reservations.memory_bytes;
+        for (kind, amount) in &task.generic {
+            let Some(usage) = self.generic.get_mut(kind) else { continue };
+            usage.count = usage.count.saturating_sub(amount.count());
+            if let GenericAmount::Names(names) = amount {
+                usage.names.retain(|name, holders| {
+                    *holders -= u32::from(names.contains(name));
+                    *holders > 0
+                });
+            }
+            if usage.count == 0 {
+                self.generic.remove(kind);
+            }
+        }
+        for port in task.host_ports.iter().filter(|port| port.published_port != 0) {
+            let key = (port.protocol, port.published_port);
+            let left = self.host_ports.get(&key).copied().unwrap_or(0).saturating_sub(1);
+            if left == 0 {
+                self.host_ports.remove(&key);
+            } else {
+                self.host_ports.insert(key, left);
+            }
+        }
+    }
+
+    /// Picks the requested generic resources from those that are free on the node. Returns `None` if there are too few.
+    #[must_use]
+    pub fn pick_generic(&self, node: &Node, wanted: &BTreeMap<String, u64>) -> Option<GenericResources> {
+        let nothing = GenericUsage::default();
+        let pick = |(kind, count): (&String, &u64)| {
+            let usage = self.generic.get(kind).unwrap_or(&nothing);
+            let free = match node.description.generic.get(kind)? {
+                GenericAmount::Count(all) => GenericAmount::Count(all.saturating_sub(usage.count)),
+                GenericAmount::Names(all) => {
+                    GenericAmount::Names(all.iter().filter(|name| !usage.names.contains_key(*name)).cloned().collect())
+                }
+            };
+            Some((kind.clone(), free.first_n(*count)?))
+        };
+        wanted.iter().filter(|(_, count)| **count > 0).map(pick).collect()
+    }
+
+    /// Returns whether no resources are in use.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::{Id as _, NodeDescription, NodeId, Role, Timestamp};
+
+    use super::super::task_snapshot::sample_task;
+    use super::*;
+    use crate::leader::new_node;
+
+    #[test]
+    fn resource_handed_over_within_one_entry_stays_allocated() {
+        let gpus = |names: &[&str]| GenericAmount::Names(names.iter().map(|name| (*name).to_owned()).collect());
+        let task = || Task { generic: [("gpu".to_owned(), gpus(&["a"]))].into(), ..sample_task(1) };
+        let mut load = NodeLoad::default();
+        load.add(&task());
+        // The new holder comes first in the entry.
+        load.add(&task());
+        load.subtract(&task());
+        let mut node = new_node(NodeId::from_random(1), Role::Worker, Default::default(), Timestamp(0));
+        node.description =
+            NodeDescription { generic: [("gpu".to_owned(), gpus(&["a", "b"]))].into(), ..node.description };
+        let share = |load: &NodeLoad| load.pick_generic(&node, &[("gpu".to_owned(), 1)].into());
+        assert_eq!(share(&load), Some([("gpu".to_owned(), gpus(&["b"]))].into()));
+        load.subtract(&task());
+        assert!(load.generic.is_empty());
+    }
+}

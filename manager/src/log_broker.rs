@@ -1,0 +1,57 @@
+//! Collects container logs from all nodes for the clients of this manager (`service logs`).
+//!
+//! Each subscriber has a [`subscription_task`] that locates the tasks, asks the leader to send log requests to their
+//! nodes, and repeats a request if a publication is interrupted. The decisions are made by [`subscription_state`],
+//! which does no I/O. Nodes publish directly and concurrently to this manager, and [`subscriptions`] routes each
+//! publication to its subscriber. A slow subscriber blocks only its own publications. A node that is down, removed or
+//! unresponsive produces one warning line.
+//!
+//! Invariants: only a node that received a request can publish, and only under its own identity. All work stops when
+//! the subscriber disconnects.
+
+mod subscription_state;
+mod subscription_task;
+mod subscriptions;
+
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use shoal_proto::model::{NodeId, ServiceId, TaskId, Timestamp};
+use tokio::sync::mpsc;
+
+pub(crate) use subscription_task::SubscriptionTask;
+pub(crate) use subscriptions::{PublishError, Subscriptions};
+
+/// A stream of log lines, ordered within each task but not across tasks. It ends when the logs are complete. Dropping
+/// it cancels the subscription.
+pub type LogLines = mpsc::Receiver<Vec<LogLine>>;
+
+/// A line of container output, or a warning that output is missing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogLine {
+    /// The node that published the line, according to its certificate.
+    pub node: NodeId,
+    pub service: ServiceId,
+    pub task: TaskId,
+    pub time: Timestamp,
+    /// Warnings about missing output use standard error.
+    pub stream: LogStream,
+    /// The labels and environment variables that the log options select.
+    pub details: BTreeMap<String, String>,
+    /// The line, including its newline if it had one.
+    pub text: Bytes,
+}
+
+/// The output stream that a line was written to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogStream {
+    Stdout,
+    Stderr,
+}
+
+/// Returns the wall clock time.
+pub(crate) fn now() -> Timestamp {
+    let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    Timestamp(i64::try_from(since_epoch.as_nanos()).unwrap_or(i64::MAX))
+}

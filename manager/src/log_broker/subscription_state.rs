@@ -1,0 +1,298 @@
+//! The state machine of one log subscription. It decides which nodes to request logs from, which to report as missing,
+//! and when the logs are complete.
+//!
+//! Its inputs are task and node states and publication events. It reads no clock and does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use shoal_proto::model::{
+    LogOptions, LogResume, LogTarget, Node, NodeId, NodeState, Task, TaskId, TaskState, Timestamp,
+};
+
+use crate::limits::{LOG_ATTEMPTS, LOG_NODE_RETRY, LOG_NODE_TIMEOUT, LOG_REQUEST_RETRY, LOG_SETTLE};
+
+/// The state of one log subscription.
+#[derive(Debug)]
+pub(super) struct SubscriptionState {
+    target: LogTarget,
+    follow: bool,
+    /// The wall clock time at which the subscription started, for nodes that are added later.
+    started_at: Timestamp,
+    sources: BTreeMap<NodeId, LogSource>,
+    /// The states of the target's tasks that have not been removed.
+    tasks: BTreeMap<TaskId, TaskState>,
+    nodes: BTreeMap<NodeId, KnownNode>,
+    /// Set after the first round of requests.
+    started: bool,
+    target_removed: bool,
+    /// The time of the target's last log line or task state change.
+    last_activity: Instant,
+}
+
+/// The relevant fields of a swarm node.
+#[derive(Debug, Clone)]
+struct KnownNode {
+    hostname: String,
+    state: NodeState,
+}
+
+/// A node that has, or had, tasks of the target.
+#[derive(Debug)]
+struct LogSource {
+    phase: Phase,
+    /// One of its tasks, to which warning lines are attributed.
+    task: TaskId,
+    /// The time of the last line of each task.
+    after: BTreeMap<TaskId, Timestamp>,
+    /// Whether the next request is a resume, because the node has published before or was added later.
+    resumes: bool,
+    /// The number of interrupted publications since the last line.
+    interruptions: u32,
+    /// Whether the subscriber has been warned that this node is missing.
+    warned: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// The request is resent from `next` on, until the node publishes or times out at `until`.
+    Requested {
+        next: Instant,
+        until: Instant,
+    },
+    Publishing,
+    /// The node's logs are complete.
+    Done,
+    /// The node is not publishing. When following, it is retried at `retry_at`.
+    Missing {
+        retry_at: Instant,
+    },
+}
+
+/// An action for the subscription task to perform.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum SubscriptionAction {
+    /// Send a log request to a node.
+    Request { node: NodeId, resume: Option<LogResume> },
+    /// Warn the subscriber that a node's lines are missing.
+    Warn { node: NodeId, task: TaskId, text: String },
+    /// The logs are complete.
+    End,
+}
+
+impl SubscriptionState {
+    pub(super) fn new(target: LogTarget, options: &LogOptions, started_at: Timestamp, now: Instant) -> Self {
+        Self {
+            target,
+            follow: options.follow,
+            started_at,
+            sources: BTreeMap::new(),
+            tasks: BTreeMap::new(),
+            nodes: BTreeMap::new(),
+            started: false,
+            target_removed: false,
+            last_activity: now,
+        }
+    }
+
+    /// Replaces the set of known nodes.
+    pub(super) fn set_nodes<'a>(&mut self, nodes: impl Iterator<Item = &'a Node>, now: Instant) {
+        let seen: Vec<&Node> = nodes.collect();
+        let ids: BTreeSet<NodeId> = seen.iter().map(|node| node.id).collect();
+        self.nodes.retain(|id, _| ids.contains(id));
+        for node in seen {
+            self.update_node(node, now);
+        }
+    }
+
+    /// Updates a node. A missing node that is ready again is retried immediately.
+    pub(super) fn update_node(&mut self, node: &Node, now: Instant) {
+        let state = node.status.state;
+        self.nodes.insert(node.id, KnownNode { hostname: node.description.hostname.clone(), state });
+        if let Some(source) = self.sources.get_mut(&node.id)
+            && let Phase::Missing { retry_at } = &mut source.phase
+            && state == NodeState::Ready
+        {
+            *retry_at = now;
+        }
+    }
+
+    pub(super) fn remove_node(&mut self, node: NodeId) {
+        self.nodes.remove(&node);
+    }
+
+    /// Replaces the set of the target's tasks. Tasks that are not listed have been removed.
+    pub(super) fn set_tasks<'a>(&mut self, tasks: impl Iterator<Item = &'a Task>, now: Instant) {
+        let seen: Vec<&Task> = tasks.collect();
+        let ids: BTreeSet<TaskId> = seen.iter().map(|task| task.id).collect();
+        self.tasks.retain(|id, _| ids.contains(id));
+        for task in seen {
+            self.update_task(task, now);
+        }
+    }
+
+    /// Updates one of the target's tasks. A task that never had a container has no logs.
+    pub(super) fn update_task(&mut self, task: &Task, now: Instant) {
+        let before = self.tasks.insert(task.id, task.status.state);
+        if before != Some(task.status.state) {
+            self.last_activity = now;
+        }
+        let Some(node) = task.node else { return };
+        let may_have_lines =
+            self.follow || task.status.container_id.is_some() || task.status.state >= TaskState::Starting;
+        if !may_have_lines {
+            return;
+        }
+        let resumes = self.started;
+        let requested = Phase::Requested { next: now, until: now + LOG_NODE_TIMEOUT };
+        let source = self.sources.entry(node).or_insert_with(|| LogSource {
+            phase: requested,
+            task: task.id,
+            after: BTreeMap::new(),
+            resumes,
+            interruptions: 0,
+            warned: false,
+        });
+        if task.status.state <= TaskState::Running {
+            source.task = task.id;
+        }
+    }
+
+    pub(super) fn remove_task(&mut self, task: TaskId, now: Instant) {
+        self.last_activity = now;
+        self.tasks.remove(&task);
+        self.target_removed |= self.target == LogTarget::Task(task);
+    }
+
+    pub(super) fn target_removed(&mut self) {
+        self.target_removed = true;
+    }
+
+    /// Records that a node has started publishing. Returns false if it was not asked to, or is already publishing or
+    /// done.
+    pub(super) fn begin_publication(&mut self, node: NodeId) -> bool {
+        let Some(source) = self.sources.get_mut(&node) else { return false };
+        if matches!(source.phase, Phase::Publishing | Phase::Done) {
+            return false;
+        }
+        source.phase = Phase::Publishing;
+        source.warned = false;
+        source.resumes = true;
+        true
+    }
+
+    /// Records that a line was received.
+    pub(super) fn record_line(&mut self, node: NodeId, task: TaskId, time: Timestamp, now: Instant) {
+        self.last_activity = now;
+        if let Some(source) = self.sources.get_mut(&node) {
+            source.interruptions = 0;
+            source.after.insert(task, time);
+        }
+    }
+
+    /// Records that a publication ended, either complete or interrupted.
+    pub(super) fn end_publication(&mut self, node: NodeId, is_complete: bool, now: Instant) {
+        let Some(source) = self.sources.get_mut(&node) else { return };
+        if is_complete {
+            source.phase = Phase::Done;
+            return;
+        }
+        source.interruptions += 1;
+        source.phase = if source.interruptions >= LOG_ATTEMPTS {
+            Phase::Requested { next: now, until: now }
+        } else {
+            Phase::Requested { next: now, until: now + LOG_NODE_TIMEOUT }
+        };
+    }
+
+    /// Returns the actions that are due now.
+    pub(super) fn step(&mut self, now: Instant) -> Vec<SubscriptionAction> {
+        let mut actions = Vec::new();
+        for (node, source) in &mut self.sources {
+            let reason = missing_reason(self.nodes.get(node));
+            match source.phase {
+                Phase::Missing { retry_at } if self.follow && retry_at <= now && reason.is_none() => {
+                    source.phase = Phase::Requested { next: now, until: now + LOG_NODE_TIMEOUT };
+                }
+                Phase::Requested { until, .. } if reason.is_some() || until <= now => {
+                    source.phase = Phase::Missing { retry_at: now + LOG_NODE_RETRY };
+                    if !std::mem::replace(&mut source.warned, true) {
+                        let reason = reason.unwrap_or("it is not responding");
+                        let text = missing_text(*node, self.nodes.get(node), reason);
+                        actions.push(SubscriptionAction::Warn { node: *node, task: source.task, text });
+                    }
+                }
+                _ => {}
+            }
+            if let Phase::Requested { next, .. } = &mut source.phase
+                && *next <= now
+            {
+                *next = now + LOG_REQUEST_RETRY;
+                let resume = LogResume { started_at: self.started_at, after: source.after.clone() };
+                actions.push(SubscriptionAction::Request { node: *node, resume: source.resumes.then_some(resume) });
+            }
+        }
+        self.started = true;
+        if self.is_finished(now) {
+            actions.push(SubscriptionAction::End);
+        }
+        actions
+    }
+
+    /// Returns when to call `step` next if no event arrives first.
+    pub(super) fn next_wake(&self, now: Instant) -> Instant {
+        let phases = self.sources.values().filter_map(|source| match source.phase {
+            Phase::Requested { next, until } => Some(next.min(until)),
+            Phase::Missing { retry_at } if self.follow => Some(retry_at.max(now + LOG_REQUEST_RETRY)),
+            _ => None,
+        });
+        let settled = (self.follow && self.has_ended()).then(|| self.last_activity + LOG_SETTLE);
+        phases.chain(settled).min().unwrap_or(now + IDLE)
+    }
+
+    /// Returns whether no more lines can arrive. When following, the target must be removed or finished and then be
+    /// quiet for a while, because a node's last lines may still be in flight.
+    fn is_finished(&self, now: Instant) -> bool {
+        let is_settled = |source: &LogSource| matches!(source.phase, Phase::Done | Phase::Missing { .. });
+        let is_complete = self.sources.values().all(is_settled);
+        if !self.follow {
+            return is_complete;
+        }
+        let is_one = matches!(self.target, LogTarget::Task(_));
+        self.has_ended() && (now >= self.last_activity + LOG_SETTLE || (is_complete && is_one))
+    }
+
+    /// Returns whether the target can write no more lines.
+    fn has_ended(&self) -> bool {
+        match self.target {
+            LogTarget::Service(_) => self.target_removed && self.tasks.is_empty(),
+            LogTarget::Task(_) => self.target_removed || self.tasks.values().all(|state| state.is_terminal()),
+        }
+    }
+}
+
+/// Returns why a node cannot publish, or `None` if it should be able to.
+fn missing_reason(node: Option<&KnownNode>) -> Option<&'static str> {
+    match node {
+        None => Some("it is no longer in the swarm"),
+        Some(KnownNode { state: NodeState::Down, .. }) => Some("it is down"),
+        Some(KnownNode { state: NodeState::Disconnected, .. }) => Some("it has left"),
+        Some(KnownNode { state: NodeState::Ready | NodeState::Unknown, .. }) => None,
+    }
+}
+
+fn missing_text(id: NodeId, node: Option<&KnownNode>, reason: &str) -> String {
+    match node {
+        Some(node) => format!("{INCOMPLETE} logs on node {} ({id}) are missing: {reason}\n", node.hostname),
+        None => format!("{INCOMPLETE} logs on node {id} are missing: {reason}\n"),
+    }
+}
+
+/// Docker's message.
+const INCOMPLETE: &str = "warning: incomplete log stream. some logs could not be retrieved for the following reasons:";
+
+/// The wake-up interval when nothing is due.
+const IDLE: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests;

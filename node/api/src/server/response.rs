@@ -1,0 +1,88 @@
+//! Builds HTTP responses: JSON formatted as Docker does, errors as `{"message": ...}`, and streams.
+
+use axum::body::Body;
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt as _};
+use serde::Serialize;
+use tokio_util::sync::CancellationToken;
+
+use crate::error::{ApiError, ErrorKind};
+use crate::types::{ErrorResponse, ProgressMessage};
+
+/// The header that carries the highest supported API version. Set on every response.
+pub(super) const API_VERSION: HeaderName = HeaderName::from_static("api-version");
+
+pub(super) type HandlerResult = Result<Response, ApiError>;
+
+/// Responds with status 200 and a JSON document followed by a newline.
+pub(super) fn json<T: Serialize>(value: &T) -> HandlerResult {
+    json_with(StatusCode::OK, value)
+}
+
+/// Like [`json`], with the given status.
+pub(super) fn json_with<T: Serialize>(status: StatusCode, value: &T) -> HandlerResult {
+    Ok((status, [(header::CONTENT_TYPE, APPLICATION_JSON)], json_line(value)?).into_response())
+}
+
+/// Serializes `value` as JSON followed by a newline.
+pub(super) fn json_line<T: Serialize>(value: &T) -> Result<Bytes, ApiError> {
+    let mut document = serde_json::to_vec(value).map_err(|error| ApiError::from_source(&error))?;
+    document.push(b'\n');
+    Ok(document.into())
+}
+
+/// Responds with a status and no body.
+pub(super) fn empty(status: StatusCode) -> HandlerResult {
+    Ok(status.into_response())
+}
+
+/// Responds with a byte stream that ends when the daemon shuts down.
+pub(super) fn streaming(
+    content_type: &'static str,
+    chunks: impl Stream<Item = Result<Bytes, ApiError>> + Send + 'static,
+    shutdown: &CancellationToken,
+) -> Response {
+    let body = Body::from_stream(chunks.take_until(shutdown.clone().cancelled_owned()));
+    ([(header::CONTENT_TYPE, HeaderValue::from_static(content_type))], body).into_response()
+}
+
+/// Responds with a progress stream. Waits for the first message, so that an immediate failure gets its own HTTP status.
+pub(super) async fn progress(
+    mut messages: BoxStream<'static, Result<ProgressMessage, ApiError>>,
+    shutdown: &CancellationToken,
+) -> HandlerResult {
+    let first = messages.next().await.transpose()?;
+    let chunks = futures_util::stream::iter(first.map(Ok)).chain(messages).map(|message| {
+        let message = message.unwrap_or_else(|error| ProgressMessage::failure(error.message));
+        let mut line = serde_json::to_vec(&message).map_err(|error| ApiError::from_source(&error))?;
+        line.extend_from_slice(b"\r\n");
+        Ok(Bytes::from(line))
+    });
+    Ok(streaming("application/json", chunks, shutdown))
+}
+
+/// Converts text that contains only digits, dots and letters to a header value.
+pub(super) fn header_value(text: String) -> HeaderValue {
+    HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(""))
+}
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        let status = StatusCode::from_u16(self.kind.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        if self.kind == ErrorKind::NotModified {
+            return status.into_response();
+        }
+        if self.kind == ErrorKind::System {
+            tracing::error!(error = %self, "request failed");
+        }
+        match json_with(status, &ErrorResponse { message: self.message }) {
+            Ok(response) => response,
+            Err(_) => status.into_response(),
+        }
+    }
+}
+
+const APPLICATION_JSON: HeaderValue = HeaderValue::from_static("application/json");

@@ -1,0 +1,92 @@
+//! Docker API routes that Shoal does not implement. They return 501 and name the route, so that users do not mistake
+//! them for typos.
+
+use axum::http::Method;
+
+use crate::error::ApiError;
+
+/// Returns the error for a Docker route that is not implemented, or `None` for any other request.
+pub(super) fn error_for(method: &Method, path: &str) -> Option<ApiError> {
+    let (_, pattern, advice) = UNIMPLEMENTED_ROUTES
+        .iter()
+        .find(|(allowed, pattern, _)| *allowed == method.as_str() && matches(pattern, path))?;
+    Some(ApiError::not_implemented(format!("{method} {pattern} is not supported by Shoal yet: {advice}")))
+}
+
+/// Compares a path segment by segment. `{}` matches one segment, and `{*}` matches one or more.
+fn matches(pattern: &str, path: &str) -> bool {
+    let pattern: Vec<&str> = pattern.split('/').collect();
+    let path: Vec<&str> = path.split('/').collect();
+    let same = |(expected, found): (&&str, &&str)| *expected == "{}" && !found.is_empty() || expected == found;
+    let Some(at) = pattern.iter().position(|segment| *segment == "{*}") else {
+        return pattern.len() == path.len() && pattern.iter().zip(&path).all(same);
+    };
+    let tail = pattern.len() - at - 1;
+    path.len() > at + tail
+        && pattern[..at].iter().zip(&path).all(same)
+        && pattern[at + 1..].iter().zip(&path[path.len() - tail..]).all(same)
+}
+
+const CONTAINERS: &str = "stop, remove and recreate the container instead";
+const READING: &str = "use exec and logs instead";
+const IMAGES: &str = "Shoal pulls, loads and removes images; build and publish them elsewhere";
+const PLUGINS: &str =
+    "run the plugin as a service on its host, and pass a CSI plugin's socket to shoald with --csi-plugin";
+const BUILDING: &str = "build elsewhere, then pull or load the image";
+
+/// The method, path pattern and suggested alternative for each route.
+const UNIMPLEMENTED_ROUTES: &[(&str, &str, &str)] = &[
+    ("POST", "/containers/{}/pause", CONTAINERS),
+    ("POST", "/containers/{}/unpause", CONTAINERS),
+    ("POST", "/containers/{}/update", CONTAINERS),
+    ("GET", "/containers/{}/attach/ws", READING),
+    ("GET", "/containers/{}/changes", READING),
+    ("GET", "/containers/{}/export", READING),
+    ("HEAD", "/containers/{}/archive", READING),
+    ("GET", "/containers/{}/archive", READING),
+    ("PUT", "/containers/{}/archive", READING),
+    ("GET", "/containers/{}/checkpoints", READING),
+    ("POST", "/containers/{}/checkpoints", READING),
+    ("DELETE", "/containers/{}/checkpoints/{}", READING),
+    ("POST", "/commit", IMAGES),
+    ("POST", "/images/{*}/push", IMAGES),
+    ("GET", "/images/{*}/get", IMAGES),
+    ("GET", "/images/{*}/attestations", IMAGES),
+    ("GET", "/images/get", IMAGES),
+    ("GET", "/images/search", IMAGES),
+    ("POST", "/build", BUILDING),
+    ("POST", "/build/cancel", BUILDING),
+    ("POST", "/session", BUILDING),
+    ("POST", "/grpc", BUILDING),
+    ("GET", "/plugins/privileges", PLUGINS),
+    ("POST", "/plugins/{*}", PLUGINS),
+    ("DELETE", "/plugins/{*}", PLUGINS),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_name_the_route_and_an_alternative() {
+        let error = error_for(&Method::POST, "/images/10.0.0.1:5000/a/b/push").unwrap();
+        assert_eq!(error.kind.status(), 501);
+        assert!(error.message.starts_with("POST /images/{*}/push is not supported by Shoal yet: "), "{error}");
+        assert!(error_for(&Method::POST, "/containers/a/pause").unwrap().message.contains("recreate the container"));
+    }
+
+    #[test]
+    fn other_routes_are_not_matched() {
+        for (method, path) in [
+            (Method::GET, "/containers/json"),
+            (Method::POST, "/images/create"),
+            (Method::POST, "/images/push"),
+            (Method::GET, "/containers//changes"),
+            (Method::GET, "/images/a/b/json"),
+            (Method::DELETE, "/images/a/push"),
+            (Method::POST, "/"),
+        ] {
+            assert_eq!(error_for(&method, path), None, "{method} {path}");
+        }
+    }
+}

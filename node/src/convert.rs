@@ -1,0 +1,60 @@
+//! Converts between Docker's API types and the model. This is the only place where the two meet.
+//!
+//! On input, every field is either applied or rejected with its Docker name, its value and the fix
+//! ([`ValidationError`]); nothing is dropped silently. On output, every field is filled as Docker fills it, so a client
+//! that reads an object, changes one field and sends it back changes only that field.
+
+mod availability;
+mod ca;
+mod cluster;
+mod container;
+mod container_create;
+mod container_inspect;
+mod dry_run;
+mod event;
+mod explanation;
+#[cfg(test)]
+mod fields;
+mod generic_resource;
+mod local_network;
+mod name_generator;
+mod network;
+mod network_inspect;
+mod node;
+mod ps;
+mod secret;
+mod service;
+mod simulation;
+mod standalone;
+mod standalone_inspect;
+mod task;
+mod task_spec;
+#[cfg(test)]
+mod testing;
+mod usage;
+mod validation;
+mod volume;
+
+pub use availability::availability;
+pub use ca::{RootCas, rotation_target};
+pub use cluster::{cluster_info, cluster_spec, join_tokens};
+pub use container_create::{add_standalone_spec, standalone_endpoint_spec, standalone_spec};
+pub use container_inspect::{container_inspect, container_status, container_summary, health_status, is_on_network};
+pub use dry_run::{forecast, survival, what_if};
+pub use event::{TASK_EVENT, manager_event, swarm_events};
+pub use explanation::{service_explanation, task_explanation};
+pub use generic_resource::api_generic_resources;
+pub use local_network::{local_network_resource, local_network_spec, member};
+pub use name_generator::generate_name;
+pub use network::{host_verification, network_resource, network_spec, task_endpoint};
+pub use network_inspect::{assigned_network, is_used, network_containers, network_peers, network_services};
+pub use node::{node, node_spec};
+pub use ps::{PsContext, process_list};
+pub use secret::{config, config_spec, secret, secret_spec};
+pub use service::{insert_defaults, keep_bindings, service, service_spec, service_spec_lenient};
+pub use simulation::{simulation, simulation_config};
+pub use standalone::{check_cgroup_support, normalize_networking};
+pub use task::task;
+pub use usage::container_stats;
+pub use validation::{ValidationError, timestamp};
+pub use volume::{cluster_volume, task_volumes, volume_spec};

@@ -1,0 +1,345 @@
+//! Converts a task's container spec.
+
+use shoal_api::types;
+use shoal_proto::model::{
+    BindOptions, ContainerSpec, DnsConfig, HealthCheck, Mount, MountConsistency, MountKind, MountPropagation,
+    Privileges, TmpfsOptions, Ulimit, VolumeOptions,
+};
+use shoal_worker::process_problems;
+
+use super::secret::{api_references, references};
+use super::validation::{ErrorCollector, ValidationError, duration, nanoseconds, non_empty};
+
+/// Converts a client's container spec, adding any problems to `errors`.
+pub(super) fn container_spec(spec: types::ContainerSpec, errors: &mut ErrorCollector) -> ContainerSpec {
+    let converted = ContainerSpec {
+        image: spec.image,
+        labels: spec.labels.into_iter().collect(),
+        command: spec.command,
+        args: spec.args,
+        hostname: non_empty(spec.hostname),
+        env: spec.env,
+        dir: non_empty(spec.dir),
+        user: non_empty(spec.user),
+        groups: spec.groups,
+        privileges: errors.take(privileges(spec.privileges)),
+        init: spec.init,
+        stop_signal: non_empty(spec.stop_signal),
+        tty: spec.tty,
+        open_stdin: spec.open_stdin,
+        read_only: spec.read_only,
+        mounts: errors.all(spec.mounts.into_iter().map(|one| mount("TaskTemplate.ContainerSpec.Mounts", one))),
+        stop_grace_period: errors.take(
+            spec.stop_grace_period
+                .map(|period| duration("TaskTemplate.ContainerSpec.StopGracePeriod", period))
+                .transpose(),
+        ),
+        health_check: errors.take(
+            spec.healthcheck.map(|check| health_check("TaskTemplate.ContainerSpec.Healthcheck", check)).transpose(),
+        ),
+        hosts: spec.hosts,
+        dns: spec.dns_config.map(dns).unwrap_or_default(),
+        sysctls: spec.sysctls.into_iter().collect(),
+        capability_add: spec.capability_add,
+        capability_drop: spec.capability_drop,
+        ulimits: spec
+            .ulimits
+            .into_iter()
+            .map(|limit| Ulimit { name: limit.name, soft: limit.soft, hard: limit.hard })
+            .collect(),
+        oom_score_adj: errors.take(i32::try_from(spec.oom_score_adj).map_err(|_| {
+            ValidationError::new(
+                "TaskTemplate.ContainerSpec.OomScoreAdj",
+                spec.oom_score_adj,
+                "expected a value from -1000 to 1000",
+            )
+        })),
+        pull_credentials: None,
+        secrets_and_configs: errors.take(references(spec.secrets, spec.configs)),
+    };
+    process_problems(&converted).iter().for_each(|problem| errors.add(problem));
+    converted
+}
+
+fn privileges(privileges: Option<types::Privileges>) -> Result<Privileges, ValidationError> {
+    const FIELD: &str = "TaskTemplate.ContainerSpec.Privileges";
+    let Some(privileges) = privileges else { return Ok(Privileges::default()) };
+    let mut converted = Privileges { no_new_privileges: privileges.no_new_privileges, ..Privileges::default() };
+    if let Some(seccomp) = privileges.seccomp {
+        if seccomp.mode != "custom" && !seccomp.profile.0.is_empty() {
+            let remedy = "set it to custom, or leave out Seccomp.Profile";
+            return Err(ValidationError::new(&format!("{FIELD}.Seccomp.Mode"), seccomp.mode, remedy));
+        }
+        match seccomp.mode.as_str() {
+            "" | "default" => {}
+            "unconfined" => converted.seccomp_unconfined = true,
+            "custom" => {
+                let profile = String::from_utf8(seccomp.profile.0).map_err(|_| {
+                    ValidationError::new(&format!("{FIELD}.Seccomp.Profile"), "bytes", "expected a JSON profile")
+                })?;
+                converted.seccomp_profile = Some(profile);
+            }
+            _ => {
+                let remedy = "expected default, unconfined or custom";
+                return Err(ValidationError::new(&format!("{FIELD}.Seccomp.Mode"), seccomp.mode, remedy));
+            }
+        }
+    }
+    Ok(converted)
+}
+
+/// Converts one element of the list `field`.
+pub(super) fn mount(field: &str, mount: types::Mount) -> Result<Mount, ValidationError> {
+    reject_options_of_other_types(field, &mount)?;
+    let kind = match mount.kind {
+        Some(types::MountType::Bind) => MountKind::Bind {
+            source: mount.source,
+            options: bind_options(field, mount.bind_options.unwrap_or_default())?,
+        },
+        None | Some(types::MountType::Volume) => MountKind::Volume {
+            source: mount.source,
+            options: volume_options(mount.volume_options.unwrap_or_default()),
+        },
+        Some(types::MountType::Tmpfs) => {
+            if !mount.source.is_empty() {
+                return Err(ValidationError::new(&format!("{field}.Source"), mount.source, "a tmpfs has no source"));
+            }
+            MountKind::Tmpfs { options: tmpfs_options(field, mount.tmpfs_options.unwrap_or_default())? }
+        }
+        Some(types::MountType::Cluster) => MountKind::Cluster { source: mount.source },
+        Some(other) => {
+            let name = format!("{other:?}").to_lowercase();
+            return Err(ValidationError::new(
+                &format!("{field}.Type"),
+                name,
+                "expected bind, volume, tmpfs or cluster",
+            ));
+        }
+    };
+    let consistency = MountConsistency::from_name(&mount.consistency).ok_or_else(|| {
+        let remedy = "expected default, consistent, cached or delegated";
+        ValidationError::new(&format!("{field}.Consistency"), mount.consistency, remedy)
+    })?;
+    Ok(Mount { kind, target: mount.target, read_only: mount.read_only, consistency })
+}
+
+fn reject_options_of_other_types(field: &str, mount: &types::Mount) -> Result<(), ValidationError> {
+    fn is_set<T: Default + PartialEq>(options: Option<&T>) -> bool {
+        options.is_some_and(|options| *options != T::default())
+    }
+    let kind = mount.kind.unwrap_or(types::MountType::Volume);
+    for (name, owner, is_set) in [
+        ("BindOptions", types::MountType::Bind, is_set(mount.bind_options.as_ref())),
+        ("VolumeOptions", types::MountType::Volume, is_set(mount.volume_options.as_ref())),
+        ("TmpfsOptions", types::MountType::Tmpfs, is_set(mount.tmpfs_options.as_ref())),
+    ] {
+        if is_set && kind != owner {
+            let remedy = format!("this type of mount does not take {name}; change the type or leave them out");
+            return Err(ValidationError::new(&format!("{field}.Type"), format!("{kind:?}").to_lowercase(), remedy));
+        }
+    }
+    Ok(())
+}
+
+fn bind_options(field: &str, options: types::BindOptions) -> Result<BindOptions, ValidationError> {
+    if options.read_only_force_recursive && options.read_only_non_recursive {
+        let remedy = "it conflicts with ReadOnlyNonRecursive; set only one of them";
+        return Err(ValidationError::new(&format!("{field}.BindOptions.ReadOnlyForceRecursive"), true, remedy));
+    }
+    let propagation = match options.propagation.as_str() {
+        "" | "rprivate" => MountPropagation::RPrivate,
+        "private" => MountPropagation::Private,
+        "rshared" => MountPropagation::RShared,
+        "shared" => MountPropagation::Shared,
+        "rslave" => MountPropagation::RSlave,
+        "slave" => MountPropagation::Slave,
+        other => {
+            let remedy = "expected rprivate, private, rshared, shared, rslave or slave";
+            return Err(ValidationError::new(&format!("{field}.BindOptions.Propagation"), other, remedy));
+        }
+    };
+    Ok(BindOptions {
+        propagation,
+        non_recursive: options.non_recursive,
+        read_only_non_recursive: options.read_only_non_recursive,
+        create_source: options.create_mountpoint,
+    })
+}
+
+fn volume_options(options: types::VolumeOptions) -> VolumeOptions {
+    let driver = options.driver_config.unwrap_or_default();
+    VolumeOptions {
+        no_copy: options.no_copy,
+        labels: options.labels.into_iter().collect(),
+        driver: driver.name,
+        driver_options: driver.options.into_iter().collect(),
+        subpath: non_empty(options.subpath),
+    }
+}
+
+fn tmpfs_options(field: &str, options: types::TmpfsOptions) -> Result<TmpfsOptions, ValidationError> {
+    let exec = options.options.iter().try_fold(false, |_, option| match option.join("=").as_str() {
+        "exec" => Ok(true),
+        "noexec" => Ok(false),
+        other => Err(ValidationError::new(&format!("{field}.TmpfsOptions.Options"), other, "expected exec or noexec")),
+    })?;
+    let size_bytes = u64::try_from(options.size_bytes).map_err(|_| {
+        ValidationError::new(
+            &format!("{field}.TmpfsOptions.SizeBytes"),
+            options.size_bytes,
+            "expected a non-negative number of bytes",
+        )
+    })?;
+    Ok(TmpfsOptions { size_bytes, mode: (options.mode != 0).then_some(options.mode), exec })
+}
+
+pub(super) fn health_check(field: &str, check: types::HealthConfig) -> Result<HealthCheck, ValidationError> {
+    let period = |name: &str, value| duration(&format!("{field}.{name}"), value);
+    Ok(HealthCheck {
+        test: check.test,
+        interval: period("Interval", check.interval)?,
+        timeout: period("Timeout", check.timeout)?,
+        start_period: period("StartPeriod", check.start_period)?,
+        start_interval: period("StartInterval", check.start_interval)?,
+        retries: u32::try_from(check.retries).map_err(|_| {
+            ValidationError::new(&format!("{field}.Retries"), check.retries, "expected a non-negative number")
+        })?,
+    })
+}
+
+fn dns(config: types::DnsConfig) -> DnsConfig {
+    DnsConfig { nameservers: config.nameservers, search: config.search, options: config.options }
+}
+
+/// Converts a container spec to its API form, omitting registry credentials.
+pub(super) fn api_container_spec(spec: ContainerSpec) -> types::ContainerSpec {
+    let dns =
+        types::DnsConfig { nameservers: spec.dns.nameservers, search: spec.dns.search, options: spec.dns.options };
+    let (secrets, configs) = api_references(spec.secrets_and_configs);
+    types::ContainerSpec {
+        image: spec.image,
+        labels: spec.labels.into_iter().collect(),
+        command: spec.command,
+        args: spec.args,
+        hostname: spec.hostname.unwrap_or_default(),
+        env: spec.env,
+        dir: spec.dir.unwrap_or_default(),
+        user: spec.user.unwrap_or_default(),
+        groups: spec.groups,
+        privileges: api_privileges(spec.privileges),
+        init: spec.init,
+        stop_signal: spec.stop_signal.unwrap_or_default(),
+        tty: spec.tty,
+        open_stdin: spec.open_stdin,
+        read_only: spec.read_only,
+        mounts: spec.mounts.into_iter().map(api_mount).collect(),
+        stop_grace_period: spec.stop_grace_period.map(nanoseconds),
+        healthcheck: spec.health_check.map(api_health_check),
+        hosts: spec.hosts,
+        dns_config: Some(dns),
+        secrets,
+        configs,
+        isolation: "default".to_owned(),
+        sysctls: spec.sysctls.into_iter().collect(),
+        capability_add: spec.capability_add,
+        capability_drop: spec.capability_drop,
+        ulimits: spec.ulimits.into_iter().map(api_ulimit).collect(),
+        oom_score_adj: i64::from(spec.oom_score_adj),
+    }
+}
+
+pub(super) fn api_ulimit(limit: Ulimit) -> types::Ulimit {
+    types::Ulimit { name: limit.name, soft: limit.soft, hard: limit.hard }
+}
+
+fn api_privileges(privileges: Privileges) -> Option<types::Privileges> {
+    if privileges == Privileges::default() {
+        return None;
+    }
+    let mode = match (privileges.seccomp_unconfined, privileges.seccomp_profile) {
+        (true, _) => Some(("unconfined", String::new())),
+        (false, Some(profile)) => Some(("custom", profile)),
+        (false, None) => None,
+    };
+    Some(types::Privileges {
+        no_new_privileges: privileges.no_new_privileges,
+        seccomp: mode.map(|(mode, profile)| types::SeccompOpts {
+            mode: mode.to_owned(),
+            profile: types::Base64Bytes(profile.into_bytes()),
+        }),
+        ..types::Privileges::default()
+    })
+}
+
+pub(super) fn api_mount(mount: Mount) -> types::Mount {
+    let base = types::Mount {
+        target: mount.target,
+        read_only: mount.read_only,
+        consistency: mount.consistency.as_str().to_owned(),
+        ..types::Mount::default()
+    };
+    match mount.kind {
+        MountKind::Bind { source, options } => types::Mount {
+            kind: Some(types::MountType::Bind),
+            source,
+            bind_options: (options != BindOptions::default()).then(|| api_bind_options(&options)),
+            ..base
+        },
+        MountKind::Volume { source, options } => types::Mount {
+            kind: Some(types::MountType::Volume),
+            source,
+            volume_options: (options != VolumeOptions::default()).then(|| api_volume_options(options)),
+            ..base
+        },
+        MountKind::Cluster { source } => types::Mount { kind: Some(types::MountType::Cluster), source, ..base },
+        MountKind::Tmpfs { options } => types::Mount {
+            kind: Some(types::MountType::Tmpfs),
+            tmpfs_options: (options != TmpfsOptions::default()).then(|| types::TmpfsOptions {
+                size_bytes: i64::try_from(options.size_bytes).unwrap_or(i64::MAX),
+                mode: options.mode.unwrap_or(0),
+                options: Vec::from_iter(options.exec.then(|| vec!["exec".to_owned()])),
+            }),
+            ..base
+        },
+    }
+}
+
+fn api_bind_options(options: &BindOptions) -> types::BindOptions {
+    let propagation = match options.propagation {
+        MountPropagation::RPrivate => "rprivate",
+        MountPropagation::Private => "private",
+        MountPropagation::RShared => "rshared",
+        MountPropagation::Shared => "shared",
+        MountPropagation::RSlave => "rslave",
+        MountPropagation::Slave => "slave",
+    };
+    types::BindOptions {
+        propagation: propagation.to_owned(),
+        non_recursive: options.non_recursive,
+        read_only_non_recursive: options.read_only_non_recursive,
+        create_mountpoint: options.create_source,
+        ..types::BindOptions::default()
+    }
+}
+
+fn api_volume_options(options: VolumeOptions) -> types::VolumeOptions {
+    let named = !options.driver.is_empty() || !options.driver_options.is_empty();
+    types::VolumeOptions {
+        no_copy: options.no_copy,
+        labels: options.labels.into_iter().collect(),
+        subpath: options.subpath.unwrap_or_default(),
+        driver_config: named
+            .then(|| types::Driver { name: options.driver, options: options.driver_options.into_iter().collect() }),
+    }
+}
+
+pub(super) fn api_health_check(check: HealthCheck) -> types::HealthConfig {
+    types::HealthConfig {
+        test: check.test,
+        interval: nanoseconds(check.interval),
+        timeout: nanoseconds(check.timeout),
+        start_period: nanoseconds(check.start_period),
+        start_interval: nanoseconds(check.start_interval),
+        retries: i64::from(check.retries),
+    }
+}

@@ -1,0 +1,217 @@
+//! Converts changes to swarm objects into events, with Docker's types, actions and attributes. Task events are a Shoal
+//! extension.
+//!
+//! As for containers, an object's labels are included in the attributes, so that clients can filter by them.
+
+use std::fmt::{Debug, Display};
+use std::sync::Arc;
+
+use shoal_api::types::{EventActor, EventMessage, StringMap};
+use shoal_manager::{Change, ChangeSet, Difference, MemberStatus};
+use shoal_proto::model::{
+    Labels, Meta, Network, Node, SecretOrConfig, Service, ServiceMode, Task, TaskState, Timestamp, UpdateState, Volume,
+};
+
+/// The type of task events, which are sent only to clients that filter for it.
+pub const TASK_EVENT: &str = "task";
+
+/// Converts a change set into events, using `now` as the time of removals. Returns none if the store was restored from
+/// a snapshot, which describes state rather than changes.
+#[must_use]
+pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
+    if set.resynced {
+        return Vec::new();
+    }
+    let event = |change: &Change| match change {
+        Change::Node(difference) => {
+            let update = difference.before.as_ref().zip(difference.after.as_ref());
+            // A change to the node's standalone container attachments is not a node event.
+            let is_reportable = update.is_none_or(|(before, after)| before.attachments == after.attachments);
+            is_reportable.then(|| event("node", difference, now, (node_info, |_, _| ()), node_change))
+        }
+        Change::Service(difference) => {
+            Some(event("service", difference, now, (service_info, |_, _| ()), service_change))
+        }
+        Change::Network(difference) => Some(event("network", difference, now, (network_info, |_, _| ()), |_, _, _| ())),
+        Change::Task(difference) => {
+            let update = difference.before.as_ref().zip(difference.after.as_ref());
+            let is_reportable = update.is_none_or(|(before, after)| reported_state(before) != reported_state(after));
+            is_reportable.then(|| event(TASK_EVENT, difference, now, (task_info, task_context), task_change))
+        }
+        Change::SecretOrConfig(difference) => {
+            let object = difference.after.as_deref().or(difference.before.as_deref())?;
+            Some(event(object.kind.as_str(), difference, now, (secret_or_config_info, |_, _| ()), |_, _, _| ()))
+        }
+        Change::Volume(difference) => Some(event("volume", difference, now, (volume_info, |_, _| ()), |_, _, _| ())),
+        Change::Cluster(_) => None,
+    };
+    set.changes.iter().filter_map(event).collect()
+}
+
+/// Returns the event for a manager whose leadership or reachability from this node changed. Neither is recorded in the
+/// Raft log.
+#[must_use]
+pub fn manager_event(node: &Node, statuses: [&MemberStatus; 2], now: Timestamp) -> EventMessage {
+    let node = Some(Arc::new(Node { meta: Meta { updated_at: now, ..node.meta }, ..node.clone() }));
+    let change = |attributes: &mut Attributes, _: &Node, _: &Node| {
+        attributes.change("leader", statuses.map(|status| Some(status.is_leader)), lowercase_name);
+        attributes.change("reachability", statuses.map(|status| Some(status.reachability)), lowercase_name);
+    };
+    event("node", &Difference { before: node.clone(), after: node }, now, (node_info, |_, _| ()), change)
+}
+
+/// The fields common to all events of an object.
+struct ObjectInfo<'a> {
+    id: String,
+    name: String,
+    labels: &'a Labels,
+    meta: Meta,
+}
+
+/// A builder for event attributes.
+struct Attributes(StringMap);
+
+impl Attributes {
+    fn set(&mut self, key: &str, value: impl Display) {
+        self.0.insert(key.to_owned(), value.to_string());
+    }
+
+    /// Sets `KEY.old` and `KEY.new` if the value changed.
+    fn change<T: PartialEq>(&mut self, key: &str, [old, new]: [Option<T>; 2], format_value: impl Fn(T) -> String) {
+        if old == new {
+            return;
+        }
+        for (suffix, value) in [("old", old), ("new", new)] {
+            if let Some(value) = value {
+                self.set(&format!("{key}.{suffix}"), format_value(value));
+            }
+        }
+    }
+}
+
+fn event<T>(
+    kind: &str,
+    difference: &Difference<T>,
+    now: Timestamp,
+    (info, add_context): (impl Fn(&T) -> ObjectInfo<'_>, impl Fn(&mut Attributes, &T)),
+    change: impl Fn(&mut Attributes, &T, &T),
+) -> EventMessage {
+    let (before, after) = (difference.before.as_deref(), difference.after.as_deref());
+    let Some(object) = after.or(before) else { return EventMessage::default() };
+    let ObjectInfo { id, name, labels, meta } = info(object);
+    let mut attributes = Attributes(labels.clone().into_iter().collect());
+    attributes.set("name", name);
+    add_context(&mut attributes, object);
+    let (action, time) = match (before, after) {
+        (None, _) => ("create", meta.created_at),
+        (_, None) => ("remove", now),
+        (Some(before), Some(after)) => {
+            change(&mut attributes, before, after);
+            ("update", meta.updated_at)
+        }
+    };
+    EventMessage {
+        kind: kind.to_owned(),
+        action: action.to_owned(),
+        actor: EventActor { id, attributes: attributes.0 },
+        scope: "swarm".to_owned(),
+        time: time.0.div_euclid(1_000_000_000),
+        time_nano: time.0,
+        ..EventMessage::default()
+    }
+}
+
+fn node_info(node: &Node) -> ObjectInfo<'_> {
+    let name = if node.spec.name.is_empty() { &node.description.hostname } else { &node.spec.name };
+    ObjectInfo { id: node.id.to_string(), name: name.clone(), labels: &node.spec.labels, meta: node.meta }
+}
+
+fn node_change(attributes: &mut Attributes, before: &Node, after: &Node) {
+    attributes.change("availability", [before.spec.availability, after.spec.availability].map(Some), lowercase_name);
+    attributes.change("role", [before.role, after.role].map(Some), lowercase_name);
+    attributes.change("state", [before.status.state, after.status.state].map(Some), lowercase_name);
+}
+
+/// Formats a value as its variant name in lower case, which is Docker's name for it.
+fn lowercase_name(value: impl Debug) -> String {
+    format!("{value:?}").to_ascii_lowercase()
+}
+
+fn service_info(service: &Service) -> ObjectInfo<'_> {
+    let name = service.spec.name.clone();
+    ObjectInfo { id: service.id.to_string(), name, labels: &service.spec.labels, meta: service.meta }
+}
+
+fn service_change(attributes: &mut Attributes, before: &Service, after: &Service) {
+    let image = |service: &Service| Some(service.spec.task.container.image.clone());
+    attributes.change("image", [image(before), image(after)], |image| image);
+    let replicas = |service: &Service| match service.spec.mode {
+        ServiceMode::Replicated { replicas } => Some(replicas),
+        _ => None,
+    };
+    attributes.change("replicas", [replicas(before), replicas(after)], |replicas| replicas.to_string());
+    let state = |service: &Service| service.update_status.as_ref().map(|status| status.state);
+    attributes.change("updatestate", [state(before), state(after)], update_state);
+}
+
+/// Returns the orchestrator's name for the state, which events use instead of the API's.
+fn update_state(state: UpdateState) -> String {
+    match state {
+        UpdateState::Updating => "updating",
+        UpdateState::Paused => "paused",
+        UpdateState::Completed => "completed",
+        UpdateState::RollbackStarted => "rollback_started",
+        UpdateState::RollbackPaused => "rollback_paused",
+        UpdateState::RollbackCompleted => "rollback_completed",
+    }
+    .to_owned()
+}
+
+fn network_info(network: &Network) -> ObjectInfo<'_> {
+    let name = network.spec.name.clone();
+    ObjectInfo { id: network.id.to_string(), name, labels: &network.spec.labels, meta: network.meta }
+}
+
+fn volume_info(volume: &Volume) -> ObjectInfo<'_> {
+    ObjectInfo {
+        id: volume.id.to_string(),
+        name: volume.spec.name.clone(),
+        labels: &volume.spec.labels,
+        meta: volume.meta,
+    }
+}
+
+fn secret_or_config_info(object: &SecretOrConfig) -> ObjectInfo<'_> {
+    let name = object.spec.name.clone();
+    ObjectInfo { id: object.id.to_string(), name, labels: &object.spec.labels, meta: object.meta }
+}
+
+fn task_info(task: &Task) -> ObjectInfo<'_> {
+    ObjectInfo { id: task.id.to_string(), name: task.name(), labels: &task.service_labels, meta: task.meta }
+}
+
+/// Adds the task's state, service and node, so that `service` and `node` filters match it.
+fn task_context(attributes: &mut Attributes, task: &Task) {
+    attributes.set("service", &task.service_name);
+    attributes.set("service.id", task.service);
+    attributes.set("state", lowercase_name(task.status.state));
+    if let Some(node) = task.node {
+        attributes.set("node.id", node);
+    }
+}
+
+fn task_change(attributes: &mut Attributes, before: &Task, after: &Task) {
+    attributes.change("state", [before.status.state, after.status.state].map(Some), lowercase_name);
+    attributes.change("desiredstate", [before.desired, after.desired].map(Some), lowercase_name);
+    if !after.status.error.is_empty() {
+        attributes.set("error", &after.status.error);
+    }
+}
+
+/// Returns the parts of a task whose changes produce an event.
+fn reported_state(task: &Task) -> (TaskState, TaskState, bool) {
+    (task.status.state, task.desired, task.node.is_some())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,269 @@
+//! Tests every row of the API's field table against the conversions in this module, and against the manual.
+//!
+//! The JSON files in `fields/` set every applied field. The cluster tests also run `containers.json` on a daemon.
+
+use serde_json::{Value, json};
+use shoal_api::fields::{CONTAINER_CREATE, Handling, SERVICE_SPEC, Schema, refusals};
+use shoal_api::types::{self, ContainerCreateRequest, ContainerInspect, HostConfig};
+use shoal_engine::ContainerSpec;
+use shoal_network::AttachmentNetwork;
+use shoal_proto::model::ServiceSpec;
+
+use super::task_spec::api_task_spec;
+use super::{
+    add_standalone_spec, check_cgroup_support, normalize_networking, service_spec, standalone_endpoint_spec,
+    standalone_spec,
+};
+
+/// Converts a request as the API server and the backend do, with every endpoint on the default bridge.
+fn container(document: &Value) -> Result<ContainerSpec, String> {
+    let refused = refusals(CONTAINER_CREATE, document);
+    if !refused.is_empty() {
+        return Err(refused.join("; "));
+    }
+    let mut request: ContainerCreateRequest =
+        types::decode(document.to_string().as_bytes()).map_err(|error| error.to_string())?;
+    normalize_networking(&mut request).map_err(|error| error.to_string())?;
+    let endpoints = request.networking_config.endpoints_config.values();
+    let networks: Result<_, _> =
+        endpoints.map(|settings| standalone_endpoint_spec(AttachmentNetwork::Bridge, settings)).collect();
+    let spec = standalone_spec("web".to_owned(), request, &[]).map_err(|error| error.to_string())?;
+    Ok(ContainerSpec { networks: networks.map_err(|error| error.to_string())?, ..spec })
+}
+
+fn service(document: &Value) -> Result<ServiceSpec, String> {
+    let spec = types::decode(document.to_string().as_bytes()).map_err(|error| error.to_string())?;
+    service_spec(spec).map_err(|error| error.to_string())
+}
+
+fn container_examples() -> Vec<Value> {
+    let mut examples: Vec<Value> = serde_json::from_str(include_str!("fields/containers.json")).unwrap();
+    // Not in the file: inspect shows the first elsewhere, and the others need features that not every host has.
+    examples
+        .push(json!({ "MacAddress": "02:00:00:00:00:07", "HostConfig": { "IpcMode": "host", "MemorySwappiness": 0 } }));
+    examples
+}
+
+fn service_examples() -> Vec<Value> {
+    serde_json::from_str(include_str!("fields/services.json")).unwrap()
+}
+
+/// Returns the leaves of a schema, by dotted path. `*` stands for a map key.
+fn rows(schema: Schema) -> Vec<(String, Handling)> {
+    let below = |prefix: String, schema| rows(schema).into_iter().map(move |(path, one)| (prefix.clone() + &path, one));
+    let expand = |&(name, handling): &(&str, Handling)| match handling {
+        Handling::Object(schema) => below(format!("{name}."), schema).collect(),
+        Handling::Map(schema) => below(format!("{name}.*."), schema).collect(),
+        _ => vec![(name.to_owned(), handling)],
+    };
+    schema.iter().flat_map(expand).collect()
+}
+
+/// Removes every occurrence of the field at `path`.
+fn remove(document: &mut Value, path: &str) {
+    match (document, path.split_once('.')) {
+        (Value::Array(elements), _) => elements.iter_mut().for_each(|element| remove(element, path)),
+        (Value::Object(members), None) => drop(members.remove(path)),
+        (Value::Object(members), Some((name, rest))) => {
+            let matching = members.iter_mut().filter(|(key, _)| name == "*" || *key == name);
+            matching.for_each(|(_, member)| remove(member, rest));
+        }
+        _ => {}
+    }
+}
+
+/// Builds requests that set only the field at `path`. The table has no types, so there is one for each possible shape.
+fn requests(path: &str, values: &[Value]) -> Vec<Value> {
+    let wrap = |value: &Value| {
+        path.rsplit('.').fold(value.clone(), |inner, name| match name {
+            "Mounts" | "GenericResources" => json!({ name: [inner] }),
+            _ => json!({ name: inner }),
+        })
+    };
+    values.iter().flat_map(|value| [wrap(value), wrap(&json!([value]))]).collect()
+}
+
+fn check_rows<T: PartialEq>(schema: Schema, examples: &[Value], convert: fn(&Value) -> Result<T, String>) {
+    assert_eq!(examples.iter().find_map(|example| convert(example).err()), None);
+    let non_zero = [json!("npipe"), json!(1), json!(true), json!({ "Name": "x", "File": "x", "Kind": "x" })];
+    for (path, handling) in rows(schema) {
+        let is_refused = |values: &[Value]| {
+            let names_it = |message: String| message.contains(&format!("for {path}: Shoal "));
+            requests(&path, values).iter().any(|request| convert(request).err().is_some_and(names_it))
+        };
+        let listed = |values: &[&str]| values.iter().map(|value| json!(value.replace('*', "x"))).collect::<Vec<_>>();
+        let changes_the_model = |example: &Value| {
+            let mut without = example.clone();
+            remove(&mut without, &path);
+            convert(&without) != convert(example)
+        };
+        if matches!(handling, Handling::Applied | Handling::AppliedOnly(_) | Handling::AppliedExcept(_)) {
+            assert!(examples.iter().any(changes_the_model), "{path} is dropped, or no example sets it");
+        }
+        match handling {
+            Handling::Refused => assert!(is_refused(&non_zero), "{path}"),
+            Handling::AppliedOnly(values) | Handling::RefusedExcept(values) => {
+                assert!(is_refused(&non_zero) && !is_refused(&listed(values)), "{path}");
+            }
+            Handling::AppliedExcept(values) => assert!(is_refused(&listed(values)), "{path}"),
+            _ => assert!(!is_refused(&non_zero), "{path}"),
+        }
+        let zero = [json!(null), json!(""), json!(0), json!(false), json!([])];
+        // Every second request has the value inside an array, which is not a zero value.
+        for request in requests(&path, &zero).iter().step_by(2) {
+            assert_eq!(refusals(schema, request), [""; 0]);
+        }
+    }
+}
+
+#[test]
+fn every_container_field_is_applied_or_refused() {
+    check_rows(CONTAINER_CREATE, &container_examples(), container);
+}
+
+#[test]
+fn every_service_field_is_applied_or_refused() {
+    check_rows(SERVICE_SPEC, &service_examples(), service);
+}
+
+#[test]
+fn an_inspected_task_template_is_accepted_unchanged() {
+    let mut example = service_examples().remove(0);
+    let spec = service(&example).unwrap();
+    example["TaskTemplate"] = serde_json::to_value(api_task_spec(spec.task.clone())).unwrap();
+    assert_eq!(service(&example), Ok(spec));
+}
+
+#[test]
+fn values_that_clients_send_by_default_are_accepted() {
+    let request = json!({
+        "AttachStdout": true, "AttachStderr": true, "ArgsEscaped": true, "Volumes": {}, "OnBuild": null, "Runtime": null,
+        "HostConfig": {
+            "ConsoleSize": [24, 80], "ContainerIDFile": "/tmp/id", "NetworkMode": "default", "Isolation": "default",
+            "MemorySwappiness": -1, "OomKillDisable": false, "PidsLimit": 0, "KernelMemory": 0, "Capabilities": null,
+            "BlkioWeightDevice": [], "Devices": [], "StorageOpt": {}, "Annotations": {}, "MaskedPaths": null,
+            "RestartPolicy": { "Name": "no", "MaximumRetryCount": 0 }, "LogConfig": { "Type": "", "Config": {} },
+        },
+        "NetworkingConfig": { "EndpointsConfig": { "default": { "Links": null, "GwPriority": 0, "IPAMConfig": null } } },
+    });
+    assert_eq!(container(&request).map(|spec| ContainerSpec { networks: Vec::new(), ..spec }), container(&json!({})));
+    let privileges = json!({ "CredentialSpec": {}, "SELinuxContext": { "Disable": null, "User": null } });
+    assert_eq!(
+        service(&json!({ "TaskTemplate": { "ContainerSpec": { "Privileges": privileges } } })),
+        service(&json!({}))
+    );
+}
+
+#[test]
+fn invalid_and_conflicting_container_values_are_refused_by_name() {
+    let host = |fields: Value| json!({ "HostConfig": fields });
+    let endpoint = |settings: Value| json!({ "EndpointsConfig": { "host": settings } });
+    let both = json!({ "ReadOnlyForceRecursive": true, "ReadOnlyNonRecursive": true });
+    for (request, field) in [
+        (json!({ "Hostname": "a\nb" }), "Hostname"),
+        (json!({ "Domainname": "a\rb" }), "Domainname"),
+        (json!({ "User": "a\u{1b}b" }), "User"),
+        (host(json!({ "GroupAdd": ["a\nb"] })), "HostConfig.GroupAdd"),
+        (host(json!({ "ExtraHosts": ["a\nb:10.0.0.1"] })), "HostConfig.ExtraHosts"),
+        (host(json!({ "Dns": ["10.0.0.1\nb"] })), "HostConfig.Dns"),
+        (host(json!({ "DnsSearch": ["a\nb"] })), "HostConfig.DnsSearch"),
+        (host(json!({ "DnsOptions": ["a\0b"] })), "HostConfig.DnsOptions"),
+        (host(json!({ "LogConfig": { "Config": { "tag": "a\nb" } } })), "HostConfig.LogConfig.Config"),
+        (json!({ "NetworkingConfig": endpoint(json!({ "Aliases": ["a\nb"] })) }), "EndpointConfig.Aliases"),
+        (host(json!({ "CpuQuota": 999 })), "HostConfig.CpuQuota"),
+        (host(json!({ "CpuPeriod": -5 })), "HostConfig.CpuPeriod"),
+        (host(json!({ "CpuShares": 1 })), "HostConfig.CpuShares"),
+        (host(json!({ "CpusetCpus": "3-1" })), "HostConfig.CpusetCpus"),
+        (host(json!({ "NanoCpus": 1, "CpuQuota": 5000 })), "HostConfig.NanoCpus"),
+        (host(json!({ "MemorySwappiness": 101 })), "HostConfig.MemorySwappiness"),
+        (host(json!({ "ShmSize": -1 })), "HostConfig.ShmSize"),
+        (host(json!({ "ShmSize": 4096, "IpcMode": "host" })), "HostConfig.ShmSize"),
+        (host(json!({ "MaskedPaths": ["proc"] })), "HostConfig.MaskedPaths"),
+        (host(json!({ "CgroupParent": "/a/../b" })), "HostConfig.CgroupParent"),
+        (host(json!({ "SecurityOpt": ["no-new-privileges=maybe"] })), "HostConfig.SecurityOpt"),
+        (host(json!({ "RestartPolicy": { "MaximumRetryCount": 1 } })), "HostConfig.RestartPolicy.MaximumRetryCount"),
+        (
+            host(json!({ "Mounts": [{ "Type": "bind", "VolumeOptions": { "NoCopy": true } }] })),
+            "HostConfig.Mounts.Type",
+        ),
+        (
+            host(json!({ "Mounts": [{ "Type": "bind", "BindOptions": both }] })),
+            "HostConfig.Mounts.BindOptions.ReadOnlyForceRecursive",
+        ),
+        (json!({ "Domainname": "a", "HostConfig": { "UTSMode": "host" } }), "Domainname"),
+        (json!({ "NetworkDisabled": true, "HostConfig": { "NetworkMode": "host" } }), "NetworkDisabled"),
+        (json!({ "NetworkDisabled": true, "MacAddress": "02:00:00:00:00:07" }), "MacAddress"),
+        (
+            json!({ "HostConfig": { "NetworkMode": "host" }, "NetworkingConfig": endpoint(json!({ "Aliases": ["a"] })) }),
+            "NetworkingConfig.EndpointsConfig",
+        ),
+    ] {
+        let message = container(&request).unwrap_err();
+        assert!(message.contains(&format!("for {field}: ")) && !message.contains(char::is_control), "{message}");
+    }
+    let is_supported = |swappiness, version| {
+        check_cgroup_support(&HostConfig { memory_swappiness: Some(swappiness), ..HostConfig::default() }, version)
+            .is_ok()
+    };
+    assert_eq!([is_supported(0, 1), is_supported(0, 2), is_supported(-1, 2)], [true, false, true]);
+}
+
+#[test]
+fn service_fields_that_would_have_no_effect_are_refused() {
+    let seccomp = json!({ "Privileges": { "Seccomp": { "Profile": "e30=" } } });
+    for (spec, field) in [
+        (json!({ "Mode": { "GlobalJob": {} }, "RollbackConfig": { "Parallelism": 2 } }), "RollbackConfig"),
+        (json!({ "Networks": [{ "Target": "a" }], "TaskTemplate": { "Networks": [{ "Target": "b" }] } }), "Networks"),
+        (json!({ "TaskTemplate": { "ContainerSpec": seccomp } }), "Seccomp.Profile"),
+    ] {
+        assert!(service(&spec).unwrap_err().contains(field), "{spec}");
+    }
+}
+
+#[test]
+fn a_generated_mac_address_from_inspect_is_not_reused() {
+    let settings = json!({ "IPAddress": "10.0.0.7", "MacAddress": "02:42:0a:00:00:07" });
+    let spec = container(&json!({ "NetworkingConfig": { "EndpointsConfig": { "net": settings } } })).unwrap();
+    assert_eq!(spec.networks[0].mac, None);
+}
+
+#[test]
+fn inspect_shows_the_mounts_of_a_container_from_format_version_1() {
+    let spec = container(&json!({ "HostConfig": { "Binds": ["/a:/b:ro"], "Tmpfs": { "/c": "size=1m" } } })).unwrap();
+    // Version 1 stored only `mounts`.
+    let stored = ContainerSpec { binds: Vec::new(), tmpfs: Default::default(), ..spec.clone() };
+    let mut inspect = ContainerInspect::default();
+    add_standalone_spec(&mut inspect, &stored);
+    let recreated = container(&json!({ "HostConfig": inspect.host_config })).unwrap();
+    assert_eq!(recreated.mounts, spec.mounts);
+}
+
+/// Builds a Markdown table of the rows that are not simply applied. Adjacent rows with the same handling share a line.
+fn manual_table(schema: Schema) -> String {
+    let quoted = |names: &[&str]| names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ");
+    let rows = rows(schema);
+    let rows: Vec<_> = rows.iter().map(|(path, one)| (path.rsplit_once('.').unwrap_or(("", path)), *one)).collect();
+    let mut table = "| In | Fields | Handling |\n|---|---|---|\n".to_owned();
+    for group in rows.chunk_by(|((left, _), one), ((right, _), other)| (left, one) == (right, other)) {
+        let ((parent, _), handling) = group[0];
+        let handling = match handling {
+            Handling::Refused => "Refused".to_owned(),
+            Handling::AppliedOnly(values) | Handling::RefusedExcept(values) => format!("Only {}", quoted(values)),
+            Handling::AppliedExcept(values) => format!("Refused if {}", quoted(values)),
+            Handling::NoEffect(reason) => format!("Accepted without effect: {reason}"),
+            _ => continue,
+        };
+        let parent = if parent.is_empty() { "top level".to_owned() } else { quoted(&[parent]) };
+        let names: Vec<&str> = group.iter().map(|((_, name), _)| *name).collect();
+        table.push_str(&format!("| {parent} | {} | {handling} |\n", quoted(&names)));
+    }
+    table
+}
+
+#[test]
+fn the_manual_agrees_with_the_table() {
+    let page = include_str!("../../../docs/compatibility.md");
+    let tables = [CONTAINER_CREATE, SERVICE_SPEC].map(manual_table);
+    let is_in_page = |table: &String| page.contains(&format!("\n\n{table}\n"));
+    assert!(tables.iter().all(is_in_page), "docs/compatibility.md must contain these tables:\n\n{}", tables.join("\n"));
+}

@@ -1,0 +1,446 @@
+//! Converts services, including their published ports and update settings.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use shoal_api::{fields, types};
+use shoal_proto::model::{
+    Cidr, CronStatus, Endpoint, EndpointMode, EndpointSpec, FailureAction, HostBinding, Network, NetworkId, PortConfig,
+    PortProtocol, PublishMode, Service, ServiceMode, ServiceSpec, ServiceView, UpdateConfig, UpdateOrder, UpdateState,
+    UpdateStatus, VirtualIp,
+};
+
+use super::task_spec::{api_task_spec, network_attachment, task_spec};
+use super::validation::{ErrorCollector, ValidationError, duration, meta, nanoseconds, port, timestamp, version};
+
+/// Converts a client's service spec.
+///
+/// # Errors
+/// Fails with all invalid fields.
+pub fn service_spec(spec: types::ServiceSpec) -> Result<ServiceSpec, ValidationError> {
+    let (spec, error) = service_spec_lenient(spec);
+    error.map_or(Ok(spec), Err)
+}
+
+/// Like [`service_spec`], but substitutes defaults for invalid fields, so that the rest can still be validated.
+#[must_use]
+pub fn service_spec_lenient(spec: types::ServiceSpec) -> (ServiceSpec, Option<ValidationError>) {
+    let mut errors = ErrorCollector::default();
+    // `types::ServiceSpec` has every field of the schema. Checking here also covers `plan` and `simulate`.
+    match serde_json::to_value(&spec) {
+        Ok(document) => fields::refusals(fields::SERVICE_SPEC, &document).iter().for_each(|field| errors.add(field)),
+        Err(error) => errors.add(&error),
+    }
+    let mut task = task_spec(spec.task_template, &mut errors);
+    let mode = errors.take(mode(spec.mode));
+    if mode.is_job() && spec.update_config.is_some() {
+        errors.add(&"Jobs may not have an update config: leave out UpdateConfig");
+    }
+    if mode.is_job() && spec.rollback_config.is_some() {
+        errors.add(&"Jobs may not have a rollback config: leave out RollbackConfig");
+    }
+    if task.networks.is_empty() {
+        task.networks = spec.networks.into_iter().map(network_attachment).collect();
+    } else if !spec.networks.is_empty() {
+        errors.add(&"Networks conflicts with TaskTemplate.Networks: set only TaskTemplate.Networks");
+    }
+    let converted = ServiceSpec {
+        name: spec.name,
+        labels: spec.labels.into_iter().collect(),
+        task,
+        mode,
+        update: errors.take(update_config("UpdateConfig", spec.update_config)),
+        rollback: errors.take(update_config("RollbackConfig", spec.rollback_config)),
+        endpoint: endpoint_spec(spec.endpoint_spec.unwrap_or_default(), &mut errors),
+    };
+    (converted, errors.into_result(()).err())
+}
+
+fn mode(mode: types::ServiceMode) -> Result<ServiceMode, ValidationError> {
+    let kinds = (mode.replicated, mode.global, mode.replicated_job, mode.global_job);
+    match kinds {
+        (None, None, None, None) => Ok(ServiceMode::default()),
+        (Some(replicated), None, None, None) => {
+            Ok(ServiceMode::Replicated { replicas: replicated.replicas.unwrap_or(1) })
+        }
+        (None, Some(_), None, None) => Ok(ServiceMode::Global),
+        (None, None, Some(job), None) => {
+            let max_concurrent = job.max_concurrent.unwrap_or(1);
+            Ok(ServiceMode::ReplicatedJob {
+                max_concurrent,
+                total_completions: job.total_completions.unwrap_or(max_concurrent),
+            })
+        }
+        (None, None, None, Some(_)) => Ok(ServiceMode::GlobalJob),
+        _ => Err(ValidationError::new("Mode", "several", "must specify only one service mode")),
+    }
+}
+
+fn update_config(field: &str, config: Option<types::UpdateConfig>) -> Result<UpdateConfig, ValidationError> {
+    let Some(config) = config else { return Ok(UpdateConfig::default()) };
+    Ok(UpdateConfig {
+        parallelism: config.parallelism,
+        delay: duration(&format!("{field}.Delay"), config.delay)?,
+        failure_action: match config.failure_action {
+            types::FailureAction::Pause => FailureAction::Pause,
+            types::FailureAction::Continue => FailureAction::Continue,
+            types::FailureAction::Rollback => FailureAction::Rollback,
+        },
+        monitor: match config.monitor {
+            0 => UpdateConfig::default().monitor,
+            monitor => duration(&format!("{field}.Monitor"), monitor)?,
+        },
+        max_failure_ratio: config.max_failure_ratio,
+        order: match config.order {
+            types::UpdateOrder::StopFirst => UpdateOrder::StopFirst,
+            types::UpdateOrder::StartFirst => UpdateOrder::StartFirst,
+        },
+    })
+}
+
+fn endpoint_spec(spec: types::EndpointSpec, errors: &mut ErrorCollector) -> EndpointSpec {
+    EndpointSpec {
+        mode: match spec.mode {
+            None | Some(types::EndpointMode::Vip) => EndpointMode::Vip,
+            Some(types::EndpointMode::Dnsrr) => EndpointMode::DnsRoundRobin,
+        },
+        ports: errors.all(spec.ports.into_iter().map(port_config)),
+    }
+}
+
+/// Keeps the current host address of each port for which an update sets none. Docker clients drop fields that they do
+/// not know, and that must not expose a port on all addresses. To bind all addresses, a client sets 0.0.0.0 explicitly.
+pub fn keep_bindings(spec: &mut types::ServiceSpec, current: &EndpointSpec) {
+    let mut bound: Vec<_> = current.ports.iter().cloned().map(api_port).collect();
+    let ports = spec.endpoint_spec.iter_mut().flat_map(|endpoint| &mut endpoint.ports);
+    for port in ports.filter(|port| port.host_ip.is_empty()) {
+        let is_same = |known: &types::PortConfig| {
+            let key = |it: &types::PortConfig| (it.publish_mode, it.protocol, it.published_port);
+            key(known) == key(port) && (port.published_port != 0 || known.target_port == port.target_port)
+        };
+        if let Some(key) = bound.iter().position(is_same) {
+            port.host_ip = bound.remove(key).host_ip;
+        }
+    }
+}
+
+fn host_binding(config: &types::PortConfig) -> Result<Option<HostBinding>, ValidationError> {
+    /// IFNAMSIZ, minus the terminating NUL.
+    const NAME_BYTES: usize = 15;
+    let text = config.host_ip.as_str();
+    let invalid = |remedy| Err(ValidationError::new("EndpointSpec.Ports.HostIP", text, remedy));
+    let is_name = text.len() <= NAME_BYTES && text.starts_with(char::is_alphabetic) && !text.contains([':', '/', ' ']);
+    match text.parse::<IpAddr>() {
+        _ if text.is_empty() => Ok(None),
+        Ok(address) if address.is_unspecified() => Ok(None),
+        _ if config.publish_mode != types::PublishMode::Host => {
+            invalid("ingress ports are published on all addresses of every node: use mode=host, or omit this field")
+        }
+        Ok(address) => Ok(Some(HostBinding::Address(address))),
+        Err(_) if is_name => Ok(Some(HostBinding::Interface(text.to_owned()))),
+        Err(_) => invalid("expected an IP address or an interface name"),
+    }
+}
+
+fn port_config(config: types::PortConfig) -> Result<PortConfig, ValidationError> {
+    let host_address = host_binding(&config)?;
+    Ok(PortConfig {
+        name: config.name,
+        protocol: match config.protocol {
+            types::PortProtocol::Tcp => PortProtocol::Tcp,
+            types::PortProtocol::Udp => PortProtocol::Udp,
+            types::PortProtocol::Sctp => PortProtocol::Sctp,
+        },
+        target_port: port("EndpointSpec.Ports.TargetPort", config.target_port)?,
+        published_port: port("EndpointSpec.Ports.PublishedPort", config.published_port)?,
+        mode: match config.publish_mode {
+            types::PublishMode::Ingress => PublishMode::Ingress,
+            types::PublishMode::Host => PublishMode::Host,
+        },
+        host_address,
+    })
+}
+
+/// Converts a service to its API form. `with_status` includes the task counts. `networks` provides the subnets for its
+/// IPv6 virtual IPs.
+#[must_use]
+pub fn service(view: ServiceView, with_status: bool, networks: &BTreeMap<NetworkId, Network>) -> types::Service {
+    let service = view.service;
+    let api_meta = meta(service.meta);
+    let status = types::ServiceStatus {
+        running_tasks: view.status.running,
+        desired_tasks: view.status.desired,
+        completed_tasks: view.status.completed,
+    };
+    let last_run = service.cron_state.as_ref().and_then(|cron_state| cron_state.runs.last());
+    let last_execution = last_run.map_or(api_meta.updated_at, |run| timestamp(run.started_at));
+    let next_execution = view.schedule.as_ref().and_then(|schedule| schedule.next).map(timestamp);
+    let job_status = |iteration| types::JobStatus { job_iteration: version(iteration), last_execution, next_execution };
+    let update_status = service.update_status.clone().map(api_update_status);
+    types::Service {
+        id: service.id.to_string(),
+        version: api_meta.version,
+        created_at: api_meta.created_at,
+        updated_at: api_meta.updated_at,
+        job_status: service.job_iteration.map(job_status),
+        update_status: view.schedule.map(|schedule| api_cron_status(&service, schedule)).or(update_status),
+        spec: api_service_spec(service.spec),
+        previous_spec: service.previous_spec.map(|spec| Box::new(api_service_spec(*spec))),
+        endpoint: api_endpoint(service.endpoint, networks),
+        service_status: with_status.then_some(status),
+    }
+}
+
+/// Fills in defaults that the client left unset, where a single value can express them: the initial restart delay and
+/// the stop grace period.
+pub fn insert_defaults(service: &mut types::Service) {
+    let previous = service.previous_spec.as_deref_mut();
+    for spec in std::iter::once(&mut service.spec).chain(previous) {
+        if let Some(policy) = &mut spec.task_template.restart_policy {
+            policy.delay.get_or_insert(nanoseconds(RESTART_DELAY));
+        }
+        if let Some(container) = &mut spec.task_template.container_spec {
+            container.stop_grace_period.get_or_insert(nanoseconds(STOP_GRACE));
+        }
+    }
+}
+
+fn api_service_spec(spec: ServiceSpec) -> types::ServiceSpec {
+    let is_job = spec.mode.is_job();
+    types::ServiceSpec {
+        name: spec.name,
+        labels: spec.labels.into_iter().collect(),
+        task_template: api_task_spec(spec.task),
+        mode: api_mode(&spec.mode),
+        update_config: (!is_job).then(|| api_update_config(&spec.update)),
+        rollback_config: (!is_job).then(|| api_update_config(&spec.rollback)),
+        networks: Vec::new(),
+        endpoint_spec: Some(api_endpoint_spec(spec.endpoint)),
+    }
+}
+
+fn api_mode(mode: &ServiceMode) -> types::ServiceMode {
+    let none = types::ServiceMode::default();
+    match *mode {
+        ServiceMode::Replicated { replicas } => {
+            types::ServiceMode { replicated: Some(types::ReplicatedService { replicas: Some(replicas) }), ..none }
+        }
+        ServiceMode::Global => types::ServiceMode { global: Some(types::Empty {}), ..none },
+        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => types::ServiceMode {
+            replicated_job: Some(types::ReplicatedJob {
+                max_concurrent: Some(max_concurrent),
+                total_completions: Some(total_completions),
+            }),
+            ..none
+        },
+        ServiceMode::GlobalJob => types::ServiceMode { global_job: Some(types::Empty {}), ..none },
+    }
+}
+
+fn api_update_config(config: &UpdateConfig) -> types::UpdateConfig {
+    types::UpdateConfig {
+        parallelism: config.parallelism,
+        delay: nanoseconds(config.delay),
+        failure_action: match config.failure_action {
+            FailureAction::Pause => types::FailureAction::Pause,
+            FailureAction::Continue => types::FailureAction::Continue,
+            FailureAction::Rollback => types::FailureAction::Rollback,
+        },
+        monitor: nanoseconds(config.monitor),
+        max_failure_ratio: config.max_failure_ratio,
+        order: match config.order {
+            UpdateOrder::StopFirst => types::UpdateOrder::StopFirst,
+            UpdateOrder::StartFirst => types::UpdateOrder::StartFirst,
+        },
+    }
+}
+
+fn api_endpoint_spec(spec: EndpointSpec) -> types::EndpointSpec {
+    types::EndpointSpec {
+        mode: match spec.mode {
+            EndpointMode::Vip => Some(types::EndpointMode::Vip),
+            EndpointMode::DnsRoundRobin => Some(types::EndpointMode::Dnsrr),
+        },
+        ports: spec.ports.into_iter().map(api_port).collect(),
+    }
+}
+
+fn api_endpoint(endpoint: Endpoint, networks: &BTreeMap<NetworkId, Network>) -> types::Endpoint {
+    let api_ips = |ip: VirtualIp| {
+        let ipv6 =
+            networks.get(&ip.network).and_then(|network| Cidr::paired_ipv6(ip.address.address, network.subnets()));
+        let api_ip = move |address: Cidr| types::EndpointVirtualIp {
+            network_id: ip.network.to_string(),
+            addr: address.to_string(),
+        };
+        std::iter::once(ip.address).chain(ipv6).map(api_ip)
+    };
+    types::Endpoint {
+        spec: api_endpoint_spec(endpoint.spec),
+        ports: endpoint.ports.into_iter().map(api_port).collect(),
+        virtual_ips: endpoint.virtual_ips.into_iter().flat_map(api_ips).collect(),
+    }
+}
+
+pub(super) fn api_port(port: PortConfig) -> types::PortConfig {
+    types::PortConfig {
+        name: port.name,
+        protocol: match port.protocol {
+            PortProtocol::Tcp => types::PortProtocol::Tcp,
+            PortProtocol::Udp => types::PortProtocol::Udp,
+            PortProtocol::Sctp => types::PortProtocol::Sctp,
+        },
+        target_port: u32::from(port.target_port),
+        published_port: u32::from(port.published_port),
+        publish_mode: match port.mode {
+            PublishMode::Ingress => types::PublishMode::Ingress,
+            PublishMode::Host => types::PublishMode::Host,
+        },
+        host_ip: port.host_address.map(|address| address.to_string()).unwrap_or_default(),
+    }
+}
+
+/// Reports a cron job's status in `UpdateStatus`, which jobs do not otherwise use and whose message clients display.
+/// Clients wait for a job unless the state is `completed`, so that is the state between runs.
+fn api_cron_status(service: &Service, schedule: CronStatus) -> types::UpdateStatus {
+    let cron_state = service.cron_state.as_ref();
+    let last = cron_state.and_then(|cron_state| cron_state.runs.last());
+    let is_active =
+        service.active_iterations().next().is_some() || cron_state.is_some_and(|cron_state| cron_state.run_requested);
+    types::UpdateStatus {
+        state: Some(if is_active { types::UpdateState::Updating } else { types::UpdateState::Completed }),
+        started_at: last.map(|run| timestamp(run.started_at)),
+        completed_at: last.and_then(|run| run.end).map(|end| timestamp(end.at)),
+        message: schedule.message,
+    }
+}
+
+fn api_update_status(status: UpdateStatus) -> types::UpdateStatus {
+    types::UpdateStatus {
+        state: Some(match status.state {
+            UpdateState::Updating => types::UpdateState::Updating,
+            UpdateState::Paused => types::UpdateState::Paused,
+            UpdateState::Completed => types::UpdateState::Completed,
+            UpdateState::RollbackStarted => types::UpdateState::RollbackStarted,
+            UpdateState::RollbackPaused => types::UpdateState::RollbackPaused,
+            UpdateState::RollbackCompleted => types::UpdateState::RollbackCompleted,
+        }),
+        started_at: Some(timestamp(status.started_at)),
+        completed_at: status.completed_at.map(timestamp),
+        message: status.text(),
+    }
+}
+
+/// The managers' default initial restart delay.
+const RESTART_DELAY: Duration = Duration::from_secs(5);
+
+/// The workers' default stop grace period.
+const STOP_GRACE: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_proto::model::{Id, Meta, ServiceId, ServiceStatus, Version};
+
+    fn view(spec: ServiceSpec) -> ServiceView {
+        let service = Service {
+            id: ServiceId::from_random(7),
+            meta: Meta::default(),
+            spec,
+            spec_version: Version(3),
+            previous_spec: None,
+            previous_spec_version: None,
+            endpoint: Endpoint::default(),
+            update_status: None,
+            cron_state: None,
+            job_iteration: None,
+        };
+        ServiceView { service, status: ServiceStatus::default(), schedule: None }
+    }
+
+    /// A spec that sets every field that Shoal supports.
+    const FULL: &str = r#"{
+        "Name": "web", "Labels": {"a": "b"},
+        "TaskTemplate": {
+            "ContainerSpec": {
+                "Image": "registry:5000/web:1@sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855",
+                "Labels": {"c": "d"}, "Command": ["/bin/x"], "Args": ["-v"], "Hostname": "h", "Env": ["A=b"], "Dir": "/d",
+                "User": "1:2", "Groups": ["3"], "Privileges": {"NoNewPrivileges": true, "Seccomp": {"Mode": "unconfined"}},
+                "Init": true, "StopSignal": "SIGINT", "TTY": true, "OpenStdin": true, "ReadOnly": true,
+                "Mounts": [
+                    {"Type": "bind", "Source": "/s", "Target": "/t", "ReadOnly": true, "Consistency": "cached", "BindOptions": {"Propagation": "rslave"}},
+                    {"Type": "volume", "Source": "v", "Target": "/v", "VolumeOptions": {"NoCopy": true, "Labels": {"e": "f"}}},
+                    {"Type": "tmpfs", "Target": "/m", "TmpfsOptions": {"SizeBytes": 4096, "Mode": 448}}
+                ],
+                "StopGracePeriod": 3000000000,
+                "Healthcheck": {"Test": ["CMD", "true"], "Interval": 1000000000, "Retries": 2},
+                "Hosts": ["10.0.0.1 db"], "DNSConfig": {"Nameservers": ["10.0.0.2"], "Search": ["x"], "Options": ["ndots:1"]},
+                "Isolation": "default", "Sysctls": {"net.core.somaxconn": "1"}, "CapabilityAdd": ["CAP_NET_ADMIN"],
+                "CapabilityDrop": ["CAP_CHOWN"], "Ulimits": [{"Name": "nofile", "Soft": 1, "Hard": 2}], "OomScoreAdj": 5
+            },
+            "Resources": {"Limits": {"NanoCPUs": 500000000, "MemoryBytes": 67108864, "Pids": 10},
+                          "Reservations": {"NanoCPUs": 1000000, "MemoryBytes": 4194304}, "SwapBytes": 0},
+            "RestartPolicy": {"Condition": "on-failure", "Delay": 1000000000, "MaxAttempts": 3, "Window": 2000000000},
+            "Placement": {"Constraints": ["node.role==worker"], "Preferences": [{"Spread": {"SpreadDescriptor": "node.labels.z"}}],
+                          "MaxReplicas": 2, "Platforms": [{"Architecture": "amd64", "OS": "linux"}]},
+            "Networks": [{"Target": "host"}], "LogDriver": {"Name": "json-file", "Options": {"max-size": "1m"}},
+            "ForceUpdate": 4, "Runtime": "container"
+        },
+        "Mode": {"Replicated": {"Replicas": 3}},
+        "UpdateConfig": {"Parallelism": 2, "Delay": 1000000000, "FailureAction": "rollback", "Monitor": 6000000000,
+                         "MaxFailureRatio": 0.5, "Order": "start-first"},
+        "RollbackConfig": {"Parallelism": 1, "FailureAction": "continue", "Monitor": 5000000000, "MaxFailureRatio": 0.0, "Order": "stop-first"},
+        "EndpointSpec": {"Mode": "vip", "Ports": [{"Name": "n", "Protocol": "udp", "TargetPort": 53, "PublishedPort": 53, "PublishMode": "host"}]}
+    }"#;
+
+    #[test]
+    fn spec_round_trips() {
+        let sent: types::ServiceSpec = types::decode(FULL.as_bytes()).unwrap();
+        let inspected = service(view(service_spec(sent.clone()).unwrap()), false, &BTreeMap::new()).spec;
+        assert_eq!(inspected, sent);
+    }
+
+    #[test]
+    fn defaults_match_swarm_mode() {
+        let spec: types::ServiceSpec =
+            types::decode(br#"{"Name":"x","TaskTemplate":{"ContainerSpec":{"Image":"y"}}}"#).unwrap();
+        let spec = service_spec(spec).unwrap();
+        assert_eq!(spec.mode, ServiceMode::Replicated { replicas: 1 });
+        assert_eq!(spec.update.monitor.as_secs(), 5);
+        assert_eq!(spec.task.restart.delay, None);
+    }
+
+    #[test]
+    fn unset_delay_stays_unset_unless_defaults_are_requested() {
+        let body =
+            br#"{"Name":"x","TaskTemplate":{"ContainerSpec":{"Image":"y"},"RestartPolicy":{"Condition":"any"}}}"#;
+        let mut inspected = service(view(service_spec(types::decode(body).unwrap()).unwrap()), false, &BTreeMap::new());
+        let delay = |inspected: &types::Service| inspected.spec.task_template.restart_policy.as_ref().unwrap().delay;
+        assert_eq!(delay(&inspected), None);
+        assert_eq!(service_spec(inspected.spec.clone()).unwrap().task.restart.delay, None);
+        insert_defaults(&mut inspected);
+        assert_eq!(delay(&inspected), Some(5_000_000_000));
+    }
+
+    #[test]
+    fn errors_name_field_and_value() {
+        let cases = [
+            (r#"{"Mode":{"Global":{},"Replicated":{}}}"#, "Mode"),
+            (r#"{"UpdateConfig":{"Delay":-1}}"#, "UpdateConfig.Delay"),
+            (r#"{"EndpointSpec":{"Ports":[{"TargetPort":70000}]}}"#, "70000"),
+            (r#"{"TaskTemplate":{"PluginSpec":{"Name":"p"}}}"#, "PluginSpec"),
+            (r#"{"TaskTemplate":{"ContainerSpec":{"Secrets":[{"SecretName":"s"}]}}}"#, "Secrets"),
+            (r#"{"TaskTemplate":{"ContainerSpec":{"Mounts":[{"Type":"npipe","Target":"/x"}]}}}"#, "npipe"),
+            (r#"{"TaskTemplate":{"ContainerSpec":{"Mounts":[{"Target":"/x","Consistency":"odd"}]}}}"#, "odd"),
+            (
+                r#"{"TaskTemplate":{"Resources":{"Reservations":{"GenericResources":[{"NamedResourceSpec":{"Kind":"gpu","Value":"a"}}]}}}}"#,
+                "NamedResourceSpec",
+            ),
+        ];
+        for (body, expected) in cases {
+            let message = service_spec(types::decode(body.as_bytes()).unwrap()).unwrap_err().to_string();
+            assert!(message.contains(expected), "{body}: {message}");
+        }
+    }
+}

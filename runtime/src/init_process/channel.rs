@@ -1,0 +1,109 @@
+//! The socket between the keeper and a child. The keeper sends a task and the child sends reports. Both ends are the
+//! same build, except that a created container can outlast a takeover, so `ToChild::Go` and the reports after it must
+//! stay compatible.
+
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
+use serde::{Deserialize, Serialize};
+
+use crate::cgroup::CgroupLocation;
+use crate::failure::StartFailure;
+use crate::plan::{ExecPlan, StartPlan};
+use crate::wire::{Decoder, Frame, Kind, receive, send_all};
+
+/// The work assigned to a child.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ChildTask {
+    pub(crate) work: Work,
+    pub(crate) inherited: Inherited,
+    /// Which of stdin, stdout and stderr are attached as descriptors.
+    pub(crate) stdio: [bool; 3],
+}
+
+/// Either creates a container or starts an exec process in one.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Work {
+    Start {
+        plan: Box<StartPlan>,
+        entry: CgroupEntry,
+    },
+    /// The last descriptor is the container's pidfd.
+    Join(Box<ExecPlan>),
+}
+
+/// How the child joins its cgroup.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum CgroupEntry {
+    /// The child creates the cgroup and moves into it.
+    Move,
+    /// The child is already in a pre-created cgroup, which is renamed to the container's.
+    Rename(CgroupLocation),
+    /// The child was cloned into the cgroup (v2), and the limits are already set.
+    Inside,
+}
+
+/// Original values of settings that the keeper changed for itself. They are restored for containers.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Inherited {
+    /// Soft and hard `RLIMIT_NOFILE` when the keeper started.
+    pub(crate) open_files: (u64, u64),
+}
+
+/// Messages from the keeper to a child.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ToChild {
+    Task(Box<ChildTask>),
+    /// Execute the command.
+    Go,
+}
+
+/// Messages from a child to the keeper. After `Executing`, EOF on the socket means that exec succeeded.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum FromChild {
+    /// The pre-forked child is waiting in its own cgroup.
+    Parked,
+    /// Setup is complete. The terminal master is attached if there is one.
+    Built,
+    Executing,
+    Failed(StartFailure),
+}
+
+/// The child's blocking end of the socket.
+#[derive(Debug)]
+pub(crate) struct Channel {
+    socket: OwnedFd,
+    decoder: Decoder,
+}
+
+impl Channel {
+    pub(crate) fn new(socket: OwnedFd) -> Self {
+        Self { socket, decoder: Decoder::default() }
+    }
+
+    /// Waits for the keeper's next message and its descriptors. Fails if the keeper has exited.
+    pub(crate) fn wait(&mut self) -> io::Result<(ToChild, Vec<OwnedFd>)> {
+        let mut buffer = vec![0; READ_BYTES];
+        loop {
+            if let Some(frame) = self.decoder.next().map_err(io::Error::other)? {
+                return Ok((serde_json::from_slice(&frame.body)?, frame.descriptors));
+            }
+            let received = receive(&self.socket, &mut buffer)?;
+            if received.bytes == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            self.decoder.push(&buffer[..received.bytes], received.descriptors).map_err(io::Error::other)?;
+        }
+    }
+
+    /// Sends a report to the keeper. Fails if the keeper has exited.
+    pub(crate) fn report(&self, message: &FromChild, descriptor: Option<BorrowedFd<'_>>) -> io::Result<()> {
+        let descriptors = descriptor.as_slice();
+        let frame =
+            Frame { kind: Kind::Response, sequence: 0, body: serde_json::to_vec(message)?, descriptors: Vec::new() };
+        let bytes = frame.encode_with(descriptors.len()).map_err(io::Error::other)?;
+        send_all(self.socket.as_fd(), &bytes, descriptors)
+    }
+}
+
+const READ_BYTES: usize = 32 << 10;

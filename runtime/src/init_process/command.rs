@@ -1,0 +1,88 @@
+//! Looks up and execs the command. Error messages match Docker's.
+
+use std::ffi::{CStr, CString};
+use std::io;
+
+use crate::defaults;
+use crate::failure::{Stage, StartFailure};
+use crate::init_process::failure::stage_failure;
+use crate::init_process::user::ResolvedUser;
+use crate::plan::ProcessPlan;
+use crate::sys;
+
+/// Executes the plan's command. Returns only when that failed.
+pub(super) fn execute(process: &ProcessPlan, identity: &ResolvedUser) -> Result<Never, StartFailure> {
+    let mut environment = process.env.clone();
+    if !environment.iter().any(|pair| pair.starts_with("HOME=")) {
+        environment.push(format!("HOME={}", identity.home));
+    }
+    let name = process.args.first().map(String::as_str).unwrap_or_default();
+    let arguments = c_strings(&process.args)?;
+    let strings = c_strings(&environment)?;
+    let (arguments, strings): (Vec<&CStr>, Vec<&CStr>) =
+        (arguments.iter().map(CString::as_c_str).collect(), strings.iter().map(CString::as_c_str).collect());
+    let try_path = |path: &str| -> io::Error {
+        match CString::new(path) {
+            Ok(path) => sys::execute(&path, &arguments, &strings),
+            Err(_) => io::Error::from_raw_os_error(libc::EINVAL),
+        }
+    };
+    if name.contains('/') {
+        return Err(explicit_failure(name, &try_path(name)));
+    }
+    let mut forbidden = None;
+    for candidate in candidates(name, &environment) {
+        let error = try_path(&candidate);
+        match error.raw_os_error() {
+            Some(libc::ENOENT | libc::ENOTDIR) => {}
+            // The file is not executable, but a later directory may have one that is.
+            Some(libc::EACCES) => forbidden = forbidden.or(Some(candidate)),
+            errno => return Err(StartFailure { stage: Stage::Execute, errno: errno.unwrap_or(0), detail: candidate }),
+        }
+    }
+    Err(match forbidden {
+        Some(path) => StartFailure { stage: Stage::Execute, errno: libc::EACCES, detail: path },
+        None => stage_failure(Stage::CommandLookup, format!("exec: {name:?}: executable file not found in $PATH")),
+    })
+}
+
+fn explicit_failure(path: &str, error: &io::Error) -> StartFailure {
+    match error.raw_os_error() {
+        Some(libc::ENOENT | libc::ENOTDIR) => {
+            stage_failure(Stage::CommandLookup, format!("exec: {path:?}: stat {path}: no such file or directory"))
+        }
+        errno => StartFailure { stage: Stage::Execute, errno: errno.unwrap_or(0), detail: path.to_owned() },
+    }
+}
+
+/// Returns the candidate paths for a bare command name, from `PATH`.
+fn candidates(name: &str, environment: &[String]) -> Vec<String> {
+    let path = environment.iter().rev().find_map(|pair| pair.strip_prefix("PATH=")).unwrap_or(defaults::PATH);
+    path.split(':')
+        .map(|directory| if directory.is_empty() { format!("./{name}") } else { format!("{directory}/{name}") })
+        .collect()
+}
+
+fn c_strings(strings: &[String]) -> Result<Vec<CString>, StartFailure> {
+    strings
+        .iter()
+        .map(|string| {
+            CString::new(string.as_str())
+                .map_err(|_| stage_failure(Stage::Execute, format!("{string:?} contains a NUL byte")))
+        })
+        .collect()
+}
+
+/// Uninhabited type for functions that do not return on success because they exec.
+pub(super) enum Never {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bare_name_is_searched_in_path() {
+        assert_eq!(candidates("x", &["PATH=/a::/b".into()]), ["/a/x", "./x", "/b/x"]);
+        assert_eq!(candidates("x", &[]).first().map(String::as_str), Some("/usr/local/sbin/x"));
+    }
+}

@@ -1,0 +1,400 @@
+//! Mirrors the latest committed state, and checks that every log entry leaves slots, addresses and ports uniquely
+//! allocated.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use shoal_manager_core::reconcile::scheduler::REBALANCE;
+use shoal_manager_core::store::{Slot, SlotKey};
+use shoal_manager_core::{Change, Difference};
+use shoal_proto::model::{
+    AttachmentId, Availability, Cluster, GenericAmount, JobRun, Network, NetworkId, Node, NodeId, NodeState,
+    PortProtocol, PublishMode, Service, ServiceId, ServiceMode, StandaloneAttachment, Task, TaskId, TaskState,
+    Timestamp, UpdateOrder, UpdateState,
+};
+
+use super::Violation;
+use super::constraints::satisfies_all;
+use super::request_log::RequestLog;
+use super::service;
+use super::task_invariants::TaskInvariants;
+use crate::fault_test::client::written_by;
+
+/// The latest committed state, and the holders of each resource.
+#[derive(Debug, Default)]
+pub(crate) struct CommittedState {
+    pub(crate) cluster: Option<Arc<Cluster>>,
+    pub(crate) nodes: BTreeMap<NodeId, Arc<Node>>,
+    pub(crate) networks: BTreeMap<NetworkId, Arc<Network>>,
+    pub(crate) services: BTreeMap<ServiceId, Arc<Service>>,
+    pub(crate) tasks: BTreeMap<TaskId, Arc<Task>>,
+    names: BTreeMap<String, ServiceId>,
+    /// When a service with each name was last removed.
+    removed: BTreeMap<String, Timestamp>,
+    /// The tasks with desired state `Running`, by slot.
+    slots: BTreeMap<SlotKey, BTreeSet<TaskId>>,
+    addresses: Holders<(NetworkId, IpAddr), Holder>,
+    host_ports: Holders<(NodeId, PortProtocol, u16), TaskId>,
+    published: Holders<(PortProtocol, u16), ServiceId>,
+    /// The named generic resources, by node and kind.
+    generic: Holders<(NodeId, String, String), TaskId>,
+    touched: BTreeSet<SlotKey>,
+    /// The number of scheduled job runs that have started.
+    pub(crate) runs: u64,
+    /// The nodes that have ever been drained. Their tasks are replaced start-first.
+    drained: BTreeSet<NodeId>,
+    /// When each node was last down. The tasks that it had until then are also replaced start-first.
+    last_down: BTreeMap<NodeId, Timestamp>,
+    /// The running tasks on drained nodes that the current entry tells to stop.
+    evicted: Vec<TaskId>,
+    /// The deleted tasks whose containers have not been checked yet.
+    pub(super) deleted: Vec<Arc<Task>>,
+    pub(super) task_invariants: TaskInvariants,
+    /// The swarm time of the last write.
+    written: Timestamp,
+    /// The previous versions of the services that the current entry changes.
+    changed: Vec<Arc<Service>>,
+}
+
+/// Checks that a newly assigned task has the generic resources that it reserved.
+fn check_generic_resources(before: &Task, after: &Task) -> Result<(), Violation> {
+    let is_assigned = before.status.state < TaskState::Assigned && after.status.state == TaskState::Assigned;
+    let reserved = after.spec.resources.generic.iter().filter(|(_, count)| **count > 0);
+    let lacks = |(kind, count): &(&String, &u64)| after.generic.get(*kind).map(GenericAmount::count) != Some(**count);
+    match reserved.clone().find(lacks).filter(|_| is_assigned) {
+        None => Ok(()),
+        Some(lacking) => {
+            let found = format!("task {} of {}: {lacking:?}", after.id, after.service_name);
+            Err(Violation { invariant: "a placed task has what it reserved", found })
+        }
+    }
+}
+
+/// Returns the named generic resources that a task holds.
+fn generic_claims(task: &Arc<Task>) -> Vec<((NodeId, String, String), TaskId)> {
+    let Some(node) = task.node.filter(|_| !task.status.state.is_terminal()) else { return Vec::new() };
+    let named = task.generic.iter().filter_map(|(kind, amount)| match amount {
+        GenericAmount::Names(names) => Some((kind, names)),
+        GenericAmount::Count(_) => None,
+    });
+    named.flat_map(|(kind, names)| names.iter().map(|name| ((node, kind.clone(), name.clone()), task.id))).collect()
+}
+
+/// The holder of an address on a network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Holder {
+    Node(NodeId),
+    Task(TaskId),
+    Service(ServiceId),
+    Attachment(NodeId, AttachmentId),
+}
+
+/// The holders of resources that should each have only one, and the keys that recently had several.
+#[derive(Debug)]
+struct Holders<K, H> {
+    held: BTreeMap<K, BTreeSet<H>>,
+    touched: BTreeSet<K>,
+}
+
+impl CommittedState {
+    pub(crate) fn service_named(&self, name: &str) -> Option<&Arc<Service>> {
+        self.names.get(name).and_then(|id| self.services.get(id))
+    }
+
+    /// Returns whether a service was removed. A long-delayed earlier request may have recreated it since.
+    pub(super) fn was_removed(&self, name: &str) -> bool {
+        let removed = self.removed.get(name);
+        self.service_named(name).is_none_or(|service| removed.is_some_and(|at| service.meta.created_at >= *at))
+    }
+
+    /// Returns the task's service, if it still exists.
+    pub(super) fn service_of(&self, task: TaskId) -> Option<&Service> {
+        self.tasks.get(&task).and_then(|task| self.services.get(&task.service)).map(AsRef::as_ref)
+    }
+
+    /// Returns whether the task was evicted because it no longer fits its node. It then counts as exited.
+    pub(crate) fn is_evicted(&self, task: &Task) -> bool {
+        let service = self.services.get(&task.service).map_or(&*task.spec, |service| &service.spec.task);
+        let node = task.node.and_then(|node| self.nodes.get(&node));
+        task.status.state == TaskState::Rejected
+            || node.is_some_and(|node| !satisfies_all(&service.placement.constraints, node))
+    }
+
+    /// Returns whether a replacement may briefly run alongside the task, because its node has been drained or down.
+    pub(super) fn may_overlap(&self, task: &Task) -> bool {
+        let was_down = |node| self.last_down.get(&node).is_some_and(|at| task.meta.created_at <= *at);
+        task.node.is_some_and(|node| self.drained.contains(&node) || was_down(node))
+    }
+
+    /// Applies and checks one change of a log entry.
+    pub(crate) fn apply(&mut self, change: &Change, request_log: &RequestLog) -> Result<(), Violation> {
+        self.check_time(change)?;
+        match change {
+            Change::Cluster(difference) => self.cluster.clone_from(&difference.after),
+            Change::Network(difference) => apply_difference(&mut self.networks, difference, |network| network.id),
+            // These are checked on the workers: see `secrets`.
+            Change::SecretOrConfig(_) | Change::Volume(_) => {}
+            Change::Node(difference) => return self.node(difference, request_log),
+            Change::Service(difference) => {
+                request_log.service(difference.before.as_deref(), difference.after.as_deref())?;
+                if let (Some(before), Some(after)) = (&difference.before, &difference.after) {
+                    self.runs += check_runs(before, after)?;
+                    self.changed.push(before.clone());
+                }
+                self.service(difference);
+            }
+            Change::Task(difference) => return self.task(difference),
+        }
+        Ok(())
+    }
+
+    /// Checks that swarm time never goes backwards across leaders, which would stall timers.
+    fn check_time(&mut self, change: &Change) -> Result<(), Violation> {
+        let meta = match change {
+            Change::Node(difference) => difference.after.as_ref().map(|node| node.meta),
+            Change::Service(difference) => difference.after.as_ref().map(|service| service.meta),
+            Change::Task(difference) => difference.after.as_ref().map(|task| task.meta),
+            Change::Cluster(_) | Change::Network(_) | Change::SecretOrConfig(_) | Change::Volume(_) => None,
+        };
+        let Some(now) = meta.map(|meta| meta.updated_at) else { return Ok(()) };
+        let before = std::mem::replace(&mut self.written, now);
+        if before <= now {
+            return Ok(());
+        }
+        let found = format!("it is {now:?} after {before:?}");
+        Err(Violation { invariant: "swarm time never goes backwards", found })
+    }
+
+    /// Runs the checks that apply once all changes of an entry have been applied.
+    pub(crate) fn finish_entry(&mut self) -> Result<(), Violation> {
+        let violation = |invariant, found| Err(Violation { invariant, found });
+        if let Some(found) = self.addresses.held_twice() {
+            return violation("no address is held twice", found);
+        }
+        if let Some(found) = self.host_ports.held_twice() {
+            return violation("no host port is held twice", found);
+        }
+        if let Some(found) = self.published.held_twice() {
+            return violation("no published port is held twice", found);
+        }
+        if let Some(found) = self.generic.held_twice() {
+            return violation("no generic resource is allocated twice", found);
+        }
+        let evicted = std::mem::take(&mut self.evicted);
+        if let Some(found) = evicted.into_iter().find_map(|task| self.leaves_a_gap(task)) {
+            return violation("a task leaves a drained node only once its replacement runs", found);
+        }
+        for slot in std::mem::take(&mut self.touched) {
+            // Tasks on a down node are in an unknown state, and stop once a replacement runs.
+            let is_on_live_node = |id: &&TaskId| {
+                let node = self.tasks.get(*id).and_then(|task| self.nodes.get(&task.node?));
+                node.is_none_or(|node| node.status.state != NodeState::Down)
+            };
+            let wanted = self.slots.get(&slot).map_or(0, |tasks| tasks.iter().filter(is_on_live_node).count());
+            let start_first = self.services.get(&slot.0).is_some_and(|service| {
+                [&service.spec.update, &service.spec.rollback].iter().any(|it| it.order == UpdateOrder::StartFirst)
+                    || service.spec.labels.contains_key(REBALANCE)
+            });
+            let leaves = |id: &TaskId| self.tasks.get(id).is_some_and(|task| self.may_overlap(task));
+            let moves = self.slots.get(&slot).is_some_and(|tasks| tasks.iter().any(leaves));
+            if wanted > 1 + usize::from(start_first || moves) {
+                let found = format!("slot {} of service {}: {:?}", slot.1, slot.0, self.slots.get(&slot));
+                return violation("no slot has two tasks desired running", found);
+            }
+        }
+        for before in std::mem::take(&mut self.changed) {
+            if let Some(after) = self.services.get(&before.id) {
+                service::check(self, &before, after)?;
+            }
+        }
+        let mut task_invariants = std::mem::take(&mut self.task_invariants);
+        let outcome = task_invariants.finish_entry(self);
+        self.task_invariants = task_invariants;
+        outcome
+    }
+
+    /// Describes the task if it was stopped by a drain while no replacement is running.
+    fn leaves_a_gap(&self, id: TaskId) -> Option<String> {
+        let task = self.tasks.get(&id)?;
+        let service = self.services.get(&task.service)?;
+        let state = service.update_status.as_ref().map(|status| status.state);
+        let updates = matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted));
+        let is_replicated = matches!(service.spec.mode, ServiceMode::Replicated { .. }) && !task.is_at_most_one();
+        let key = (task.service, Slot::of(task));
+        let others = self.slots.get(&key).into_iter().flatten().filter_map(|id| self.tasks.get(id));
+        let has_replacement = others.clone().any(|other| other.status.state == TaskState::Running);
+        (is_replicated && !updates && !has_replacement).then(|| format!("task {id} of {}", task.service_name))
+    }
+
+    fn node(&mut self, difference: &Difference<Node>, request_log: &RequestLog) -> Result<(), Violation> {
+        self.task_invariants.node(difference.before.as_ref().or(difference.after.as_ref()).map(|node| node.id));
+        if let (Some(before), Some(after)) = (&difference.before, &difference.after) {
+            request_log.node(after.id, written_by(&before.spec.labels), written_by(&after.spec.labels))?;
+        }
+        if difference.after.as_ref().is_some_and(|node| node.spec.availability == Availability::Drain) {
+            self.drained.extend(difference.after.as_ref().map(|node| node.id));
+        }
+        if let Some(node) = difference.after.as_ref().filter(|node| node.status.state == NodeState::Down) {
+            self.last_down.insert(node.id, node.meta.updated_at);
+        }
+        let ingress = self.networks.values().find(|network| network.spec.ingress).map(|network| network.id);
+        let claim = |node: &Arc<Node>| Some(((ingress?, node.ingress_address?.address), Holder::Node(node.id)));
+        let attachments = |node: &Arc<Node>| {
+            let allocated = |(id, attachment): (&AttachmentId, &StandaloneAttachment)| {
+                Some(((attachment.spec.network, attachment.address()?.address), Holder::Attachment(node.id, *id)))
+            };
+            node.attachments.iter().filter_map(allocated).collect::<Vec<_>>()
+        };
+        let claims = |node: &Arc<Node>| claim(node).into_iter().chain(attachments(node)).collect();
+        self.addresses.change(&difference.before, &difference.after, claims);
+        apply_difference(&mut self.nodes, difference, |node| node.id);
+        Ok(())
+    }
+
+    fn service(&mut self, difference: &Difference<Service>) {
+        self.published.change(&difference.before, &difference.after, |service| {
+            let ports = service.endpoint.ports.iter();
+            let published = ports.filter(|port| port.mode == PublishMode::Ingress && port.published_port != 0);
+            published.map(|port| ((port.protocol, port.published_port), service.id)).collect()
+        });
+        self.addresses.change(&difference.before, &difference.after, |service| {
+            let held = service.endpoint.virtual_ips.iter();
+            held.map(|held| ((held.network, held.address.address), Holder::Service(service.id))).collect()
+        });
+        if let Some(before) = &difference.before {
+            self.names.remove(&before.spec.name);
+            if difference.after.is_none() {
+                self.removed.insert(before.spec.name.clone(), self.written);
+            }
+        }
+        if let Some(after) = &difference.after {
+            self.names.insert(after.spec.name.clone(), after.id);
+        }
+        apply_difference(&mut self.services, difference, |service| service.id);
+    }
+
+    fn task(&mut self, difference: &Difference<Task>) -> Result<(), Violation> {
+        self.task_invariants.task(difference);
+        if difference.after.is_none() {
+            self.deleted.extend(difference.before.clone());
+        }
+        if let (Some(before), Some(after)) = (&difference.before, &difference.after) {
+            check_monotonic(before, after)?;
+            check_generic_resources(before, after)?;
+            let node = after.node.and_then(|node| self.nodes.get(&node));
+            let is_drained = node.is_some_and(|node| {
+                node.spec.availability == Availability::Drain && node.status.state != NodeState::Down
+            });
+            let is_stopping = before.desired <= TaskState::Running && after.desired == TaskState::Shutdown;
+            if is_drained && is_stopping && after.status.state == TaskState::Running {
+                self.evicted.push(after.id);
+            }
+        }
+        self.addresses.change(&difference.before, &difference.after, |task| {
+            let held: &[_] = if task.status.state.is_terminal() { &[] } else { &task.attachments };
+            held.iter().map(|at| ((at.network, at.address.address), Holder::Task(task.id))).collect()
+        });
+        self.host_ports.change(&difference.before, &difference.after, |task| {
+            // A global service's task has its node before it is assigned.
+            let is_assigned = task.status.state >= TaskState::Assigned && !task.status.state.is_terminal();
+            let wanted = task.desired <= TaskState::Complete && is_assigned;
+            let Some(node) = task.node.filter(|_| wanted) else { return Vec::new() };
+            let fixed = task.host_ports.iter().filter(|port| port.published_port != 0);
+            fixed.map(|port| ((node, port.protocol, port.published_port), task.id)).collect()
+        });
+        self.generic.change(&difference.before, &difference.after, generic_claims);
+        for (task, present) in [(&difference.before, false), (&difference.after, true)] {
+            let wanted = |task: &&Arc<Task>| task.desired == TaskState::Running && !task.status.state.is_terminal();
+            let Some(task) = task.as_ref().filter(wanted) else { continue };
+            let key = (task.service, Slot::of(task));
+            let slot = self.slots.entry(key).or_default();
+            if present {
+                slot.insert(task.id)
+            } else {
+                slot.remove(&task.id)
+            };
+            if slot.is_empty() {
+                self.slots.remove(&key);
+            }
+            self.touched.insert(key);
+        }
+        apply_difference(&mut self.tasks, difference, |task| task.id);
+        Ok(())
+    }
+}
+
+/// Checks that a due run starts exactly once: it is the latest due run, is later than all earlier ones, and starts in
+/// the same entry as its execution. Returns the number of new runs.
+fn check_runs(before: &Service, after: &Service) -> Result<u64, Violation> {
+    let (Some(was), Some(is)) = (&before.cron_state, &after.cron_state) else { return Ok(0) };
+    let known = |run: &&JobRun| was.runs.iter().any(|known| known.iteration == run.iteration && known.due == run.due);
+    let fresh: Vec<&JobRun> = is.runs.iter().filter(|run| !known(run)).collect();
+    // A forced update and the run that it triggers may be in the same entry.
+    let forced = was.run_requested || before.spec.task.force_update != after.spec.task.force_update;
+    let is_right = |run: &&JobRun| {
+        let on_time = run.due.0 % HOUR == 0 && run.due > was.processed_until && run.due <= is.processed_until;
+        let is_manual = forced && !is.run_requested && run.due == run.started_at;
+        (is_manual || (on_time && run.started_at.0 - run.due.0 < HOUR)) && run.iteration == after.meta.version
+    };
+    if is.processed_until >= was.processed_until && fresh.len() <= 1 + usize::from(forced) && fresh.iter().all(is_right)
+    {
+        return Ok(fresh.len() as u64);
+    }
+    let found = format!("job {} went from {was:?} to {is:?}", after.spec.name);
+    Err(Violation { invariant: "a due run starts exactly once", found })
+}
+
+/// Checks that a task's states only advance, and that it stays on its node.
+fn check_monotonic(before: &Task, after: &Task) -> Result<(), Violation> {
+    let regresses = after.status.state < before.status.state || after.desired < before.desired;
+    let moves = before.node.is_some() && after.node != before.node;
+    if !regresses && !moves {
+        return Ok(());
+    }
+    let text = |task: &Task| format!("{:?}/{:?} on {:?}", task.status.state, task.desired, task.node);
+    let found = format!("task {} went from {} to {}", after.id, text(before), text(after));
+    Err(Violation { invariant: "a task's states only advance, on one node", found })
+}
+
+fn apply_difference<K: Ord, T>(table: &mut BTreeMap<K, Arc<T>>, difference: &Difference<T>, key: impl Fn(&T) -> K) {
+    match (&difference.before, &difference.after) {
+        (_, Some(after)) => drop(table.insert(key(after), after.clone())),
+        (Some(before), None) => drop(table.remove(&key(before))),
+        (None, None) => {}
+    }
+}
+
+impl<K: Ord + Clone + std::fmt::Debug, H: Ord + Copy + std::fmt::Debug> Holders<K, H> {
+    fn change<T>(&mut self, before: &Option<Arc<T>>, after: &Option<Arc<T>>, claims: impl Fn(&Arc<T>) -> Vec<(K, H)>) {
+        for (key, holder) in before.iter().flat_map(&claims) {
+            if let Some(holders) = self.held.get_mut(&key) {
+                holders.remove(&holder);
+                if holders.is_empty() {
+                    self.held.remove(&key);
+                }
+            }
+        }
+        for (key, holder) in after.iter().flat_map(&claims) {
+            let holders = self.held.entry(key.clone()).or_default();
+            if holders.insert(holder) && holders.len() > 1 {
+                self.touched.insert(key);
+            }
+        }
+    }
+
+    fn held_twice(&mut self) -> Option<String> {
+        let touched = std::mem::take(&mut self.touched);
+        let twice = touched.iter().find(|key| self.held.get(key).is_some_and(|holders| holders.len() > 1))?;
+        Some(format!("{twice:?} by {:?}", self.held.get(twice)))
+    }
+}
+
+impl<K, H> Default for Holders<K, H> {
+    fn default() -> Self {
+        Self { held: BTreeMap::new(), touched: BTreeSet::new() }
+    }
+}
+
+/// The interval between runs of the clients' scheduled jobs, in nanoseconds.
+pub(crate) const HOUR: i64 = 3_600_000_000_000;

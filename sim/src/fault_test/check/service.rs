@@ -1,0 +1,112 @@
+//! Service invariants: how updates and job runs end, and what stays stable across changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use shoal_manager_core::cron::CONCURRENCY;
+use shoal_manager_core::store::Slot;
+use shoal_proto::model::{
+    FailureAction, JobRun, RunOutcome, Service, ServiceMode, Task, TaskState, Timestamp, UpdateState,
+};
+
+use super::Violation;
+use super::allocations::CommittedState;
+use super::task_invariants::{exited_on_its_own, first_ran_at};
+
+/// Checks a service that an entry changed, once all changes of the entry have been applied.
+pub(super) fn check(committed: &CommittedState, before: &Service, after: &Service) -> Result<(), Violation> {
+    let found = check_stable_addresses(before, after)
+        .or_else(|| check_update_completion(committed, before, after))
+        .or_else(|| check_runs(committed, before, after));
+    let Some((invariant, found)) = found else { return Ok(()) };
+    Err(Violation { invariant, found: format!("service {}: {found}", after.spec.name) })
+}
+
+/// A violated invariant and what was found instead, if any.
+type Fault = Option<(&'static str, String)>;
+
+/// Checks that a service's virtual IP on a network does not change while it is attached.
+fn check_stable_addresses(before: &Service, after: &Service) -> Fault {
+    let changed = before.endpoint.virtual_ips.iter().find_map(|held| {
+        let now = after.endpoint.virtual_ips.iter().find(|now| now.network == held.network);
+        now.filter(|now| now.address != held.address).map(|now| (held, now))
+    });
+    changed.map(|(was, is)| ("a service keeps its address", format!("{was:?} became {is:?}")))
+}
+
+/// Checks that an update completes only after the monitor period, and with no more failures than its ratio allows.
+fn check_update_completion(committed: &CommittedState, before: &Service, after: &Service) -> Fault {
+    let status = after.update_status.as_ref().filter(|status| before.update_status.as_ref() != Some(status))?;
+    let config = match status.state {
+        UpdateState::Completed => &after.spec.update,
+        UpdateState::RollbackCompleted => &after.spec.rollback,
+        _ => return None,
+    };
+    let is_from_update = |task: &&Arc<Task>| {
+        task.service == after.id
+            && task.spec_version == after.spec_version
+            && task.meta.created_at >= status.started_at
+            && task.desired <= TaskState::Shutdown
+    };
+    // Ignore the remaining tasks of a slot that is no longer filled.
+    let is_filled = |task: &&Arc<Task>| {
+        let mut others = committed.tasks.values().filter(|other| other.service == task.service);
+        others.any(|other| Slot::of(other) == Slot::of(task) && other.desired <= TaskState::Complete)
+    };
+    let created = committed.tasks.values().filter(is_from_update).filter(is_filled);
+    let end = status.completed_at?;
+    // Only the first task in each slot counts. Later ones are restarts.
+    let mut firsts: BTreeMap<Slot, Timestamp> = BTreeMap::new();
+    for (slot, at) in created.clone().filter_map(|task| Some((Slot::of(task), first_ran_at(task)?))) {
+        firsts.entry(slot).and_modify(|first| *first = at.min(*first)).or_insert(at);
+    }
+    // The real first task may have been deleted after the decision.
+    firsts.retain(|slot, _| !committed.task_invariants.trimmed.contains(&(after.id, *slot)));
+    if let Some(last) = firsts.into_values().max()
+        && end < last + config.monitor
+    {
+        let found = format!("{:?} of {:?}", end.since(last), config.monitor);
+        return Some(("an update completes only after its monitor period", found));
+    }
+    let is_failure = |task: &&Arc<Task>| {
+        let is_early = task.status.ran_from.is_none_or(|from| task.status.timestamp.since(from) < config.monitor);
+        exited_on_its_own(task) && is_early
+    };
+    let may_fail = config.failure_action == FailureAction::Continue
+        // There is no spec to roll back to.
+        || (config.failure_action == FailureAction::Rollback && after.previous_spec.is_none());
+    let slots: BTreeSet<Slot> =
+        committed.tasks.values().filter(|task| task.service == after.id).map(|task| Slot::of(task)).collect();
+    let tolerated = (f64::from(config.max_failure_ratio) * slots.len() as f64) as usize;
+    let failed: BTreeMap<_, _> =
+        created.filter(|_| !may_fail).filter(is_failure).map(|task| (Slot::of(task), task)).collect();
+    let failed = failed.into_values().nth(tolerated)?;
+    Some((
+        "an update with too many failures does not complete",
+        format!("task {} is {:?}", failed.id, failed.status.state),
+    ))
+}
+
+/// Checks that a completed run has all its completions, and that runs overlap only if the service allows it.
+fn check_runs(committed: &CommittedState, before: &Service, after: &Service) -> Fault {
+    let (was, is) = (before.cron_state.as_ref()?, after.cron_state.as_ref()?);
+    let is_over = |run: &&JobRun| run.end.is_some_and(|end| end.outcome == RunOutcome::Complete);
+    let just_ended =
+        |run: &&JobRun| was.runs.iter().any(|known| known.iteration == run.iteration && known.end.is_none());
+    if let ServiceMode::ReplicatedJob { total_completions, .. } = after.spec.mode {
+        for run in is.runs.iter().filter(is_over).filter(just_ended) {
+            let is_done = |task: &&Arc<Task>| {
+                task.service == after.id
+                    && task.job_iteration == Some(run.iteration)
+                    && task.status.state == TaskState::Complete
+            };
+            let done = committed.tasks.values().filter(is_done).count() as u64;
+            if done < total_completions {
+                return Some(("a run ends with all its completions", format!("{done} of {total_completions}")));
+            }
+        }
+    }
+    let allows = after.spec.labels.get(CONCURRENCY).is_some_and(|value| value == "allow");
+    let running = is.runs.iter().filter(|run| run.end.is_none()).count();
+    (running > 1 && !allows).then(|| ("runs do not overlap", format!("{running} are running")))
+}

@@ -1,0 +1,466 @@
+//! Task lifecycle invariants: what restarts, updates, jobs and placement guarantee.
+//!
+//! They are checked once all changes of a log entry have been applied. Other changes in the same entry may have come
+//! before or after a decision, so the tasks of a node that the entry changed are not checked.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use shoal_manager_core::Difference;
+use shoal_manager_core::limits::{STOP_GRACE, STOP_WAIT_MARGIN};
+use shoal_manager_core::reconcile::scheduler::REBALANCE;
+use shoal_manager_core::store::{Slot, SlotKey, is_active, occupies};
+use shoal_proto::model::{
+    Availability, Node, NodeId, NodeState, Service, ServiceId, ServiceMode, Task, TaskId, TaskState, Timestamp,
+    UpdateConfig, UpdateOrder, UpdateState,
+};
+
+use super::Violation;
+use super::allocations::CommittedState;
+use super::constraints::satisfies_all;
+use crate::limits::RECENTLY_UNREACHABLE;
+
+/// All tasks by slot, and what the current entry did to them.
+#[derive(Debug, Default)]
+pub(super) struct TaskInvariants {
+    /// Oldest first.
+    slots: BTreeMap<SlotKey, BTreeSet<(Timestamp, TaskId)>>,
+    steps: Vec<(TaskId, Transition)>,
+    /// The nodes that the entry changed.
+    nodes: BTreeSet<NodeId>,
+    /// The slots from which the entry deletes a task. That task may have exited just before.
+    pub(super) trimmed: BTreeSet<SlotKey>,
+    /// The nodes on which a service's tasks have failed, which the scheduler then avoids.
+    failed: BTreeSet<(ServiceId, NodeId)>,
+    /// Tasks that were unschedulable before this entry changed them.
+    were_unschedulable: BTreeSet<TaskId>,
+}
+
+/// What a log entry did to a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Transition {
+    /// Created, and possibly changed further.
+    Created,
+    /// Its desired state became running.
+    Starts,
+    /// Its desired state changed from running to shutdown.
+    Stops,
+    Placed,
+}
+
+impl TaskInvariants {
+    pub(super) fn node(&mut self, id: Option<NodeId>) {
+        self.nodes.extend(id);
+    }
+
+    pub(super) fn task(&mut self, difference: &Difference<Task>) {
+        let (before, after) = (difference.before.as_deref(), difference.after.as_deref());
+        let Some(task) = after.or(before) else { return };
+        let slot = self.slots.entry((task.service, Slot::of(task))).or_default();
+        if after.is_some() {
+            slot.insert((task.meta.created_at, task.id));
+        } else {
+            slot.remove(&(task.meta.created_at, task.id));
+            self.trimmed.insert((task.service, Slot::of(task)));
+        }
+        self.were_unschedulable.extend(before.filter(|task| is_unschedulable(task)).map(|task| task.id));
+        let Some(after) = after else { return };
+        let is_started = |task: &Task| (TaskState::Running..=TaskState::Complete).contains(&task.desired);
+        let is_placed = |task: &Task| task.status.state >= TaskState::Assigned;
+        let steps = [
+            (before.is_none(), Transition::Created),
+            (is_started(after) && !before.is_some_and(is_started), Transition::Starts),
+            (after.desired == TaskState::Shutdown && before.is_some_and(is_started), Transition::Stops),
+            (occupies(after) && !before.is_some_and(is_placed), Transition::Placed),
+        ];
+        self.steps.extend(steps.into_iter().filter(|(applies, _)| *applies).map(|(_, step)| (after.id, step)));
+        if matches!(after.status.state, TaskState::Failed | TaskState::Rejected) {
+            self.failed.extend(after.node.map(|node| (after.service, node)));
+        }
+    }
+
+    /// Checks the entry once all of its changes have been applied.
+    pub(super) fn finish_entry(&mut self, committed: &CommittedState) -> Result<(), Violation> {
+        let steps = std::mem::take(&mut self.steps);
+        let outcome = steps.iter().try_for_each(|(id, step)| {
+            let (Some(task), Some(service)) = (committed.tasks.get(id), committed.service_of(*id)) else {
+                return Ok(());
+            };
+            let view = TransitionCheck { invariants: self, committed, service, task, steps: &steps };
+            let found = match step {
+                Transition::Created => view.check_creation(),
+                Transition::Starts => view.check_start(),
+                Transition::Stops => view.check_stop(),
+                Transition::Placed => view.check_placement(),
+            };
+            let Some((invariant, found)) = found else { return Ok(()) };
+            Err(Violation { invariant, found: format!("task {id} of {}: {found}", task.service_name) })
+        });
+        self.nodes.clear();
+        self.trimmed.clear();
+        self.were_unschedulable.clear();
+        outcome
+    }
+}
+
+/// One task transition and its context.
+struct TransitionCheck<'a> {
+    invariants: &'a TaskInvariants,
+    committed: &'a CommittedState,
+    service: &'a Service,
+    task: &'a Arc<Task>,
+    steps: &'a [(TaskId, Transition)],
+}
+
+/// A violated invariant and what was found instead, if any.
+type Fault = Option<(&'static str, String)>;
+
+impl<'a> TransitionCheck<'a> {
+    /// Returns the tasks of a slot, oldest first. For a job, only those of the same run.
+    fn slot(&self, slot: Slot) -> impl DoubleEndedIterator<Item = &'a Arc<Task>> {
+        let (committed, run) = (self.committed, self.task.job_iteration);
+        let entries = self.invariants.slots.get(&(self.service.id, slot)).into_iter().flatten();
+        entries.filter_map(|(_, id)| committed.tasks.get(id)).filter(move |task| task.job_iteration == run)
+    }
+
+    /// Returns the tasks of each slot of the service.
+    fn slots(&self) -> impl Iterator<Item = Vec<&'a Arc<Task>>> {
+        let from = (self.service.id, FIRST);
+        let keys = self.invariants.slots.range(from..).map(|(key, _)| *key).take_while(|key| key.0 == self.service.id);
+        keys.map(|(_, slot)| self.slot(slot).collect())
+    }
+
+    /// Returns the earlier tasks in this task's slot, newest first.
+    fn earlier(&self) -> impl Iterator<Item = &'a Arc<Task>> {
+        let (id, own) = (self.task.id, (self.task.meta.created_at, self.task.id));
+        let older = move |task: &&Arc<Task>| task.id != id && (task.meta.created_at, task.id) < own;
+        self.slot(Slot::of(self.task)).rev().filter(older)
+    }
+
+    /// Returns whether the entry deletes a task of this slot, which may have exited just before.
+    fn is_trimmed(&self, task: &Task) -> bool {
+        self.invariants.trimmed.contains(&(task.service, Slot::of(task)))
+    }
+
+    fn has_transition(&self, task: &Task, step: Transition) -> bool {
+        self.steps.contains(&(task.id, step))
+    }
+
+    /// Returns whether the task's node was up and not drained throughout the entry.
+    fn has_stable_node(&self, task: &Task) -> bool {
+        task.node.is_none_or(|id| {
+            let is_fit =
+                |node: &Node| node.status.state != NodeState::Down && node.spec.availability != Availability::Drain;
+            !self.invariants.nodes.contains(&id) && self.committed.nodes.get(&id).is_some_and(|node| is_fit(node))
+        })
+    }
+
+    /// Returns whether the task's node is down.
+    fn is_on_down_node(&self, task: &Task) -> bool {
+        let node = task.node.and_then(|id| self.committed.nodes.get(&id));
+        node.is_some_and(|node| node.status.state == NodeState::Down)
+    }
+
+    /// Returns whether a slot of the service may briefly have two tasks.
+    fn may_overlap(&self) -> bool {
+        let spec = &self.service.spec;
+        [&spec.update, &spec.rollback].iter().any(|it| it.order == UpdateOrder::StartFirst)
+            || self.service.spec.labels.contains_key(REBALANCE)
+            || self.earlier().any(|task| self.committed.may_overlap(task))
+    }
+
+    /// Checks that a task starts only after its predecessors have stopped and the restart delay has passed.
+    fn check_start(&self) -> Fault {
+        if self.service.spec.is_at_most_one() {
+            return None;
+        }
+        let now = self.task.meta.updated_at;
+        let stops = |other: &&Arc<Task>| {
+            other.desired == TaskState::Shutdown
+                && other.status.state >= TaskState::Assigned
+                && !other.status.state.is_terminal()
+                && self.has_stable_node(other)
+        };
+        let is_awaited = |other: &&Arc<Task>| {
+            let grace = other.spec.container.stop_grace_period.unwrap_or_default().max(STOP_GRACE);
+            now < self.task.meta.created_at + grace + STOP_WAIT_MARGIN
+        };
+        if let Some(other) = self.earlier().filter(stops).find(is_awaited).filter(|_| !self.may_overlap()) {
+            return Some((
+                "a task starts only after its predecessors have stopped",
+                format!("{} is still stopping", other.id),
+            ));
+        }
+        let last = self.earlier().next()?;
+        // Updates skip the delay. An update of ports or networks leaves the task spec unchanged.
+        let is_updated = last.spec != self.task.spec
+            || self.may_refill_exhausted_slots()
+            || (last.spec_version != self.task.spec_version && update_of(self.service).is_some());
+        let delay = last.spec.restart.delay.filter(|_| exited_on_its_own(last) && !is_updated)?;
+        // If the previous task exited long ago, the delay has already passed.
+        let is_early = now < self.task.meta.created_at + delay && now < last.status.timestamp + delay;
+        // The replacement of a task that has just lost its node skips the delay, whatever was tried in between.
+        let is_displaced =
+            self.earlier().any(|task| self.has_transition(task, Transition::Stops) && !self.has_stable_node(task));
+        (is_early && !is_displaced && self.has_stable_node(last)).then(|| {
+            let passed = now.since(self.task.meta.created_at);
+            (
+                "an exited task is replaced only after the restart delay",
+                format!("{passed:?} of {delay:?} after {}", last.id),
+            )
+        })
+    }
+
+    /// Checks the limits on creating tasks: restart attempts, and the concurrency of updates, migrations and jobs.
+    fn check_creation(&self) -> Fault {
+        self.check_duplicate()
+            .or_else(|| self.check_restart_attempts())
+            .or_else(|| self.check_job_concurrency())
+            .or_else(|| self.check_parallelism())
+    }
+
+    /// Checks that no duplicate is created while an equivalent task is starting on a usable node.
+    fn check_duplicate(&self) -> Fault {
+        let is_starting = |task: &&Arc<Task>| {
+            task.desired <= TaskState::Complete
+                && task.status.state < TaskState::Running
+                && task.spec_version == self.task.spec_version
+                && self.has_stable_node(task)
+        };
+        let duplicate = self.earlier().find(is_starting)?;
+        Some(("a slot's next task is created only once", format!("{} is already starting", duplicate.id)))
+    }
+
+    /// Returns whether a rollback may refill the exhausted slots of a global service.
+    fn may_refill_exhausted_slots(&self) -> bool {
+        let state = self.service.update_status.as_ref().map(|status| status.state);
+        self.service.spec.mode.is_global()
+            && matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused))
+    }
+
+    fn check_restart_attempts(&self) -> Fault {
+        let max_attempts = self.task.spec.restart.max_attempts;
+        let before: Vec<_> = self.earlier().filter(|task| task.desired != TaskState::Remove).collect();
+        let last = before.first().filter(|last| exited_on_its_own(last) && last.spec == self.task.spec)?;
+        // The first task is not a restart.
+        let attempts = before.iter().filter(|task| task.spec == last.spec).count() as u64;
+        let found = || format!("after {attempts} earlier tasks, with {max_attempts} restarts allowed");
+        let is_over = max_attempts > 0
+            && attempts > max_attempts
+            && !self.may_refill_exhausted_slots()
+            && self.has_stable_node(last);
+        is_over.then(|| ("restarts stay within the attempt limit", found()))
+    }
+
+    fn check_job_concurrency(&self) -> Fault {
+        let ServiceMode::ReplicatedJob { max_concurrent, .. } = self.service.spec.mode else { return None };
+        let is_open = |tasks: &Vec<&Arc<Task>>| {
+            let is_done = tasks.iter().any(|task| task.status.state == TaskState::Complete);
+            !is_done && tasks.iter().any(|it| it.desired <= TaskState::Complete && !it.status.state.is_terminal())
+        };
+        let open = self.slots().filter(is_open).count() as u64;
+        (open > max_concurrent)
+            .then(|| ("a job stays within its concurrency limit", format!("{open} of {max_concurrent}")))
+    }
+
+    fn check_parallelism(&self) -> Fault {
+        let spec = &self.service.spec;
+        let is_live = |task: &Task| task.desired <= TaskState::Complete && !task.status.state.is_terminal();
+        let is_migrating = |tasks: &Vec<&Arc<Task>>| {
+            let live: Vec<_> = tasks.iter().filter(|task| is_live(task)).collect();
+            let same = live.iter().all(|task| task.spec == self.task.spec);
+            let is_lost = live.iter().any(|task| self.is_on_down_node(task));
+            live.len() > 1
+                && same
+                && !is_lost
+                && live.last().is_some_and(|newest| newest.status.state < TaskState::Running)
+        };
+        let own = self.slot(Slot::of(self.task)).collect();
+        // An update of ports or networks leaves the task spec unchanged.
+        if update_of(self.service).is_none() && spec.update.parallelism > 0 && is_migrating(&own) {
+            let moves = self.slots().filter(is_migrating).count() as u64;
+            let found = format!("{moves} of {}", spec.update.parallelism);
+            return (moves > spec.update.parallelism)
+                .then_some(("migrations stay within the update parallelism", found));
+        }
+        let (config, started) = update_of(self.service)?;
+        // The replacement of a new task that exited or lost its node is a restart, even though the old task keeps
+        // running until one of them runs.
+        let is_restart =
+            self.earlier().next().is_some_and(|last| exited_on_its_own(last) || !self.has_stable_node(last));
+        let is_change = !is_restart && self.earlier().any(|it| self.is_replaced_by_update(it, self.task));
+        if !is_change || self.is_trimmed(self.task) || config.parallelism == 0 || spec.mode.is_job() {
+            return None;
+        }
+        let in_progress: Vec<_> = self
+            .slots()
+            .filter(|tasks| self.is_in_progress(tasks, started, config.delay))
+            .flatten()
+            .map(describe)
+            .collect();
+        let slots = self.slots().filter(|tasks| self.is_in_progress(tasks, started, config.delay)).count() as u64;
+        let found = || format!("{slots} of {} since {started:?}: {}", config.parallelism, in_progress.join(", "));
+        let allowed = config.parallelism + self.surplus(config, started);
+        (slots > allowed).then(|| ("an update stays within its parallelism", found()))
+    }
+
+    /// How many slots an update may work on beyond its parallelism: one for each slot whose new task is unschedulable, up
+    /// to the number of slots that had no node before the update. This applies only while an old task runs with the same
+    /// placement and resources as the new spec, because only then does stopping it make room for a new task.
+    fn surplus(&self, config: &UpdateConfig, started: Timestamp) -> u64 {
+        let new = &self.service.spec.task;
+        let is_live = |task: &Task| task.desired <= TaskState::Complete;
+        let makes_room = |old: &Arc<Task>| {
+            old.status.state == TaskState::Running
+                && (is_live(old) || self.has_transition(old, Transition::Stops))
+                && *old.spec != *new
+                && (&old.spec.placement, &old.spec.resources) == (&new.placement, &new.resources)
+        };
+        if !self.slots().flatten().any(makes_room) {
+            return 0;
+        }
+        let is_blocked = |tasks: &Vec<&Arc<Task>>| {
+            let waits = |task: &&Arc<Task>| {
+                let has_no_room = is_unschedulable(task) || self.invariants.were_unschedulable.contains(&task.id);
+                has_no_room && is_live(task) && *task.spec == *new
+            };
+            tasks.iter().any(waits) && self.is_in_progress(tasks, started, config.delay)
+        };
+        let had_no_node = |tasks: &Vec<&Arc<Task>>| {
+            let is_new =
+                |task: &Task| task.meta.created_at >= started && task.spec_version == self.service.spec_version;
+            let is_scaled_away = tasks.iter().all(|task| task.desired == TaskState::Remove);
+            !is_scaled_away && tasks.iter().rfind(|task| !is_new(task)).is_some_and(|task| task.node.is_none())
+        };
+        self.slots().filter(is_blocked).count().min(self.slots().filter(had_no_node).count()) as u64
+    }
+
+    /// Returns whether an update replaced the task. Replacing one that exited or lost its node is a restart, and one
+    /// that was not running costs no availability.
+    fn is_replaced_by_update(&self, task: &Task, next: &Task) -> bool {
+        let is_taken = task.desired <= TaskState::Complete || self.has_transition(task, Transition::Stops);
+        let ran = task.status.state == TaskState::Running;
+        ran && task.spec != next.spec && is_taken && self.has_stable_node(task)
+    }
+
+    fn is_in_progress(&self, tasks: &[&Arc<Task>], started: Timestamp, delay: std::time::Duration) -> bool {
+        let created =
+            tasks.iter().filter(|it| it.meta.created_at >= started && it.spec_version == self.service.spec_version);
+        let Some(newest) = tasks.last().filter(|_| created.clone().next().is_some()) else { return false };
+        if self.is_trimmed(newest) {
+            return false;
+        }
+        let is_live = |task: &Arc<Task>| task.desired <= TaskState::Complete;
+        // The slot has no live task any more.
+        if !tasks.iter().any(|task| is_live(task)) && !exited_on_its_own(newest) {
+            return false;
+        }
+        // A rollback may find that a task with the previous spec is still running.
+        let is_right = |task: &Arc<Task>| is_live(task) && *task.spec == self.service.spec.task;
+        let is_served = tasks.iter().any(|task| is_right(task) && task.status.state == TaskState::Running);
+        match created.filter_map(|task| first_ran_at(task)).min() {
+            Some(at) => self.task.meta.created_at < at + delay,
+            None if is_served => false,
+            None => {
+                let is_restart = self.has_transition(newest, Transition::Created)
+                    && !tasks.iter().any(|task| self.is_replaced_by_update(task, newest));
+                newest.desired <= TaskState::Complete && newest.spec_version == self.service.spec_version && !is_restart
+            }
+        }
+    }
+
+    /// Checks that in a start-first update, an old task keeps running until a new one runs.
+    fn check_stop(&self) -> Fault {
+        let (config, _) = update_of(self.service)?;
+        let known = self.service.update_status.as_ref()?;
+        let is_replaced = self.task.status.state == TaskState::Running
+            && self.task.spec.container.image != self.service.spec.task.container.image
+            && self.has_stable_node(self.task);
+        let is_ordered = config.order == UpdateOrder::StartFirst && known.stopped_first.is_empty();
+        if !is_replaced || !is_ordered || self.service.spec.is_at_most_one() || self.service.spec.mode.is_job() {
+            return None;
+        }
+        let live: Vec<_> = self.slot(Slot::of(self.task)).filter(|task| task.desired <= TaskState::Complete).collect();
+        let is_served = live.iter().any(|task| task.status.state == TaskState::Running);
+        let found = || format!("{} others, and none runs", live.len());
+        (!live.is_empty() && !is_served).then(|| ("an old task stops only once a new one runs", found()))
+    }
+
+    /// Checks that a task is placed on an eligible node, and on one with few tasks of its service.
+    fn check_placement(&self) -> Fault {
+        let id = self.task.node.filter(|id| !self.invariants.nodes.contains(id))?;
+        let node = self.committed.nodes.get(&id)?;
+        let constraints = &self.task.spec.placement.constraints;
+        if node.spec.availability != Availability::Active || !satisfies_all(constraints, node) {
+            return Some(("a task is placed on an eligible node", node.description.hostname.clone()));
+        }
+        let max_replicas = self.task.spec.placement.max_replicas;
+        let is_there = |task: &&Arc<Task>| is_active(task) && task.node == Some(id);
+        let on_node = self.slots().flatten().filter(is_there).count() as u64;
+        if max_replicas > 0 && on_node > max_replicas {
+            let found = format!("{on_node} of {max_replicas} on {}", node.description.hostname);
+            return Some(("a node stays within the per-node replica limit", found));
+        }
+        let spec = &self.service.spec;
+        let has_host_ports = !self.task.host_ports.is_empty();
+        let is_plain = matches!(spec.mode, ServiceMode::Replicated { .. })
+            && !has_host_ports
+            && spec.task.resources.generic.is_empty()
+            && self.task.spec.placement.max_replicas == 0;
+        if !is_plain || !self.invariants.nodes.is_empty() || self.invariants.failed.contains(&(self.service.id, id)) {
+            return None;
+        }
+        let mut copies: BTreeMap<NodeId, u64> = BTreeMap::new();
+        let active = self.slots().flatten().filter(|task| is_active(task));
+        active.filter_map(|task| task.node).for_each(|node| *copies.entry(node).or_default() += 1);
+        let count = |id: &NodeId| copies.get(id).copied().unwrap_or(0);
+        let now = self.task.meta.updated_at;
+        let emptier = self.committed.nodes.values().find(|other| {
+            other.spec.availability == Availability::Active
+                && other.status.state == NodeState::Ready
+                && now.since(other.status.since) > RECENTLY_UNREACHABLE
+                && satisfies_all(constraints, other)
+                && !self.invariants.failed.contains(&(self.service.id, other.id))
+                && count(&other.id) + 1 < count(&id)
+        })?;
+        let found =
+            format!("{} on its node, but {} on {}", count(&id), count(&emptier.id), emptier.description.hostname);
+        Some(("tasks of a service are spread", found))
+    }
+}
+
+/// Returns whether a task completed, failed or was rejected, rather than being shut down.
+pub(super) fn exited_on_its_own(task: &Task) -> bool {
+    matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+}
+
+/// Whether the scheduler has tried to place the task and found no node.
+fn is_unschedulable(task: &Task) -> bool {
+    task.status.state == TaskState::Pending && !task.status.error.is_empty()
+}
+
+fn describe(task: &Arc<Task>) -> String {
+    let (status, created) = (&task.status, task.meta.created_at);
+    format!(
+        "{}.{} {:?}/{:?} created {created:?} {:?}",
+        task.slot, task.id, status.state, task.desired, status.timestamp
+    )
+}
+
+/// Returns when a task first ran or exited on its own, or `None` if it has done neither.
+pub(super) fn first_ran_at(task: &Task) -> Option<Timestamp> {
+    task.status.running_since().or_else(|| exited_on_its_own(task).then_some(task.status.timestamp))
+}
+
+/// Returns the configuration and start time of the service's update or rollback in progress, if any.
+fn update_of(service: &Service) -> Option<(&UpdateConfig, Timestamp)> {
+    let status = service.update_status.as_ref()?;
+    match status.state {
+        UpdateState::Updating => Some((&service.spec.update, status.started_at)),
+        UpdateState::RollbackStarted => Some((&service.spec.rollback, status.started_at)),
+        _ => None,
+    }
+}
+
+/// Sorts before every real slot.
+const FIRST: Slot = Slot::Number(0);

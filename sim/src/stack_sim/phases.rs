@@ -1,0 +1,210 @@
+//! The phases of a stack simulation, and the results collected after each.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use shoal_manager_core::{dry_run, explain};
+use shoal_proto::model::{
+    ControlReply, ControlRequest, DomainSurvival, NodeId, NodeSpec, NodeState, Rollback, Service, ServiceId,
+    ServiceMode, Stage, Task, TaskState, UpdateStatus,
+};
+
+use super::runner::{Runner, TaskCounts};
+use super::{Loss, LossReport, PhaseReport, ServiceReport, StackSimConfig, StackSimError};
+use crate::network::HostId;
+
+impl Runner {
+    /// Forms a swarm and deploys the stack. Returns the runner and the deployment's report.
+    pub(super) fn deployed(config: &StackSimConfig) -> Result<(Self, PhaseReport), StackSimError> {
+        let mut runner = Self::formed(config)?;
+        runner.label(config)?;
+        runner.begin_phase();
+        for network in &config.networks {
+            let spec = Box::new(network.clone());
+            runner.send_request(&format!("network {}", network.name), |_| {
+                Some(ControlRequest::CreateNetwork { spec: spec.clone() })
+            })?;
+        }
+        for service in &config.services {
+            let spec = Box::new(service.clone());
+            let subject = format!("service {}", service.name);
+            let reply =
+                runner.send_request(&subject, |_| Some(ControlRequest::CreateService { spec: spec.clone() }))?;
+            if let ControlReply::ServiceCreated { service, .. } = reply {
+                let since = runner.phase_started;
+                runner.services.push((service, TaskCounts { since, ..TaskCounts::default() }));
+            }
+        }
+        let report = runner.finish_phase()?;
+        Ok((runner, report))
+    }
+
+    fn label(&mut self, config: &StackSimConfig) -> Result<(), StackSimError> {
+        for (number, node) in config.nodes.iter().enumerate().filter(|(_, node)| !node.labels.is_empty()) {
+            let id = self.world.hosts[number].node;
+            self.send_request(&format!("node {}", node.description.hostname), |tables| {
+                let stored = tables.node(id)?;
+                let spec = NodeSpec { labels: node.labels.clone(), ..stored.spec.clone() };
+                Some(ControlRequest::UpdateNode { node: id, version: stored.meta.version, spec })
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Updates every service to a new image.
+    pub(super) fn update(mut self) -> Result<PhaseReport, StackSimError> {
+        self.begin_phase();
+        let services: Vec<ServiceId> = self.services.iter().map(|(id, _)| *id).collect();
+        for id in services {
+            self.send_request("the update", |tables| {
+                let stored = tables.service(id).filter(|service| !service.spec.mode.is_job())?;
+                let mut spec = Box::new(stored.spec.clone());
+                spec.task.container.image = newer(&spec.task.container.image);
+                let (version, rollback) = (stored.meta.version, Rollback::No);
+                Some(ControlRequest::UpdateService { service: id, version, spec, rollback })
+            })?;
+        }
+        self.finish_phase()
+    }
+
+    /// Loses hosts simultaneously and permanently.
+    pub(super) fn lose(mut self, loss: &Loss) -> Result<LossReport, StackSimError> {
+        let (domain, hosts) = match loss {
+            Loss::Nodes(count) => (String::new(), self.choose(*count)),
+            Loss::Domain(label) => self.worst_domain(label)?,
+        };
+        self.begin_phase();
+        self.lost = hosts.iter().map(|host| self.world.hosts[host.0].node).collect();
+        let volumes = dry_run::local_volumes_on(self.tables(), &self.lost);
+        let voters = self.tables().members();
+        let managers = voters.iter().filter(|voter| self.lost.contains(&voter.node)).count();
+        hosts.iter().for_each(|host| self.world.kill_daemon(*host, true));
+        let report = self.finish_phase()?;
+        Ok(LossReport {
+            domain,
+            hosts: hosts.iter().map(|host| self.world.hosts[host.0].description.hostname.clone()).collect(),
+            managers,
+            loses_quorum: (voters.len() - managers) * 2 <= voters.len(),
+            volumes,
+            phase: report,
+        })
+    }
+
+    fn choose(&mut self, count: usize) -> Vec<HostId> {
+        let mut left: Vec<HostId> = self.world.hosts.iter().map(|host| host.id).collect();
+        let mut chosen: Vec<HostId> =
+            (0..count.min(left.len())).map(|_| left.remove(self.rng.index(left.len()))).collect();
+        chosen.sort_unstable();
+        chosen
+    }
+
+    /// Picks the worst failure domain from the managers' own analysis: first by loss of quorum, then by tasks lost
+    /// permanently, then by running tasks.
+    fn worst_domain(&mut self, label: &str) -> Result<(String, Vec<HostId>), StackSimError> {
+        let reply =
+            self.send_request("the failure domains", |_| Some(ControlRequest::Survive { by: label.to_owned() }))?;
+        let ControlReply::FailuresAnalyzed(survival) = reply else { return Ok(Default::default()) };
+        let host_ids: BTreeMap<NodeId, HostId> = self.world.hosts.iter().map(|host| (host.node, host.id)).collect();
+        let hosts = |domain: &DomainSurvival| -> Vec<HostId> {
+            let mut hosts: Vec<HostId> =
+                domain.hosts.iter().filter_map(|host| host_ids.get(&host.node)).copied().collect();
+            hosts.sort_unstable();
+            hosts
+        };
+        let weight = |domain: &&DomainSurvival| {
+            let lost: u64 = domain.losses.iter().map(|loss| loss.before - loss.after).sum();
+            let running: usize =
+                hosts(domain).iter().map(|host| self.world.hosts[host.0].kernel.running().count()).sum();
+            (domain.loses_quorum, lost, running)
+        };
+        // Ties go to the first by name.
+        let worst = survival.domains.iter().rev().max_by_key(weight);
+        Ok(worst.map(|domain| (domain.name.clone(), hosts(domain))).unwrap_or_default())
+    }
+
+    /// Waits until the swarm has settled, and reports on the services.
+    fn finish_phase(&mut self) -> Result<PhaseReport, StackSimError> {
+        self.count();
+        let is_complete = self.settle()?;
+        let services =
+            self.services.iter().filter_map(|(id, task_counts)| self.service_report(*id, *task_counts)).collect();
+        Ok(PhaseReport { services, duration: self.phase_duration(), is_complete })
+    }
+
+    fn service_report(&self, id: ServiceId, task_counts: TaskCounts) -> Option<ServiceReport> {
+        let tables = self.tables();
+        let service = tables.service(id)?;
+        let explanation = explain::service(tables, service, self.world.now());
+        // A global service needs no task on a lost node.
+        let is_excused =
+            |node: Option<NodeId>| service.spec.mode.is_global() && node.is_some_and(|node| self.lost.contains(&node));
+        // The managers already exclude the nodes that they marked down, but that requires a quorum.
+        let counts = |node: NodeId| tables.node(node).is_some_and(|node| node.status.state != NodeState::Down);
+        let excused = |task: &&std::sync::Arc<Task>| {
+            task.desired == TaskState::Running && is_excused(task.node) && task.node.is_some_and(counts)
+        };
+        let excused = tables.service_tasks(id).filter(excused).count() as u64;
+        let completed = completed(service, tables.service_tasks(id).map(AsRef::as_ref));
+        Some(ServiceReport {
+            name: service.spec.name.clone(),
+            desired: explanation.desired.saturating_sub(excused + completed),
+            before: task_counts.before,
+            fewest: task_counts.fewest,
+            running: task_counts.now,
+            completed,
+            steady_after: task_counts.since.since(self.phase_started),
+            update: service.update_status.as_ref().map(|status| (status.text(), duration(status))),
+            hosts: self.hosts_of(id),
+            waiting: explanation
+                .tasks
+                .into_iter()
+                .filter(|it| it.stage != Stage::Running && !is_excused(it.node))
+                .collect(),
+        })
+    }
+
+    fn hosts_of(&self, service: ServiceId) -> BTreeMap<String, u64> {
+        let mut hosts = BTreeMap::new();
+        for host in &self.world.hosts {
+            let containers =
+                host.kernel.containers.values().filter(|it| it.is_running() && it.service == Some(service));
+            let count = containers.count() as u64;
+            if count > 0 {
+                hosts.insert(host.description.hostname.clone(), count);
+            }
+        }
+        hosts
+    }
+}
+
+/// Returns how long an update took, or zero if it has not finished.
+fn duration(status: &UpdateStatus) -> Duration {
+    status.completed_at.map_or(Duration::ZERO, |at| at.since(status.started_at))
+}
+
+fn completed<'a>(service: &Service, tasks: impl Iterator<Item = &'a Task>) -> u64 {
+    let is_job = matches!(service.spec.mode, ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob);
+    if is_job { tasks.filter(|task| task.status.state == TaskState::Complete).count() as u64 } else { 0 }
+}
+
+/// Returns the same image name with a different tag.
+fn newer(image: &str) -> String {
+    let name = image.split('@').next().unwrap_or_default();
+    // A colon before the last slash belongs to a port.
+    let path = name.rfind('/').map_or(0, |slash| slash + 1);
+    let name = name[path..].find(':').map_or(name, |colon| &name[..path + colon]);
+    format!("{name}:newer")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn newer_image_keeps_the_name() {
+        for image in ["host:5000/a/web", "host:5000/a/web:1", "host:5000/a/web:1@sha256:00"] {
+            assert_eq!(newer(image), "host:5000/a/web:newer");
+        }
+        assert_eq!(newer("nginx"), "nginx:newer");
+    }
+}

@@ -1,0 +1,59 @@
+//! Tracks the overlay attachments that standalone containers request, and sends them to the leader whenever its copy
+//! differs.
+//!
+//! The shell manages the containers and supplies the requests. Invariant: a network is not removed while one of them is
+//! attached.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use shoal_proto::model::{AssignmentSet, AttachmentId, AttachmentSpec, NetworkId, StandaloneAttachment};
+
+use crate::Action;
+
+/// The requested attachments and the leader's copy of them.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Attachments {
+    requested: BTreeMap<AttachmentId, AttachmentSpec>,
+    /// The leader's copy in this session; `None` until the leader has sent it.
+    reported: Option<BTreeMap<AttachmentId, AttachmentSpec>>,
+}
+
+impl Attachments {
+    /// Replaces the complete set of requests.
+    pub(crate) fn set_requests(&mut self, requests: BTreeMap<AttachmentId, AttachmentSpec>) {
+        self.requested = requests;
+    }
+
+    /// Forgets the leader's copy when a session starts or ends.
+    pub(crate) fn reset_session(&mut self) {
+        self.reported = None;
+    }
+
+    /// Returns the report to send if the leader's copy differs. `assigned` is the leader's initial copy.
+    pub(crate) fn report(&mut self, assigned: &BTreeMap<AttachmentId, StandaloneAttachment>) -> Option<Action> {
+        let first = || assigned.iter().map(|(id, attachment)| (*id, attachment.spec.clone())).collect();
+        let reported = self.reported.get_or_insert_with(first);
+        if *reported == self.requested {
+            return None;
+        }
+        reported.clone_from(&self.requested);
+        Some(Action::ReportAttachments(self.requested.clone()))
+    }
+
+    /// Returns whether a standalone container is attached, or about to attach, to a network.
+    pub(crate) fn uses_network(&self, network: NetworkId) -> bool {
+        self.requested.values().any(|request| request.network == network)
+    }
+}
+
+/// Returns the DNS names of the local and remote standalone containers on this host's networks.
+pub(crate) fn attachment_names(set: &AssignmentSet) -> BTreeMap<(NetworkId, IpAddr), Vec<String>> {
+    let mut found = BTreeMap::new();
+    set.peers.iter().filter(|(_, peer)| !peer.standalone_names.is_empty()).for_each(|((network, _), peer)| {
+        found.extend(peer.standalone_names.iter().map(|(address, names)| ((network, *address), names.clone())));
+    });
+    let own = set.attachments.values();
+    found.extend(own.filter_map(|it| Some(((it.spec.network, it.address()?.address), it.spec.names.clone()))));
+    found
+}

@@ -1,0 +1,35 @@
+//! At-most-one tasks, which run only while the managers renew this host's lease.
+
+use shoal_proto::model::Timestamp;
+
+use super::WorkerCore;
+use crate::Action;
+use crate::outputs::Outputs;
+
+impl WorkerCore {
+    /// Requests renewals while a task needs the lease, and stops those tasks shortly before it expires.
+    pub(super) fn maintain_lease(&mut self, out: &mut Outputs) {
+        let limits = &self.config.limits;
+        let mut leased =
+            self.tasks.values_mut().filter(|machine| !machine.is_finished() && machine.is_leased()).peekable();
+        if leased.peek().is_none() {
+            return;
+        }
+        if self.outbox.is_connected() {
+            out.actions.extend(self.lease.request_renewal(out.now, limits).map(|number| Action::RenewLease { number }));
+        }
+        if self.lease.is_expired(out.now, limits) {
+            for machine in leased.filter(|machine| machine.is_running() && machine.is_wanted()) {
+                machine.lose_lease(out.now);
+                out.touched.insert(machine.id);
+                out.services_changed = true;
+            }
+        }
+    }
+
+    /// Returns when the lease next needs attention, or `None` if no task needs it.
+    pub(super) fn lease_wake(&self, now: Timestamp) -> Option<Timestamp> {
+        let is_needed = || self.tasks.values().any(|machine| machine.is_leased() && !machine.is_finished());
+        self.lease.wake(now, &self.config.limits).filter(|_| is_needed())
+    }
+}

@@ -1,0 +1,186 @@
+//! Chooses which hosts to probe and tracks the unreachable ones, which get no new connections from this host.
+//!
+//! A partitioned host is therefore avoided long before the managers mark it down. Each host continuously watches a
+//! bounded number of its successors in the ring of node IDs, so every host has the same number of watchers. The leader
+//! distributes their reports. The path MTU is probed for all hosts.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use shoal_proto::model::{NetworkId, NodeId, PathFaults, PeerEndpoints, Peers};
+
+use crate::{Action, ProbedHost};
+
+/// The probe targets and the current faults.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PeerHealth {
+    /// The targets of the last `Probe` action.
+    probed: Option<(NetworkId, BTreeMap<NodeId, ProbedHost>)>,
+    /// The ingress network and peers from which those targets were computed.
+    mesh: Option<(NetworkId, Arc<Peers>)>,
+    faults: PathFaults,
+    /// The faults last reported in this session.
+    reported: Option<PathFaults>,
+}
+
+impl PeerHealth {
+    /// Returns a `Probe` action if the ingress network or its hosts have changed.
+    pub(crate) fn probe(&mut self, own: NodeId, mesh: Option<(NetworkId, &Arc<Peers>)>) -> Option<Action> {
+        let before = std::mem::replace(&mut self.mesh, mesh.map(|(network, peers)| (network, Arc::clone(peers))));
+        // Listing a thousand hosts on every input would cost more than everything else.
+        if let (Some((known, before)), Some((network, peers))) = (before, mesh)
+            && known == network
+            && has_same_hosts(&before, peers)
+        {
+            return None;
+        }
+        let wanted = mesh.map(|(network, peers)| (network, probe_targets(own, peers)));
+        if self.probed == wanted {
+            return None;
+        }
+        self.probed = wanted;
+        let (network, hosts) =
+            self.probed.clone().map_or_else(Default::default, |(network, hosts)| (Some(network), hosts));
+        self.faults = retain_probed(std::mem::take(&mut self.faults), &hosts);
+        Some(Action::Probe { network, hosts })
+    }
+
+    /// Records the probe results. Returns whether they changed.
+    pub(crate) fn set_faults(&mut self, found: PathFaults) -> bool {
+        let found = self.probed.as_ref().map(|(_, probed)| retain_probed(found, probed)).unwrap_or_default();
+        std::mem::replace(&mut self.faults, found) != self.faults
+    }
+
+    /// Forgets what was reported, when a session starts or ends.
+    pub(crate) fn reset_session(&mut self) {
+        self.reported = None;
+    }
+
+    /// Returns a report if the faults have changed. A new session needs no report if there are no faults.
+    pub(crate) fn report(&mut self) -> Option<Action> {
+        let reported = self.reported.get_or_insert_default();
+        if *reported == self.faults {
+            return None;
+        }
+        reported.clone_from(&self.faults);
+        Some(Action::ReportPathFaults(self.faults.clone()))
+    }
+
+    /// Returns whether any host is unreachable.
+    pub(crate) fn any_unreachable(&self) -> bool {
+        !self.faults.unreachable.is_empty()
+    }
+
+    /// Removes the backends on unreachable hosts, unless none would remain, because this host may be the partitioned
+    /// one.
+    pub(crate) fn remove_unreachable<K: Ord, V>(&self, backends: &mut BTreeMap<K, V>, node: impl Fn(&V) -> NodeId) {
+        let is_reachable = |backend: &V| !self.faults.unreachable.contains(&node(backend));
+        if self.any_unreachable() && backends.values().any(is_reachable) {
+            backends.retain(|_, backend| is_reachable(backend));
+        }
+    }
+}
+
+/// Returns whether both lists have the same hosts at the same addresses, ignoring their tasks.
+fn has_same_hosts(before: &Arc<Peers>, now: &Arc<Peers>) -> bool {
+    let is_same = |peer: &Arc<PeerEndpoints>, before: &Arc<PeerEndpoints>| {
+        Arc::ptr_eq(peer, before) || (peer.node_address, peer.host) == (before.node_address, before.host)
+    };
+    let mut both = now.iter().zip(before.iter());
+    Arc::ptr_eq(before, now)
+        || (before.len() == now.len() && both.all(|(now, before)| now.0 == before.0 && is_same(now.1, before.1)))
+}
+
+/// Returns all other hosts as probe targets. The successors of `own` in the ring of node IDs are watched continuously.
+fn probe_targets(own: NodeId, peers: &Peers) -> BTreeMap<NodeId, ProbedHost> {
+    let after = peers.range((Bound::Excluded(own), Bound::Unbounded)).chain(peers.range(..own));
+    let reached = after.filter_map(|(node, peer)| Some((*node, peer.node_address?, peer.host)));
+    let probed = |(index, (node, address, host))| (node, ProbedHost { address, host, watched: index < WATCHED_MAX });
+    reached.enumerate().map(probed).collect()
+}
+
+/// Drops the faults of hosts that are no longer probed.
+fn retain_probed(mut faults: PathFaults, probed: &BTreeMap<NodeId, ProbedHost>) -> PathFaults {
+    faults.unreachable.retain(|host| probed.get(host).is_some_and(|host| host.watched));
+    faults.low_mtu.retain(|host| probed.contains_key(host));
+    faults.on_fallback_port.retain(|host| probed.contains_key(host));
+    faults.tcp_black_hole.retain(|host| probed.contains_key(host));
+    faults.bad_checksum.retain(|host| probed.contains_key(host));
+    faults.tunnel_unreachable.retain(|host| probed.contains_key(host));
+    faults
+}
+
+/// The number of hosts that each host watches: enough for a reliable verdict, and cheap even with a thousand hosts.
+const WATCHED_MAX: usize = 32;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_proto::model::Id;
+    use std::net::IpAddr;
+
+    fn node(n: u128) -> NodeId {
+        NodeId::from_random(n)
+    }
+
+    fn peers(numbers: std::ops::Range<u128>) -> Arc<Peers> {
+        let peer = |n: u128| {
+            let own = IpAddr::from([10, 255, 0, (n % 250) as u8]);
+            (
+                node(n),
+                Arc::new(PeerEndpoints {
+                    host: own,
+                    addresses: vec![own],
+                    node_address: Some(own),
+                    tunnel_keys: Vec::new(),
+                    standalone_names: BTreeMap::new(),
+                }),
+            )
+        };
+        Arc::new(numbers.map(peer).collect())
+    }
+
+    #[test]
+    fn every_host_has_the_same_number_of_watchers() {
+        let all = peers(1..101);
+        let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for own in all.keys() {
+            let mut others = Peers::clone(&all);
+            others.remove(own);
+            let probed = probe_targets(*own, &others);
+            assert_eq!(probed.len(), 99);
+            let watched = probed.iter().filter(|(_, host)| host.watched);
+            watched.for_each(|(host, _)| *counts.entry(*host).or_default() += 1);
+        }
+        assert_eq!(counts.len(), 100);
+        assert!(counts.values().all(|count| *count == WATCHED_MAX), "{counts:?}");
+    }
+
+    #[test]
+    fn faults_are_reported_once_and_the_last_backends_are_kept() {
+        let mut health = PeerHealth::default();
+        let (mesh, others) = (NetworkId::from_random(1), peers(2..5));
+        assert!(health.probe(node(1), Some((mesh, &others))).is_some());
+        assert!(health.probe(node(1), Some((mesh, &others))).is_none());
+        assert!(health.report().is_none(), "there are no faults to report");
+        let unreachable = |hosts: &[u128]| PathFaults {
+            unreachable: hosts.iter().map(|n| node(*n)).collect(),
+            ..PathFaults::default()
+        };
+        assert!(health.set_faults(unreachable(&[2, 9])));
+        assert!(!health.set_faults(unreachable(&[2])), "node 9 is not probed");
+        assert_eq!(health.report(), Some(Action::ReportPathFaults(unreachable(&[2]))));
+        assert!(health.report().is_none());
+        let mut backends: BTreeMap<u8, NodeId> = [(1, node(2)), (2, node(3))].into();
+        health.remove_unreachable(&mut backends, |node| *node);
+        assert_eq!(backends.keys().copied().collect::<Vec<_>>(), [2]);
+        let mut alone: BTreeMap<u8, NodeId> = [(1, node(2))].into();
+        health.remove_unreachable(&mut alone, |node| *node);
+        assert_eq!(alone.len(), 1);
+        health.reset_session();
+        assert!(health.report().is_some(), "a new leader needs the report again");
+        assert!(health.probe(node(1), None).is_some());
+        assert_eq!(health.faults, PathFaults::default());
+    }
+}

@@ -1,0 +1,78 @@
+//! Overall progress of a pull: bytes downloaded and download rate.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use super::progress::{Counter, Progress, Status};
+
+/// The bytes of a pull, summed over its layers.
+#[derive(Debug, Default)]
+pub struct PullTotals {
+    layers: BTreeMap<String, Counter>,
+    /// Bytes downloaded at the previous sample.
+    last_sampled: u64,
+}
+
+/// A sample of a pull's overall progress.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PullState {
+    /// Bytes downloaded and the total known so far.
+    pub bytes: Counter,
+    /// Bytes per second since the previous sample.
+    pub rate: u64,
+}
+
+impl PullTotals {
+    /// Updates the totals from a progress message.
+    pub fn record(&mut self, progress: Progress) {
+        let Some(layer) = progress.id else { return };
+        match progress.status {
+            Status::Downloading(counter) => drop(self.layers.insert(layer, counter)),
+            Status::VerifyingChecksum | Status::DownloadComplete | Status::Extracting(_) | Status::PullComplete => {
+                if let Some(counter) = self.layers.get_mut(&layer) {
+                    counter.current = counter.total.max(counter.current);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Samples the progress. `since` is the time since the previous sample.
+    pub fn sample(&mut self, since: Duration) -> PullState {
+        let sum = |part: fn(&Counter) -> u64| self.layers.values().map(part).sum::<u64>();
+        let bytes = Counter { current: sum(|one| one.current), total: sum(|one| one.total.max(one.current)) };
+        // The count can decrease when a layer's download restarts.
+        let received = bytes.current.saturating_sub(std::mem::replace(&mut self.last_sampled, bytes.current));
+        PullState { bytes, rate: (received as f64 / since.as_secs_f64().max(0.001)) as u64 }
+    }
+}
+
+impl fmt::Display for PullState {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let megabytes = |bytes: u64| bytes as f64 / 1e6;
+        let Counter { current, total } = self.bytes;
+        write!(out, "{:.1} of {:.1} MB fetched, ", megabytes(current), megabytes(total))?;
+        match self.rate {
+            0 => out.write_str("currently stalled"),
+            rate => write!(out, "{:.1} MB/s", megabytes(rate)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn layers_are_summed_and_a_stall_is_reported() {
+        let mut totals = PullTotals::default();
+        let mut record = |id: &str, status| totals.record(Progress { id: Some(id.to_owned()), status });
+        record("a", Status::Downloading(Counter { current: 1_000_000, total: 4_000_000 }));
+        record("b", Status::Downloading(Counter { current: 500_000, total: 2_000_000 }));
+        record("b", Status::DownloadComplete);
+        record("c", Status::AlreadyExists);
+        assert_eq!(totals.sample(Duration::from_secs(2)).to_string(), "3.0 of 6.0 MB fetched, 1.5 MB/s");
+        assert_eq!(totals.sample(Duration::from_secs(2)).to_string(), "3.0 of 6.0 MB fetched, currently stalled");
+    }
+}

@@ -1,0 +1,174 @@
+//! Reserves published host ports against other processes, while yielding to the host's own servers.
+//!
+//! A port is reserved only after it has been free for a grace period, so a host server that restarts, or starts after
+//! this daemon, can still bind it. A port that another process used is forwarded to its service from the moment it is
+//! reserved. If a server binds only one host address (a DNS resolver for virtual machines, for example), it keeps the
+//! port there and the service gets it on all other addresses.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use shoal_proto::model::PortProtocol;
+use tokio::sync::watch;
+
+use super::DataPath;
+use crate::error::protocol_name;
+use crate::firewall::PortKey;
+use crate::ports::{BoundAt, HeldPort, bound_at, hold};
+use crate::{HostPort, NetworkError};
+
+/// Tracks who owns each port that services publish.
+#[derive(Debug)]
+pub(super) struct PortReservations {
+    reserved: BTreeMap<PortKey, HeldPort>,
+    /// For ports that are not reserved yet, the time since which they have been free.
+    free_since: BTreeMap<PortKey, Instant>,
+    /// Ports that other processes have bound.
+    taken: BTreeMap<PortKey, PortConflict>,
+    /// The same conflicts in human-readable form.
+    conflicts: watch::Sender<BTreeSet<String>>,
+}
+
+/// A port that a server on the host has bound.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct PortConflict {
+    at: BoundAt,
+    /// A human-readable description of the process.
+    holder: String,
+}
+
+impl PortConflict {
+    fn warn(&self, (protocol, port): PortKey) {
+        let (protocol, holder) = (protocol_name(protocol), &self.holder);
+        match &self.at {
+            BoundAt::Everywhere => {
+                tracing::warn!(
+                    port,
+                    protocol,
+                    holder,
+                    "published port is in use by another process on this host; not forwarding it"
+                );
+            }
+            BoundAt::Addresses(addresses) if addresses.is_empty() => {
+                tracing::warn!(
+                    port,
+                    protocol,
+                    holder,
+                    "published port is bound by an unprivileged process; forwarding it to the service anyway"
+                );
+            }
+            BoundAt::Addresses(addresses) => {
+                tracing::warn!(
+                    port,
+                    protocol,
+                    holder,
+                    ?addresses,
+                    "published port is in use by another process on some addresses"
+                );
+            }
+        }
+    }
+
+    /// Describes the conflict for the node's status. Returns `None` if it affects only loopback addresses.
+    fn describe(&self, (protocol, port): PortKey) -> Option<String> {
+        let (protocol, holder) = (protocol_name(protocol), &self.holder);
+        match &self.at {
+            BoundAt::Everywhere => Some(format!("{port}/{protocol} ({holder})")),
+            BoundAt::Addresses(addresses) => {
+                let external = addresses.iter().filter(|address| !address.is_loopback());
+                let external: Vec<String> = external.map(IpAddr::to_string).collect();
+                (!external.is_empty()).then(|| format!("{port}/{protocol} at {} ({holder})", external.join(", ")))
+            }
+        }
+    }
+}
+
+impl PortReservations {
+    pub(super) fn new(conflicts: watch::Sender<BTreeSet<String>>) -> Self {
+        Self { reserved: BTreeMap::new(), free_since: BTreeMap::new(), taken: BTreeMap::new(), conflicts }
+    }
+
+    /// Returns whether another process has bound the port on all addresses.
+    pub(super) fn is_taken(&self, key: &PortKey) -> bool {
+        self.taken.get(key).is_some_and(|taken| taken.at == BoundAt::Everywhere)
+    }
+
+    /// Returns the ports that other processes have bound on specific addresses.
+    pub(super) fn taken_addresses(&self) -> impl Iterator<Item = (IpAddr, PortKey)> {
+        let addresses = |taken: &PortConflict| match &taken.at {
+            BoundAt::Everywhere => BTreeSet::new(),
+            BoundAt::Addresses(addresses) => addresses.clone(),
+        };
+        self.taken.iter().flat_map(move |(key, taken)| addresses(taken).into_iter().map(|address| (address, *key)))
+    }
+
+    /// Releases a port so that a container can publish it exclusively.
+    pub(super) fn release(&mut self, key: PortKey) {
+        self.reserved.remove(&key);
+    }
+
+    /// Returns how long the port has been free, starting the clock if necessary.
+    fn free_for(&mut self, key: PortKey) -> Duration {
+        self.free_since.entry(key).or_insert_with(Instant::now).elapsed()
+    }
+
+    /// Reserves the desired ports that have been free for at least `grace`, and releases those no longer desired. If
+    /// `grace` is `None`, only checks new ports. Returns whether the set of conflicts changed.
+    fn reconcile(&mut self, desired: &BTreeSet<PortKey>, grace: Option<Duration>) -> bool {
+        self.reserved.retain(|key, _| desired.contains(key));
+        self.free_since.retain(|key, _| desired.contains(key));
+        let mut taken = BTreeMap::new();
+        for key in desired.iter().filter(|(protocol, _)| *protocol != PortProtocol::Sctp) {
+            let is_known = self.free_since.contains_key(key) || self.taken.contains_key(key);
+            if self.reserved.contains_key(key) || (grace.is_none() && is_known) {
+                taken.extend(self.taken.get(key).map(|holder| (*key, holder.clone())));
+                continue;
+            }
+            let (protocol, published) = *key;
+            match hold(&mut HostPort { protocol, published, target: published, host_ip: None }) {
+                Ok(held) if grace.is_some_and(|grace| self.free_for(*key) >= grace) => {
+                    drop(self.reserved.insert(*key, held))
+                }
+                Ok(_) => {
+                    self.free_for(*key);
+                    taken.extend(self.taken.get(key).map(|holder| (*key, holder.clone())));
+                }
+                Err(NetworkError::PortTaken { holder, .. }) => {
+                    self.free_since.remove(key);
+                    taken.insert(*key, PortConflict { at: bound_at(protocol, published), holder });
+                }
+                // The port is still forwarded.
+                Err(error) => {
+                    tracing::debug!(
+                        published,
+                        error = &error as &dyn std::error::Error,
+                        "failed to reserve a published port"
+                    );
+                }
+            }
+        }
+        for (key, taken) in taken.iter().filter(|(key, taken)| self.taken.get(key) != Some(taken)) {
+            taken.warn(*key);
+        }
+        let conflicts: BTreeSet<String> = taken.iter().filter_map(|(key, taken)| taken.describe(*key)).collect();
+        self.conflicts.send_if_modified(|known| std::mem::replace(known, conflicts.clone()) != conflicts);
+        let differs = taken != self.taken;
+        self.taken = taken;
+        differs
+    }
+}
+
+impl DataPath<'_> {
+    /// Checks newly published ports for conflicts.
+    pub(super) fn check_new_ports(&mut self) {
+        let desired = self.published_ports().collect();
+        self.port_reservations.reconcile(&desired, None);
+    }
+
+    /// Reserves the ports that services publish. Returns whether the set of conflicts changed.
+    pub(super) fn reserve_published_ports(&mut self) -> bool {
+        let desired = self.published_ports().collect();
+        self.port_reservations.reconcile(&desired, Some(self.config.port_grace_period))
+    }
+}

@@ -1,0 +1,287 @@
+//! Translates virtual IPs with eBPF, using one set of maps for all namespaces.
+//!
+//! Each namespace needs one map entry and no further work when virtual IPs change. The map contents are read from the
+//! kernel at startup and after every failure. `crate::ebpf` defines the map layouts and the update order.
+//!
+//! No eBPF hook sees SCTP connects, so a namespace also gets nftables rules once an SCTP socket is opened in it. The
+//! first INIT may be sent before the rules exist; it is then retransmitted (RFC 9260, section 5.1).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use shoal_proto::model::NetworkId;
+
+use super::super::verify::compare;
+use super::nftables::NftablesTranslator;
+use super::{ContainerNetns, DesiredVips, VipTranslator, Vips};
+use crate::ebpf::{
+    EbpfError, NetnsEntry, NetworkNumber, Notifier, TableChange, TablePlan, VipBackends, VipPrograms, VipTables,
+    remove_programs,
+};
+use crate::executor::Executor;
+use crate::firewall::VipRules;
+use crate::plan::OverlayRecord;
+use crate::{MacAddress, NetworkError, NetworkScope};
+
+/// The eBPF programs and the contents of their maps.
+#[derive(Debug)]
+pub(super) struct EbpfTranslator {
+    exec_root: PathBuf,
+    programs: VipPrograms,
+    /// `None` if an update failed part-way and the contents are unknown.
+    applied: Option<VipTables>,
+    /// Whether programs from a previous build may still be attached as well.
+    previous_build_attached: bool,
+    /// Containers whose namespaces still have a previous run's nftables table.
+    stale_tables: BTreeSet<String>,
+    /// Used for namespaces with SCTP sockets.
+    nftables: NftablesTranslator,
+    /// The bridges that answer pings, by interface index.
+    ping_responders: BTreeMap<u32, (MacAddress, NetworkId)>,
+}
+
+impl EbpfTranslator {
+    pub(super) fn open(exec_root: &Path, executor: &mut Executor) -> Result<Self, NetworkError> {
+        let programs = VipPrograms::open(exec_root).map_err(failed("load the eBPF programs for virtual IPs"))?;
+        let applied = programs.vips().map_err(failed("read the virtual IP maps"))?;
+        executor.register_udp_flows(programs.flows().map_err(failed("open the UDP flow map"))?);
+        Ok(Self {
+            exec_root: exec_root.to_owned(),
+            programs,
+            applied: Some(applied),
+            previous_build_attached: true,
+            stale_tables: BTreeSet::new(),
+            nftables: NftablesTranslator::new(exec_root.to_owned(), NetworkScope::Swarm),
+            ping_responders: BTreeMap::new(),
+        })
+    }
+
+    fn apply(&mut self, backends: &VipBackends) -> Result<(), EbpfError> {
+        let applied = match self.applied.take() {
+            Some(applied) => applied,
+            None => self.programs.vips()?,
+        };
+        let (changes, updated) = applied.difference(backends);
+        self.programs.perform(&changes.into())?;
+        self.applied = Some(updated);
+        Ok(())
+    }
+
+    /// Updates the nftables tables of namespaces that use SCTP. A failure in one does not stop the others.
+    fn update_sctp_rules(&mut self, desired: &DesiredVips, executor: &mut Executor) -> Result<(), NetworkError> {
+        let sctp_cookies = self.programs.sctp_namespaces().map_err(failed("list the namespaces that use SCTP"))?;
+        let mut outcome = Ok(());
+        for (container, netns) in &desired.namespaces {
+            if netns.cookie.is_some_and(|cookie| sctp_cookies.contains(&cookie)) {
+                self.stale_tables.remove(container);
+                outcome = outcome.and(self.nftables.update((container, netns), desired, executor));
+            }
+        }
+        outcome
+    }
+
+    /// Removes the virtual IPs from a previous run's tables. The tables stay, so that established connections keep
+    /// working.
+    fn clear_stale_tables(&mut self, desired: &DesiredVips, executor: &mut Executor) -> Result<(), NetworkError> {
+        while let Some(container) = self.stale_tables.first().cloned() {
+            if let Some(netns) = desired.namespaces.get(&container) {
+                // Keep one NAT rule; without any, the kernel stops tracking connections in this namespace.
+                let empty = VipRules { resolver: Some(netns.resolver), ..VipRules::default() }.rebuild();
+                executor.commit_inside(&container, &netns.namespace, &empty).map_err(|failure| {
+                    let step = format!("clear the virtual IP table of {container}");
+                    NetworkError::Kernel { step, source: failure.error }
+                })?;
+                executor.close_inside(&container);
+            }
+            self.stale_tables.remove(&container);
+        }
+        Ok(())
+    }
+
+    fn attach_ping_responder(
+        &mut self,
+        network: &OverlayRecord,
+        executor: &mut Executor,
+    ) -> Result<Option<u32>, NetworkError> {
+        let step = || format!("attach the virtual IP ping responder to {}", network.bridge);
+        let found = executor.routes.find_link(&network.bridge);
+        let found = found.map_err(|source| NetworkError::Kernel { step: step(), source })?;
+        let Some(link) = found else { return Ok(None) };
+        let mac = MacAddress::from_ip(network.spec.node_address.unwrap_or(network.spec.subnet.address));
+        if self.ping_responders.get(&link.index) != Some(&(mac, network.spec.id)) {
+            let number = NetworkNumber::from_id(network.spec.id);
+            let attached = self.programs.attach_responder((&link.name, link.index), mac, number);
+            attached.map_err(|error| NetworkError::Kernel { step: step(), source: io::Error::other(error) })?;
+            self.ping_responders.insert(link.index, (mac, network.spec.id));
+        }
+        Ok(Some(link.index))
+    }
+}
+
+impl VipTranslator for EbpfTranslator {
+    fn set_vips(&mut self, desired: &DesiredVips, executor: &mut Executor) -> Result<(), NetworkError> {
+        self.apply(&backend_map(desired)).map_err(failed("update the virtual IP backends"))?;
+        self.update_sctp_rules(desired, executor)?;
+        self.clear_stale_tables(desired, executor)?;
+        if self.previous_build_attached {
+            self.programs.remove_previous_builds().map_err(failed("remove the eBPF programs of a previous build"))?;
+            self.previous_build_attached = false;
+        }
+        Ok(())
+    }
+
+    fn add_namespace(
+        &mut self,
+        container: &str,
+        desired: &DesiredVips,
+        executor: &mut Executor,
+    ) -> Result<(), NetworkError> {
+        let Some(netns) = desired.namespaces.get(container) else { return Ok(()) };
+        let step = || format!("register the namespace of {container}");
+        let Some(cookie) = netns.cookie else {
+            return Err(NetworkError::Kernel { step: step(), source: io::ErrorKind::Unsupported.into() });
+        };
+        let plan = TablePlan { changes: vec![TableChange::Namespace { cookie, entry: entry(netns) }] };
+        self.programs
+            .perform(&plan)
+            .map_err(|error| NetworkError::Kernel { step: step(), source: io::Error::other(error) })?;
+        if netns.inherited {
+            let has_table = executor.has_vip_table(container, &netns.namespace);
+            if has_table.map_err(|source| NetworkError::Kernel { step: step(), source })? {
+                self.stale_tables.insert(container.to_owned());
+            } else {
+                executor.close_inside(container);
+            }
+        }
+        if desired.vips_known {
+            self.update_sctp_rules(desired, executor)?;
+            self.clear_stale_tables(desired, executor)?;
+        }
+        Ok(())
+    }
+
+    fn remove_namespace(&mut self, container: &str, netns: Option<&ContainerNetns>, executor: &mut Executor) {
+        self.stale_tables.remove(container);
+        self.nftables.remove_namespace(container, netns, executor);
+        let Some(cookie) = netns.and_then(|netns| netns.cookie) else { return };
+        let plan = TablePlan { changes: vec![TableChange::NamespaceRemoved { cookie }] };
+        if let Err(error) = self.programs.perform(&plan) {
+            // This is harmless: namespace cookies are never reused.
+            tracing::warn!(
+                container,
+                error = &error as &dyn std::error::Error,
+                "failed to remove a deleted namespace from the eBPF map"
+            );
+        }
+    }
+
+    fn retain_namespaces(&mut self, cookies: &BTreeSet<u64>) {
+        let pruned = self.programs.namespaces().and_then(|known| {
+            let stale = known.into_keys().filter(|cookie| !cookies.contains(cookie));
+            let changes = stale.map(|cookie| TableChange::NamespaceRemoved { cookie }).collect();
+            self.programs.perform(&TablePlan { changes })
+        });
+        if let Err(error) = pruned {
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "failed to remove deleted namespaces from the eBPF map"
+            );
+        }
+    }
+
+    fn update_ping_responders(&mut self, networks: &[&OverlayRecord], executor: &mut Executor) {
+        let mut indices = BTreeSet::new();
+        for network in networks {
+            match self.attach_ping_responder(network, executor) {
+                Ok(index) => indices.extend(index),
+                Err(error) => {
+                    let (bridge, error) = (&network.bridge, &error as &dyn std::error::Error);
+                    tracing::warn!(bridge, error, "virtual IPs on this network will not answer ping");
+                }
+            }
+        }
+        self.ping_responders.retain(|index, _| indices.contains(index));
+        if let Err(error) = self.programs.retain_bridges(&indices) {
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "failed to remove deleted bridges from the ping responder map"
+            );
+        }
+    }
+
+    fn verify(&mut self, desired: &DesiredVips, executor: &mut Executor) -> Result<Vec<String>, NetworkError> {
+        let read = || failed("read the virtual IP maps");
+        let found = self.programs.vips().map_err(read())?;
+        let (actual, backends) = (found.sets(), backend_map(desired));
+        let mut differences = Vec::new();
+        if actual != backends {
+            let tasks = |all: &VipBackends| all.iter().map(|(vip, (_, tasks))| (*vip, tasks.clone())).collect();
+            let name = |vip: &IpAddr| format!("virtual address {vip}");
+            differences.extend(compare(&tasks(&backends), &tasks(&actual), name, IpAddr::to_string));
+            self.applied = Some(found);
+            self.apply(&backends).map_err(failed("update the virtual IP backends"))?;
+        }
+        let registered = self.programs.namespaces().map_err(read())?;
+        let mut missing = TablePlan::default();
+        for (container, netns) in &desired.namespaces {
+            let Some(cookie) = netns.cookie else { continue };
+            let entry = entry(netns);
+            if registered.get(&cookie) != Some(&entry) {
+                differences
+                    .push(format!("container {container}: its namespace entry in the eBPF map was missing or wrong"));
+                missing.changes.push(TableChange::Namespace { cookie, entry });
+            }
+        }
+        self.programs.perform(&missing).map_err(failed("register namespaces"))?;
+        self.update_sctp_rules(desired, executor)?;
+        differences.extend(self.nftables.verify(desired, executor)?);
+        Ok(differences)
+    }
+
+    fn read_back(&mut self, desired: &DesiredVips, _: &mut Executor) -> Result<BTreeMap<String, Vips>, NetworkError> {
+        let read = || failed("read the virtual IP maps");
+        let backends = self.programs.vips().map_err(read())?.sets();
+        let entries = self.programs.namespaces().map_err(read())?;
+        let of_container = |(container, netns): (&String, &ContainerNetns)| {
+            let registered = netns.cookie.and_then(|cookie| entries.get(&cookie));
+            let reached = backends.iter().filter_map(|(vip, (network, tasks))| {
+                registered.filter(|netns| netns.networks.contains(network))?;
+                Some((*vip, tasks.clone()))
+            });
+            (container.clone(), reached.collect())
+        };
+        Ok(desired.namespaces.iter().map(of_container).collect())
+    }
+
+    fn notifier(&self) -> Result<Option<Notifier>, NetworkError> {
+        self.programs.sctp_notifier().map(Some).map_err(failed("subscribe to SCTP socket notifications"))
+    }
+
+    fn remove(&mut self) -> Result<(), NetworkError> {
+        remove_programs(&self.exec_root).map_err(failed("remove the eBPF programs for virtual IPs"))
+    }
+}
+
+/// Converts the desired virtual IPs to their map representation.
+fn backend_map(desired: &DesiredVips) -> VipBackends {
+    let of_network = |(network, vips): (&NetworkId, &Vips)| {
+        let number = NetworkNumber::from_id(*network);
+        let to_entry = move |(vip, tasks): (&IpAddr, &Vec<IpAddr>)| (*vip, (number, tasks.clone()));
+        vips.iter().map(to_entry).collect::<Vec<_>>()
+    };
+    desired.vips.iter().flat_map(of_network).collect()
+}
+
+/// Returns a namespace's map entry: its resolver and the networks it may reach.
+fn entry(netns: &ContainerNetns) -> NetnsEntry {
+    NetnsEntry {
+        resolver: Some(netns.resolver),
+        networks: netns.networks.iter().copied().map(NetworkNumber::from_id).collect(),
+    }
+}
+
+fn failed(step: &'static str) -> impl FnOnce(EbpfError) -> NetworkError {
+    move |error| NetworkError::Kernel { step: step.to_owned(), source: io::Error::other(error) }
+}

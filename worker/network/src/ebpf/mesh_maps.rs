@@ -1,0 +1,353 @@
+//! The desired contents of the eBPF maps for published ports, and their conversion to the `layout` types.
+//!
+//! `backends` decides the order in which backend sets are updated.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use shoal_proto::model::{Cidr, PortProtocol};
+
+use super::backends::{DesiredSets, SetEntry, SetTables};
+use super::layout::{self, Address, Flow, Tuple, VERDICTS_MAX};
+use crate::MacAddress;
+use crate::error::protocol_name;
+use crate::firewall::{FamilyPort, IpFamily};
+use crate::limits::{FLOW_IDLE_CLOSING, FLOW_IDLE_TCP, FLOW_IDLE_UDP};
+
+/// The map key of a published port for one IP family.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct MeshPort {
+    pub(crate) family: IpFamily,
+    pub(crate) protocol: PortProtocol,
+    pub(crate) port: u16,
+    /// The host address. `None` matches every address that has no entry of its own.
+    pub(crate) address: Option<IpAddr>,
+}
+
+/// A published port's map value, apart from its backends.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct PortEntry {
+    /// The port that the tasks listen on.
+    pub(crate) target: u16,
+    /// The interface index of the bridge that reaches the tasks.
+    pub(crate) link: u32,
+}
+
+/// Maps each port to its entry and its backends. A port without backends is left to nftables.
+pub(crate) type PublishedSets = DesiredSets<MeshPort, PortEntry>;
+
+/// The contents of the published-port maps.
+pub(crate) type MeshTables = SetTables<MeshPort, PortEntry>;
+
+/// One direction of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct MeshFlow {
+    pub(super) tuple: Tuple,
+    pub(super) value: Flow,
+}
+
+const TCP: u8 = 6;
+const UDP: u8 = 17;
+/// Flags in a flow's `state` field in `program/mesh_maps.h`.
+const OPENED: u8 = 1;
+const FINISHED: u8 = 2;
+/// Values of `relayed` in `program/mesh_maps.h`: the client connected through another host, or must be distinguished
+/// from one that did.
+const VIA_OTHER_HOST: u8 = 1;
+const DISAMBIGUATED: u8 = 2;
+const THIS_HOST: [u8; 2] = [0xff; 2];
+
+impl MeshPort {
+    /// Returns `None` for protocols that the programs do not support.
+    pub(crate) fn new((family, (protocol, port)): FamilyPort) -> Option<Self> {
+        protocol_byte(protocol).map(|_| Self { family, protocol, port, address: None })
+    }
+
+    pub(super) fn key(self) -> layout::Front {
+        let (protocol, is_ipv6) = (protocol_byte(self.protocol).unwrap_or_default(), self.family == IpFamily::V6);
+        let port = layout::Port { port: self.port.into(), protocol, is_ipv6: is_ipv6.into() };
+        layout::Front { port, address: self.address.map(Address::from).unwrap_or_default() }
+    }
+
+    pub(super) fn from_key(layout::Front { port, address }: layout::Front) -> Option<Self> {
+        let address = Some(address.ip()).filter(|address| !address.is_unspecified());
+        let protocols = [PortProtocol::Tcp, PortProtocol::Udp];
+        let protocol = protocols.into_iter().find(|candidate| protocol_byte(*candidate) == Some(port.protocol))?;
+        let family = if port.is_ipv6 == 0 { IpFamily::V4 } else { IpFamily::V6 };
+        Some(Self { family, protocol, port: port.port.get(), address })
+    }
+}
+
+fn protocol_byte(protocol: PortProtocol) -> Option<u8> {
+    match protocol {
+        PortProtocol::Tcp => Some(TCP),
+        PortProtocol::Udp => Some(UDP),
+        PortProtocol::Sctp => None,
+    }
+}
+
+impl SetEntry<PortEntry> {
+    pub(super) fn value(self, port: MeshPort) -> layout::Published {
+        let PortEntry { target, link } = self.info;
+        let layout::Front { port, address } = port.key();
+        layout::Published { set: self.number(), port, target: target.into(), unused: 0, link, turn: 0, address }
+    }
+
+    pub(super) fn from_value(value: layout::Published) -> Self {
+        Self::from_number(value.set, PortEntry { target: value.target.get(), link: value.link })
+    }
+}
+
+/// The map entry of a bridge behind which tasks publish ports.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct BridgeInfo {
+    /// The host's MAC address on the bridge.
+    pub(crate) mac: MacAddress,
+    /// In bytes.
+    pub(crate) mtu: u32,
+    /// The containers' IPv4 subnet.
+    pub(crate) subnet: Cidr,
+    /// The containers' IPv6 subnet. At most its first 64 bits are compared.
+    pub(crate) subnet6: Option<Cidr>,
+    /// Set if eBPF also masquerades the containers' outbound traffic.
+    pub(crate) masquerades: Option<PortHalf>,
+}
+
+/// The half of the SNAT source-port range that the programs use for egress. The range is split because two sets of
+/// programs attach to the same interfaces.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PortHalf {
+    Lower,
+    Upper,
+}
+
+impl BridgeInfo {
+    pub(super) fn value(&self, closed_ports: [u16; 2]) -> layout::Face {
+        let mtu = u16::try_from(self.mtu).unwrap_or(u16::MAX);
+        let [subnet, mask] = network_and_mask(self.subnet);
+        let masquerades = match self.masquerades {
+            None => 0,
+            Some(PortHalf::Lower) => 1,
+            Some(PortHalf::Upper) => 2,
+        };
+        let (subnet6, bits) = match self.subnet6.map(|subnet| (subnet.network().address, subnet.prefix)) {
+            Some((IpAddr::V6(address), prefix)) => {
+                (((address.to_bits() >> 64) as u64).to_be_bytes(), u32::from(prefix.min(64)))
+            }
+            _ => ([0; 8], 0),
+        };
+        let mask6 = u64::MAX.checked_shl(64 - bits).unwrap_or_default().to_be_bytes();
+        let closed_ports = closed_ports.map(Into::into);
+        layout::Face { mac: self.mac.0, mtu, subnet, mask, masquerades, closed_ports, subnet6, mask6 }
+    }
+}
+
+/// The maps for the fast path, which redirects frames between the ports of overlay bridges. Interfaces are identified
+/// by index.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct FastPath {
+    /// Maps each port to its bridge and its kind.
+    pub(crate) ports: BTreeMap<u32, (u32, PortKind)>,
+    /// Maps a bridge and a MAC address to a port. Zero means the bridge itself.
+    pub(crate) stations: BTreeMap<Station, u32>,
+    /// Maps each bridge to its VXLAN tunnel.
+    pub(crate) tunnels: BTreeMap<u32, Tunnel>,
+}
+
+/// What is behind a port of an overlay bridge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PortKind {
+    Container,
+    /// Other hosts.
+    Tunnel,
+    /// Other hosts on the ingress network, which forward client packets here.
+    MeshTunnel(DirectClients),
+}
+
+impl PortKind {
+    /// Returns the value defined in `program/mesh_maps.h`.
+    fn number(self) -> u16 {
+        match self {
+            Self::Container => 0,
+            Self::Tunnel => 1,
+            Self::MeshTunnel(DirectClients::Ebpf) => 2,
+            Self::MeshTunnel(DirectClients::Nftables) => 3,
+        }
+    }
+
+    /// Returns the same value for an ingress tunnel, and zero for any other kind.
+    fn ingress_number(self) -> u16 {
+        if matches!(self, Self::MeshTunnel(_)) { self.number() } else { 0 }
+    }
+}
+
+/// The mechanism that forwards clients that connect directly to this host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DirectClients {
+    Ebpf,
+    /// The programs must not present a task with source ports that nftables may also use.
+    Nftables,
+}
+
+/// A flag in a station's port index: the container's own rules track which host forwarded a connection.
+pub(crate) const TRACKS_RETURN_PATH: u32 = 1 << 31;
+
+/// A flag in a station's bridge index: the station is a host on the ingress network. An entry with a zero MAC address
+/// means that all hosts are known.
+pub(crate) const IS_HOST: u32 = 1 << 31;
+
+/// An Ethernet station on an overlay network: its bridge's interface index and its MAC address.
+pub(crate) type Station = (u32, MacAddress);
+
+/// Maps each remote station to its host's underlay address.
+pub(crate) type Hosts = BTreeMap<Station, Ipv4Addr>;
+
+/// The tunnel of an overlay network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Tunnel {
+    pub(crate) link: u32,
+    pub(crate) vni: u32,
+    /// This host's underlay address, or `None` if only the VXLAN interface can encapsulate frames.
+    pub(crate) host: Option<Ipv4Addr>,
+    /// The VXLAN UDP port, which is the same on all hosts.
+    pub(crate) port: u16,
+    /// The tunnel's kind as a bridge port.
+    pub(crate) kind: PortKind,
+}
+
+/// Maps an interface and a port to an ordered list of source subnets, each with whether it is denied.
+pub(crate) type DenyRules = BTreeMap<(u32, MeshPort), Vec<(Cidr, bool)>>;
+
+pub(super) fn deny_rules_key((link, port): (u32, MeshPort)) -> layout::Judged {
+    layout::Judged { link, port: port.key().port }
+}
+
+pub(super) fn verdicts_value(verdicts: &[(Cidr, bool)]) -> layout::Verdicts {
+    let mut value = layout::Verdicts { count: verdicts.len().min(VERDICTS_MAX) as u32, ..Default::default() };
+    for (entry, (source, denied)) in value.verdicts.iter_mut().zip(verdicts) {
+        let [subnet, mask] = network_and_mask(*source);
+        *entry = layout::Verdict { subnet, mask, refused: u32::from(*denied) };
+    }
+    value
+}
+
+/// Returns the network and mask in network byte order. For IPv6, only ::/0 can be represented.
+fn network_and_mask(subnet: Cidr) -> [[u8; 4]; 2] {
+    let mask = u32::MAX.checked_shl(32 - u32::from(subnet.prefix.min(32))).unwrap_or_default();
+    match subnet.network().address {
+        IpAddr::V4(address) => [address.octets(), mask.to_be_bytes()],
+        IpAddr::V6(_) if subnet.prefix == 0 => [[0; 4]; 2],
+        // This pair matches no address.
+        IpAddr::V6(_) => [[255; 4], [0; 4]],
+    }
+}
+
+pub(super) fn port_value((network, kind): (u32, PortKind)) -> layout::PortOf {
+    layout::PortOf { network, is_tunnel: kind.number().into() }
+}
+
+pub(super) fn station_key((network, mac): Station) -> layout::Station {
+    layout::Station { network, mac: mac.0, unused: 0 }
+}
+
+impl Tunnel {
+    /// Returns the tunnel's two map entries: one keyed by bridge and one by VNI.
+    pub(super) fn entries(&self, network: u32) -> [(layout::TunnelKey, layout::Tunnel); 2] {
+        // The VNI as it appears on the wire (RFC 7348, section 5).
+        let number = (self.vni << 8).to_be_bytes();
+        let host = self.host.unwrap_or(Ipv4Addr::UNSPECIFIED).octets();
+        let (port, relays) = (self.port.into(), self.kind.ingress_number());
+        let value = layout::Tunnel { network, link: self.link, number, host, port, relays };
+        [(layout::TunnelKey { network, number: [0; 4] }, value), (layout::TunnelKey { network: 0, number }, value)]
+    }
+}
+
+impl MeshFlow {
+    /// Returns the key of the opposite direction.
+    pub(super) fn reverse_tuple(&self) -> Tuple {
+        let Tuple { from, to, from_port, to_port, protocol, .. } = self.tuple;
+        let Flow { address, port, relayed, .. } = self.value;
+        let back = u8::from(!self.is_reply());
+        let reverse =
+            Tuple { from: to, to: from, from_port: to_port, to_port: from_port, protocol, back, asked: [0; 2] };
+        match (relayed, self.is_reply()) {
+            (VIA_OTHER_HOST, true) => {
+                // Here the address is the MAC of the node that forwarded the connection, or zero.
+                let asked = match address.0 {
+                    [0, ..] => THIS_HOST,
+                    [_, _, _, _, high, low, ..] => [high, low],
+                };
+                Tuple { from_port: port, asked, ..reverse }
+            }
+            (VIA_OTHER_HOST, false) => Tuple { to_port: port, ..reverse },
+            (DISAMBIGUATED, false) => Tuple { from: address, from_port: port, asked: THIS_HOST, ..reverse },
+            (_, true) => Tuple { to: address, to_port: port, ..reverse },
+            (_, false) => Tuple { from: address, from_port: port, ..reverse },
+        }
+    }
+
+    pub(super) fn is_reply(&self) -> bool {
+        self.tuple.back != 0
+    }
+
+    pub(super) fn task(&self) -> IpAddr {
+        match (self.is_reply(), self.value.relayed) {
+            (true, _) => self.tuple.from.ip(),
+            (false, VIA_OTHER_HOST) => self.tuple.to.ip(),
+            (false, _) => self.value.address.ip(),
+        }
+    }
+
+    /// Returns whether the flow and its opposite direction, if known, have exceeded their idle timeout. `now` is the
+    /// monotonic clock, and `opening` is the timeout for a client's second packet.
+    pub(super) fn is_idle(&self, reverse: Option<&Self>, now: Duration, opening: Duration) -> bool {
+        let both = || std::iter::once(self).chain(reverse);
+        let state = both().fold(0, |state, flow| state | flow.value.state);
+        let used = both().map(|flow| flow.value.used).max().unwrap_or_default();
+        let limit = match self.tuple.protocol {
+            TCP if state & FINISHED != 0 => FLOW_IDLE_CLOSING,
+            TCP if state & OPENED != 0 => FLOW_IDLE_TCP,
+            TCP => opening,
+            _ => FLOW_IDLE_UDP,
+        };
+        now.saturating_sub(Duration::from_nanos(used)) > limit
+    }
+}
+
+/// Builds a flow's two entries as the programs would.
+#[cfg(test)]
+pub(super) fn flow_of(
+    client: (IpAddr, u16),
+    host: (IpAddr, u16),
+    task: (IpAddr, u16),
+    (protocol, state, used): (u8, u8, Duration),
+) -> [MeshFlow; 2] {
+    let tuple = |(from, from_port): (IpAddr, u16), (to, to_port): (IpAddr, u16), back: u8| {
+        let (from_port, to_port) = (from_port.into(), to_port.into());
+        Tuple { from: from.into(), to: to.into(), from_port, to_port, protocol, back, asked: [0; 2] }
+    };
+    let value = |(address, port): (IpAddr, u16)| {
+        let used = used.as_nanos() as u64;
+        Flow { seal: 1, used, address: address.into(), port: port.into(), state, ..Flow::default() }
+    };
+    [
+        MeshFlow { tuple: tuple(client, host, 0), value: value(task) },
+        MeshFlow { tuple: tuple(task, client, 1), value: value(host) },
+    ]
+}
+
+impl fmt::Display for MeshPort {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let family = if self.family == IpFamily::V6 { " over IPv6" } else { "" };
+        write!(out, "{}/{}{family}", self.port, protocol_name(self.protocol))?;
+        self.address.map_or(Ok(()), |address| write!(out, " at {address}"))
+    }
+}
+
+impl fmt::Display for PortEntry {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "port {} via interface {}", self.target, self.link)
+    }
+}

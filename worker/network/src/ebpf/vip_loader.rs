@@ -1,0 +1,229 @@
+//! Loads, attaches and pins the virtual IP programs, and updates and reads their maps.
+//!
+//! A daemon with a different build of the object attaches its programs alongside the old ones. The old programs keep
+//! translating until the new maps are first filled, so no connection misses both. `vip_maps` defines the map contents
+//! and `pins` handles pinning.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use aya::Ebpf;
+use aya::maps::{HashMap, MapData, MapError};
+use aya::programs::links::{CgroupAttachMode, FdLink};
+use aya::programs::tc::{NlOptions, TcAttachOptions, qdisc_add_clsact, qdisc_detach_program};
+use aya::programs::{CgroupSock, CgroupSockAddr, ProgramError, SchedClassifier, TcAttachType};
+
+use super::backends::SetChange;
+use super::layout::{self, Address, Choice, Slot, SlotKey, SocketFlow};
+use super::pins::{EbpfError, Maps, Pins, file, ignore_missing, pin_classifier, program};
+use super::vip_maps::{NetnsEntry, ServiceEntry, TableChange, TablePlan, VipTables, bridge_value};
+use super::{NetworkNumber, Notifier};
+use crate::MacAddress;
+
+/// One daemon's virtual IP programs and the handles to their maps.
+#[derive(Debug)]
+pub(crate) struct VipPrograms {
+    pins: Pins,
+    services: HashMap<MapData, Address, layout::Service>,
+    slots: HashMap<MapData, SlotKey, Slot>,
+    namespaces: HashMap<MapData, u64, layout::Space>,
+    sctp_namespaces: HashMap<MapData, u64, u8>,
+    bridges: HashMap<MapData, u32, layout::Bridge>,
+    ping_responder: SchedClassifier,
+}
+
+/// The backend chosen for each unconnected UDP flow.
+#[derive(Debug)]
+pub(crate) struct FlowTable {
+    choices: HashMap<MapData, SocketFlow, Choice>,
+}
+
+/// The object built by `program/build.sh`.
+pub(super) static OBJECT: &[u8] = aya::include_bytes_aligned!("program/vip.bpf.o");
+
+/// The socket hooks. Each is pinned as a link with the same name.
+const HOOKS: [&str; 8] =
+    ["connect4", "sendmsg4", "recvmsg4", "getpeername4", "connect6", "sendmsg6", "recvmsg6", "getpeername6"];
+const MAPS: Maps = Maps {
+    names: &["services", "slots", "spaces", "bridges", "choices", "senders", "peers", "sctp_spaces", "sctp_bell"],
+    persistent: &[
+        ("choices", size_of::<SocketFlow>(), size_of::<Choice>()),
+        ("senders", size_of::<SocketFlow>(), size_of::<Address>()),
+        ("peers", 4, 36),
+        ("sctp_spaces", 8, 1),
+    ],
+};
+/// The program that runs when a socket is created.
+const SOCKET_CREATE_PROGRAM: &str = "opened";
+/// The program that answers ARP and ping on bridges.
+const RESPONDER_PROGRAM: &str = "answer";
+
+impl VipPrograms {
+    /// Adopts the programs that a previous run pinned, or loads and attaches them.
+    pub(crate) fn open(exec_root: &Path) -> Result<Self, EbpfError> {
+        let pins = Pins::open(exec_root, "vip", (OBJECT, MAPS), attach_and_pin)?;
+        Ok(Self {
+            services: pins.map("services")?,
+            slots: pins.map("slots")?,
+            namespaces: pins.map("spaces")?,
+            sctp_namespaces: pins.map("sctp_spaces")?,
+            bridges: pins.map("bridges")?,
+            ping_responder: pins.classifier(RESPONDER_PROGRAM)?,
+            pins,
+        })
+    }
+
+    /// Applies the plan's changes in order.
+    pub(crate) fn perform(&mut self, plan: &TablePlan) -> Result<(), EbpfError> {
+        tracing::trace!(%plan, "updating the virtual IP maps");
+        plan.changes.iter().try_for_each(|change| {
+            self.change(change).map_err(|source| EbpfError::Map { what: change.to_string(), source })
+        })
+    }
+
+    fn change(&mut self, change: &TableChange) -> Result<(), MapError> {
+        match change {
+            TableChange::Vip(SetChange::Slot { key, task }) => {
+                self.slots.insert(key, Slot { key: *key, task: (*task).into() }, 0)
+            }
+            TableChange::Vip(SetChange::SlotRemoved(key)) => ignore_missing(self.slots.remove(key)),
+            TableChange::Vip(SetChange::Set { key, entry }) => {
+                self.services.insert(Address::from(*key), entry.value(*key), 0)
+            }
+            TableChange::Vip(SetChange::Removed { key }) => ignore_missing(self.services.remove(&Address::from(*key))),
+            TableChange::Namespace { cookie, entry: netns_entry } => {
+                self.namespaces.insert(cookie, netns_entry.value(), 0)
+            }
+            TableChange::NamespaceRemoved { cookie } => {
+                ignore_missing(self.namespaces.remove(cookie)).and(ignore_missing(self.sctp_namespaces.remove(cookie)))
+            }
+        }
+    }
+
+    /// Reads the virtual IP maps.
+    pub(crate) fn vips(&self) -> Result<VipTables, EbpfError> {
+        let read = |source| EbpfError::Map { what: "read the virtual IP maps".to_owned(), source };
+        let mut services = BTreeMap::new();
+        for entry in &self.services {
+            let (address, value) = entry.map_err(read)?;
+            services.insert(address.ip(), ServiceEntry::from_value(value));
+        }
+        let mut slots = BTreeMap::new();
+        for entry in &self.slots {
+            let (key, value) = entry.map_err(read)?;
+            slots.insert(key, value.task.ip());
+        }
+        Ok(VipTables::from_maps(services, slots))
+    }
+
+    /// Reads the registered namespaces, by cookie.
+    pub(crate) fn namespaces(&self) -> Result<BTreeMap<u64, NetnsEntry>, EbpfError> {
+        let read = |source| EbpfError::Map { what: "read the namespaces".to_owned(), source };
+        self.namespaces
+            .iter()
+            .map(|entry| entry.map(|(cookie, value)| (cookie, NetnsEntry::from_value(value))).map_err(read))
+            .collect()
+    }
+
+    /// Returns the cookies of the namespaces in which an SCTP socket was opened.
+    pub(crate) fn sctp_namespaces(&self) -> Result<BTreeSet<u64>, EbpfError> {
+        let read = |source| EbpfError::Map { what: "read the namespaces".to_owned(), source };
+        self.sctp_namespaces.keys().collect::<Result<_, _>>().map_err(read)
+    }
+
+    /// Returns a notifier that fires when another namespace starts to use SCTP.
+    pub(crate) fn sctp_notifier(&self) -> Result<Notifier, EbpfError> {
+        Notifier::watch(self.pins.map("sctp_bell")?).map_err(file("watch the eBPF ring buffer"))
+    }
+
+    /// Opens a separate handle to the UDP flow map.
+    pub(crate) fn flows(&self) -> Result<FlowTable, EbpfError> {
+        Ok(FlowTable { choices: self.pins.map("choices")? })
+    }
+
+    /// Attaches the program that answers ARP and ping for a network's virtual IPs to its bridge.
+    pub(crate) fn attach_responder(
+        &mut self,
+        (link, index): (&str, u32),
+        mac: MacAddress,
+        network: NetworkNumber,
+    ) -> Result<(), EbpfError> {
+        let map_error = |source| EbpfError::Map { what: format!("register bridge {link}"), source };
+        self.bridges.insert(index, bridge_value(mac.0, network), 0).map_err(map_error)?;
+        let failed = |source: ProgramError| EbpfError::Bridge { link: link.to_owned(), source };
+        // The qdisc may already exist, and a previous build's program may be attached; this one replaces it.
+        let _added = qdisc_add_clsact(link);
+        let _detached = qdisc_detach_program(link, TcAttachType::Ingress, RESPONDER_PROGRAM);
+        let options = TcAttachOptions::Netlink(NlOptions::default());
+        let attached = self.ping_responder.attach_with_options(link, TcAttachType::Ingress, options).map_err(failed)?;
+        // Leak the link so that the program stays attached until the bridge is deleted.
+        std::mem::forget(self.ping_responder.take_link(attached).map_err(failed)?);
+        Ok(())
+    }
+
+    /// Removes all bridges except these from the map.
+    pub(crate) fn retain_bridges(&mut self, indices: &BTreeSet<u32>) -> Result<(), EbpfError> {
+        let changed = |source| EbpfError::Map { what: "remove deleted bridges".to_owned(), source };
+        let known: Vec<u32> = self.bridges.keys().collect::<Result<_, _>>().map_err(changed)?;
+        let stale = known.iter().filter(|index| !indices.contains(*index));
+        stale.into_iter().try_for_each(|index| ignore_missing(self.bridges.remove(index)).map_err(changed))
+    }
+
+    /// Detaches the programs that previous builds pinned.
+    pub(crate) fn remove_previous_builds(&self) -> Result<(), EbpfError> {
+        self.pins.remove_previous_builds()
+    }
+}
+
+impl FlowTable {
+    /// Removes the flows to these tasks, so that they choose a new backend.
+    pub(crate) fn forget(&mut self, tasks: &BTreeSet<IpAddr>) -> Result<(), EbpfError> {
+        let read = |source| EbpfError::Map { what: "read the UDP flow map".to_owned(), source };
+        let mut stale = Vec::new();
+        for entry in &self.choices {
+            let (flow, choice) = entry.map_err(read)?;
+            if tasks.contains(&choice.task.ip()) {
+                stale.push(flow);
+            }
+        }
+        stale.iter().try_for_each(|flow| ignore_missing(self.choices.remove(flow)).map_err(read))
+    }
+}
+
+/// Loads, attaches and pins the object's programs.
+fn attach_and_pin(mut object: Ebpf, directory: &Path) -> Result<(), EbpfError> {
+    let cgroup = File::open(cgroup_root()?).map_err(file("open the root of the cgroup tree"))?;
+    pin_classifier(&mut object, RESPONDER_PROGRAM, directory)?;
+    for name in HOOKS {
+        let failed = |what| move |source| EbpfError::Program { what, name, source };
+        let hook: &mut CgroupSockAddr = program(&mut object, name)?;
+        hook.load().map_err(failed("load"))?;
+        // BPF links always allow multiple programs, so those of other software stay attached.
+        let attached = hook.attach(&cgroup, CgroupAttachMode::Single).map_err(failed("attach"))?;
+        pin_link(hook.take_link(attached).map_err(failed("attach"))?, name, directory)?;
+    }
+    let failed = |what| move |source| EbpfError::Program { what, name: SOCKET_CREATE_PROGRAM, source };
+    let hook: &mut CgroupSock = program(&mut object, SOCKET_CREATE_PROGRAM)?;
+    hook.load().map_err(failed("load"))?;
+    let attached = hook.attach(&cgroup, CgroupAttachMode::Single).map_err(failed("attach"))?;
+    pin_link(hook.take_link(attached).map_err(failed("attach"))?, SOCKET_CREATE_PROGRAM, directory)
+}
+
+fn pin_link(link: impl TryInto<FdLink>, name: &str, directory: &Path) -> Result<(), EbpfError> {
+    let link = link.try_into().map_err(|_| EbpfError::Missing("this kernel does not support BPF links"))?;
+    link.pin(directory.join(name)).map(drop).map_err(|source| EbpfError::Pin { name: name.to_owned(), source })
+}
+
+/// Returns the mount point of the root of the cgroup2 hierarchy.
+fn cgroup_root() -> Result<PathBuf, EbpfError> {
+    let mounts = fs::read_to_string("/proc/self/mountinfo").map_err(file("list mounts"))?;
+    let of_line = |line: &str| {
+        let (left, right) = line.split_once(" - ")?;
+        let mut left = left.split(' ').skip(3);
+        let (root, mount) = (left.next()?, left.next()?);
+        (right.starts_with("cgroup2 ") && root == "/").then(|| PathBuf::from(mount))
+    };
+    mounts.lines().find_map(of_line).ok_or(EbpfError::Missing("no cgroup2 file system is mounted"))
+}

@@ -1,0 +1,424 @@
+//! Evaluates the host firewall's input rules that deny specific ports.
+//!
+//! Published ports are DNATed before the input hook, so such rules never see their packets. This module works out what
+//! the rules would decide, so that Shoal's table and eBPF programs can enforce the same. Chain policies and rules
+//! without a port match do not affect published ports.
+//!
+//! Rules are evaluated in order, for a client's first packet. The supported matches are family, protocol, port, source,
+//! destination and interface. A rule with any other match (a rate limit, for example) neither accepts nor denies.
+//! `netlink` reads the rules from the kernel.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::ops::RangeInclusive;
+
+use shoal_proto::model::{Cidr, PortProtocol};
+
+use super::{FamilyPort, IpFamily};
+
+/// A rule of the host firewall.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct FoundRule {
+    pub(crate) conditions: Conditions,
+    pub(crate) verdict: FoundVerdict,
+}
+
+impl FoundRule {
+    /// Returns whether the rule denies unconditionally, like a drop policy.
+    pub(crate) fn denies_all(&self) -> bool {
+        self.verdict == FoundVerdict::Deny
+            && self.conditions == Conditions { family: self.conditions.family, ..Conditions::default() }
+    }
+}
+
+/// The match conditions of a rule. `None` matches everything.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Conditions {
+    pub(crate) family: Option<IpFamily>,
+    pub(crate) protocols: Option<Vec<PortProtocol>>,
+    pub(crate) ports: Option<Vec<RangeInclusive<u16>>>,
+    pub(crate) path: PathMatch,
+    /// The rule matches a set of interfaces. A deny rule is then applied to all interfaces, and an accept rule to none.
+    pub(crate) interface_set: bool,
+    /// The rule has a match that is not supported.
+    pub(crate) unsupported: bool,
+    /// The rule can never match a client's first packet.
+    pub(crate) never: bool,
+}
+
+/// Matches on source, destination and input interface. Empty fields match everything.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct PathMatch {
+    pub(crate) sources: Option<Vec<Cidr>>,
+    /// Excluded sources.
+    pub(crate) not_sources: Vec<Cidr>,
+    pub(crate) destination: Option<Cidr>,
+    pub(crate) link: Option<String>,
+    /// Excluded interfaces.
+    pub(crate) not_links: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum FoundVerdict {
+    /// Evaluation continues with the next rule.
+    #[default]
+    None,
+    Accept,
+    Deny,
+    Jump(String),
+    Goto(String),
+    Return,
+}
+
+/// The rules of one table by chain, and its input base chains.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct FoundTable {
+    pub(crate) chains: BTreeMap<String, Vec<FoundRule>>,
+    /// The base chains of the input hook, in evaluation order.
+    pub(crate) input: Vec<String>,
+}
+
+/// The decision on a port for the packets that match `path`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Decision {
+    path: PathMatch,
+    denied: bool,
+}
+
+/// The verdict for packets to a port from one source subnet. If `link` or `destination` is `None`, it applies to all
+/// that no other verdict names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct PortVerdict {
+    pub(crate) link: Option<String>,
+    pub(crate) destination: Option<Cidr>,
+    pub(crate) source: Cidr,
+    pub(crate) denied: bool,
+}
+
+/// The kernel's maximum jump depth (`NFT_JUMP_STACK_SIZE`).
+const DEPTH_MAX: usize = 16;
+
+/// Returns the verdicts for a port in evaluation order: specific interfaces and destinations first, and longer prefixes
+/// before shorter ones. Empty if nothing denies the port.
+pub(crate) fn verdicts(tables: &[FoundTable], port_key: FamilyPort) -> Vec<PortVerdict> {
+    let lists: Vec<Vec<Decision>> = tables.iter().flat_map(|table| chain_decisions(table, port_key)).collect();
+    let paths = || lists.iter().flatten().map(|decision| &decision.path);
+    let links: BTreeSet<&str> =
+        paths().flat_map(|path| path.link.iter().chain(&path.not_links)).map(String::as_str).collect();
+    let mut destinations: Vec<Cidr> = paths().filter_map(|path| path.destination).collect();
+    sort_by_prefix_length(&mut destinations);
+    let destinations = || destinations.iter().copied().map(Some).chain([None]);
+    let links = links.into_iter().map(Some).chain([None]);
+    let arrivals = links.flat_map(|link| destinations().map(move |destination| Arrival { link, destination }));
+    arrivals.flat_map(|arrival| by_longest_prefix(&lists, arrival, port_key.0)).collect()
+}
+
+/// Sorts by descending prefix length and removes duplicates.
+fn sort_by_prefix_length(subnets: &mut Vec<Cidr>) {
+    subnets.sort_by_key(|subnet| (std::cmp::Reverse(subnet.prefix), subnet.address));
+    subnets.dedup();
+}
+
+/// Returns each base chain's ordered decisions for a port. Within a chain the first match wins, but a packet that one
+/// chain accepts may still be denied by another. Chains that deny nothing are omitted.
+fn chain_decisions(table: &FoundTable, port_key: FamilyPort) -> Vec<Vec<Decision>> {
+    let of_chain = |base: &String| {
+        let mut found = Vec::new();
+        walk_chain(table, (base, &Conditions::default()), port_key, DEPTH_MAX, &mut found);
+        found
+    };
+    table.input.iter().map(of_chain).filter(|found| found.iter().any(|decision| decision.denied)).collect()
+}
+
+/// Walks a chain and appends its decisions to `found`. Returns true if every packet to the port has been decided.
+fn walk_chain(
+    table: &FoundTable,
+    (chain, so_far): (&str, &Conditions),
+    port_key: FamilyPort,
+    depth: usize,
+    found: &mut Vec<Decision>,
+) -> bool {
+    let Some(depth) = depth.checked_sub(1) else { return false };
+    for rule in table.chains.get(chain).into_iter().flatten() {
+        let Some(conditions) = so_far.and(&rule.conditions, port_key) else { continue };
+        let has_port = conditions.ports.is_some();
+        let unconditional =
+            conditions.path == PathMatch::default() && !conditions.interface_set && !conditions.unsupported;
+        let decision = |denied| Decision { path: conditions.path.clone(), denied };
+        match &rule.verdict {
+            FoundVerdict::None => {}
+            FoundVerdict::Accept | FoundVerdict::Deny if conditions.unsupported || !has_port => {}
+            FoundVerdict::Accept if conditions.interface_set => {}
+            FoundVerdict::Accept => {
+                found.push(decision(false));
+                if unconditional {
+                    return true;
+                }
+            }
+            FoundVerdict::Deny => {
+                found.push(decision(true));
+                if unconditional {
+                    return true;
+                }
+            }
+            FoundVerdict::Jump(other) => {
+                if walk_chain(table, (other, &conditions), port_key, depth, found) && unconditional {
+                    return true;
+                }
+            }
+            FoundVerdict::Goto(other) => {
+                let decided = walk_chain(table, (other, &conditions), port_key, depth, found);
+                if unconditional {
+                    return decided;
+                }
+            }
+            FoundVerdict::Return if unconditional => return false,
+            FoundVerdict::Return => {}
+        }
+    }
+    false
+}
+
+impl Conditions {
+    /// Combines two sets of conditions for packets to one port. Returns `None` if no packet can match both.
+    fn and(&self, other: &Conditions, (family, (protocol, port)): FamilyPort) -> Option<Conditions> {
+        let mismatch = other.family.is_some_and(|other| other != family)
+            || other.protocols.as_ref().is_some_and(|protocols| !protocols.contains(&protocol))
+            || other.ports.as_ref().is_some_and(|ports| !ports.iter().any(|range| range.contains(&port)));
+        if other.never || mismatch {
+            return None;
+        }
+        Some(Conditions {
+            family: None,
+            protocols: None,
+            ports: other.ports.clone().or_else(|| self.ports.clone()),
+            path: self.path.and(&other.path)?,
+            interface_set: self.interface_set || other.interface_set,
+            unsupported: self.unsupported || other.unsupported,
+            never: false,
+        })
+    }
+
+    /// Returns the ports that the rule denies with unsupported conditions. Those ports stay open if they are published.
+    pub(crate) fn unsupported_denied_ports(&self, verdict: &FoundVerdict) -> Option<&[RangeInclusive<u16>]> {
+        self.ports.as_deref().filter(|_| self.unsupported && *verdict == FoundVerdict::Deny)
+    }
+}
+
+impl PathMatch {
+    /// Returns the intersection, or `None` if no packet can match both.
+    fn and(&self, other: &PathMatch) -> Option<PathMatch> {
+        let sources = match (&self.sources, &other.sources) {
+            (Some(these), Some(those)) => {
+                let pairs = these.iter().flat_map(|one| those.iter().map(move |other| (*one, *other)));
+                let shared: Vec<Cidr> = pairs.filter_map(|(one, other)| narrower(one, other)).collect();
+                (!shared.is_empty()).then_some(Some(shared))?
+            }
+            (these, those) => these.clone().or_else(|| those.clone()),
+        };
+        let destination = match (self.destination, other.destination) {
+            (Some(one), Some(other)) => Some(narrower(one, other)?),
+            (one, other) => one.or(other),
+        };
+        let link = match (&self.link, &other.link) {
+            (Some(one), Some(other)) if one != other => return None,
+            (one, other) => one.clone().or_else(|| other.clone()),
+        };
+        let not_sources = [&self.not_sources[..], &other.not_sources].concat();
+        let not_links = [&self.not_links[..], &other.not_links].concat();
+        Some(PathMatch { sources, not_sources, destination, link, not_links })
+    }
+
+    /// Returns whether the interface and destination match, regardless of the source.
+    fn matches_arrival(&self, arrival: Arrival<'_>) -> bool {
+        let holds = |wanted: &Cidr| arrival.destination.is_some_and(|known| is_within(&known, wanted));
+        self.link.as_deref().is_none_or(|wanted| arrival.link == Some(wanted))
+            && !self.not_links.iter().any(|other| arrival.link == Some(other.as_str()))
+            && self.destination.as_ref().is_none_or(holds)
+    }
+
+    /// Returns whether every source in `subnet` matches, ignoring those that a longer prefix covers.
+    fn matches_source(&self, subnet: &Cidr) -> bool {
+        self.sources.as_ref().is_none_or(|sources| sources.iter().any(|wider| is_within(subnet, wider)))
+            && !self.not_sources.iter().any(|other| is_within(subnet, other))
+    }
+}
+
+/// A class of incoming packets, by interface and destination. `None` stands for any value that no rule names.
+#[derive(Debug, Clone, Copy, Default)]
+struct Arrival<'a> {
+    link: Option<&'a str>,
+    destination: Option<Cidr>,
+}
+
+fn is_within(one: &Cidr, wider: &Cidr) -> bool {
+    wider.prefix <= one.prefix && wider.contains(one.address)
+}
+
+/// Returns the subnet that is contained in the other, or `None` if they are disjoint.
+fn narrower(one: Cidr, other: Cidr) -> Option<Cidr> {
+    if is_within(&one, &other) { Some(one) } else { is_within(&other, &one).then_some(other) }
+}
+
+/// Converts the first-match lists into a longest-prefix-match list for one class of packets. A subnet is denied if the
+/// first matching decision in any list denies it.
+fn by_longest_prefix(lists: &[Vec<Decision>], arrival: Arrival<'_>, family: IpFamily) -> Vec<PortVerdict> {
+    let everyone = match family {
+        IpFamily::V4 => Cidr { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), prefix: 0 },
+        IpFamily::V6 => Cidr { address: IpAddr::V6(Ipv6Addr::UNSPECIFIED), prefix: 0 },
+    };
+    let matching: Vec<Vec<&Decision>> = lists
+        .iter()
+        .map(|list| list.iter().filter(|decision| decision.path.matches_arrival(arrival)).collect())
+        .collect();
+    let is_denied = |subnet: &Cidr| {
+        let denies = |list: &Vec<&Decision>| {
+            list.iter().find(|first| first.path.matches_source(subnet)).is_some_and(|first| first.denied)
+        };
+        matching.iter().any(denies)
+    };
+    let named = |path: &PathMatch| {
+        let sources = path.sources.clone().unwrap_or_else(|| vec![everyone]);
+        sources.into_iter().chain(path.not_sources.clone())
+    };
+    let mut subnets: Vec<Cidr> = matching.iter().flatten().flat_map(|decision| named(&decision.path)).collect();
+    // A specific interface or destination needs its own catch-all entry, so that it does not fall through to the
+    // general verdicts.
+    subnets.extend((arrival.link.is_some() || arrival.destination.is_some()).then_some(everyone));
+    sort_by_prefix_length(&mut subnets);
+    let Arrival { link, destination } = arrival;
+    let verdict = |source: Cidr| {
+        let link = link.map(str::to_owned);
+        PortVerdict { link, destination, source, denied: is_denied(&source) }
+    };
+    subnets.into_iter().map(verdict).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WEB: FamilyPort = (IpFamily::V4, (PortProtocol::Tcp, 8080));
+
+    fn rule(conditions: Conditions, verdict: FoundVerdict) -> FoundRule {
+        FoundRule { conditions, verdict }
+    }
+
+    fn port(port: u16) -> Conditions {
+        Conditions { protocols: Some(vec![PortProtocol::Tcp]), ports: Some(vec![port..=port]), ..Conditions::default() }
+    }
+
+    fn from(conditions: Conditions, source: &str) -> Conditions {
+        let sources = Some(vec![source.parse().unwrap()]);
+        Conditions { path: PathMatch { sources, ..PathMatch::default() }, ..conditions }
+    }
+
+    fn via(link: &str) -> PathMatch {
+        PathMatch { link: Some(link.to_owned()), ..PathMatch::default() }
+    }
+
+    fn table(input: Vec<FoundRule>, user: Vec<FoundRule>) -> FoundTable {
+        let chains = [("input".to_owned(), input), ("user".to_owned(), user)].into();
+        FoundTable { chains, input: vec!["input".to_owned()] }
+    }
+
+    fn decisions(table: &FoundTable) -> Vec<String> {
+        let of_sender = |decision: &Decision| {
+            let source = decision.path.sources.as_ref().map_or("all".to_owned(), |sources| sources[0].to_string());
+            let link = decision.path.link.as_ref().map_or(String::new(), |link| format!(" by {link}"));
+            format!("{source}{link} {}", if decision.denied { "refused" } else { "accepted" })
+        };
+        chain_decisions(table, WEB).iter().flatten().map(of_sender).collect()
+    }
+
+    #[test]
+    fn port_rules_apply_in_order() {
+        let jump = || rule(Conditions::default(), FoundVerdict::Jump("user".to_owned()));
+        let state = rule(Conditions { unsupported: true, ..Conditions::default() }, FoundVerdict::Accept);
+        let denied = rule(port(8080), FoundVerdict::Deny);
+        let allow_subnet = rule(from(port(8080), "10.0.0.0/8"), FoundVerdict::Accept);
+        assert_eq!(decisions(&table(vec![state.clone(), jump()], vec![denied.clone()])), ["all refused"]);
+        let with_allow = table(vec![state.clone(), jump()], vec![allow_subnet.clone(), denied.clone()]);
+        assert_eq!(decisions(&with_allow), ["10.0.0.0/8 accepted", "all refused"]);
+        // An earlier accept wins. Accepting a port for some sources does not deny it to the rest.
+        let accepted = rule(port(8080), FoundVerdict::Accept);
+        assert_eq!(decisions(&table(vec![accepted, denied.clone()], vec![])), [] as [&str; 0]);
+        assert_eq!(decisions(&table(vec![allow_subnet.clone()], vec![])), [] as [&str; 0]);
+        // Rules for another port, for another family, for all ports, and with a rate limit.
+        let others = [
+            rule(port(22), FoundVerdict::Deny),
+            rule(Conditions { never: true, ..port(8080) }, FoundVerdict::Deny),
+            rule(Conditions::default(), FoundVerdict::Deny),
+            rule(Conditions { unsupported: true, ..port(8080) }, FoundVerdict::Deny),
+        ];
+        assert_eq!(decisions(&table(others.to_vec(), vec![])), [] as [&str; 0]);
+        // The calling rule matches the port, and the called rule matches the source.
+        let called = rule(from(Conditions::default(), "192.0.2.0/24"), FoundVerdict::Deny);
+        let calls = rule(Conditions { path: via("eth0"), ..port(8080) }, FoundVerdict::Goto("user".to_owned()));
+        assert_eq!(decisions(&table(vec![calls], vec![called])), ["192.0.2.0/24 by eth0 refused"]);
+        let returned = rule(port(8080), FoundVerdict::Return);
+        assert_eq!(decisions(&table(vec![jump()], vec![returned, denied])), [] as [&str; 0]);
+    }
+
+    #[test]
+    fn mutually_recursive_chains_terminate() {
+        let endless = rule(port(8080), FoundVerdict::Jump("user".to_owned()));
+        let back = rule(Conditions::default(), FoundVerdict::Jump("input".to_owned()));
+        assert_eq!(decisions(&table(vec![endless], vec![back])), [] as [&str; 0]);
+    }
+
+    #[test]
+    fn longest_prefix_agrees_with_first_match() {
+        let decision = |source: Option<&str>, link: Option<&str>, denied| {
+            let sources = source.map(|source| vec![source.parse().unwrap()]);
+            Decision { path: PathMatch { sources, link: link.map(str::to_owned), ..PathMatch::default() }, denied }
+        };
+        let list = [
+            decision(Some("10.1.0.0/16"), None, false),
+            decision(Some("10.0.0.0/8"), None, true),
+            // Never reached: an earlier rule denies these sources.
+            decision(Some("10.2.0.0/16"), None, false),
+            decision(None, Some("eth1"), true),
+        ];
+        let describe = |link| {
+            let decided = by_longest_prefix(&[list.to_vec()], Arrival { link, ..Arrival::default() }, IpFamily::V4);
+            decided.iter().map(|verdict| format!("{} {}", verdict.source, verdict.denied)).collect::<Vec<_>>()
+        };
+        assert_eq!(describe(None), ["10.1.0.0/16 false", "10.2.0.0/16 true", "10.0.0.0/8 true"]);
+        let by_link = ["10.1.0.0/16 false", "10.2.0.0/16 true", "10.0.0.0/8 true", "0.0.0.0/0 true"];
+        assert_eq!(describe(Some("eth1")), by_link);
+        // A second chain denies what the first accepts.
+        let other = vec![decision(Some("10.1.2.0/24"), None, true)];
+        let both = by_longest_prefix(&[list[..2].to_vec(), other], Arrival::default(), IpFamily::V4);
+        let both: Vec<String> = both.iter().map(|verdict| format!("{} {}", verdict.source, verdict.denied)).collect();
+        assert_eq!(both, ["10.1.2.0/24 true", "10.1.0.0/16 false", "10.0.0.0/8 true"]);
+    }
+
+    #[test]
+    fn excluded_sources_and_interfaces_are_not_denied() {
+        let decided = |conditions: Conditions, port_key: FamilyPort| {
+            let found = table(vec![rule(conditions, FoundVerdict::Deny)], vec![]);
+            let describe = |verdict: &PortVerdict| {
+                let link = verdict.link.as_ref().map_or(String::new(), |link| format!("by {link} "));
+                let own = verdict.destination.map_or(String::new(), |own| format!("to {own} "));
+                format!("{link}{own}{} {}", verdict.source, verdict.denied)
+            };
+            verdicts(&[found], port_key).iter().map(describe).collect::<Vec<_>>()
+        };
+        let with = |path: PathMatch| Conditions { path, ..port(8080) };
+        let near = "10.0.0.0/8".parse().unwrap();
+        let others = with(PathMatch { not_sources: vec![near], ..PathMatch::default() });
+        assert_eq!(decided(others, WEB), ["10.0.0.0/8 false", "0.0.0.0/0 true"]);
+        let other_links = with(PathMatch { not_links: vec!["eth1".to_owned()], ..PathMatch::default() });
+        assert_eq!(decided(other_links, WEB), ["by eth1 0.0.0.0/0 false", "0.0.0.0/0 true"]);
+        let one_address =
+            with(PathMatch { destination: Some("192.0.2.1/32".parse().unwrap()), ..PathMatch::default() });
+        assert_eq!(decided(one_address, WEB), ["to 192.0.2.1/32 0.0.0.0/0 true"]);
+        let some =
+            with(PathMatch { sources: Some(vec![near, "192.0.2.0/24".parse().unwrap()]), ..PathMatch::default() });
+        assert_eq!(decided(some, WEB), ["192.0.2.0/24 true", "10.0.0.0/8 true"]);
+        let of_ipv6 = Conditions { family: Some(IpFamily::V6), ..port(8080) };
+        assert_eq!(decided(of_ipv6.clone(), WEB), [] as [&str; 0]);
+        assert_eq!(decided(of_ipv6, (IpFamily::V6, WEB.1)), ["::/0 true"]);
+    }
+}

@@ -1,0 +1,216 @@
+//! Reads a table's DNAT targets back from its sets, chains and maps: which address or port goes to which tasks.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::net::IpAddr;
+
+use netlink_packet_netfilter::nftables::{
+    DataAttribute, ExpressionAttribute, Expressions, ListAttribute, Lookup, NfTablesMessage, RuleAttribute,
+    RuleMessage, SetElementAttribute, SetElementFlags, SetElementList, SetElementMessage, VerdictAttribute,
+};
+use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
+use nix::libc::ENOENT;
+use shoal_proto::model::PortProtocol;
+
+use super::super::channel::Channel;
+use super::expression::protocol_number;
+use crate::firewall::{PortKey, Target};
+
+/// Returns the sorted backends of each virtual IP. `sets` names the map of addresses with backends and the set of
+/// rejected addresses.
+pub(crate) fn translations(
+    channel: &mut Channel,
+    table: &str,
+    sets: (&str, &str),
+) -> io::Result<BTreeMap<IpAddr, Vec<IpAddr>>> {
+    read_backends(channel, table, sets, (address_of, address_of))
+}
+
+/// Returns the sorted targets of each published port. `sets` is as for [`translations`], for one IP family.
+pub(crate) fn published(
+    channel: &mut Channel,
+    table: &str,
+    sets: (&str, &str),
+) -> io::Result<BTreeMap<PortKey, Vec<Target>>> {
+    read_backends(channel, table, sets, (port_of, target_of))
+}
+
+/// Returns the entries of a map of individual containers' ports, each with its host address if the key includes one.
+pub(crate) fn host_ports(
+    channel: &mut Channel,
+    table: &str,
+    map: &str,
+) -> io::Result<Vec<(Option<IpAddr>, PortKey, Target)>> {
+    let read = |(key, data): (DataAttribute, Option<DataAttribute>)| {
+        let DataAttribute::Value(bytes) = &key else { return None };
+        let (address, _) = bytes.split_last_chunk::<8>()?;
+        Some((address_in(address), port_of(&key)?, target_of(&data?)?))
+    };
+    Ok(elements(channel, table, map)?.into_iter().filter_map(read).collect())
+}
+
+/// Parses the key or data of a set element.
+type Parser<T> = fn(&DataAttribute) -> Option<T>;
+
+/// Returns the sorted backends of each key in the `forwarded` map, and an empty list for each key in `refused`.
+fn read_backends<K: Ord, V: Ord>(
+    channel: &mut Channel,
+    table: &str,
+    (forwarded, refused): (&str, &str),
+    (key_of, value_of): (Parser<K>, Parser<V>),
+) -> io::Result<BTreeMap<K, Vec<V>>> {
+    let maps = maps_of_chains(channel, table)?;
+    let mut backends = BTreeMap::new();
+    for (key, _) in elements(channel, table, refused)? {
+        backends.extend(key_of(&key).map(|key| (key, Vec::new())));
+    }
+    for (key, data) in elements(channel, table, forwarded)? {
+        let map = data.as_ref().and_then(chain_of).and_then(|chain| maps.get(chain));
+        let (Some(key), Some(map)) = (key_of(&key), map) else { continue };
+        let values = elements(channel, table, map)?.into_iter().filter_map(|(_, data)| value_of(&data?));
+        let mut values: Vec<V> = values.collect();
+        values.sort_unstable();
+        backends.insert(key, values);
+    }
+    Ok(backends)
+}
+
+/// Returns, for each chain, the map in which its rule looks up a backend.
+fn maps_of_chains(channel: &mut Channel, table: &str) -> io::Result<HashMap<String, String>> {
+    let wanted = RuleMessage { attributes: vec![RuleAttribute::Table(table.to_owned())] };
+    let found = channel.dump(request_message(NfTablesMessage::GetRule(wanted)))?;
+    let rules = found.iter().filter_map(|message| match &message.inner {
+        NetfilterMessageInner::NfTables(NfTablesMessage::NewRule(rule)) => Some(rule),
+        _ => None,
+    });
+    Ok(rules.filter_map(map_of_rule).collect())
+}
+
+fn map_of_rule(rule: &RuleMessage) -> Option<(String, String)> {
+    let (mut chain, mut map) = (None, None);
+    for attribute in &rule.attributes {
+        match attribute {
+            RuleAttribute::Chain(name) => chain = Some(name.clone()),
+            RuleAttribute::Expressions(expressions) => map = expressions.iter().find_map(map_of_expression),
+            _ => {}
+        }
+    }
+    Some((chain?, map?))
+}
+
+fn map_of_expression(expression: &ListAttribute<ExpressionAttribute>) -> Option<String> {
+    let ListAttribute::Element(attributes) = expression else { return None };
+    attributes.iter().find_map(|attribute| match attribute {
+        ExpressionAttribute::Data(Expressions::Lookup(lookup)) => lookup.iter().find_map(|part| match part {
+            Lookup::Set(name) => Some(name.clone()),
+            _ => None,
+        }),
+        _ => None,
+    })
+}
+
+/// Returns the keys of a set in any table, each with whether it ends an interval.
+pub(super) fn keys_of_set(
+    channel: &mut Channel,
+    (family, table): (u8, &str),
+    set: &str,
+) -> io::Result<Vec<(Vec<u8>, bool)>> {
+    let attributes = vec![SetElementList::Table(table.to_owned()), SetElementList::Set(set.to_owned())];
+    let mut request = request_message(NfTablesMessage::GetSetElement(SetElementMessage { attributes }));
+    request.header.family = family.into();
+    let keys = dump_elements(channel, request)?.into_iter().filter_map(|element| {
+        let ListAttribute::Element(attributes) = element else { return None };
+        let (mut key, mut is_end) = (None, false);
+        for attribute in attributes {
+            match attribute {
+                SetElementAttribute::Key(DataAttribute::Value(bytes)) => key = Some(bytes),
+                SetElementAttribute::Flags(flags) => is_end = flags.contains(SetElementFlags::IntervalEnd),
+                _ => {}
+            }
+        }
+        Some((key?, is_end))
+    });
+    Ok(keys.collect())
+}
+
+/// Returns the keys and data of a set, or nothing if the set does not exist.
+fn elements(channel: &mut Channel, table: &str, set: &str) -> io::Result<Vec<(DataAttribute, Option<DataAttribute>)>> {
+    let attributes = vec![SetElementList::Table(table.to_owned()), SetElementList::Set(set.to_owned())];
+    let request = request_message(NfTablesMessage::GetSetElement(SetElementMessage { attributes }));
+    Ok(dump_elements(channel, request)?.into_iter().filter_map(element).collect())
+}
+
+/// Dumps set elements. Returns nothing if the set does not exist.
+fn dump_elements(
+    channel: &mut Channel,
+    request: NetfilterMessage,
+) -> io::Result<Vec<ListAttribute<SetElementAttribute>>> {
+    let found = match channel.dump(request) {
+        Err(error) if error.raw_os_error() == Some(ENOENT) => return Ok(Vec::new()),
+        outcome => outcome?,
+    };
+    let lists = found.into_iter().filter_map(|message| match message.inner {
+        NetfilterMessageInner::NfTables(NfTablesMessage::NewSetElement(list)) => Some(list.attributes),
+        _ => None,
+    });
+    let listed = lists.flatten().filter_map(|attribute| match attribute {
+        SetElementList::Elements(elements) => Some(elements),
+        _ => None,
+    });
+    Ok(listed.flatten().collect())
+}
+
+fn element(element: ListAttribute<SetElementAttribute>) -> Option<(DataAttribute, Option<DataAttribute>)> {
+    let ListAttribute::Element(attributes) = element else { return None };
+    let (mut key, mut data) = (None, None);
+    for attribute in attributes {
+        match attribute {
+            SetElementAttribute::Key(found) => key = Some(found),
+            SetElementAttribute::Data(found) => data = Some(found),
+            _ => {}
+        }
+    }
+    Some((key?, data))
+}
+
+fn address_of(data: &DataAttribute) -> Option<IpAddr> {
+    let DataAttribute::Value(bytes) = data else { return None };
+    address_in(bytes)
+}
+
+pub(super) fn address_in(bytes: &[u8]) -> Option<IpAddr> {
+    let short = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    short.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
+}
+
+/// Parses the protocol and port at the end of a key.
+fn port_of(data: &DataAttribute) -> Option<PortKey> {
+    let DataAttribute::Value(bytes) = data else { return None };
+    let [number, _, _, _, high, low, _, _] = *bytes.last_chunk()?;
+    Some((protocol_of(number)?, u16::from_be_bytes([high, low])))
+}
+
+pub(super) fn protocol_of(number: u8) -> Option<PortProtocol> {
+    let protocols = [PortProtocol::Tcp, PortProtocol::Udp, PortProtocol::Sctp];
+    protocols.into_iter().find(|protocol| protocol_number(*protocol) == number)
+}
+
+/// Parses a task's address and port from a load-balancing map.
+fn target_of(data: &DataAttribute) -> Option<Target> {
+    let DataAttribute::Value(bytes) = data else { return None };
+    let (address, port) = bytes.split_at_checked(if bytes.len() < 16 { 4 } else { 16 })?;
+    let [high, low, ..] = *port else { return None };
+    Some((address_in(address)?, u16::from_be_bytes([high, low])))
+}
+
+fn chain_of(data: &DataAttribute) -> Option<&str> {
+    let DataAttribute::Verdict(verdict) = data else { return None };
+    verdict.iter().find_map(|part| match part {
+        VerdictAttribute::Chain(chain) => Some(chain.as_str()),
+        _ => None,
+    })
+}
+
+fn request_message(message: NfTablesMessage) -> NetfilterMessage {
+    NetfilterMessage::new(NetfilterHeader::new(NetfilterProtoFamily::Inet, 0, 0), message)
+}

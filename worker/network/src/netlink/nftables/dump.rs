@@ -1,0 +1,135 @@
+//! Lists the chains of all nftables tables and reads the ruleset generation.
+
+use std::io;
+
+use netlink_packet_netfilter::NetfilterMessageInner;
+use netlink_packet_netfilter::nftables::{
+    ChainAttribute, ChainMessage, GenAttribute, GenMessage, Hook, HookNumber, NfTablesMessage,
+};
+
+use super::super::channel::Channel;
+use super::input_rules::rules_of;
+use super::protocol_family;
+use super::query::{FoundChain, request_message};
+use crate::firewall::Family;
+
+/// Lists all chains in the namespace.
+pub(crate) fn chains(channel: &mut Channel) -> io::Result<Vec<FoundChain>> {
+    let found = channel.dump(request_message(NfTablesMessage::GetChain(ChainMessage { attributes: Vec::new() })))?;
+    let mut found: Vec<FoundChain> = found
+        .iter()
+        .filter_map(|message| match &message.inner {
+            NetfilterMessageInner::NfTables(NfTablesMessage::NewChain(chain)) => {
+                Some(with_family(message.header.family.into(), parse_chain(chain)))
+            }
+            _ => None,
+        })
+        .collect();
+    // firewalld's forward chain has an accept policy but ends with a rule that rejects everything else.
+    let foreign = found.iter_mut().filter(|chain| !chain.table.starts_with("shoal-"));
+    for chain in foreign.filter(|chain| chain.forward && chain.uses > 0 && !chain.drops_forwarded) {
+        let rules = rules_of(channel, (chain.family, &chain.table), Some(&chain.name))?;
+        chain.drops_forwarded = rules.iter().any(|(_, rule)| rule.denies_all());
+    }
+    Ok(found)
+}
+
+/// Returns one chain, or `None` if it or its table does not exist.
+pub(crate) fn find_chain(
+    channel: &mut Channel,
+    family: Family,
+    table: &str,
+    name: &str,
+) -> io::Result<Option<FoundChain>> {
+    let attributes = vec![ChainAttribute::Table(table.to_owned()), ChainAttribute::Name(name.to_owned())];
+    let mut request = request_message(NfTablesMessage::GetChain(ChainMessage { attributes }));
+    request.header.family = protocol_family(family);
+    let found = match channel.get(request) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        found => found?,
+    };
+    Ok(found.iter().find_map(|message| match &message.inner {
+        NetfilterMessageInner::NfTables(NfTablesMessage::NewChain(chain)) => {
+            Some(with_family(message.header.family.into(), parse_chain(chain)))
+        }
+        _ => None,
+    }))
+}
+
+/// Returns the ruleset generation, which changes with every change to any table in the namespace.
+pub(crate) fn generation(channel: &mut Channel) -> io::Result<Option<u32>> {
+    let found = channel.get(request_message(NfTablesMessage::GetGen(GenMessage { attributes: Vec::new() })))?;
+    Ok(found.iter().find_map(|message| match &message.inner {
+        NetfilterMessageInner::NfTables(NfTablesMessage::NewGen(message)) => {
+            message.attributes.iter().find_map(|attribute| match attribute {
+                GenAttribute::Id(id) => Some(*id),
+                _ => None,
+            })
+        }
+        _ => None,
+    }))
+}
+
+/// Sets the chain's family and clears the flags that do not apply to it. Other families use the same hook numbers for
+/// different hooks.
+fn with_family(family: u8, chain: FoundChain) -> FoundChain {
+    const INET: u8 = 1;
+    const IPV4: u8 = 2;
+    const IPV6: u8 = 10;
+    let sees_ipv4 = matches!(family, INET | IPV4);
+    let input = chain.input && (sees_ipv4 || family == IPV6);
+    FoundChain {
+        family,
+        input,
+        forward: chain.forward && sees_ipv4,
+        drops_forwarded: chain.drops_forwarded && sees_ipv4,
+        ..chain
+    }
+}
+
+fn parse_chain(message: &ChainMessage) -> FoundChain {
+    const POLICY_DROP: u32 = 0;
+    let mut found = FoundChain::default();
+    let (mut forwarded, mut prerouting, mut input, mut drops, mut is_filter) = (false, false, false, false, false);
+    for attribute in &message.attributes {
+        match attribute {
+            ChainAttribute::Table(name) => found.table.clone_from(name),
+            ChainAttribute::Name(name) => found.name.clone_from(name),
+            ChainAttribute::Use(uses) => found.uses = *uses,
+            ChainAttribute::Policy(policy) => drops = *policy == POLICY_DROP,
+            ChainAttribute::Type(kind) => is_filter = kind == "filter",
+            ChainAttribute::Hook(hook) => {
+                forwarded = hook.iter().any(|one| is_hook_number(one, FORWARD));
+                prerouting = hook.iter().any(|one| is_hook_number(one, PREROUTING));
+                input = hook.iter().any(|one| is_hook_number(one, INPUT));
+                found.priority = hook.iter().find_map(priority_of).unwrap_or_default();
+            }
+            _ => {}
+        }
+    }
+    found.forward = forwarded;
+    found.drops_forwarded = forwarded && drops;
+    found.filters = is_filter && (forwarded || prerouting);
+    found.input = is_filter && input;
+    found
+}
+
+const PREROUTING: u32 = 0;
+const INPUT: u32 = 1;
+const FORWARD: u32 = 2;
+
+/// The priority is signed, although the crate parses it as unsigned.
+fn priority_of(hook: &Hook) -> Option<i32> {
+    match hook {
+        Hook::Priority(priority) => Some(*priority as i32),
+        _ => None,
+    }
+}
+
+fn is_hook_number(hook: &Hook, number: u32) -> bool {
+    match hook {
+        Hook::Number(HookNumber::Inet(found)) => u32::from(*found) == number,
+        Hook::Number(HookNumber::Other(found)) => *found == number,
+        _ => false,
+    }
+}

@@ -1,0 +1,256 @@
+//! Sends path MTU probes that must not be fragmented, and sets the kernel's path MTU for a host.
+//!
+//! A [`PathSocket`] sends frames with a network's VXLAN encapsulation, so they take the same path as its traffic. To
+//! set a path MTU, it sends the local kernel the ICMP error that a router would send (RFC 1191, RFC 8201). The kernel
+//! caches the value for ten minutes unless a sysctl says otherwise, and applies it to all traffic to that host: tunnels
+//! return "packet too big" to containers, or fragment packets that allow it. The caller chooses the probe sizes.
+
+#![expect(unsafe_code, reason = "no dependency exposes the path MTU discovery socket options")]
+
+use std::fs::File;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::unix::fs::FileExt;
+
+use nix::libc;
+use nix::sys::socket::{
+    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrStorage, sendto, setsockopt, socket, sockopt,
+};
+use tokio::io::unix::AsyncFd;
+
+use crate::MacAddress;
+use crate::limits::PROBE_ETHERTYPE;
+use crate::plan::TunnelDevice;
+use crate::wireguard::Checksum;
+
+/// The VXLAN parameters of a network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct VxlanParams {
+    /// This host's address. If it is unspecified, the routing table chooses it.
+    pub(crate) local: IpAddr,
+    pub(crate) port: u16,
+    pub(crate) vni: u32,
+    /// The host's MAC on the network.
+    pub(crate) mac: MacAddress,
+    /// The MTU of the host's own interface, in bytes.
+    pub(crate) link_mtu: u16,
+}
+
+/// A non-blocking socket for path MTU probes.
+#[derive(Debug)]
+pub struct PathSocket {
+    vxlan: VxlanParams,
+    datagrams: UdpSocket,
+    /// The senders for IPv4 and IPv6; `None` if the host does not support that family.
+    icmp_senders: [Option<IcmpSender>; 2],
+    /// The `ip_forward_use_pmtu` sysctl, which applies path MTUs to forwarded IPv4 packets too.
+    forwarding: File,
+}
+
+/// Sends ICMP errors to the local kernel.
+#[derive(Debug)]
+struct IcmpSender {
+    /// The socket whose datagram the errors quote.
+    quoted: UdpSocket,
+    errors: OwnedFd,
+}
+
+impl PathSocket {
+    /// Opens the socket in the calling thread's network namespace.
+    pub(crate) fn open(vxlan: VxlanParams) -> io::Result<Self> {
+        let datagrams = UdpSocket::bind((vxlan.local, 0))?;
+        datagrams.set_nonblocking(true)?;
+        disable_fragmentation(&datagrams)?;
+        setsockopt(&datagrams, sockopt::RcvBuf, &MINIMAL_RECEIVE_BUFFER)?;
+        let any = [IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::UNSPECIFIED)];
+        let icmp_senders = any.map(|any| match IcmpSender::open(any) {
+            Ok(sender) => Some(sender),
+            Err(error) => {
+                tracing::debug!(%any, %error, "cannot set path MTUs for this IP family");
+                None
+            }
+        });
+        let forwarding = File::options().write(true).open("/proc/sys/net/ipv4/ip_forward_use_pmtu")?;
+        Ok(Self { vxlan, datagrams, icmp_senders, forwarding })
+    }
+
+    /// Returns the MTU of the host's own interface, in bytes.
+    #[must_use]
+    pub fn link_mtu(&self) -> u16 {
+        self.vxlan.link_mtu
+    }
+
+    /// Sends a frame to `mac` on the network, padded to one packet of `length` bytes including the IP header.
+    ///
+    /// # Errors
+    /// Fails if `sendto(2)` does, for example because the host's own interface has a smaller MTU.
+    pub fn send(&self, (host, mac): (IpAddr, MacAddress), payload: &[u8], length: u16) -> io::Result<()> {
+        let mut datagram = encapsulated(&self.vxlan, mac, payload);
+        datagram.resize(datagram.len().max(usize::from(length).saturating_sub(headers(host))), 0);
+        self.datagrams.send_to(&datagram, (host, self.vxlan.port)).map(drop)
+    }
+
+    /// Sets the path MTU to `host`. The kernel keeps the lowest value that it has received until that value expires.
+    pub fn set_path_mtu(&self, host: IpAddr, mtu: u16) -> io::Result<()> {
+        // The host itself must send the ICMP error to clients. The tunnel's error belongs to their connection, so NAT
+        // rules would forward it to the task instead.
+        self.forwarding.write_all_at(b"1", 0)?;
+        let sender = self.icmp_senders[usize::from(host.is_ipv6())].as_ref();
+        sender.ok_or(io::ErrorKind::Unsupported)?.send_too_big(SocketAddr::new(host, self.vxlan.port), mtu)
+    }
+}
+
+/// The port on the other host that a probe is sent to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ProbePort {
+    /// The standard VXLAN port, even if traffic uses the fallback port. The probe arrives on the overlay network.
+    Standard,
+    /// The fallback port. The probe arrives at the host's [`FallbackSocket`].
+    Fallback,
+}
+
+/// A non-blocking socket on the fallback VXLAN port.
+#[derive(Debug)]
+pub struct FallbackSocket {
+    vxlan: VxlanParams,
+    datagrams: UdpSocket,
+}
+
+impl FallbackSocket {
+    /// Opens the socket in the calling thread's network namespace.
+    pub(crate) fn open(vxlan: VxlanParams) -> io::Result<Self> {
+        let datagrams = UdpSocket::bind((vxlan.local, TunnelDevice::fallback_port(vxlan.port)))?;
+        datagrams.set_nonblocking(true)?;
+        Ok(Self { vxlan, datagrams })
+    }
+
+    /// Registers the socket with the async runtime.
+    pub fn into_async(self) -> io::Result<AsyncFd<Self>> {
+        // SAFETY: the socket owns its descriptor, which is the same and open for as long as the socket lives.
+        unsafe { AsyncFd::register(self) }.map_err(Into::into)
+    }
+
+    /// Sends a probe to `host`, whose MAC address on the network is `mac`.
+    pub fn send(&self, (host, mac): (IpAddr, MacAddress), port: ProbePort, payload: &[u8]) -> io::Result<usize> {
+        match port {
+            ProbePort::Standard => {
+                self.datagrams.send_to(&encapsulated(&self.vxlan, mac, payload), (host, self.vxlan.port))
+            }
+            ProbePort::Fallback => {
+                self.datagrams.send_to(payload, (host, TunnelDevice::fallback_port(self.vxlan.port)))
+            }
+        }
+    }
+
+    /// Receives the next datagram, truncated to `buffer`, and returns its length and sender.
+    ///
+    /// # Errors
+    /// Fails with `WouldBlock` if no datagram is queued.
+    pub fn receive(&self, buffer: &mut [u8]) -> io::Result<(usize, IpAddr)> {
+        self.datagrams.recv_from(buffer).map(|(size, from)| (size, from.ip()))
+    }
+}
+
+impl AsRawFd for FallbackSocket {
+    fn as_raw_fd(&self) -> RawFd {
+        self.datagrams.as_raw_fd()
+    }
+}
+
+impl IcmpSender {
+    fn open(any: IpAddr) -> io::Result<Self> {
+        let (family, protocol) = match any {
+            IpAddr::V4(_) => (AddressFamily::Inet, SockProtocol::Icmp),
+            IpAddr::V6(_) => (AddressFamily::Inet6, SockProtocol::IcmpV6),
+        };
+        let quoted = UdpSocket::bind((any, 0))?;
+        let errors = socket(family, SockType::Raw, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, protocol)?;
+        setsockopt(&quoted, sockopt::RcvBuf, &MINIMAL_RECEIVE_BUFFER)?;
+        setsockopt(&errors, sockopt::RcvBuf, &MINIMAL_RECEIVE_BUFFER)?;
+        Ok(Self { quoted, errors })
+    }
+
+    fn send_too_big(&self, to: SocketAddr, mtu: u16) -> io::Result<()> {
+        let loopback = if to.is_ipv4() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { IpAddr::V6(Ipv6Addr::LOCALHOST) };
+        let loopback = SockaddrStorage::from(SocketAddr::new(loopback, 0));
+        sendto(self.errors.as_raw_fd(), &too_big(self.quoted.local_addr()?, to, mtu)?, &loopback, MsgFlags::empty())?;
+        Ok(())
+    }
+}
+
+/// The receive buffer size for sockets that are never read. The kernel raises it to its minimum.
+const MINIMAL_RECEIVE_BUFFER: usize = 0;
+
+/// Makes the kernel send packets unfragmented, regardless of the cached path MTU.
+fn disable_fragmentation(socket: &UdpSocket) -> io::Result<()> {
+    let (level, option, value) = match socket.local_addr()? {
+        SocketAddr::V4(_) => (libc::IPPROTO_IP, libc::IP_MTU_DISCOVER, libc::IP_PMTUDISC_PROBE),
+        SocketAddr::V6(_) => (libc::IPPROTO_IPV6, libc::IPV6_MTU_DISCOVER, libc::IPV6_PMTUDISC_PROBE),
+    };
+    set_option(socket, (level, option), value)
+}
+
+/// Sets an integer socket option that no dependency exposes.
+pub(super) fn set_option(socket: &impl AsRawFd, (level, option): (i32, i32), value: i32) -> io::Result<()> {
+    let size = size_of_val(&value) as libc::socklen_t;
+    // SAFETY: the value is borrowed for the whole call, with its size.
+    let set = unsafe { libc::setsockopt(socket.as_raw_fd(), level, option, (&raw const value).cast(), size) };
+    if set < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+/// Builds a VXLAN payload (RFC 7348) that contains a probe frame.
+fn encapsulated(vxlan: &VxlanParams, to: MacAddress, payload: &[u8]) -> Vec<u8> {
+    const HAS_VNI: u32 = 0x0800_0000;
+    let words = [HAS_VNI, vxlan.vni << 8].map(u32::to_be_bytes);
+    [&words[0][..], &words[1], &to.0, &vxlan.mac.0, &PROBE_ETHERTYPE.to_be_bytes(), payload].concat()
+}
+
+/// Returns the size of the IP and UDP headers.
+fn headers(host: IpAddr) -> usize {
+    if host.is_ipv4() { 20 + 8 } else { 40 + 8 }
+}
+
+/// Builds the ICMP error that a router sends for a datagram larger than `mtu`, including the quoted headers.
+fn too_big(from: SocketAddr, to: SocketAddr, mtu: u16) -> io::Result<Vec<u8>> {
+    const UDP: u8 = 17;
+    const HOPS: u8 = 64;
+    let [length, udp_length] = [mtu, mtu.saturating_sub(headers(to.ip()) as u16 - 8)].map(u16::to_be_bytes);
+    let ports = [from.port(), to.port()].map(u16::to_be_bytes).concat();
+    let udp = [&ports[..], &udp_length, &[0; 2]].concat();
+    match (from.ip(), to.ip()) {
+        (IpAddr::V4(from), IpAddr::V4(to)) => {
+            const DO_NOT_FRAGMENT: u8 = 0x40;
+            let quoted = [&[0x45, 0][..], &length, &[0, 0, DO_NOT_FRAGMENT, 0, HOPS, UDP, 0, 0]].concat();
+            let mut error = [&[3, 4, 0, 0, 0, 0][..], &length, &quoted, &from.octets(), &to.octets(), &udp].concat();
+            let sum = Checksum::default().add(&error).complement();
+            error[2..4].copy_from_slice(&sum);
+            Ok(error)
+        }
+        // For ICMPv6 the kernel adds the checksum.
+        (IpAddr::V6(from), IpAddr::V6(to)) => {
+            let quoted = [&[0x60, 0, 0, 0][..], &length, &[UDP, HOPS]].concat();
+            Ok([&[2, 0, 0, 0, 0, 0][..], &length, &quoted, &from.octets(), &to.octets(), &udp].concat())
+        }
+        // The source and the destination must be in the same IP family.
+        _ => Err(io::ErrorKind::InvalidInput.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_match_the_icmp_format() {
+        let (from, to) = ("10.99.0.1:40000".parse().unwrap(), "10.99.0.2:4789".parse().unwrap());
+        let error = too_big(from, to, 1400).unwrap();
+        assert!(Checksum::default().add(&error).is_valid());
+        // Destination unreachable, fragmentation needed; then the MTU; then the quoted headers.
+        assert_eq!((&error[..2], &error[6..8], error.len()), (&[3, 4][..], &1400_u16.to_be_bytes()[..], 36));
+        assert_eq!((error[8], &error[20..28]), (0x45, &[10, 99, 0, 1, 10, 99, 0, 2][..]));
+        let error = too_big("[fd99::1]:40000".parse().unwrap(), "[fd99::2]:4789".parse().unwrap(), 1400).unwrap();
+        assert_eq!((error[0], &error[4..8], error.len()), (2, &1400_u32.to_be_bytes()[..], 56));
+        assert!(too_big(from, "[fd99::2]:4789".parse().unwrap(), 1400).is_err());
+    }
+}

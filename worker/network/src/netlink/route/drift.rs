@@ -1,0 +1,138 @@
+//! Reads the kernel's network configuration in order to check which plan steps are still in effect.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+
+use netlink_packet_route::address::{AddressAttribute, AddressMessage};
+use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
+use netlink_packet_route::neighbour::{NeighbourAttribute, NeighbourMessage};
+use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteMessage};
+use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use nix::libc::{EHOSTUNREACH, ENETUNREACH};
+
+use super::dump::address_of;
+use super::{RouteChannel, family};
+use crate::MacAddress;
+use crate::plan::{Route, Step};
+
+/// A snapshot of a namespace's interfaces, addresses, neighbours and bridge FDB.
+#[derive(Debug, Default)]
+pub(crate) struct LinkSnapshot {
+    /// The names of all interfaces.
+    pub(crate) links: BTreeSet<String>,
+    up: BTreeSet<String>,
+    mtus: BTreeMap<String, u32>,
+    /// Pairs of a port and its bridge.
+    bridge_ports: BTreeSet<(String, String)>,
+    addresses: BTreeSet<(String, IpAddr)>,
+    neighbours: BTreeSet<(String, IpAddr, MacAddress)>,
+    /// Bridge FDB entries, by port.
+    fdb: BTreeSet<(String, MacAddress)>,
+}
+
+impl RouteChannel {
+    /// Reads a snapshot from the kernel.
+    pub(crate) fn snapshot(&mut self) -> io::Result<LinkSnapshot> {
+        let (mut snapshot, mut names, mut ports) = (LinkSnapshot::default(), BTreeMap::new(), Vec::new());
+        for message in self.channel.dump(RouteNetlinkMessage::GetLink(LinkMessage::default()))? {
+            let RouteNetlinkMessage::NewLink(link) = message else { continue };
+            let name = link.attributes.iter().find_map(|attribute| match attribute {
+                LinkAttribute::IfName(name) => Some(name.clone()),
+                _ => None,
+            });
+            let Some(name) = name else { continue };
+            if link.header.flags.contains(LinkFlags::Up) {
+                snapshot.up.insert(name.clone());
+            }
+            for attribute in &link.attributes {
+                match attribute {
+                    LinkAttribute::Controller(bridge) => ports.push((name.clone(), *bridge)),
+                    LinkAttribute::Mtu(mtu) => snapshot.mtus.extend([(name.clone(), *mtu)]),
+                    _ => {}
+                }
+            }
+            names.insert(link.header.index, name);
+        }
+        let bridged = ports.into_iter().filter_map(|(port, bridge)| Some((port, names.get(&bridge)?.clone())));
+        snapshot.links = names.values().cloned().collect();
+        snapshot.bridge_ports = bridged.collect();
+        for message in self.channel.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))? {
+            let RouteNetlinkMessage::NewAddress(message) = message else { continue };
+            let Some(name) = names.get(&message.header.index) else { continue };
+            snapshot.addresses.extend(message.attributes.iter().filter_map(|attribute| match attribute {
+                AddressAttribute::Local(address) | AddressAttribute::Address(address) => Some((name.clone(), *address)),
+                _ => None,
+            }));
+        }
+        for family in [AddressFamily::Inet, AddressFamily::Inet6, AddressFamily::Bridge] {
+            let mut wanted = NeighbourMessage::default();
+            wanted.header.family = family;
+            for message in self.channel.dump(RouteNetlinkMessage::GetNeighbour(wanted))? {
+                let RouteNetlinkMessage::NewNeighbour(message) = message else { continue };
+                if let Some(name) = names.get(&message.header.ifindex) {
+                    snapshot.add_neighbour(name, &message);
+                }
+            }
+        }
+        Ok(snapshot)
+    }
+
+    /// Returns whether packets to the route's destination match a route with its prefix length.
+    pub(crate) fn has_route(&mut self, route: &Route) -> io::Result<bool> {
+        let subnet = route.destination.network();
+        let mut wanted = RouteMessage::default();
+        wanted.header.address_family = family(subnet.address);
+        wanted.header.destination_prefix_length = if subnet.address.is_ipv4() { 32 } else { 128 };
+        wanted.header.flags = RouteFlags::FibMatch;
+        // Look up the network address, because any other address might be the host's own.
+        wanted.attributes.push(RouteAttribute::Destination(subnet.address.into()));
+        let found = match self.channel.get(RouteNetlinkMessage::GetRoute(wanted)) {
+            Err(error) if matches!(error.raw_os_error(), Some(ENETUNREACH | EHOSTUNREACH)) => return Ok(false),
+            found => found?,
+        };
+        Ok(found.iter().any(|message| match message {
+            RouteNetlinkMessage::NewRoute(found) => found.header.destination_prefix_length == subnet.prefix,
+            _ => false,
+        }))
+    }
+}
+
+impl LinkSnapshot {
+    fn add_neighbour(&mut self, name: &str, message: &NeighbourMessage) {
+        let (mut mac, mut address, mut is_bridge_entry) = (None, None, false);
+        for attribute in &message.attributes {
+            match attribute {
+                NeighbourAttribute::LinkLayerAddress(bytes) => mac = bytes.as_slice().try_into().ok().map(MacAddress),
+                NeighbourAttribute::Destination(destination) => address = address_of(destination),
+                NeighbourAttribute::Controller(_) => is_bridge_entry = true,
+                _ => {}
+            }
+        }
+        let Some(mac) = mac else { return };
+        if message.header.family != AddressFamily::Bridge {
+            self.neighbours.extend(address.map(|address| (name.to_owned(), address, mac)));
+        } else if is_bridge_entry {
+            self.fdb.insert((name.to_owned(), mac));
+        }
+    }
+
+    /// Returns whether the bridge has any ports.
+    pub(crate) fn has_ports(&self, bridge: &str) -> bool {
+        self.bridge_ports.iter().any(|(_, controller)| controller == bridge)
+    }
+
+    /// Returns whether the step is still in effect, or `None` if the snapshot does not cover it.
+    pub(crate) fn is_applied(&self, step: &Step) -> Option<bool> {
+        Some(match step {
+            Step::LinkUp { name } => self.up.contains(name),
+            Step::Mtu { name, mtu } => self.mtus.get(name) == Some(mtu),
+            Step::TunnelUp { name, mtu, .. } => self.up.contains(name) && self.mtus.get(name) == Some(mtu),
+            Step::Join { name, bridge, .. } => self.bridge_ports.contains(&(name.clone(), bridge.clone())),
+            Step::Address { link, address } => self.addresses.contains(&(link.clone(), address.address)),
+            Step::Neighbour { link, address, mac } => self.neighbours.contains(&(link.clone(), *address, *mac)),
+            Step::Forward { link, mac } => self.fdb.contains(&(link.clone(), *mac)),
+            _ => return None,
+        })
+    }
+}

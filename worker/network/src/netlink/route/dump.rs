@@ -1,0 +1,242 @@
+//! Queries the kernel for interfaces, routes, addresses and VXLAN FDB entries.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+
+use netlink_packet_route::address::{AddressAttribute, AddressMessage};
+use netlink_packet_route::link::{
+    BridgePortState, InfoBridgePort, InfoData, InfoPortData, InfoVxlan, LinkAttribute, LinkInfo, LinkLayerType,
+    LinkMessage,
+};
+use netlink_packet_route::neighbour::{NeighbourAttribute, NeighbourMessage};
+use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteType};
+use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use nix::libc::ENODEV;
+use shoal_proto::model::{Cidr, HostRoute};
+
+use super::RouteChannel;
+use crate::{MacAddress, tag_of_link};
+
+/// An existing interface.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct FoundLink {
+    pub(crate) name: String,
+    pub(crate) index: u32,
+    /// In bytes.
+    pub(crate) mtu: u32,
+    /// The UDP port, if this is a VXLAN interface.
+    pub(crate) port: Option<u16>,
+}
+
+/// An existing VXLAN FDB entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct FoundTunnel {
+    pub(crate) mac: MacAddress,
+    pub(crate) host: IpAddr,
+}
+
+impl RouteChannel {
+    /// Looks up an interface by name.
+    pub(crate) fn find_link(&mut self, name: &str) -> io::Result<Option<FoundLink>> {
+        let mut wanted = LinkMessage::default();
+        wanted.attributes.push(LinkAttribute::IfName(name.to_owned()));
+        match self.channel.get(RouteNetlinkMessage::GetLink(wanted)) {
+            Ok(found) => Ok(found.iter().find_map(found_link)),
+            Err(error) if error.raw_os_error() == Some(ENODEV) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns whether a bridge port is in the forwarding state.
+    pub(crate) fn port_forwards(&mut self, name: &str) -> io::Result<bool> {
+        let mut wanted = LinkMessage::default();
+        wanted.attributes.push(LinkAttribute::IfName(name.to_owned()));
+        let found = self.channel.get(RouteNetlinkMessage::GetLink(wanted))?;
+        Ok(found.iter().any(|message| matches!(message, RouteNetlinkMessage::NewLink(link) if is_forwarding(link))))
+    }
+
+    /// Lists all interfaces.
+    pub(crate) fn links(&mut self) -> io::Result<Vec<FoundLink>> {
+        let found = self.channel.dump(RouteNetlinkMessage::GetLink(LinkMessage::default()))?;
+        Ok(found.iter().filter_map(found_link).collect())
+    }
+
+    /// Returns the interface that has this address.
+    pub(crate) fn link_of_address(&mut self, address: IpAddr) -> io::Result<Option<FoundLink>> {
+        let found = self.channel.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))?;
+        let index = found.iter().find_map(|message| match message {
+            RouteNetlinkMessage::NewAddress(message) => message
+                .attributes
+                .iter()
+                // For IPv6 the kernel reports the address as IFA_ADDRESS only.
+                .any(|attribute| match attribute {
+                    AddressAttribute::Local(found) => *found == address,
+                    AddressAttribute::Address(found) => *found == address && address.is_ipv6(),
+                    _ => false,
+                })
+                .then_some(message.header.index),
+            _ => None,
+        });
+        let Some(index) = index else { return Ok(None) };
+        Ok(self.link_at(index)?.iter().find_map(found_link))
+    }
+
+    /// Looks up one interface by index. Listing them all takes milliseconds on a host with hundreds.
+    fn link_at(&mut self, index: u32) -> io::Result<Vec<RouteNetlinkMessage>> {
+        let mut wanted = LinkMessage::default();
+        wanted.header.index = index;
+        match self.channel.get(RouteNetlinkMessage::GetLink(wanted)) {
+            Err(error) if error.raw_os_error() == Some(ENODEV) => Ok(Vec::new()),
+            found => found,
+        }
+    }
+
+    /// Lists the Ethernet interfaces that have an IPv4 address.
+    pub(crate) fn addressed_links(&mut self) -> io::Result<Vec<FoundLink>> {
+        let found = self.channel.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))?;
+        let addressed: BTreeSet<u32> = found
+            .iter()
+            .filter_map(|message| match message {
+                RouteNetlinkMessage::NewAddress(message) if message.header.family == AddressFamily::Inet => {
+                    Some(message.header.index)
+                }
+                _ => None,
+            })
+            .collect();
+        let links = addressed.into_iter().map(|index| self.link_at(index)).collect::<io::Result<Vec<_>>>()?;
+        let is_ethernet = |message: &&RouteNetlinkMessage| match message {
+            RouteNetlinkMessage::NewLink(link) => link.header.link_layer_type == LinkLayerType::Ether,
+            _ => false,
+        };
+        Ok(links.iter().flatten().filter(is_ethernet).filter_map(found_link).collect())
+    }
+
+    /// Destinations of all routes of one address family, except the default route.
+    pub(crate) fn route_destinations(&mut self, ipv4: bool) -> io::Result<Vec<Cidr>> {
+        let mut wanted = RouteMessage::default();
+        wanted.header.address_family = if ipv4 { AddressFamily::Inet } else { AddressFamily::Inet6 };
+        let found = self.channel.dump(RouteNetlinkMessage::GetRoute(wanted))?;
+        Ok(found.iter().filter_map(route_destination).collect())
+    }
+
+    /// Lists the host's IPv4 unicast routes, except the default route and those on Shoal's interfaces.
+    pub(crate) fn host_routes(&mut self) -> io::Result<Vec<HostRoute>> {
+        self.routes_via(|link| tag_of_link(link).is_none())
+    }
+
+    /// Lists the IPv4 subnets of ingress networks, the only overlay networks that the host has routes to.
+    pub(crate) fn mesh_subnets(&mut self) -> io::Result<Vec<Cidr>> {
+        let routes = self.routes_via(|link| tag_of_link(link).is_some() && link.starts_with("so"))?;
+        Ok(routes.into_iter().map(|route| route.subnet).collect())
+    }
+
+    /// IPv4 subnets of the bridges that any Shoal daemon created, other than `except`.
+    pub(crate) fn bridge_subnets(&mut self, except: &str) -> io::Result<Vec<Cidr>> {
+        let routes = self.routes_via(|link| tag_of_link(link).is_some() && link != except)?;
+        Ok(routes.into_iter().map(|route| route.subnet).collect())
+    }
+
+    fn routes_via(&mut self, include: impl Fn(&str) -> bool) -> io::Result<Vec<HostRoute>> {
+        let links = self.links()?.into_iter().filter(|link| include(&link.name));
+        let links: BTreeSet<u32> = links.map(|link| link.index).collect();
+        let mut wanted = RouteMessage::default();
+        wanted.header.address_family = AddressFamily::Inet;
+        let found = self.channel.dump(RouteNetlinkMessage::GetRoute(wanted))?;
+        Ok(found.iter().filter_map(|message| host_route(message, &links)).collect())
+    }
+
+    /// Lists the FDB entries of a VXLAN interface.
+    pub(crate) fn tunnels(&mut self, link: &str) -> io::Result<Vec<FoundTunnel>> {
+        let Some(link) = self.find_link(link)? else { return Ok(Vec::new()) };
+        let mut wanted = NeighbourMessage::default();
+        wanted.header.family = AddressFamily::Bridge;
+        let found = self.channel.dump(RouteNetlinkMessage::GetNeighbour(wanted))?;
+        Ok(found.iter().filter_map(|message| found_tunnel(message, link.index)).collect())
+    }
+}
+
+fn vxlan_port(info: &LinkInfo) -> Option<u16> {
+    let LinkInfo::Data(InfoData::Vxlan(settings)) = info else { return None };
+    settings.iter().find_map(|setting| if let InfoVxlan::Port(port) = setting { Some(*port) } else { None })
+}
+
+fn found_link(message: &RouteNetlinkMessage) -> Option<FoundLink> {
+    let RouteNetlinkMessage::NewLink(message) = message else { return None };
+    let mut found = FoundLink { name: String::new(), index: message.header.index, mtu: 0, port: None };
+    for attribute in &message.attributes {
+        match attribute {
+            LinkAttribute::IfName(name) => found.name.clone_from(name),
+            LinkAttribute::Mtu(mtu) => found.mtu = *mtu,
+            LinkAttribute::LinkInfo(infos) => found.port = infos.iter().find_map(vxlan_port),
+            _ => {}
+        }
+    }
+    Some(found)
+}
+
+fn is_forwarding(link: &LinkMessage) -> bool {
+    let forwards = |option: &InfoBridgePort| *option == InfoBridgePort::State(BridgePortState::Forwarding);
+    link.attributes.iter().any(|attribute| match attribute {
+        LinkAttribute::LinkInfo(info) => info.iter().any(|info| match info {
+            LinkInfo::PortData(InfoPortData::BridgePort(options)) => options.iter().any(forwards),
+            _ => false,
+        }),
+        _ => false,
+    })
+}
+
+fn route_destination(message: &RouteNetlinkMessage) -> Option<Cidr> {
+    let RouteNetlinkMessage::NewRoute(message) = message else { return None };
+    let address = message.attributes.iter().find_map(|attribute| match attribute {
+        RouteAttribute::Destination(RouteAddress::Inet(address)) => Some(IpAddr::V4(*address)),
+        RouteAttribute::Destination(RouteAddress::Inet6(address)) => Some(IpAddr::V6(*address)),
+        _ => None,
+    })?;
+    Some(Cidr { address, prefix: message.header.destination_prefix_length })
+}
+
+fn host_route(message: &RouteNetlinkMessage, links: &BTreeSet<u32>) -> Option<HostRoute> {
+    let subnet = route_destination(message)?;
+    let RouteNetlinkMessage::NewRoute(message) = message else { return None };
+    let has = |wanted: fn(&RouteAttribute) -> bool| message.attributes.iter().any(wanted);
+    let by_link = message.attributes.iter().any(|attribute| match attribute {
+        RouteAttribute::Oif(link) => links.contains(link),
+        RouteAttribute::MultiPath(hops) => hops.iter().any(|hop| links.contains(&hop.interface_index)),
+        _ => false,
+    });
+    let is_direct = !has(|attribute| matches!(attribute, RouteAttribute::Gateway(_) | RouteAttribute::MultiPath(_)));
+    (message.header.kind == RouteType::Unicast && by_link).then_some(HostRoute { subnet, is_direct })
+}
+
+fn found_tunnel(message: &RouteNetlinkMessage, link: u32) -> Option<FoundTunnel> {
+    let RouteNetlinkMessage::NewNeighbour(message) = message else { return None };
+    if message.header.ifindex != link {
+        return None;
+    }
+    let mut mac = None;
+    let mut host = None;
+    for attribute in &message.attributes {
+        match attribute {
+            NeighbourAttribute::LinkLayerAddress(bytes) => mac = bytes.as_slice().try_into().ok().map(MacAddress),
+            // In the bridge family the crate leaves addresses as bytes.
+            NeighbourAttribute::Destination(destination) => host = address_of(destination),
+            _ => {}
+        }
+    }
+    Some(FoundTunnel { mac: mac?, host: host? })
+}
+
+pub(super) fn address_of(destination: &netlink_packet_route::neighbour::NeighbourAddress) -> Option<IpAddr> {
+    use netlink_packet_route::neighbour::NeighbourAddress;
+    match destination {
+        NeighbourAddress::Inet(address) => Some(IpAddr::V4(*address)),
+        NeighbourAddress::Inet6(address) => Some(IpAddr::V6(*address)),
+        NeighbourAddress::Other(bytes) => match bytes.len() {
+            4 => <[u8; 4]>::try_from(bytes.as_slice()).ok().map(|bytes| IpAddr::V4(Ipv4Addr::from(bytes))),
+            16 => <[u8; 16]>::try_from(bytes.as_slice()).ok().map(IpAddr::from),
+            _ => None,
+        },
+        _ => None,
+    }
+}

@@ -1,0 +1,202 @@
+//! Inspects a container's sockets with `sock_diag`: lists listening ports, and closes sockets whose peer address is
+//! gone.
+//!
+//! A socket that was translated at connect time keeps its task's address forever. Without this, a client that only
+//! sends would send into the void, and one that waits would hang. UDP sockets are reconnected (see `reconnect`). Other
+//! sockets are destroyed, so the client gets ECONNABORTED and connects again. `actor` decides which addresses are gone.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::Path;
+
+use netlink_packet_core::{DecodeError, NetlinkDeserializable, NetlinkHeader, NetlinkSerializable};
+use netlink_sys::protocols::NETLINK_SOCK_DIAG;
+use nix::libc::{self, ENOENT};
+
+use super::channel::{Channel, Request};
+use super::reconnect::reconnect;
+
+/// Reconnects or destroys the sockets in a namespace that are connected to these addresses. Returns the number
+/// destroyed.
+pub(super) fn close_sockets(namespace: &Path, gone: &BTreeSet<IpAddr>) -> io::Result<usize> {
+    let mut channel = Channel::open_inside(namespace, NETLINK_SOCK_DIAG)?;
+    let mut closed = 0;
+    for protocol in [libc::IPPROTO_TCP, libc::IPPROTO_UDP] {
+        for family in [libc::AF_INET, libc::AF_INET6] {
+            let (family, protocol) = (family as u8, protocol as u8);
+            let found = channel.dump(SocketMessage::list_request(family, protocol, CONNECTED))?;
+            let stale: Vec<&SocketMessage> = found.iter().filter(|socket| socket.is_connected_to(gone)).collect();
+            let is_udp = i32::from(protocol) == libc::IPPROTO_UDP;
+            let reconnected = if is_udp { reconnect_sockets(namespace, &stale, gone)? } else { BTreeSet::new() };
+            let requests: Vec<Request<SocketMessage>> = stale
+                .into_iter()
+                .filter(|socket| !socket.inode().is_some_and(|inode| reconnected.contains(&inode)))
+                .filter_map(|socket| socket.destroy_request(protocol))
+                // The socket has already been closed.
+                .map(|message| Request { message, flags: 0, tolerated: &[ENOENT] })
+                .collect();
+            closed += requests.len();
+            channel.perform(requests).map_err(|rejection| rejection.error)?;
+        }
+    }
+    Ok(closed)
+}
+
+/// Reconnects the UDP sockets that are connected to these virtual IPs untranslated, because there were no backends at
+/// the time.
+pub(super) fn reconnect_waiting(namespace: &Path, vips: &BTreeSet<IpAddr>) -> io::Result<()> {
+    let mut channel = Channel::open_inside(namespace, NETLINK_SOCK_DIAG)?;
+    for family in [libc::AF_INET, libc::AF_INET6] {
+        let found = channel.dump(SocketMessage::list_request(family as u8, libc::IPPROTO_UDP as u8, CONNECTED))?;
+        let waiting: Vec<&SocketMessage> = found.iter().filter(|socket| socket.is_connected_to(vips)).collect();
+        reconnect_sockets(namespace, &waiting, &BTreeSet::new())?;
+    }
+    Ok(())
+}
+
+fn reconnect_sockets(
+    namespace: &Path,
+    sockets: &[&SocketMessage],
+    gone: &BTreeSet<IpAddr>,
+) -> io::Result<BTreeSet<u32>> {
+    let inodes: BTreeSet<u32> = sockets.iter().filter_map(|socket| socket.inode()).collect();
+    if inodes.is_empty() { Ok(inodes) } else { reconnect(namespace, &inodes, gone) }
+}
+
+/// Queries a namespace's listening TCP sockets, excluding those on loopback.
+#[derive(Debug)]
+pub(crate) struct Listeners(Channel);
+
+/// The listening ports for IPv4 and for IPv6.
+pub(crate) type ListeningPorts = [BTreeSet<u16>; 2];
+
+impl Listeners {
+    /// Opens a `sock_diag` socket in the namespace mounted at `namespace`.
+    pub(crate) fn open(namespace: &Path) -> io::Result<Self> {
+        Channel::open_inside(namespace, NETLINK_SOCK_DIAG).map(Self)
+    }
+
+    /// Returns the ports that currently have a listener.
+    pub(crate) fn ports(&mut self) -> io::Result<ListeningPorts> {
+        let mut ports = ListeningPorts::default();
+        for family in [libc::AF_INET, libc::AF_INET6] {
+            let found = self.0.dump(SocketMessage::list_request(family as u8, libc::IPPROTO_TCP as u8, LISTENING))?;
+            for socket in &found {
+                let Some((address, port)) = socket.local().filter(|(address, _)| !address.is_loopback()) else {
+                    continue;
+                };
+                let dual_stack = address == IpAddr::V6(Ipv6Addr::UNSPECIFIED) && !socket.is_v6_only();
+                let accepts = [address.is_ipv4() || dual_stack, address.is_ipv6()];
+                for (ports, _) in ports.iter_mut().zip(accepts).filter(|(_, accepts)| *accepts) {
+                    ports.insert(port);
+                }
+            }
+        }
+        Ok(ports)
+    }
+}
+
+/// A raw `sock_diag` message (`linux/inet_diag.h`).
+#[derive(Debug)]
+struct SocketMessage {
+    kind: u16,
+    bytes: Vec<u8>,
+}
+
+/// The position of the socket ID in a reply: ports, addresses, interface and cookie.
+const IDENTITY: std::ops::Range<usize> = 4..52;
+/// The positions of the local port and the local address.
+const LOCAL_PORT: std::ops::Range<usize> = 4..6;
+const LOCAL_ADDRESS: std::ops::Range<usize> = 8..24;
+/// The position of the peer address.
+const PEER: std::ops::Range<usize> = 24..40;
+/// The position of the inode.
+const INODE: std::ops::Range<usize> = 68..72;
+/// The size of a reply before its attributes.
+const REPLY_HEADER_BYTES: usize = 72;
+/// INET_DIAG_SKV6ONLY.
+const ATTRIBUTE_V6ONLY: u16 = 11;
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const SOCK_DESTROY: u16 = 21;
+/// All states of a socket with a peer: not LISTEN (10), CLOSE (7) or TIME_WAIT (6).
+const CONNECTED: u32 = 0xfff & !(1 << 10 | 1 << 7 | 1 << 6 | 1);
+const LISTENING: u32 = 1 << 10;
+
+impl SocketMessage {
+    /// Builds a request for all sockets in these states.
+    fn list_request(family: u8, protocol: u8, states: u32) -> Self {
+        let mut bytes = vec![family, protocol, 0, 0];
+        bytes.extend(states.to_ne_bytes());
+        bytes.extend([0; IDENTITY.end - IDENTITY.start]);
+        Self { kind: SOCK_DIAG_BY_FAMILY, bytes }
+    }
+
+    /// Builds a request to destroy the socket that this reply describes.
+    fn destroy_request(&self, protocol: u8) -> Option<Self> {
+        let mut bytes = vec![*self.bytes.first()?, protocol, 0, 0];
+        bytes.extend(u32::MAX.to_ne_bytes());
+        bytes.extend(self.bytes.get(IDENTITY)?);
+        Some(Self { kind: SOCK_DESTROY, bytes })
+    }
+
+    fn peer(&self) -> Option<IpAddr> {
+        self.address(PEER)
+    }
+
+    fn is_connected_to(&self, addresses: &BTreeSet<IpAddr>) -> bool {
+        self.peer().is_some_and(|peer| addresses.contains(&peer))
+    }
+
+    fn inode(&self) -> Option<u32> {
+        self.bytes.get(INODE)?.try_into().ok().map(u32::from_ne_bytes)
+    }
+
+    fn local(&self) -> Option<(IpAddr, u16)> {
+        let port = <[u8; 2]>::try_from(self.bytes.get(LOCAL_PORT)?).ok()?;
+        Some((self.address(LOCAL_ADDRESS)?, u16::from_be_bytes(port)))
+    }
+
+    /// Returns whether the socket has `IPV6_V6ONLY` set, which the kernel reports in an attribute.
+    fn is_v6_only(&self) -> bool {
+        let mut rest = self.bytes.get(REPLY_HEADER_BYTES..).unwrap_or_default();
+        while let [a, b, c, d, ..] = rest {
+            let (length, kind) = (usize::from(u16::from_ne_bytes([*a, *b])), u16::from_ne_bytes([*c, *d]));
+            if kind == ATTRIBUTE_V6ONLY {
+                return rest.get(4).is_some_and(|value| *value != 0);
+            }
+            rest = rest.get(length.next_multiple_of(4).max(4)..).unwrap_or_default();
+        }
+        false
+    }
+
+    fn address(&self, range: std::ops::Range<usize>) -> Option<IpAddr> {
+        let address = <[u8; 16]>::try_from(self.bytes.get(range)?).ok()?;
+        match i32::from(*self.bytes.first()?) {
+            libc::AF_INET => Some(Ipv4Addr::new(address[0], address[1], address[2], address[3]).into()),
+            _ => Some(Ipv6Addr::from(address).to_canonical()),
+        }
+    }
+}
+
+impl NetlinkSerializable for SocketMessage {
+    fn message_type(&self) -> u16 {
+        self.kind
+    }
+
+    fn buffer_len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn serialize(&self, buffer: &mut [u8]) {
+        buffer.copy_from_slice(&self.bytes);
+    }
+}
+
+impl NetlinkDeserializable for SocketMessage {
+    type Error = DecodeError;
+
+    fn deserialize(header: &NetlinkHeader, payload: &[u8]) -> Result<Self, DecodeError> {
+        Ok(Self { kind: header.message_type, bytes: payload.to_vec() })
+    }
+}

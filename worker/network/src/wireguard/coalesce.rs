@@ -1,0 +1,212 @@
+//! Merges consecutive packets of a TCP connection into one GSO packet for the kernel (GRO).
+//!
+//! Each packet is decrypted directly after the previous payload. Its headers temporarily overwrite the end of that
+//! payload, which is saved and restored, so a packet that continues the connection is never copied. Invariants: packets
+//! leave in the order in which they arrived, and each one's checksum is verified before merging because the kernel does
+//! not check it again.
+
+use super::frame::{
+    GSO_TCP4, GSO_TCP6, GSO_TUNNEL_IPV6, HEADER, Header, Layout, NEEDS_CHECKSUM, PACKET_MAX, pseudo_header,
+};
+
+/// The number of bytes that decryption may write past the end of a packet.
+const SLACK: usize = 64;
+
+/// The maximum size of a merged packet. The length must fit in the inner IPv4 header.
+const MERGED_MAX: usize = 65_000;
+
+/// The maximum header size of packets that are merged; the same as in `segment`.
+const HEADERS_MAX: usize = 256;
+
+/// A buffer in which a frame is assembled.
+#[derive(Debug)]
+pub(super) struct Coalescer {
+    vxlan_port: u16,
+    /// Whether the kernel accepts GSO packets.
+    merges: bool,
+    /// The device header followed by the packet.
+    frame: Vec<u8>,
+    /// The packet's length in bytes, or zero if there is none.
+    length: usize,
+    flow: Option<Flow>,
+    saved: [u8; HEADERS_MAX],
+}
+
+/// The connection that the buffered packet belongs to.
+#[derive(Debug, Clone, Copy)]
+struct Flow {
+    layout: Layout,
+    segments: usize,
+    /// The payload size of each segment, in bytes.
+    size: usize,
+    /// The next expected sequence number, or `None` if nothing more may be merged.
+    next: Option<u32>,
+}
+
+/// The position in the buffer to which the next packet is decrypted.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Reservation {
+    begin: usize,
+}
+
+impl Coalescer {
+    /// Creates an empty buffer for VXLAN packets to `vxlan_port`.
+    pub(super) fn new(vxlan_port: u16, merges: bool) -> Self {
+        Self {
+            vxlan_port,
+            merges,
+            // Leave space for one more packet after a full frame, because it is decrypted before it is known whether it
+            // can be merged.
+            frame: vec![0; HEADER + 2 * (PACKET_MAX + SLACK)],
+            length: 0,
+            flow: None,
+            saved: [0; HEADERS_MAX],
+        }
+    }
+
+    /// Reserves space for a packet of at most `bytes`, including its authentication tag. Each call must be followed by
+    /// [`Coalescer::commit`].
+    pub(super) fn reserve(&mut self, bytes: usize) -> (Reservation, &mut [u8]) {
+        let headers = self.flow.map_or(0, |flow| flow.layout.payload);
+        let begin = HEADER + self.length - headers;
+        self.saved[..headers].copy_from_slice(&self.frame[begin..begin + headers]);
+        (Reservation { begin }, &mut self.frame[begin..begin + bytes])
+    }
+
+    /// Adds the packet of `length` bytes that was written into the reservation; zero means none. Frames that cannot
+    /// grow further are passed to `out`.
+    pub(super) fn commit(&mut self, reservation: Reservation, length: usize, out: &mut impl FnMut(&[u8])) {
+        let headers = self.flow.map_or(0, |flow| flow.layout.payload);
+        let covered = reservation.begin..reservation.begin + headers;
+        let packet = reservation.begin..reservation.begin + length;
+        if length == 0 || self.continues(packet.clone()) {
+            self.frame[covered].copy_from_slice(&self.saved[..headers]);
+            self.length += length.saturating_sub(headers);
+            return;
+        }
+        // The packet starts a new frame. First flush the previous one, whose end it overlaps.
+        self.frame[covered.clone()].swap_with_slice(&mut self.saved[..headers]);
+        self.flush(out);
+        self.frame[covered].swap_with_slice(&mut self.saved[..headers]);
+        self.frame.copy_within(packet, HEADER);
+        self.begin(length, out);
+    }
+
+    /// Passes the buffered frame, if any, to `out`.
+    pub(super) fn flush(&mut self, out: &mut impl FnMut(&[u8])) {
+        let length = std::mem::take(&mut self.length);
+        if length == 0 {
+            return;
+        }
+        let header = match self.flow.take() {
+            Some(flow) if flow.segments > 1 => self.finish(&flow, length),
+            _ => Header::default(),
+        };
+        self.frame[..HEADER].copy_from_slice(&header.bytes());
+        out(&self.frame[..HEADER + length]);
+    }
+
+    fn begin(&mut self, length: usize, out: &mut impl FnMut(&[u8])) {
+        self.length = length;
+        let packet = &self.frame[HEADER..HEADER + length];
+        let layout = Layout::from_vxlan(packet, self.vxlan_port).filter(|_| self.merges);
+        let layout = layout.filter(|layout| layout.payload <= HEADERS_MAX && may_grow(packet, layout));
+        self.flow = layout.map(|layout| {
+            let size = length - layout.payload;
+            Flow { layout, segments: 1, size, next: Some(sequence(packet, &layout).wrapping_add(size as u32)) }
+        });
+        if self.flow.is_none() {
+            self.flush(out);
+        }
+    }
+
+    /// Returns whether the packet continues the buffered connection, and if so accounts for it.
+    fn continues(&mut self, range: std::ops::Range<usize>) -> bool {
+        let Some(flow) = &mut self.flow else { return false };
+        let layout = flow.layout;
+        let packet = &self.frame[range];
+        let Some(next) = flow.next else { return false };
+        // If the frame is short, the new packet overlaps its headers, so they cannot be compared.
+        let covered = self.length < 2 * layout.payload;
+        if covered || Layout::from_vxlan(packet, self.vxlan_port) != Some(layout) {
+            return false;
+        }
+        let first = &self.frame[HEADER..HEADER + layout.payload];
+        let size = packet.len() - layout.payload;
+        let fits = size > 0 && size <= flow.size && self.length + size <= MERGED_MAX;
+        let follows = fits && sequence(packet, &layout) == next && same_connection(first, packet, &layout);
+        if !follows || !has_valid_checksum(packet, &layout) {
+            return false;
+        }
+        let push = packet[layout.transport + 13] & TCP_PUSH;
+        flow.next = (size == flow.size && push == 0).then_some(next.wrapping_add(size as u32));
+        flow.segments += 1;
+        self.frame[HEADER + layout.transport + 13] |= push;
+        true
+    }
+
+    /// Rewrites the first packet's headers to describe the merged packet, and returns the GSO header.
+    fn finish(&mut self, flow: &Flow, length: usize) -> Header {
+        let layout = flow.layout;
+        let packet = &mut self.frame[HEADER..HEADER + length];
+        layout.set_lengths(packet);
+        // The outer UDP header needs no checksum, because WireGuard's authentication is stronger.
+        packet[layout.outer_transport + 6..layout.outer_transport + 8].fill(0);
+        let sum = pseudo_header(&packet[layout.network..], length - layout.transport).unwrap_or_default();
+        let at = layout.checksum();
+        packet[at..at + 2].copy_from_slice(&sum.folded());
+        let kind = if packet[layout.network] >> 4 == 4 { GSO_TCP4 } else { GSO_TCP6 };
+        Header {
+            flags: NEEDS_CHECKSUM,
+            gso_type: kind | GSO_TUNNEL_IPV6,
+            headers: layout.payload as u16,
+            gso_size: flow.size as u16,
+            checksum_start: layout.transport as u16,
+            checksum_offset: layout.checksum_offset() as u16,
+            outer_transport: layout.outer_transport as u16,
+            inner_network: layout.network as u16,
+        }
+    }
+}
+
+/// Returns whether packets may be merged into this one: TCP data with only the ACK flag and a valid checksum.
+fn may_grow(packet: &[u8], layout: &Layout) -> bool {
+    layout.is_tcp
+        && packet.len() > layout.payload
+        && packet[layout.transport + 13] == TCP_ACK
+        && has_valid_checksum(packet, layout)
+}
+
+fn has_valid_checksum(packet: &[u8], layout: &Layout) -> bool {
+    let transport = &packet[layout.transport..];
+    pseudo_header(&packet[layout.network..], transport.len()).is_some_and(|sum| sum.add(transport).is_valid())
+}
+
+fn sequence(packet: &[u8], layout: &Layout) -> u32 {
+    let at = layout.transport + 4;
+    packet[at..at + 4].first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes))
+}
+
+/// Returns whether the headers differ only in the fields that vary between segments: lengths, the IPv4 ID and checksum,
+/// the sequence number, the TCP checksum and the PSH flag.
+fn same_connection(one: &[u8], other: &[u8], layout: &Layout) -> bool {
+    let Layout { outer_transport, network, transport, payload, .. } = *layout;
+    let same = |range: std::ops::Range<usize>| one[range.clone()] == other[range];
+    let addresses = if one[network] >> 4 == 4 {
+        same(network..network + 2) && same(network + 6..network + 10) && same(network + 12..transport)
+    } else {
+        same(network..network + 4) && same(network + 6..transport)
+    };
+    addresses
+        && same(0..4)
+        && same(6..outer_transport + 4)
+        && same(outer_transport + 8..network)
+        && same(transport..transport + 4)
+        && same(transport + 8..transport + 13)
+        && (one[transport + 13] | TCP_PUSH) == (other[transport + 13] | TCP_PUSH)
+        && same(transport + 14..transport + 16)
+        && same(transport + 18..payload)
+}
+
+const TCP_PUSH: u8 = 0x08;
+const TCP_ACK: u8 = 0x10;

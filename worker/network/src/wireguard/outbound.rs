@@ -1,0 +1,130 @@
+//! The path from the device to peers: reads, segments, encrypts and sends.
+//!
+//! There is one thread per device queue. The kernel keeps a connection's packets in one queue, which preserves their
+//! order.
+
+use std::net::{Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+
+use super::engine::Shared;
+use super::frame::{HEADER, Header, IPV6, PACKET_MAX};
+use super::peers::{Peer, SessionTable};
+use super::segment::{clamp_segment_size, segments};
+use super::session::{MESSAGE_MAX, OVERHEAD};
+use super::socket::{BYTES_MAX, SEGMENTS_MAX, TunnelSocket};
+use crate::limits::TUNNEL_STOP_WAIT;
+use crate::netlink::TunQueue;
+
+/// Forwards packets until the tunnel stops.
+pub(super) fn run(shared: &Shared, queue: &TunQueue, socket: &TunnelSocket) {
+    let mut frame = vec![0; HEADER + PACKET_MAX];
+    let mut batch = Batch::new();
+    let wait = TUNNEL_STOP_WAIT.as_millis() as u16;
+    while !shared.is_stopping() {
+        if !queue.wait(wait).unwrap_or(false) {
+            continue;
+        }
+        let table = shared.table();
+        let mut read = 0;
+        // Bound the batch so that the peer table is reloaded even under constant load.
+        while read < READS_PER_BATCH
+            && let Ok(length) = queue.read(&mut frame)
+        {
+            read += 1;
+            if let (Some(header), Some(packet)) = (Header::read(&frame), frame.get_mut(HEADER..length)) {
+                let header = clamp_segment_size(&header, packet, shared.unfragmented_max);
+                send(&table, &header, packet, (&mut batch, socket));
+            }
+        }
+        batch.flush(socket);
+    }
+}
+
+/// The number of frames that are read before the peer table is reloaded.
+const READS_PER_BATCH: usize = 64;
+
+fn send(table: &SessionTable, header: &Header, packet: &mut [u8], (batch, socket): (&mut Batch, &TunnelSocket)) {
+    let Some(destination) = destination(packet) else { return };
+    let Some(peer) = table.peer(destination).cloned() else { return };
+    let session = Arc::clone(peer.session());
+    let sent = segments(header, packet, |packet| {
+        let buffer = batch.reserve(&peer, OVERHEAD + packet.len(), socket);
+        let length = session.encrypt(packet, buffer);
+        batch.commit(length, socket);
+    });
+    if !sent {
+        tracing::trace!(?header, "dropped a malformed frame");
+    }
+}
+
+fn destination(packet: &[u8]) -> Option<Ipv6Addr> {
+    let bytes: [u8; 16] = packet.get(24..IPV6)?.try_into().ok()?;
+    (packet[0] >> 4 == 6).then(|| Ipv6Addr::from(bytes))
+}
+
+/// Datagrams to one peer that are sent in one GSO call. All have the same length, except that the last may be shorter.
+#[derive(Debug)]
+struct Batch {
+    bytes: Vec<u8>,
+    used: usize,
+    count: usize,
+    segment: usize,
+    to: Option<SocketAddr>,
+}
+
+impl Batch {
+    fn new() -> Self {
+        Self { bytes: vec![0; BYTES_MAX + MESSAGE_MAX], used: 0, count: 0, segment: 0, to: None }
+    }
+
+    /// Returns the space for the next datagram. First flushes the batch if the datagram cannot join it.
+    fn reserve(&mut self, peer: &Peer, length: usize, socket: &TunnelSocket) -> &mut [u8] {
+        let uniform = self.used == self.count * self.segment;
+        let fits = uniform && self.count < SEGMENTS_MAX && length <= self.segment && self.used + length <= BYTES_MAX;
+        if self.count > 0 && (self.to != Some(peer.endpoint) || !fits) {
+            self.flush(socket);
+        }
+        self.to = Some(peer.endpoint);
+        let length = length.max(MESSAGE_MAX);
+        if self.used + length > self.bytes.len() {
+            // Only a packet larger than any MTU gets here.
+            self.bytes.resize(self.used + length, 0);
+        }
+        &mut self.bytes[self.used..]
+    }
+
+    /// Adds the `length` bytes that were written into the reserved space.
+    fn commit(&mut self, length: usize, socket: &TunnelSocket) {
+        if length == 0 {
+            return;
+        }
+        if self.count > 0 && length > self.segment {
+            // boringtun produced a longer control message instead of the packet, so send it separately.
+            let alone = self.bytes[self.used..self.used + length].to_vec();
+            let to = self.to;
+            self.flush(socket);
+            deliver(socket, &alone, length, to);
+            return;
+        }
+        if self.count == 0 {
+            self.segment = length;
+        }
+        self.used += length;
+        self.count += 1;
+    }
+
+    fn flush(&mut self, socket: &TunnelSocket) {
+        if self.count > 0 {
+            deliver(socket, &self.bytes[..self.used], self.segment, self.to);
+        }
+        (self.used, self.count, self.segment) = (0, 0, 0);
+    }
+}
+
+/// Sends datagrams. If that fails they are dropped, as on any link, and the sender retransmits.
+fn deliver(socket: &TunnelSocket, bytes: &[u8], segment: usize, to: Option<SocketAddr>) {
+    let Some(to) = to else { return };
+    if let Err(error) = socket.send(bytes, segment, to) {
+        tracing::trace!(%to, %error, "dropped datagrams");
+    }
+}

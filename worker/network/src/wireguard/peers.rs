@@ -1,0 +1,145 @@
+//! The peer table that the packet threads read. It is replaced as a whole.
+//!
+//! Allocates the session indexes. Invariant: a session lives as long as both of its keys are in the table, whatever
+//! else changes.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+
+use boringtun::noise::handshake::parse_handshake_anon;
+use boringtun::noise::{Packet, Tunn, TunnResult};
+use boringtun::x25519::PublicKey;
+use shoal_proto::model::TunnelKey;
+
+use super::TunnelPeer;
+use super::session::{OwnKey, Session};
+
+/// A peer and its sessions.
+#[derive(Debug)]
+pub(super) struct Peer {
+    pub(super) address: Ipv6Addr,
+    pub(super) endpoint: SocketAddr,
+    /// Ordered from the newest keys to the oldest.
+    pub(super) sessions: Vec<Arc<Session>>,
+    /// The session of the active keys, which both sides have known longest.
+    oldest: Arc<Session>,
+}
+
+impl Peer {
+    /// Returns the session to send on: the newest established one, or else that of the active keys.
+    pub(super) fn session(&self) -> &Arc<Session> {
+        self.sessions.iter().find(|session| session.is_ready()).unwrap_or(&self.oldest)
+    }
+}
+
+/// The session that an incoming message belongs to.
+#[derive(Debug)]
+pub(super) enum Recipient<'a> {
+    Session(&'a Arc<Peer>, &'a Arc<Session>),
+    /// The handshake rate is too high. The sender must prove its address with this cookie.
+    Cookie(Vec<u8>),
+    /// The message is malformed or matches no session.
+    Unknown,
+}
+
+/// All peers and their sessions.
+#[derive(Debug, Default)]
+pub(super) struct SessionTable {
+    pub(super) own: Vec<OwnKey>,
+    peers: HashMap<Ipv6Addr, Arc<Peer>>,
+    by_index: HashMap<u32, (Arc<Peer>, Arc<Session>)>,
+    last_index: u32,
+}
+
+impl SessionTable {
+    /// Creates an empty table whose session indexes start after `number`. A random start keeps messages for a previous
+    /// run's sessions from matching.
+    pub(super) fn numbered_from(number: u32) -> Self {
+        Self { last_index: number, ..Self::default() }
+    }
+
+    /// Returns a table with these peers and local keys (the active one first). Existing sessions are kept.
+    pub(super) fn replaced(&self, own: Vec<OwnKey>, desired: &[TunnelPeer]) -> Self {
+        let kept: BTreeMap<(TunnelKey, TunnelKey), Arc<Session>> =
+            self.by_index.values().map(|(_, session)| ((session.own, session.peer), Arc::clone(session))).collect();
+        let mut table = Self { own, last_index: self.last_index, ..Self::default() };
+        for spec in desired {
+            let mut sessions = Vec::new();
+            for own in table.own.clone().iter().rev() {
+                for key in spec.keys.iter().rev() {
+                    let known = kept.get(&(own.public, *key)).cloned();
+                    sessions.push(known.unwrap_or_else(|| {
+                        table.last_index = self.next_index(table.last_index);
+                        Arc::new(Session::new(own, *key, table.last_index))
+                    }));
+                }
+            }
+            let Some(oldest) = sessions.last().cloned() else { continue };
+            let peer = Arc::new(Peer { address: spec.address, endpoint: spec.endpoint, sessions, oldest });
+            for session in &peer.sessions {
+                table.by_index.insert(session.index, (Arc::clone(&peer), Arc::clone(session)));
+            }
+            table.peers.insert(spec.address, peer);
+        }
+        table
+    }
+
+    pub(super) fn peer(&self, address: Ipv6Addr) -> Option<&Arc<Peer>> {
+        self.peers.get(&address)
+    }
+
+    pub(super) fn peers(&self) -> impl Iterator<Item = &Arc<Peer>> {
+        self.peers.values()
+    }
+
+    /// Finds the session that a message belongs to.
+    pub(super) fn recipient(&self, from: IpAddr, message: &[u8]) -> Recipient<'_> {
+        // Fast path for data packets: type 4, followed by the receiver index.
+        if let [4, 0, 0, 0, a, b, c, d, ..] = message {
+            return self.by_receiver_index(u32::from_le_bytes([*a, *b, *c, *d]));
+        }
+        match Tunn::parse_incoming_packet(message) {
+            Ok(Packet::HandshakeInit(_)) => self.initiator(from, message),
+            Ok(Packet::HandshakeResponse(response)) => self.by_receiver_index(response.receiver_idx),
+            Ok(Packet::PacketCookieReply(reply)) => self.by_receiver_index(reply.receiver_idx),
+            Ok(Packet::PacketData(_)) | Err(_) => Recipient::Unknown,
+        }
+    }
+
+    fn by_receiver_index(&self, number: u32) -> Recipient<'_> {
+        self.by_index
+            .get(&(number >> 8))
+            .map_or(Recipient::Unknown, |(peer, session)| Recipient::Session(peer, session))
+    }
+
+    /// Identifies the initiator of a handshake and the local key that it used. A message for none of the keys costs
+    /// only a hash.
+    fn initiator(&self, from: IpAddr, message: &[u8]) -> Recipient<'_> {
+        let mut cookie = [0; 64];
+        for own in &self.own {
+            let initiation = match own.limiter.verify_packet(Some(from), message, &mut cookie) {
+                Ok(Packet::HandshakeInit(initiation)) => initiation,
+                Err(TunnResult::WriteToNetwork(cookie)) => return Recipient::Cookie(cookie.to_vec()),
+                _ => continue,
+            };
+            let public = PublicKey::from(own.secret());
+            let Ok(half) = parse_handshake_anon(own.secret(), &public, &initiation) else { return Recipient::Unknown };
+            let key = TunnelKey(half.peer_static_public);
+            let found = self.by_index.values().find(|(_, session)| session.own == own.public && session.peer == key);
+            return found.map_or(Recipient::Unknown, |(peer, session)| Recipient::Session(peer, session));
+        }
+        Recipient::Unknown
+    }
+
+    /// Returns the next 24-bit index that no session in this table uses.
+    fn next_index(&self, last: u32) -> u32 {
+        let mut next = last;
+        loop {
+            next = next.wrapping_add(1) & 0x00ff_ffff;
+            if !self.by_index.contains_key(&next) {
+                return next;
+            }
+        }
+    }
+}
