@@ -37,7 +37,8 @@ $quick || tests/scripts/lint.sh
 # gives them.
 export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__
 step build
-cargo build --workspace --locked
+# Without --all-targets, the features of dev-dependencies would make `cargo test` compile every crate a second time.
+cargo build --workspace --all-targets --locked
 step tests
 # One failure must not hide another.
 cargo test --workspace --locked --no-fail-fast "${test_options[@]}"

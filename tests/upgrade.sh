@@ -10,5 +10,5 @@ SHOAL_OLD_BINARIES=$(tests/scripts/build-commit.sh "${1:-fc443f3}")
 export SHOAL_OLD_BINARIES
 # The same settings as in tests/run.sh, so that the two share one build.
 export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__
-cargo build --workspace --locked
+cargo build --workspace --all-targets --locked
 cargo test --workspace --locked --no-fail-fast --test keeper --test cluster -- --ignored old_release
