@@ -4,6 +4,8 @@
 //! an election. Control requests are safe to retry, because names are unique and updates specify the version that they
 //! change. If an earlier attempt was lost and may have caused an error, the error message says so.
 
+mod attempt;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,20 +20,18 @@ use shoal_proto::model::{
 };
 use tokio::sync::{broadcast, watch};
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Status};
+use tonic::Status;
 
+pub(crate) use self::attempt::NO_LEADER;
+use self::attempt::{Attempt, RequestFailure, forwarded_attempt, leave_attempt, local_attempt, unavailable};
 use crate::driver::{Mailbox, Message, PlaneRequest, View};
 use crate::encryption::DataKey;
 use crate::error::ManagerError;
 use crate::keys::UnlockKey;
-use crate::leader_client::{ForwardError, LeaderClient};
+use crate::leader_client::LeaderClient;
 use crate::limits::{CALL_RETRY, CATCH_UP_POLL, LEADER_WAIT, LOG_NODE_TIMEOUT, REPLY_GRACE, REQUEST_TIMEOUT};
 use crate::log_broker::{LogLines, SubscriptionTask, Subscriptions};
 use crate::tls::{ConnectError, ManagerConnector};
-
-/// Docker's message, which its users recognize.
-pub(crate) const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers are online. \
-                                    Make sure more than half of the managers are online.";
 
 /// A handle to a running manager.
 #[derive(Debug, Clone)]
@@ -72,22 +72,6 @@ pub struct MemberStatus {
     pub is_voter: bool,
     /// Whether this manager is connected to the member. A manager is always reachable to itself.
     pub reachability: Reachability,
-}
-
-/// The outcome of one attempt at a request.
-enum Attempt<T> {
-    Completed(Result<T, ControlError>),
-    /// The request had no effect and can be retried.
-    NotApplied(ControlError),
-    /// The request may have taken effect.
-    Lost(ControlError),
-}
-
-/// The error of a request after all attempts.
-struct RequestFailure {
-    error: ControlError,
-    /// An earlier attempt may have taken effect.
-    lost: bool,
 }
 
 impl ManagerHandle {
@@ -449,55 +433,4 @@ impl ManagerHandle {
             let _ = timeout(CALL_RETRY, leadership.changed()).await;
         }
     }
-}
-
-fn local_attempt<T>(result: Result<T, ControlError>) -> Attempt<T> {
-    match result {
-        // This manager lost leadership, and the next leader may still commit the request.
-        Err(error) if error.kind == ControlErrorKind::Unavailable => Attempt::Lost(error),
-        result => Attempt::Completed(result),
-    }
-}
-
-fn forwarded_attempt<T>(result: Result<Result<T, ControlError>, ForwardError>) -> Attempt<T> {
-    match result {
-        Ok(result) => local_attempt(result),
-        Err(ForwardError::Unreachable(_) | ForwardError::NotLeader(_)) => Attempt::NotApplied(unavailable(NO_LEADER)),
-        Err(ForwardError::Lost { .. }) => Attempt::Lost(unavailable(NO_LEADER)),
-        Err(error @ ForwardError::Codec(_)) => {
-            let text = format!("{error}: the leader runs a different Shoal version");
-            Attempt::Completed(Err(ControlError::new(ControlErrorKind::Internal, text)))
-        }
-    }
-}
-
-fn leave_attempt<T>(status: &Status) -> Attempt<T> {
-    let error = |kind| ControlError::new(kind, status.message());
-    match status.code() {
-        Code::Unavailable | Code::Cancelled | Code::Unknown => Attempt::Lost(unavailable(NO_LEADER)),
-        Code::FailedPrecondition if status.metadata().contains_key(crate::leader_client::LEADER) => {
-            Attempt::NotApplied(unavailable(NO_LEADER))
-        }
-        Code::FailedPrecondition => Attempt::Completed(Err(error(ControlErrorKind::FailedPrecondition))),
-        Code::NotFound => Attempt::Completed(Err(error(ControlErrorKind::NotFound))),
-        Code::InvalidArgument => Attempt::Completed(Err(error(ControlErrorKind::Invalid))),
-        _ => Attempt::Completed(Err(error(ControlErrorKind::Internal))),
-    }
-}
-
-impl RequestFailure {
-    fn into_error(self) -> ControlError {
-        let Self { mut error, lost } = self;
-        if lost {
-            error.message.push_str(
-                " (an earlier attempt of this request was lost with its leader and may have taken effect: check before \
-                 retrying)",
-            );
-        }
-        error
-    }
-}
-
-fn unavailable(text: &str) -> ControlError {
-    ControlError::new(ControlErrorKind::Unavailable, text)
 }

@@ -5,6 +5,7 @@
 
 mod effect;
 mod log;
+mod membership;
 mod message_validation;
 mod node;
 mod replay;
@@ -12,5 +13,6 @@ mod settings;
 mod timeout;
 
 pub(crate) use effect::{Committed, Effect};
-pub(crate) use node::{MembershipChange, RaftNode, RestoredNode, Role};
+pub(crate) use membership::{MembershipChange, Role};
+pub(crate) use node::{RaftNode, RestoredNode};
 pub(crate) use replay::Replay;

@@ -9,6 +9,7 @@ use raft::{RawNode, Ready, SnapshotStatus, StateRole};
 
 use super::effect::{Committed, Effect};
 use super::log::{MemoryLog, decode, log_entry};
+use super::membership::{MembershipChange, Role};
 use super::message_validation;
 use super::settings::settings;
 use super::timeout::ElectionTimeout;
@@ -45,28 +46,6 @@ pub(crate) struct RaftNode {
 pub(crate) struct RestoredNode {
     pub(crate) raft_node: RaftNode,
     pub(crate) snapshot: StoreSnapshot,
-}
-
-/// A member's current role.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Role {
-    /// It is the leader, and has applied all entries from earlier terms.
-    Leader { term: u64 },
-    /// It is not the leader, or has not caught up as leader yet.
-    Follower {
-        /// The leader's Raft ID, or zero if it is unknown.
-        leader: u64,
-    },
-}
-
-/// A change of the Raft membership.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum MembershipChange {
-    /// Adds a member that receives the log but does not vote.
-    AddLearner(u64),
-    /// Adds a voter, or promotes a learner.
-    AddVoter(u64),
-    Remove(u64),
 }
 
 impl std::fmt::Debug for RaftNode {

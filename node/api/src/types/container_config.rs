@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::StringMap;
-use super::common::Empty;
 use super::container_spec::{HealthConfig, Ulimit};
+use super::embedded::Empty;
 use super::json::unset;
 use super::mount::Mount;
 

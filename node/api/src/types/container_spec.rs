@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::common::Empty;
+use super::embedded::Empty;
 use super::json::unset;
 use super::mount::Mount;
 use super::{Base64Bytes, StringMap};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::common::Empty;
 use super::container_spec::HealthConfig;
+use super::embedded::Empty;
 use super::json::unset;
 use super::{StringMap, Timestamp};
 

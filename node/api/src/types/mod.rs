@@ -8,12 +8,12 @@
 mod auth;
 mod backup;
 mod base64_bytes;
-mod common;
 mod container;
 mod container_config;
 mod container_create;
 mod container_spec;
 mod dry_run;
+mod embedded;
 mod events;
 mod exec;
 mod explanation;
@@ -41,7 +41,6 @@ mod volume;
 pub use auth::{AuthConfig, AuthStatus};
 pub use backup::{BackupRequest, BackupSummary, RestoreQuery};
 pub use base64_bytes::Base64Bytes;
-pub use common::{Driver, Empty, Version};
 pub use container::{
     ContainerHealth, ContainerInspect, ContainerNetworkSettings, ContainerState, ContainerSummary, HealthLogEntry,
     MountPoint, PortSummary, SummaryHostConfig, SummaryNetworkSettings,
@@ -58,6 +57,7 @@ pub use container_spec::{
 pub use dry_run::{
     DomainSurvival, Forecast, HostName, PlanRequest, ServiceForecast, ServiceLoss, Survival, TaskForecast,
 };
+pub use embedded::{Driver, Empty, Version};
 pub use events::{EventActor, EventMessage};
 pub use exec::{ExecCreateRequest, ExecInspect, ExecProcessConfig, ExecStartRequest};
 pub use explanation::{NodeFilterResult, ServiceExplanation, TaskExplanation};

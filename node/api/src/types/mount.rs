@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::StringMap;
-use super::common::{Driver, Empty};
+use super::embedded::{Driver, Empty};
 use super::json::unset;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

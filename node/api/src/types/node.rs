@@ -3,7 +3,7 @@
 use serde::de::{Error as _, IntoDeserializer as _};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::common::Version;
+use super::embedded::Version;
 use super::json::unset;
 use super::{Base64Bytes, Resources, StringMap, Timestamp};
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::common::{Driver, Version};
+use super::embedded::{Driver, Version};
 use super::json::unset;
 use super::{Base64Bytes, StringMap, Timestamp};
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::common::{Empty, Version};
+use super::embedded::{Empty, Version};
 use super::json::unset;
 use super::port::PortConfig;
 use super::task::{NetworkAttachmentConfig, TaskSpec};

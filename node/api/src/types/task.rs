@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::common::{Driver, Version};
 use super::container_spec::ContainerSpec;
+use super::embedded::{Driver, Version};
 use super::json::unset;
 use super::node::Platform;
 use super::port::PortConfig;
