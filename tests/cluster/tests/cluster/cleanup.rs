@@ -1,0 +1,1 @@
+//! shoald cleanup and shoal doctor.

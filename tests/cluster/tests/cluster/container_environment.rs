@@ -1,0 +1,1 @@
+//! What a container sees, compared with Docker.

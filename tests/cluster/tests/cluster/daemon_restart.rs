@@ -1,0 +1,1 @@
+//! The API socket across daemon restarts, and systemd's protocols.

@@ -1,0 +1,1 @@
+//! Tasks outlive a daemon that is away, and are replaced when the host is gone.

@@ -1,0 +1,1 @@
+//! Large port ranges and UDP flows.

@@ -1,0 +1,1 @@
+//! Ordered stop of a host's containers.

@@ -1,0 +1,1 @@
+//! A real Traefik that reads the API socket.
