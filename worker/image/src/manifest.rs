@@ -3,8 +3,10 @@
 //! No I/O. The OCI and Docker formats map to the same types. A document that could be read as both a manifest and an
 //! index is rejected.
 
+use std::collections::BTreeMap;
+
 use oci_spec::image as oci;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 
 use super::{digest::Digest, error::ImageError, limits, platform::Platform, record::Descriptor};
 
@@ -31,12 +33,14 @@ pub(super) struct Manifest {
     pub(super) layers: Vec<Descriptor>,
 }
 
-/// One entry of an index.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// One entry of an index. `oci::Descriptor` would reject a platform that lacks `os` or `architecture`.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(super) struct IndexEntry {
+    #[serde(flatten)]
     pub(super) descriptor: Descriptor,
     pub(super) platform: Option<Platform>,
-    pub(super) annotations: std::collections::BTreeMap<String, String>,
+    #[serde(default, deserialize_with = "annotations_or_null")]
+    pub(super) annotations: BTreeMap<String, String>,
 }
 
 /// The fields of both kinds of document. `oci::ImageManifest` would reject an image whose `layers` is null or missing,
@@ -49,7 +53,7 @@ struct RawDocument {
     media_type: Option<String>,
     config: Option<oci::Descriptor>,
     layers: Option<Vec<oci::Descriptor>>,
-    manifests: Option<Vec<oci::Descriptor>>,
+    manifests: Option<Vec<IndexEntry>>,
 }
 
 impl Document {
@@ -72,7 +76,7 @@ impl Document {
                     let limit = format!("{} entries", limits::INDEX_ENTRIES_MAX);
                     return Err(ImageError::TooLarge { what: "manifest list", limit });
                 }
-                Ok(Self::Index(entries.iter().map(index_entry).collect::<Result<_, _>>()?))
+                Ok(Self::Index(entries))
             }
             (Some(config), layers, None) => {
                 let layers = layers.unwrap_or_default();
@@ -97,14 +101,8 @@ fn descriptor(wire: &oci::Descriptor) -> Result<Descriptor, ImageError> {
     Ok(Descriptor { media_type: wire.media_type().to_string(), digest, size: wire.size() })
 }
 
-fn index_entry(wire: &oci::Descriptor) -> Result<IndexEntry, ImageError> {
-    let platform = wire.platform().as_ref().map(|platform| Platform {
-        os: platform.os().to_string(),
-        architecture: platform.architecture().to_string(),
-        variant: platform.variant().clone().unwrap_or_default(),
-    });
-    let annotations = wire.annotations().clone().into_iter().flatten().collect();
-    Ok(IndexEntry { descriptor: descriptor(wire)?, platform, annotations })
+fn annotations_or_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error> {
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 /// Returns the index entry that best matches a platform.
@@ -164,6 +162,21 @@ mod tests {
         parse(json!({"schemaVersion": 2, "config": config, "layers": null})).unwrap();
         config["digest"] = format!("sha384:{}", "0".repeat(96)).into();
         parse(json!({"schemaVersion": 2, "config": config})).unwrap_err();
+    }
+
+    #[test]
+    fn an_entry_with_an_incomplete_platform_is_skipped() {
+        for platform in [json!({}), json!({"os": "linux"}), json!({"architecture": "amd64"})] {
+            let mut incomplete = entry("a", "", "");
+            incomplete["platform"] = platform;
+            incomplete["annotations"] = json!(null);
+            let index = json!({"schemaVersion": 2, "manifests": [incomplete, entry("b", "linux", "amd64")]});
+            let Document::Index(entries) = Document::parse(index.to_string().as_bytes(), "").unwrap() else {
+                panic!("not an index")
+            };
+            let chosen = choose(&entries, &"linux/amd64".parse().unwrap()).unwrap();
+            assert_eq!(chosen.descriptor.digest, Digest::sha256(b"b"));
+        }
     }
 
     #[test]
