@@ -151,6 +151,20 @@ mod tests {
     }
 
     #[test]
+    fn else_if_chains_and_pipelines_can_be_long() {
+        let branches = "{{else if .Missing}}no".repeat(1000);
+        assert_eq!(rendered(&["{{if false}}", &branches, "{{else if .On}}yes{{else}}no{{end}}"].concat()), "yes");
+        assert_eq!(rendered(&["{{.Name", &" | upper | lower".repeat(5000), "}}"].concat()), "web");
+    }
+
+    #[test]
+    fn a_value_after_a_pipe_fails_when_it_does_in_go() {
+        assert_eq!(rendered("{{if false}}{{1 | .Name}}{{1 | $}}{{1 | (print)}}{{end}}ok"), "ok");
+        assert!(rendered("{{1 | .Name}}").starts_with("error: "));
+        assert_eq!(rendered("{{if false}}{{.Name | 1}}{{end}}"), "error: invalid action {{.Name | 1}}");
+    }
+
+    #[test]
     fn syntax_that_only_the_cli_accepts() {
         assert_eq!(rendered("{{gt .Ratio 0.25}} {{eq .Nothing nil}} {{print println}}"), "true true \n");
         assert_eq!(rendered(r#"{{"\x41\d"}}{{/* note */-}} {{if .On}}!{{end .On}}"#), "x41d!");

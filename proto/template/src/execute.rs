@@ -1,7 +1,7 @@
 //! Executes a syntax tree: control flow, variable scopes and the accounting of work.
 
 use crate::lex::excerpt;
-use crate::tree::{Block, Expression, Literal, Node, Target, Template};
+use crate::tree::{Block, Expression, Literal, Node, PIPELINE, Target, Template};
 use crate::{Dialect, Error};
 
 /// Supplies the values and functions of a template, and receives its output. Any error stops the execution.
@@ -128,15 +128,25 @@ impl<'a, H: Host> Walk<'a, H> {
         Ok(Flow::Next)
     }
 
-    fn branch(&mut self, block: &'a Block, is_with: bool, dot: &H::Value) -> Result<Flow, H::Error> {
+    fn branch(&mut self, mut block: &'a Block, mut is_with: bool, dot: &H::Value) -> Result<Flow, H::Error> {
+        let is_format = self.template.dialect == Dialect::Format;
         let scope = self.variables.len();
-        let value = self.evaluate(&block.value, dot)?;
-        let is_true = H::is_true(&value);
-        if is_true || !is_with || self.template.dialect != Dialect::Format {
-            self.assign(&block.target, &[&value])?;
-        }
-        let nodes = if is_true { &block.body } else { &block.otherwise };
-        let flow = self.nodes(nodes, if is_true && is_with { &value } else { dot })?;
+        let flow = loop {
+            let value = self.evaluate(&block.value, dot)?;
+            let is_true = H::is_true(&value);
+            if is_true || !is_with || !is_format {
+                self.assign(&block.target, &[&value])?;
+            }
+            if is_true {
+                break self.nodes(&block.body, if is_with { &value } else { dot })?;
+            }
+            // The format dialect allows any number of `else if` branches, so they must not recurse.
+            (block, is_with) = match block.otherwise.as_slice() {
+                [Node::If(next)] if is_format => (next, false),
+                [Node::With(next)] if is_format => (next, true),
+                otherwise => break self.nodes(otherwise, dot)?,
+            };
+        };
         self.variables.truncate(scope);
         Ok(flow)
     }
@@ -217,15 +227,31 @@ impl<'a, H: Host> Walk<'a, H> {
                 let base = self.evaluate(base, dot)?;
                 self.host.fields(base, path, is_root)
             }
-            Expression::Call(function, arguments) => self.call_function(function, arguments, dot),
+            Expression::Call(PIPELINE, commands) => self.pipeline(commands, dot),
+            Expression::Call(function, arguments) => self.call_function(function, arguments, None, dot),
             Expression::Group(inner) => self.evaluate(inner, dot),
         }
+    }
+
+    fn pipeline(&mut self, commands: &[Expression], dot: &H::Value) -> Result<H::Value, H::Error> {
+        let mut value = None;
+        for command in commands {
+            value = Some(match (command, value) {
+                (_, None) => self.evaluate(command, dot)?,
+                (Expression::Call(function, arguments), piped) => {
+                    self.call_function(function, arguments, piped, dot)?
+                }
+                _ => return Err(Error::Misplaced { keyword: PIPELINE, reason: "a function must follow it" }.into()),
+            });
+        }
+        Ok(value.unwrap_or_else(|| H::literal(&Literal::Nil)))
     }
 
     fn call_function(
         &mut self,
         function: &'static str,
         arguments: &[Expression],
+        piped: Option<H::Value>,
         dot: &H::Value,
     ) -> Result<H::Value, H::Error> {
         let mut values = Vec::new();
@@ -237,6 +263,7 @@ impl<'a, H: Host> Walk<'a, H> {
                 break;
             }
         }
+        values.extend(piped);
         self.host.call(function, &values)
     }
 

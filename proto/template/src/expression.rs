@@ -4,7 +4,7 @@ use std::iter::Peekable;
 use std::vec::IntoIter;
 
 use crate::lex::{Action, Token, excerpt};
-use crate::tree::{Expression, Literal, Target};
+use crate::tree::{Expression, Literal, PIPELINE, Target};
 use crate::{Dialect, Error};
 
 /// Returns the host's copy of a function name, or `None` if it has no such function.
@@ -84,6 +84,9 @@ impl<'a> Reader<'a> {
 
     fn pipeline(&mut self) -> Result<Expression, Error> {
         let mut value = self.command(None)?;
+        if self.dialect == Dialect::Format && self.tokens.peek() == Some(&Token::Pipe) {
+            return self.flat_pipeline(value);
+        }
         let mut commands = 1;
         while self.tokens.next_if_eq(&Token::Pipe).is_some() {
             commands += 1;
@@ -91,6 +94,18 @@ impl<'a> Reader<'a> {
             value = self.command(Some(Expression::Group(Box::new(value))))?;
         }
         Ok(value)
+    }
+
+    /// As in Go, a constant after `|` is a syntax error, and any other value there fails only if it is executed.
+    fn flat_pipeline(&mut self, first: Expression) -> Result<Expression, Error> {
+        let mut commands = vec![first];
+        while self.tokens.next_if_eq(&Token::Pipe).is_some() {
+            match self.command(None)? {
+                Expression::Literal(_) | Expression::Dot => return Err(self.syntax()),
+                command => commands.push(command),
+            }
+        }
+        Ok(Expression::Call(PIPELINE, commands))
     }
 
     fn command(&mut self, piped: Option<Expression>) -> Result<Expression, Error> {
@@ -140,7 +155,7 @@ impl<'a> Reader<'a> {
         Ok(if path.is_empty() { base } else { Expression::Fields(Box::new(base), path) })
     }
 
-    /// Parentheses and pipeline commands both nest the tree, which is walked recursively.
+    /// Parentheses and the pipeline commands of a task template both nest the tree, which is walked recursively.
     fn check_depth(&self, depth: usize) -> Result<(), Error> {
         let limit = match self.dialect {
             Dialect::Task => TASK_DEPTH_MAX,
@@ -158,5 +173,5 @@ impl<'a> Reader<'a> {
 /// product must fit on the stack of a daemon thread.
 const TASK_DEPTH_MAX: usize = 16;
 
-/// The CLI only runs its own user's templates, so it can be more generous.
+/// Maximum number of nested parentheses in the CLI, which only runs its own user's templates.
 const FORMAT_DEPTH_MAX: usize = 100;

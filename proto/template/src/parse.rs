@@ -88,9 +88,7 @@ impl<'a> Parser<'a> {
 
     fn statement(&mut self, keyword: &'static str, mut action: Reader<'a>) -> Result<Node, Error> {
         match keyword {
-            "if" => self.block(keyword, action).map(Node::If),
-            "with" => self.block(keyword, action).map(Node::With),
-            "range" => self.block(keyword, action).map(Node::Range),
+            "if" | "with" | "range" => self.block(keyword, action),
             "template" | "block" => {
                 let template = action.name()?;
                 let dot = if action.is_at_end() { None } else { Some(action.expression()?) };
@@ -104,33 +102,43 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn block(&mut self, keyword: &'static str, mut action: Reader<'a>) -> Result<Block, Error> {
+    /// Parses a block and its `else` branches. An `else if` shares its `end` with the outer block.
+    fn block(&mut self, mut keyword: &'static str, mut action: Reader<'a>) -> Result<Node, Error> {
+        let depth = self.depth;
+        let mut earlier = Vec::new();
+        let last = loop {
+            let (block, stop) = self.branch(keyword, action)?;
+            action = match stop {
+                Stop::EndOfText => return Err(Error::MissingEnd(keyword)),
+                Stop::End => break block,
+                Stop::Else(action) => action,
+            };
+            let chained: &[&'static str] = if keyword == "range" { &[] } else { &["if", "with"] };
+            let Some(next) = action.keyword(chained) else {
+                action.end()?;
+                break Block { otherwise: self.nodes_to_end(keyword, "the block already has one")?, ..block };
+            };
+            if self.dialect == Dialect::Task {
+                self.descend()?;
+            }
+            earlier.push((keyword, block));
+            keyword = next;
+        };
+        self.depth = depth;
+        let nest =
+            |inner, (keyword, block): (&str, Block)| block_node(keyword, Block { otherwise: vec![inner], ..block });
+        Ok(earlier.into_iter().rev().fold(block_node(keyword, last), nest))
+    }
+
+    /// Parses a condition and the nodes up to the next `else` or `end`.
+    fn branch(&mut self, keyword: &'static str, mut action: Reader<'a>) -> Result<(Block, Stop<'a>), Error> {
         let is_loop = keyword == "range";
         let target = action.target(if is_loop { 2 } else { 1 })?;
         let value = action.expression()?;
         self.loops += usize::from(is_loop);
         let (body, stop) = self.nodes()?;
         self.loops -= usize::from(is_loop);
-        Ok(Block { target, value, body, otherwise: self.otherwise(keyword, stop)? })
-    }
-
-    /// Parses the `else` branch, if there is one. An `else if` shares its `end` with the outer block.
-    fn otherwise(&mut self, keyword: &'static str, stop: Stop<'a>) -> Result<Vec<Node>, Error> {
-        let mut action = match stop {
-            Stop::EndOfText => return Err(Error::MissingEnd(keyword)),
-            Stop::End => return Ok(Vec::new()),
-            Stop::Else(action) => action,
-        };
-        if keyword != "range"
-            && let Some(next) = action.keyword(&["if", "with"])
-        {
-            self.descend()?;
-            let chained = self.statement(next, action)?;
-            self.depth -= 1;
-            return Ok(vec![chained]);
-        }
-        action.end()?;
-        self.nodes_to_end(keyword, "the block already has one")
+        Ok((Block { target, value, body, otherwise: Vec::new() }, stop))
     }
 
     fn define(&mut self, name: String, keyword: &'static str) -> Result<(), Error> {
@@ -152,11 +160,19 @@ impl<'a> Parser<'a> {
     }
 }
 
+fn block_node(keyword: &str, block: Block) -> Node {
+    match keyword {
+        "if" => Node::If(block),
+        "with" => Node::With(block),
+        _ => Node::Range(block),
+    }
+}
+
 fn misplaced(keyword: &'static str, reason: &'static str) -> Error {
     Error::Misplaced { keyword, reason }
 }
 
 const KEYWORDS: &[&str] = &["if", "else", "end", "range", "with", "define", "template", "block", "break", "continue"];
 
-/// Maximum depth of nested blocks, counting each `else if`. This bounds the parser's recursion.
+/// Maximum depth of nested blocks, counting each `else if` of a task template. This bounds the parser's recursion.
 const BLOCKS_MAX: usize = 100;

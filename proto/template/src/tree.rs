@@ -64,6 +64,10 @@ pub enum Expression {
     Group(Box<Self>),
 }
 
+/// The function name under which the format dialect stores a pipeline, with its commands as the arguments. Unlike
+/// nested calls, such a list can have any length. A host never receives this name.
+pub(crate) const PIPELINE: &str = "|";
+
 /// A constant.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Literal {
