@@ -165,6 +165,12 @@ mod tests {
     }
 
     #[test]
+    fn printf_width_and_precision_are_bounded() {
+        assert_eq!(rendered(r#"{{printf "%.99999f" .Ratio}}"#).len(), "0.".len() + 4096);
+        assert_eq!(rendered(r#"{{printf "%99999999999999999999999s" .Name}}"#).len(), 4096);
+    }
+
+    #[test]
     fn syntax_that_only_the_cli_accepts() {
         assert_eq!(rendered("{{gt .Ratio 0.25}} {{eq .Nothing nil}} {{print println}}"), "true true \n");
         assert_eq!(rendered(r#"{{"\x41\d"}}{{/* note */-}} {{if .On}}!{{end .On}}"#), "x41d!");

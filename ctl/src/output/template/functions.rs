@@ -176,7 +176,7 @@ fn verb_text(verb: char, flags: &str, value: &Value) -> Result<String, TemplateE
         ('t', Value::Bool(value)) => value.to_string(),
         ('x', Value::Number(number)) if number.is_u64() => format!("{:x}", number.as_u64().unwrap_or(0)),
         ('f', Value::Number(number)) => {
-            let places = flags.split_once('.').and_then(|(_, places)| places.parse().ok()).unwrap_or(6);
+            let places = flags.split_once('.').and_then(|(_, places)| bounded(places)).unwrap_or(6);
             format!("{:.*}", places, number.as_f64().unwrap_or(0.0))
         }
         (verb, value) => return Err(argument_error("printf", &format!("cannot print {} with %{verb}", plain(value)))),
@@ -185,8 +185,7 @@ fn verb_text(verb: char, flags: &str, value: &Value) -> Result<String, TemplateE
 
 fn padded(text: &str, flags: &str) -> String {
     let (left, digits) = (flags.starts_with('-'), flags.trim_start_matches(['-', '+']));
-    let width =
-        digits.split('.').next().and_then(|width| width.parse::<u64>().ok()).unwrap_or(0).min(WIDTH_MAX) as usize;
+    let width = digits.split('.').next().and_then(bounded).unwrap_or(0);
     if left {
         format!("{text:<width$}")
     } else if digits.starts_with('0') {
@@ -194,6 +193,12 @@ fn padded(text: &str, flags: &str) -> String {
     } else {
         format!("{text:>width$}")
     }
+}
+
+/// Parses a width or a precision, and lowers it to [`WIDTH_MAX`].
+fn bounded(digits: &str) -> Option<usize> {
+    let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    is_number.then(|| digits.parse().unwrap_or(WIDTH_MAX).min(WIDTH_MAX) as usize)
 }
 
 fn argument_error(function: &'static str, reason: &str) -> TemplateError {
@@ -205,5 +210,5 @@ const NAMES: [&str; 23] = [
     "json", "join", "split", "upper", "lower", "title", "pad", "truncate",
 ];
 
-/// The maximum padding width. No terminal is wider, and it bounds memory use.
+/// The maximum padding width and `printf` precision. No terminal is wider, and it bounds memory use.
 const WIDTH_MAX: u64 = 4096;
