@@ -26,7 +26,8 @@ pub struct PullId(pub u64);
 pub enum Action {
     /// Persist the complete assignments. Only the last of several needs to reach the disk.
     PersistAssignments(Arc<AssignmentSet>),
-    /// Persist the terminal states of all tasks. Only the last of several needs to reach the disk.
+    /// Persist the terminal states of all tasks, and the non-terminal states of those that a host shutdown interrupted.
+    /// Only the last of several needs to reach the disk.
     PersistEnded(Arc<BTreeMap<TaskId, TaskStatus>>),
     /// Pull an image. Result: `ImageReady` or `ImageFailed`.
     Pull {
@@ -125,6 +126,8 @@ pub enum Action {
     /// Make the keeper (the container supervisor) kill all leased containers at this time, unless the deadline is
     /// extended first.
     HoldLease { until: Timestamp },
+    /// Tell the leader that the host is shutting down. Issued once in each session from then on.
+    AnnounceShutdown,
     /// An incremental update did not apply. Start a new session to get the full assignments.
     Resync,
     /// Deliver a `Tick` at this time. Replaces any earlier timer.
@@ -187,7 +190,7 @@ impl fmt::Display for Action {
                 set.networks.len(),
                 set.services.len()
             ),
-            Self::PersistEnded(ended) => write!(out, "persist {} terminated", ended.len()),
+            Self::PersistEnded(ended) => write_ended(out, ended),
             Self::Pull { pull, image, credentials } => {
                 let with = if credentials.is_some() { " with credentials" } else { "" };
                 write!(out, "pull {pull} {image}{with}")
@@ -232,6 +235,7 @@ impl fmt::Display for Action {
             }
             Self::RenewLease { number } => write!(out, "renew lease {number}"),
             Self::HoldLease { until } => write!(out, "hold lease until {} ms", until.0 / 1_000_000),
+            Self::AnnounceShutdown => write!(out, "announce shutdown"),
             Self::Resync => write!(out, "resync"),
             Self::ArmTimer { at } => write!(out, "timer at {} ms", at.0 / 1_000_000),
             _ => self.fmt_task(out),
@@ -239,9 +243,19 @@ impl fmt::Display for Action {
     }
 }
 
+fn write_ended(out: &mut fmt::Formatter<'_>, ended: &BTreeMap<TaskId, TaskStatus>) -> fmt::Result {
+    let terminated = ended.values().filter(|status| status.state.is_terminal()).count();
+    write!(out, "persist {terminated} terminated")?;
+    if terminated < ended.len() {
+        write!(out, ", {} interrupted", ended.len() - terminated)?;
+    }
+    Ok(())
+}
+
 fn write_faults(out: &mut fmt::Formatter<'_>, faults: &PathFaults) -> fmt::Result {
     let PathFaults {
         unreachable,
+        daemon_away,
         low_mtu,
         bad_checksum,
         tcp_black_hole,
@@ -253,6 +267,7 @@ fn write_faults(out: &mut fmt::Formatter<'_>, faults: &PathFaults) -> fmt::Resul
     } = faults;
     write!(out, "report path faults: unreachable {}", Hosts(unreachable.iter()))?;
     let others = [
+        ("daemon-away", daemon_away),
         ("low-mtu", low_mtu),
         ("bad-checksum", bad_checksum),
         ("tcp-stalled", tcp_black_hole),

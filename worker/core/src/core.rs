@@ -1,13 +1,15 @@
 //! The worker core: owns the assignments and the state machines, routes each input, and collects the resulting actions.
 //!
-//! [`lease`] maintains the lease, [`pulls`] passes pull results to tasks, and [`services`] computes the backends for
-//! new connections.
+//! [`lease`] maintains the lease, [`pulls`] passes pull results to tasks, [`services`] computes the backends for new
+//! connections, [`shutdown`] handles a host shutdown, and [`steps`] applies each task's next step.
 //!
 //! Invariant: in the result of `handle`, persist actions come before reports.
 
 mod lease;
 mod pulls;
 mod services;
+mod shutdown;
+mod steps;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,10 +26,9 @@ use crate::outbox::Outbox;
 use crate::outputs::Outputs;
 use crate::peer_health::PeerHealth;
 use crate::secrets::SecretStore;
-use crate::step::{Step, StepContext, decide};
-use crate::task::{ContainerPhase, ImageStatus, PortsCheck, TaskMachine};
+use crate::task::{ContainerPhase, PortsCheck, TaskMachine};
 use crate::verifier::Verifier;
-use crate::{Action, AdoptedContainer, CoreConfig, Input, Operation, PersistedState};
+use crate::{Action, AdoptedContainer, CoreConfig, FailureKind, Input, Operation, PersistedState};
 
 /// The state machine that makes all of a worker's decisions.
 #[derive(Debug, Clone)]
@@ -45,6 +46,7 @@ pub struct WorkerCore {
     ended: Arc<BTreeMap<TaskId, TaskStatus>>,
     /// Whether the existing containers have been adopted.
     adopted: bool,
+    is_shutting_down: bool,
     tasks: BTreeMap<TaskId, TaskMachine>,
     images: Images,
     datapath: DataPath,
@@ -70,6 +72,7 @@ impl WorkerCore {
             applied: None,
             ended: saved.ended,
             adopted: false,
+            is_shutting_down: false,
             tasks: BTreeMap::new(),
             images: Images::default(),
             datapath: DataPath::default(),
@@ -84,8 +87,17 @@ impl WorkerCore {
 
     /// Handles one input and returns the actions to perform, in order.
     pub fn handle(&mut self, now: Timestamp, input: Input) -> Vec<Action> {
+        self.handle_all(now, [input])
+    }
+
+    /// Handles several inputs in order. Work that depends on the number of tasks, such as computing the backends or
+    /// persisting the terminal states, is done once for all of them.
+    pub fn handle_all(&mut self, now: Timestamp, inputs: impl IntoIterator<Item = Input>) -> Vec<Action> {
         let mut out = Outputs { now, ..Outputs::default() };
-        self.dispatch(input, &mut out);
+        for input in inputs {
+            self.step_tasks(&mut out);
+            self.dispatch(input, &mut out);
+        }
         if self.adopted {
             self.maintain_lease(&mut out);
             self.step_tasks(&mut out);
@@ -134,6 +146,7 @@ impl WorkerCore {
                 self.lease.reset_session();
                 self.verifier.reset_session();
                 self.outbox.connect(self.tasks.values().filter(|m| m.assigned.is_some() && !m.withdrawn).map(|m| m.id));
+                self.announce_shutdown(out);
             }
             Input::SessionDown => {
                 self.revision = None;
@@ -170,6 +183,8 @@ impl WorkerCore {
             }
             Input::PathFaults(faults) => out.services_changed |= self.peer_health.set_faults(faults),
             Input::AttachmentRequests(requests) => self.attachments.set_requests(requests),
+            Input::HostShutdown => self.begin_shutdown(out),
+            Input::HostRenamed { hostname } => self.config.description.hostname = hostname,
             Input::Tick => {
                 self.armed = None;
                 self.outbox.repeat(out.now, self.config.limits.report_repeat);
@@ -207,7 +222,11 @@ impl WorkerCore {
                 machine.container = ContainerPhase::Absent;
                 machine.container_id = None;
             }
-            Input::OperationFailed { operation, failure, .. } => {
+            Input::OperationFailed { operation, mut failure, .. } => {
+                if self.is_shutting_down {
+                    // The engine refuses to start anything now, which is not the task's fault.
+                    failure.kind = FailureKind::Early;
+                }
                 machine.failed(operation, &failure, out.now, &self.config.limits);
             }
             Input::PortsAwaited { closed, listening, .. } if machine.ports == PortsCheck::InProgress => {
@@ -219,7 +238,7 @@ impl WorkerCore {
                     machine.status.was_healthy = true;
                 }
             }
-            Input::Unhealthy { reason, .. } if machine.is_wanted() && machine.is_running() => {
+            Input::Unhealthy { reason, .. } if machine.is_wanted() && machine.is_running() && !machine.interrupted => {
                 machine.fail_reason = Some(format!("task: unhealthy container: {reason}"));
             }
             _ => {}
@@ -298,128 +317,6 @@ impl WorkerCore {
     fn network_done(&mut self, network: NetworkId, outcome: NetworkOutcome, out: &mut Outputs) {
         self.datapath.done(network, outcome);
         out.touched.extend(self.tasks.keys());
-    }
-
-    fn step_tasks(&mut self, out: &mut Outputs) {
-        for id in std::mem::take(&mut out.touched) {
-            while self.step_task(id, out) {}
-        }
-    }
-
-    /// Performs one step of a task. Returns whether another may follow.
-    fn step_task(&mut self, id: TaskId, out: &mut Outputs) -> bool {
-        let Some(machine) = self.tasks.get(&id) else { return false };
-        if !self.has_assignments && machine.assigned.is_none() {
-            // The first assignments will show whether this container is still wanted.
-            return false;
-        }
-        let context = StepContext {
-            now: out.now,
-            limits: &self.config.limits,
-            assignments: &self.assignments,
-            secrets: &self.secrets,
-            datapath: &self.datapath,
-            lease: &self.lease,
-        };
-        let step = decide(machine, &context);
-        self.apply_step(id, step, out)
-    }
-
-    fn apply_step(&mut self, id: TaskId, step: Step, out: &mut Outputs) -> bool {
-        let Some(machine) = self.tasks.get_mut(&id) else { return false };
-        let served = machine.serves();
-        match step {
-            Step::Wait => {
-                machine.wake = None;
-                return false;
-            }
-            Step::WaitUntil(at) => {
-                machine.wake = Some(at);
-                return false;
-            }
-            Step::Advance(state, message) => {
-                machine.advance(state, &message, out.now);
-                self.outbox.changed(id);
-            }
-            Step::End(ending) => {
-                machine.end(ending, out.now);
-                if !machine.withdrawn {
-                    let status = machine.status.clone();
-                    Arc::make_mut(&mut self.ended).insert(id, status);
-                    out.ended_changed = true;
-                    self.outbox.changed(id);
-                }
-            }
-            Step::ReportUnavailable(reason) => {
-                machine.status.error = reason;
-                self.outbox.changed(id);
-            }
-            Step::WantImage => {
-                let Some(task) = machine.task() else { return false };
-                let container = &task.spec.container;
-                let (pull, action) = self.images.want(id, &container.image, container.pull_credentials.as_ref());
-                machine.image = ImageStatus::Waiting(pull);
-                out.actions.extend(action);
-            }
-            Step::LeaveImage => {
-                if let ImageStatus::Waiting(pull) = std::mem::replace(&mut machine.image, ImageStatus::Unknown) {
-                    out.actions.extend(self.images.leave(id, pull));
-                }
-            }
-            Step::AwaitPorts(ports, limit) => {
-                machine.ports = PortsCheck::InProgress;
-                out.actions.push(Action::AwaitPorts { task: id, ports, limit });
-            }
-            Step::BeginStop => {
-                let is_backend = machine.task().is_some_and(|task| self.datapath.may_serve(task.service, id));
-                if machine.begin_stop(is_backend, out.now) {
-                    self.outbox.changed(id);
-                }
-                out.services_changed = true;
-            }
-            Step::MarkLocallyDrained => {
-                if let Some(stop) = &mut machine.stop {
-                    stop.drained_at = Some(out.now);
-                }
-            }
-            Step::Perform(operation) => {
-                if !self.begin_operation(id, operation, out) {
-                    return false;
-                }
-            }
-            Step::Forget => {
-                self.forget(id, out);
-                return false;
-            }
-        }
-        out.services_changed |= self.tasks.get(&id).is_some_and(|machine| served != machine.serves());
-        true
-    }
-
-    fn forget(&mut self, id: TaskId, out: &mut Outputs) {
-        self.tasks.remove(&id);
-        self.outbox.forget(id);
-        if self.ended.contains_key(&id) {
-            Arc::make_mut(&mut self.ended).remove(&id);
-            out.ended_changed = true;
-        }
-    }
-
-    /// Starts an operation. Returns whether anything changed.
-    fn begin_operation(&mut self, id: TaskId, operation: Operation, out: &mut Outputs) -> bool {
-        let Some(machine) = self.tasks.get_mut(&id) else { return false };
-        match machine.action_for(operation, &self.config, &self.secrets) {
-            Ok(None) => return false,
-            Ok(Some(action)) => {
-                machine.operation = Some(operation);
-                out.actions.push(action);
-            }
-            Err(failure) => {
-                machine.record_failure(&failure, out.now, &self.config.limits);
-                self.outbox.changed(id);
-            }
-        }
-        true
     }
 
     fn step_datapath(&mut self, out: &mut Outputs) {

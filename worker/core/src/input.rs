@@ -122,6 +122,11 @@ pub enum Input {
         /// The output of the last check.
         reason: String,
     },
+    /// The host is shutting down. All tasks are drained and stopped, and this core starts nothing afterwards. Tasks that
+    /// are still wanted do not end: the next core starts them again.
+    HostShutdown,
+    /// The host's name has changed. It applies to the templates of containers that are created from now on.
+    HostRenamed { hostname: String },
     /// The time from `ArmTimer` has arrived. Extra ticks are harmless.
     Tick,
 }

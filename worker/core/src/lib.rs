@@ -16,7 +16,7 @@
 //! - `persistence` decides which actions must wait for a disk write.
 //!
 //! Invariants: each task has at most one operation in progress; a reported state never goes backwards; a container is
-//! started only once unless the host rebooted; a task's terminal state is on disk before it is reported to the
+//! started only once unless the host shut down; a task's terminal state is on disk before it is reported to the
 //! managers.
 
 #![forbid(unsafe_code)]

@@ -67,17 +67,23 @@ impl PeerHealth {
         Some(Action::ReportPathFaults(self.faults.clone()))
     }
 
-    /// Returns whether any host is unreachable.
+    /// Returns whether any host, or its daemon, is unreachable.
     pub(crate) fn any_unreachable(&self) -> bool {
-        !self.faults.unreachable.is_empty()
+        !self.faults.unreachable.is_empty() || !self.faults.daemon_away.is_empty()
     }
 
     /// Removes the backends on unreachable hosts, unless none would remain, because this host may be the partitioned
-    /// one.
-    pub(crate) fn remove_unreachable<K: Ord, V>(&self, backends: &mut BTreeMap<K, V>, node: impl Fn(&V) -> NodeId) {
-        let is_reachable = |backend: &V| !self.faults.unreachable.contains(&node(backend));
-        if self.any_unreachable() && backends.values().any(is_reachable) {
-            backends.retain(|_, backend| is_reachable(backend));
+    /// one. Encrypted traffic passes through the daemon, so on such a network a host without one is unreachable too.
+    pub(crate) fn remove_unreachable<K: Ord, V>(
+        &self,
+        backends: &mut BTreeMap<K, V>,
+        is_encrypted: bool,
+        node: impl Fn(&V) -> NodeId,
+    ) {
+        let PathFaults { unreachable, daemon_away, .. } = &self.faults;
+        let is_lost = |host| unreachable.contains(&host) || (is_encrypted && daemon_away.contains(&host));
+        if self.any_unreachable() && backends.values().any(|backend| !is_lost(node(backend))) {
+            backends.retain(|_, backend| !is_lost(node(backend)));
         }
     }
 }
@@ -103,6 +109,7 @@ fn probe_targets(own: NodeId, peers: &Peers) -> BTreeMap<NodeId, ProbedHost> {
 /// Drops the faults of hosts that are no longer probed.
 fn retain_probed(mut faults: PathFaults, probed: &BTreeMap<NodeId, ProbedHost>) -> PathFaults {
     faults.unreachable.retain(|host| probed.get(host).is_some_and(|host| host.watched));
+    faults.daemon_away.retain(|host| probed.get(host).is_some_and(|host| host.watched));
     faults.low_mtu.retain(|host| probed.contains_key(host));
     faults.on_fallback_port.retain(|host| probed.contains_key(host));
     faults.tcp_black_hole.retain(|host| probed.contains_key(host));
@@ -158,6 +165,18 @@ mod tests {
     }
 
     #[test]
+    fn a_host_without_its_daemon_is_avoided_only_on_encrypted_networks() {
+        let mut health = PeerHealth::default();
+        health.probe(node(1), Some((NetworkId::from_random(1), &peers(2..4))));
+        assert!(health.set_faults(PathFaults { daemon_away: [node(2)].into(), ..PathFaults::default() }));
+        for (is_encrypted, remaining) in [(false, 2), (true, 1)] {
+            let mut backends: BTreeMap<u8, NodeId> = [(1, node(2)), (2, node(3))].into();
+            health.remove_unreachable(&mut backends, is_encrypted, |node| *node);
+            assert_eq!(backends.len(), remaining);
+        }
+    }
+
+    #[test]
     fn faults_are_reported_once_and_the_last_backends_are_kept() {
         let mut health = PeerHealth::default();
         let (mesh, others) = (NetworkId::from_random(1), peers(2..5));
@@ -173,10 +192,10 @@ mod tests {
         assert_eq!(health.report(), Some(Action::ReportPathFaults(unreachable(&[2]))));
         assert!(health.report().is_none());
         let mut backends: BTreeMap<u8, NodeId> = [(1, node(2)), (2, node(3))].into();
-        health.remove_unreachable(&mut backends, |node| *node);
+        health.remove_unreachable(&mut backends, false, |node| *node);
         assert_eq!(backends.keys().copied().collect::<Vec<_>>(), [2]);
         let mut alone: BTreeMap<u8, NodeId> = [(1, node(2))].into();
-        health.remove_unreachable(&mut alone, |node| *node);
+        health.remove_unreachable(&mut alone, false, |node| *node);
         assert_eq!(alone.len(), 1);
         health.reset_session();
         assert!(health.report().is_some(), "a new leader needs the report again");

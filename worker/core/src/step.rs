@@ -15,6 +15,12 @@ use crate::secrets::{Availability, SecretStore};
 use crate::task::{ContainerPhase, Ending, ImageStatus, PortsCheck, Stop, TaskMachine};
 use crate::{CoreLimits, EndpointPlan, NetworkNamespace, Operation};
 
+/// The status message of a task whose container has stopped for a host shutdown.
+pub(crate) const INTERRUPTED: &str = "stopped: its host is shutting down";
+
+/// The number of closed ports that a status message names. A service may publish thousands.
+const NAMED_PORTS_MAX: usize = 10;
+
 /// The next step of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -38,6 +44,12 @@ pub(crate) enum Step {
     BeginStop,
     /// Record that this host no longer sends it new connections.
     MarkLocallyDrained,
+    /// Record, before the stop signal is sent, that its container is stopped for a host shutdown.
+    Interrupt,
+    /// Report that its container has stopped for a host shutdown.
+    ReportInterrupted,
+    /// Drop the record of an interruption, because the stopped container is gone.
+    Resume,
     /// Start this operation.
     Perform(Operation),
     /// Drop the task's state, because nothing of it is left.
@@ -53,6 +65,7 @@ pub(crate) struct StepContext<'a> {
     pub(crate) secrets: &'a SecretStore,
     pub(crate) datapath: &'a DataPath,
     pub(crate) lease: &'a Lease,
+    pub(crate) is_shutting_down: bool,
 }
 
 impl StepContext<'_> {
@@ -90,10 +103,30 @@ impl StepContext<'_> {
 pub(crate) fn decide(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     if machine.operation.is_some() {
         Step::Wait
-    } else if machine.is_wanted() {
-        decide_up(machine, context)
-    } else {
+    } else if !machine.is_wanted() {
         decide_down(machine, context)
+    } else if context.is_shutting_down {
+        decide_host_shutdown(machine, context)
+    } else if machine.interrupted && machine.container != ContainerPhase::Unusable {
+        Step::Resume
+    } else {
+        decide_up(machine, context)
+    }
+}
+
+/// Stops a wanted task without ending it. Restart policies therefore never see a host shutdown.
+fn decide_host_shutdown(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
+    match &machine.container {
+        _ if matches!(machine.image, ImageStatus::Waiting(_)) => Step::LeaveImage,
+        ContainerPhase::Running { .. } if !machine.interrupted => Step::Interrupt,
+        ContainerPhase::Running { .. } => decide_stop(machine, context),
+        ContainerPhase::Exited(exit) if !machine.interrupted => Step::End(machine.ending_by_exit(exit.as_ref())),
+        ContainerPhase::Exited(_) if machine.status.message != INTERRUPTED => Step::ReportInterrupted,
+        // A created container has a waiting process and holds its volumes.
+        ContainerPhase::Created => {
+            machine.retry.wait(context.now).map_or(Step::Perform(Operation::RemoveContainer), Step::WaitUntil)
+        }
+        ContainerPhase::Exited(_) | ContainerPhase::Absent | ContainerPhase::Unusable => Step::Wait,
     }
 }
 
@@ -152,7 +185,10 @@ fn decide_ready(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
         }
         PortsCheck::InProgress => return Step::Wait,
         PortsCheck::Known { closed } if !closed.is_empty() => {
-            let ports: Vec<String> = closed.iter().map(u16::to_string).collect();
+            let mut ports: Vec<String> = closed.iter().take(NAMED_PORTS_MAX).map(u16::to_string).collect();
+            if closed.len() > NAMED_PORTS_MAX {
+                ports.push(format!("and {} more", closed.len() - NAMED_PORTS_MAX));
+            }
             let waited = context.limits.listen_max.as_secs();
             format!("started; nothing listened on TCP {} within {waited} s", ports.join(", ")).into()
         }
@@ -204,7 +240,9 @@ fn decide_down(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     }
     match machine.container {
         // A container that never started has no logs to keep, and it blocks its cluster volumes on other hosts.
-        ContainerPhase::Created if machine.task().is_some_and(Task::has_cluster_volumes) => {
+        ContainerPhase::Created
+            if context.is_shutting_down || machine.task().is_some_and(Task::has_cluster_volumes) =>
+        {
             Step::Perform(Operation::RemoveContainer)
         }
         // Keep the container for its logs until the managers delete the task.

@@ -34,6 +34,8 @@ pub(crate) struct TaskMachine {
     /// Why the task must fail although it is still assigned: it is unhealthy, ran out of retries, or lost its lease.
     pub(crate) fail_reason: Option<String>,
     pub(crate) stop: Option<Stop>,
+    /// Whether its container is, or was, stopped for a host shutdown. The exit of that container does not end the task.
+    pub(crate) interrupted: bool,
     /// Whether the managers have confirmed that no host sends it new connections.
     pub(crate) drained: bool,
     pub(crate) operation: Option<Operation>,
@@ -59,7 +61,7 @@ pub(crate) enum ContainerPhase {
         healthy: bool,
     },
     Exited(Option<ContainerExit>),
-    /// The container was lost in a reboot, or its start failed part-way.
+    /// The container was lost in a reboot or stopped for one, or its start failed part-way.
     Unusable,
 }
 
@@ -86,12 +88,19 @@ pub(crate) struct Stop {
 }
 
 impl TaskMachine {
-    /// Creates the state of an assigned task. `ended` is its terminal status, if one was persisted.
-    pub(crate) fn assigned(assigned: &Arc<TaskAssignment>, ended: Option<TaskStatus>, now: Timestamp) -> Self {
+    /// Creates the state of an assigned task. `saved` is its persisted status, if it has one.
+    pub(crate) fn assigned(assigned: &Arc<TaskAssignment>, saved: Option<TaskStatus>, now: Timestamp) -> Self {
         let task = &assigned.task;
+        let interrupted = saved.as_ref().is_some_and(|status| !status.state.is_terminal());
+        let ended = saved.filter(|_| !interrupted);
         let known_ended = ended.or_else(|| task.status.state.is_terminal().then(|| task.status.clone()));
         let status = known_ended.unwrap_or_else(|| initial_status(now));
-        Self { assigned: Some(Arc::clone(assigned)), withdrawn: false, ..Self::unassigned(task.id, status) }
+        Self {
+            assigned: Some(Arc::clone(assigned)),
+            withdrawn: false,
+            interrupted,
+            ..Self::unassigned(task.id, status)
+        }
     }
 
     /// Creates the state for an adopted container that belongs to no assigned task.
@@ -112,6 +121,7 @@ impl TaskMachine {
             ports: PortsCheck::NotStarted,
             fail_reason: None,
             stop: None,
+            interrupted: false,
             drained: false,
             operation: None,
             retry: Retry::default(),
@@ -128,6 +138,7 @@ impl TaskMachine {
         }
         self.container = match found.state {
             AdoptedState::Created => ContainerPhase::Created,
+            AdoptedState::Exited(_) if self.interrupted => ContainerPhase::Unusable,
             AdoptedState::Exited(exit) => ContainerPhase::Exited(Some(exit)),
             AdoptedState::Lost => ContainerPhase::Unusable,
             AdoptedState::Running { pid, started_at, healthy } => {
@@ -161,7 +172,7 @@ impl TaskMachine {
         let served = is_backend || self.was_announced();
         self.stop = Some(Stop { since: now, served, drained_at: None });
         // The managers do not know yet that the task is stopping.
-        self.status.draining |= self.fail_reason.is_some() && served;
+        self.status.draining |= self.interrupted || (self.fail_reason.is_some() && served);
         self.status.draining
     }
 
@@ -178,7 +189,9 @@ impl TaskMachine {
     /// Stops the task immediately, without draining, because the lease is about to expire.
     pub(crate) fn lose_lease(&mut self, now: Timestamp) {
         let text = "task: no manager renewed its lease; a replacement may start on another node";
-        self.fail_reason = Some(text.to_owned());
+        if !self.interrupted {
+            self.fail_reason = Some(text.to_owned());
+        }
         self.stop = Some(Stop { since: now, served: false, drained_at: None });
     }
 
@@ -191,6 +204,7 @@ impl TaskMachine {
         self.container == (ContainerPhase::Running { healthy: true })
             && self.status.state == TaskState::Running
             && self.is_wanted()
+            && !self.interrupted
     }
 
     /// Returns whether the task should keep starting or running.

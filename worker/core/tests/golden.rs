@@ -206,6 +206,7 @@ fn input(words: &[&str]) -> Input {
     match words {
         ["session", "up"] => Input::SessionUp,
         ["session", "down"] => Input::SessionDown,
+        ["host-shutdown"] => Input::HostShutdown,
         ["acknowledged", sequence] => Input::ReportsAcknowledged { sequence: sequence.parse().unwrap() },
         ["found-network", name] => Input::NetworksFound(vec![network_id(number(name))]),
         ["found", containers @ ..] => Input::Adopted(containers.iter().map(|text| found(text)).collect()),

@@ -15,12 +15,13 @@ impl WorkerCore {
         let mut published = BTreeMap::clone(&self.assignments.services);
         let mut discovery = BTreeMap::clone(&self.assignments.discovery);
         for service in published.values_mut() {
-            if let Some(remaining) = self.connectable(&service.backends, |backend| backend.node) {
+            if let Some(remaining) = self.connectable(&service.backends, false, |backend| backend.node) {
                 Arc::make_mut(service).backends = remaining;
             }
         }
-        for service in discovery.values_mut() {
-            if let Some(remaining) = self.connectable(&service.tasks, |task| task.node) {
+        for ((network, _), service) in &mut discovery {
+            let is_encrypted = self.assignments.networks.get(network).is_some_and(|network| network.encrypted);
+            if let Some(remaining) = self.connectable(&service.tasks, is_encrypted, |task| task.node) {
                 Arc::make_mut(service).tasks = remaining;
             }
         }
@@ -32,6 +33,7 @@ impl WorkerCore {
     fn connectable<V: Clone>(
         &self,
         tasks: &BTreeMap<TaskId, V>,
+        is_encrypted: bool,
         node: impl Fn(&V) -> NodeId,
     ) -> Option<BTreeMap<TaskId, V>> {
         let serves = |(task, it): &(&TaskId, &V)| {
@@ -42,7 +44,7 @@ impl WorkerCore {
         }
         let serving = tasks.iter().filter(serves).map(|(task, it)| (*task, it.clone()));
         let mut remaining: BTreeMap<TaskId, V> = serving.collect();
-        self.peer_health.remove_unreachable(&mut remaining, &node);
+        self.peer_health.remove_unreachable(&mut remaining, is_encrypted, &node);
         (remaining.len() < tasks.len()).then_some(remaining)
     }
 }

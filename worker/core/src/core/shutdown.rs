@@ -1,0 +1,60 @@
+//! Host shutdown: the core announces it, stops every task and starts nothing afterwards.
+//!
+//! A task that is still wanted is interrupted, not ended. If the managers replace it, it ends as shut down. Otherwise
+//! the next core starts it again, with or without a manager.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use shoal_proto::model::TaskId;
+
+use super::WorkerCore;
+use crate::outputs::Outputs;
+use crate::task::{ContainerPhase, TaskMachine};
+use crate::{Action, Operation};
+
+impl WorkerCore {
+    /// Returns whether the host is shutting down and no task has a process any more, or is about to get one.
+    #[must_use]
+    pub fn is_shut_down(&self) -> bool {
+        let has_process = |machine: &TaskMachine| {
+            matches!(machine.container, ContainerPhase::Running { .. } | ContainerPhase::Created)
+                || machine.operation == Some(Operation::CreateContainer)
+        };
+        self.is_shutting_down && self.adopted && !self.tasks.values().any(has_process)
+    }
+
+    /// Returns the longest stop grace period of the tasks that have not finished.
+    #[must_use]
+    pub fn longest_stop_grace(&self) -> Duration {
+        let tasks = self.tasks.values().filter(|machine| !machine.is_finished()).filter_map(TaskMachine::task);
+        let periods = tasks.filter_map(|task| task.spec.container.stop_grace_period);
+        periods.fold(self.config.limits.stop_grace, Duration::max)
+    }
+
+    pub(super) fn begin_shutdown(&mut self, out: &mut Outputs) {
+        if !std::mem::replace(&mut self.is_shutting_down, true) {
+            self.announce_shutdown(out);
+            out.touched.extend(self.tasks.keys());
+        }
+    }
+
+    pub(super) fn announce_shutdown(&self, out: &mut Outputs) {
+        if self.is_shutting_down && self.outbox.is_connected() {
+            out.actions.push(Action::AnnounceShutdown);
+        }
+    }
+
+    /// Persists, or drops, the record that a task's container is stopped for a host shutdown.
+    pub(super) fn set_interrupted(&mut self, id: TaskId, interrupted: bool, out: &mut Outputs) {
+        let Some(machine) = self.tasks.get_mut(&id) else { return };
+        machine.interrupted = interrupted;
+        let ended = Arc::make_mut(&mut self.ended);
+        if interrupted {
+            ended.insert(id, machine.status.clone());
+        } else {
+            ended.remove(&id);
+        }
+        out.ended_changed = true;
+    }
+}

@@ -1,0 +1,143 @@
+//! Applies the steps that [`decide`] chooses for each task.
+
+use std::sync::Arc;
+
+use shoal_proto::model::TaskId;
+
+use super::WorkerCore;
+use crate::outputs::Outputs;
+use crate::step::{INTERRUPTED, Step, StepContext, decide};
+use crate::task::{Ending, ImageStatus, PortsCheck};
+use crate::{Action, Operation};
+
+impl WorkerCore {
+    pub(super) fn step_tasks(&mut self, out: &mut Outputs) {
+        for id in std::mem::take(&mut out.touched) {
+            while self.step_task(id, out) {}
+        }
+    }
+
+    /// Performs one step of a task. Returns whether another may follow.
+    fn step_task(&mut self, id: TaskId, out: &mut Outputs) -> bool {
+        let Some(machine) = self.tasks.get(&id) else { return false };
+        if !self.has_assignments && machine.assigned.is_none() && !self.is_shutting_down {
+            // The first assignments will show whether this container is still wanted.
+            return false;
+        }
+        let context = StepContext {
+            now: out.now,
+            limits: &self.config.limits,
+            assignments: &self.assignments,
+            secrets: &self.secrets,
+            datapath: &self.datapath,
+            lease: &self.lease,
+            is_shutting_down: self.is_shutting_down,
+        };
+        let step = decide(machine, &context);
+        self.apply_step(id, step, out)
+    }
+
+    fn apply_step(&mut self, id: TaskId, step: Step, out: &mut Outputs) -> bool {
+        let Some(machine) = self.tasks.get_mut(&id) else { return false };
+        let served = machine.serves();
+        match step {
+            Step::Wait => {
+                machine.wake = None;
+                return false;
+            }
+            Step::WaitUntil(at) => {
+                machine.wake = Some(at);
+                return false;
+            }
+            Step::Advance(state, message) => {
+                machine.advance(state, &message, out.now);
+                self.outbox.changed(id);
+            }
+            Step::End(ending) => self.end(id, ending, out),
+            Step::ReportUnavailable(reason) => {
+                machine.status.error = reason;
+                self.outbox.changed(id);
+            }
+            Step::WantImage => {
+                let Some(task) = machine.task() else { return false };
+                let container = &task.spec.container;
+                let (pull, action) = self.images.want(id, &container.image, container.pull_credentials.as_ref());
+                machine.image = ImageStatus::Waiting(pull);
+                out.actions.extend(action);
+            }
+            Step::LeaveImage => {
+                if let ImageStatus::Waiting(pull) = std::mem::replace(&mut machine.image, ImageStatus::Unknown) {
+                    out.actions.extend(self.images.leave(id, pull));
+                }
+            }
+            Step::AwaitPorts(ports, limit) => {
+                machine.ports = PortsCheck::InProgress;
+                out.actions.push(Action::AwaitPorts { task: id, ports, limit });
+            }
+            Step::BeginStop => {
+                let is_backend = machine.task().is_some_and(|task| self.datapath.may_serve(task.service, id));
+                if machine.begin_stop(is_backend, out.now) {
+                    self.outbox.changed(id);
+                }
+                out.services_changed = true;
+            }
+            Step::MarkLocallyDrained => {
+                if let Some(stop) = &mut machine.stop {
+                    stop.drained_at = Some(out.now);
+                }
+            }
+            Step::Interrupt | Step::Resume => self.set_interrupted(id, step == Step::Interrupt, out),
+            Step::ReportInterrupted => {
+                INTERRUPTED.clone_into(&mut machine.status.message);
+                self.outbox.changed(id);
+            }
+            Step::Perform(operation) => {
+                if !self.begin_operation(id, operation, out) {
+                    return false;
+                }
+            }
+            Step::Forget => {
+                self.forget(id, out);
+                return false;
+            }
+        }
+        out.services_changed |= self.tasks.get(&id).is_some_and(|machine| served != machine.serves());
+        true
+    }
+
+    fn end(&mut self, id: TaskId, ending: Ending, out: &mut Outputs) {
+        let Some(machine) = self.tasks.get_mut(&id) else { return };
+        machine.end(ending, out.now);
+        if !machine.withdrawn {
+            Arc::make_mut(&mut self.ended).insert(id, machine.status.clone());
+            out.ended_changed = true;
+            self.outbox.changed(id);
+        }
+    }
+
+    fn forget(&mut self, id: TaskId, out: &mut Outputs) {
+        self.tasks.remove(&id);
+        self.outbox.forget(id);
+        if self.ended.contains_key(&id) {
+            Arc::make_mut(&mut self.ended).remove(&id);
+            out.ended_changed = true;
+        }
+    }
+
+    /// Starts an operation. Returns whether anything changed.
+    fn begin_operation(&mut self, id: TaskId, operation: Operation, out: &mut Outputs) -> bool {
+        let Some(machine) = self.tasks.get_mut(&id) else { return false };
+        match machine.action_for(operation, &self.config, &self.secrets) {
+            Ok(None) => return false,
+            Ok(Some(action)) => {
+                machine.operation = Some(operation);
+                out.actions.push(action);
+            }
+            Err(failure) => {
+                machine.record_failure(&failure, out.now, &self.config.limits);
+                self.outbox.changed(id);
+            }
+        }
+        true
+    }
+}
