@@ -1,15 +1,11 @@
 //! Mounts the cluster volumes that the managers assign to this node and unmounts all others.
 //!
-//! A volume's directory is created before the first plugin call and removed only after cleanup completes, so a
-//! restarted daemon can find the volume. Nothing is mounted or unmounted until the first assignment arrives, because
-//! the volume may have moved to another node. Invariant: a volume is never unmounted, or reported as released, while a
-//! container uses it or is being created with it.
+//! Nothing is mounted until the first assignment arrives, because the volume may have moved to another node. A host
+//! shutdown unmounts all volumes. Invariant: a volume is never unmounted, or reported as released, while a container
+//! uses it or is being created with it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder};
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use futures_util::future::join_all;
@@ -23,9 +19,11 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::plugins::{CsiError, CsiPlugins, MountPaths};
+use super::directories::VolumeDirectories;
+use super::plugins::{CsiError, CsiPlugins};
+use crate::WorkerConfig;
 use crate::executor::chain;
-use crate::limits::{CSI_POLL_INTERVAL, CSI_RETRY, VOLUME_WAIT_TIMEOUT};
+use crate::limits::{CSI_POLL_INTERVAL, CSI_RETRY, CSI_RETRY_MAX, CSI_SHUTDOWN_TIMEOUT, VOLUME_WAIT_TIMEOUT};
 
 /// Handle to this node's cluster volumes. Clones share state.
 #[derive(Debug, Clone, Default)]
@@ -36,6 +34,20 @@ pub(crate) struct ClusterVolumes {
     mounted: watch::Sender<BTreeMap<VolumeId, Result<Arc<MountedVolume>, String>>>,
     released: watch::Sender<ReleasedVolumes>,
     node_info: watch::Sender<BTreeMap<String, CsiNode>>,
+    /// Whether any volume is mounted, or may be.
+    is_any_present: watch::Sender<bool>,
+    shutdown: watch::Sender<Shutdown>,
+}
+
+/// The progress of unpublishing all volumes for a host shutdown.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Shutdown {
+    #[default]
+    NotRequested,
+    Requested,
+    InProgress,
+    /// Each volume is unpublished, or its plugin has failed to do so.
+    Done,
 }
 
 /// Guard that keeps a volume mounted while it is held.
@@ -63,6 +75,19 @@ impl ClusterVolumes {
     /// Clears all volume assignments after the node leaves the swarm.
     pub(crate) fn leave(&self) {
         self.assigned.send_replace(Some(BTreeMap::new()));
+    }
+
+    pub(crate) fn is_any_present(&self) -> bool {
+        *self.is_any_present.borrow()
+    }
+
+    /// Unpublishes and unstages every volume for a host shutdown, with a timeout. Nothing is mounted afterwards.
+    pub(crate) async fn unpublish_all(&self) {
+        let mut shutdown = self.shutdown.subscribe();
+        self.shutdown.send_replace(Shutdown::Requested);
+        if timeout(CSI_SHUTDOWN_TIMEOUT, shutdown.wait_for(|now| *now == Shutdown::Done)).await.is_err() {
+            tracing::warn!("timed out waiting for the CSI plugins to unpublish the cluster volumes");
+        }
     }
 
     /// Watches the volumes that this node has released at the managers' request.
@@ -109,8 +134,8 @@ pub(crate) struct Mounter {
     volumes: ClusterVolumes,
     plugins: CsiPlugins,
     containers: Engine,
-    root: PathBuf,
-    /// Volumes that have a directory.
+    directories: VolumeDirectories,
+    /// Volumes that a plugin may have staged or published.
     present: BTreeMap<VolumeId, MountState>,
     /// Plugin calls in progress. A mount returns `Some` and an unmount returns `None`.
     calls: JoinSet<(VolumeId, Result<Option<MountedVolume>, CsiError>)>,
@@ -119,29 +144,38 @@ pub(crate) struct Mounter {
 #[derive(Debug, Default)]
 struct MountState {
     is_busy: bool,
-    failed_at: Option<Instant>,
+    /// The number of consecutive failed calls.
+    failures: u32,
+    retry_at: Option<Instant>,
     held: Weak<MountedVolume>,
 }
 
 impl Mounter {
-    /// Creates a mounter that tracks the volumes a previous daemon left under `root`. It does nothing until
-    /// [`Mounter::run`].
-    pub(crate) fn new(volumes: ClusterVolumes, plugins: CsiPlugins, containers: Engine, root: PathBuf) -> Self {
-        let leftovers = fs::read_dir(&root).into_iter().flatten().flatten();
-        let present =
-            leftovers.filter_map(|it| Some((it.file_name().to_str()?.parse().ok()?, MountState::default()))).collect();
-        Self { volumes, plugins, containers, root, present, calls: JoinSet::new() }
+    /// Creates a mounter that tracks the volumes that a previous daemon left. It does nothing until [`Mounter::run`].
+    pub(crate) fn new(volumes: ClusterVolumes, containers: Engine, config: &WorkerConfig) -> Self {
+        let directories = VolumeDirectories::new(&config.data_root, &config.exec_root);
+        let present = directories.list().into_iter().map(|id| (id, MountState::default())).collect();
+        Self { volumes, plugins: config.csi_plugins.clone(), containers, directories, present, calls: JoinSet::new() }
     }
 
     /// Runs until the future is dropped. Mounted volumes stay mounted.
     pub(crate) async fn run(mut self) {
         let (volumes, plugins) = (self.volumes.clone(), self.plugins.clone());
-        let mut assigned = volumes.assigned.subscribe();
+        let (mut assigned, mut shutdown) = (volumes.assigned.subscribe(), volumes.shutdown.subscribe());
         let serving = async {
             loop {
+                if self.advance_shutdown(Shutdown::Requested, Shutdown::InProgress) {
+                    // Each volume gets one immediate attempt.
+                    self.present.values_mut().for_each(|state| state.retry_at = None);
+                }
                 let is_settled = self.reconcile();
+                volumes.is_any_present.send_replace(!self.present.is_empty());
+                if self.present.values().all(|state| !state.is_busy && state.retry_at.is_some()) {
+                    self.advance_shutdown(Shutdown::InProgress, Shutdown::Done);
+                }
                 tokio::select! {
                     _changed = assigned.changed() => {}
+                    _changed = shutdown.changed() => {}
                     Some(Ok((id, outcome))) = self.calls.join_next() => self.record_outcome(id, outcome),
                     () = sleep(CSI_POLL_INTERVAL), if !is_settled => {}
                 }
@@ -150,11 +184,27 @@ impl Mounter {
         tokio::join!(serving, join_all(plugins.names().map(|name| poll_node_info(&volumes, &plugins, name))));
     }
 
+    /// Moves the shutdown from one stage to the next. Returns whether it was in the first.
+    fn advance_shutdown(&self, from: Shutdown, to: Shutdown) -> bool {
+        self.volumes.shutdown.send_if_modified(|stage| {
+            let is_due = *stage == from;
+            if is_due {
+                *stage = to;
+            }
+            is_due
+        })
+    }
+
     /// Starts any required mounts and unmounts. Returns whether the volumes already match the desired state.
     fn reconcile(&mut self) -> bool {
-        let Some(assigned) = self.volumes.assigned.borrow().clone() else { return true };
-        let (wanted, leaving): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        let is_shutting_down = *self.volumes.shutdown.borrow() != Shutdown::NotRequested;
+        let assigned = self.volumes.assigned.borrow().clone();
+        let Some(assigned) = assigned.or_else(|| is_shutting_down.then(BTreeMap::new)) else { return true };
+        let (mut wanted, leaving): (BTreeMap<_, _>, BTreeMap<_, _>) =
             assigned.into_iter().partition(|(_, volume)| volume.1.state == PublicationState::Published);
+        if is_shutting_down {
+            wanted.clear();
+        }
         let mut up_to_date = BTreeSet::new();
         self.volumes.mounted.send_modify(|all| {
             all.retain(|id, it| {
@@ -174,15 +224,15 @@ impl Mounter {
     /// Starts mounting the volume if `wanted` is set, and unmounting it otherwise. Does nothing if the operation must
     /// wait.
     fn start_operation(&mut self, id: VolumeId, wanted: Option<Arc<VolumeAssignment>>) {
-        let (state, directory) = (self.present.entry(id).or_default(), self.root.join(id.to_string()));
+        let (state, directory) = (self.present.entry(id).or_default(), self.directories.of(id));
         // Check in this order: the creator of a container drops its guard only after the container is listed.
         let is_used = || {
             state.held.strong_count() > 0
-                || self.containers.uses_directory(&directory)
+                || self.containers.uses_directory(directory.path())
                 // A container with an unreadable record may use any volume.
                 || !self.containers.live_unreadable().is_empty()
         };
-        let in_backoff = state.failed_at.is_some_and(|at| at.elapsed() < CSI_RETRY);
+        let in_backoff = state.retry_at.is_some_and(|at| Instant::now() < at);
         if state.is_busy || in_backoff || (wanted.is_none() && is_used()) {
             return;
         }
@@ -190,8 +240,11 @@ impl Mounter {
         let plugins = self.plugins.clone();
         self.calls.spawn(async move {
             match wanted {
-                Some(volume) => (id, mount(&plugins, &volume, &directory).await.map(Some)),
-                None => (id, unmount(&plugins, &directory).await.map(|()| None)),
+                Some(volume) => {
+                    let mounted = directory.mount(&plugins, &volume).await;
+                    (id, mounted.map(|path| Some(MountedVolume { path, since: volume.1.since })))
+                }
+                None => (id, directory.unmount(&plugins).await.map(|()| None)),
             }
         });
     }
@@ -206,7 +259,10 @@ impl Mounter {
             Ok(mounted) => MountState { held: Arc::downgrade(mounted), ..MountState::default() },
             Err(error) => {
                 tracing::warn!(volume = %id, error, "failed to mount or unmount a cluster volume");
-                MountState { failed_at: Some(Instant::now()), ..MountState::default() }
+                let failures = self.present.get(&id).map_or(0, |state| state.failures);
+                let delay = CSI_RETRY.saturating_mul(2_u32.saturating_pow(failures)).min(CSI_RETRY_MAX);
+                let retry_at = Some(Instant::now() + delay);
+                MountState { failures: failures.saturating_add(1), retry_at, ..MountState::default() }
             }
         };
         self.present.insert(id, state);
@@ -225,40 +281,3 @@ async fn poll_node_info(volumes: &ClusterVolumes, plugins: &CsiPlugins, name: &s
         sleep(CSI_RETRY).await;
     }
 }
-
-async fn mount(plugins: &CsiPlugins, volume: &VolumeAssignment, directory: &Path) -> Result<MountedVolume, CsiError> {
-    let (at, (csi_volume, publication)) = (mount_paths(directory), volume);
-    DirBuilder::new().recursive(true).mode(0o700).create(&at.staged)?;
-    // Use a symlink because it is created atomically.
-    let owner = format!("{}={}", csi_volume.spec.driver, csi_volume.info.handle);
-    ignore_kind(ErrorKind::AlreadyExists, std::os::unix::fs::symlink(owner, directory.join(OWNER)))?;
-    plugins.mount(volume, &at).await?;
-    Ok(MountedVolume { path: at.published, since: publication.since })
-}
-
-async fn unmount(plugins: &CsiPlugins, directory: &Path) -> Result<(), CsiError> {
-    let (at, owner) = (mount_paths(directory), directory.join(OWNER));
-    let target = fs::read_link(&owner).unwrap_or_default();
-    if let Some((driver, handle)) = target.to_string_lossy().split_once('=') {
-        plugins.unmount(driver, handle, &at).await?;
-    }
-    // Never remove recursively: anything left in these directories would be the volume's data.
-    for path in [&at.published, &at.staged, &owner, directory] {
-        ignore_kind(ErrorKind::NotFound, if path.is_dir() { fs::remove_dir(path) } else { fs::remove_file(path) })?;
-    }
-    Ok(())
-}
-
-fn mount_paths(directory: &Path) -> MountPaths {
-    MountPaths { staged: directory.join("staged"), published: directory.join("published") }
-}
-
-fn ignore_kind(harmless: ErrorKind, outcome: io::Result<()>) -> io::Result<()> {
-    outcome.or_else(|error| if error.kind() == harmless { Ok(()) } else { Err(error) })
-}
-
-/// Name of the symlink in a volume's directory whose target is `PLUGIN=HANDLE`.
-const OWNER: &str = "owner";
-
-/// Subdirectory of the exec-root that holds the volume directories.
-pub(crate) const VOLUMES_DIRECTORY: &str = "csi";

@@ -1,9 +1,11 @@
 //! gRPC client for CSI plugins. Each call opens a new connection because a plugin may restart at any time. All calls
-//! are idempotent.
+//! are idempotent. As CSI requires, a call that returned `UNIMPLEMENTED` is not repeated until the plugin has restarted.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
 
 use shoal_proto::grpc::csi::controller_client::ControllerClient;
 use shoal_proto::grpc::csi::node_client::NodeClient;
@@ -19,9 +21,16 @@ use tonic::{Code, Response, Status};
 use crate::executor::chain;
 use crate::limits::{CSI_CALL_TIMEOUT, CSI_RESPONSE_BYTES_MAX};
 
-/// Socket paths of this node's CSI plugins, by name. Cheap to clone.
+/// This node's CSI plugins, by name. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct CsiPlugins(Arc<BTreeMap<String, PathBuf>>);
+pub struct CsiPlugins(Arc<BTreeMap<String, Plugin>>);
+
+#[derive(Debug)]
+struct Plugin {
+    socket: PathBuf,
+    /// The calls that returned `UNIMPLEMENTED`, with the socket's modification time. A restarted plugin has a new one.
+    unimplemented: Mutex<BTreeMap<&'static str, Option<SystemTime>>>,
+}
 
 /// Error from a CSI plugin call.
 #[derive(Debug, thiserror::Error)]
@@ -32,6 +41,14 @@ pub(super) enum CsiError {
     Unreachable(PathBuf, #[source] tonic::transport::Error),
     #[error("the plugin returned {0:?}: {1}")]
     Rpc(Code, String),
+    #[error("the plugin does not implement {0}; the call is tried again when the plugin has restarted")]
+    Unimplemented(&'static str),
+    #[error(
+        "the plugin reported success, but shoald sees no mount at {}: if the plugin runs in a container, mount the exec \
+         root into it at the same path with bind-propagation=rshared",
+        .0.display()
+    )]
+    Invisible(PathBuf),
     #[error("failed to access the volume directory")]
     Directory(#[from] std::io::Error),
 }
@@ -52,7 +69,8 @@ pub(super) struct MountPaths {
 impl CsiPlugins {
     /// Creates the plugin set. The plugins do not have to be running yet.
     pub fn new(sockets: impl IntoIterator<Item = (String, PathBuf)>) -> Self {
-        Self(Arc::new(sockets.into_iter().collect()))
+        let plugin = |(name, socket)| (name, Plugin { socket, unimplemented: Mutex::default() });
+        Self(Arc::new(sockets.into_iter().map(plugin).collect()))
     }
 
     /// Calls the controller service of the volume's plugin.
@@ -64,13 +82,16 @@ impl CsiPlugins {
     }
 
     async fn try_control(&self, volume: &CsiVolume, operation: VolumeOperation) -> Result<VolumeOutcome, CsiError> {
-        let channel = self.connect(&volume.spec.driver).await?;
-        let mut plugin = ControllerClient::new(channel).max_decoding_message_size(CSI_RESPONSE_BYTES_MAX);
-        let attaches = has_capability(plugin.controller_get_capabilities(Nothing {}).await?, PUBLISH_UNPUBLISH_VOLUME);
+        let plugin = self.plugin(&volume.spec.driver)?;
+        let mut client =
+            ControllerClient::new(plugin.connect().await?).max_decoding_message_size(CSI_RESPONSE_BYTES_MAX);
+        let capabilities =
+            plugin.call("ControllerGetCapabilities", client.controller_get_capabilities(Nothing {})).await?;
+        let attaches = has_capability(&capabilities, PUBLISH_UNPUBLISH_VOLUME);
         let (volume_id, secrets) = (volume.info.handle.clone(), secrets(volume));
         Ok(match operation {
             VolumeOperation::Create => {
-                let created = plugin.create_volume(request(volume)).await?.into_inner().volume;
+                let created = plugin.call("CreateVolume", client.create_volume(request(volume))).await?.volume;
                 let created = created.ok_or_else(|| Status::internal("the response contains no volume"))?;
                 VolumeOutcome::Created(VolumeInfo {
                     handle: created.volume_id,
@@ -92,18 +113,20 @@ impl CsiPlugins {
                     secrets,
                     volume_context,
                 };
-                let context = plugin.controller_publish_volume(request).await?.into_inner().publish_context;
-                VolumeOutcome::Published { node, context }
+                let published =
+                    plugin.call("ControllerPublishVolume", client.controller_publish_volume(request)).await?;
+                VolumeOutcome::Published { node, context: published.publish_context }
             }
             VolumeOperation::Unpublish { node, handle: node_id } => {
                 if attaches {
                     let request = csi::ControllerUnpublishVolumeRequest { volume_id, node_id, secrets };
-                    plugin.controller_unpublish_volume(request).await?;
+                    plugin.call("ControllerUnpublishVolume", client.controller_unpublish_volume(request)).await?;
                 }
                 VolumeOutcome::Unpublished { node }
             }
             VolumeOperation::Delete => {
-                plugin.delete_volume(csi::DeleteVolumeRequest { volume_id, secrets }).await?;
+                let request = csi::DeleteVolumeRequest { volume_id, secrets };
+                plugin.call("DeleteVolume", client.delete_volume(request)).await?;
                 VolumeOutcome::Deleted
             }
         })
@@ -115,7 +138,13 @@ impl CsiPlugins {
 
     /// Returns the plugin's `NodeGetInfo` result.
     pub(super) async fn node_info(&self, driver: &str) -> Result<CsiNode, CsiError> {
-        let info = self.node_client(driver).await?.0.node_get_info(Nothing {}).await?.into_inner();
+        let plugin = self.plugin(driver)?;
+        let (mut client, _) = plugin.node_client().await?;
+        let info = match plugin.call("NodeGetInfo", client.node_get_info(Nothing {})).await {
+            // CSI requires the call only of plugins that attach volumes to nodes.
+            Err(CsiError::Unimplemented(_)) => csi::NodeGetInfoResponse::default(),
+            outcome => outcome?,
+        };
         Ok(CsiNode {
             handle: info.node_id,
             volumes_max: u64::try_from(info.max_volumes_per_node).unwrap_or_default(),
@@ -128,7 +157,8 @@ impl CsiPlugins {
         (volume, publication): &VolumeAssignment,
         at: &MountPaths,
     ) -> Result<(), CsiError> {
-        let (mut plugin, stages) = self.node_client(&volume.spec.driver).await?;
+        let plugin = self.plugin(&volume.spec.driver)?;
+        let (mut client, stages) = plugin.node_client().await?;
         let staging = csi::NodeStageVolumeRequest {
             volume_id: volume.info.handle.clone(),
             publish_context: publication.context.clone(),
@@ -138,7 +168,7 @@ impl CsiPlugins {
             volume_context: volume.info.context.clone(),
         };
         if stages {
-            plugin.node_stage_volume(staging.clone()).await?;
+            plugin.call("NodeStageVolume", client.node_stage_volume(staging.clone())).await?;
         }
         let publishing = csi::NodePublishVolumeRequest {
             volume_id: staging.volume_id,
@@ -150,33 +180,66 @@ impl CsiPlugins {
             secrets: staging.secrets,
             volume_context: staging.volume_context,
         };
-        Ok(plugin.node_publish_volume(publishing).await.map(drop)?)
+        plugin.call("NodePublishVolume", client.node_publish_volume(publishing)).await.map(drop)
     }
 
     pub(super) async fn unmount(&self, driver: &str, handle: &str, at: &MountPaths) -> Result<(), CsiError> {
-        let (mut plugin, stages) = self.node_client(driver).await?;
+        let plugin = self.plugin(driver)?;
+        let (mut client, stages) = plugin.node_client().await?;
         let volume_at = |path| csi::VolumeAtPath { volume_id: handle.to_owned(), path: path_string(path) };
         // Ignore NotFound. If anything is left of the volume, removing its directory will fail.
-        let ignore_not_found =
-            |status: Status| if status.code() == Code::NotFound { Ok(()) } else { Err(CsiError::from(status)) };
-        plugin.node_unpublish_volume(volume_at(&at.published)).await.map(drop).or_else(ignore_not_found)?;
+        let ignore_not_found = |outcome: Result<Nothing, CsiError>| match outcome {
+            Ok(_) | Err(CsiError::Rpc(Code::NotFound, _)) => Ok(()),
+            Err(error) => Err(error),
+        };
+        let unpublish = client.node_unpublish_volume(volume_at(&at.published));
+        ignore_not_found(plugin.call("NodeUnpublishVolume", unpublish).await)?;
         if stages {
-            plugin.node_unstage_volume(volume_at(&at.staged)).await.map(drop).or_else(ignore_not_found)?;
+            let unstage = client.node_unstage_volume(volume_at(&at.staged));
+            ignore_not_found(plugin.call("NodeUnstageVolume", unstage).await)?;
         }
         Ok(())
     }
 
-    /// Returns a client for the plugin's node service and whether the plugin stages volumes.
-    async fn node_client(&self, driver: &str) -> Result<(NodeClient<Channel>, bool), CsiError> {
-        let mut plugin = NodeClient::new(self.connect(driver).await?).max_decoding_message_size(CSI_RESPONSE_BYTES_MAX);
-        let stages = has_capability(plugin.node_get_capabilities(Nothing {}).await?, STAGE_UNSTAGE_VOLUME);
-        Ok((plugin, stages))
+    fn plugin(&self, driver: &str) -> Result<&Plugin, CsiError> {
+        self.0.get(driver).ok_or_else(|| CsiError::Unknown(driver.to_owned()))
+    }
+}
+
+impl Plugin {
+    /// Sends a request, unless this instance of the plugin has answered the same call with `UNIMPLEMENTED`.
+    async fn call<T>(
+        &self,
+        name: &'static str,
+        request: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, CsiError> {
+        let instance = fs::metadata(&self.socket).and_then(|socket| socket.modified()).ok();
+        if self.unimplemented().get(name) == Some(&instance) {
+            return Err(CsiError::Unimplemented(name));
+        }
+        match request.await {
+            Err(status) if status.code() == Code::Unimplemented => {
+                self.unimplemented().insert(name, instance);
+                Err(CsiError::Unimplemented(name))
+            }
+            outcome => Ok(outcome?.into_inner()),
+        }
     }
 
-    async fn connect(&self, driver: &str) -> Result<Channel, CsiError> {
-        let socket = self.0.get(driver).ok_or_else(|| CsiError::Unknown(driver.to_owned()))?;
-        let unreachable = |error| CsiError::Unreachable(socket.clone(), error);
-        let endpoint = Endpoint::from_shared(format!("unix://{}", socket.display())).map_err(unreachable)?;
+    fn unimplemented(&self) -> MutexGuard<'_, BTreeMap<&'static str, Option<SystemTime>>> {
+        self.unimplemented.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns a client for the plugin's node service and whether the plugin stages volumes.
+    async fn node_client(&self) -> Result<(NodeClient<Channel>, bool), CsiError> {
+        let mut client = NodeClient::new(self.connect().await?).max_decoding_message_size(CSI_RESPONSE_BYTES_MAX);
+        let capabilities = self.call("NodeGetCapabilities", client.node_get_capabilities(Nothing {})).await?;
+        Ok((client, has_capability(&capabilities, STAGE_UNSTAGE_VOLUME)))
+    }
+
+    async fn connect(&self) -> Result<Channel, CsiError> {
+        let unreachable = |error| CsiError::Unreachable(self.socket.clone(), error);
+        let endpoint = Endpoint::from_shared(format!("unix://{}", self.socket.display())).map_err(unreachable)?;
         endpoint.connect_timeout(CSI_CALL_TIMEOUT).timeout(CSI_CALL_TIMEOUT).connect().await.map_err(unreachable)
     }
 }
@@ -221,8 +284,8 @@ fn secrets(volume: &CsiVolume) -> Labels {
         .collect()
 }
 
-fn has_capability(response: Response<csi::Capabilities>, rpc_type: i32) -> bool {
-    response.into_inner().capabilities.iter().any(|one| one.rpc.is_some_and(|rpc| rpc.r#type == rpc_type))
+fn has_capability(response: &csi::Capabilities, rpc_type: i32) -> bool {
+    response.capabilities.iter().any(|one| one.rpc.is_some_and(|rpc| rpc.r#type == rpc_type))
 }
 
 fn path_string(path: &Path) -> String {
@@ -236,3 +299,30 @@ const INDETERMINATE_CODES: [Code; 6] =
 const PUBLISH_UNPUBLISH_VOLUME: i32 = 2;
 /// CSI node service capability.
 const STAGE_UNSTAGE_VOLUME: i32 = 1;
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_unimplemented_call_is_repeated_only_after_the_plugin_restarts() {
+        let socket = tempfile::NamedTempFile::new().unwrap();
+        let plugins = CsiPlugins::new([("san".to_owned(), socket.path().to_owned())]);
+        let (plugin, sent) = (plugins.plugin("san").unwrap(), &Cell::new(0));
+        let request = |code| async move {
+            sent.set(sent.get() + 1);
+            Err::<Response<()>, _>(Status::new(code, ""))
+        };
+        for _ in 0..2 {
+            let error = plugin.call("NodeStageVolume", request(Code::Unimplemented)).await.unwrap_err();
+            assert!(error.to_string().contains("does not implement NodeStageVolume"), "{error}");
+            plugin.call("NodePublishVolume", request(Code::Unavailable)).await.unwrap_err();
+        }
+        assert_eq!(sent.get(), 3, "other errors are retried");
+        socket.as_file().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        plugin.call("NodeStageVolume", request(Code::Unimplemented)).await.unwrap_err();
+        assert_eq!(sent.get(), 4);
+    }
+}

@@ -1,0 +1,134 @@
+//! The mount points of cluster volumes, and the records of which plugin has staged or published them.
+//!
+//! Mount points are in `<exec-root>/csi/ID`. A record is a symbolic link, `<data-root>/csi/ID`, to `PLUGIN=HANDLE`. It
+//! is synced before the first plugin call and removed after the last, so even after a reboot a volume is unpublished
+//! and unstaged before it is released.
+
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt, symlink};
+use std::path::{Path, PathBuf};
+
+use shoal_fs::sync_directory;
+use shoal_proto::model::{VolumeAssignment, VolumeId};
+
+use super::plugins::{CsiError, CsiPlugins, MountPaths};
+
+/// The parent directories of all mount points and records.
+#[derive(Debug)]
+pub(super) struct VolumeDirectories {
+    mounts: PathBuf,
+    records: PathBuf,
+}
+
+/// The mount points and the record of one volume.
+#[derive(Debug)]
+pub(super) struct VolumeDirectory {
+    path: PathBuf,
+    record: PathBuf,
+}
+
+impl VolumeDirectories {
+    pub(super) fn new(data_root: &Path, exec_root: &Path) -> Self {
+        Self { mounts: exec_root.join("csi"), records: data_root.join("csi") }
+    }
+
+    /// Lists the volumes that a plugin may have staged or published.
+    pub(super) fn list(&self) -> BTreeSet<VolumeId> {
+        let entries = [&self.mounts, &self.records].into_iter().flat_map(fs::read_dir).flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+    }
+
+    pub(super) fn of(&self, id: VolumeId) -> VolumeDirectory {
+        VolumeDirectory { path: self.mounts.join(id.to_string()), record: self.records.join(id.to_string()) }
+    }
+}
+
+impl VolumeDirectory {
+    /// The directory that holds the mount points.
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Stages and publishes the volume, and returns the published path.
+    pub(super) async fn mount(&self, plugins: &CsiPlugins, volume: &VolumeAssignment) -> Result<PathBuf, CsiError> {
+        let (at, record) = (self.mount_paths(), self.record.clone());
+        DirBuilder::new().recursive(true).mode(0o700).create(&at.staged)?;
+        let owner = format!("{}={}", volume.0.spec.driver, volume.0.info.handle);
+        tokio::task::spawn_blocking(move || write_record(&record, &owner)).await.map_err(io::Error::from)??;
+        plugins.mount(volume, &at).await?;
+        if is_published(&at.published)? { Ok(at.published) } else { Err(CsiError::Invisible(at.published)) }
+    }
+
+    /// Unpublishes and unstages the volume, then removes its mount points and its record.
+    pub(super) async fn unmount(&self, plugins: &CsiPlugins) -> Result<(), CsiError> {
+        // Releases before format version 3 kept the record next to the mount points.
+        let (at, old_record) = (self.mount_paths(), self.path.join("owner"));
+        let owner = fs::read_link(&self.record).or_else(|_| fs::read_link(&old_record)).unwrap_or_default();
+        if let Some((driver, handle)) = owner.to_string_lossy().split_once('=') {
+            plugins.unmount(driver, handle, &at).await?;
+        }
+        // Never remove recursively: anything left in these directories would be the volume's data.
+        for path in [&at.published, &at.staged, &old_record, &self.path, &self.record] {
+            ignore_kind(ErrorKind::NotFound, if path.is_dir() { fs::remove_dir(path) } else { fs::remove_file(path) })?;
+        }
+        Ok(())
+    }
+
+    fn mount_paths(&self) -> MountPaths {
+        MountPaths { staged: self.path.join("staged"), published: self.path.join("published") }
+    }
+}
+
+/// Uses a symbolic link because it is created atomically.
+fn write_record(record: &Path, owner: &str) -> io::Result<()> {
+    let directory = record.parent().unwrap_or(record);
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    ignore_kind(ErrorKind::AlreadyExists, symlink(owner, record))?;
+    directory.ancestors().take(2).try_for_each(sync_directory)
+}
+
+/// Returns whether the daemon sees a volume at a target path. If the plugin's mount did not propagate, the path is a
+/// plain directory or file, and a task would write its data to the exec root.
+fn is_published(target: &Path) -> io::Result<bool> {
+    let Ok(found) = fs::metadata(target) else { return Ok(false) };
+    if found.file_type().is_block_device() || target.is_symlink() {
+        return Ok(true);
+    }
+    // The kernel escapes these characters in mount points; see proc_pid_mountinfo(5).
+    let escape = |path: String, special: char| path.replace(special, &format!("\\{:03o}", u32::from(special)));
+    let path = ['\\', ' ', '\t', '\n'].into_iter().fold(fs::canonicalize(target)?.display().to_string(), escape);
+    let mounts = fs::read("/proc/self/mountinfo")?;
+    Ok(String::from_utf8_lossy(&mounts).lines().any(|line| line.split(' ').nth(4) == Some(path.as_str())))
+}
+
+fn ignore_kind(harmless: ErrorKind, outcome: io::Result<()>) -> io::Result<()> {
+    outcome.or_else(|error| if error.kind() == harmless { Ok(()) } else { Err(error) })
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::Id;
+
+    use super::*;
+
+    #[test]
+    fn only_a_visible_mount_counts_as_published() {
+        let root = tempfile::tempdir().unwrap();
+        assert!(!is_published(root.path()).unwrap());
+        assert!(!is_published(&root.path().join("missing")).unwrap());
+        assert!(is_published(Path::new("/proc")).unwrap());
+    }
+
+    #[tokio::test]
+    async fn after_a_reboot_a_volume_is_not_released_without_its_plugin() {
+        let root = tempfile::tempdir().unwrap();
+        let directories = VolumeDirectories::new(&root.path().join("data"), &root.path().join("empty-exec"));
+        let id = VolumeId::from_random(1);
+        write_record(&directories.of(id).record, "san=disk1").unwrap();
+        let error = directories.of(id).unmount(&CsiPlugins::default()).await.unwrap_err();
+        assert!(error.to_string().contains("no CSI plugin san"), "{error}");
+        assert_eq!(directories.list(), BTreeSet::from([id]));
+    }
+}
