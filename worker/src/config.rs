@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use shoal_proto::model::{LogDriver, NodeDescription, Ulimit};
+use shoal_image::{DEFAULT_COLLECTION_THRESHOLD, RegistrySettings};
+use shoal_proto::model::{DnsConfig, LogDriver, NodeDescription, Ulimit};
 pub use shoal_runtime::seccomp::SeccompProfile;
 pub use shoal_runtime::spec::RlimitKind;
 
@@ -17,14 +18,16 @@ pub struct WorkerConfig {
     pub data_root: PathBuf,
     /// Directory for state that is lost on reboot: the keeper's socket and state, and network namespaces.
     pub exec_root: PathBuf,
-    /// The description that this node reports to the managers. Containers on the host network use its hostname.
+    /// The description that this node reports to the managers. Its hostname follows a rename of the host.
     pub description: NodeDescription,
     /// Path to the `shoal-runtime` binary.
     pub runtime_binary: PathBuf,
-    /// Registries without a valid certificate: host, host:port or CIDR.
-    pub insecure_registries: Vec<String>,
-    /// Mirrors that are tried before docker.io.
-    pub registry_mirrors: Vec<String>,
+    /// Insecure registries, mirrors, proxies and certificate directories.
+    pub registries: RegistrySettings,
+    /// The disk usage, in percent, above which unused images that tasks pulled are deleted. Zero turns that off.
+    pub image_gc_threshold: u8,
+    /// The daemon's `--dns`, `--dns-search` and `--dns-opt`.
+    pub dns: DnsConfig,
     /// Absolute cgroup path for containers.
     pub cgroup_parent: Option<String>,
     /// Backend that translates service virtual IPs.
@@ -62,8 +65,9 @@ impl WorkerConfig {
             exec_root: exec_root.into(),
             description: NodeDescription::default(),
             runtime_binary: runtime_binary.into(),
-            insecure_registries: Vec::new(),
-            registry_mirrors: Vec::new(),
+            registries: RegistrySettings::default(),
+            image_gc_threshold: DEFAULT_COLLECTION_THRESHOLD,
+            dns: DnsConfig::default(),
             cgroup_parent: None,
             vip_translation: Mechanism::default(),
             mesh_forwarding: Mechanism::default(),

@@ -36,6 +36,8 @@ pub enum WorkerError {
     /// Tasks or networks were not removed in time after leaving the swarm.
     #[error("tasks were still stopping {seconds} s after leaving the swarm; try again")]
     LeaveTimeout { seconds: u64 },
+    #[error("this host is shutting down; restart shoald to use it again")]
+    ShuttingDown,
     /// The worker is stopping.
     #[error("the worker has stopped")]
     Stopped,

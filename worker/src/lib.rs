@@ -12,6 +12,7 @@ pub mod config;
 pub mod csi;
 mod error;
 mod executor;
+mod image_collection;
 mod limits;
 mod session;
 mod state;

@@ -6,7 +6,14 @@ use std::time::Duration;
 /// Capacity of the core's input queue. A thousand tasks may each report at once; further senders wait.
 pub(crate) const INPUT_QUEUE_CAPACITY: usize = 1024;
 /// Inputs processed per iteration before actions run, so that a burst causes one write and one report.
-pub(crate) const INPUTS_PER_ITERATION: usize = 256;
+pub(crate) const INPUTS_PER_ITERATION: usize = 1024;
+/// Operations in progress up to which each result is handled at once. Latency matters more than CPU at this size.
+pub(crate) const UNBATCHED_OPERATIONS_MAX: usize = 128;
+/// The pause between iterations for each further operation in progress. An iteration may write all assignments, update
+/// all backends and start a round on the managers, so fewer of them keep the total work linear in the number of tasks.
+pub(crate) const BATCH_PAUSE_PER_OPERATION: Duration = Duration::from_micros(500);
+/// The longest pause between iterations. It is small against the heartbeat interval and the lease's stop margin.
+pub(crate) const BATCH_PAUSE_MAX: Duration = Duration::from_millis(200);
 /// Capacity of the worker's request queue. The node sends one request at a time.
 pub(crate) const REQUEST_QUEUE_CAPACITY: usize = 8;
 /// Capacity of the event queue to the node. Events are rare and consumed immediately.
@@ -53,6 +60,15 @@ pub(crate) const LEAVE_GRACE: Duration = Duration::from_secs(2);
 /// Time without a session before the node tries to rediscover the managers. It covers an election or a restart of all
 /// managers.
 pub(crate) const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a stopping daemon waits for the leader to acknowledge its departure. A healthy leader needs milliseconds.
+pub(crate) const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Added to the longest stop grace period to bound a host shutdown. It covers draining, the kill, and a container that
+/// is still waiting for a volume.
+pub(crate) const SHUTDOWN_MARGIN: Duration = Duration::from_secs(30);
+/// Interval between checks of the host's name. The kernel sends no notification that Tokio could wait for.
+pub(crate) const HOSTNAME_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval between image collections. One costs a `statvfs` while the disk has room.
+pub(crate) const IMAGE_COLLECTION_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum manager addresses remembered, more than any swarm has.
 pub(crate) const MANAGERS_MAX: usize = 64;
 /// Capacity of the log request queue, which the publisher drains immediately. The manager repeats dropped requests.
@@ -70,8 +86,14 @@ pub(crate) const CSI_CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum size of a CSI response, which is stored in the Raft log. CSI allows 4 KiB per map.
 pub(crate) const CSI_RESPONSE_BYTES_MAX: usize = 16 << 10;
 
-/// Delay before retrying a failed CSI call.
+/// Delay before retrying a failed CSI call. For a volume, it doubles with each failure, as CSI asks of callers.
 pub(crate) const CSI_RETRY: Duration = Duration::from_secs(2);
+
+/// Maximum delay between CSI calls for a volume. A repaired plugin is used again within half a minute.
+pub(crate) const CSI_RETRY_MAX: Duration = Duration::from_secs(30);
+
+/// How long a host shutdown waits for the plugins to unpublish volumes. The rest are unpublished after the reboot.
+pub(crate) const CSI_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Interval for checking whether containers still use a volume that another node is waiting for.
 pub(crate) const CSI_POLL_INTERVAL: Duration = Duration::from_millis(100);

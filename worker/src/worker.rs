@@ -1,24 +1,30 @@
 //! Assembles the worker from its parts, and joins or leaves a swarm at the node's request.
 
+mod shutdown;
+
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 
 use shoal_engine::events::{LocalEvent, LocalEventFeed, LocalEventKind, LocalEvents, now};
-use shoal_engine::{ContainerDefaults, Engine, EngineParts, Supervisor};
+use shoal_engine::{ContainerDefaults, Engine, EngineParts, KEEPER_DIRECTORY, Supervisor};
 use shoal_image::{ImageStore, StoreConfig};
 use shoal_network::{HostNetworks, NetworkConfig, NetworkEvent, SwarmConfig};
-use shoal_proto::model::AssignmentSet;
+use shoal_proto::model::{AssignmentSet, NodeDescription};
 use shoal_runtime::client::{Keeper, KeeperOptions};
 use shoal_volume::Volumes;
 use shoal_worker_core::CoreConfig;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::csi::{ClusterVolumes, Mounter, VOLUMES_DIRECTORY};
-use crate::executor::{ActionRunner, Driver, DriverHandle, DriverParts, StoreImages, SwarmEndpoints, key_of};
-use crate::limits::{EVENT_QUEUE_CAPACITY, REQUEST_QUEUE_CAPACITY};
+use crate::csi::{ClusterVolumes, Mounter};
+use crate::executor::{
+    ActionRunner, Driver, DriverHandle, DriverParts, StoreImages, SwarmEndpoints, TaskShutdown, key_of,
+};
+use crate::image_collection::ImageCollector;
+use crate::limits::{EVENT_QUEUE_CAPACITY, HOSTNAME_INTERVAL, REQUEST_QUEUE_CAPACITY};
+use crate::session::Announcer;
 use crate::state::StateFiles;
 use crate::{SwarmSession, WorkerConfig, WorkerError, WorkerEvent};
 
@@ -51,12 +57,16 @@ struct Parts {
     events: LocalEvents,
     /// The latest assignments; empty outside a swarm.
     assignments: watch::Sender<Arc<AssignmentSet>>,
+    /// The host's name when it was last read.
+    hostname: watch::Sender<String>,
+    announcer: Announcer,
 }
 
 #[derive(Debug)]
 enum Request {
     Join(SwarmSession, oneshot::Sender<Result<(), WorkerError>>),
     Leave(oneshot::Sender<Result<(), WorkerError>>),
+    ShutDown(oneshot::Sender<Result<Option<TaskShutdown>, WorkerError>>),
 }
 
 impl Worker {
@@ -77,10 +87,9 @@ impl Worker {
     /// Runs until all handles are dropped. Containers keep running.
     pub async fn run(self) {
         let Self { config, parts, mut requests, events, swarm, driver, supervisor } = self;
-        let (volumes, plugins) = (parts.cluster_volumes.clone(), config.csi_plugins.clone());
-        let mounter =
-            Mounter::new(volumes, plugins, parts.containers.clone(), config.exec_root.join(VOLUMES_DIRECTORY));
-        let mut membership = Membership { config, parts, events, swarm, driver };
+        let mounter = Mounter::new(parts.cluster_volumes.clone(), parts.containers.clone(), &config);
+        let hostname = parts.hostname.clone();
+        let mut membership = Membership { config, parts, events, swarm, driver, is_shutting_down: false };
         let serving = async {
             while let Some(request) = requests.recv().await {
                 membership.serve(request).await;
@@ -90,6 +99,7 @@ impl Worker {
             () = serving => {}
             () = mounter.run() => {}
             () = supervisor.run() => {}
+            () = follow_hostname(&hostname) => {}
         }
     }
 }
@@ -102,6 +112,7 @@ struct Membership {
     events: mpsc::Sender<WorkerEvent>,
     swarm: Option<SwarmParts>,
     driver: JoinSet<()>,
+    is_shutting_down: bool,
 }
 
 /// The parts that exist only while the node is in a swarm.
@@ -109,6 +120,8 @@ struct Membership {
 struct SwarmParts {
     driver: DriverHandle,
     endpoints: SwarmEndpoints,
+    /// Dropping it stops the image collector.
+    _collector: JoinSet<()>,
 }
 
 impl Membership {
@@ -121,13 +134,19 @@ impl Membership {
             Request::Leave(reply) => {
                 let _gone = reply.send(self.leave().await);
             }
+            Request::ShutDown(reply) => {
+                let _gone = reply.send(self.begin_shutdown().await);
+            }
         }
     }
 
     async fn join(&mut self, session: SwarmSession) -> Result<(), WorkerError> {
-        if let Some(SwarmParts { driver, endpoints }) = &self.swarm {
+        if let Some(SwarmParts { driver, endpoints, .. }) = &self.swarm {
             endpoints.set_data_path_address(session.data_path_address).await.map_err(WorkerError::Networks)?;
             return driver.serve(session).await;
+        }
+        if self.is_shutting_down {
+            return Err(WorkerError::ShuttingDown);
         }
         let state = StateFiles::open(&self.config.data_root, &self.config.exec_root)?;
         let saved = state.load()?;
@@ -138,7 +157,9 @@ impl Membership {
             tunnel_key_age: self.config.tunnel_key_age,
         };
         let networks = self.parts.networks.join_swarm(swarm).await.map_err(WorkerError::Networks)?;
+        let downloaded = Arc::new(Notify::new());
         let images = StoreImages {
+            downloaded: Arc::clone(&downloaded),
             store: self.parts.images.clone(),
             prefer_offline: self.config.prefer_offline_image,
             events: self.parts.events.clone(),
@@ -155,11 +176,15 @@ impl Membership {
             Arc::new(self.parts.containers.clone()),
             self.parts.cluster_volumes.clone(),
         );
+        let hostname = self.parts.hostname.subscribe();
+        let description = NodeDescription { hostname: hostname.borrow().clone(), ..self.config.description.clone() };
         let parts = DriverParts {
-            config: CoreConfig::new(session.node, self.config.description.clone()),
+            config: CoreConfig::new(session.node, description.clone()),
             runner,
             state,
-            description: self.config.description.clone(),
+            description,
+            hostname,
+            announcer: self.parts.announcer.clone(),
             tunnel_keys,
             logs: Arc::new(self.parts.containers.clone()),
             attachment_requests,
@@ -173,8 +198,14 @@ impl Membership {
             let _stopped = scope.close().await;
             return Err(error);
         }
-        self.swarm = Some(SwarmParts { driver, endpoints });
+        self.swarm = Some(SwarmParts { driver, endpoints, _collector: self.spawn_collector(downloaded) });
         Ok(())
+    }
+
+    fn spawn_collector(&self, downloaded: Arc<Notify>) -> JoinSet<()> {
+        let (store, assignments) = (self.parts.images.clone(), self.parts.assignments.subscribe());
+        let collector = ImageCollector { store, threshold: self.config.image_gc_threshold, assignments, downloaded };
+        JoinSet::from_iter([collector.run()])
     }
 
     async fn leave(&mut self) -> Result<(), WorkerError> {
@@ -197,11 +228,8 @@ impl Parts {
             create_root(root)?;
         }
         let saved = StateFiles::open(&config.data_root, &config.exec_root)?.verify()?;
-        let images = ImageStore::open(&StoreConfig {
-            root: config.data_root.clone(),
-            insecure_registries: config.insecure_registries.clone(),
-            mirrors: config.registry_mirrors.clone(),
-        });
+        let images =
+            ImageStore::open(&StoreConfig { root: config.data_root.clone(), registries: config.registries.clone() });
         let images = images.map_err(WorkerError::Images)?;
         let volumes = Volumes::open(&config.data_root).map_err(|error| WorkerError::Containers(error.into()))?;
         let keeper_directory = config.exec_root.join(KEEPER_DIRECTORY);
@@ -228,13 +256,33 @@ impl Parts {
                 seccomp_profile: config.default_seccomp_profile.clone(),
                 log_driver: config.default_log_driver.clone(),
                 cgroup_parent: config.cgroup_parent.clone(),
-                hostname: config.description.hostname.clone(),
+                dns: config.dns.clone(),
             },
         });
         let (containers, supervisor) = opened.map_err(WorkerError::Containers)?;
         containers.claim_unreadable(saved.assignments.iter().flat_map(|set| set.tasks.keys()).copied().map(key_of));
         let cluster_volumes = ClusterVolumes::default();
-        Ok((Self { images, containers, volumes, cluster_volumes, networks, events, assignments }, supervisor))
+        let (hostname, announcer) = (watch::Sender::new(config.description.hostname.clone()), Announcer::default());
+        let parts =
+            Self { images, containers, volumes, cluster_volumes, networks, events, assignments, hostname, announcer };
+        Ok((parts, supervisor))
+    }
+}
+
+async fn follow_hostname(known: &watch::Sender<String>) {
+    loop {
+        tokio::time::sleep(HOSTNAME_INTERVAL).await;
+        read_hostname(known);
+    }
+}
+
+/// Updates `known` from the kernel. If the name cannot be read, the previous one stays.
+fn read_hostname(known: &watch::Sender<String>) {
+    let text = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let name = text.trim_end_matches('\n');
+    if !name.is_empty() && *known.borrow() != name {
+        tracing::info!(name, "the host was renamed");
+        known.send_replace(name.to_owned());
     }
 }
 
@@ -245,6 +293,7 @@ fn open_networks(
 ) -> Result<HostNetworks, WorkerError> {
     let network = NetworkConfig {
         bridges: config.bridges.clone(),
+        nameservers: config.dns.nameservers.iter().filter_map(|text| text.parse().ok()).collect(),
         vip_translation: config.vip_translation,
         mesh_forwarding: config.mesh_forwarding,
         ..NetworkConfig::new(config.exec_root.clone())
@@ -260,9 +309,6 @@ fn open_networks(
     };
     HostNetworks::open(&config.data_root, network, assignments, publish).map_err(WorkerError::LocalNetworks)
 }
-
-/// The keeper's socket and records, below the exec root.
-const KEEPER_DIRECTORY: &str = "keeper";
 
 /// Returns whether the keeper of an exec root has a record of any container. It only reads the directory and starts
 /// nothing.
@@ -289,6 +335,13 @@ impl WorkerHandle {
     /// Fails if tasks do not stop in time, and can then be called again.
     pub async fn leave_swarm(&self) -> Result<(), WorkerError> {
         self.send_request(Request::Leave).await
+    }
+
+    /// Reads and returns the host's name. If it has changed, the managers are told. The worker also does this
+    /// periodically.
+    pub fn refresh_hostname(&self) -> String {
+        read_hostname(&self.parts.hostname);
+        self.parts.hostname.borrow().clone()
     }
 
     /// The image store.
@@ -327,10 +380,10 @@ impl WorkerHandle {
         self.parts.events.subscribe()
     }
 
-    async fn send_request(
+    async fn send_request<T>(
         &self,
-        request: impl FnOnce(oneshot::Sender<Result<(), WorkerError>>) -> Request,
-    ) -> Result<(), WorkerError> {
+        request: impl FnOnce(oneshot::Sender<Result<T, WorkerError>>) -> Request,
+    ) -> Result<T, WorkerError> {
         let (reply, response) = oneshot::channel();
         self.requests.send(request(reply)).await.map_err(|_| WorkerError::Stopped)?;
         response.await.map_err(|_| WorkerError::Stopped)?

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use shoal_engine::events::{LocalEvent, LocalEventKind, LocalEvents, now};
-use shoal_image::{ImageStore, Progress, PullOptions, PullTotals, Reference, RegistryAuth};
+use shoal_image::{ImageStore, Progress, PullOptions, PullOrigin, PullTotals, Reference, RegistryAuth};
 use shoal_network::probe::Prober;
 use shoal_network::{
     Attachment, AttachmentNetwork, ContainerInterface, Endpoint, EndpointRequest, HostPort, InterfaceOptions,
@@ -19,7 +19,7 @@ use shoal_proto::model::{
     PullCredentials, ServiceSet, TaskId, TaskTraffic,
 };
 use shoal_worker_core::{EndpointInfo, EndpointPlan, Failure, Input, ProbedHost};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, interval_at};
 
 use super::failure::{fatal, temporary};
@@ -33,6 +33,8 @@ pub(crate) struct StoreImages {
     /// Use a local image without contacting the registry.
     pub(crate) prefer_offline: bool,
     pub(crate) events: LocalEvents,
+    /// Wakes the image collector after a download.
+    pub(crate) downloaded: Arc<Notify>,
 }
 
 #[async_trait]
@@ -53,12 +55,14 @@ impl Images for StoreImages {
         }
         let auth = credentials.and_then(|credentials| RegistryAuth::decode(&credentials.registry_auth.0));
         let (progress, updates) = mpsc::channel(PULL_PROGRESS_QUEUE_CAPACITY);
-        let pull = self.store.pull(&reference, PullOptions { auth, platform: None }, Some(progress));
+        let pull =
+            self.store.pull(&reference, PullOptions { auth, platform: None, origin: PullOrigin::Task }, Some(progress));
         let (pulled, ()) = tokio::join!(pull, report_progress(updates, report));
         match pulled {
             Ok(pulled) => {
                 if !pulled.up_to_date {
                     self.events.publish(pull_event(&pulled.name));
+                    self.downloaded.notify_one();
                 }
                 Ok(pulled.id.to_string())
             }

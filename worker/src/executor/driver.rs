@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use shoal_network::RequestedAttachments;
 use shoal_network::TunnelKeys;
+use shoal_proto::grpc::Departure;
 use shoal_proto::model::{AssignmentDiff, AssignmentSet, NodeDescription, Revision, Timestamp};
 use shoal_worker_core::{Action, CoreConfig, Input, PersistedState, PullId, WorkerCore, WriteQueue};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -14,10 +15,10 @@ use tokio::task::{AbortHandle, JoinSet};
 use super::action_runner::{ActionRunner, PullRequest};
 use super::clock::Clock;
 use crate::limits::{
-    INPUT_QUEUE_CAPACITY, INPUTS_PER_ITERATION, LEAVE_GRACE, LEAVE_TIMEOUT, LOG_REQUEST_QUEUE_CAPACITY,
-    REQUEST_QUEUE_CAPACITY,
+    BATCH_PAUSE_MAX, BATCH_PAUSE_PER_OPERATION, INPUT_QUEUE_CAPACITY, INPUTS_PER_ITERATION, LEAVE_GRACE, LEAVE_TIMEOUT,
+    LOG_REQUEST_QUEUE_CAPACITY, REQUEST_QUEUE_CAPACITY, SHUTDOWN_MARGIN, UNBATCHED_OPERATIONS_MAX,
 };
-use crate::session::{LogPublisher, LogSource, Outgoing, Session, SessionParts};
+use crate::session::{Announcer, LogPublisher, LogSource, Outgoing, Session, SessionParts};
 use crate::state::StateFiles;
 use crate::{SwarmSession, WorkerError, WorkerEvent};
 
@@ -29,6 +30,8 @@ pub(crate) struct Driver {
     runner: ActionRunner,
     state: StateFiles,
     description: NodeDescription,
+    hostname: watch::Receiver<String>,
+    announcer: Announcer,
     tunnel_keys: TunnelKeys,
     logs: Arc<dyn LogSource>,
     attachment_requests: watch::Receiver<Option<RequestedAttachments>>,
@@ -47,6 +50,8 @@ pub(crate) struct Driver {
     save_failed: bool,
     timer: Option<Timestamp>,
     leaving: Option<Leaving>,
+    /// Becomes true in a host shutdown, when all tasks have stopped and that is on disk.
+    is_shut_down: watch::Sender<bool>,
 }
 
 /// The driver's dependencies.
@@ -57,6 +62,9 @@ pub(crate) struct DriverParts {
     pub(crate) state: StateFiles,
     /// The description that this node registers with.
     pub(crate) description: NodeDescription,
+    /// The host's current name.
+    pub(crate) hostname: watch::Receiver<String>,
+    pub(crate) announcer: Announcer,
     /// This node's public WireGuard keys.
     pub(crate) tunnel_keys: TunnelKeys,
     pub(crate) logs: Arc<dyn LogSource>,
@@ -78,6 +86,14 @@ pub(crate) struct DriverHandle {
 enum Command {
     Serve(SwarmSession),
     Leave(oneshot::Sender<Result<(), WorkerError>>),
+    ShutDown(oneshot::Sender<TaskShutdown>),
+}
+
+/// A host shutdown that the core has begun.
+#[derive(Debug)]
+pub(crate) struct TaskShutdown {
+    is_done: watch::Receiver<bool>,
+    limit: Duration,
 }
 
 #[derive(Debug)]
@@ -98,6 +114,8 @@ impl Driver {
             runner: parts.runner,
             state: parts.state,
             description: parts.description,
+            hostname: parts.hostname,
+            announcer: parts.announcer,
             tunnel_keys: parts.tunnel_keys,
             logs: parts.logs,
             attachment_requests: parts.attachment_requests,
@@ -115,6 +133,7 @@ impl Driver {
             save_failed: false,
             timer: None,
             leaving: None,
+            is_shut_down: watch::Sender::new(false),
         };
         (driver, DriverHandle { commands: commands_in })
     }
@@ -133,6 +152,9 @@ impl Driver {
                 },
                 Some(input) = self.inbox.recv() => vec![input],
                 Ok(()) = self.attachment_requests.changed(), if self.leaving.is_none() => vec![self.requested_attachments()],
+                Ok(()) = self.hostname.changed() => {
+                    vec![Input::HostRenamed { hostname: self.hostname.borrow_and_update().clone() }]
+                }
                 Some(done) = self.performing.join_next() => self.after_inbox(results(done)),
                 () = until(self.timer, self.clock.now()) => {
                     self.timer = None;
@@ -151,6 +173,12 @@ impl Driver {
             self.handle_inputs(inputs).await;
             if self.finish_leaving().await {
                 return;
+            }
+            if self.core.is_shut_down() && self.saving.is_empty() {
+                self.is_shut_down.send_replace(true);
+            }
+            if let Some(pause) = batch_pause(self.performing.len()) {
+                tokio::time::sleep(pause).await;
             }
         }
     }
@@ -190,6 +218,8 @@ impl Driver {
                     LogPublisher { source: Arc::clone(&self.logs), connect: Arc::clone(&session.connect), requests };
                 let parts = SessionParts {
                     description: NodeDescription { certificate: session.certificate, ..self.description.clone() },
+                    hostname: self.hostname.clone(),
+                    announcer: self.announcer.clone(),
                     tunnel_keys: self.tunnel_keys.clone(),
                     volumes: self.runner.volumes.clone(),
                     data_path_address: session.data_path_address,
@@ -217,27 +247,27 @@ impl Driver {
                     Input::Assignments(empty_set),
                 ])
             }
+            Command::ShutDown(reply) => {
+                let limit = self.core.longest_stop_grace().saturating_add(SHUTDOWN_MARGIN);
+                // The caller may have stopped waiting.
+                let _gone = reply.send(TaskShutdown { is_done: self.is_shut_down.subscribe(), limit });
+                vec![Input::HostShutdown]
+            }
         }
     }
 
     /// Handles these inputs and the queued ones, records the state once, then dispatches the actions.
-    async fn handle_inputs(&mut self, inputs: Vec<Input>) {
-        let now = self.clock.now();
-        let mut actions: Vec<Action> = Vec::new();
-        for input in inputs {
-            actions.extend(self.core.handle(now, input));
-        }
+    async fn handle_inputs(&mut self, mut inputs: Vec<Input>) {
         for _ in 0..INPUTS_PER_ITERATION {
             if let Ok(input) = self.inbox.try_recv() {
-                actions.extend(self.core.handle(now, input));
+                inputs.push(input);
             } else if let Some(done) = self.performing.try_join_next() {
-                for input in self.after_inbox(results(done)) {
-                    actions.extend(self.core.handle(now, input));
-                }
+                inputs.extend(self.after_inbox(results(done)));
             } else {
                 break;
             }
         }
+        let actions = self.core.handle_all(self.clock.now(), inputs);
         let (update, ready) = self.write_queue.submit(actions);
         if let Some(set) = &update.assignments {
             self.assignments.send_replace(Arc::clone(set));
@@ -314,6 +344,7 @@ impl Driver {
             Action::HoldLease { until } => {
                 self.performing.spawn(self.runner.clone().extend_lease(self.clock.boot_time(until)));
             }
+            Action::AnnounceShutdown => self.announcer.announce(Departure::Shutdown),
             Action::Resync => self.outgoing.resync(),
             Action::Probe { network, hosts } => self.runner.endpoints.probe(network, hosts),
             Action::ArmTimer { at } => self.timer = Some(at),
@@ -374,6 +405,28 @@ impl DriverHandle {
         self.commands.send(Command::Leave(reply)).await.map_err(|_| WorkerError::Stopped)?;
         response.await.map_err(|_| WorkerError::Stopped)?
     }
+
+    /// Makes the core stop all tasks for a host shutdown.
+    pub(crate) async fn shut_down(&self) -> Result<TaskShutdown, WorkerError> {
+        let (reply, response) = oneshot::channel();
+        self.commands.send(Command::ShutDown(reply)).await.map_err(|_| WorkerError::Stopped)?;
+        response.await.map_err(|_| WorkerError::Stopped)
+    }
+}
+
+impl TaskShutdown {
+    /// Waits until all tasks have stopped, or well past their grace periods.
+    pub(crate) async fn wait(mut self) {
+        if tokio::time::timeout(self.limit, self.is_done.wait_for(|is_done| *is_done)).await.is_err() {
+            tracing::warn!(limit = ?self.limit, "timed out waiting for the tasks to stop");
+        }
+    }
+}
+
+/// Returns how long to let results accumulate while this many operations are in progress.
+fn batch_pause(operations: usize) -> Option<Duration> {
+    let excess = u32::try_from(operations.checked_sub(UNBATCHED_OPERATIONS_MAX)?).unwrap_or(u32::MAX);
+    Some(BATCH_PAUSE_PER_OPERATION.saturating_mul(excess).min(BATCH_PAUSE_MAX))
 }
 
 /// Returns the inputs that an operation produced, or none if it was cancelled.

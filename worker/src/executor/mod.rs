@@ -18,12 +18,12 @@ mod traits;
 
 pub(crate) use action_runner::ActionRunner;
 pub(crate) use adapters::{StoreImages, SwarmEndpoints};
-pub(crate) use driver::{Driver, DriverHandle, DriverParts};
+pub(crate) use driver::{Driver, DriverHandle, DriverParts, TaskShutdown};
 pub(crate) use failure::chain;
 #[cfg(test)]
 pub(crate) use task_spec::common_fields;
-pub(crate) use task_spec::key_of;
 pub use task_spec::process_problems;
+pub(crate) use task_spec::{key_of, task_of};
 
 #[cfg(test)]
 mod tests;

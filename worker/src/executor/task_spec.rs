@@ -17,7 +17,7 @@ pub(crate) fn key_of(task: TaskId) -> ContainerKey {
     ContainerKey::from_random(task.bits())
 }
 
-pub(super) fn task_of(key: ContainerKey) -> TaskId {
+pub(crate) fn task_of(key: ContainerKey) -> TaskId {
     TaskId::from_random(key.bits())
 }
 
@@ -113,6 +113,19 @@ mod tests {
     use shoal_proto::model::container_id;
 
     use super::*;
+
+    #[test]
+    fn an_empty_entrypoint_and_a_shell_check_of_several_words_are_accepted() {
+        let test = ["CMD-SHELL", "pg_isready", "-d", "db"].map(str::to_owned).to_vec();
+        let spec = model::ContainerSpec {
+            command: vec![String::new()],
+            args: vec!["postgres".to_owned()],
+            health_check: Some(model::HealthCheck { test, ..model::HealthCheck::default() }),
+            ..model::ContainerSpec::default()
+        };
+        let problems = process_problems(&spec);
+        assert!(problems.is_empty(), "{problems:?}");
+    }
 
     #[test]
     fn the_container_id_is_derived_from_the_task_id() {

@@ -7,14 +7,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_proto::grpc::Departure;
 use shoal_proto::model::{
     AssignmentSet, Cidr, Id, NetworkAssignment, NetworkId, NodeId, PeerEndpoints, Role, TaskState,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use self::fakes::{FakeContainers, FakeEndpoints, FakeImages, FakeState, node, task};
 use super::{ActionRunner, Driver, DriverHandle, DriverParts};
+use crate::image_collection::images_to_keep;
+use crate::session::Announcer;
 use crate::state::StateFiles;
 use crate::testing::{FakeManager, LeaderSession, PlaintextConnector, task_id};
 use crate::{SwarmSession, WorkerEvent};
@@ -32,6 +35,8 @@ struct Process {
     handle: DriverHandle,
     events: mpsc::Receiver<WorkerEvent>,
     running: JoinHandle<()>,
+    announcer: Announcer,
+    hostname: watch::Sender<String>,
 }
 
 impl Host {
@@ -54,15 +59,18 @@ impl Host {
         let runner =
             ActionRunner::new(self.images.clone(), self.endpoints.clone(), self.containers.clone(), Default::default());
         let (events_in, events) = mpsc::channel(16);
+        let (announcer, hostname) = (Announcer::default(), watch::Sender::new("one".to_owned()));
         let parts = DriverParts {
             config: shoal_worker_core::CoreConfig::new(node(), Default::default()),
             runner,
             state,
             description: Default::default(),
+            hostname: hostname.subscribe(),
+            announcer: announcer.clone(),
             tunnel_keys: Default::default(),
             logs: Arc::new(crate::testing::NoLogs),
-            attachment_requests: tokio::sync::watch::channel(Some(Default::default())).1,
-            assignments: tokio::sync::watch::Sender::default(),
+            attachment_requests: watch::channel(Some(Default::default())).1,
+            assignments: watch::Sender::default(),
             events: events_in,
         };
         let (driver, handle) = Driver::new(parts, saved);
@@ -75,7 +83,7 @@ impl Host {
             certificate: Default::default(),
         };
         handle.serve(session).await.unwrap();
-        Process { handle, events, running }
+        Process { handle, events, running, announcer, hostname }
     }
 }
 
@@ -187,6 +195,61 @@ async fn the_last_assignments_apply_while_no_manager_is_reachable() {
     let worker = host.start(&[&manager]).await;
     with_timeout(host.containers.until(task_id(1), FakeState::Running)).await;
     worker.kill().await;
+}
+
+#[tokio::test]
+async fn a_restart_is_announced_and_a_silent_leader_does_not_block_it() {
+    let host = Host::new();
+    let mut manager = FakeManager::start().await;
+    let worker = host.start(&[&manager]).await;
+    let mut leader = with_timeout(manager.session()).await;
+    leader.send_assignments(&set(&[(1, TaskState::Running)])).await;
+    with_timeout(leader.until(1, TaskState::Running)).await;
+    with_timeout(worker.announcer.announce_and_wait(Departure::Restart)).await;
+    assert_eq!(leader.departure(), Departure::Restart);
+    leader.stop_responding();
+    with_timeout(worker.announcer.announce_and_wait(Departure::Restart)).await;
+    assert_eq!(host.containers.state(task_id(1)), Some(FakeState::Running));
+    worker.kill().await;
+}
+
+#[tokio::test]
+async fn tasks_stop_for_a_host_shutdown_and_start_again_without_a_manager() {
+    let host = Host::new();
+    let mut manager = FakeManager::start().await;
+    let worker = host.start(&[&manager]).await;
+    let mut leader = with_timeout(manager.session()).await;
+    leader.send_assignments(&set(&[(1, TaskState::Running)])).await;
+    with_timeout(leader.until(1, TaskState::Running)).await;
+    with_timeout(worker.handle.shut_down().await.unwrap().wait()).await;
+    assert_eq!(host.containers.state(task_id(1)), Some(FakeState::Exited(143)));
+    with_timeout(worker.announcer.announce_and_wait(Departure::Restart)).await;
+    assert_eq!(leader.departure(), Departure::Shutdown, "the SIGTERM that follows must not announce a restart");
+    worker.kill().await;
+    drop(leader);
+    manager.stop().await;
+    let worker = host.start(&[&manager]).await;
+    with_timeout(host.containers.until(task_id(1), FakeState::Running)).await;
+    worker.kill().await;
+}
+
+#[tokio::test]
+async fn a_renamed_host_registers_again() {
+    let host = Host::new();
+    let mut manager = FakeManager::start().await;
+    let worker = host.start(&[&manager]).await;
+    let first = with_timeout(manager.session()).await;
+    worker.hostname.send_replace("two".to_owned());
+    let second = with_timeout(manager.session()).await;
+    assert_eq!([first.hostname.as_str(), second.hostname.as_str()], ["one", "two"]);
+    worker.kill().await;
+}
+
+#[test]
+fn current_and_rollback_images_are_kept() {
+    let mut assignments = set(&[(1, TaskState::Running), (2, TaskState::Running)]);
+    Arc::make_mut(assignments.tasks.get_mut(&task_id(2)).unwrap()).rollback_image = Some("web:0".to_owned());
+    assert_eq!(images_to_keep(&assignments), ["web:0", "web:1"]);
 }
 
 #[tokio::test]
@@ -317,20 +380,20 @@ fn mesh() -> AssignmentSet {
 }
 
 #[tokio::test]
-async fn a_hundred_tasks_share_one_pull() {
+async fn enough_tasks_to_be_batched_share_one_pull() {
     let host = Host::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
     let mut leader = with_timeout(manager.session()).await;
-    let assignments: Vec<(u128, TaskState)> = (1..=100).map(|n| (n, TaskState::Running)).collect();
+    let assignments: Vec<(u128, TaskState)> = (1..=200).map(|n| (n, TaskState::Running)).collect();
     leader.send_assignments(&set(&assignments)).await;
-    for n in 1..=100 {
+    for n in 1..=200 {
         with_timeout(leader.until(n, TaskState::Running)).await;
     }
     assert_eq!(host.images.pulls(), 1);
     let gone: Vec<(u128, TaskState)> = Vec::new();
     leader.send_assignments(&set(&gone)).await;
-    for n in 1..=100 {
+    for n in 1..=200 {
         with_timeout(host.containers.until_gone(task_id(n))).await;
     }
     worker.kill().await;

@@ -6,9 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use shoal_network::TunnelKeys;
 use shoal_proto::model::{AssignmentDiff, LogRequest, NodeDescription};
 use shoal_worker_core::Input;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use super::announcer::Announcer;
 use super::backoff::Backoff;
 use super::connect_warning::NoSessionTimer;
 use super::manager_picker::ManagerPicker;
@@ -29,6 +30,9 @@ pub(crate) struct Session {
 #[derive(Debug)]
 pub(crate) struct SessionParts {
     pub(crate) description: NodeDescription,
+    /// The host's current name, which replaces the one in the description.
+    pub(crate) hostname: watch::Receiver<String>,
+    pub(crate) announcer: Announcer,
     /// This node's WireGuard keys, sent with the description.
     pub(crate) tunnel_keys: TunnelKeys,
     pub(crate) volumes: ClusterVolumes,

@@ -8,6 +8,7 @@
 //! outgoing backlog is bounded by the number of tasks.
 
 mod actor;
+mod announcer;
 mod backoff;
 mod connect_warning;
 mod logs;
@@ -17,5 +18,6 @@ mod pressure;
 mod stream;
 
 pub(crate) use actor::{Session, SessionParts};
+pub(crate) use announcer::Announcer;
 pub(crate) use logs::{Lines, LogPublisher, LogSource};
 pub(crate) use outgoing::Outgoing;

@@ -81,12 +81,17 @@ impl Outgoing {
     pub(crate) async fn take(&self) -> PendingReports {
         loop {
             let changed = self.changed.notified();
-            let pending = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
+            let pending = self.take_now();
             if pending != PendingReports::default() {
                 return pending;
             }
             changed.await;
         }
+    }
+
+    /// Takes the pending reports, which may be none.
+    pub(crate) fn take_now(&self) -> PendingReports {
+        std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn put(&self, change: impl FnOnce(&mut PendingReports)) {

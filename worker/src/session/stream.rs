@@ -21,6 +21,7 @@ use tonic::Streaming;
 use tonic::transport::Channel;
 
 use super::SessionParts;
+use super::announcer::{Announcement, SessionAnnouncer};
 use super::manager_picker::ManagerPicker;
 use super::outgoing::PendingReports;
 use super::pressure::PressureGauge;
@@ -50,6 +51,8 @@ pub(super) enum SessionEnd {
     KeysChanged,
     #[error("this node's routes changed; registering again")]
     RoutesChanged,
+    #[error("the host was renamed; registering again")]
+    HostRenamed,
     #[error("a CSI plugin became available; registering again")]
     PluginsChanged,
     #[error("the worker is stopping")]
@@ -80,9 +83,13 @@ pub(super) struct Stream {
     frames: mpsc::Sender<WorkerFrame>,
     inbound: Streaming<ManagerFrame>,
     period: Duration,
-    /// For each heartbeat in flight, the last report sent before it. The heartbeat's reply acknowledges that report.
-    heartbeats: VecDeque<Option<u64>>,
+    /// For each heartbeat in flight, the last report and announcement that were sent. Its reply acknowledges both.
+    heartbeats: VecDeque<(Option<u64>, u64)>,
     last_report: Option<u64>,
+    announcer: SessionAnnouncer,
+    announced: Announcement,
+    /// Signals when the host is renamed after registration.
+    hostname: watch::Receiver<String>,
     /// Upper bound, in nanoseconds, on how far this node's clock was ahead of the manager's at the last reply.
     ahead_ns_max: Option<i64>,
     /// The tunnel keys that this session registered.
@@ -110,7 +117,9 @@ impl Stream {
         let routes = tokio::task::spawn_blocking(host_routes).await.map_err(|_| SessionEnd::Stopped)?;
         let mut plugins = parts.volumes.node_info();
         let csi = plugins.borrow_and_update().clone();
+        let mut hostname = parts.hostname.clone();
         let description = NodeDescription {
+            hostname: hostname.borrow_and_update().clone(),
             tunnel_keys: registered_keys.clone(),
             routes: routes.clone(),
             csi,
@@ -129,6 +138,9 @@ impl Stream {
             period: HEARTBEAT_DEFAULT,
             heartbeats: VecDeque::new(),
             last_report: None,
+            announcer: parts.announcer.open_session(),
+            announced: Announcement::default(),
+            hostname,
             ahead_ns_max: None,
             registered_keys,
             routes,
@@ -154,6 +166,7 @@ impl Stream {
         let mut other_routes = std::pin::pin!(host_routes_changed_from(&routes));
         let (mut plugins, mut released) = (self.plugins.clone(), parts.volumes.released());
         released.mark_changed();
+        let (mut hostname, mut announcements) = (self.hostname.clone(), self.announcer.subscribe());
         loop {
             let deadline = last_received + self.period * HEARTBEATS_MISSED;
             let outcome = tokio::select! {
@@ -179,6 +192,11 @@ impl Stream {
                 () = tunnel_keys.changed_from(&registered_keys) => Err(SessionEnd::KeysChanged),
                 () = &mut other_routes => Err(SessionEnd::RoutesChanged),
                 Ok(()) = plugins.changed() => Err(SessionEnd::PluginsChanged),
+                Ok(()) = hostname.changed() => Err(SessionEnd::HostRenamed),
+                Ok(()) = announcements.changed() => {
+                    let announcement = *announcements.borrow_and_update();
+                    self.announce(announcement, parts).await
+                }
                 Ok(()) = released.changed() => {
                     let volumes = released.borrow_and_update().clone();
                     self.send_released(&volumes).await
@@ -190,13 +208,23 @@ impl Stream {
         }
     }
 
+    /// Sends everything that is pending, then a heartbeat with the announcement.
+    async fn announce(&mut self, announcement: Announcement, parts: &SessionParts) -> Result<(), SessionEnd> {
+        self.send_pending(parts.outgoing.take_now()).await?;
+        let released = parts.volumes.released().borrow().clone();
+        self.send_released(&released).await?;
+        self.announced = announcement;
+        self.send_heartbeat(0).await
+    }
+
     /// Sends a heartbeat. A nonzero `lease` also requests that lease renewal.
     async fn send_heartbeat(&mut self, lease: u64) -> Result<(), SessionEnd> {
         if let Some(model::NodePressure { cpu, memory, disk }) = self.pressure.poll_change() {
             send(&self.frames, ToManager::Pressure(Pressure { cpu, memory, disk })).await?;
         }
-        self.heartbeats.push_back(self.last_report);
-        let heartbeat = Heartbeat { lease, time_ns: wall_clock_ns(), ahead_ns_max: self.ahead_ns_max };
+        self.heartbeats.push_back((self.last_report, self.announced.number));
+        let departure = self.announced.departure.into();
+        let heartbeat = Heartbeat { lease, time_ns: wall_clock_ns(), ahead_ns_max: self.ahead_ns_max, departure };
         send(&self.frames, ToManager::Heartbeat(heartbeat)).await
     }
 
@@ -232,7 +260,9 @@ impl Stream {
                 if reply.time_ns > 0 {
                     self.ahead_ns_max = Some(wall_clock_ns().saturating_sub(reply.time_ns));
                 }
-                match self.heartbeats.pop_front().flatten() {
+                let Some((report, announcement)) = self.heartbeats.pop_front() else { return Ok(()) };
+                self.announcer.acknowledge(announcement);
+                match report {
                     Some(sequence) => parts.input(Input::ReportsAcknowledged { sequence }).await,
                     None => Ok(()),
                 }
@@ -280,6 +310,7 @@ impl Stream {
                 bad_checksum_ids: garbled_ids,
                 tcp_black_hole_ids: stalled_ids,
                 fallback_port_ids: detoured_ids,
+                daemon_away_ids: faults.daemon_away.iter().map(ToString::to_string).collect(),
                 software_checksums: faults.software_checksums,
                 tunnel_unreachable_ids: unsealed_ids,
                 ports_in_use: taken_ports,

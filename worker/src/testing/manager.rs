@@ -9,7 +9,7 @@ use shoal_proto::codec;
 use shoal_proto::grpc::dispatcher_server::{Dispatcher, DispatcherServer};
 use shoal_proto::grpc::manager_frame::Kind as ToWorker;
 use shoal_proto::grpc::worker_frame::Kind as FromWorker;
-use shoal_proto::grpc::{Assignments, Cluster, HeartbeatReply, ManagerFrame, Welcome, WorkerFrame};
+use shoal_proto::grpc::{Assignments, Cluster, Departure, HeartbeatReply, ManagerFrame, Welcome, WorkerFrame};
 use shoal_proto::model::{AssignmentSet, Id, NodeDescription, Revision, TaskId, TaskReport, TaskState, TaskStatus};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -57,6 +57,10 @@ pub(crate) struct LeaderSession {
     unresponsive: Arc<AtomicBool>,
     applied: u64,
     statuses: BTreeMap<TaskId, TaskStatus>,
+    /// The departure in the last heartbeat.
+    departure: Arc<Mutex<Departure>>,
+    /// The host name that the worker registered.
+    pub(crate) hostname: String,
 }
 
 struct Service {
@@ -85,7 +89,9 @@ impl Dispatcher for Service {
         let (replies, outbound) = mpsc::channel(64);
         let (received, frames) = mpsc::channel(1024);
         let unresponsive: Arc<AtomicBool> = Arc::default();
+        let departure = Arc::default();
         let receiver = FrameReceiver {
+            departure: Arc::clone(&departure),
             frames: request.into_inner(),
             received,
             replies: replies.clone(),
@@ -101,6 +107,8 @@ impl Dispatcher for Service {
             unresponsive,
             applied: 0,
             statuses: Default::default(),
+            departure,
+            hostname: String::new(),
         };
         self.sessions.send(session).await.map_err(|_| Status::unavailable("the test is over"))?;
         Ok(Response::new(ReceiverStream::new(outbound)))
@@ -155,7 +163,7 @@ impl FakeManager {
             panic!("the first frame is not a registration");
         };
         let heartbeat_ms = self.heartbeat_ms.load(Ordering::Relaxed);
-        codec::decode::<NodeDescription>(&register.description).unwrap();
+        session.hostname = codec::decode::<NodeDescription>(&register.description).unwrap().hostname;
         register.data_path_address.parse::<std::net::IpAddr>().unwrap();
         session.send_frame(ToWorker::Welcome(Welcome { session_id: "s".into(), heartbeat_ms })).await;
         session
@@ -180,6 +188,10 @@ impl LeaderSession {
         let cluster =
             Cluster { managers: managers.to_vec(), role: role.into(), root_pem: root.into(), issuer: String::new() };
         self.send_frame(ToWorker::Cluster(cluster)).await;
+    }
+
+    pub(crate) fn departure(&self) -> Departure {
+        *self.departure.lock().unwrap()
     }
 
     pub(crate) fn skip_a_revision(&mut self) {
@@ -251,17 +263,22 @@ struct FrameReceiver {
     replies: mpsc::Sender<Result<ManagerFrame, Status>>,
     unresponsive: Arc<AtomicBool>,
     heartbeat_ms: u64,
+    departure: Arc<Mutex<Departure>>,
 }
 
 impl FrameReceiver {
     async fn run(mut self) {
         while let Ok(Some(WorkerFrame { kind: Some(kind) })) = self.frames.message().await {
-            if !matches!(kind, FromWorker::Heartbeat(_)) {
+            let FromWorker::Heartbeat(heartbeat) = &kind else {
                 if self.received.send(kind).await.is_err() {
                     return;
                 }
-            } else if !self.unresponsive.load(Ordering::Relaxed) {
-                let reply = HeartbeatReply { heartbeat_ms: self.heartbeat_ms, time_ns: 0 };
+                continue;
+            };
+            *self.departure.lock().unwrap() = heartbeat.departure();
+            if !self.unresponsive.load(Ordering::Relaxed) {
+                let reply =
+                    HeartbeatReply { heartbeat_ms: self.heartbeat_ms, time_ns: 0, departure: heartbeat.departure };
                 let _gone = self.replies.send(Ok(ManagerFrame { kind: Some(ToWorker::Heartbeat(reply)) })).await;
             }
         }

@@ -74,6 +74,7 @@ pub(super) fn task(n: u128, args: &[&str], program: Option<&[&str]>) -> TaskAssi
     TaskAssignment {
         local_network: LocalNetwork::Host,
         per_host: Vec::new(),
+        rollback_image: None,
         task: Task {
             id: task_id(n),
             meta: Meta::default(),

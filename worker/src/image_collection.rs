@@ -1,0 +1,43 @@
+//! Runs the image store's collection of unused images that tasks pulled, and tells it which images to keep.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use shoal_image::ImageStore;
+use shoal_proto::model::AssignmentSet;
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+
+use crate::executor::chain;
+use crate::limits::IMAGE_COLLECTION_INTERVAL;
+
+/// Collects images periodically and after each download, while the node is in a swarm.
+#[derive(Debug)]
+pub(crate) struct ImageCollector {
+    pub(crate) store: ImageStore,
+    /// The disk usage, in percent, above which images are deleted.
+    pub(crate) threshold: u8,
+    pub(crate) assignments: watch::Receiver<Arc<AssignmentSet>>,
+    pub(crate) downloaded: Arc<Notify>,
+}
+
+impl ImageCollector {
+    /// Runs until the future is dropped.
+    pub(crate) async fn run(self) {
+        loop {
+            let _elapsed = timeout(IMAGE_COLLECTION_INTERVAL, self.downloaded.notified()).await;
+            let keep = images_to_keep(&self.assignments.borrow());
+            if let Err(error) = self.store.collect_unused(self.threshold, keep).await {
+                tracing::warn!(error = chain(&error), "failed to delete unused images");
+            }
+        }
+    }
+}
+
+/// Returns the images of the assigned tasks, and those that a rollback of their services would need.
+pub(crate) fn images_to_keep(set: &AssignmentSet) -> Vec<String> {
+    let current = set.tasks.values().map(|assigned| &assigned.task.spec.container.image);
+    let previous = set.tasks.values().filter_map(|assigned| assigned.rollback_image.as_ref());
+    let distinct: BTreeSet<&String> = current.chain(previous).collect();
+    distinct.into_iter().cloned().collect()
+}

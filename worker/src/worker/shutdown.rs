@@ -1,0 +1,73 @@
+//! Stops everything on this host before it powers off: tasks, standalone containers and cluster volumes.
+//!
+//! The core decides how tasks stop. This module orders the parts and bounds each wait.
+
+use shoal_engine::events::now;
+use shoal_proto::grpc::Departure;
+use shoal_worker_core::StateUpdate;
+
+use super::{Membership, Request, WorkerHandle};
+use crate::WorkerError;
+use crate::executor::{TaskShutdown, chain, task_of};
+use crate::state::StateFiles;
+
+impl WorkerHandle {
+    /// Tells the leader that the daemon stops while its containers keep running, so that the node keeps its tasks for
+    /// the node grace period. Waits at most a second for the reply.
+    pub async fn announce_restart(&self) {
+        self.parts.announcer.announce_and_wait(Departure::Restart).await;
+    }
+
+    /// Announces a host shutdown, takes the tasks out of load balancing, stops all containers and unpublishes the
+    /// cluster volumes. Needs no manager. No container starts afterwards, until the daemon is restarted.
+    pub async fn shut_down_host(&self) -> Result<(), WorkerError> {
+        let (containers, volumes) = (&self.parts.containers, &self.parts.cluster_volumes);
+        let tasks = self.send_request(Request::ShutDown).await?;
+        containers.begin_shutdown();
+        let stop_tasks = async {
+            match tasks {
+                Some(tasks) => tasks.wait().await,
+                None => containers.stop_all_containers().await,
+            }
+            volumes.unpublish_all().await;
+        };
+        if volumes.is_any_present() {
+            // A CSI plugin may run in a standalone container.
+            stop_tasks.await;
+        } else {
+            tokio::join!(stop_tasks, containers.stop_standalone_containers());
+        }
+        containers.stop_all_containers().await;
+        // Replacement tasks may be waiting for the last reports.
+        self.parts.announcer.announce_and_wait(Departure::Shutdown).await;
+        Ok(())
+    }
+}
+
+impl Membership {
+    /// Makes the core stop its tasks. Returns `None` if no core runs.
+    pub(super) async fn begin_shutdown(&mut self) -> Result<Option<TaskShutdown>, WorkerError> {
+        self.is_shutting_down = true;
+        if let Some(swarm) = &self.swarm {
+            return swarm.driver.shut_down().await.map(Some);
+        }
+        if let Err(error) = self.record_interruptions() {
+            tracing::warn!(error = chain(&error), "failed to record that the tasks stop for a host shutdown");
+        }
+        Ok(None)
+    }
+
+    /// A locked manager has running tasks but no core. They too must start again after the reboot.
+    fn record_interruptions(&self) -> Result<(), WorkerError> {
+        let mut owned = self.parts.containers.owned();
+        owned.retain(|(_, _, state)| state.is_running());
+        if owned.is_empty() {
+            return Ok(());
+        }
+        let state = StateFiles::open(&self.config.data_root, &self.config.exec_root)?;
+        let mut saved = state.load()?;
+        owned.into_iter().for_each(|(_, key, _)| saved.interrupt(task_of(key), now()));
+        let update = StateUpdate { assignments: None, ended: Some(saved.ended) };
+        state.save_volatile(&update).and(state.save(&update))
+    }
+}
