@@ -3,8 +3,12 @@
 use crate::seccomp::{Action, ArgumentRule, Comparison, Conditions, Profile, Rule};
 
 /// Returns the default profile. System calls that it does not allow fail with EPERM.
-pub fn seccomp_profile() -> Profile {
+///
+/// A filter cannot read the address family that an i386 program passes to socketcall(2), so sockets can be created that
+/// way only if AppArmor checks the family instead.
+pub fn seccomp_profile(apparmor_filters_sockets: bool) -> Profile {
     let mut syscalls = vec![allow(ALWAYS)];
+    syscalls.extend(apparmor_filters_sockets.then(|| allow(&["socketcall"])));
     syscalls.extend(SOCKET_FAMILIES.iter().map(|family| allow_if(&["socket"], equal(0, *family))));
     syscalls.push(allow_if(&["socket"], ArgumentRule { index: 0, value: 12, value_two: 0, op: Comparison::Less }));
     syscalls.extend(PERSONALITIES.iter().map(|persona| allow_if(&["personality"], equal(0, *persona))));
@@ -63,7 +67,18 @@ const CLONE_NEW: u64 = 0x7e02_0000;
 
 const ON_ARCH: &[(&str, &[&str])] = &[
     ("amd64", &["arch_prctl", "modify_ldt"]),
-    ("arm64", &["arm_fadvise64_64", "arm_sync_file_range", "breakpoint", "cacheflush", "set_tls", "sync_file_range2"]),
+    (
+        "arm64",
+        &[
+            "arm_fadvise64_64",
+            "arm_sync_file_range",
+            "breakpoint",
+            "cacheflush",
+            "get_tls",
+            "set_tls",
+            "sync_file_range2",
+        ],
+    ),
 ];
 
 #[rustfmt::skip]
@@ -149,7 +164,7 @@ const ALWAYS: &[&str] = &[
     // sockets
     "accept", "accept4", "bind", "connect", "getpeername", "getsockname", "getsockopt", "listen", "recv", "recvfrom",
     "recvmmsg", "recvmmsg_time64", "recvmsg", "send", "sendmmsg", "sendmsg", "sendto", "setsockopt", "shutdown",
-    "socketcall", "socketpair",
+    "socketpair",
     // System V and POSIX inter-process communication
     "ipc", "mq_getsetattr", "mq_notify", "mq_open", "mq_timedreceive", "mq_timedreceive_time64", "mq_timedsend",
     "mq_timedsend_time64", "mq_unlink", "msgctl", "msgget", "msgrcv", "msgsnd", "semctl", "semget", "semop",

@@ -1,20 +1,20 @@
 //! Compiles a seccomp profile to a classic BPF program.
 //!
 //! The program does a binary search over runs of system call numbers that have the same verdict, so a call costs about
-//! eight comparisons regardless of the profile's length. For every profile, a call from another architecture kills the
-//! process and x32 calls fail with ENOSYS. Numbers newer than this build's tables also fail with ENOSYS, unless the
-//! default action is to allow.
-
-use std::collections::BTreeMap;
+//! eight comparisons regardless of the profile's length. There is one search for native calls and one for those of
+//! 32-bit programs. For every profile, a call from another architecture kills the process and x32 calls fail with
+//! ENOSYS. Numbers newer than this build's tables also fail with ENOSYS, unless the default action is to allow.
 
 use crate::defaults;
 use crate::limits::SECCOMP_INSTRUCTIONS_MAX;
+use crate::seccomp::abi::Abi;
 use crate::seccomp::conditions::{FilterTarget, rule_applies};
+use crate::seccomp::leaves::{Leaf, Leaves};
 use crate::seccomp::program::{
-    ARCH, NUMBER, RET_ERRNO, RET_KILL_PROCESS, conditions, jump, jump_if_at_least, jump_if_equal, load, return_verdict,
-    verdict,
+    ARCH, NUMBER, RET_ERRNO, RET_KILL_PROCESS, conditions, conditions_32_bit, jump, jump_if_at_least, jump_if_equal,
+    load, return_verdict, verdict,
 };
-use crate::seccomp::{Action, Arch, ArgumentRule, Profile, SeccompProfile, calls_aarch64, calls_x86_64};
+use crate::seccomp::{Action, Profile, SeccompProfile};
 use crate::sys::Instruction;
 
 /// A condition takes at most six instructions, and a conditional jump can skip at most 255.
@@ -43,56 +43,49 @@ pub(crate) fn compile(
 ) -> Result<Option<Vec<Instruction>>, CompileError> {
     match profile {
         SeccompProfile::Unconfined => Ok(None),
-        SeccompProfile::Default => compile_profile(&defaults::seccomp_profile(), target).map(Some),
+        SeccompProfile::Default => {
+            compile_profile(&defaults::seccomp_profile(target.apparmor_filters_sockets), target).map(Some)
+        }
         SeccompProfile::Custom(profile) => compile_profile(profile, target).map(Some),
     }
 }
 
 fn compile_profile(profile: &Profile, target: &FilterTarget) -> Result<Vec<Instruction>, CompileError> {
-    let default = verdict(profile.default_action, profile.default_errno_ret);
-    let runs = runs(&leaves(profile, target)?, default, target.arch);
-    let mut program =
-        vec![load(ARCH), jump_if_equal(audit_arch(target.arch), 1, 0), return_verdict(RET_KILL_PROCESS), load(NUMBER)];
-    search(&runs, &mut program);
+    check_arguments(profile, target)?;
+    let leaves = Leaves::new(profile, target);
+    let mut program = vec![load(ARCH)];
+    program.extend(section(&leaves, &Abi::native(target.arch)));
+    // A profile that fits only once still confines native programs, and 32-bit programs are killed.
+    let compat = section(&leaves, &Abi::compat(target.arch));
+    if program.len() + compat.len() < SECCOMP_INSTRUCTIONS_MAX {
+        program.extend(compat);
+    }
+    program.push(return_verdict(RET_KILL_PROCESS));
     if program.len() > SECCOMP_INSTRUCTIONS_MAX {
         return Err(CompileError::TooLong(program.len()));
     }
     Ok(program)
 }
 
-/// The verdict for one system call: that of the first alternative whose conditions all hold, or else `otherwise`.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Leaf {
-    alternatives: Vec<(Vec<ArgumentRule>, u32)>,
-    otherwise: Option<u32>,
-}
-
-/// Groups the applicable rules by system call number.
-fn leaves(profile: &Profile, target: &FilterTarget) -> Result<BTreeMap<u32, Leaf>, CompileError> {
-    let numbers: BTreeMap<&str, u32> = calls(target.arch).iter().copied().collect();
-    let mut leaves: BTreeMap<u32, Leaf> = BTreeMap::new();
+fn check_arguments(profile: &Profile, target: &FilterTarget) -> Result<(), CompileError> {
     for rule in profile.syscalls.iter().filter(|rule| rule_applies(rule, target)) {
-        for name in rule.names.iter().chain(&rule.name) {
-            if let Some(argument) = rule.args.iter().find(|argument| argument.index > 5) {
-                return Err(CompileError::Argument { call: name.clone(), index: argument.index });
-            }
-            if rule.args.len() > CONDITIONS_MAX {
-                return Err(CompileError::Conditions { call: name.clone(), count: rule.args.len() });
-            }
-            let Some(number) = numbers.get(name.as_str()) else { continue };
-            let leaf = leaves.entry(*number).or_default();
-            let verdict = verdict(rule.action, rule.errno_ret.or(profile.default_errno_ret));
-            if leaf.otherwise.is_some() {
-                continue;
-            }
-            if rule.args.is_empty() {
-                leaf.otherwise = Some(verdict);
-            } else {
-                leaf.alternatives.push((rule.args.clone(), verdict));
-            }
+        let Some(name) = rule.names.first().or(rule.name.as_ref()) else { continue };
+        if let Some(argument) = rule.args.iter().find(|argument| argument.index > 5) {
+            return Err(CompileError::Argument { call: name.clone(), index: argument.index });
+        }
+        if rule.args.len() > CONDITIONS_MAX {
+            return Err(CompileError::Conditions { call: name.clone(), count: rule.args.len() });
         }
     }
-    Ok(leaves)
+    Ok(())
+}
+
+/// Returns code that decides a call if the loaded architecture is that of `abi`, and falls through otherwise.
+fn section(leaves: &Leaves<'_>, abi: &Abi) -> Vec<Instruction> {
+    let mut code = vec![jump_if_equal(abi.audit_arch, 1, 0), jump(0), load(NUMBER)];
+    search(&runs(leaves, abi), &mut code);
+    code[1] = jump(code.len() as u32 - 2);
+    code
 }
 
 /// The code for all system call numbers from `first` up to the next run's `first`.
@@ -102,31 +95,32 @@ struct Run {
 }
 
 /// Covers all system call numbers with as few runs as possible.
-fn runs(leaves: &BTreeMap<u32, Leaf>, default: u32, arch: Arch) -> Vec<Run> {
-    let newest = calls(arch).iter().map(|(_, number)| *number).max().unwrap_or_default();
-    let allow = verdict(Action::Allow, None);
-    let newer = if default == allow { allow } else { RET_ERRNO | libc::ENOSYS.unsigned_abs() };
+fn runs(leaves: &Leaves<'_>, abi: &Abi) -> Vec<Run> {
+    let (by_number, default) = (leaves.of(abi), leaves.default);
+    let (allow, enosys) = (verdict(Action::Allow, None), RET_ERRNO | libc::ENOSYS.unsigned_abs());
     let mut runs: Vec<Run> = Vec::new();
     let mut add = |first: u32, code: Vec<Instruction>| {
         if runs.last().is_none_or(|last| last.code != code) {
             runs.push(Run { first, code });
         }
     };
-    for number in 0..=newest {
-        add(number, leaves.get(&number).map_or_else(|| vec![return_verdict(default)], |leaf| code(leaf, default)));
+    for range in [0..ARM_PRIVATE_FIRST, ARM_PRIVATE_FIRST..X32_FIRST] {
+        let numbers = abi.calls.iter().map(|(_, number)| *number);
+        let Some(newest) = numbers.filter(|number| range.contains(number)).max() else { continue };
+        for number in range.start..=newest {
+            add(number, code(by_number.get(&number).unwrap_or(&Leaf::default()), default, abi));
+        }
+        add(newest + 1, vec![return_verdict(if default == allow { allow } else { enosys })]);
     }
-    add(newest + 1, vec![return_verdict(newer)]);
-    // An allow-by-default profile is a deny list. Reject all x32 calls, because their numbers would bypass it.
-    if arch == Arch::X86_64 && newer == allow {
-        add(X32_FIRST, vec![return_verdict(RET_ERRNO | libc::ENOSYS.unsigned_abs())]);
-    }
+    // Reject all x32 calls, because their numbers would bypass a deny list. No other ABI has numbers this high.
+    add(X32_FIRST, vec![return_verdict(enosys)]);
     runs
 }
 
-fn code(leaf: &Leaf, default: u32) -> Vec<Instruction> {
+fn code(leaf: &Leaf, default: u32, abi: &Abi) -> Vec<Instruction> {
     let mut code = Vec::new();
     for (rules, verdict) in &leaf.alternatives {
-        code.extend(conditions(rules, 1));
+        code.extend(if abi.is_32_bit() { conditions_32_bit(rules, 1) } else { conditions(rules, 1) });
         code.push(return_verdict(*verdict));
     }
     code.push(return_verdict(leaf.otherwise.unwrap_or(default)));
@@ -158,21 +152,8 @@ fn search(runs: &[Run], program: &mut Vec<Instruction>) {
     }
 }
 
-fn calls(arch: Arch) -> &'static [(&'static str, u32)] {
-    match arch {
-        Arch::X86_64 => calls_x86_64::CALLS,
-        Arch::Aarch64 => calls_aarch64::CALLS,
-    }
-}
-
-/// Returns the kernel's `AUDIT_ARCH_*` value for an architecture.
-const fn audit_arch(arch: Arch) -> u32 {
-    match arch {
-        Arch::X86_64 => 0xc000_003e,
-        Arch::Aarch64 => 0xc000_00b7,
-    }
-}
-
+/// ARM's own calls, such as `set_tls`, are numbered from here.
+const ARM_PRIVATE_FIRST: u32 = 0xf_0000;
 const X32_FIRST: u32 = 0x4000_0000;
 
 #[cfg(test)]
@@ -180,7 +161,7 @@ mod tests {
     use super::*;
     use crate::capability::CapabilitySet;
     use crate::seccomp::interpreter::{Call, evaluate};
-    use crate::seccomp::{Comparison, KernelVersion};
+    use crate::seccomp::{Arch, ArgumentRule, Comparison, KernelVersion};
     use proptest::prelude::*;
 
     const ALLOW: u32 = 0x7fff_0000;
@@ -188,7 +169,15 @@ mod tests {
     const ENOSYS: u32 = RET_ERRNO | 38;
 
     fn filter_target(arch: Arch, capabilities: CapabilitySet) -> FilterTarget {
-        FilterTarget { arch, capabilities, kernel: KernelVersion(6, 1) }
+        FilterTarget { arch, capabilities, kernel: KernelVersion(6, 1), apparmor_filters_sockets: false }
+    }
+
+    fn calls(arch: Arch) -> &'static [(&'static str, u32)] {
+        Abi::native(arch).calls
+    }
+
+    fn audit_arch(arch: Arch) -> u32 {
+        Abi::native(arch).audit_arch
     }
 
     fn number(arch: Arch, name: &str) -> u32 {
@@ -265,12 +254,12 @@ mod tests {
             let program =
                 compile(&SeccompProfile::Default, &filter_target(arch, defaults::CAPABILITIES)).unwrap().unwrap();
             let result = |arch, number| evaluate(&program, &Call { arch, number, arguments: [0; 6] });
-            assert_eq!(result(0x4000_0003, 0), RET_KILL_PROCESS, "i386");
+            assert_eq!(result(0xc000_00f3, 0), RET_KILL_PROCESS, "riscv64");
             assert_eq!(result(audit_arch(arch), number(arch, "read")), ALLOW);
             assert_eq!(result(audit_arch(arch), 470), ENOSYS);
             assert_eq!(result(audit_arch(arch), X32_FIRST), ENOSYS);
             assert_eq!(result(audit_arch(arch), u32::MAX), ENOSYS);
-            assert!(program.len() < 320, "{} instructions", program.len());
+            assert!(program.len() < 1024, "{} instructions", program.len());
         }
     }
 

@@ -10,6 +10,8 @@ pub(crate) struct FilterTarget {
     /// The container's bounding set.
     pub(crate) capabilities: CapabilitySet,
     pub(crate) kernel: KernelVersion,
+    /// The container's AppArmor profile denies the dangerous socket families.
+    pub(crate) apparmor_filters_sockets: bool,
 }
 
 /// A kernel's major and minor version.

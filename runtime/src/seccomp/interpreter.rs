@@ -30,6 +30,10 @@ pub(super) fn evaluate(program: &[Instruction], call: &Call) -> u32 {
                 value = u32::from_le_bytes(data[offset..offset + 4].try_into().unwrap());
                 at
             }
+            0x00 => {
+                value = k;
+                at
+            }
             0x54 => {
                 value &= k;
                 at

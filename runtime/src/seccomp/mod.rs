@@ -1,11 +1,17 @@
 //! Seccomp profiles in Docker's format, and their compiler to classic BPF.
 
+mod abi;
 mod calls_aarch64;
+mod calls_arm;
+mod calls_i386;
 mod calls_x86_64;
+#[cfg(test)]
+mod compat_tests;
 mod compile;
 mod conditions;
 #[cfg(test)]
 mod interpreter;
+mod leaves;
 mod profile;
 mod program;
 

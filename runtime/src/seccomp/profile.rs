@@ -144,9 +144,9 @@ pub enum Action {
 /// An architecture that filters can be compiled for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Arch {
-    /// 64-bit x86. Calls that use the x32 ABI are rejected.
+    /// 64-bit x86, which also runs i386 programs. Calls that use the x32 ABI are rejected.
     X86_64,
-    /// 64-bit ARM.
+    /// 64-bit ARM, which also runs 32-bit ARM programs.
     Aarch64,
 }
 

@@ -14,6 +14,7 @@ pub(super) const RET_KILL_PROCESS: u32 = 0x8000_0000;
 pub(super) const RET_ERRNO: u32 = 0x0005_0000;
 
 const LOAD: u16 = 0x20;
+const LOAD_IMMEDIATE: u16 = 0x00;
 const AND: u16 = 0x54;
 const JUMP: u16 = 0x05;
 const JUMP_EQUAL: u16 = 0x15;
@@ -88,6 +89,20 @@ pub(super) fn conditions(rules: &[ArgumentRule], on_fail: usize) -> Vec<Instruct
             };
             let (jt, jf) = step.targets.map_or((0, 0), |(yes, no)| (distance(yes), distance(no)));
             code.push(Instruction { jt, jf, ..step.instruction });
+        }
+    }
+    code
+}
+
+/// Like `conditions`, but takes the upper half of every argument and value as zero. A 32-bit call ignores that half,
+/// although a 64-bit process that makes such a call can set it.
+pub(super) fn conditions_32_bit(rules: &[ArgumentRule], on_fail: usize) -> Vec<Instruction> {
+    let low = |value: u64| u64::from(halves(value).1);
+    let narrow = |rule: &ArgumentRule| ArgumentRule { value: low(rule.value), value_two: low(rule.value_two), ..*rule };
+    let mut code = conditions(&rules.iter().map(narrow).collect::<Vec<_>>(), on_fail);
+    for instruction in &mut code {
+        if rules.iter().any(|rule| *instruction == load_high(rule.index)) {
+            *instruction = Instruction { code: LOAD_IMMEDIATE, jt: 0, jf: 0, k: 0 };
         }
     }
     code

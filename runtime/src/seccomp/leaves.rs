@@ -1,0 +1,84 @@
+//! Decides the verdict for each system call of an ABI.
+//!
+//! A 32-bit call that the profile does not name gets the rules of the native call that does the same, so a profile that
+//! was written for 64-bit programs restricts 32-bit programs equally.
+
+use std::collections::BTreeMap;
+
+use crate::seccomp::abi::{Abi, INDIRECT_ARGUMENTS, multiplexed, native_equivalent};
+use crate::seccomp::conditions::{FilterTarget, rule_applies};
+use crate::seccomp::program::verdict;
+use crate::seccomp::{ArgumentRule, Comparison, Profile};
+
+/// The verdict for one system call: that of the first alternative whose conditions all hold, or else `otherwise`.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct Leaf {
+    pub(super) alternatives: Vec<(Vec<ArgumentRule>, u32)>,
+    /// `None` stands for the profile's default.
+    pub(super) otherwise: Option<u32>,
+}
+
+/// A profile's applicable rules, by system call name.
+pub(super) struct Leaves<'a> {
+    by_name: BTreeMap<&'a str, Leaf>,
+    pub(super) default: u32,
+    native: Abi,
+}
+
+impl<'a> Leaves<'a> {
+    pub(super) fn new(profile: &'a Profile, target: &FilterTarget) -> Self {
+        let mut by_name: BTreeMap<&str, Leaf> = BTreeMap::new();
+        for rule in profile.syscalls.iter().filter(|rule| rule_applies(rule, target)) {
+            let verdict = verdict(rule.action, rule.errno_ret.or(profile.default_errno_ret));
+            for name in rule.names.iter().chain(&rule.name) {
+                let leaf = by_name.entry(name.as_str()).or_default();
+                match leaf.otherwise {
+                    Some(_) => {}
+                    None if rule.args.is_empty() => leaf.otherwise = Some(verdict),
+                    None => leaf.alternatives.push((rule.args.clone(), verdict)),
+                }
+            }
+        }
+        let default = verdict(profile.default_action, profile.default_errno_ret);
+        Self { by_name, default, native: Abi::native(target.arch) }
+    }
+
+    /// Returns the leaves of an ABI by system call number. Calls without one get the default.
+    pub(super) fn of(&self, abi: &Abi) -> BTreeMap<u32, Leaf> {
+        let leaf = |name: &str| if abi.is_32_bit() { self.compat_leaf(name) } else { self.by_name.get(name).cloned() };
+        abi.calls.iter().filter_map(|(name, number)| Some((*number, leaf(name)?))).collect()
+    }
+
+    fn compat_leaf(&self, name: &str) -> Option<Leaf> {
+        match self.find(name) {
+            Some(leaf) if INDIRECT_ARGUMENTS.contains(&name) => {
+                Some(Leaf { alternatives: Vec::new(), otherwise: Some(self.strictest(leaf)) })
+            }
+            Some(leaf) => Some(leaf.clone()),
+            None => {
+                let alternative = |(call, selector): &(&str, u32)| {
+                    // ipc(2) takes a version in the upper 16 bits.
+                    let value_two = u64::from(*selector);
+                    let selected = ArgumentRule { index: 0, value: 0xffff, value_two, op: Comparison::MaskedEqual };
+                    Some((vec![selected], self.strictest(self.find(call)?)))
+                };
+                let alternatives: Vec<_> = multiplexed(name).iter().filter_map(alternative).collect();
+                (!alternatives.is_empty()).then_some(Leaf { alternatives, otherwise: None })
+            }
+        }
+    }
+
+    fn find(&self, name: &str) -> Option<&Leaf> {
+        // A native name such as getdents64 is not a variant of another call.
+        let is_native = || self.native.calls.iter().any(|(native, _)| *native == name);
+        self.by_name.get(name).or_else(|| self.by_name.get(native_equivalent(name)).filter(|_| !is_native()))
+    }
+
+    /// Returns the verdict for a call whose arguments cannot be read: it is allowed only if all arguments would be.
+    fn strictest(&self, leaf: &Leaf) -> u32 {
+        let otherwise = leaf.otherwise.unwrap_or(self.default);
+        let verdicts = leaf.alternatives.iter().map(|(_, verdict)| *verdict).chain([otherwise]);
+        // The kernel ranks verdicts as signed numbers, with the lowest taking precedence.
+        verdicts.min_by_key(|verdict| verdict.cast_signed()).unwrap_or(otherwise)
+    }
+}
