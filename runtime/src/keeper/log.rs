@@ -1,8 +1,11 @@
 //! Writes a container's log in Docker's json-file format, splitting long lines and rotating files.
+//!
+//! Every piece of a split line except the last has the additional key `"partial":true`. Files are only appended to, so
+//! an entry that a full disk cut short stays as one invalid line, which readers skip.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::keeper::poll::Stream;
@@ -18,6 +21,8 @@ pub(super) struct Log {
     attributes: String,
     file: File,
     size: u64,
+    /// The file ends inside an entry, so the next write must start with a newline.
+    torn: bool,
     /// Bytes after the last newline, for each stream.
     partial: [Vec<u8>; 2],
 }
@@ -26,13 +31,13 @@ impl Log {
     /// Opens the log for appending.
     pub(super) fn open(spec: &LogSpec) -> io::Result<Self> {
         let file = open(&spec.path)?;
-        let size = file.metadata()?.len();
+        let (size, torn) = inspect_end(&file)?;
         let attributes = if spec.attributes.is_empty() {
             String::new()
         } else {
             format!(",\"attrs\":{}", serde_json::to_string(&spec.attributes)?)
         };
-        Ok(Self { spec: spec.clone(), attributes, file, size, partial: [Vec::new(), Vec::new()] })
+        Ok(Self { spec: spec.clone(), attributes, file, size, torn, partial: [Vec::new(), Vec::new()] })
     }
 
     /// The bytes after the last newline of stdout and of stderr, which are not written yet.
@@ -49,25 +54,16 @@ impl Log {
     ///
     /// # Errors
     /// Fails if the write fails, in which case the output is lost.
-    pub(super) fn append(&mut self, stream: Stream, mut bytes: &[u8], at: Timestamp) -> io::Result<()> {
-        let mut text = String::new();
-        let slot = stream as usize;
-        while let Some(end) = bytes
-            .iter()
-            .position(|byte| *byte == b'\n')
-            .map(|at| at + 1)
-            .or_else(|| split_offset(&self.partial[slot], bytes))
-        {
-            let (line, rest) = bytes.split_at(end);
-            bytes = rest;
-            let mut whole = std::mem::take(&mut self.partial[slot]);
-            whole.extend_from_slice(line);
-            for part in whole.chunks(LOG_LINE_BYTES_MAX) {
-                self.line(&mut text, stream, part, at)?;
-            }
+    pub(super) fn append(&mut self, stream: Stream, bytes: &[u8], at: Timestamp) -> io::Result<()> {
+        let mut pending = std::mem::take(&mut self.partial[stream as usize]);
+        pending.extend_from_slice(bytes);
+        let (mut rest, mut entries) = (pending.as_slice(), Vec::new());
+        while let Some((length, is_partial)) = next_entry(rest) {
+            entries.push((&rest[..length], is_partial));
+            rest = &rest[length..];
         }
-        self.partial[slot].extend_from_slice(bytes);
-        self.flush(&mut text)
+        self.partial[stream as usize] = rest.to_vec();
+        self.write(stream, &entries, at)
     }
 
     /// Writes any final partial lines after the streams have closed.
@@ -75,39 +71,48 @@ impl Log {
         for stream in [Stream::Stdout, Stream::Stderr] {
             let rest = std::mem::take(&mut self.partial[stream as usize]);
             if !rest.is_empty() {
-                let mut text = String::new();
-                self.line(&mut text, stream, &rest, at)?;
-                self.flush(&mut text)?;
+                self.write(stream, &[(rest.as_slice(), false)], at)?;
             }
         }
         Ok(())
     }
 
-    fn line(&mut self, text: &mut String, stream: Stream, bytes: &[u8], at: Timestamp) -> io::Result<()> {
-        let full = self.spec.max_size.is_some_and(|max| max > 0 && self.size + text.len() as u64 >= max);
-        if full {
-            self.flush(text)?;
-            self.rotate()?;
+    /// Writes entries, each given by its text and whether its line continues in the next.
+    fn write(&mut self, stream: Stream, entries: &[(&[u8], bool)], at: Timestamp) -> io::Result<()> {
+        let stream_field: &[u8] = match stream {
+            Stream::Stdout => b",\"stream\":\"stdout\"",
+            Stream::Stderr => b",\"stream\":\"stderr\"",
+        };
+        let end = format!("{},\"time\":\"{at}\"}}\n", self.attributes);
+        let mut text = Vec::new();
+        for (bytes, is_partial) in entries {
+            if self.spec.max_size.is_some_and(|max| max > 0 && self.size + text.len() as u64 >= max) {
+                self.flush(&mut text)?;
+                self.rotate()?;
+            }
+            text.extend_from_slice(b"{\"log\":");
+            serde_json::to_writer(&mut text, &String::from_utf8_lossy(bytes))?;
+            text.extend_from_slice(stream_field);
+            if *is_partial {
+                text.extend_from_slice(b",\"partial\":true");
+            }
+            text.extend_from_slice(end.as_bytes());
         }
-        text.push_str("{\"log\":");
-        text.push_str(&serde_json::to_string(&String::from_utf8_lossy(bytes))?);
-        text.push_str(match stream {
-            Stream::Stdout => ",\"stream\":\"stdout\"",
-            Stream::Stderr => ",\"stream\":\"stderr\"",
-        });
-        text.push_str(&self.attributes);
-        text.push_str(",\"time\":\"");
-        text.push_str(&at.to_string());
-        text.push_str("\"}\n");
-        Ok(())
+        self.flush(&mut text)
     }
 
-    fn flush(&mut self, text: &mut String) -> io::Result<()> {
+    fn flush(&mut self, text: &mut Vec<u8>) -> io::Result<()> {
         if text.is_empty() {
             return Ok(());
         }
-        self.size += text.len() as u64;
-        let outcome = self.file.write_all(text.as_bytes());
+        if self.torn {
+            text.insert(0, b'\n');
+        }
+        let outcome = self.file.write_all(text);
+        (self.size, self.torn) = match outcome {
+            Ok(()) => (self.size + text.len() as u64, false),
+            Err(_) => inspect_end(&self.file).unwrap_or((self.size, true)),
+        };
         text.clear();
         outcome
     }
@@ -115,24 +120,45 @@ impl Log {
     /// Rotates the files: the current one becomes `.1` and the oldest is dropped.
     fn rotate(&mut self) -> io::Result<()> {
         let path = &self.spec.path;
-        for n in (1..self.spec.max_files.saturating_sub(1)).rev() {
-            rename_if_exists(&numbered(path, n), &numbered(path, n + 1))?;
+        // The file is missing if an earlier rotation could not create it. Shifting again would drop the older files.
+        if path.exists() {
+            for n in (1..self.spec.max_files.saturating_sub(1)).rev() {
+                rename_if_exists(&numbered(path, n), &numbered(path, n + 1))?;
+            }
         }
         // Rename even if only one file is kept. Followers read the old file to its end and detect the new one by its
         // inode.
         rename_if_exists(path, &numbered(path, 1))?;
-        (self.file, self.size) = (open(path)?, 0);
+        (self.file, self.size, self.torn) = (open(path)?, 0, false);
         if self.spec.max_files <= 1 { fs::remove_file(numbered(path, 1)) } else { Ok(()) }
     }
 }
 
-/// Returns the split offset in `bytes` if a line without a newline has reached the maximum length.
-fn split_offset(partial: &[u8], bytes: &[u8]) -> Option<usize> {
-    (partial.len() + bytes.len() >= LOG_LINE_BYTES_MAX).then(|| LOG_LINE_BYTES_MAX.saturating_sub(partial.len()))
+/// Returns the length of the first entry in `bytes` and whether its line continues, or `None` if it needs more input.
+/// A line is split only once its next byte is known, so a piece that continues is always followed by another.
+fn next_entry(bytes: &[u8]) -> Option<(usize, bool)> {
+    if let Some(newline) = bytes.iter().take(LOG_LINE_BYTES_MAX).position(|byte| *byte == b'\n') {
+        return Some((newline + 1, false));
+    }
+    if bytes.len() <= LOG_LINE_BYTES_MAX {
+        return None;
+    }
+    // A UTF-8 character has at most three continuation bytes, which have the form 10xxxxxx.
+    let boundary = (LOG_LINE_BYTES_MAX - 3..=LOG_LINE_BYTES_MAX).rfind(|at| bytes[*at] & 0xc0 != 0x80);
+    Some((boundary.unwrap_or(LOG_LINE_BYTES_MAX), true))
+}
+
+/// Returns a file's size and whether it ends inside an entry.
+fn inspect_end(file: &File) -> io::Result<(u64, bool)> {
+    let (size, mut last) = (file.metadata()?.len(), [b'\n']);
+    if size > 0 {
+        file.read_exact_at(&mut last, size - 1)?;
+    }
+    Ok((size, last[0] != b'\n'))
 }
 
 fn open(path: &Path) -> io::Result<File> {
-    OpenOptions::new().append(true).create(true).mode(0o640).open(path)
+    OpenOptions::new().read(true).append(true).create(true).mode(0o640).open(path)
 }
 
 fn numbered(path: &Path, n: u32) -> PathBuf {
@@ -211,6 +237,33 @@ mod tests {
         assert_eq!(kept, expected);
         assert!(!directory.path().join("log.3").exists());
         assert!(names.iter().all(|name| directory.path().join(name).exists()));
+    }
+
+    #[test]
+    fn long_lines_are_split_between_characters_and_marked() {
+        for (padding, read_bytes) in [(0, 1000), (1, 4096), (2, LOG_LINE_BYTES_MAX), (3, usize::MAX)] {
+            let directory = tempfile::tempdir().unwrap();
+            let mut log = Log::open(&spec(directory.path(), None, 1)).unwrap();
+            let line = format!("{}{}\n", "x".repeat(padding), "🐟".repeat(10_000));
+            for piece in line.as_bytes().chunks(read_bytes) {
+                log.append(Stream::Stdout, piece, Timestamp(0)).unwrap();
+            }
+            let path = directory.path().join("log");
+            assert_eq!(lines(&path).into_iter().map(|(_, text)| text).collect::<String>(), line);
+            let text = fs::read_to_string(path).unwrap();
+            let marks: Vec<bool> = text.lines().map(|entry| entry.contains(r#","partial":true,"#)).collect();
+            assert_eq!(marks, [true, true, false]);
+        }
+    }
+
+    #[test]
+    fn an_entry_that_an_earlier_writer_left_torn_does_not_swallow_the_next() {
+        let directory = tempfile::tempdir().unwrap();
+        let log_spec = spec(directory.path(), None, 1);
+        fs::write(&log_spec.path, r#"{"log":"to"#).unwrap();
+        Log::open(&log_spec).unwrap().append(Stream::Stdout, b"next\n", Timestamp(0)).unwrap();
+        let text = fs::read_to_string(&log_spec.path).unwrap();
+        assert!(text.starts_with("{\"log\":\"to\n{\"log\":\"next\\n\","), "{text}");
     }
 
     proptest! {

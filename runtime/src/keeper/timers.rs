@@ -17,6 +17,8 @@ pub(super) enum TimerKind {
     RemoveCgroup(Serial),
     /// Retries removing cgroups left by an earlier keeper.
     RemoveStale,
+    /// Reads the output of a throttled container again.
+    ResumeOutput(Serial),
     /// The lease expires, unless it was renewed.
     LeaseEnd,
     /// Checks for OOM kills. This is delayed because the kernel sends the notification before it updates the counter.

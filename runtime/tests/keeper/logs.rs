@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{Read, Write};
 
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use shoal_runtime::spec::LogSpec;
 
 use crate::fixture::Fixture;
@@ -89,4 +90,43 @@ fn stalled_client_does_not_block_the_container() {
     fixture.keeper.start(&spec.id).unwrap();
     assert_eq!(fixture.wait(&spec.id).code(), 0);
     drop(attachment);
+}
+
+#[test]
+fn the_first_line_after_a_full_disk_is_kept() {
+    let fixture = Fixture::new();
+    let mut spec = fixture.container("c", &["/bin/cat"]);
+    spec.process.open_stdin = true;
+    let disk = fixture.path("disk");
+    fs::create_dir(&disk).unwrap();
+    mount("tmpfs", &disk, "tmpfs", MountFlags::empty(), Some(c"size=256k")).unwrap();
+    spec.log.as_mut().unwrap().path = disk.join("log");
+    fixture.keeper.run(&spec).unwrap();
+    let attachment = fixture.keeper.attach(&spec.id, true).unwrap();
+    let (mut stdin, mut stdout) = (fs::File::from(attachment.stdin.unwrap()), fs::File::from(attachment.stdout));
+    // The keeper logs output before it forwards it.
+    let mut print = |line: &str| {
+        stdin.write_all(line.as_bytes()).unwrap();
+        stdout.read_exact(&mut vec![0; line.len()]).unwrap();
+    };
+    print("before\n");
+    fs::write(disk.join("fill"), vec![0; 1 << 20]).unwrap_err();
+    print(&format!("{}\n", "x".repeat(20_000)));
+    fs::remove_file(disk.join("fill")).unwrap();
+    print("after\n");
+    let text = fs::read_to_string(disk.join("log")).unwrap();
+    unmount(&disk, UnmountFlags::DETACH).unwrap();
+    let last: serde_json::Value = serde_json::from_str(text.lines().last().unwrap()).unwrap();
+    assert_eq!(last["log"], "after\n");
+}
+
+#[test]
+fn throttled_output_is_complete() {
+    let fixture = Fixture::new();
+    // Empty lines cost the keeper far more than the container.
+    let mut spec = fixture.container("c", &["/bin/cat", "/lines"]);
+    fs::write(fixture.path("c/upper/lines"), "\n".repeat(150_000)).unwrap();
+    spec.resources.nano_cpus = Some(100_000_000);
+    assert_eq!(fixture.run_to_exit(&spec).code(), 0);
+    assert_eq!(fixture.log_text(&spec.id).len(), 150_000);
 }
