@@ -6,6 +6,7 @@ use std::io;
 use crate::defaults;
 use crate::failure::{Stage, StartFailure};
 use crate::init_process::failure::stage_failure;
+use crate::init_process::interpreter::explain_missing;
 use crate::init_process::user::ResolvedUser;
 use crate::plan::ProcessPlan;
 use crate::sys;
@@ -34,7 +35,11 @@ pub(super) fn execute(process: &ProcessPlan, identity: &ResolvedUser) -> Result<
     for candidate in candidates(name, &environment) {
         let error = try_path(&candidate);
         match error.raw_os_error() {
-            Some(libc::ENOENT | libc::ENOTDIR) => {}
+            Some(libc::ENOENT | libc::ENOTDIR) => {
+                if let Some(reason) = explain_missing(&candidate) {
+                    return Err(stage_failure(Stage::CommandLookup, format!("exec: {name:?}: {reason}")));
+                }
+            }
             // The file is not executable, but a later directory may have one that is.
             Some(libc::EACCES) => forbidden = forbidden.or(Some(candidate)),
             errno => return Err(StartFailure { stage: Stage::Execute, errno: errno.unwrap_or(0), detail: candidate }),
@@ -49,7 +54,8 @@ pub(super) fn execute(process: &ProcessPlan, identity: &ResolvedUser) -> Result<
 fn explicit_failure(path: &str, error: &io::Error) -> StartFailure {
     match error.raw_os_error() {
         Some(libc::ENOENT | libc::ENOTDIR) => {
-            stage_failure(Stage::CommandLookup, format!("exec: {path:?}: stat {path}: no such file or directory"))
+            let reason = explain_missing(path).unwrap_or_else(|| format!("stat {path}: no such file or directory"));
+            stage_failure(Stage::CommandLookup, format!("exec: {path:?}: {reason}"))
         }
         errno => StartFailure { stage: Stage::Execute, errno: errno.unwrap_or(0), detail: path.to_owned() },
     }
