@@ -82,8 +82,11 @@ impl Bench {
 
     /// Returns the CPU time of everything under the parent cgroup, including the keeper.
     fn cpu(&self) -> Duration {
-        let v1 = fs::read_to_string(format!("/sys/fs/cgroup/cpuacct{}/cpuacct.usage", self.parent));
-        Duration::from_nanos(v1.ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0))
+        if let Ok(v1) = fs::read_to_string(format!("/sys/fs/cgroup/cpuacct{}/cpuacct.usage", self.parent)) {
+            return Duration::from_nanos(v1.trim().parse().unwrap());
+        }
+        let v2 = fs::read_to_string(format!("/sys/fs/cgroup{}/cpu.stat", self.parent)).unwrap();
+        Duration::from_micros(v2.lines().find_map(|line| line.strip_prefix("usage_usec ")).unwrap().parse().unwrap())
     }
 
     fn wait_exit(&self, container: &ContainerId) {
