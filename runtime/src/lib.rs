@@ -4,12 +4,14 @@
 //! `shoald` links this library for its types and client; the `shoal-runtime` binary contains the keeper. The crate has
 //! no async code and no network access. All unsafe code is in `sys`.
 
+mod apparmor;
 pub mod capability;
 mod cgroup;
 pub mod client;
 pub mod clock;
 pub mod defaults;
 pub mod failure;
+pub mod host;
 mod init_process;
 pub mod json_keys;
 pub mod keeper;

@@ -5,9 +5,13 @@ use std::time::Duration;
 /// Maximum body size of a message between client and keeper. It fits the largest environment and arguments that the
 /// kernel accepts (2 MiB), even if escaping doubles them.
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
-/// Maximum descriptors attached to one message: enough for stdin, stdout and stderr, or for those stored for one
+/// Maximum descriptors attached to one message: enough for stdin, stdout and stderr, or for those held for one
 /// container.
-pub const MESSAGE_DESCRIPTORS_MAX: usize = 4;
+pub const MESSAGE_DESCRIPTORS_MAX: usize = HELD_DESCRIPTORS_MAX;
+/// Maximum descriptors that the keeper holds for one container: two DNS sockets and the API sockets that it mounts.
+pub const HELD_DESCRIPTORS_MAX: usize = 8;
+/// Maximum length of a held descriptor's name. It fits a prefix and the path of a Unix socket (107 bytes).
+pub const HELD_NAME_BYTES_MAX: usize = 256;
 /// How long the client waits for a response. A start waits only for the kernel, so a minute indicates a stuck disk.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a new keeper may take to open its socket. It first reads a state file for each container.
@@ -19,9 +23,9 @@ pub const EVENT_QUEUE_MAX: usize = 4096;
 pub const CLIENTS_MAX: usize = 16;
 /// Maximum bytes queued for a client before it is disconnected: twice the largest message.
 pub const CLIENT_QUEUE_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
-/// Maximum containers per keeper. Each uses three of the 1,048,576 descriptors that a process may have.
+/// Maximum containers per keeper. Each uses about six of the 1,048,576 descriptors that a process may have.
 pub const CONTAINERS_MAX: usize = 100_000;
-/// Maximum `log` text per entry, as in Docker. A longer line is split into entries, and only the last one ends in `\n`.
+/// Maximum `log` text per entry, as in Docker. A longer line is split into several entries.
 pub const LOG_LINE_BYTES_MAX: usize = 16 << 10;
 /// Maximum bytes queued for an attached client before it is detached. The container is never blocked.
 pub const ATTACH_QUEUE_BYTES_MAX: usize = 1 << 20;
@@ -39,12 +43,13 @@ pub const SECCOMP_INSTRUCTIONS_MAX: usize = 4096;
 pub const ERROR_DETAIL_BYTES_MAX: usize = 8 << 10;
 /// Maximum grace period. A year is effectively unlimited, and the cap keeps deadline arithmetic from overflowing.
 pub const GRACE_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
-/// Maximum cached seccomp programs, of about 3 KiB each. A host runs few kinds of containers.
+/// Maximum cached seccomp programs, of about 6 KiB each. A host runs few kinds of containers.
 pub const SECCOMP_CACHE_MAX: usize = 8;
-/// Bytes per read of a container's output: the capacity of a pipe.
-pub const OUTPUT_READ_BYTES: usize = 64 << 10;
-/// Maximum consecutive reads from one container before the keeper serves others.
-pub const OUTPUT_READS_MAX: usize = 8;
+/// Bytes of output that the keeper reads from one container before it serves others. Logging them takes about a
+/// millisecond even if every line is empty.
+pub const OUTPUT_READ_BYTES: usize = 16 << 10;
+/// How far a container's output may run ahead of its CPU limit, so that a burst of log lines is not delayed.
+pub const OUTPUT_BURST: Duration = Duration::from_secs(1);
 /// How long removing a cgroup is retried while the kernel is still tearing down its processes.
 pub const CGROUP_REMOVAL_MAX: Duration = Duration::from_secs(10);
 /// Maximum pre-forked processes that wait in their own cgroups to become containers. Concurrent starts beyond this pay
@@ -54,3 +59,9 @@ pub const PREFORKED_MAX: usize = 3;
 pub const TASK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest remaining lease that is recognized in the memory of a version 1 keeper. Its daemon granted 10 seconds.
 pub const RECOVERED_LEASE_MAX: Duration = Duration::from_secs(600);
+/// How long `cleanup` waits for killed processes to exit. Only a process that is stuck in the kernel takes longer.
+pub const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Bytes of a program that are searched for its interpreter. Linkers put the ELF loader's path in the first page.
+pub const PROGRAM_HEADER_BYTES_MAX: u64 = 4096;
+/// Maximum length of a chain of script interpreters and the ELF loader. This is the kernel's limit.
+pub const INTERPRETERS_MAX: usize = 5;

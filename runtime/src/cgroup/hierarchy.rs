@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +29,14 @@ pub(crate) struct Controllers {
 pub(crate) struct NoHierarchy;
 
 impl Hierarchy {
+    /// Detects this host's hierarchies.
+    pub(crate) fn of_host() -> io::Result<Self> {
+        // Mount points need not be UTF-8.
+        let mountinfo = fs::read("/proc/self/mountinfo")?;
+        let controllers = |mount: &Path| fs::read_to_string(mount.join("cgroup.controllers")).unwrap_or_default();
+        Self::detect(&String::from_utf8_lossy(&mountinfo), controllers).map_err(io::Error::other)
+    }
+
     /// Detects the hierarchies from the content of `/proc/self/mountinfo`. `read_controllers` returns the content of a
     /// v2 mount's `cgroup.controllers`.
     pub(crate) fn detect(mountinfo: &str, read_controllers: impl Fn(&Path) -> String) -> Result<Self, NoHierarchy> {
@@ -67,12 +76,28 @@ impl Hierarchy {
             Self::V2 { controllers, .. } => controllers.contains(controller),
         }
     }
+
+    /// Returns whether the memory controller can also limit swap.
+    pub(crate) fn accounts_swap(&self) -> bool {
+        match self {
+            Self::V1(trees) => trees.iter().any(|tree| tree.mount.join("memory.memsw.limit_in_bytes").exists()),
+            Self::V2 { mount, .. } => {
+                // The root has no limit files, so ask one of its children. Without any, assume the kernel's default.
+                let mut children = fs::read_dir(mount).into_iter().flatten().flatten().map(|entry| entry.path());
+                let sample = children.find(|child| child.join("memory.max").exists());
+                self.has("memory")
+                    && sample
+                        .map_or_else(|| PathBuf::from("/proc/swaps"), |child| child.join("memory.swap.max"))
+                        .exists()
+            }
+        }
+    }
 }
 
 /// Returns whether a cgroup mount option names a controller.
 fn is_controller(option: &str) -> bool {
     const OTHERS: &[&str] =
-        &["rw", "ro", "xattr", "clone_children", "noprefix", "cpuset_v2_mode", "relatime", "favordynmods"];
+        &["rw", "ro", "xattr", "clone_children", "noprefix", "cpuset_v2_mode", "relatime", "favordynmods", "seclabel"];
     !OTHERS.contains(&option) && !option.starts_with("release_agent=") && !option.is_empty()
 }
 
@@ -104,6 +129,17 @@ mod tests {
             ]
         );
         assert!(found.has("memory") && !found.has("pids"));
+    }
+
+    #[test]
+    fn swap_accounting_is_read_from_a_child_of_the_root() {
+        let root = tempfile::tempdir().unwrap();
+        let host = Hierarchy::V2 { mount: root.path().to_owned(), controllers: ["memory".to_owned()].into() };
+        fs::create_dir(root.path().join("init.scope")).unwrap();
+        fs::write(root.path().join("init.scope/memory.max"), "max").unwrap();
+        assert!(!host.accounts_swap());
+        fs::write(root.path().join("init.scope/memory.swap.max"), "max").unwrap();
+        assert!(host.accounts_swap());
     }
 
     #[test]

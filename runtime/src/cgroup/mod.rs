@@ -9,5 +9,5 @@ mod usage;
 
 pub(crate) use apply::{CgroupError, apply, enter, kill, remove, remove_empty, rename};
 pub(crate) use hierarchy::{Controllers, Hierarchy};
-pub(crate) use plan::{CgroupLocation, CgroupPlan, Step};
+pub(crate) use plan::{CgroupLocation, CgroupPlan, Step, milli_cpus};
 pub(crate) use usage::{member_pids, oom_kills, stats};

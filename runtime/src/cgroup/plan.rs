@@ -189,7 +189,7 @@ fn v2(mount: &Path, controllers: &[&str], path: String, resources: &Resources) -
         limits.extend(value.map(|value| Step::Write { file: directory.join(file), value, optional: false }));
     };
     add("memory.max", resources.memory.map(text));
-    add("memory.low", resources.memory_reservation.map(text));
+    add("memory.low", resources.memory_reservation.filter(|_| controllers.contains(&"memory")).map(text));
     add("cpu.weight", resources.cpu_shares.map(|shares| text(weight(shares))));
     add(
         "cpu.max",
@@ -201,7 +201,7 @@ fn v2(mount: &Path, controllers: &[&str], path: String, resources: &Resources) -
     );
     add("cpuset.cpus", resources.cpuset_cpus.clone());
     add("cpuset.mems", resources.cpuset_mems.clone());
-    add("pids.max", pids(resources));
+    add("pids.max", pids(resources).filter(|_| controllers.contains(&"pids")));
     if let (Some(both), Some(memory)) = (memory_and_swap(resources), resources.memory) {
         let value = u64::try_from(both).map_or_else(|_| "max".to_owned(), |both| text(both.saturating_sub(memory)));
         let optional = resources.memory_swap.is_none();
@@ -257,6 +257,12 @@ fn cpu_quota(resources: &Resources) -> Option<(i64, u64)> {
     }
 }
 
+/// Returns the CPU limit in thousandths of a CPU, which is at least 1, or `None` if there is no limit.
+pub(crate) fn milli_cpus(resources: &Resources) -> Option<u32> {
+    let (quota, period) = cpu_quota(resources)?;
+    u32::try_from((u64::try_from(quota).ok()?.saturating_mul(1000) / period).max(1)).ok()
+}
+
 fn pids(resources: &Resources) -> Option<String> {
     resources.pids.map(|pids| if pids > 0 { text(pids) } else { "max".to_owned() })
 }
@@ -283,7 +289,6 @@ fn checked_parent(parent: &str) -> Result<&str, Failure> {
 fn check(host: &Hierarchy, resources: &Resources) -> Result<(), Failure> {
     let wanted = [
         ("memory", "resources.memory", resources.memory.map(text)),
-        ("memory", "resources.memory_reservation", resources.memory_reservation.map(text)),
         ("cpu", "resources.nano_cpus", resources.nano_cpus.map(text)),
         ("cpu", "resources.cpu_quota", resources.cpu_quota.map(text)),
         ("cpu", "resources.cpu_shares", resources.cpu_shares.map(text)),

@@ -26,6 +26,20 @@ pub enum KeeperError {
         /// The keeper's stderr output.
         message: String,
     },
+    /// The caller is a systemd service with its own mount namespace.
+    #[error(
+        "systemd started the daemon in a private mount namespace, so its mounts would be lost at a restart; remove \
+         PrivateTmp=, PrivateMounts=, ProtectSystem=, ProtectHome=, ReadOnlyPaths= and similar settings from the unit \
+         and its drop-ins (see `systemctl cat shoald`)"
+    )]
+    PrivateMountNamespace,
+    /// The running keeper cannot see the caller's mounts.
+    #[error(
+        "the running keeper (pid {pid}) is in a different mount namespace from the daemon, so containers would not \
+         see the daemon's mounts; start the daemon without PrivateTmp= or `unshare --mount`, and if the keeper was \
+         started with them, reboot or stop it and its containers with `shoald cleanup`"
+    )]
+    OtherMountNamespace { pid: u32 },
     /// The connection was lost during the call.
     #[error("the connection to the keeper was lost")]
     Disconnected,

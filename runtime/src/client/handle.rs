@@ -1,16 +1,20 @@
 //! The keeper handle, with one method per request, and the thread that reconnects it.
 
-use std::os::fd::OwnedFd;
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::apparmor;
 use crate::client::connection::{Connection, Inbox, Reply, unexpected};
-use crate::client::{Events, KeeperError, KeeperOptions, Takeover};
+use crate::client::results::{Attachment, Created, ExecHandle, KeeperInfo, Stdio};
+use crate::client::{Events, KeeperError, KeeperOptions, Takeover, mount_namespace};
+use crate::failure::Failure;
+use crate::host::HostSupport;
 use crate::limits::{GRACE_MAX, SPAWN_TIMEOUT};
 use crate::signal::Signal;
-use crate::spec::{ContainerId, ContainerSpec, ExecSpec};
+use crate::spec::{AppArmorProfile, ContainerId, ContainerSpec, ExecSpec};
 use crate::state::{ContainerState, Event, ExecId, Stats, UnreadableRecord};
 use crate::wire::{Request, Response, StoredFdKind, Streams, Welcome};
 
@@ -18,60 +22,6 @@ use crate::wire::{Request, Response, StoredFdKind, Streams, Welcome};
 #[derive(Debug, Clone)]
 pub struct Keeper {
     shared: Arc<Shared>,
-}
-
-/// Result of creating a container.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Created {
-    /// Host PID of the container's init process.
-    pub pid: u32,
-}
-
-/// Identity of the running keeper.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeeperInfo {
-    pub pid: u32,
-    pub version: String,
-}
-
-/// A process started by `exec`, and its streams. `Event::ExecExited` reports its exit.
-#[derive(Debug)]
-pub struct ExecHandle {
-    pub exec: ExecId,
-    /// Process id on the host.
-    pub pid: u32,
-    /// The keeper does not read these streams. The holder must drain them or the process blocks.
-    pub stdio: Stdio,
-}
-
-/// The streams of an exec process.
-#[derive(Debug)]
-pub enum Stdio {
-    /// The master side of its terminal.
-    Terminal(OwnedFd),
-    /// Pipes; absent where the process has `/dev/null`.
-    Pipes {
-        /// Writable.
-        stdin: Option<OwnedFd>,
-        /// Readable.
-        stdout: Option<OwnedFd>,
-        /// Readable.
-        stderr: Option<OwnedFd>,
-    },
-}
-
-/// A container's streams from the time of attaching. A client that does not read is detached, so the container never
-/// blocks.
-#[derive(Debug)]
-pub struct Attachment {
-    /// The container has a terminal: stdout is its one raw stream, and there is no stderr.
-    pub terminal: bool,
-    /// Writable. `None` if it was not requested or the container has no stdin.
-    pub stdin: Option<OwnedFd>,
-    /// Readable.
-    pub stdout: OwnedFd,
-    /// Readable.
-    pub stderr: Option<OwnedFd>,
 }
 
 impl Keeper {
@@ -87,8 +37,9 @@ impl Keeper {
     /// the caller. A keeper that runs a binary other than `options.binary` is taken over first.
     ///
     /// # Errors
-    /// Fails if the keeper cannot be started or does not respond.
+    /// Fails if the keeper cannot be started, does not respond, or would not share the caller's mounts.
     pub fn launch(options: KeeperOptions) -> Result<Self, KeeperError> {
+        mount_namespace::check(&options.socket)?;
         let takeover = Takeover::attempt(&options);
         Self::open(Target { socket: options.socket.clone(), launch: Some(options), takeover })
     }
@@ -121,7 +72,7 @@ impl Keeper {
     /// Returns the keeper's PID and version.
     pub fn info(&self) -> Result<KeeperInfo, KeeperError> {
         match self.call(&Request::Hello)?.response {
-            Response::Welcome(Welcome { pid, version }) => Ok(KeeperInfo { pid, version }),
+            Response::Welcome(Welcome { pid, version, .. }) => Ok(KeeperInfo { pid, version }),
             other => Err(unexpected(&other)),
         }
     }
@@ -216,7 +167,7 @@ impl Keeper {
         self.call_expecting_done(&Request::ExecResize { exec: exec.clone(), rows, columns })
     }
 
-    /// Sends a signal to an exec process. Fails if it has exited.
+    /// Sends a signal to an exec process and the rest of its process group. Fails if it has exited.
     pub fn exec_signal(&self, exec: &ExecId, signal: Signal) -> Result<(), KeeperError> {
         self.call_expecting_done(&Request::ExecSignal { exec: exec.clone(), signal })
     }
@@ -262,6 +213,36 @@ impl Keeper {
         }
     }
 
+    /// Makes the keeper hold a duplicate of `descriptor` until the container exits, replacing any of the same name. It
+    /// survives a takeover, but not a crash of the keeper. Returns `false` if nothing is held, because the container
+    /// has exited or the keeper is older than format version 3.
+    ///
+    /// # Errors
+    /// Fails if the name is too long or the container already has `HELD_DESCRIPTORS_MAX` others.
+    pub fn hold(&self, id: &ContainerId, name: &str, descriptor: BorrowedFd<'_>) -> Result<bool, KeeperError> {
+        let copy = descriptor.try_clone_to_owned().map_err(|error| Failure::System {
+            operation: format!("duplicate the descriptor {name}"),
+            errno: error.raw_os_error().unwrap_or(libc::EIO),
+        })?;
+        let request = Request::Hold { id: id.clone(), name: name.to_owned() };
+        match self.shared.connection()?.call_with(&request, vec![copy]) {
+            Err(error) if holds_nothing(&error) => Ok(false),
+            outcome => outcome.map(|_| true),
+        }
+    }
+
+    /// Returns duplicates of a container's held descriptors, sorted by name.
+    pub fn held(&self, id: &ContainerId) -> Result<Vec<(String, OwnedFd)>, KeeperError> {
+        match self.call(&Request::Held { id: id.clone() }) {
+            Ok(Reply { response: Response::Held { names }, descriptors }) => {
+                Ok(names.into_iter().zip(descriptors).collect())
+            }
+            Ok(other) => Err(unexpected(&other.response)),
+            Err(error) if holds_nothing(&error) => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Subscribes to future events. Subscribe before calling `list` so that no change is missed.
     pub fn subscribe(&self) -> Events {
         self.shared.inbox.subscribers.add()
@@ -284,10 +265,28 @@ impl Keeper {
     }
 
     fn create_container(&self, spec: &ContainerSpec, start: bool) -> Result<Created, KeeperError> {
-        match self.call(&Request::Create { spec: Box::new(spec.clone()), start })?.response {
+        let spec = Box::new(ContainerSpec { apparmor: self.prepare_apparmor(&spec.apparmor)?, ..spec.clone() });
+        match self.call(&Request::Create { spec, start })?.response {
             Response::Created { pid } => Ok(Created { pid }),
             other => Err(unexpected(&other)),
         }
+    }
+
+    /// Returns the profile to request, after loading it if it is the built-in one.
+    fn prepare_apparmor(&self, profile: &AppArmorProfile) -> Result<AppArmorProfile, KeeperError> {
+        let Some(name) = profile.name(HostSupport::get().apparmor) else { return Ok(AppArmorProfile::Unconfined) };
+        // An older keeper, left by a failed takeover, would ignore the profile.
+        if *profile != AppArmorProfile::Default && self.shared.connection()?.handshake()?.format_version < 3 {
+            return Err(KeeperError::Rejected(Failure::Invalid {
+                field: "AppArmor profile".to_owned(),
+                value: name.to_owned(),
+                remedy: "the running keeper is too old to apply it; restart shoald to upgrade the keeper".to_owned(),
+            }));
+        }
+        if name == AppArmorProfile::DEFAULT_NAME {
+            apparmor::load_default_profile().map_err(Failure::Start)?;
+        }
+        Ok(profile.clone())
     }
 
     fn call_expecting_done(&self, request: &Request) -> Result<(), KeeperError> {
@@ -444,6 +443,12 @@ fn reconnect_loop(shared: &Weak<Shared>, first: ConnectionAndReader) {
             pause = (pause * 2).min(RECONNECT_PAUSE_MAX);
         };
     }
+}
+
+/// Returns whether the keeper has no such live container, or cannot hold descriptors at all.
+fn holds_nothing(error: &KeeperError) -> bool {
+    matches!(error, KeeperError::Rejected(failure)
+        if failure.is_unknown_request() || matches!(failure, Failure::NotFound { .. }))
 }
 
 fn expected(descriptor: Option<OwnedFd>) -> Result<OwnedFd, KeeperError> {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use crate::client::KeeperError;
+use crate::defaults;
 
 /// The keeper's location and how to start it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +27,7 @@ impl KeeperOptions {
             binary: binary.into(),
             socket: directory.join("keeper.sock"),
             state_directory: directory,
-            cgroup_parent: "/shoal".to_owned(),
+            cgroup_parent: defaults::CGROUP_PARENT.to_owned(),
         }
     }
 

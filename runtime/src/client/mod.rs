@@ -10,10 +10,13 @@ mod events;
 mod fd_store;
 mod handle;
 mod launch;
+mod mount_namespace;
+mod results;
 mod takeover;
 
 pub use error::KeeperError;
 pub use events::Events;
-pub use handle::{Attachment, Created, ExecHandle, Keeper, KeeperInfo, Stdio};
+pub use handle::Keeper;
 pub use launch::KeeperOptions;
+pub use results::{Attachment, Created, ExecHandle, KeeperInfo, Stdio};
 pub use takeover::Takeover;

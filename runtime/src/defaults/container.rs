@@ -1,4 +1,4 @@
-//! Docker's default capabilities, paths and sizes.
+//! The default capabilities, paths and limits of a container. They are Docker's unless noted.
 
 use std::path::PathBuf;
 
@@ -32,6 +32,19 @@ pub const READONLY_PATHS: &[&str] = &["/proc/bus", "/proc/fs", "/proc/irq", "/pr
 pub const SHM_SIZE: u64 = 64 << 20;
 
 pub const STOP_SIGNAL: Signal = Signal::TERM;
+
+/// Seconds between the stop signal and SIGKILL.
+pub const STOP_TIMEOUT_S: u64 = 10;
+
+/// The soft open-file limit. Docker's depends on its version and the host. This one is enough for databases and
+/// proxies, and small enough for programs that loop over every possible descriptor.
+pub const OPEN_FILES_SOFT: u64 = 65_536;
+
+/// The hard open-file limit, unless the keeper's own is lower. It is the kernel's default for `fs.nr_open`.
+pub const OPEN_FILES_HARD: u64 = 1_048_576;
+
+/// The cgroup that contains the keeper and the containers, in place of Docker's `/docker`.
+pub const CGROUP_PARENT: &str = "/shoal";
 
 /// The `PATH` of a process whose environment has none.
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

@@ -69,6 +69,8 @@ fn open_cgroups(plan: &StartPlan) -> Result<Vec<(String, OwnedFd)>, StartFailure
             let mount = clone_tree(directory, false).at(Stage::Mount, detail)?;
             let change = MountAttributes {
                 set: sys::ATTR_RDONLY | sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC,
+                // Under systemd the source is shared, and mounts on top of the copy would appear on the host.
+                propagation: Some(Propagate::Private),
                 ..MountAttributes::default()
             };
             sys::set_attributes(&mount, change).at(Stage::Mount, detail)?;

@@ -16,7 +16,6 @@ use crate::wire::{Decoder, Frame, Kind, receive, send_all};
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ChildTask {
     pub(crate) work: Work,
-    pub(crate) inherited: Inherited,
     /// Which of stdin, stdout and stderr are attached as descriptors.
     pub(crate) stdio: [bool; 3],
 }
@@ -41,13 +40,6 @@ pub(crate) enum CgroupEntry {
     Rename(CgroupLocation),
     /// The child was cloned into the cgroup (v2), and the limits are already set.
     Inside,
-}
-
-/// Original values of settings that the keeper changed for itself. They are restored for containers.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Inherited {
-    /// Soft and hard `RLIMIT_NOFILE` when the keeper started.
-    pub(crate) open_files: (u64, u64),
 }
 
 /// Messages from the keeper to a child.

@@ -13,10 +13,11 @@ use super::command::Never;
 use super::prepared::PreparedProcess;
 use crate::cgroup::{self, CgroupLocation, Step};
 use crate::failure::{Stage, StartFailure};
-use crate::init_process::channel::{Channel, ChildTask, FromChild, Inherited, ToChild, Work};
+use crate::init_process::apparmor::PendingChange;
+use crate::init_process::channel::{Channel, ChildTask, FromChild, ToChild, Work};
 use crate::init_process::failure::{AtStage, cgroup_failure, stage_failure};
 use crate::init_process::stdio::Streams;
-use crate::init_process::{command, credentials, init, join, start};
+use crate::init_process::{apparmor, command, credentials, init, join, start};
 use crate::sys::{self, SingleThread};
 
 /// The temporary cgroup in which a pre-forked child waits. It is later renamed to the container's.
@@ -65,7 +66,7 @@ fn run(
     }
     let (message, descriptors) = channel.wait().at(Stage::Protocol, || "waiting for a task".to_owned())?;
     let ToChild::Task(task) = message else { return Err(stage_failure(Stage::Protocol, "the keeper sent no task")) };
-    let ChildTask { work, inherited, stdio } = *task;
+    let ChildTask { work, stdio } = *task;
     let mut descriptors = descriptors.into_iter();
     let streams = Streams::take(stdio, &mut descriptors)?;
     // Start a new session to detach from the keeper's terminal and process group.
@@ -76,6 +77,10 @@ fn run(
         }
         _ => {}
     }
+    let profile_change = match &work {
+        Work::Start { plan, .. } => apparmor::prepare(&plan.process, plan.init)?,
+        Work::Join(plan) => apparmor::prepare(&plan.process, false)?,
+    };
     let prepared = match work {
         Work::Start { plan, entry } => start::start(single, *plan, entry)?,
         Work::Join(plan) => {
@@ -89,7 +94,7 @@ fn run(
     let (ToChild::Go, _) = channel.wait().at(Stage::Protocol, || "waiting for the start".to_owned())? else {
         return Err(stage_failure(Stage::Protocol, "the keeper sent no start request"));
     };
-    drop_privileges_and_exec(single, channel, prepared, &(streams, inherited))
+    drop_privileges_and_exec(single, channel, prepared, &streams, profile_change)
 }
 
 /// Drops privileges and execs the command. The order matters because each step gives up privileges.
@@ -97,7 +102,8 @@ fn drop_privileges_and_exec(
     single: &SingleThread,
     channel: &Channel,
     prepared: PreparedProcess,
-    (streams, inherited): &(Streams, Inherited),
+    streams: &Streams,
+    profile_change: Option<PendingChange>,
 ) -> Result<Never, StartFailure> {
     let PreparedProcess { mut process, identity, terminal, init } = prepared;
     streams.install(terminal, &identity)?;
@@ -110,8 +116,11 @@ fn drop_privileges_and_exec(
         let sets = &mut process.capabilities;
         (sets.effective, sets.permitted) = (sets.ambient, sets.ambient);
     }
-    credentials::set_rlimits(&process, inherited)?;
+    credentials::set_rlimits(&process)?;
     credentials::drop_privileges(&process, &identity)?;
+    if let Some(change) = profile_change {
+        change.apply()?;
+    }
     if process.ends_with_keeper {
         // Set this after changing the user, because the kernel clears it on a credential change.
         set_parent_process_death_signal(Some(Signal::KILL))

@@ -11,8 +11,8 @@ use rustix::thread::{
 };
 
 use crate::capability::CapabilitySet;
+use crate::defaults;
 use crate::failure::{Stage, StartFailure};
-use crate::init_process::channel::Inherited;
 use crate::init_process::failure::AtStage;
 use crate::init_process::user::ResolvedUser;
 use crate::plan::ProcessPlan;
@@ -30,11 +30,13 @@ pub(super) fn set_oom_score_adj(process: &ProcessPlan) -> Result<(), StartFailur
     }
 }
 
-/// Restores the keeper's original `RLIMIT_NOFILE`, then applies the plan's rlimits.
-pub(super) fn set_rlimits(process: &ProcessPlan, inherited: &Inherited) -> Result<(), StartFailure> {
-    let (soft, hard) = inherited.open_files;
-    let before = Rlimit { kind: RlimitKind::Nofile, soft, hard };
-    for limit in [before].iter().chain(&process.rlimits) {
+/// Applies the plan's rlimits, and the default open-file limit unless the plan has its own.
+pub(super) fn set_rlimits(process: &ProcessPlan) -> Result<(), StartFailure> {
+    // Raising the hard limit needs a capability that root lacks on some hosts.
+    let hard = defaults::OPEN_FILES_HARD.min(getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX));
+    let open_files = Rlimit { kind: RlimitKind::Nofile, soft: defaults::OPEN_FILES_SOFT.min(hard), hard };
+    let needs_default = process.rlimits.iter().all(|limit| limit.kind != RlimitKind::Nofile);
+    for limit in process.rlimits.iter().chain(needs_default.then_some(&open_files)) {
         let finite = |value: u64| (value != u64::MAX).then_some(value);
         let wanted = rustix::process::Rlimit { current: finite(limit.soft), maximum: finite(limit.hard) };
         match setrlimit(resource(limit.kind), wanted) {

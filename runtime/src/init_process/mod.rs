@@ -5,6 +5,7 @@
 //! returns into the keeper's code. The root filesystem is untrusted: every path in it is resolved with openat2 beneath
 //! the root and then used through the descriptor.
 
+mod apparmor;
 mod bind_sources;
 mod channel;
 mod child;
@@ -14,6 +15,7 @@ mod credentials;
 mod devices;
 mod failure;
 mod init;
+mod interpreter;
 mod join;
 mod masked_paths;
 mod mounts;
@@ -24,5 +26,5 @@ mod start;
 mod stdio;
 mod user;
 
-pub(crate) use channel::{CgroupEntry, ChildTask, FromChild, Inherited, ToChild, Work};
+pub(crate) use channel::{CgroupEntry, ChildTask, FromChild, ToChild, Work};
 pub(crate) use child::{PreforkCgroup, child_main};

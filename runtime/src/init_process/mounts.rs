@@ -57,6 +57,8 @@ pub(super) fn attach(mount: impl AsFd, target: impl AsFd) -> io::Result<()> {
 /// Creates a detached mount of a new filesystem.
 pub(super) fn new_mount(kind: &str, options: &[(&str, Option<&str>)], attributes: u64) -> io::Result<OwnedFd> {
     let fs = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
+    // Without a source, `mount` and `df` show "none".
+    fsconfig_set_string(&fs, "source", kind)?;
     for (name, value) in options {
         match value {
             Some(value) => fsconfig_set_string(&fs, *name, *value)?,

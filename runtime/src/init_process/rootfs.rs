@@ -36,7 +36,7 @@ pub(super) fn mount(rootfs: &RootFs) -> Result<Root, StartFailure> {
         Layers::Overlay { lower, upper, work } => {
             check_directories(lower.iter().chain([upper, work]))?;
             match overlay(lower, upper, work) {
-                // `lowerdir+` needs Linux 6.5, so fall back to mount(2).
+                // `lowerdir+` needs a recent kernel, so fall back to mount(2).
                 Err(Errno::INVAL | Errno::NOSYS) => {
                     return legacy_overlay(lower, upper, work, mountpoint).at(Stage::Rootfs, detail).map(Root::new);
                 }

@@ -1,8 +1,9 @@
-//! The keeper's in-memory state for one container. An idle running container costs a few hundred bytes and three
+//! The keeper's in-memory state for one container. An idle running container costs a few hundred bytes and about six
 //! descriptors.
 
+use std::collections::BTreeMap;
 use std::os::fd::{AsFd, OwnedFd};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::failure::Failure;
 use crate::keeper::attach::AttachedPipe;
@@ -88,7 +89,7 @@ impl WatchedFd {
     }
 }
 
-/// A container's stdio streams, log and attached clients.
+/// A container's stdio streams, log, attached clients and held descriptors. All are closed when it exits.
 #[derive(Debug, Default)]
 pub(super) struct Streams {
     /// Its stdout, or the master of its terminal.
@@ -97,7 +98,12 @@ pub(super) struct Streams {
     /// The writing end of its stdin.
     pub(super) stdin: Option<OwnedFd>,
     pub(super) log: Option<Log>,
+    /// The last write to the log failed. Only the first of a series of failures is reported.
+    pub(super) log_failing: bool,
+    /// When the container's CPU limit will have covered the work done on its output so far, as time since boot.
+    pub(super) charged_until: Duration,
     pub(super) attached: Vec<AttachedPipe>,
+    pub(super) held: BTreeMap<String, OwnedFd>,
 }
 
 impl Container {

@@ -17,7 +17,6 @@ use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Resource, Rlimit, chdir, getrlimit, setrlimit, setsid};
 
 use crate::cgroup::{self, Step};
-use crate::init_process::Inherited;
 use crate::keeper::handover::Handover;
 use crate::keeper::host::Host;
 use crate::keeper::run::Keeper;
@@ -80,6 +79,9 @@ fn launch_error(line: &str) -> KeepError {
 /// process joining it cannot overwrite the binary (CVE-2019-5736).
 fn reexec_read_only() -> io::Error {
     let try_reexec = || -> io::Result<io::Error> {
+        // Drop the launcher's descriptors along with its environment. An activation socket from systemd would otherwise
+        // stay open after the daemon has exited.
+        sys::close_on_exec_from(3)?;
         let mount = read_only_program()?;
         let path = std::ffi::CString::new(format!("/proc/self/fd/{}", mount.as_fd().as_raw_fd()))?;
         let mut arguments: Vec<std::ffi::CString> = Vec::new();
@@ -116,12 +118,12 @@ fn serve(single: SingleThread, options: &KeepOptions, ready: &mut Option<File>) 
     if options.detach {
         detach(state).map_err(bad_state)?;
     }
-    let inherited = raise_open_files()?;
+    raise_open_files()?;
     // This fails if root lacks CAP_SYS_RESOURCE. The keeper can then be OOM-killed like any process, and is restarted.
     let _allowed = std::fs::write("/proc/self/oom_score_adj", "-999");
-    let host = Host::detect(options)?;
+    let host = Host::detect(&options.socket, &options.cgroup_parent)?;
     enter_own_cgroup(&host)?;
-    let mut keeper = Keeper::new(single, options, host, inherited, lock.into())?;
+    let mut keeper = Keeper::new(single, options, host, lock.into())?;
     keeper.recover(&HashMap::new()).map_err(bad_state)?;
     let listener = listen(&options.socket)?;
     let keeper = keeper.listen(listener)?;
@@ -144,9 +146,8 @@ fn resume(single: SingleThread, options: &KeepOptions) -> Result<(), KeepError> 
         eprintln!("write the format version in {}: {error}", state.display());
     }
     reset_signals_and_name()?;
-    let (_, hard_limit) = raise_open_files()?.open_files;
-    let inherited = Inherited { open_files: (handover.open_files.min(hard_limit), hard_limit) };
-    let mut keeper = Keeper::new(single, options, Host::detect(options)?, inherited, lock)?;
+    raise_open_files()?;
+    let mut keeper = Keeper::new(single, options, Host::detect(&options.socket, &options.cgroup_parent)?, lock)?;
     keeper.recover(&handover.containers).map_err(bad_state)?;
     keeper.resume(handover);
     keeper.listen(listener.into())?.run()
@@ -186,14 +187,11 @@ fn detach(state: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Raises `RLIMIT_NOFILE`, because each container needs several descriptors. Returns the original limits, which
-/// containers inherit.
-fn raise_open_files() -> Result<Inherited, KeepError> {
-    let original = getrlimit(Resource::Nofile);
-    let number = |limit: Option<u64>| limit.unwrap_or(u64::MAX);
-    setrlimit(Resource::Nofile, Rlimit { current: original.maximum, maximum: original.maximum })
-        .map_err(|error| KeepError::host("raise the open file limit")(error.into()))?;
-    Ok(Inherited { open_files: (number(original.current), number(original.maximum)) })
+/// Raises the soft `RLIMIT_NOFILE` to the hard limit, because each container needs several descriptors.
+fn raise_open_files() -> Result<(), KeepError> {
+    let hard = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: hard, maximum: hard })
+        .map_err(|error| KeepError::host("raise the open file limit")(error.into()))
 }
 
 /// Leaves the launcher's cgroup, so that stopping the launcher (`systemctl stop`) does not kill the keeper.
@@ -206,7 +204,13 @@ fn enter_own_cgroup(host: &Host) -> Result<(), KeepError> {
     let create_steps = plan.own.iter().filter(|step| matches!(step, Step::MakeDirectory(_) | Step::InheritCpuset(_)));
     cgroup::apply(plan.ancestors.iter().chain(create_steps))
         .and_then(|()| cgroup::enter(&plan.location))
-        .map_err(|error| KeepError::Host { what: error.what, source: error.source })
+        .map_err(|error| KeepError::Host { what: error.what, source: error.source })?;
+    // On a hybrid host, systemd finds a unit's processes in the v2 hierarchy, which the keeper does not otherwise use.
+    let unified = Path::new("/sys/fs/cgroup/unified/cgroup.procs");
+    if Path::new("/run/systemd/system").exists() && unified.exists() {
+        std::fs::write(unified, "0").map_err(KeepError::host(format!("write {}", unified.display())))?;
+    }
+    Ok(())
 }
 
 fn listen(socket: &Path) -> Result<UnixListener, KeepError> {

@@ -21,7 +21,7 @@ use crate::plan::{ExecPlan, StartPlan};
 use crate::signal::Signal;
 use crate::spec::{ContainerId, ExecSpec};
 use crate::state::{Event, ExecId, Termination};
-use crate::sys::{self, SignalError, WaitStatus};
+use crate::sys::{self, WaitStatus};
 use crate::wire::{Response, Streams};
 
 /// An exec process.
@@ -88,7 +88,7 @@ impl Keeper {
         let cgroup = self.host.locate(&container.record.cgroup);
         let container_spec = self.records.read_spec(id).map_err(system_failure("read the container's spec"))?;
         let capabilities = spec.capabilities.unwrap_or(container_spec.process.capabilities);
-        let filter = self.seccomp_cache.compile(&container_spec.seccomp, capabilities.bounding, &self.host.facts)?;
+        let filter = self.seccomp_cache.compile(&container_spec, capabilities.bounding, &self.host.facts)?;
         let process = StartPlan::new(&container_spec, &self.host.facts, filter)?.process.for_exec(spec)?;
         let plan = ExecPlan { cgroup, process };
         let pipes = Pipes::create(spec).map_err(system_failure("create a pipe"))?;
@@ -96,11 +96,7 @@ impl Keeper {
             let detail = "clone3 in the container's PID namespace".to_owned();
             Failure::Start(StartFailure { stage: Stage::Clone, errno: error.raw_os_error().unwrap_or(0), detail })
         })?;
-        let task = ChildTask {
-            work: Work::Join(Box::new(plan)),
-            inherited: self.inherited,
-            stdio: pipes.child.each_ref().map(Option::is_some),
-        };
+        let task = ChildTask { work: Work::Join(Box::new(plan)), stdio: pipes.child.each_ref().map(Option::is_some) };
         let mut descriptors: Vec<BorrowedFd<'_>> = pipes.child.iter().flatten().map(AsFd::as_fd).collect();
         descriptors.push(pidfd.as_fd());
         let sent = child.control.send(&ToChild::Task(Box::new(task)), &descriptors);
@@ -265,13 +261,10 @@ impl Keeper {
         set_size(master, rows, columns).map_err(system_failure("resize the terminal"))
     }
 
-    /// Sends a signal to an exec process.
+    /// Sends a signal to an exec process and to the children that are still in its process group.
     pub(super) fn exec_signal(&self, id: &ExecId, signal: Signal) -> Result<(), Failure> {
         let exec = self.find_exec(id)?;
-        match sys::send_signal(&exec.process.descriptor, signal) {
-            Ok(()) => Ok(()),
-            Err(SignalError::Exited) => Err(Failure::ExecNotFound { exec: id.0.clone() }),
-            Err(SignalError::Other(error)) => Err(system_failure("send the signal")(error)),
-        }
+        // The process leads its own session and has not been reaped, so no other group can have its ID.
+        sys::send_signal_to(-exec.pid.cast_signed(), signal).map_err(system_failure("send the signal"))
     }
 }

@@ -7,7 +7,7 @@
 //! Client connections and attached streams are closed, and exec processes are reaped without an event. They belong to
 //! the previous daemon, which has exited by the time its successor starts a takeover.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::convert::Infallible;
 use std::ffi::{CStr, CString};
 use std::fs::{self, OpenOptions};
@@ -41,8 +41,6 @@ pub(super) struct Handover {
     pub(super) listener: RawFd,
     /// When the lease expires, as time since boot.
     pub(super) lease: Duration,
-    /// The soft limit on open files that containers inherit.
-    pub(super) open_files: u64,
     /// The containers that are fully created and not yet reaped.
     pub(super) containers: HashMap<ContainerId, ContainerHandover>,
     /// Every process that is not yet reaped, including the containers.
@@ -60,6 +58,8 @@ pub(super) struct ContainerHandover {
     pub(super) control: Option<RawFd>,
     /// When the grace period of a pending stop expires, as time since boot.
     pub(super) kill_at: Option<Duration>,
+    #[serde(default)]
+    pub(super) held: BTreeMap<String, RawFd>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -93,7 +93,8 @@ impl Handover {
         let of_containers =
             self.containers.values().flat_map(|one| [one.stdin, one.outputs[0], one.outputs[1], one.control]);
         let of_children = self.children.iter().map(|child| child.terminal);
-        of_containers.chain(of_children).flatten().chain([self.lock, self.listener])
+        let held = self.containers.values().flat_map(|one| one.held.values().copied());
+        of_containers.chain(of_children).flatten().chain(held).chain([self.lock, self.listener])
     }
 }
 
@@ -143,7 +144,6 @@ impl Keeper {
             lock: self.lock.as_raw_fd(),
             listener: self.listener.as_ref().ok_or(io::ErrorKind::NotConnected)?.as_raw_fd(),
             lease: self.lease,
-            open_files: self.inherited.open_files.0,
             containers: containers.collect(),
             children: children.collect(),
         })
@@ -159,6 +159,7 @@ impl Keeper {
             partial_lines: streams.log.as_ref().map(Log::partial_lines).unwrap_or_default(),
             control: container.control.as_ref().map(|(control, _)| control.as_fd().as_raw_fd()),
             kill_at: grace.map(|grace| boot_time().saturating_add(grace)),
+            held: streams.held.iter().map(|(name, descriptor)| (name.clone(), descriptor.as_raw_fd())).collect(),
         }
     }
 
@@ -198,6 +199,9 @@ impl Keeper {
             if let Some(number) = number {
                 self.watch_output(serial, container, stream, sys::inherit_descriptor(number)?)?;
             }
+        }
+        for (name, number) in &handover.held {
+            container.streams.held.insert(name.clone(), sys::inherit_descriptor(*number)?);
         }
         if let Some(log) = &mut container.streams.log {
             log.set_partial_lines(handover.partial_lines.clone());

@@ -1,13 +1,15 @@
 //! Facts about the host, detected once at startup.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::io;
+use std::path::Path;
 
+use crate::apparmor;
 use crate::cgroup::{CgroupLocation, CgroupPlan, Hierarchy};
 use crate::clock::boot_time;
 use crate::failure::Failure;
-use crate::keeper::{KeepError, KeepOptions};
+use crate::keeper::KeepError;
 use crate::plan::HostFacts;
 use crate::seccomp::{Arch, KernelVersion};
 use crate::spec::Resources;
@@ -25,18 +27,21 @@ pub(super) struct Host {
 }
 
 impl Host {
-    pub(super) fn detect(options: &KeepOptions) -> Result<Self, KeepError> {
+    pub(super) fn detect(socket: &Path, cgroup_parent: &str) -> Result<Self, KeepError> {
         let read = |path: &str| fs::read_to_string(path).map_err(KeepError::host(format!("read {path}")));
-        let mountinfo = read("/proc/self/mountinfo")?;
-        let cgroups = Hierarchy::detect(&mountinfo, |mount| {
-            fs::read_to_string(mount.join("cgroup.controllers")).unwrap_or_default()
-        })
-        .map_err(|error| KeepError::host("detect the cgroup hierarchy")(io::Error::other(error.to_string())))?;
+        let cgroups = Hierarchy::of_host().map_err(KeepError::host("detect the cgroup hierarchy"))?;
         let kernel = KernelVersion::parse(&read("/proc/sys/kernel/osrelease")?).unwrap_or(KernelVersion(0, 0));
         let mut hasher = DefaultHasher::new();
-        options.socket.hash(&mut hasher);
+        socket.hash(&mut hasher);
         Ok(Self {
-            facts: HostFacts { cgroups, cgroup_parent: options.cgroup_parent.clone(), kernel, arch: Arch::host() },
+            facts: HostFacts {
+                cgroups,
+                cgroup_parent: cgroup_parent.to_owned(),
+                kernel,
+                arch: Arch::host(),
+                apparmor: apparmor::is_enabled(),
+                apparmor_mediates_sockets: apparmor::mediates_sockets(),
+            },
             boot_id: read("/proc/sys/kernel/random/boot_id")?.trim().to_owned(),
             keeper_id: format!("{:016x}", hasher.finish()),
             instance: format!("{:x}", boot_time().as_micros()),
@@ -47,6 +52,24 @@ impl Host {
     pub(super) fn own_cgroup(&self) -> Result<CgroupPlan, Failure> {
         let name = format!("keeper-{}", self.keeper_id);
         CgroupPlan::new(&self.facts.cgroups, &self.facts.cgroup_parent, &name, &Resources::default())
+    }
+
+    /// The name prefix of the cgroups of pre-forked children, for all keepers that have had this socket.
+    pub(super) fn prefork_prefix(&self) -> String {
+        format!("spare-{}-", self.keeper_id)
+    }
+
+    /// Finds the existing cgroups with that prefix.
+    pub(super) fn prefork_cgroups(&self) -> Vec<CgroupLocation> {
+        let (parent, prefix) = (&self.facts.cgroup_parent, self.prefork_prefix());
+        let mut names = BTreeSet::new();
+        for (directory, _) in &self.locate(parent).directories {
+            // A hierarchy without the parent has none.
+            let Ok(entries) = fs::read_dir(directory) else { continue };
+            names.extend(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()));
+        }
+        let own = names.iter().filter(|name| name.starts_with(&prefix));
+        own.map(|name| self.locate(&format!("{parent}/{name}"))).collect()
     }
 
     /// Returns a cgroup's location from its path relative to each hierarchy's root.

@@ -7,6 +7,7 @@
 //! new program in place (`takeover`, `handover`).
 
 mod attach;
+mod cleanup;
 mod clients;
 mod container;
 mod daemon;
@@ -15,6 +16,7 @@ mod exec;
 mod fifo;
 mod format;
 mod handover;
+mod held;
 mod host;
 mod lease;
 mod lifecycle;
@@ -34,6 +36,7 @@ mod takeover;
 mod timers;
 mod unreadable;
 
+pub use cleanup::cleanup;
 pub use daemon::keep;
 pub use error::KeepError;
 pub use error::error_chain;

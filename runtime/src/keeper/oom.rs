@@ -65,13 +65,24 @@ impl Keeper {
     /// Handles an OOM notification, which also fires when a watched cgroup is removed.
     pub(super) fn oom_ready(&mut self) {
         self.oom.drain();
-        self.oom_scan();
-        // v1 notifies when the limit is hit, before the kill is counted, so scan again shortly.
-        self.timers.add(RESCAN_DELAY, TimerKind::OomScan);
+        // v1 notifies when the limit is hit, before the kill is counted, so a scan that is about to run is not enough.
+        if std::mem::replace(&mut self.oom_scans_due, 2) == 0 {
+            self.schedule_oom_scan();
+        }
+    }
+
+    /// The delay grows with the cost of a scan, so that removing all containers takes linear time.
+    fn schedule_oom_scan(&mut self) {
+        let count = u32::try_from(self.containers.len()).unwrap_or(u32::MAX);
+        self.timers.add(SCAN_DELAY + SCAN_DELAY_PER_CONTAINER * count, TimerKind::OomScan);
     }
 
     /// Scans the OOM kill counters of all running containers with a memory limit.
     pub(super) fn oom_scan(&mut self) {
+        self.oom_scans_due = self.oom_scans_due.saturating_sub(1);
+        if self.oom_scans_due > 0 {
+            self.schedule_oom_scan();
+        }
         let mut hit = Vec::new();
         for container in self.containers.values_mut() {
             if container.record.memory_limited && container.is_running() {
@@ -88,5 +99,7 @@ impl Keeper {
     }
 }
 
-const RESCAN_DELAY: Duration = Duration::from_millis(20);
+const SCAN_DELAY: Duration = Duration::from_millis(20);
+/// About fifty times as long as reading one counter takes.
+const SCAN_DELAY_PER_CONTAINER: Duration = Duration::from_millis(1);
 const DRAIN_BYTES: usize = 4096;

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use crate::defaults;
 use crate::limits::PREFORKED_MAX;
 
 /// Options of `shoal-runtime keep`.
@@ -61,7 +62,7 @@ impl KeepOptions {
         let mut options = Self {
             socket: PathBuf::new(),
             state_directory: PathBuf::new(),
-            cgroup_parent: "/shoal".to_owned(),
+            cgroup_parent: defaults::CGROUP_PARENT.to_owned(),
             detach: false,
             prefork_count: PREFORKED_MAX,
             sealed: false,

@@ -4,7 +4,6 @@
 //! paid that cost, and its cgroup is renamed to the container's. Each child is used once. On v2 a process is cloned
 //! directly into its cgroup, so no pool is needed.
 
-use std::fs;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::Duration;
@@ -49,29 +48,13 @@ const PREFORK_NAMESPACES: i32 = libc::CLONE_NEWPID | libc::CLONE_NEWIPC | libc::
 impl PreforkPool {
     pub(super) fn new(host: &Host, target_size: usize) -> Self {
         let target_size = if matches!(host.facts.cgroups, Hierarchy::V1(_)) { target_size } else { 0 };
-        let family = format!("spare-{}-", host.keeper_id);
-        let prefix = format!("{family}{}-", host.instance);
-        Self { target_size, prefix, next: 0, children: Vec::new(), stale: find_stale(host, &family), stale_pause: None }
+        let prefix = format!("{}{}-", host.prefork_prefix(), host.instance);
+        Self { target_size, prefix, next: 0, children: Vec::new(), stale: host.prefork_cgroups(), stale_pause: None }
     }
 
     pub(super) fn pids(&self) -> impl Iterator<Item = u32> {
         self.children.iter().map(|preforked| preforked.child.pid)
     }
-}
-
-/// Finds the cgroups under the cgroup parent whose names start with `family`.
-fn find_stale(host: &Host, family: &str) -> Vec<CgroupLocation> {
-    let parent = host.locate(&host.facts.cgroup_parent);
-    let mut names: Vec<String> = Vec::new();
-    for (directory, _) in &parent.directories {
-        // A hierarchy without the parent has no stale cgroups.
-        let Ok(entries) = fs::read_dir(directory) else { continue };
-        names.extend(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()));
-    }
-    names.sort_unstable();
-    names.dedup();
-    names.retain(|name| name.starts_with(family));
-    names.iter().map(|name| host.locate(&format!("{}/{name}", host.facts.cgroup_parent))).collect()
 }
 
 impl Keeper {

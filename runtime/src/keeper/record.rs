@@ -5,9 +5,11 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use shoal_fs::{AtomicFile, Durability};
@@ -42,6 +44,11 @@ pub(super) struct Record {
     /// The container may run only while the lease is valid.
     #[serde(default)]
     pub(super) leased: bool,
+    #[serde(default)]
+    pub(super) stop_timeout_s: Option<u64>,
+    /// The CPU limit in thousandths of a CPU, which also bounds the keeper's work on the container's output.
+    #[serde(default)]
+    pub(super) milli_cpus: Option<u32>,
 }
 
 impl Record {
@@ -211,6 +218,13 @@ pub(super) fn start_ticks(pid: u32) -> Option<u64> {
     stat_field(&stat(pid)?, START_TIME_FIELD)
 }
 
+/// Opens a pidfd for the process that started at `ticks`, unless it has been reaped or its PID was reused.
+pub(super) fn open_process(pid: u32, ticks: u64) -> Option<OwnedFd> {
+    let pidfd = pidfd_open(Pid::from_raw(i32::try_from(pid).ok()?)?, PidfdFlags::empty()).ok()?;
+    // Check the start time after opening the pidfd, so that PID reuse cannot go unnoticed.
+    (start_ticks(pid) == Some(ticks)).then_some(pidfd)
+}
+
 /// Returns the exit status of a zombie process. Returns `None` if it is not a zombie or its start time differs.
 pub(super) fn unreaped_exit(pid: u32, start_ticks: u64) -> Option<WaitStatus> {
     let stat = stat(pid)?;
@@ -267,6 +281,8 @@ mod tests {
             stop_signal: Signal::TERM,
             log: None,
             leased: false,
+            stop_timeout_s: None,
+            milli_cpus: None,
         }
     }
 
@@ -341,7 +357,7 @@ mod tests {
             std::process::Command::new("/bin/sh").args(["-c", "read x; exit 5"]).stdin(Stdio::piped()).spawn().unwrap();
         let ticks = start_ticks(child.id()).unwrap();
         assert_eq!(unreaped_exit(child.id(), ticks), None);
-        let pid = rustix::process::Pid::from_child(&child);
+        let pid = Pid::from_child(&child);
         drop(child.stdin.take());
         // Wait for the exit without reaping.
         rustix::process::waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT).unwrap();

@@ -4,15 +4,13 @@ use std::collections::HashMap;
 use std::io;
 use std::os::fd::OwnedFd;
 
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
-
 use crate::failure::Failure;
 use crate::keeper::container::{Container, Phase, WatchedFd};
 use crate::keeper::fifo;
 use crate::keeper::handover::ContainerHandover;
 use crate::keeper::log::Log;
 use crate::keeper::poll::{Serial, Source, Stream};
-use crate::keeper::record::{Record, start_ticks};
+use crate::keeper::record::{Record, open_process};
 use crate::keeper::run::Keeper;
 use crate::keeper::start::system_failure;
 use crate::signal::Signal;
@@ -71,12 +69,7 @@ impl Keeper {
         if record.boot_id != self.host.boot_id {
             return None;
         }
-        let pid = Pid::from_raw(i32::try_from(record.pid).ok()?)?;
-        let descriptor = pidfd_open(pid, PidfdFlags::empty()).ok()?;
-        // Check the start time after opening the pidfd, so that PID reuse cannot go unnoticed.
-        if start_ticks(record.pid) != record.start_ticks {
-            return None;
-        }
+        let descriptor = open_process(record.pid, record.start_ticks?)?;
         let token = self.poller.watch(&descriptor, Source::Exit(serial)).ok()?;
         Some(WatchedFd { descriptor, token })
     }

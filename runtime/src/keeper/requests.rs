@@ -7,6 +7,7 @@ use crate::cgroup;
 use crate::failure::Failure;
 use crate::keeper::clients::ReplyTo;
 use crate::keeper::container::Phase;
+use crate::keeper::format;
 use crate::keeper::run::Keeper;
 use crate::spec::ContainerId;
 use crate::state::{ContainerState, Stats};
@@ -17,7 +18,8 @@ impl Keeper {
     pub(super) fn handle_request(&mut self, reply: ReplyTo, request: Request, descriptors: Vec<OwnedFd>) {
         match request {
             Request::Hello => {
-                let welcome = Welcome { pid: std::process::id(), version: env!("CARGO_PKG_VERSION").to_owned() };
+                let version = env!("CARGO_PKG_VERSION").to_owned();
+                let welcome = Welcome { pid: std::process::id(), version, format_version: format::VERSION };
                 self.send_response(reply, &Response::Welcome(welcome), Vec::new());
                 self.send_all_backup_fds(reply);
             }
@@ -66,6 +68,8 @@ impl Keeper {
                 let outcome = self.restore_terminal(&id, descriptors.into_iter().next());
                 self.send_result(reply, outcome);
             }
+            Request::Hold { id, name } => self.hold(reply, &id, name, descriptors.into_iter().next()),
+            Request::Held { id } => self.send_held(reply, &id),
             Request::Shutdown => self.shut_down(reply),
             Request::HandOver { arguments } => {
                 let failure = self.hand_over_to(descriptors.first(), arguments);
@@ -87,7 +91,7 @@ impl Keeper {
         self.shutting_down = true;
     }
 
-    fn send_result(&mut self, reply: ReplyTo, outcome: Result<(), Failure>) {
+    pub(super) fn send_result(&mut self, reply: ReplyTo, outcome: Result<(), Failure>) {
         match outcome {
             Ok(()) => self.send_done(reply),
             Err(failure) => self.send_failure(reply, failure),

@@ -5,7 +5,6 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixListener;
 use std::time::Duration;
 
-use crate::init_process::Inherited;
 use crate::keeper::clients::Client;
 use crate::keeper::container::Container;
 use crate::keeper::exec::Exec;
@@ -28,7 +27,6 @@ use crate::sys::SingleThread;
 pub(super) struct Keeper {
     pub(super) single: SingleThread,
     pub(super) host: Host,
-    pub(super) inherited: Inherited,
     pub(super) poller: Poller,
     pub(super) timers: Timers,
     pub(super) records: Records,
@@ -48,6 +46,8 @@ pub(super) struct Keeper {
     pub(super) prefork: PreforkPool,
     pub(super) seccomp_cache: SeccompCache,
     pub(super) oom: OomWatch,
+    /// How many more times the OOM kill counters will be scanned. A timer is pending unless it is 0.
+    pub(super) oom_scans_due: u8,
     /// Number of containers being set up. They take priority over refilling the pre-fork pool.
     pub(super) building: usize,
     pub(super) buffer: Vec<u8>,
@@ -62,14 +62,12 @@ impl Keeper {
         single: SingleThread,
         options: &KeepOptions,
         host: Host,
-        inherited: Inherited,
         lock: OwnedFd,
     ) -> Result<Self, KeepError> {
         let mut poller = Poller::new().map_err(KeepError::Poll)?;
         let oom = OomWatch::new(&mut poller, &host).map_err(KeepError::host("watch for OOM kills"))?;
         Ok(Self {
             single,
-            inherited,
             poller,
             timers: Timers::default(),
             records: Records::new(&options.state_directory),
@@ -87,6 +85,7 @@ impl Keeper {
             prefork: PreforkPool::new(&host, options.prefork_count),
             seccomp_cache: SeccompCache::default(),
             oom,
+            oom_scans_due: 0,
             building: 0,
             buffer: vec![0; OUTPUT_READ_BYTES],
             lease: Duration::ZERO,
@@ -139,6 +138,7 @@ impl Keeper {
             TimerKind::Kill(serial, stop) => self.grace_period_expired(serial, stop),
             TimerKind::ExitUnknown(serial) => self.exit_unknown(serial),
             TimerKind::RemoveCgroup(serial) => self.try_remove_cgroup(serial),
+            TimerKind::ResumeOutput(serial) => self.resume_output(serial),
             TimerKind::LeaseEnd => self.enforce_lease(),
             TimerKind::OomScan => self.oom_scan(),
             TimerKind::RemoveStale => self.remove_stale(),

@@ -48,7 +48,7 @@ impl Keeper {
         if self.containers.len() >= CONTAINERS_MAX {
             return Err(Failure::Full { what: "containers".to_owned(), held: self.containers.len() });
         }
-        let filter = self.seccomp_cache.compile(&spec.seccomp, spec.process.capabilities.bounding, &self.host.facts)?;
+        let filter = self.seccomp_cache.compile(spec, spec.process.capabilities.bounding, &self.host.facts)?;
         let mut plan = StartPlan::new(spec, &self.host.facts, filter)?;
         if spec.cgroup_parent.as_ref().is_none_or(|parent| *parent == self.host.facts.cgroup_parent) {
             // The keeper's own cgroup and its ancestors already exist.
@@ -161,6 +161,8 @@ impl Keeper {
             stop_signal: spec.stop_signal,
             log: spec.log.clone(),
             leased: spec.leased,
+            stop_timeout_s: spec.stop_timeout_s,
+            milli_cpus: cgroup::milli_cpus(&spec.resources),
         }
     }
 
@@ -176,11 +178,7 @@ impl Keeper {
         let token = self.poller.watch(&child.control, Source::Control(serial))?;
         let (control, _) = container.control.insert((child.control, token));
         let ends = [&pipes.stdin, &pipes.stdout, &pipes.stderr];
-        let task = ChildTask {
-            work: Work::Start { plan: Box::new(plan), entry },
-            inherited: self.inherited,
-            stdio: ends.map(Option::is_some),
-        };
+        let task = ChildTask { work: Work::Start { plan: Box::new(plan), entry }, stdio: ends.map(Option::is_some) };
         let descriptors: Vec<BorrowedFd<'_>> = ends.into_iter().flatten().map(|pipe| pipe.container.as_fd()).collect();
         control.send(&ToChild::Task(Box::new(task)), &descriptors)?;
         container.streams.stdin = pipes.stdin.map(|pipe| pipe.keeper);

@@ -28,6 +28,8 @@ pub(crate) struct ProcessPlan {
     pub(crate) terminal_size: Option<(u16, u16)>,
     /// The seccomp program, with one word per instruction, or `None` if unconfined.
     pub(crate) seccomp: Option<Vec<u64>>,
+    /// The AppArmor profile, or `None` if unconfined.
+    pub(crate) apparmor: Option<String>,
     /// Kills the process when the keeper exits, because nothing else would enforce its lease.
     pub(crate) ends_with_keeper: bool,
 }
@@ -55,6 +57,7 @@ pub(super) fn plan_process(process: &ProcessSpec, seccomp: Option<Vec<u64>>) -> 
         terminal: process.terminal,
         terminal_size: None,
         seccomp,
+        apparmor: None,
         ends_with_keeper: false,
     };
     check("process", &plan)?;
@@ -130,6 +133,9 @@ impl fmt::Display for ProcessPlan {
         writeln!(f, "capabilities {:#x}", self.capabilities.bounding.bits())?;
         if self.no_new_privileges {
             writeln!(f, "no new privileges")?;
+        }
+        if let Some(profile) = &self.apparmor {
+            writeln!(f, "apparmor {profile}")?;
         }
         match &self.seccomp {
             Some(program) => writeln!(f, "seccomp, {} instructions", program.len())?,

@@ -13,7 +13,7 @@ use crate::plan::mounts::plan_mounts;
 use crate::plan::process::{ProcessPlan, plan_process};
 use crate::plan::sysctl::check_sysctl;
 use crate::seccomp::{Arch, KernelVersion};
-use crate::spec::{ContainerSpec, Layers, Namespace, NetworkNamespace, RootFs};
+use crate::spec::{AppArmorProfile, ContainerSpec, Layers, Namespace, NetworkNamespace, RootFs};
 
 /// The properties of the host that plans depend on.
 #[derive(Debug, Clone)]
@@ -24,6 +24,9 @@ pub(crate) struct HostFacts {
     pub(crate) kernel: KernelVersion,
     /// `None` on an architecture without a system call table, where only unconfined containers can run.
     pub(crate) arch: Option<Arch>,
+    pub(crate) apparmor: bool,
+    /// The default AppArmor profile's rules about socket families are enforced.
+    pub(crate) apparmor_mediates_sockets: bool,
 }
 
 /// Every step of starting a container, in order.
@@ -89,7 +92,11 @@ impl StartPlan {
             sysctls,
             hostname: check_uts_name("hostname", spec.hostname.as_deref(), namespaces.uts)?,
             domainname: check_uts_name("domainname", spec.domainname.as_deref(), namespaces.uts)?,
-            process: ProcessPlan { ends_with_keeper: spec.leased, ..plan_process(&spec.process, filter)? },
+            process: ProcessPlan {
+                apparmor: check_apparmor(&spec.apparmor, host.apparmor)?,
+                ends_with_keeper: spec.leased,
+                ..plan_process(&spec.process, filter)?
+            },
             init: spec.init,
         })
     }
@@ -118,6 +125,18 @@ fn check_rootfs(rootfs: &RootFs) -> Result<RootFs, Failure> {
     };
     let mountpoint = require_absolute("rootfs.mountpoint", &rootfs.mountpoint)?;
     Ok(RootFs { layers, mountpoint, read_only: rootfs.read_only })
+}
+
+fn check_apparmor(profile: &AppArmorProfile, enabled: bool) -> Result<Option<String>, Failure> {
+    let Some(name) = profile.name(enabled) else { return Ok(None) };
+    let remedy = if !enabled {
+        "AppArmor is not enabled on this host; enable it or remove the option"
+    } else if name.trim().is_empty() || name.len() > PROFILE_NAME_BYTES_MAX || name.contains(char::is_control) {
+        "use the name of a loaded profile, as shown by aa-status"
+    } else {
+        return Ok(Some(name.to_owned()));
+    };
+    Err(Failure::Invalid { field: "AppArmor profile".to_owned(), value: name.to_owned(), remedy: remedy.to_owned() })
 }
 
 fn check_uts_name(field: &str, name: Option<&str>, uts: Namespace) -> Result<Option<String>, Failure> {
@@ -175,6 +194,8 @@ impl fmt::Display for StartPlan {
 
 /// The kernel's limit (__NEW_UTS_LEN).
 const HOST_NAME_BYTES_MAX: usize = 64;
+/// The kernel truncates a request at one page, which could select another profile.
+const PROFILE_NAME_BYTES_MAX: usize = 1024;
 
 #[cfg(test)]
 mod tests;

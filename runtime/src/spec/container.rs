@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::defaults;
 use crate::seccomp::SeccompProfile;
 use crate::signal::Signal;
-use crate::spec::{LogSpec, Mount, ProcessSpec, Resources, RootFs};
+use crate::spec::{AppArmorProfile, LogSpec, Mount, ProcessSpec, Resources, RootFs};
 
 /// Everything needed to create a container. No field refers to state that only `shoald` has.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -43,6 +43,10 @@ pub struct ContainerSpec {
     pub readonly_paths: Vec<PathBuf>,
     #[serde(default)]
     pub seccomp: SeccompProfile,
+    /// Also applies to exec processes. A spec from before format version 3 has no such field, and its container runs
+    /// unconfined.
+    #[serde(default = "AppArmorProfile::unconfined")]
+    pub apparmor: AppArmorProfile,
     /// Which namespaces are new and which are shared or joined.
     #[serde(default)]
     pub namespaces: Namespaces,
@@ -61,6 +65,9 @@ pub struct ContainerSpec {
     /// The signal that `stop` sends if the caller specifies none.
     #[serde(default = "defaults::stop_signal")]
     pub stop_signal: Signal,
+    /// The grace period, in seconds, when the container is stopped without a daemon (`keeper::cleanup`).
+    #[serde(default)]
+    pub stop_timeout_s: Option<u64>,
     /// If set, the container is killed when the lease that clients renew with the keeper expires, or when the keeper
     /// exits.
     #[serde(default)]
@@ -82,12 +89,14 @@ impl ContainerSpec {
             masked_paths: defaults::masked_paths(),
             readonly_paths: defaults::readonly_paths(),
             seccomp: SeccompProfile::default(),
+            apparmor: AppArmorProfile::Default,
             namespaces: Namespaces::default(),
             resources: Resources::default(),
             cgroup_parent: None,
             init: false,
             log: None,
             stop_signal: defaults::stop_signal(),
+            stop_timeout_s: None,
             leased: false,
         }
     }

@@ -2,6 +2,7 @@
 //! configuration and the service and host defaults are already merged. These are plain data types; `plan` validates a
 //! spec before it is used.
 
+mod apparmor;
 mod container;
 mod exec;
 mod log;
@@ -10,6 +11,7 @@ mod process;
 mod resources;
 mod rootfs;
 
+pub use apparmor::AppArmorProfile;
 pub use container::{ContainerId, ContainerIdError, ContainerSpec, Namespace, Namespaces, NetworkNamespace};
 pub use exec::ExecSpec;
 pub use log::LogSpec;

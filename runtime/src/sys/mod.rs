@@ -3,6 +3,7 @@
 
 mod bpf;
 mod mount;
+mod probe;
 mod process;
 mod ptrace;
 mod seccomp;
@@ -11,6 +12,7 @@ mod terminal;
 
 pub(crate) use bpf::{attach_device_program, load_device_program};
 pub(crate) use mount::{ATTR_NODEV, ATTR_NOEXEC, ATTR_NOSUID, ATTR_RDONLY, MountAttributes, Propagate, set_attributes};
+pub(crate) use probe::missing_system_calls;
 pub(crate) use process::{
     Cloned, SignalError, WaitStatus, block_signals, clone_process, close_descriptors_between, close_descriptors_from,
     close_on_exec_from, default_signals, execute, exit_now, inherit_descriptor, join_namespaces, keep_on_exec,

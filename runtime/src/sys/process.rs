@@ -95,7 +95,8 @@ pub(crate) fn send_signal(pidfd: impl AsFd, signal: Signal) -> Result<(), Signal
     }
 }
 
-/// Sends a signal with kill(2). The child must not have been reaped, so that its PID cannot have been reused.
+/// Sends a signal with kill(2) to a child or, if its PID is negated, to the process group that it leads. The child must
+/// not have been reaped, so that its PID cannot have been reused.
 pub(crate) fn send_signal_to(child: i32, signal: Signal) -> io::Result<()> {
     // SAFETY: no memory is involved.
     check(unsafe { libc::kill(child, signal.number()) }).map(drop)
@@ -332,7 +333,7 @@ pub(crate) fn reap_any() -> Option<(u32, WaitStatus)> {
 }
 
 fn close_range(first: u32, flags: libc::c_ulong) -> io::Result<()> {
-    // SAFETY: callers are children that are about to exec. They either never use a descriptor in this range again, or
+    // SAFETY: callers are about to exec. They either never use a descriptor in this range again, or
     // only mark it close-on-exec.
     check(unsafe { libc::syscall(libc::SYS_close_range, libc::c_ulong::from(first), u32::MAX as libc::c_ulong, flags) })
         .map(drop)

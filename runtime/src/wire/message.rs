@@ -87,6 +87,15 @@ pub(crate) enum Request {
     },
     /// Unknown to version 1 keepers.
     UnreadableRecords,
+    /// Keeps the attached descriptor open until the container exits. Unknown before version 3.
+    Hold {
+        id: ContainerId,
+        name: String,
+    },
+    /// Requests duplicates of a container's held descriptors. Unknown before version 3.
+    Held {
+        id: ContainerId,
+    },
 }
 
 /// The keeper's response to a request.
@@ -115,6 +124,10 @@ pub(crate) enum Response {
     UnreadableRecords {
         records: Vec<UnreadableRecord>,
     },
+    /// One descriptor is attached for each name, in order.
+    Held {
+        names: Vec<String>,
+    },
 }
 
 /// Identifies the keeper.
@@ -123,6 +136,9 @@ pub(crate) struct Welcome {
     pub(crate) pid: u32,
     /// The version of the keeper's binary.
     pub(crate) version: String,
+    /// The keeper's format version, or 0 for versions 1 and 2.
+    #[serde(default)]
+    pub(crate) format_version: u32,
 }
 
 /// Describes an attached descriptor that the client stores for a future keeper.

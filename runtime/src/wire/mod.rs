@@ -7,7 +7,7 @@ mod socket;
 
 pub(crate) use frame::{Decoder, Frame, FrameError, Kind};
 pub(crate) use message::{PROTOCOL_VERSION, Request, Response, StoredFd, StoredFdKind, Streams, Welcome};
-pub(crate) use socket::{receive, send, send_all};
+pub(crate) use socket::{listener_pid, receive, send, send_all};
 
 #[cfg(test)]
 mod formats;

@@ -3,7 +3,10 @@
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
 
+use nix::sys::socket::{getsockopt, sockopt};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
 };
@@ -62,4 +65,10 @@ pub(crate) fn send_all(socket: impl AsFd, bytes: &[u8], descriptors: &[BorrowedF
         sent += send(&socket, &bytes[sent..], &[])?;
     }
     Ok(())
+}
+
+/// Returns the process that listens on a socket, or `None` if there is none in this PID namespace.
+pub(crate) fn listener_pid(socket: &Path) -> Option<u32> {
+    let peer = getsockopt(&UnixStream::connect(socket).ok()?, sockopt::PeerCredentials).ok()?;
+    u32::try_from(peer.pid()).ok().filter(|pid| *pid != 0)
 }

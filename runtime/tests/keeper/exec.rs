@@ -139,3 +139,16 @@ fn deleting_a_container_kills_its_exec_processes() {
     fixture.keeper.delete(&id).unwrap();
     assert_eq!(wait_exec_exit(&fixture, &handle.exec), Termination::Signal(Signal::KILL));
 }
+
+#[test]
+fn killing_an_exec_ends_its_process_group() {
+    let fixture = Fixture::new();
+    let id = start_container(&fixture);
+    let handle = fixture.keeper.exec(&id, &shell("sleep 1000 & echo up; wait")).unwrap();
+    let Stdio::Pipes { stdout, .. } = handle.stdio else { panic!("expected pipes, got a terminal") };
+    let mut stdout = File::from(stdout.unwrap());
+    stdout.read_exact(&mut [0; 3]).unwrap();
+    fixture.keeper.exec_signal(&handle.exec, Signal::KILL).unwrap();
+    // The pipe closes only once the shell's child has exited too.
+    assert_eq!(std::io::read_to_string(stdout).unwrap(), "");
+}

@@ -5,10 +5,14 @@
 
 mod adoption;
 mod cgroups;
+mod cleanup;
 mod exec;
 mod fixture;
+mod held;
 mod isolation;
 mod lifecycle;
 mod logs;
+mod programs;
+mod service;
 mod state;
 mod takeover;

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -66,6 +67,25 @@ fn the_keeper_of_an_old_release_is_taken_over() {
     containers_survive(&old, Method::Launch);
     deadlines_survive(&old, Method::Launch, false);
     failures_change_nothing(&old);
+
+    let fixture = start_keeper(&old);
+    let id = start_dialog(&fixture, "dialog", false);
+    assert!(!fixture.keeper.hold(&id, "stdin", std::io::stdin().as_fd()).unwrap());
+    assert!(fixture.keeper.held(&id).unwrap().is_empty());
+}
+
+#[test]
+fn held_descriptors_survive_a_takeover() {
+    let fixture = start_keeper(Path::new(PROGRAM));
+    let id = start_dialog(&fixture, "dialog", false);
+    let (mut reader, writer) = std::io::pipe().unwrap();
+    assert!(fixture.keeper.hold(&id, "pipe", writer.as_fd()).unwrap());
+    drop(writer);
+    upgrade(&fixture, &fixture.path("shoal-runtime-next"), Method::Launch);
+    let (name, writer) = fixture.keeper.held(&id).unwrap().remove(0);
+    File::from(writer).write_all(name.as_bytes()).unwrap();
+    fixture.keeper.delete(&id).unwrap();
+    assert_eq!(std::io::read_to_string(&mut reader).unwrap(), "pipe");
 }
 
 fn containers_survive(old: &Path, method: Method) {
@@ -94,7 +114,7 @@ fn containers_survive(old: &Path, method: Method) {
     exits.join().unwrap();
     upgrade(&fixture, &fixture.path("shoal-runtime-next"), Method::Launch);
     assert_eq!(launch(&fixture, &fixture.path("shoal-runtime-next")), Takeover::NotNeeded);
-    assert_eq!(fs::read_to_string(fixture.path("run/format-version")).unwrap(), "2\n");
+    assert_eq!(fs::read_to_string(fixture.path("run/format-version")).unwrap(), "3\n");
 
     assert_eq!(pids(&fixture), pids_before);
     assert_eq!(fixture.wait(&before.id).termination, Termination::Code(4));
@@ -156,8 +176,8 @@ fn failures_change_nothing(old: &Path) {
     assert_fails(Path::new("/bin/false"), "/bin/false failed");
 
     let version = fixture.path("run/format-version");
-    fs::write(&version, "3\n").unwrap();
-    assert_fails(&new, &format!("{}: the state has format version 3", version.display()));
+    fs::write(&version, "4\n").unwrap();
+    assert_fails(&new, &format!("{}: the state has format version 4", version.display()));
     fs::remove_file(version).unwrap();
 
     let record = fixture.path("run/dialog.state");

@@ -129,3 +129,21 @@ fn default_resources_set_no_limits() {
     assert!(plan.limits.is_empty());
     assert_eq!(plan.location.path, "/c1");
 }
+
+#[test]
+fn a_reservation_needs_no_controller() {
+    let resources = Resources { memory_reservation: Some(32 << 20), pids: Some(-1), ..Resources::default() };
+    let v2 = Hierarchy::V2 { mount: "/sys/fs/cgroup".into(), controllers: Default::default() };
+    for host in [Hierarchy::V1(Vec::new()), v2] {
+        assert_eq!(CgroupPlan::new(&host, "/shoal", "c1", &resources).unwrap().limits, []);
+    }
+}
+
+#[test]
+fn cpu_limit_is_the_quota_over_the_period() {
+    let limit = |nano_cpus, cpu_quota| milli_cpus(&Resources { nano_cpus, cpu_quota, ..Resources::default() });
+    assert_eq!(limit(Some(50_000_000), None), Some(50));
+    assert_eq!(limit(None, Some(150_000)), Some(1500));
+    assert_eq!(limit(None, Some(-1)), None);
+    assert_eq!(limit(None, None), None);
+}

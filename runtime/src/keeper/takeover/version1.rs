@@ -12,7 +12,6 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::process::{Resource, getrlimit};
 use serde::Deserialize;
 
 use super::Program;
@@ -92,8 +91,6 @@ fn reconstruct(
             .ok_or_else(|| missing("socket"))?
             .number,
         lease,
-        // The keeper inherited its original limit from a daemon, and so did this process.
-        open_files: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
         containers: containers.collect::<io::Result<_>>()?,
         children: index.pidfds.keys().map(|pid| index.child(*pid)).collect(),
     };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::cgroup::Controllers;
-use crate::spec::{BindMount, ContainerId, Mount, MountKind, Namespaces, ProcessSpec, TmpfsMount};
+use crate::spec::{BindMount, ContainerId, ExecSpec, Mount, MountKind, Namespaces, ProcessSpec, TmpfsMount};
 
 fn host() -> HostFacts {
     let tree = Controllers { mount: "/sys/fs/cgroup/pids".into(), names: vec!["pids".into()] };
@@ -13,6 +13,8 @@ fn host() -> HostFacts {
         cgroup_parent: "/shoal".into(),
         kernel: KernelVersion(6, 1),
         arch: Some(Arch::X86_64),
+        apparmor: false,
+        apparmor_mediates_sockets: false,
     }
 }
 
@@ -116,4 +118,29 @@ fn hostname_is_rejected_with_the_hosts_uts_namespace() {
     spec.hostname = Some("x".into());
     spec.namespaces = Namespaces { uts: Namespace::Host, ..Namespaces::default() };
     assert_eq!(rejected_field(&spec), "hostname");
+}
+
+#[test]
+fn apparmor_profile_applies_to_execs_and_fails_closed() {
+    let profile = |name: &str, apparmor: bool| {
+        let spec = ContainerSpec { apparmor: AppArmorProfile::from_name(name), ..spec() };
+        let process = StartPlan::new(&spec, &HostFacts { apparmor, ..host() }, None)?.process;
+        assert_eq!(process.clone().for_exec(&ExecSpec::new(vec!["id".into()]))?.apparmor, process.apparmor);
+        Ok::<_, Failure>(process.apparmor)
+    };
+    assert_eq!(profile("", true), Ok(Some("shoal-default".into())));
+    assert_eq!(profile("docker-default", true), Ok(Some("shoal-default".into())));
+    assert_eq!(profile("web", true), Ok(Some("web".into())));
+    assert_eq!(profile("unconfined", true), Ok(None));
+    assert_eq!(profile("", false), Ok(None));
+    assert!(profile("web", false).unwrap_err().to_string().contains("AppArmor is not enabled"));
+    assert!(profile("docker-default", false).is_err());
+    assert!(profile("web\0x", true).is_err());
+}
+
+#[test]
+fn execs_in_a_container_from_an_older_release_stay_unconfined() {
+    let mut stored = serde_json::to_value(spec()).unwrap();
+    stored.as_object_mut().unwrap().remove("apparmor").unwrap();
+    assert_eq!(serde_json::from_value::<ContainerSpec>(stored).unwrap().apparmor, AppArmorProfile::Unconfined);
 }

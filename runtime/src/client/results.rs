@@ -1,0 +1,59 @@
+//! The values that calls to the keeper return.
+
+use std::os::fd::OwnedFd;
+
+use crate::state::ExecId;
+
+/// Result of creating a container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Created {
+    /// Host PID of the container's init process.
+    pub pid: u32,
+}
+
+/// Identity of the running keeper.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeeperInfo {
+    pub pid: u32,
+    pub version: String,
+}
+
+/// A process started by `exec`, and its streams. `Event::ExecExited` reports its exit.
+#[derive(Debug)]
+pub struct ExecHandle {
+    pub exec: ExecId,
+    /// Process id on the host.
+    pub pid: u32,
+    /// The keeper does not read these streams. The holder must drain them or the process blocks.
+    pub stdio: Stdio,
+}
+
+/// The streams of an exec process.
+#[derive(Debug)]
+pub enum Stdio {
+    /// The master side of its terminal.
+    Terminal(OwnedFd),
+    /// Pipes; absent where the process has `/dev/null`.
+    Pipes {
+        /// Writable.
+        stdin: Option<OwnedFd>,
+        /// Readable.
+        stdout: Option<OwnedFd>,
+        /// Readable.
+        stderr: Option<OwnedFd>,
+    },
+}
+
+/// A container's streams from the time of attaching. A client that does not read is detached, so the container never
+/// blocks.
+#[derive(Debug)]
+pub struct Attachment {
+    /// The container has a terminal: stdout is its one raw stream, and there is no stderr.
+    pub terminal: bool,
+    /// Writable. `None` if it was not requested or the container has no stdin.
+    pub stdin: Option<OwnedFd>,
+    /// Readable.
+    pub stdout: OwnedFd,
+    /// Readable.
+    pub stderr: Option<OwnedFd>,
+}

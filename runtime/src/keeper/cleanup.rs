@@ -1,0 +1,151 @@
+//! Stops all containers and the keeper, and removes their cgroups, when no daemon is running.
+//!
+//! It works from the records and sends no request, so it handles a keeper of any format version, a hung one, or none.
+//! It touches only processes and cgroups that a record of this boot names or that carry this keeper's ID, because the
+//! cgroup parent may be shared with other software.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+use crate::apparmor;
+use crate::cgroup::{self, CgroupLocation};
+use crate::client::KeeperOptions;
+use crate::defaults;
+use crate::keeper::KeepError;
+use crate::keeper::host::Host;
+use crate::keeper::record::{Record, Records, open_process, start_ticks};
+use crate::limits::{CGROUP_REMOVAL_MAX, GRACE_MAX, KILL_TIMEOUT};
+use crate::signal::Signal;
+use crate::sys;
+use crate::wire::listener_pid;
+
+/// Stops the containers of the keeper in `directory` in parallel, each with its stop signal and grace period, then ends
+/// the keeper, removes the cgroups and unloads the AppArmor profile if nothing else uses it. Returns the number of
+/// containers that were running. Idempotent. The directory's files are left in place.
+///
+/// # Errors
+/// Fails if the directory cannot be read, or a cgroup or the profile cannot be removed.
+pub fn cleanup(directory: &Path, cgroup_parent: Option<&str>) -> Result<usize, KeepError> {
+    let socket = KeeperOptions::in_directory("", directory).socket;
+    let host = Host::detect(&socket, cgroup_parent.unwrap_or(defaults::CGROUP_PARENT))?;
+    let own = host.own_cgroup().map_err(io::Error::other).map_err(KeepError::host("find the keeper's cgroup"))?;
+    let records = Records::new(directory);
+    let (mut running, mut cgroups) = find_containers(&host, &records)
+        .map_err(|source| KeepError::StateDirectory { path: directory.to_owned(), source })?;
+
+    let signalled = Instant::now();
+    running.iter().for_each(|process| process.signal(process.stop_signal));
+    running.sort_by_key(|process| process.grace);
+    for process in &running {
+        wait_until(signalled + process.grace, || process.has_exited());
+        process.signal(Signal::KILL);
+    }
+    if let Some(keeper) = find_keeper(&socket) {
+        // The keeper writes a container's last output before it records the exit.
+        let is_pending = |record: &Record| record.exit.is_none() && running.iter().any(|it| it.pid == record.pid);
+        let all_recorded = || records.read_all().is_ok_and(|(all, _)| !all.iter().any(is_pending));
+        wait_until(Instant::now() + KILL_TIMEOUT, all_recorded);
+        keeper.signal(Signal::KILL);
+        wait_until(Instant::now() + KILL_TIMEOUT, || keeper.has_exited());
+    }
+
+    cgroups.push(own.location);
+    let removed = remove_cgroups(cgroups);
+    // These come second, because a child that was still in the keeper's cgroup may have been creating one.
+    removed.and(remove_cgroups(host.prefork_cgroups()))?;
+    cgroup::remove_empty(&host.locate(&host.facts.cgroup_parent));
+    apparmor::unload_default_profile().map_err(KeepError::host("unload the AppArmor profile"))?;
+    Ok(running.len())
+}
+
+/// A process to stop. It holds no pidfd, because there may be more containers than the caller may open files.
+struct Process {
+    pid: u32,
+    start_ticks: Option<u64>,
+    stop_signal: Signal,
+    grace: Duration,
+}
+
+impl Process {
+    fn with_defaults(pid: u32) -> Self {
+        let grace = Duration::from_secs(defaults::STOP_TIMEOUT_S);
+        Self { pid, start_ticks: start_ticks(pid), stop_signal: defaults::STOP_SIGNAL, grace }
+    }
+
+    fn of(record: &Record) -> Self {
+        let grace = Duration::from_secs(record.stop_timeout_s.unwrap_or(defaults::STOP_TIMEOUT_S)).min(GRACE_MAX);
+        // Before it has executed its command, only SIGKILL affects an init process.
+        let stop_signal = if record.started_at.is_some() { record.stop_signal } else { Signal::KILL };
+        Self { pid: record.pid, start_ticks: record.start_ticks, stop_signal, grace }
+    }
+
+    fn open(&self) -> Option<OwnedFd> {
+        open_process(self.pid, self.start_ticks?)
+    }
+
+    fn signal(&self, signal: Signal) {
+        // A process that survives is reported when its cgroup cannot be removed.
+        let _sent = self.open().map(|pidfd| sys::send_signal(pidfd, signal));
+    }
+
+    fn has_exited(&self) -> bool {
+        let now = Timespec { tv_sec: 0, tv_nsec: 0 };
+        self.open().is_none_or(|pidfd| poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], Some(&now)) == Ok(1))
+    }
+}
+
+/// Returns the init processes that are alive, and the cgroups of all containers.
+fn find_containers(host: &Host, records: &Records) -> io::Result<(Vec<Process>, Vec<CgroupLocation>)> {
+    let (readable, unreadable) = match records.read_all() {
+        Err(error) if error.kind() == ErrorKind::NotFound => Default::default(),
+        outcome => outcome?,
+    };
+    let (mut processes, mut cgroups) = (Vec::new(), Vec::new());
+    for record in readable.iter().filter(|record| record.boot_id == host.boot_id) {
+        processes.push(Process::of(record));
+        cgroups.push(host.locate(&record.cgroup));
+    }
+    for id in unreadable.iter().filter_map(|record| record.id()) {
+        let location = host.locate(&format!("{}/{id}", host.facts.cgroup_parent));
+        processes.extend(cgroup::member_pids(&location).into_iter().min().map(Process::with_defaults));
+        cgroups.push(location);
+    }
+    processes.retain(|process| !process.has_exited());
+    Ok((processes, cgroups))
+}
+
+fn find_keeper(socket: &Path) -> Option<Process> {
+    let process = Process::with_defaults(listener_pid(socket)?);
+    let command_line = fs::read(format!("/proc/{}/cmdline", process.pid)).ok()?;
+    (command_line.split(|byte| *byte == 0).nth(1)? == b"keep").then_some(process)
+}
+
+/// Kills the processes that remain in the cgroups, and removes the cgroups.
+fn remove_cgroups(mut cgroups: Vec<CgroupLocation>) -> Result<(), KeepError> {
+    let mut last_error = None;
+    wait_until(Instant::now() + CGROUP_REMOVAL_MAX, || {
+        last_error = None;
+        cgroups.retain(|location| {
+            // If this fails, so does the removal.
+            let _killed = cgroup::kill(location);
+            cgroup::remove(location).map_err(|error| last_error = Some(error)).is_err()
+        });
+        cgroups.is_empty()
+    });
+    last_error.map_or(Ok(()), |error| Err(KeepError::Host { what: error.what, source: error.source }))
+}
+
+/// Polls until `done` returns `true` or the deadline passes. It is called at least once.
+fn wait_until(deadline: Instant, mut done: impl FnMut() -> bool) {
+    while !done() && Instant::now() < deadline {
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
