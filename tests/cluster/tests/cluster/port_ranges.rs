@@ -1,1 +1,25 @@
-//! Large port ranges and UDP flows.
+//! Large ranges of published ports.
+
+use std::time::Duration;
+
+use shoal_cluster_tests::{Client, Swarm, run};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+#[test]
+fn ten_thousand_udp_ports_are_published_on_every_node() {
+    let swarm = Swarm::new(Client::Docker, 1, 1);
+    let registry = swarm.start_registry();
+    let image = registry.push_web("web", "1");
+    let ports = ["-p", "8080:80", "-p", "10000-20000:30000-40000/udp"];
+    swarm.cli(0, &[&["service", "create", "--detach", "--name", "web"][..], &ports, &[&image]].concat()).ok();
+    swarm.wait_running(0, "web", 1, &[]);
+    swarm.cli(0, &["service", "scale", "--detach", "web=2"]).ok();
+    swarm.wait_running(0, "web", 2, &[]);
+    for (index, host) in swarm.hosts.iter().enumerate() {
+        assert_eq!(swarm.wait_responses(index, 8080, 2).len(), 2);
+        let rules = run(host.command("nft").arg("list ruleset"), TIMEOUT).ok();
+        assert!(rules.contains("udp . 20000 : 40000"), "host {index} does not forward the last port");
+    }
+    swarm.hosts[0].shoal(&["network", "verify"]).ok();
+}
