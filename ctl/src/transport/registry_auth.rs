@@ -1,75 +1,197 @@
-//! Registry credentials, from `config.json` in Docker's configuration directory.
+//! Finds registry credentials as `docker` does, and encodes them for the `X-Registry-Auth` header.
 //!
-//! This module finds an image's registry and encodes its credentials for the `X-Registry-Auth` header. External
-//! credential helpers are not supported.
+//! `config.json` selects the source: the registry's helper in `credHelpers`, or else the helper in `credsStore`, or else
+//! the entry in `auths`. A helper is a program named `docker-credential-NAME` on the `PATH`.
 
 use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::process::{Command, Stdio};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
-use shoal_api::types::AuthConfig;
+use shoal_api::types::{AuthConfig, decode};
 use shoal_syntax::reference::Parts;
 
 use super::client::Client;
-use crate::error::Error;
+use crate::error::{Error, reason};
+use crate::input::read_bounded;
+use crate::limits::CLIENT_FILE_BYTES_MAX;
+use crate::output::console::note;
 
 /// Returns the header value for an image. The credentials are empty if there are none for its registry.
 pub(crate) fn for_image(client: &Client, image: &str) -> Result<String, Error> {
+    let config = client.endpoint().config.settings::<Config>()?;
     let registry = registry_of(image);
-    let entry = client.endpoint().config.settings::<Config>()?.auths.remove(registry);
-    Ok(encoded(entry.unwrap_or_default(), registry))
-}
-
-/// Returns the registry in an image reference, or Docker Hub if there is none.
-fn registry_of(image: &str) -> &str {
-    Parts::split(image).registry.unwrap_or(DOCKER_HUB)
-}
-
-fn encoded(entry: AuthConfig, registry: &str) -> String {
-    let pair = STANDARD.decode(&entry.auth).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-    let (username, password) = match pair.as_deref().and_then(|pair| pair.split_once(':')) {
-        Some((username, password)) => (username.to_owned(), password.trim_end_matches('\0').to_owned()),
-        None => (entry.username, entry.password),
+    let credentials = match config.helper(registry, is_installed) {
+        Some(helper) => {
+            let program = format!("{HELPER_PREFIX}{helper}");
+            from_helper(Command::new(&program).arg("get"), registry)
+                .map_err(|error| format!("{program} failed: {}", reason(&error)))
+        }
+        None => config.stored(registry),
     };
-    let mut header = AuthConfig { username, password, auth: String::new(), ..entry };
-    if header != AuthConfig::default() {
-        header.server_address = registry.to_owned();
+    // The image may be public, so this is not an error.
+    let credentials = credentials.unwrap_or_else(|problem| {
+        note(&format!("WARNING: continuing without credentials for {registry}: {problem}"));
+        AuthConfig::default()
+    });
+    Ok(credentials.to_header())
+}
+
+/// Returns the name under which `docker login` stores the credentials for an image's registry.
+fn registry_of(image: &str) -> &str {
+    match Parts::split(image).registry {
+        None | Some("docker.io" | "index.docker.io") => DOCKER_HUB,
+        Some(registry) => registry,
     }
-    header.to_header()
 }
 
 #[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Config {
-    #[serde(default)]
-    auths: BTreeMap<String, AuthConfig>,
+    auths: Option<BTreeMap<String, AuthConfig>>,
+    creds_store: Option<String>,
+    cred_helpers: Option<BTreeMap<String, String>>,
+}
+
+impl Config {
+    /// Returns the name of the helper that holds a registry's credentials, or `None` if they are in the file.
+    fn helper(&self, registry: &str, is_installed: impl Fn(&str) -> bool) -> Option<&str> {
+        let store = self.creds_store.as_deref().unwrap_or_default();
+        let has_helpers = self.cred_helpers.as_ref().is_some_and(|helpers| !helpers.is_empty());
+        if store.is_empty() && !has_helpers && self.auths.as_ref().is_none_or(BTreeMap::is_empty) {
+            let default = if is_installed("pass") { "pass" } else { "secretservice" };
+            return is_installed(&format!("{HELPER_PREFIX}{default}")).then_some(default);
+        }
+        let own = self.cred_helpers.as_ref().and_then(|helpers| helpers.get(registry));
+        Some(own.map_or(store, String::as_str)).filter(|name| !name.is_empty())
+    }
+
+    /// Returns the entry in `auths`. Its key may be a URL, such as `https://HOST/v2/`.
+    fn stored(&self, registry: &str) -> Result<AuthConfig, String> {
+        let entries = || self.auths.iter().flatten();
+        let exact = entries().find(|(key, _)| *key == registry);
+        let Some((key, entry)) = exact.or_else(|| entries().find(|(key, _)| host_of(key) == registry)) else {
+            return Ok(AuthConfig::default());
+        };
+        let mut credentials = AuthConfig { auth: String::new(), server_address: key.clone(), ..entry.clone() };
+        if !entry.auth.is_empty() {
+            let pair = STANDARD.decode(entry.auth.replace(['\r', '\n'], "")).ok();
+            let pair = pair.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
+            let invalid = "its auth value in config.json is not USER:PASSWORD in base64; run `docker login` again";
+            let (username, password) = pair.split_once(':').ok_or(invalid)?;
+            credentials.username = username.to_owned();
+            credentials.password = password.trim_matches('\0').to_owned();
+        }
+        Ok(credentials)
+    }
+}
+
+fn host_of(key: &str) -> &str {
+    let rest = key.split_once("://").map_or(key, |(_, rest)| rest);
+    rest.split_once('/').map_or(rest, |(host, _)| host)
+}
+
+fn is_installed(program: &str) -> bool {
+    std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|it| it.join(program).is_file()))
+}
+
+/// Runs a helper, which reads the registry from standard input and prints JSON, or else an error message.
+fn from_helper(command: &mut Command, registry: &str) -> io::Result<AuthConfig> {
+    #[derive(Default, Deserialize)]
+    #[serde(rename_all = "PascalCase", default)]
+    struct Answer {
+        username: String,
+        secret: String,
+    }
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    if let Some(mut input) = child.stdin.take() {
+        // If the helper exits without reading, its status and output say why.
+        let _ignored = input.write_all(registry.as_bytes());
+    }
+    let output = child.stdout.take().map_or(Ok(Vec::new()), |output| read_bounded(output, CLIENT_FILE_BYTES_MAX))?;
+    let status = child.wait()?;
+    if !status.success() {
+        return match String::from_utf8_lossy(&output).trim() {
+            NOT_FOUND => Ok(AuthConfig::default()),
+            "" => Err(io::Error::other(status.to_string())),
+            message => Err(io::Error::other(message)),
+        };
+    }
+    // The decoder's message could quote the secret.
+    let Answer { username, secret } = decode(&output).map_err(|_| io::Error::other("its output is not valid"))?;
+    let credentials = AuthConfig { server_address: registry.to_owned(), ..AuthConfig::default() };
+    Ok(match username.as_str() {
+        TOKEN_USERNAME => AuthConfig { identity_token: secret, ..credentials },
+        _ => AuthConfig { username, password: secret, ..credentials },
+    })
 }
 
 /// The header that carries credentials.
 pub(crate) const HEADER: &str = "x-registry-auth";
 
-/// Docker Hub's key in `config.json`.
+/// Docker Hub's key in `config.json` and in credential helpers.
 const DOCKER_HUB: &str = "https://index.docker.io/v1/";
+
+const HELPER_PREFIX: &str = "docker-credential-";
+/// A helper's output when it has no credentials for the registry.
+const NOT_FOUND: &str = "credentials not found in native keychain";
+/// The user name with which a helper marks its secret as an identity token.
+const TOKEN_USERNAME: &str = "<token>";
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
+
+    fn config(value: Value) -> Config {
+        serde_json::from_value(value).unwrap()
+    }
 
     #[test]
     fn the_registry_is_the_first_part_when_it_looks_like_a_host() {
-        assert_eq!(registry_of("alpine:latest"), DOCKER_HUB);
-        assert_eq!(registry_of("library/alpine"), DOCKER_HUB);
+        for image in ["alpine:latest", "library/alpine", "docker.io/org/app", "index.docker.io/org/app"] {
+            assert_eq!(registry_of(image), DOCKER_HUB);
+        }
         assert_eq!(registry_of("10.0.0.6:5000/web:1"), "10.0.0.6:5000");
         assert_eq!(registry_of("Host/web"), "Host");
         assert_eq!(registry_of("localhost/web"), "localhost");
     }
 
     #[test]
-    fn credentials_are_decoded_and_forwarded() {
-        let entry = AuthConfig { auth: STANDARD.encode("me:se:cret"), ..AuthConfig::default() };
-        let sent = AuthConfig::from_header(&encoded(entry, "r:5000"));
-        assert_eq!((sent.username.as_str(), sent.password.as_str()), ("me", "se:cret"));
-        assert_eq!(sent.server_address, "r:5000");
-        assert_eq!(encoded(AuthConfig::default(), "r:5000"), "e30=");
+    fn stored_credentials_are_found_by_host() {
+        for key in ["r:5000", "https://r:5000", "http://r:5000/v2/", "r:5000/team"] {
+            let config = config(json!({"auths": {key: {"auth": STANDARD.encode("me:se:cret"), "identitytoken": "t"}}}));
+            let found = config.stored("r:5000").unwrap();
+            assert_eq!([found.username, found.password, found.identity_token], ["me", "se:cret", "t"]);
+            assert_eq!(config.stored("r").unwrap().to_header(), "e30=");
+        }
+        let both = config(json!({"auths": {"https://r": {"username": "url"}, "r": {"username": "exact"}}}));
+        assert_eq!(both.stored("r").unwrap().username, "exact");
+        assert!(config(json!({"auths": {"r": {"auth": "me:secret"}}})).stored("r").is_err());
+    }
+
+    #[test]
+    fn a_registrys_helper_overrides_the_store() {
+        let set = config(json!({"credsStore": "all", "credHelpers": {"a": "own", "b": ""}, "auths": null}));
+        assert_eq!(["a", "b", "c"].map(|registry| set.helper(registry, |_| true)), [Some("own"), None, Some("all")]);
+        assert_eq!(config(json!({"auths": {"a": {}}})).helper("a", |_| true), None);
+        assert_eq!(Config::default().helper("a", |_| true), Some("pass"));
+        assert_eq!(Config::default().helper("a", |program| program != "pass"), Some("secretservice"));
+        assert_eq!(Config::default().helper("a", |_| false), None);
+    }
+
+    #[test]
+    fn helpers_return_passwords_identity_tokens_or_nothing() {
+        let run = |script: &str| from_helper(Command::new("sh").args(["-c", script]), "r:5000");
+        let found = run(r#"printf '{"Username": "me", "Secret": "for %s"}' "$(cat)""#).unwrap();
+        assert_eq!([found.username, found.password, found.server_address], ["me", "for r:5000", "r:5000"]);
+        let found = run(r#"echo '{"Username": "<token>", "Secret": "t"}'"#).unwrap();
+        assert_eq!([found.username, found.password, found.identity_token], ["", "", "t"]);
+        assert_eq!(run(&format!("echo {NOT_FOUND}; exit 1")).unwrap().to_header(), "e30=");
+        assert_eq!(run("echo locked; exit 1").err().unwrap().to_string(), "locked");
+        assert!(run("echo secret").is_err());
     }
 }
