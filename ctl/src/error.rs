@@ -88,7 +88,7 @@ pub(crate) enum Error {
     #[error("open {path}")]
     ReadFile { path: PathBuf, source: io::Error },
     #[error("invalid env file ({path})")]
-    EnvironmentFile { path: PathBuf, source: PairError },
+    EnvironmentFile { path: PathBuf, line: usize, source: PairError },
     #[error("error reading from {origin}")]
     Content { origin: String, source: Box<Error> },
     #[error("Error reading content from {path:?}")]
@@ -109,6 +109,8 @@ pub(crate) enum Error {
     ExternalNetwork { name: String },
     #[error("failed to run {}", .program.display())]
     Simulator { program: PathBuf, source: io::Error },
+    #[error("failed to check the host with {}: {reason}", .program.display())]
+    Doctor { program: PathBuf, reason: String },
     #[error("failed to simulate the stack: {message}")]
     Simulation { message: String },
     #[error("failed to write the output")]
@@ -242,8 +244,9 @@ impl Error {
             Self::Api { action, status, message } => return api_hint(action, *status, message),
             Self::Stream { message, .. } => return image_hint(message),
             Self::InvalidFlag { hint, .. } | Self::Usage { hint, .. } => hint.clone(),
-Self::EmptyStack { .. } => "`shoal stack ls` lists the existing ones".into(),
-Self::Template(_) | Self::Format(_) => "`--format json` prints every field".into(),
+            Self::EnvironmentFile { line, .. } => format!("write line {line} as NAME=VALUE, or start it with #"),
+            Self::EmptyStack { .. } => "`shoal stack ls` lists the existing ones".into(),
+            Self::Template(_) | Self::Format(_) => "`--format json` prints every field".into(),
             Self::Paused { service, .. } => format!(
                 "find the cause with `shoal service ps --no-trunc {service}`, then run `shoal service update` with a corrected spec, or `shoal service rollback {service}`"
             ),
@@ -259,6 +262,7 @@ Self::Template(_) | Self::Format(_) => "`--format json` prints every field".into
             ),
             Self::ExternalNetwork { name } => format!("create it with `shoal network create {name}`"),
             Self::Simulator { .. } => "shoald runs the simulation: install it in the same directory as shoal, or on the PATH".into(),
+            Self::Doctor { .. } => "install the same release of shoald in the same directory as shoal, or on the PATH".into(),
             Self::Simulation { message } if message.contains("unexpected argument") => {
                 "shoald is older than shoal: install the same release of both".into()
             }

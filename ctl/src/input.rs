@@ -1,18 +1,23 @@
 //! Reads user input: files named in arguments (`-` is standard input), and keys typed at a prompt.
+//!
+//! Every read has a size limit. Input beyond it is an error, because a truncated file could still be valid.
 
-use std::io::{BufRead, ErrorKind, IsTerminal, Read};
+use std::fs::File;
+use std::io::{self, BufRead, ErrorKind, IsTerminal, Read};
 use std::path::Path;
 
 use crate::error::Error;
+use crate::limits::KEY_BYTES_MAX;
 use crate::output::console::note;
 use crate::terminal::{INTERRUPT, TerminalMode};
 
 /// Reads a line from standard input. On a terminal, shows the prompt and disables echo.
 pub(crate) fn read_hidden(prompt: &str) -> Result<String, Error> {
     let failed = |source| Error::Input { source };
-    let mut input = std::io::stdin().lock();
+    let mut input = io::stdin().lock();
     if !input.is_terminal() {
-        return input.lines().next().unwrap_or(Ok(String::new())).map_err(failed);
+        let line = input.take(KEY_BYTES_MAX + 1).lines().next().unwrap_or(Ok(String::new())).map_err(failed)?;
+        return if line.len() as u64 > KEY_BYTES_MAX { Err(failed(too_large(KEY_BYTES_MAX))) } else { Ok(line) };
     }
     let hidden = TerminalMode::hidden()?;
     note(prompt);
@@ -25,19 +30,64 @@ pub(crate) fn read_hidden(prompt: &str) -> Result<String, Error> {
     Ok(String::from_utf8_lossy(line).into_owned())
 }
 
-/// Reads at most `limit` bytes of a file and ignores the rest.
+/// Reads a file of at most `limit` bytes.
 pub(crate) fn read(path: &Path, limit: u64) -> Result<Vec<u8>, Error> {
-    let mut bytes = Vec::new();
-    if path == Path::new("-") {
-        let input = std::io::stdin().lock().take(limit).read_to_end(&mut bytes);
-        input.map_err(|source| Error::Input { source })?;
+    let bytes = if path == Path::new(STDIN) {
+        read_bounded(io::stdin().lock(), limit)
     } else {
-        let read_error = |source| Error::ReadFile { path: path.to_owned(), source };
-        let file = std::fs::File::open(path).map_err(read_error)?;
-        file.take(limit).read_to_end(&mut bytes).map_err(read_error)?;
-    }
-    Ok(bytes)
+        File::open(path).and_then(|file| read_bounded(file, limit))
+    };
+    bytes.map_err(|source| read_error(path, source))
 }
+
+/// Reads a text file of at most `limit` bytes, in UTF-8 or UTF-16, and removes its byte order mark.
+pub(crate) fn read_text(path: &Path, limit: u64) -> Result<String, Error> {
+    decode_text(&read(path, limit)?).map_err(|source| read_error(path, source))
+}
+
+/// Reads to the end, and fails after `limit` bytes.
+pub(crate) fn read_bounded(input: impl Read, limit: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    input.take(limit + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > limit { Err(too_large(limit)) } else { Ok(bytes) }
+}
+
+fn too_large(limit: u64) -> io::Error {
+    let (amount, unit) = if limit.is_multiple_of(1 << 20) { (limit >> 20, "MiB") } else { (limit >> 10, "KiB") };
+    io::Error::new(ErrorKind::FileTooLarge, format!("the content is larger than the limit of {amount} {unit}"))
+}
+
+fn read_error(path: &Path, source: io::Error) -> Error {
+    if path == Path::new(STDIN) { Error::Input { source } } else { Error::ReadFile { path: path.to_owned(), source } }
+}
+
+/// Detects the encoding as YAML does: by the byte order mark, or else by the zero byte of a first ASCII character.
+fn decode_text(bytes: &[u8]) -> io::Result<String> {
+    let (text, is_complete) = match bytes {
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16_prefix(bytes, u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16_prefix(bytes, u16::from_be_bytes),
+        _ => {
+            let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+            (valid.to_owned(), valid.len() == bytes.len())
+        }
+    };
+    if let Some(end) = text.find('\0').or((!is_complete).then_some(text.len())) {
+        let line = text[..end].matches('\n').count() + 1;
+        let message = format!("line {line} is not valid UTF-8 or UTF-16 text: save the file as UTF-8");
+        return Err(io::Error::new(ErrorKind::InvalidData, message));
+    }
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// Returns the text before the first invalid code unit, and whether that is all of it.
+fn utf16_prefix(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> (String, bool) {
+    let units = bytes.as_chunks::<2>().0.iter().copied().map(unit);
+    let text: String = char::decode_utf16(units).map_while(Result::ok).collect();
+    let is_complete = text.encode_utf16().count() * 2 == bytes.len();
+    (text, is_complete)
+}
+
+const STDIN: &str = "-";
 
 #[cfg(test)]
 mod tests {
@@ -48,8 +98,30 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("key");
         std::fs::write(&path, b"\xff\0one\n").unwrap();
-        assert_eq!(read(&path, 100).unwrap(), b"\xff\0one\n");
-        assert_eq!(read(Path::new("/dev/zero"), 100).unwrap().len(), 100);
+        assert_eq!(read(&path, 6).unwrap(), b"\xff\0one\n");
+        assert!(read(&path, 5).is_err());
+        let report = read(Path::new("/dev/zero"), 2048).unwrap_err().report();
+        assert_eq!(report, "error: open /dev/zero: the content is larger than the limit of 2 KiB\n");
         assert!(matches!(read(Path::new("/no/such"), 100), Err(Error::ReadFile { .. })));
+    }
+
+    #[test]
+    fn every_encoding_gives_the_same_text() {
+        let text = "A=caf\u{e9} \u{1f41f}\r\nB=2\n";
+        for saved in [text.to_owned(), format!("\u{feff}{text}")] {
+            let utf16 = |bytes: fn(u16) -> [u8; 2]| saved.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
+            for bytes in [saved.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+                assert_eq!(decode_text(&bytes).unwrap(), text);
+            }
+        }
+        assert_eq!(decode_text(b"").unwrap(), "");
+    }
+
+    #[test]
+    fn invalid_text_is_reported_by_line() {
+        let inputs: [&[u8]; 3] = [b"A=1\nB=caf\xe9\n", b"A=1\nB=\0\n", b"\xff\xfeA\0\n\0B"];
+        for bytes in inputs {
+            assert!(decode_text(bytes).unwrap_err().to_string().starts_with("line 2 is not valid"), "{bytes:?}");
+        }
     }
 }

@@ -22,8 +22,8 @@ pub(crate) const LIST_ERROR_WIDTH: usize = 30;
 
 /// The maximum size of a JSON response. A list of 100,000 tasks is about 200 MB; more indicates a faulty server.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 256 << 20;
-/// How much of a secret or config file is read. Like Docker, this is twice the maximum config size, so that the daemon
-/// can report an oversized one.
+/// The maximum size of a secret or config file. Like Docker's, this is twice the maximum config size, so that the daemon
+/// reports its own limit for a file that is slightly too large.
 pub(crate) const SECRET_OR_CONFIG_BYTES_MAX: u64 = 2 * (1000 << 10);
 /// The maximum line length in a progress or event stream. Messages are under 1 kB; this guards against a server that
 /// sends no newlines.
@@ -46,10 +46,23 @@ pub(crate) const SIMULATED_NODES_MAX: u64 = 1000;
 
 /// The maximum size of an answer to a confirmation prompt: one word with surrounding whitespace.
 pub(crate) const CONFIRMATION_BYTES_MAX: u64 = 64;
-/// The maximum size of a service spec file. The managers accept half a megabyte in their more compact encoding.
+/// The maximum size of a service spec file, a stack file or an env file. It exceeds what the managers accept as a spec.
 pub(crate) const SPEC_BYTES_MAX: u64 = 4 << 20;
 
-/// Size of `config.json`, a context or a PEM file. A bundle of all public CAs is about 200 kB.
+/// The maximum size of a passphrase file, and of a passphrase or unlock key on standard input. Either is one line.
+pub(crate) const KEY_BYTES_MAX: u64 = 1 << 20;
+/// The maximum number of keys and values in a stack file once its aliases are expanded, which stops alias bombs. A
+/// service has about a hundred.
+pub(crate) const STACK_NODES_MAX: usize = 250_000;
+/// The maximum nesting depth of a stack file. The schema needs eight levels.
+pub(crate) const STACK_DEPTH_MAX: usize = 64;
+/// The number of ports that are listed one by one, as Docker does. Longer lists are collapsed into ranges.
+pub(crate) const PORTS_LISTED_MAX: usize = 16;
+/// How long `shoal doctor` waits for a ping. A socket that systemd or the keeper holds accepts connections while the
+/// daemon is stopped.
+pub(crate) const DOCTOR_PING_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Size of `config.json`, a context, a PEM file or a credential helper's output. A bundle of all public CAs is about 200 kB.
 pub(crate) const CLIENT_FILE_BYTES_MAX: u64 = 16 << 20;
 /// Time for a TLS handshake, and `ConnectTimeout` for ssh; `docker` passes ssh the same value.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -73,8 +73,8 @@ impl PlanArgs {
 }
 
 fn read_spec(path: &Path) -> Result<ServiceSpec, Error> {
-    let bytes = input::read(path, SPEC_BYTES_MAX)?;
-    parse_spec(&bytes).map_err(|source| Error::Spec { path: path.to_owned(), source })
+    let text = input::read_text(path, SPEC_BYTES_MAX)?;
+    parse_spec(text.as_bytes()).map_err(|source| Error::Spec { path: path.to_owned(), source })
 }
 
 /// Parses a bare service spec, or the spec in the output of `service inspect`.

@@ -1,11 +1,13 @@
 //! `key=value` flags: labels, options, environment variables, filters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::path::Path;
 use std::str::FromStr;
 
 use crate::error::Error;
+use crate::input;
+use crate::limits::SPEC_BYTES_MAX;
 use crate::transport::Filters;
 
 /// One `key=value`. The value is empty if there is no `=`.
@@ -102,13 +104,11 @@ pub(crate) fn environment(files: &[impl AsRef<Path>], variables: &[String]) -> R
         all.extend(environment_file(path.as_ref())?);
     }
     all.extend(variables.iter().map(|variable| with_inherited_value(variable)));
-    let mut kept: Vec<String> = Vec::new();
-    for variable in all {
-        let name = variable_name(&variable);
-        kept.retain(|known| variable_name(known) != name || !known.contains('='));
-        kept.push(variable);
-    }
-    Ok(kept)
+    let mut later = BTreeSet::new();
+    all.reverse();
+    all.retain(|variable| later.insert(variable_name(variable).to_owned()) || !variable.contains('='));
+    all.reverse();
+    Ok(all)
 }
 
 /// Fills in a missing value from this process's environment. A variable that is unset there stays a bare name.
@@ -118,10 +118,9 @@ pub(crate) fn with_inherited_value(variable: &str) -> String {
 }
 
 fn environment_file(path: &Path) -> Result<Vec<String>, Error> {
-    let failed = |source| Error::ReadFile { path: path.to_owned(), source };
-    let text = std::fs::read_to_string(path).map_err(failed)?;
+    let text = input::read_text(path, SPEC_BYTES_MAX)?;
     let mut variables = Vec::new();
-    for line in text.trim_start_matches('\u{feff}').lines() {
+    for (index, line) in text.lines().enumerate() {
         let line = line.trim_start();
         if line.is_empty() || line.starts_with('#') {
             continue;
@@ -133,7 +132,7 @@ fn environment_file(path: &Path) -> Result<Vec<String>, Error> {
             name.contains(char::is_whitespace).then(|| PairError::Blank(name.to_owned()))
         };
         if let Some(source) = error {
-            return Err(Error::EnvironmentFile { path: path.to_owned(), source });
+            return Err(Error::EnvironmentFile { path: path.to_owned(), line: index + 1, source });
         }
         variables.extend(if line.contains('=') { Some(line.to_owned()) } else { inherited(line) });
     }
@@ -158,6 +157,21 @@ mod tests {
         assert_eq!(environment(&[file.path()], &variables).unwrap(), ["B=two words ", "C=3", "A=flag"]);
         writeln!(file, "BAD NAME=1").unwrap();
         assert!(environment(&[file.path()], &[]).is_err());
+    }
+
+    #[test]
+    fn env_files_as_editors_save_them() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |bytes: &[u8]| {
+            std::fs::write(file.path(), bytes).unwrap();
+            environment(&[file.path()], &[]).map_err(|error| error.report())
+        };
+        let text = "\u{feff}A=2\r\n# note\r\nB=x\r\nA=1\r\n";
+        let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(read(text.as_bytes()).unwrap(), ["B=x", "A=1"]);
+        assert_eq!(read(&utf16).unwrap(), ["B=x", "A=1"]);
+        assert!(read(b"A=1\n\nexport B=2\n").unwrap_err().contains("line 3"));
+        assert!(environment(&["/dev/zero"], &[]).unwrap_err().report().contains("limit of 4 MiB"));
     }
 
     #[test]

@@ -1,6 +1,10 @@
 //! Flags that name a file with a certificate or a key.
 
+use std::fs::File;
+
 use crate::error::reason;
+use crate::input::read_bounded;
+use crate::limits::CLIENT_FILE_BYTES_MAX;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PemError {
@@ -12,6 +16,7 @@ pub(crate) enum PemError {
 
 /// Reads a PEM file. Validating its contents is left to the daemon.
 pub(crate) fn pem_file(path: &str) -> Result<String, PemError> {
-    let bytes = std::fs::read(path).map_err(|error| PemError::File(path.to_owned(), error))?;
+    let bytes = File::open(path).and_then(|file| read_bounded(file, CLIENT_FILE_BYTES_MAX));
+    let bytes = bytes.map_err(|error| PemError::File(path.to_owned(), error))?;
     String::from_utf8(bytes).ok().filter(|text| text.contains("-----BEGIN ")).ok_or(PemError::Form)
 }

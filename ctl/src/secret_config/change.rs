@@ -71,7 +71,6 @@ pub(super) async fn create_config(args: ConfigArgs, client: &Client) -> Result<u
 }
 
 fn content(file: &Path) -> Result<Vec<u8>, Error> {
-    // Read more than the daemon accepts, so that it can report oversized data.
     let source = match input::read(file, SECRET_OR_CONFIG_BYTES_MAX) {
         Ok(data) if data.is_empty() => Error::NoContent,
         Ok(data) => return Ok(data),

@@ -19,7 +19,8 @@ use shoal_fs::{AtomicFile, Durability};
 use tokio_util::io::ReaderStream;
 
 use crate::error::Error;
-use crate::input::read_hidden;
+use crate::input::{read_bounded, read_hidden};
+use crate::limits::KEY_BYTES_MAX;
 use crate::output::console::{note, print, print_bytes, print_line};
 use crate::output::escape::decode_for_display;
 use crate::output::human::size;
@@ -128,7 +129,9 @@ fn passphrase(unencrypted: bool, file: Option<&Path>) -> Result<String, Error> {
         return Ok(String::new());
     }
     let text = match file {
-        Some(path) => fs::read_to_string(path).map_err(|source| Error::ReadFile { path: path.to_owned(), source })?,
+        Some(path) => File::open(path)
+            .and_then(|file| std::io::read_to_string(read_bounded(file, KEY_BYTES_MAX)?.as_slice()))
+            .map_err(|source| Error::ReadFile { path: path.to_owned(), source })?,
         None => read_hidden("Passphrase:")?,
     };
     let line = text.lines().next().unwrap_or_default();

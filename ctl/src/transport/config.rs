@@ -16,7 +16,7 @@ use crate::input;
 use crate::limits::CLIENT_FILE_BYTES_MAX;
 
 /// The configuration directory, such as `~/.docker`. It need not exist.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ConfigDir(pub(super) PathBuf);
 
 /// The Docker endpoint of a context.
@@ -68,11 +68,11 @@ fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Error> {
     if is_missing(path) {
         return Ok(None);
     }
-    let bytes = input::read(path, CLIENT_FILE_BYTES_MAX)?;
-    if bytes.trim_ascii().is_empty() {
+    let text = input::read_text(path, CLIENT_FILE_BYTES_MAX)?;
+    if text.trim_ascii().is_empty() {
         return Ok(None);
     }
-    serde_json::from_slice(&bytes).map(Some).map_err(|source| Error::ConfigFile { path: path.to_owned(), source })
+    serde_json::from_str(&text).map(Some).map_err(|source| Error::ConfigFile { path: path.to_owned(), source })
 }
 
 /// Whether the file certainly does not exist. A file in an unreadable directory does not count as missing.
