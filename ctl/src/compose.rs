@@ -3,8 +3,9 @@
 //! A stack is converted to API specs. This module reads only the text that it is given and sends no requests. Unknown
 //! keys are rejected, so that a typo does not silently select a default.
 //!
-//! [`variables`] interpolates `${NAME}`, and [`merge`] combines several files. [`file`](mod@file) and
-//! [`container_file`] define the file schema, which [`service`], [`container`] and [`mounts`] convert to specs.
+//! [`yaml`] parses a file, [`variables`] interpolates `${NAME}`, and [`merge`] combines several files. [`shape`] checks
+//! the result against the [`schema`]. It is then decoded into the types of [`file`](mod@file) and [`container_file`],
+//! which [`service`], [`container`] and [`mounts`] convert to specs.
 //! [`paths`] makes relative paths absolute.
 
 mod container;
@@ -13,10 +14,14 @@ mod file;
 mod merge;
 mod mounts;
 mod paths;
+mod schema;
 mod scope;
 mod service;
+mod shape;
 mod variables;
+mod yaml;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
@@ -25,12 +30,13 @@ use serde_json::{Map, Value};
 use shoal_api::types::{DecodeError, Ipam, IpamConfig, NetworkCreateRequest, SecretSpec, ServiceSpec, decode_exact};
 
 use container_file::ContainerFile;
-use file::{IGNORED_KEYS, NetworkFile, OTHER_VERSION_KEYS, SERVICE_KEYS, STACK_KEYS, Scalar, ServiceFile};
+use file::{NetworkFile, ServiceFile};
 pub(crate) use paths::make_absolute;
 pub(crate) use scope::{IMAGE_LABEL, STACK_LABEL, StackContext};
 use scope::{Named, Scope};
 use variables::VariableError;
 pub(crate) use variables::expand;
+use yaml::YamlError;
 
 /// The objects of a stack, with the names that they have in the swarm.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -43,7 +49,7 @@ pub(crate) struct Stack {
     pub(crate) configs: Vec<StackSecretOrConfig>,
     /// In the file's order.
     pub(crate) services: Vec<StackService>,
-    /// Service keys that were present but have no effect in a swarm.
+    /// Keys and options that were present but have no effect in a swarm.
     pub(crate) ignored: BTreeSet<String>,
 }
 
@@ -68,7 +74,7 @@ pub(crate) struct StackService {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StackError {
     #[error("invalid YAML")]
-    Syntax(#[source] Box<serde_saphyr::Error>),
+    Syntax(#[from] YamlError),
     #[error(transparent)]
     Variable(#[from] VariableError),
     #[error("unknown key {key:?} in {location}: correct or remove it")]
@@ -89,35 +95,27 @@ pub(crate) enum StackError {
     Undeclared { service: String, section: &'static str, name: String },
     #[error("{section}.{name} has no file: set file: PATH, or external: true if it already exists in the swarm")]
     NoFile { section: &'static str, name: String },
-    #[error("the file is larger than 4 MiB: split it, and pass each part with -c")]
-    TooLong,
     #[error("top-level object must be a mapping that contains services")]
     NoMapping,
     #[error("the file has no services")]
     NoServices,
 }
 
-/// Parses a YAML document, without interpolation or validation.
-pub(crate) fn parse(text: &str) -> Result<Value, StackError> {
-    // As in Docker, only `true` and `false` are booleans: `NO: no` is a string, and `[n]` names a network.
-    let options = serde_saphyr::options! { legacy_octal_numbers: true, strict_booleans: true, with_snippet: false };
-    let document = serde_saphyr::from_str_with_options::<Value>(text, options);
-    let mut document = document.map_err(|source| StackError::Syntax(Box::new(source)))?;
-    normalize_numbers(&mut document);
-    Ok(document)
+impl StackError {
+    /// Returns the error for an invalid value at a path such as `services.web.ports`.
+    fn at(location: impl Into<String>, source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        Self::Value { location: location.into(), source: source.into() }
+    }
 }
 
-/// Converts whole floats to integers, as Docker does: `1e3` becomes `1000`.
-fn normalize_numbers(value: &mut Value) {
-    match value {
-        Value::Number(number) if number.is_f64() => {
-            let whole = number.as_f64().and_then(|number| number.to_string().parse::<i64>().ok());
-            *value = whole.map_or_else(|| value.clone(), Value::from);
-        }
-        Value::Array(elements) => elements.iter_mut().for_each(normalize_numbers),
-        Value::Object(members) => members.values_mut().for_each(normalize_numbers),
-        _ => {}
-    }
+/// Parses a YAML document, without interpolation or validation.
+pub(crate) fn parse(text: &str) -> Result<Value, StackError> {
+    Ok(yaml::parse(text)?)
+}
+
+/// Checks the keys and values of one interpolated file, because merging could hide its mistakes. It may be empty.
+pub(crate) fn check(document: &Value) -> Result<(), StackError> {
+    if document.is_null() { Ok(()) } else { shape::normalize(&mut document.clone()).map(drop) }
 }
 
 /// Merges documents, with each one overriding those before it.
@@ -126,12 +124,11 @@ pub(crate) fn merged(documents: Vec<Value>) -> Value {
 }
 
 /// Converts a document to a stack.
-pub(crate) fn read(document: Value, context: StackContext<'_>) -> Result<Stack, StackError> {
-    let Value::Object(mut sections) = document else { return Err(StackError::NoMapping) };
-    check_keys("the file", &sections, STACK_KEYS)?;
-    check_version(sections.remove("version"))?;
-    let mut section = |name: &str| match sections.remove(name) {
-        Some(Value::Object(entries)) => entries,
+pub(crate) fn read(mut document: Value, context: StackContext<'_>) -> Result<Stack, StackError> {
+    let mut ignored = shape::normalize(&mut document)?;
+    ignored.extend(unused_declaration_keys(&document));
+    let mut section = |name: &str| match document[name].take() {
+        Value::Object(entries) => entries,
         _ => Map::new(),
     };
     let services = section("services");
@@ -140,6 +137,7 @@ pub(crate) fn read(document: Value, context: StackContext<'_>) -> Result<Stack, 
     }
     let scope = Scope {
         context,
+        ignored: RefCell::new(ignored),
         networks: decode_section("networks", section("networks"))?,
         volumes: decode_section("volumes", section("volumes"))?,
         secrets: decode_section("secrets", section("secrets"))?,
@@ -147,15 +145,10 @@ pub(crate) fn read(document: Value, context: StackContext<'_>) -> Result<Stack, 
     };
     let mut stack = Stack::default();
     let mut used = BTreeSet::new();
-    for (name, mut value) in services {
+    for (name, value) in services {
         let path = format!("services.{name}");
-        if let Value::Object(entries) = &mut value {
-            check_keys(&path, entries, SERVICE_KEYS)?;
-            if entries.get("image").is_some_and(|image| image == "") {
-                return Err(StackError::EmptyImage(name));
-            }
-            stack.ignored.extend(entries.keys().filter(|key| IGNORED_KEYS.contains(&key.as_str())).cloned());
-            keep_bare_names(entries);
+        if value["image"] == "" {
+            return Err(StackError::EmptyImage(name));
         }
         let container: ContainerFile = decode_at(&path, value.clone())?;
         let service: ServiceFile = decode_at(&path, value)?;
@@ -165,6 +158,7 @@ pub(crate) fn read(document: Value, context: StackContext<'_>) -> Result<Stack, 
     (stack.networks, stack.external_networks) = scope.networks_of(&used);
     stack.secrets = scope.secrets_or_configs("secrets", &scope.secrets)?;
     stack.configs = scope.secrets_or_configs("configs", &scope.configs)?;
+    stack.ignored = scope.ignored.into_inner();
     Ok(stack)
 }
 
@@ -197,48 +191,33 @@ impl Scope<'_> {
     }
 }
 
-/// Preserves the null values that have a meaning: `networks: {back: }` attaches a network with default options, and
-/// `environment: {HOME: }` takes the value from the caller's environment. Elsewhere, a null is the same as an absent
-/// key.
-fn keep_bare_names(service: &mut Map<String, Value>) {
-    if let Some(Value::Object(networks)) = service.get_mut("networks") {
-        networks.values_mut().filter(|value| value.is_null()).for_each(|value| *value = Value::Object(Map::new()));
-    }
-    if let Some(variables) = service.get_mut("environment") {
-        *variables = merge::map_to_list(std::mem::take(variables));
-    }
-}
-
-fn check_keys(path: &str, entries: &Map<String, Value>, known: &[&str]) -> Result<(), StackError> {
-    let is_known = |key: &str| key.starts_with("x-") || known.contains(&key);
-    match entries.keys().find(|key| !is_known(key)) {
-        Some(key) => {
-            let (path, key) = (path.to_owned(), key.clone());
-            match OTHER_VERSION_KEYS.iter().find(|(other, _)| *other == key) {
-                Some((_, instead)) => Err(StackError::OtherVersion { location: path, key, instead }),
-                None => Err(StackError::Key { location: path, key }),
-            }
+/// Returns the keys of networks, volumes, secrets and configs that another key makes ineffective. An external object
+/// already exists, so only its name matters.
+fn unused_declaration_keys(document: &Value) -> Vec<String> {
+    let mut unused = Vec::new();
+    for section in DECLARATIONS {
+        for (name, declaration) in document[section].as_object().into_iter().flatten() {
+            let external = &declaration["external"];
+            let is_external =
+                external.is_object() || external.as_str().is_some_and(|it| file::parse_bool(it) == Ok(true));
+            let is_unused = |key: &&String| match key.as_str() {
+                "external" => false,
+                "name" => external.is_object(),
+                "driver_opts" if section == "secrets" => is_external || declaration["driver"].is_null(),
+                _ => is_external,
+            };
+            let keys = declaration.as_object().into_iter().flat_map(Map::keys);
+            unused.extend(keys.filter(is_unused).map(|key| format!("{section}.{name}.{key}")));
         }
-        None => Ok(()),
     }
+    unused
 }
 
-/// Rejects other versions. Version 2 files describe a single host, and some of their keys have a different meaning.
-fn check_version(version: Option<Value>) -> Result<(), StackError> {
-    let Some(Scalar(version)) = version.and_then(|version| serde_json::from_value(version).ok()) else { return Ok(()) };
-    let is_known = version.is_empty() || version == "3" || version.starts_with("3.");
-    if is_known { Ok(()) } else { Err(StackError::Version(version)) }
-}
-
-/// Decodes each entry of a section. An entry without a value gets all defaults.
-fn decode_section<T: DeserializeOwned + Default>(
+fn decode_section<T: DeserializeOwned>(
     section: &str,
     entries: Map<String, Value>,
 ) -> Result<BTreeMap<String, T>, StackError> {
-    let one = |(name, value): (String, Value)| {
-        let decoded = if value.is_null() { T::default() } else { decode_at(&format!("{section}.{name}"), value)? };
-        Ok((name, decoded))
-    };
+    let one = |(name, value): (String, Value)| Ok((name.clone(), decode_at(&format!("{section}.{name}"), value)?));
     entries.into_iter().map(one).collect()
 }
 
@@ -250,8 +229,13 @@ fn decode_at<T: DeserializeOwned>(location: &str, value: Value) -> Result<T, Sta
     })
 }
 
+/// The top-level sections other than `services`.
+const DECLARATIONS: [&str; 4] = ["networks", "volumes", "secrets", "configs"];
+
 /// The network for services that do not specify one.
 const DEFAULT: &str = "default";
 
+#[cfg(test)]
+mod fidelity_tests;
 #[cfg(test)]
 mod tests;

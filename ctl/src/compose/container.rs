@@ -18,6 +18,7 @@ use super::scope::Scope;
 use crate::flags::capability;
 use crate::flags::duration::PositiveNanoseconds;
 use crate::flags::host_entry::HostEntry;
+use crate::flags::pair::variable_name;
 use crate::flags::shell_split::ShellWords;
 use crate::flags::ulimit::UlimitFlag;
 
@@ -31,10 +32,8 @@ impl ContainerFile {
         let mut mounts =
             self.volumes.into_iter().map(|file| mount(file, service, scope)).collect::<Result<Vec<_>, _>>()?;
         for text in self.tmpfs.into_list() {
-            mounts.push(mounts::tmpfs(&text).map_err(|source| invalid("tmpfs", source.into()))?);
+            mounts.push(mounts::tmpfs(&text, service, scope)?);
         }
-        let mut env = variables(self.environment);
-        env.sort_unstable();
         let references = |files: Vec<ReferenceFile>, section, declared| {
             files
                 .into_iter()
@@ -56,7 +55,7 @@ impl ContainerFile {
             command: command_args(self.entrypoint).map_err(|source| invalid("entrypoint", source.into()))?,
             args: command_args(self.command).map_err(|source| invalid("command", source.into()))?,
             hostname: self.hostname.0,
-            env,
+            env: variables(self.environment),
             dir: self.working_dir,
             user: self.user.0,
             privileges: self.credential_spec.map(credentials),
@@ -95,16 +94,22 @@ fn command_args(command: CommandFile) -> Result<Vec<String>, <ShellWords as std:
     }
 }
 
-/// Converts environment variables to a list. A name without a value takes it from the deploying user's environment.
+/// Converts environment variables to a sorted list, in which a repeated name has its last value. A name without a value
+/// takes it from the deploying user's environment.
 fn variables(variables: Pairs) -> Vec<String> {
-    match variables {
+    let list = match variables {
         Pairs::List(list) => list,
         map @ Pairs::Map(_) => map.into_map().into_iter().map(|(name, value)| format!("{name}={value}")).collect(),
-    }
+    };
+    let mut by_name = BTreeMap::new();
+    by_name.extend(list.into_iter().map(|variable| (variable_name(&variable).to_owned(), variable)));
+    let mut list: Vec<String> = by_name.into_values().collect();
+    list.sort_unstable();
+    list
 }
 
 fn credentials(file: CredentialFile) -> Privileges {
-    let spec = CredentialSpec { file: file.file, registry: file.registry, ..CredentialSpec::default() };
+    let spec = CredentialSpec { config: file.config, file: file.file, registry: file.registry };
     Privileges { credential_spec: Some(spec), ..Privileges::default() }
 }
 
@@ -167,7 +172,7 @@ fn reference(
         name: or(file.target, &file.source),
         uid: or(file.uid.0, "0"),
         gid: or(file.gid.0, "0"),
-        mode: file.mode.unwrap_or(0o444),
+        mode: file.mode.map_or(0o444, |mode| mode.0),
     };
     Ok((scope.name_of(&file.source, declaration), target))
 }

@@ -1,10 +1,10 @@
-//! The schema of the container settings in a stack file's service.
+//! The types that the container settings of a checked stack file are decoded into.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use super::file::{Pairs, Scalar, parsed, truth};
+use super::file::{FileMode, Pairs, Scalar, parsed, truth};
 use crate::flags::duration::PositiveNanoseconds;
 use crate::flags::quantity::Bytes;
 
@@ -191,15 +191,15 @@ pub(super) struct LongReference {
     pub(super) target: String,
     pub(super) uid: Scalar,
     pub(super) gid: Scalar,
-    /// Permission bits; YAML reads `0440` as octal.
     #[serde(deserialize_with = "parsed")]
-    pub(super) mode: Option<u32>,
+    pub(super) mode: Option<FileMode>,
 }
 
 /// Windows only.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct CredentialFile {
+    pub(super) config: String,
     pub(super) file: String,
     pub(super) registry: String,
 }

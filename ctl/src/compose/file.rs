@@ -1,5 +1,4 @@
-//! The stack file schema, except for container settings. Values may be numbers or strings, because interpolation
-//! produces strings.
+//! The types that a checked stack file is decoded into, except for container settings.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -11,43 +10,6 @@ use shoal_api::types::{EndpointMode, FailureAction, PortProtocol, PublishMode, R
 
 use crate::flags::duration::PositiveNanoseconds;
 use crate::flags::quantity::{Bytes, NanoCpus};
-
-/// Top-level keys.
-pub(super) const STACK_KEYS: &[&str] = &["version", "name", "services", "networks", "volumes", "secrets", "configs"];
-
-/// The service keys that a deploy accepts. [`ServiceFile`] decodes those that matter here.
-#[rustfmt::skip]
-pub(super) const SERVICE_KEYS: &[&str] = &[
-    "build", "cap_add", "cap_drop", "cgroup_parent", "cgroupns_mode", "command", "configs", "container_name",
-    "credential_spec", "depends_on", "deploy", "devices", "dns", "dns_search", "domainname", "entrypoint", "env_file",
-    "environment", "expose", "external_links", "extra_hosts", "healthcheck", "hostname", "image", "init", "ipc",
-    "isolation", "labels", "links", "logging", "mac_address", "network_mode", "networks", "oom_score_adj", "pid", "ports",
-    "privileged", "read_only", "restart", "secrets", "security_opt", "shm_size", "stdin_open", "stop_grace_period",
-    "stop_signal", "sysctls", "tmpfs", "tty", "ulimits", "user", "userns_mode", "volumes", "working_dir",
-];
-
-/// Service keys that are accepted but have no effect in a swarm, where `deploy` controls how tasks run.
-#[rustfmt::skip]
-pub(super) const IGNORED_KEYS: &[&str] = &[
-    "build", "cgroup_parent", "cgroupns_mode", "container_name", "devices", "domainname", "expose", "external_links", "ipc",
-    "links", "mac_address", "network_mode", "pid", "privileged", "security_opt", "shm_size", "userns_mode",
-];
-
-/// Service keys from other Compose file versions, with advice on what to use in a stack.
-pub(super) const OTHER_VERSION_KEYS: &[(&str, &str)] = &[
-    ("mem_limit", "use deploy.resources.limits.memory"),
-    ("mem_reservation", "use deploy.resources.reservations.memory"),
-    ("memswap_limit", "use deploy.resources.limits.memory, which allows no swap"),
-    ("cpus", "use deploy.resources.limits.cpus"),
-    ("cpu_quota", "use deploy.resources.limits.cpus"),
-    ("cpu_shares", "use deploy.resources.reservations.cpus"),
-    ("cpuset", "use deploy.resources.limits.cpus"),
-    ("pids_limit", "use deploy.resources.limits.pids"),
-    ("scale", "use deploy.replicas"),
-    ("volumes_from", "list the same volumes under volumes"),
-    ("volume_driver", "set the driver on the volume in the top-level volumes section"),
-    ("extends", "pass both files with -c, or share keys with an anchor (x-base: &base) and <<: *base"),
-];
 
 /// A service's settings, except the container settings in [`super::container_file`].
 #[derive(Debug, Default, Deserialize)]
@@ -332,9 +294,27 @@ pub(super) fn parsed<'de, D: Deserializer<'de>, T: FromStr<Err: std::fmt::Displa
 /// Deserializes a boolean. It may be a string, if it comes from a variable or is not literally `true` or `false`.
 pub(super) fn truth<'de, D: Deserializer<'de>, T: From<bool>>(deserializer: D) -> Result<T, D::Error> {
     let Scalar(text) = Scalar::deserialize(deserializer)?;
+    parse_bool(&text).map(T::from).map_err(de::Error::custom)
+}
+
+pub(super) fn parse_bool(text: &str) -> Result<bool, &'static str> {
     match text.to_lowercase().as_str() {
-        "true" | "yes" | "y" | "on" | "1" => Ok(true.into()),
-        "false" | "no" | "n" | "off" | "0" => Ok(false.into()),
-        _ => Err(de::Error::custom(format!("invalid value {text:?}: expected true or false"))),
+        "true" | "yes" | "y" | "on" | "1" => Ok(true),
+        "false" | "no" | "n" | "off" | "0" => Ok(false),
+        _ => Err("expected true or false"),
+    }
+}
+
+/// Permission bits. With or without quotes, a leading `0` or `0o` makes the number octal.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FileMode(pub(super) u32);
+
+impl FromStr for FileMode {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, &'static str> {
+        let radix = if text.starts_with('0') { 8 } else { 10 };
+        let mode = u32::from_str_radix(text.strip_prefix("0o").unwrap_or(text), radix).ok();
+        mode.filter(|mode| *mode <= 0o7777).map(Self).ok_or("expected an octal mode with a leading zero, such as 0440")
     }
 }

@@ -1,10 +1,20 @@
 //! Merges stack files. Maps are merged by key, list entries are replaced by their identity (such as a mount's target),
 //! and other values are overridden. If a value has two syntaxes, both sides are normalized first.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value};
 
-/// Returns `base` with `overlay` merged over it.
-pub(super) fn merge_documents(base: Value, overlay: Value) -> Value {
+use super::DECLARATIONS;
+
+/// Returns `base` with `overlay` merged over it. As in Docker, a network, volume, secret or config that is declared
+/// again replaces the earlier declaration as a whole.
+pub(super) fn merge_documents(mut base: Value, overlay: Value) -> Value {
+    for section in DECLARATIONS {
+        if let (Some(Value::Object(earlier)), Some(later)) = (base.get_mut(section), overlay[section].as_object()) {
+            earlier.retain(|name, _| !later.contains_key(name));
+        }
+    }
     merge_value("", base, overlay)
 }
 
@@ -41,8 +51,8 @@ fn merge_value(key: &str, base: Value, overlay: Value) -> Value {
             Value::Object(base)
         }
         (Value::Array(base), Value::Array(overlay)) => match key {
-            "command" | "entrypoint" | "test" => Value::Array(overlay),
-            "ports" => merge_entries(base, overlay, "published", |text| text.rsplit(':').nth(1)),
+            "command" | "entrypoint" | "test" | "aliases" => Value::Array(overlay),
+            "ports" => merge_lists(base, overlay, published_port),
             "volumes" => merge_entries(base, overlay, "target", |text| text.split(':').nth(1).or(Some(text))),
             "secrets" | "configs" => merge_entries(base, overlay, "source", |text| Some(text)),
             _ => merge_strings(base, overlay, |text| Some(text.to_owned())),
@@ -85,6 +95,18 @@ fn elements(value: Value) -> Vec<Value> {
     if let Value::Array(elements) = value { elements } else { Vec::new() }
 }
 
+/// Returns the identity of a port: `PUBLISHED/PROTOCOL`.
+fn published_port(entry: &Value) -> Option<String> {
+    let (published, protocol) = match entry {
+        Value::String(text) => {
+            let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+            (ports.rsplit(':').nth(1)?.to_owned(), protocol)
+        }
+        _ => (entry.get("published")?.to_string().replace('"', ""), entry["protocol"].as_str().unwrap_or("tcp")),
+    };
+    (!matches!(published.as_str(), "" | "0" | "null")).then(|| format!("{published}/{}", protocol.to_lowercase()))
+}
+
 /// Merges two lists, replacing entries with the same identity. `of_text` extracts the identity from the short syntax,
 /// and `field` holds it in the long syntax.
 fn merge_entries(base: Vec<Value>, overlay: Vec<Value>, field: &str, of_text: fn(&str) -> Option<&str>) -> Value {
@@ -101,11 +123,11 @@ fn merge_strings(base: Vec<Value>, overlay: Vec<Value>, identity: fn(&str) -> Op
 }
 
 fn merge_lists(mut base: Vec<Value>, overlay: Vec<Value>, identity: impl Fn(&Value) -> Option<String>) -> Value {
-    for entry in overlay {
-        let key = identity(&entry);
-        base.retain(|known| *known != entry && (key.is_none() || identity(known) != key));
-        base.push(entry);
-    }
+    // An entry replaces only entries of earlier files, never one beside it.
+    let key = |entry: &Value| identity(entry).ok_or_else(|| entry.to_string());
+    let replaced: BTreeSet<_> = overlay.iter().map(key).collect();
+    base.retain(|known| !replaced.contains(&key(known)));
+    base.extend(overlay);
     Value::Array(base)
 }
 

@@ -5,26 +5,19 @@ use shoal_api::types::{BindOptions, Driver, Empty, ImageOptions, Mount, MountTyp
 use super::StackError;
 use super::container_file::{LongMount, MountFile};
 use super::scope::{Named, Scope};
-use crate::flags::mount::MountFlag;
+use crate::flags::quantity::Bytes;
 
 /// Converts one entry of `volumes`.
 pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result<Mount, StackError> {
+    let path = format!("services.{service}.volumes");
+    let invalid = |reason: String| StackError::at(&path, reason);
     let file = match file {
         MountFile::Long(long) => *long,
-        MountFile::Short(text) => parse_short_syntax(&text),
-    };
-    let path = || format!("services.{service}.volumes");
-    let kind = match file.kind.as_str() {
-        "bind" => MountType::Bind,
-        "volume" => MountType::Volume,
-        "tmpfs" => MountType::Tmpfs,
-        "image" => MountType::Image,
-        "cluster" => MountType::Cluster,
-        other => {
-            let source = format!("invalid mount type {other:?}: use volume, bind, tmpfs, image or cluster").into();
-            return Err(StackError::Value { location: path(), source });
+        MountFile::Short(text) => {
+            parse_short_syntax(&text, |option| scope.ignore(format!("{option} in {path}"))).map_err(invalid)?
         }
     };
+    let kind = mount_type(&file).map_err(invalid)?;
     let mut mount = Mount {
         kind: Some(kind),
         source: file.source.clone(),
@@ -40,11 +33,14 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
             mount.bind_options =
                 (!propagation.is_empty()).then(|| BindOptions { propagation, ..BindOptions::default() });
         }
-        MountType::Volume if file.source.is_empty() => {}
         MountType::Volume => {
             let options =
                 VolumeOptions { no_copy: file.volume.nocopy, subpath: file.volume.subpath, ..Default::default() };
-            (mount.source, mount.volume_options) = volume(&file.source, options, service, scope)?;
+            if file.source.is_empty() {
+                mount.volume_options = (options != VolumeOptions::default()).then_some(options);
+            } else {
+                (mount.source, mount.volume_options) = volume(&file.source, options, service, scope)?;
+            }
         }
         MountType::Tmpfs => {
             let size = file.tmpfs.size.map(|size| size.0);
@@ -54,9 +50,41 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
             let subpath = file.image.subpath;
             mount.image_options = (!subpath.is_empty()).then_some(ImageOptions { subpath });
         }
-        MountType::Cluster | MountType::Npipe => mount.cluster_options = Some(Empty {}),
+        MountType::Cluster | MountType::Npipe => {
+            if let Some(volume) = scope.volumes.get(&file.source) {
+                mount.source = scope.name_of(&file.source, volume);
+            }
+            mount.cluster_options = Some(Empty {});
+        }
     }
     Ok(mount)
+}
+
+/// Returns the type of a mount, if its source and its options suit that type.
+fn mount_type(file: &LongMount) -> Result<MountType, String> {
+    let (name, target) = (file.kind.as_str(), &file.target);
+    let kind = match name {
+        "bind" => MountType::Bind,
+        "volume" => MountType::Volume,
+        "tmpfs" => MountType::Tmpfs,
+        "image" => MountType::Image,
+        "cluster" => MountType::Cluster,
+        _ => return Err(format!("invalid mount type {name:?}: use volume, bind, tmpfs, image or cluster")),
+    };
+    let groups = [
+        ("bind", !file.bind.propagation.is_empty()),
+        ("volume", file.volume.nocopy || !file.volume.subpath.is_empty()),
+        ("image", !file.image.subpath.is_empty()),
+        ("tmpfs", file.tmpfs.size.is_some()),
+    ];
+    if let Some((group, _)) = groups.into_iter().find(|(group, is_set)| *is_set && *group != name) {
+        return Err(format!("the {name} mount at {target} has {group} options: remove them"));
+    }
+    match (kind, file.source.is_empty()) {
+        (MountType::Tmpfs, false) => Err(format!("the tmpfs mount at {target} has a source: remove it")),
+        (MountType::Volume | MountType::Tmpfs, _) | (_, false) => Ok(kind),
+        (_, true) => Err(format!("the {name} mount at {target} has no source: add one")),
+    }
 }
 
 /// Returns a volume's name in the swarm and the options with which nodes create it.
@@ -81,10 +109,15 @@ fn volume(
 }
 
 /// Parses `[SOURCE:]TARGET[:OPTION,...]`. A source that looks like a path is a bind mount; any other is a volume name.
-fn parse_short_syntax(text: &str) -> LongMount {
+fn parse_short_syntax(text: &str, ignore: impl Fn(&str)) -> Result<LongMount, String> {
     let mut parts = text.splitn(3, ':');
     let (first, second) = (parts.next().unwrap_or_default(), parts.next());
     let (source, target) = second.map_or(("", first), |target| (first, target));
+    if target.is_empty() || second.is_some() && source.is_empty() {
+        return Err(format!(
+            "invalid mount {text:?}: write [SOURCE:]TARGET[:OPTIONS], and check that its variables are set"
+        ));
+    }
     let is_path = source.starts_with(['/', '.', '~']);
     let mut mount = LongMount {
         kind: if is_path { "bind" } else { "volume" }.to_owned(),
@@ -94,43 +127,57 @@ fn parse_short_syntax(text: &str) -> LongMount {
     };
     for option in parts.next().unwrap_or_default().split(',') {
         match option {
-            "ro" => mount.read_only = true,
+            "" => {}
+            "ro" | "rw" => mount.read_only = option == "ro",
             "nocopy" => mount.volume.nocopy = true,
             "cached" | "consistent" | "delegated" => mount.consistency = option.to_owned(),
             "shared" | "rshared" | "slave" | "rslave" | "private" | "rprivate" => {
                 mount.bind.propagation = option.to_owned();
             }
-            // `rw` is the default. `z` and `Z` are SELinux options, which services do not support.
-            _ => {}
+            // Services do not support SELinux relabeling.
+            "z" | "Z" => ignore(option),
+            _ => {
+                return Err(format!("unknown option {option:?} in {text:?}: use ro, rw, nocopy or a propagation mode"));
+            }
         }
-    }
-    mount
-}
-
-/// Parses a `tmpfs` entry: `TARGET[:size=64m,mode=1777]`.
-pub(super) fn tmpfs(text: &str) -> Result<Mount, <MountFlag as std::str::FromStr>::Err> {
-    let (target, options) = text.split_once(':').unwrap_or((text, ""));
-    let mut flag = format!("type=tmpfs,target={target}");
-    for option in options.split(',').filter(|option| option.starts_with("size=") || option.starts_with("mode=")) {
-        flag.push_str(",tmpfs-");
-        flag.push_str(option);
-    }
-    let MountFlag(mut mount) = flag.parse()?;
-    if options.split(',').any(|option| option == "exec") {
-        mount.tmpfs_options.get_or_insert_default().options.push(vec!["exec".to_owned()]);
     }
     Ok(mount)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn tmpfs_is_executable_only_with_the_exec_option() {
-        let options = |text| tmpfs(text).unwrap().tmpfs_options.unwrap();
-        assert_eq!(options("/run:exec").options, [["exec"]]);
-        assert_eq!(options("/run:exec,size=1k").size_bytes, 1024);
-        assert!(options("/run:noexec,size=1k").options.is_empty());
+/// Parses a `tmpfs` entry: `TARGET[:size=64m,mode=1777,uid=1000]`.
+pub(super) fn tmpfs(text: &str, service: &str, scope: &Scope<'_>) -> Result<Mount, StackError> {
+    let path = format!("services.{service}.tmpfs");
+    let (target, list) = text.split_once(':').unwrap_or((text, ""));
+    let mut mount = Mount { kind: Some(MountType::Tmpfs), target: target.to_owned(), ..Mount::default() };
+    let mut options = TmpfsOptions::default();
+    let (mut exec, mut uid, mut gid) = (false, None::<u32>, None::<u32>);
+    for option in list.split(',') {
+        let invalid = |advice: &str| StackError::at(&path, format!("invalid option {option:?} in {text:?}: {advice}"));
+        match option.split_once('=').unwrap_or((option, "")) {
+            // These are the defaults.
+            ("" | "nosuid" | "nodev", "") => {}
+            ("ro" | "rw", "") => mount.read_only = option == "ro",
+            ("exec" | "noexec", "") => exec = option == "exec",
+            ("size", size) => {
+                options.size_bytes = size.parse::<Bytes>().map_err(|_| invalid("write for example 64m"))?.0
+            }
+            ("mode", mode) => {
+                options.mode = u32::from_str_radix(mode, 8).map_err(|_| invalid("write for example 1777"))?
+            }
+            ("uid", id) => uid = Some(id.parse().map_err(|_| invalid("use a numeric ID"))?),
+            ("gid", id) => gid = Some(id.parse().map_err(|_| invalid("use a numeric ID"))?),
+            (name, _) if IGNORED_TMPFS_OPTIONS.contains(&name) => scope.ignore(format!("{name} in {path}")),
+            _ => return Err(invalid("use size, mode, uid, gid, ro or exec")),
+        }
     }
+    options.options.extend(exec.then(|| vec!["exec".to_owned()]));
+    for (name, id) in [("uid", uid), ("gid", gid)] {
+        options.options.extend(id.map(|id| vec![name.to_owned(), id.to_string()]));
+    }
+    mount.tmpfs_options = (options != TmpfsOptions::default()).then_some(options);
+    Ok(mount)
 }
+
+/// Options of mount(8) that a service's tmpfs cannot have.
+const IGNORED_TMPFS_OPTIONS: &[&str] =
+    &["defaults", "suid", "dev", "atime", "noatime", "nodiratime", "relatime", "strictatime", "nr_inodes", "nr_blocks"];

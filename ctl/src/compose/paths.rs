@@ -17,7 +17,7 @@ pub(crate) fn make_absolute(document: &mut Value, directory: &Path) {
             file => rewrite(file, directory),
         }
         each(service.get_mut("volumes"), |mount| match mount {
-            Value::String(text) if text.starts_with(['.', '~']) => {
+            Value::String(text) if text.starts_with(['.', '~']) && text.contains(':') => {
                 let (source, rest) = text.split_once(':').unwrap_or((text, ""));
                 *text = format!("{}:{rest}", path(directory, source).display());
             }

@@ -1,6 +1,7 @@
 //! The context in which a stack is read, and the swarm names of its objects, which are prefixed with the stack name.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::{Driver, SecretSpec};
@@ -18,6 +19,8 @@ pub(crate) struct StackContext<'a> {
 /// A file's top-level declarations other than services.
 pub(super) struct Scope<'a> {
     pub(super) context: StackContext<'a>,
+    /// Collects the keys and options that have no effect, for a warning.
+    pub(super) ignored: RefCell<BTreeSet<String>>,
     pub(super) networks: BTreeMap<String, NetworkFile>,
     pub(super) volumes: BTreeMap<String, VolumeFile>,
     pub(super) secrets: BTreeMap<String, SecretOrConfigFile>,
@@ -51,6 +54,10 @@ macro_rules! named {
 named!(NetworkFile VolumeFile SecretOrConfigFile);
 
 impl Scope<'_> {
+    pub(super) fn ignore(&self, option: String) {
+        self.ignored.borrow_mut().insert(option);
+    }
+
     pub(super) fn name_of(&self, key: &str, declaration: &impl Named) -> String {
         match declaration.external() {
             External::Named { name } => name.clone(),

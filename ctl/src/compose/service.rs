@@ -58,6 +58,15 @@ impl ServiceFile {
         ports.sort_by_key(|port| port.published_port);
         let log_driver = Driver { name: self.logging.driver, options: self.logging.options.into_map() };
         let deploy = self.deploy;
+        if deploy.replicas.is_some() && matches!(deploy.mode, Mode::Global | Mode::GlobalJob) {
+            let reason = "replicas can only be used with replicated or replicated-job mode";
+            return Err(StackError::at(format!("services.{name}.deploy"), reason));
+        }
+        let restart_path = format!("services.{name}.restart");
+        let legacy_restart = legacy_restart(&self.restart).map_err(|reason| StackError::at(&restart_path, reason))?;
+        if legacy_restart.is_some() && deploy.restart_policy.is_some() {
+            scope.ignore(restart_path);
+        }
         let mut labels = scope.with_stack_label(&deploy.labels);
         labels.insert(IMAGE_LABEL.to_owned(), container.image.clone());
         let env_files = std::mem::take(&mut container.env_file).into_list();
@@ -67,10 +76,10 @@ impl ServiceFile {
             task_template: TaskSpec {
                 container_spec: Some(container.into_spec(name, scope)?),
                 resources: Some(resources(deploy.resources)),
-                restart_policy: deploy.restart_policy.map(restart).or_else(|| legacy_restart(&self.restart)),
+                restart_policy: deploy.restart_policy.map(restart).or(legacy_restart),
                 placement: Some(placement(deploy.placement)),
                 networks,
-                log_driver: (!log_driver.name.is_empty()).then_some(log_driver),
+                log_driver: (log_driver != Driver::default()).then_some(log_driver),
                 ..TaskSpec::default()
             },
             labels,
@@ -159,18 +168,19 @@ fn restart(file: RestartFile) -> RestartPolicy {
 }
 
 /// Converts the standalone container `restart` setting, which a deploy also accepts.
-fn legacy_restart(value: &str) -> Option<RestartPolicy> {
-    let (condition, attempts) = match value.split_once(':') {
-        Some((value, attempts)) => (value, attempts.parse().ok()),
-        None => (value, None),
+fn legacy_restart(value: &str) -> Result<Option<RestartPolicy>, String> {
+    let invalid = || format!("invalid value {value:?}: use no, always, unless-stopped, on-failure or on-failure:COUNT");
+    let (condition, max_attempts) = match value {
+        "" => return Ok(None),
+        "no" | "false" => (RestartCondition::None, None),
+        "always" | "unless-stopped" => (RestartCondition::Any, None),
+        "on-failure" => (RestartCondition::OnFailure, None),
+        _ => {
+            let attempts = value.strip_prefix("on-failure:").and_then(|count| count.parse().ok());
+            (RestartCondition::OnFailure, Some(attempts.ok_or_else(invalid)?))
+        }
     };
-    let condition = match condition {
-        "" => return None,
-        "no" | "false" => RestartCondition::None,
-        "on-failure" => RestartCondition::OnFailure,
-        _ => RestartCondition::Any,
-    };
-    Some(RestartPolicy { condition, max_attempts: attempts, ..RestartPolicy::default() })
+    Ok(Some(RestartPolicy { condition, max_attempts, ..RestartPolicy::default() }))
 }
 
 fn placement(file: PlacementFile) -> Placement {

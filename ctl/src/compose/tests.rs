@@ -4,13 +4,13 @@ use std::path::Path;
 
 use super::*;
 
-fn stack(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Stack, StackError> {
+pub(super) fn stack(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Stack, StackError> {
     let mut document = parse(text)?;
     expand(&mut document, variable)?;
     read(document, StackContext { stack: "shop", directory: Path::new("/stacks") })
 }
 
-fn error_text(text: &str) -> String {
+pub(super) fn error_text(text: &str) -> String {
     let error = stack(text, |_| None).unwrap_err();
     let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
     format!("{error}{cause}")

@@ -162,6 +162,10 @@ impl CreateArgs {
             ..ServiceSpec::default()
         };
         self.shared.apply(&mut spec)?;
+        if self.shared.container.entrypoint.as_ref().is_some_and(|words| words.0.is_empty()) {
+            // An empty list would select the image's entrypoint.
+            spec.task_template.container_spec.get_or_insert_default().command = vec![String::new()];
+        }
         let job = matches!(mode, Mode::ReplicatedJob | Mode::GlobalJob);
         if job && (spec.update_config.is_some() || spec.rollback_config.is_some()) {
             return Err(FlagError::JobUpdate.into());

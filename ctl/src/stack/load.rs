@@ -63,14 +63,8 @@ fn merged(files: &[PathBuf], interpolate: bool) -> Result<Value, Error> {
     let mut unset = Vec::new();
     let mut documents = Vec::new();
     for file in files {
-        let bytes = input::read(file, SPEC_BYTES_MAX)?;
         let file_error = |source| stack_error(std::slice::from_ref(file), source);
-        if bytes.len() as u64 >= SPEC_BYTES_MAX {
-            // A truncated file could still parse, as a smaller stack.
-            return Err(file_error(StackError::TooLong));
-        }
-        // Lossy decoding is safe, because invalid UTF-8 cannot be a valid key or value.
-        let mut document = compose::parse(&String::from_utf8_lossy(&bytes)).map_err(file_error)?;
+        let mut document = compose::parse(&input::read_text(file, SPEC_BYTES_MAX)?).map_err(file_error)?;
         if interpolate {
             let found = compose::expand(&mut document, |name| std::env::var(name).ok());
             unset.extend(found.map_err(StackError::from).map_err(file_error)?);
@@ -81,6 +75,11 @@ fn merged(files: &[PathBuf], interpolate: bool) -> Result<Value, Error> {
     unset.dedup();
     for name in &unset {
         note(&format!("The variable {name} is not set; using an empty string."));
+    }
+    if interpolate {
+        for (file, document) in files.iter().zip(&documents) {
+            compose::check(document).map_err(|source| stack_error(std::slice::from_ref(file), source))?;
+        }
     }
     Ok(compose::merged(documents))
 }

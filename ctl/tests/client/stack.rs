@@ -48,3 +48,25 @@ fn orchestrator_flag_is_accepted_and_ignored() {
     assert_eq!(fake.shoal(&["stack", "--orchestrator", "swarm", "ls"]), plain);
     assert_eq!(fake.shoal(&["stack", "ls", "--orchestrator=all"]), plain);
 }
+
+#[test]
+fn an_empty_entrypoint_flag_clears_the_images_entrypoint() {
+    let fake = FakeDaemon::start(respond);
+    let arguments = ["service", "create", "--detach", "--no-resolve-image", "--entrypoint", "", "web:2", "true"];
+    let body = recorded(&fake, Path::new(SHOAL), &arguments).last().unwrap().json();
+    assert_eq!(body["TaskTemplate"]["ContainerSpec"]["Command"], json!([""]));
+}
+
+#[test]
+fn a_utf16_stack_file_gives_the_same_result() {
+    let fake = FakeDaemon::start(respond);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let config = |bytes: &[u8]| {
+        std::fs::write(file.path(), bytes).unwrap();
+        fake.shoal(&["stack", "config", "-c", file.path().to_str().unwrap()])
+    };
+    let clean = config(b"services:\n  web:\n    image: web\n");
+    let saved = "\u{feff}services:\r\n  web:\r\n    image: web\r\n---\r\n".encode_utf16().flat_map(u16::to_le_bytes);
+    assert!(clean.status.success());
+    assert_eq!(config(&saved.collect::<Vec<u8>>()), clean);
+}

@@ -1,0 +1,242 @@
+//! Every key that a stack file can have, with the form of its value.
+//!
+//! [`shape`](super::shape) checks documents against this table. A key that is neither [`Shape::Ignored`] nor in
+//! [`IGNORED_KEYS`] must have a field in [`file`](mod@super::file) or [`container_file`](super::container_file).
+
+use std::str::FromStr;
+
+use super::file::{FileMode, parse_bool};
+use crate::flags::quantity::Bytes;
+use Shape::{Checked, Choice, Either, Fields, Ignored, List, Named, Required, Text, Variables};
+
+/// The form of a value.
+pub(super) enum Shape {
+    /// A string, a number or a boolean.
+    Text,
+    /// A single value that the function accepts.
+    Checked(fn(&str) -> Result<(), String>),
+    Choice(&'static [&'static str]),
+    List(&'static Shape),
+    /// A mapping whose keys the user chooses. An entry without a value is empty.
+    Named(&'static Shape),
+    /// A mapping of environment variables. An entry without a value takes it from the caller's environment.
+    Variables,
+    Fields(&'static [Field]),
+    Either(&'static Shape, &'static Shape),
+    Required(&'static Shape),
+    /// Accepted with a warning, because it has no effect in a swarm.
+    Ignored,
+}
+
+pub(super) type Field = (&'static str, Shape);
+
+pub(super) const FILE: Shape = Fields(&[
+    ("version", Text),
+    ("name", Ignored),
+    ("services", Named(&SERVICE)),
+    ("networks", Named(&NETWORK)),
+    ("volumes", Named(&VOLUME)),
+    ("secrets", Named(&SECRET)),
+    ("configs", Named(&CONFIG)),
+]);
+
+const SERVICE: Shape = Fields(&[
+    ("image", Text),
+    ("hostname", Text),
+    ("user", Text),
+    ("working_dir", Text),
+    ("isolation", Text),
+    ("stop_signal", Text),
+    ("stop_grace_period", Text),
+    ("restart", Text),
+    ("command", ONE_OR_MORE),
+    ("entrypoint", ONE_OR_MORE),
+    ("dns", ONE_OR_MORE),
+    ("dns_search", ONE_OR_MORE),
+    ("env_file", ONE_OR_MORE),
+    ("tmpfs", ONE_OR_MORE),
+    ("cap_add", TEXTS),
+    ("cap_drop", TEXTS),
+    ("labels", PAIRS),
+    ("sysctls", PAIRS),
+    ("extra_hosts", PAIRS),
+    ("init", BOOL),
+    ("read_only", BOOL),
+    ("stdin_open", BOOL),
+    ("tty", BOOL),
+    ("oom_score_adj", INTEGER),
+    ("environment", Either(&Variables, &TEXTS)),
+    ("secrets", List(&Either(&Text, &REFERENCE))),
+    ("configs", List(&Either(&Text, &REFERENCE))),
+    ("credential_spec", Fields(&[("config", Text), ("file", Text), ("registry", Text)])),
+    ("deploy", DEPLOY),
+    ("healthcheck", HEALTHCHECK),
+    ("logging", Fields(&[("driver", Text), ("options", PAIRS)])),
+    ("networks", Either(&TEXTS, &Named(&ATTACHMENT))),
+    ("ports", List(&Either(&Text, &PORT))),
+    ("ulimits", Named(&Either(&Text, &Fields(&[("soft", Required(&Text)), ("hard", Required(&Text))])))),
+    ("volumes", List(&Either(&Text, &MOUNT))),
+]);
+
+/// Service keys that have no effect in a swarm. They are reported once for the whole stack.
+#[rustfmt::skip]
+pub(super) const IGNORED_KEYS: &[&str] = &[
+    "build", "cgroup_parent", "cgroupns_mode", "container_name", "depends_on", "devices", "domainname", "expose",
+    "external_links", "ipc", "links", "mac_address", "network_mode", "pid", "privileged", "security_opt", "shm_size",
+    "userns_mode",
+];
+
+/// Service keys from other Compose file versions, with advice on what to use in a stack.
+pub(super) const OTHER_VERSION_KEYS: &[(&str, &str)] = &[
+    ("mem_limit", "use deploy.resources.limits.memory"),
+    ("mem_reservation", "use deploy.resources.reservations.memory"),
+    ("memswap_limit", "use deploy.resources.limits.memory, which allows no swap"),
+    ("cpus", "use deploy.resources.limits.cpus"),
+    ("cpu_quota", "use deploy.resources.limits.cpus"),
+    ("cpu_shares", "use deploy.resources.reservations.cpus"),
+    ("cpuset", "use deploy.resources.limits.cpus"),
+    ("pids_limit", "use deploy.resources.limits.pids"),
+    ("scale", "use deploy.replicas"),
+    ("volumes_from", "list the same volumes under volumes"),
+    ("volume_driver", "set the driver on the volume in the top-level volumes section"),
+    ("extends", "pass both files with -c, or share keys with an anchor (x-base: &base) and <<: *base"),
+];
+
+const DEPLOY: Shape = Fields(&[
+    ("mode", Choice(&["replicated", "global", "replicated-job", "global-job"])),
+    ("replicas", COUNT),
+    ("labels", PAIRS),
+    ("endpoint_mode", Choice(&["vip", "dnsrr"])),
+    ("update_config", UPDATE),
+    ("rollback_config", UPDATE),
+    ("resources", Fields(&[("limits", LIMITS), ("reservations", RESERVATIONS)])),
+    ("restart_policy", RESTART_POLICY),
+    ("placement", PLACEMENT),
+]);
+
+const UPDATE: Shape = Fields(&[
+    ("parallelism", COUNT),
+    ("delay", Text),
+    ("monitor", Text),
+    ("failure_action", Choice(&["pause", "continue", "rollback"])),
+    ("max_failure_ratio", Checked(|text| parses::<f32>(text, "a number from 0 to 1"))),
+    ("order", Choice(&["stop-first", "start-first"])),
+]);
+
+const LIMITS: Shape = Fields(&[("cpus", Text), ("memory", Text), ("pids", INTEGER)]);
+
+const RESERVATIONS: Shape = Fields(&[("cpus", Text), ("memory", Text), ("generic_resources", List(&GENERIC_RESOURCE))]);
+
+const GENERIC_RESOURCE: Shape = Fields(&[("discrete_resource_spec", Fields(&[("kind", Text), ("value", INTEGER)]))]);
+
+const RESTART_POLICY: Shape = Fields(&[
+    ("condition", Choice(&["none", "on-failure", "any"])),
+    ("delay", Text),
+    ("window", Text),
+    ("max_attempts", COUNT),
+]);
+
+const PLACEMENT: Shape = Fields(&[
+    ("constraints", TEXTS),
+    ("preferences", List(&Fields(&[("spread", Text)]))),
+    ("max_replicas_per_node", COUNT),
+]);
+
+const HEALTHCHECK: Shape = Fields(&[
+    ("test", ONE_OR_MORE),
+    ("interval", Text),
+    ("timeout", Text),
+    ("start_period", Text),
+    ("start_interval", Text),
+    ("retries", INTEGER),
+    ("disable", BOOL),
+]);
+
+const REFERENCE: Shape = Fields(&[
+    ("source", Required(&Text)),
+    ("target", Text),
+    ("uid", Text),
+    ("gid", Text),
+    ("mode", Checked(|text| text.parse::<FileMode>().map(drop).map_err(str::to_owned))),
+]);
+
+const ATTACHMENT: Shape = Fields(&[
+    ("aliases", TEXTS),
+    ("driver_opts", PAIRS),
+    ("ipv4_address", Ignored),
+    ("ipv6_address", Ignored),
+    ("priority", Ignored),
+]);
+
+const PORT: Shape = Fields(&[
+    ("target", Required(&Text)),
+    ("published", Text),
+    ("host_ip", Text),
+    ("protocol", Choice(&["tcp", "udp", "sctp"])),
+    ("mode", Choice(&["ingress", "host"])),
+    ("name", Ignored),
+    ("app_protocol", Ignored),
+]);
+
+const MOUNT: Shape = Fields(&[
+    ("type", Required(&Text)),
+    ("target", Required(&Text)),
+    ("source", Text),
+    ("consistency", Text),
+    ("read_only", BOOL),
+    ("bind", Fields(&[("propagation", Text), ("create_host_path", Ignored), ("selinux", Ignored)])),
+    ("volume", Fields(&[("nocopy", BOOL), ("subpath", Text)])),
+    ("image", Fields(&[("subpath", Text)])),
+    ("tmpfs", Fields(&[("size", SIZE), ("mode", Ignored)])),
+]);
+
+const NETWORK: Shape = Fields(&[
+    ("name", Text),
+    ("driver", Text),
+    ("driver_opts", PAIRS),
+    ("labels", PAIRS),
+    ("ipam", Fields(&[("driver", Text), ("config", List(&SUBNET)), ("options", Ignored)])),
+    ("external", EXTERNAL),
+    ("internal", BOOL),
+    ("attachable", BOOL),
+    ("enable_ipv6", Ignored),
+]);
+
+const SUBNET: Shape =
+    Fields(&[("subnet", Text), ("gateway", Ignored), ("ip_range", Ignored), ("aux_addresses", Ignored)]);
+
+const VOLUME: Shape = Fields(&[
+    ("name", Text),
+    ("driver", Text),
+    ("driver_opts", PAIRS),
+    ("labels", PAIRS),
+    ("external", EXTERNAL),
+    ("x-cluster-spec", Ignored),
+]);
+
+const SECRET: Shape = Fields(&[
+    ("name", Text),
+    ("file", Text),
+    ("driver", Text),
+    ("template_driver", Text),
+    ("driver_opts", PAIRS),
+    ("labels", PAIRS),
+    ("external", EXTERNAL),
+]);
+
+const CONFIG: Shape =
+    Fields(&[("name", Text), ("file", Text), ("template_driver", Text), ("labels", PAIRS), ("external", EXTERNAL)]);
+
+const EXTERNAL: Shape = Either(&BOOL, &Fields(&[("name", Required(&Text))]));
+const TEXTS: Shape = List(&Text);
+const ONE_OR_MORE: Shape = Either(&Text, &TEXTS);
+/// A mapping, or a list of `KEY=VALUE`.
+const PAIRS: Shape = Either(&Named(&Text), &TEXTS);
+const BOOL: Shape = Checked(|text| parse_bool(text).map(drop).map_err(str::to_owned));
+const COUNT: Shape = Checked(|text| parses::<u64>(text, "a whole number that is not negative"));
+const INTEGER: Shape = Checked(|text| parses::<i64>(text, "a whole number"));
+const SIZE: Shape = Checked(|text| parses::<Bytes>(text, "a size such as 64M"));
+
+fn parses<T: FromStr>(text: &str, expected: &str) -> Result<(), String> {
+    text.parse::<T>().map(drop).map_err(|_| format!("expected {expected}"))
+}

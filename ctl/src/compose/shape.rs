@@ -1,0 +1,164 @@
+//! Checks a document against the [`schema`](super::schema), so that every key at every depth is known.
+//!
+//! The check also normalizes the document. Afterwards it has no extension (`x-`) or ignored keys, every single value is
+//! a string, and a null remains only where it means the same as an absent key.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Map, Value};
+
+use super::StackError;
+use super::merge::map_to_list;
+use super::schema::{FILE, Field, IGNORED_KEYS, OTHER_VERSION_KEYS, Shape};
+
+/// Checks and normalizes a document. Returns the keys in it that have no effect in a swarm.
+pub(super) fn normalize(document: &mut Value) -> Result<BTreeSet<String>, StackError> {
+    if !document.is_object() {
+        return Err(StackError::NoMapping);
+    }
+    check_version(&document["version"])?;
+    let mut checker = Checker::default();
+    checker.value("", document, &FILE)?;
+    Ok(checker.ignored)
+}
+
+/// Rejects other versions. Version 2 files describe a single host, and some of their keys have a different meaning.
+fn check_version(version: &Value) -> Result<(), StackError> {
+    let version = scalar(version).unwrap_or_default();
+    let is_known = version.is_empty() || version == "3" || version.starts_with("3.");
+    if is_known { Ok(()) } else { Err(StackError::Version(version)) }
+}
+
+#[derive(Default)]
+struct Checker {
+    ignored: BTreeSet<String>,
+}
+
+impl Checker {
+    fn value(&mut self, path: &str, value: &mut Value, shape: &Shape) -> Result<(), StackError> {
+        let Some(form) = shape.form_of(value) else {
+            return Err(StackError::at(path, format!("expected {}, found {}", shape.describe(), describe(value))));
+        };
+        match (form, &mut *value) {
+            (Shape::List(shape), Value::Array(elements)) => {
+                for (index, element) in elements.iter_mut().enumerate() {
+                    self.value(&format!("{path}[{index}]"), element, shape)?;
+                }
+            }
+            (Shape::Named(shape), Value::Object(entries)) => {
+                for (name, entry) in entries {
+                    if entry.is_null() {
+                        *entry = if matches!(shape, Shape::Text) { "".into() } else { Map::new().into() };
+                    }
+                    self.value(&child(path, name), entry, shape)?;
+                }
+            }
+            (Shape::Variables, Value::Object(entries)) => {
+                for (name, entry) in entries.iter_mut().filter(|(_, entry)| !entry.is_null()) {
+                    self.value(&child(path, name), entry, &Shape::Text)?;
+                }
+                *value = map_to_list(value.take());
+            }
+            (Shape::Fields(fields), Value::Object(entries)) => self.fields(path, entries, fields)?,
+            (_, single) => {
+                let text = scalar(single).unwrap_or_default();
+                let invalid = |reason: String| StackError::at(path, format!("invalid value {text:?}: {reason}"));
+                *single = normalize_text(&text, form).map_err(invalid)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn fields(&mut self, path: &str, entries: &mut Map<String, Value>, fields: &[Field]) -> Result<(), StackError> {
+        for (key, mut value) in std::mem::take(entries) {
+            match fields.iter().find(|(name, _)| *name == key) {
+                Some((_, Shape::Ignored)) => self.ignored.extend([child(path, &key)]),
+                Some(_) if value.is_null() => {}
+                Some((_, shape)) => {
+                    self.value(&child(path, &key), &mut value, shape)?;
+                    entries.insert(key, value);
+                }
+                None if key.starts_with("x-") => {}
+                None => self.other_key(path, key, fields)?,
+            }
+        }
+        let is_missing = |(name, shape): &&Field| matches!(shape, Shape::Required(_)) && !entries.contains_key(*name);
+        match fields.iter().find(is_missing) {
+            Some((name, _)) => Err(StackError::at(path, format!("{name} is missing"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Handles a key that is not among `fields`.
+    fn other_key(&mut self, path: &str, key: String, fields: &[Field]) -> Result<(), StackError> {
+        let location = if path.is_empty() { "the file" } else { path }.to_owned();
+        let is_service = fields.iter().any(|(name, _)| *name == "deploy");
+        if is_service && IGNORED_KEYS.contains(&key.as_str()) {
+            self.ignored.insert(key);
+            return Ok(());
+        }
+        Err(match OTHER_VERSION_KEYS.iter().find(|(other, _)| is_service && *other == key) {
+            Some((_, instead)) => StackError::OtherVersion { location, key, instead },
+            None => StackError::Key { location, key },
+        })
+    }
+}
+
+/// Validates a single value. An empty choice, such as one from an unset variable, selects the default.
+fn normalize_text(text: &str, shape: &Shape) -> Result<Value, String> {
+    match shape {
+        Shape::Checked(check) => check(text).map(|()| text.into()),
+        Shape::Choice(_) if text.is_empty() => Ok(Value::Null),
+        Shape::Choice(choices) => match choices.iter().find(|choice| choice.eq_ignore_ascii_case(text)) {
+            Some(choice) => Ok((*choice).into()),
+            None => Err(format!("use one of {}", choices.join(", "))),
+        },
+        _ => Ok(text.into()),
+    }
+}
+
+impl Shape {
+    /// Returns the alternative that is written like `value`: as a single value, a list or a mapping.
+    fn form_of(&self, value: &Value) -> Option<&Self> {
+        let fits = match self {
+            Self::Either(first, second) => return first.form_of(value).or_else(|| second.form_of(value)),
+            Self::Required(shape) => return shape.form_of(value),
+            Self::List(_) => value.is_array(),
+            Self::Named(_) | Self::Variables | Self::Fields(_) => value.is_object(),
+            Self::Text | Self::Checked(_) | Self::Choice(_) | Self::Ignored => scalar(value).is_some(),
+        };
+        fits.then_some(self)
+    }
+
+    fn describe(&self) -> String {
+        match self {
+            Self::Either(first, second) => format!("{} or {}", first.describe(), second.describe()),
+            Self::Required(shape) => shape.describe(),
+            Self::List(_) => "a list".to_owned(),
+            Self::Named(_) | Self::Variables | Self::Fields(_) => "a mapping".to_owned(),
+            Self::Text | Self::Checked(_) | Self::Choice(_) | Self::Ignored => "a single value".to_owned(),
+        }
+    }
+}
+
+/// Names the kind of a value but not its content, which may be a password.
+fn describe(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "nothing",
+        Value::Array(_) => "a list",
+        Value::Object(_) => "a mapping (KEY: VALUE)",
+        _ => "a single value",
+    }
+}
+
+fn scalar(value: &Value) -> Option<String> {
+    match value {
+        Value::String(text) => Some(text.clone()),
+        Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
+        _ => None,
+    }
+}
+
+fn child(path: &str, key: &str) -> String {
+    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
+}

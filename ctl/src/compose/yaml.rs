@@ -1,0 +1,87 @@
+//! Parses the YAML of a stack file, and describes syntax errors by cause and line.
+
+use serde_json::Value;
+use serde_saphyr::{Error, Options, UserMessageFormatter};
+
+use crate::limits::{STACK_DEPTH_MAX, STACK_NODES_MAX};
+
+/// Why a text is not a YAML document that a stack can be read from.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct YamlError(String);
+
+/// Parses one document. Empty documents, such as the one after a final `---`, do not count.
+pub(super) fn parse(text: &str) -> Result<Value, YamlError> {
+    let failed = |error: Error| YamlError(describe(&error));
+    let mut documents = serde_saphyr::from_multiple_with_options::<Value>(text, options()).map_err(failed)?;
+    let mut document = match documents.len() {
+        0 | 1 => documents.pop().unwrap_or_default(),
+        // This fails with the position of the second document.
+        _ => serde_saphyr::from_str_with_options(text, options()).map_err(failed)?,
+    };
+    normalize_numbers(&mut document);
+    Ok(document)
+}
+
+fn options() -> Options {
+    serde_saphyr::options! {
+        legacy_octal_numbers: true,
+        // As in Docker, only `true` and `false` are booleans: `NO: no` is a string, and `[n]` names a network.
+        strict_booleans: true,
+        // Ignoring `!reset` or `!override` would keep what the file was meant to remove.
+        reject_unsupported_tags: true,
+        with_snippet: false,
+        // Many services may share a few anchors. The expanded size is what matters.
+        budget: serde_saphyr::budget! {
+            enforce_alias_anchor_ratio: false,
+            max_nodes: STACK_NODES_MAX,
+            max_depth: STACK_DEPTH_MAX,
+        },
+    }
+}
+
+fn describe(error: &Error) -> String {
+    let mut cause = error;
+    while let Error::AliasError { error, .. } = cause {
+        cause = error.as_ref();
+    }
+    let problem = match cause {
+        Error::DuplicateMappingKey { key: Some(key), .. } => format!("the key {key:?} is repeated: remove one of them"),
+        Error::MultipleDocuments { .. } => {
+            "a second document starts here: remove the --- before it, or pass it as another file with -c".to_owned()
+        }
+        Error::UnknownAnchor { .. } => {
+            "this alias has no anchor: define &NAME before *NAME, or quote a value that starts with *".to_owned()
+        }
+        Error::RecursiveReferencesRequireWeakTypes { .. } => "this alias refers to a value that contains it".to_owned(),
+        Error::NonFiniteFloat { value, .. } => format!("{value} is read as a number that is not finite: quote it"),
+        Error::UnsupportedTag { tag, .. } => format!("the tag {tag} is not supported in stack files: remove it"),
+        Error::Budget { .. }
+        | Error::AliasReplayCounterOverflow { .. }
+        | Error::AliasReplayLimitExceeded { .. }
+        | Error::AliasExpansionLimitExceeded { .. }
+        | Error::AliasReplayStackDepthExceeded { .. } => format!(
+            "the file is too large once its aliases are expanded: it can have {STACK_NODES_MAX} keys and values, \
+             nested {STACK_DEPTH_MAX} deep"
+        ),
+        Error::Unexpected { .. } => "expected a key that is a single value: quote text that contains { or [".to_owned(),
+        _ => return cause.render_with_formatter(&UserMessageFormatter),
+    };
+    match error.location() {
+        Some(location) => format!("line {}: {problem}", location.line()),
+        None => problem,
+    }
+}
+
+/// Converts whole floats to integers, as Docker does: `1e3` becomes `1000`.
+fn normalize_numbers(value: &mut Value) {
+    match value {
+        Value::Number(number) if number.is_f64() => {
+            let whole = number.as_f64().and_then(|number| number.to_string().parse::<i64>().ok());
+            *value = whole.map_or_else(|| value.clone(), Value::from);
+        }
+        Value::Array(elements) => elements.iter_mut().for_each(normalize_numbers),
+        Value::Object(members) => members.values_mut().for_each(normalize_numbers),
+        _ => {}
+    }
+}
