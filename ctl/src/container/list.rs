@@ -7,6 +7,7 @@ use time::OffsetDateTime;
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
 use crate::output::console::print_formatted;
+use crate::output::port::{Range, collapse_if_long};
 use crate::output::{Listing, Row, human};
 use crate::transport::Client;
 
@@ -104,14 +105,19 @@ fn image(image: &str) -> &str {
 }
 
 fn ports(ports: &[PortSummary]) -> String {
-    let show = |port: &PortSummary| match (port.public_port, port.ip.contains(':')) {
-        (0, _) => format!("{}/{}", port.private_port, port.kind),
-        (public, true) => format!("[{}]:{public}->{}/{}", port.ip, port.private_port, port.kind),
-        (public, false) => format!("{}:{public}->{}/{}", port.ip, port.private_port, port.kind),
+    let show = |range: &Range<(&str, &str)>| {
+        let Range { key: (kind, ip), target, published } = range;
+        match (published.first, ip.contains(':')) {
+            (0, _) => format!("{target}/{kind}"),
+            (_, true) => format!("[{ip}]:{published}->{target}/{kind}"),
+            (_, false) => format!("{ip}:{published}->{target}/{kind}"),
+        }
     };
-    let mut sorted: Vec<&PortSummary> = ports.iter().collect();
-    sorted.sort_by_key(|port| (port.private_port, port.public_port, &port.kind, &port.ip));
-    sorted.into_iter().map(show).collect::<Vec<_>>().join(", ")
+    let ports =
+        ports.iter().map(|it| ((it.kind.as_str(), it.ip.as_str()), it.private_port.into(), it.public_port.into()));
+    let mut ranges = collapse_if_long(ports);
+    ranges.sort_by_key(|range| (range.target.first, range.published.first, range.key));
+    ranges.iter().map(show).collect::<Vec<_>>().join(", ")
 }
 
 /// The width of the COMMAND column in characters.

@@ -1,7 +1,7 @@
 //! Merges the `-add` and `-rm` flags of `service update` into the lists of an existing spec. Lists whose order is
 //! irrelevant are sorted, so that the same set gives the same spec and restarts no tasks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use shoal_api::types::{
@@ -266,20 +266,14 @@ impl MergeFlags {
     /// Updates the ports. Removal matches on protocol, target port and mode, regardless of the published port.
     fn ports(&self, mut current: Vec<PortConfig>) -> Vec<PortConfig> {
         let flat = |flags: &[PublishedPorts]| flags.iter().flat_map(|ports| ports.0.clone()).collect::<Vec<_>>();
-        let removed = flat(&self.publish_rm);
-        current.retain(|port| {
-            let same = |removed_port: &PortConfig| {
-                (removed_port.protocol, removed_port.target_port, removed_port.publish_mode)
-                    == (port.protocol, port.target_port, port.publish_mode)
-            };
-            !removed.iter().any(same)
-        });
-        for port in flat(&self.publish_add) {
-            if !current.contains(&port) {
-                current.push(port);
-            }
-        }
-        current.sort_by_key(|port| {
+        // A range can have tens of thousands of ports, so these are sets.
+        let target = |port: &PortConfig| (port.protocol as u8, port.target_port, port.publish_mode as u8);
+        let removed: BTreeSet<_> = flat(&self.publish_rm).iter().map(target).collect();
+        current.retain(|port| !removed.contains(&target(port)));
+        let whole = |port: &PortConfig| (target(port), port.published_port, port.host_ip.clone(), port.name.clone());
+        let mut known: BTreeSet<_> = current.iter().map(whole).collect();
+        current.extend(flat(&self.publish_add).into_iter().filter(|port| known.insert(whole(port))));
+        current.sort_by_cached_key(|port| {
             format!("{}:{}/{:?}/{:?}", port.published_port, port.target_port, port.protocol, port.publish_mode)
         });
         current

@@ -8,7 +8,7 @@ use shoal_api::types::{MountType, PublishMode, Service, Ulimit, UpdateConfig, Up
 use super::list::mode;
 use crate::flags::duration::Nanoseconds;
 use crate::output::human;
-use crate::output::port::protocol;
+use crate::output::port::{Range, collapse_if_long, protocol};
 
 /// Formats a service in Docker's layout. `networks` maps network IDs to names.
 pub(super) fn pretty(service: &Service, networks: &BTreeMap<String, String>) -> String {
@@ -70,11 +70,14 @@ fn write_endpoint(out: &mut String, service: &Service, networks: &BTreeMap<Strin
     if !service.endpoint.ports.is_empty() {
         writeln!(out, "Ports:")?;
     }
-    for port in &service.endpoint.ports {
+    let ports = service.endpoint.ports.iter().map(|port| {
         let publish_mode = if port.publish_mode == PublishMode::Host { "host" } else { "ingress" };
-        writeln!(out, " PublishedPort = {}", port.published_port)?;
-        writeln!(out, "  Protocol = {}", protocol(port.protocol))?;
-        writeln!(out, "  TargetPort = {}", port.target_port)?;
+        ((protocol(port.protocol), publish_mode), port.target_port, port.published_port)
+    });
+    for Range { key: (protocol, publish_mode), target, published } in collapse_if_long(ports) {
+        writeln!(out, " PublishedPort = {published}")?;
+        writeln!(out, "  Protocol = {protocol}")?;
+        writeln!(out, "  TargetPort = {target}")?;
         writeln!(out, "  PublishMode = {publish_mode}")?;
     }
     Ok(())
