@@ -53,8 +53,9 @@ async fn poll_drain(client: &Client, id: &str) -> Result<DrainStatus, Error> {
     let node: Node = client.get(format!("/nodes/{id}"), "inspect the node").fetch().await?;
     let on_node = Filters::from([("node".to_owned(), [(id.to_owned(), true)].into())]);
     let tasks: Vec<Task> = client.get("/tasks", "list the tasks").filters(&on_node).fetch().await?;
-    // A node that is down never reports that its tasks have stopped.
-    let is_abandoned = |task: &Task| node.status.state == NodeState::Down && task.desired_state > TaskState::Complete;
+    // A node that is down or disconnected cannot report that its tasks have stopped.
+    let is_away = matches!(node.status.state, NodeState::Down | NodeState::Disconnected);
+    let is_abandoned = |task: &Task| is_away && task.desired_state > TaskState::Complete;
     let is_remaining =
         |task: &Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state) && !is_abandoned(task);
     let remaining: Vec<Task> = tasks.into_iter().filter(is_remaining).collect();

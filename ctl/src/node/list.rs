@@ -15,7 +15,14 @@ pub(crate) async fn list(flags: ListFlags, client: &Client) -> Result<u8, Error>
     let info: SystemInfo = client.get("/info", "find this node").fetch().await?;
     let swarm_tls = info.swarm.cluster.map(|cluster| cluster.tls_info).unwrap_or_default();
     let style = flags.style();
+    let disconnected = nodes.iter().filter(|node| node.status.state == NodeState::Disconnected);
+    let reasons: Vec<String> = disconnected
+        .map(|node| format!("{} is disconnected: {}", node.description.hostname, node.status.message))
+        .collect();
     print_formatted(&listing(nodes, &info.swarm.node_id, &swarm_tls, &style).render(&style)?)?;
+    if matches!(style, Style::Table) {
+        reasons.iter().for_each(|reason| note(reason));
+    }
     info.warnings.iter().flatten().for_each(|warning| note(warning));
     Ok(EXIT_SUCCESS)
 }

@@ -181,6 +181,12 @@ async fn poll_service(client: &Client, name: &str) -> Result<ServicePoll, Error>
     ]);
     let tasks: Vec<Task> = client.get("/tasks", "list the tasks").filters(&filters).fetch().await?;
     let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
-    let up = nodes.into_iter().filter(|node| node.status.state != NodeState::Down);
+    // A disconnected node's replicas still count, but a global service does not wait for that node's task.
+    let is_global = service.spec.mode.global.is_some();
+    let up = nodes.into_iter().filter(|node| match node.status.state {
+        NodeState::Down => false,
+        NodeState::Disconnected => !is_global,
+        NodeState::Ready | NodeState::Unknown => true,
+    });
     Ok(ServicePoll { service, tasks, nodes: up.map(|node| node.id).collect::<BTreeSet<_>>() })
 }

@@ -64,13 +64,14 @@ pub(super) async fn remove_services<'a>(
     Ok(())
 }
 
-/// Waits for the stack's tasks, which outlive their service until their containers stop. Tasks on a down node are
-/// skipped, because they stop only when it returns.
+/// Waits for the stack's tasks, which outlive their service until their containers stop. Tasks on a down or
+/// disconnected node are skipped, because they stop only when it returns.
 async fn wait_for_tasks(client: &Client, stack: &str) -> Result<(), Error> {
     let mut announced = false;
     loop {
         let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
-        let is_down = |id: &str| nodes.iter().any(|node| node.id == id && node.status.state == NodeState::Down);
+        let is_away = |node: &Node| matches!(node.status.state, NodeState::Down | NodeState::Disconnected);
+        let is_down = |id: &str| nodes.iter().any(|node| node.id == id && is_away(node));
         let tasks: Vec<Task> = client.get("/tasks", "list the tasks").filters(&stack_filters(stack)).fetch().await?;
         let is_stopping = |task: &&Task| task.status.state <= TaskState::Running && !is_down(&task.node_id);
         let stopping = tasks.iter().filter(is_stopping).count();

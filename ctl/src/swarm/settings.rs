@@ -5,7 +5,7 @@ use shoal_api::types::SwarmSpec;
 
 use super::api::{fetch, fetch_unlock_key, unlock_text};
 use crate::error::Error;
-use crate::flags::duration::Nanoseconds;
+use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
 use crate::flags::external_ca::ExternalCaFlag;
 use crate::output::console::{print, print_line};
 use crate::transport::Client;
@@ -25,6 +25,10 @@ pub(crate) struct SettingsFlags {
     /// Number of additional Raft snapshots to retain
     #[arg(long, value_name = "uint")]
     max_snapshots: Option<u64>,
+    /// How long a node keeps its tasks while its daemon is away but its host is up; 0s disables (ns|us|ms|s|m|h)
+    /// (default 1m0s)
+    #[arg(long, value_name = "duration")]
+    node_grace_period: Option<PositiveNanoseconds>,
     /// Number of log entries between Raft snapshots (default 10000)
     #[arg(long, value_name = "uint")]
     snapshot_interval: Option<u64>,
@@ -57,6 +61,9 @@ impl SettingsFlags {
         if let Some(count) = self.max_snapshots {
             spec.raft.keep_old_snapshots = Some(count);
         }
+        if let Some(period) = self.node_grace_period {
+            spec.labels.insert(NODE_GRACE_PERIOD_LABEL.to_owned(), Nanoseconds(period.0).to_string());
+        }
         if let Some(entries) = self.snapshot_interval {
             spec.raft.snapshot_interval = entries;
         }
@@ -86,7 +93,8 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
 
 impl SettingsFlags {
     fn given(&self) -> bool {
-        let times = self.cert_expiry.is_some() || self.dispatcher_heartbeat.is_some();
+        let times =
+            self.cert_expiry.is_some() || self.dispatcher_heartbeat.is_some() || self.node_grace_period.is_some();
         let counts = self.max_snapshots.is_some() || self.snapshot_interval.is_some();
         times || counts || !self.external_ca.is_empty() || self.task_history_limit.is_some()
     }
@@ -106,4 +114,23 @@ pub(super) async fn send(client: &Client, version: u64, spec: &SwarmSpec, rotati
     let call = call.query("rotateWorkerToken", rotation.worker.to_string());
     let call = call.query("rotateManagerToken", rotation.manager.to_string());
     call.query("rotateManagerUnlockKey", rotation.unlock_key.to_string()).json(spec).done().await
+}
+
+/// This setting is a label because the Docker CLI preserves labels, but not unknown fields, when it updates a swarm.
+const NODE_GRACE_PERIOD_LABEL: &str = "shoal.node-grace-period";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_node_grace_period_is_a_label_beside_the_others() {
+        let mut spec = SwarmSpec { labels: [("team".to_owned(), "a".to_owned())].into(), ..SwarmSpec::default() };
+        for (given, stored) in [("90s", "1m30s"), ("0s", "0s")] {
+            let flags = SettingsFlags { node_grace_period: Some(given.parse().unwrap()), ..SettingsFlags::default() };
+            flags.apply(&mut spec);
+            assert!(flags.given());
+            assert_eq!([&spec.labels[NODE_GRACE_PERIOD_LABEL], &spec.labels["team"]], [stored, "a"]);
+        }
+    }
 }
