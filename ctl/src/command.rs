@@ -1,5 +1,6 @@
 //! The top-level command line: Docker's management commands, their shortcuts, and argument parsing.
 
+mod generate;
 #[cfg(test)]
 mod reference;
 
@@ -7,6 +8,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::container::{ContainerCommand, ExecArgs, ListArgs, LogsArgs};
+use crate::doctor::doctor;
 use crate::dry_run::{PlanArgs, SurviveArgs, plan, survive};
 use crate::error::Error;
 use crate::explain::{ExplainArgs, explain};
@@ -24,6 +26,7 @@ use crate::transport::select::ConnectionFlags;
 use crate::transport::{Client, Endpoint};
 use crate::usage::docker_error;
 use crate::volume::VolumeCommand;
+use generate::{CompletionArgs, ManArgs};
 
 /// A client for shoald and any other daemon that implements the Docker Engine API
 #[derive(Debug, Parser)]
@@ -83,6 +86,13 @@ pub(crate) enum Command {
     Survive(SurviveArgs),
     /// Simulate a stack file on a hypothetical swarm: placement, updates and node failures
     Simulate(Box<SimulateArgs>),
+    /// Check the daemon's host for problems, and show how to fix them
+    Doctor(FormatArgs),
+    /// Print the completion script for a shell
+    Completion(CompletionArgs),
+    /// Write the man pages of all commands to a directory
+    #[command(hide = true)]
+    Man(ManArgs),
     /// List containers
     Ps(ListArgs),
     /// Execute a command in a running container
@@ -130,6 +140,9 @@ impl Command {
             // The client at the other end negotiates the API version.
             return dial_stdio(&endpoint).await;
         }
+        if let Self::Doctor(args) = self {
+            return doctor(args, endpoint).await;
+        }
         let client = Client::connect(endpoint).await;
         if let (Self::Version(FormatArgs { format: None }), Err(_)) = (&self, &client) {
             // The client version can be shown even without a connection.
@@ -155,6 +168,9 @@ impl Command {
             Self::Plan(args) => plan(*args, client).await,
             Self::Survive(args) => survive(args, client).await,
             Self::Simulate(args) => simulate(*args),
+            Self::Doctor(args) => doctor(args, client.endpoint().clone()).await,
+            Self::Completion(args) => completion(&args),
+            Self::Man(args) => man(args),
             Self::Ps(args) => ContainerCommand::List(args).run(client).await,
             Self::Exec(args) => ContainerCommand::Exec(args).run(client).await,
             Self::Logs(args) => ContainerCommand::Logs(args).run(client).await,
@@ -168,6 +184,16 @@ impl Command {
             Self::Events(args) => SystemCommand::Events(args).run(client).await,
         }
     }
+}
+
+/// Runs `shoal completion`.
+pub(crate) fn completion(args: &CompletionArgs) -> Result<u8, Error> {
+    generate::completion(args, Arguments::command())
+}
+
+/// Runs `shoal man`.
+pub(crate) fn man(args: ManArgs) -> Result<u8, Error> {
+    generate::man(args, Arguments::command())
 }
 
 /// Returns the command definition adjusted to Docker's flag conventions, which differ from clap's: a boolean flag

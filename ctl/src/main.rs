@@ -6,6 +6,7 @@
 mod command;
 mod compose;
 mod container;
+mod doctor;
 mod dry_run;
 mod error;
 mod explain;
@@ -18,6 +19,7 @@ mod node;
 mod output;
 mod secret_config;
 mod service;
+mod shoald;
 mod simulate;
 mod stack;
 mod swarm;
@@ -29,7 +31,7 @@ mod volume;
 
 use std::process::ExitCode;
 
-use command::{Arguments, Command};
+use command::{Arguments, Command, completion, man};
 use error::Error;
 use simulate::simulate;
 use stack::{StackCommand, config};
@@ -57,6 +59,8 @@ async fn run(arguments: Arguments) -> Result<u8, Error> {
         // These commands need no daemon, so do not resolve an endpoint for them.
         Command::Simulate(args) => return simulate(*args),
         Command::Stack { command: StackCommand::Config(args), .. } => return config(&args),
+        Command::Completion(args) => return completion(&args),
+        Command::Man(args) => return man(args),
         _ => {}
     }
     arguments.command.run(arguments.connection.endpoint()?).await

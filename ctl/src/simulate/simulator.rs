@@ -1,13 +1,13 @@
 //! Runs `shoald simulate`, which uses the real manager and worker code.
 
 use std::io::{ErrorKind, Write};
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
 use shoal_api::types::SimulationRequest;
 
 use crate::error::Error;
+use crate::shoald::program;
 
 /// Runs the simulator and returns its JSON result.
 pub(super) fn run(request: &SimulationRequest) -> Result<Value, Error> {
@@ -29,13 +29,5 @@ pub(super) fn run(request: &SimulationRequest) -> Result<Value, Error> {
     serde_json::from_slice(&output.stdout)
         .map_err(|source| Error::InvalidResponse { action: ACTION, source: source.into() })
 }
-
-/// Returns the `shoald` in this program's directory, or else the one on the PATH.
-fn program() -> PathBuf {
-    let sibling = std::env::current_exe().ok().map(|own| own.with_file_name(SHOALD));
-    sibling.filter(|path| path.exists()).unwrap_or_else(|| PathBuf::from(SHOALD))
-}
-
-const SHOALD: &str = "shoald";
 
 pub(super) const ACTION: &str = "simulate the stack";

@@ -8,7 +8,7 @@ use super::format::FormatArgs;
 use super::info::info;
 use super::inspect::{InspectArgs, inspect};
 use super::version::version;
-use crate::error::Error;
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
@@ -22,6 +22,12 @@ pub(crate) enum SystemCommand {
     Info(FormatArgs),
     /// Return low-level information on objects of any kind
     Inspect(InspectArgs),
+    /// Stop all containers on the daemon's host before the host shuts down
+    ///
+    /// The node's tasks leave load balancing and are replaced on other nodes. Each container is stopped with its own
+    /// signal and grace period, and the command returns when all have stopped. No container starts until the daemon is
+    /// restarted.
+    Shutdown,
     /// Show the client and server version information
     Version(FormatArgs),
 }
@@ -33,6 +39,7 @@ impl SystemCommand {
             Self::Events(args) => events(args, client).await,
             Self::Info(args) => info(args, client).await,
             Self::Inspect(args) => inspect(args, client).await,
+            Self::Shutdown => client.post("/shoal/shutdown", "stop the containers").done().await.map(|()| EXIT_SUCCESS),
             Self::Version(args) => version(args, client).await,
         }
     }

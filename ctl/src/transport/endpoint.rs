@@ -16,7 +16,7 @@ use crate::error::{Error, reason};
 use crate::limits::CONNECT_TIMEOUT;
 
 /// A daemon and the settings for talking to it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Endpoint {
     pub(super) host: Host,
     pub(super) origin: AddressOrigin,
@@ -41,6 +41,10 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 impl Endpoint {
+    pub(crate) fn is_unix_socket(&self) -> bool {
+        matches!(self.host, Host::Unix(_))
+    }
+
     pub(crate) async fn dial(&self) -> Result<Box<dyn Stream>, Error> {
         let connect_error =
             |source| Error::Connect { host: self.host.to_string(), origin: self.origin.clone(), source };

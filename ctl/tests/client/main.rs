@@ -9,6 +9,7 @@ mod dry_run;
 mod escapes;
 mod exec;
 mod fake;
+mod host_commands;
 mod objects;
 mod output;
 mod recorded;
