@@ -1,4 +1,4 @@
-//! Configuration of the image store and registry client: data root, insecure registries, mirrors and credentials.
+//! Configuration of the image store and registry client: data root, registry settings and credentials.
 //!
 //! The registry options are parsed and validated once, here; the rest of the crate sees only [`RegistryPolicy`]. No
 //! I/O.
@@ -12,18 +12,52 @@ use base64::{
 use hyper::Uri;
 use serde::Deserialize;
 
-use super::{error::ImageError, platform::Platform};
+use super::{error::ImageError, platform::Platform, proxy::Proxies};
+
+/// The directories that hold a subdirectory of certificates for each registry.
+pub const DEFAULT_CERTIFICATE_DIRECTORIES: [&str; 2] = ["/etc/shoal/certs.d", "/etc/docker/certs.d"];
+/// Disk usage, in percent, at which unused images are collected. The kubelet has the same default.
+pub const DEFAULT_COLLECTION_THRESHOLD: u8 = 85;
 
 /// Options for opening the store.
 #[derive(Debug, Clone, Default)]
 pub struct StoreConfig {
     /// The daemon's data root. The store uses its `image` subdirectory and creates root filesystems in `container`.
     pub root: PathBuf,
+    pub registries: RegistrySettings,
+}
+
+/// How to reach registries.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RegistrySettings {
     /// Registries that may use an invalid certificate or plain HTTP: `host`, `host:port` or a CIDR. As in Docker,
     /// loopback addresses are always included.
     pub insecure_registries: Vec<String>,
     /// Mirrors of docker.io, such as `https://mirror.example`. They are tried first, in order.
     pub mirrors: Vec<String>,
+    pub proxies: Proxies,
+    /// Directories with a `HOST[:PORT]` subdirectory of certificates for each registry. They are read at each pull.
+    pub certificate_directories: Vec<PathBuf>,
+}
+
+impl RegistrySettings {
+    /// Checks the settings without any I/O.
+    ///
+    /// # Errors
+    /// Fails if an insecure registry, a mirror or a proxy is malformed.
+    pub fn validate(&self) -> Result<(), ImageError> {
+        RegistryPolicy::parse(self).map(drop)
+    }
+}
+
+/// Who requested an image.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub enum PullOrigin {
+    /// The image stays until a user removes it.
+    #[default]
+    User,
+    /// The image may be collected when it is unused, unless a user also pulls, loads or tags it.
+    Task,
 }
 
 /// Options for one pull.
@@ -33,6 +67,7 @@ pub struct PullOptions {
     pub auth: Option<RegistryAuth>,
     /// `None` means the host's platform.
     pub platform: Option<Platform>,
+    pub origin: PullOrigin,
 }
 
 /// Credentials for a registry, as in Docker's `X-Registry-Auth`.
@@ -115,12 +150,14 @@ impl fmt::Debug for RegistryAuth {
     }
 }
 
-/// The validated insecure registries and docker.io mirrors.
+/// Validated [`RegistrySettings`].
 #[derive(Debug, Clone, Default)]
 pub(super) struct RegistryPolicy {
     insecure_hosts: Vec<String>,
     insecure_networks: Vec<Cidr>,
     pub(super) mirrors: Vec<Mirror>,
+    pub(super) proxies: Proxies,
+    pub(super) certificate_directories: Vec<PathBuf>,
 }
 
 /// A mirror of docker.io.
@@ -140,9 +177,14 @@ struct Cidr {
 }
 
 impl RegistryPolicy {
-    pub(super) fn parse(insecure: &[String], mirrors: &[String]) -> Result<Self, ImageError> {
-        let mut policy = Self::default();
-        for value in insecure {
+    pub(super) fn parse(settings: &RegistrySettings) -> Result<Self, ImageError> {
+        settings.proxies.validate()?;
+        let mut policy = Self {
+            proxies: settings.proxies.clone(),
+            certificate_directories: settings.certificate_directories.clone(),
+            ..Self::default()
+        };
+        for value in &settings.insecure_registries {
             let text = value.trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/');
             if let Some(network) = Cidr::parse(text) {
                 policy.insecure_networks.push(network);
@@ -153,7 +195,7 @@ impl RegistryPolicy {
                 return Err(ImageError::Configuration { field: "insecure registry", value: value.clone(), remedy });
             }
         }
-        for value in mirrors {
+        for value in &settings.mirrors {
             let remedy = "use a URL such as https://mirror.example, without user, query or fragment";
             let invalid = || ImageError::Configuration { field: "registry mirror", value: value.clone(), remedy };
             policy.mirrors.push(Mirror::parse(value).ok_or_else(invalid)?);
@@ -238,7 +280,11 @@ mod tests {
 
     fn policy(insecure: &[&str], mirrors: &[&str]) -> Result<RegistryPolicy, ImageError> {
         let own = |list: &[&str]| list.iter().map(|&text| text.to_owned()).collect::<Vec<_>>();
-        RegistryPolicy::parse(&own(insecure), &own(mirrors))
+        RegistryPolicy::parse(&RegistrySettings {
+            insecure_registries: own(insecure),
+            mirrors: own(mirrors),
+            ..RegistrySettings::default()
+        })
     }
 
     #[test]

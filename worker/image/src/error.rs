@@ -21,7 +21,7 @@ pub enum ImageError {
     /// The container ID is not usable as a directory name.
     #[error("invalid container id {0:?}: only letters, digits, dots, dashes and underscores are allowed")]
     ContainerId(String),
-    /// An insecure registry or mirror in the configuration is malformed.
+    /// An insecure registry, mirror or proxy in the configuration is malformed.
     #[error("invalid {field} {value:?}: {remedy}")]
     Configuration {
         field: &'static str,
@@ -29,6 +29,9 @@ pub enum ImageError {
         /// How to fix the value.
         remedy: &'static str,
     },
+    /// A file or directory in `certs.d` is unreadable or malformed.
+    #[error("failed to load registry certificates from {}: {reason}", path.display())]
+    Certificate { path: PathBuf, reason: String },
     #[error("No such image: {0}")]
     NoSuchImage(String),
     /// The ID prefix matches several images.
@@ -246,6 +249,7 @@ impl ImageError {
                 ErrorKind::Conflict
             }
             Self::RateLimited { .. }
+            | Self::Certificate { .. }
             | Self::UnexpectedStatus { .. }
             | Self::Unreachable { .. }
             | Self::Stalled { .. }

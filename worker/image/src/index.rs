@@ -34,6 +34,9 @@ pub(super) struct StoredImage {
     /// Bottom layer first.
     pub(super) layers: Vec<StoredLayer>,
     pub(super) last_tag_time: i64,
+    /// Only tasks have pulled the image, so it may be deleted when it is unused.
+    #[serde(default)]
+    pub(super) collectible: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,7 +122,7 @@ impl Snapshot {
         }
     }
 
-    fn contains(&self, id: &ImageId) -> bool {
+    pub(super) fn contains(&self, id: &ImageId) -> bool {
         self.images.contains_key(id) || self.unreadable.contains_key(id)
     }
 
@@ -291,6 +294,13 @@ impl Writer<'_> {
         }
         self.publish();
         Ok(())
+    }
+
+    /// Records that a user wants the image, if it exists.
+    pub(super) fn exempt_from_collection(&mut self, id: &ImageId) -> Result<(), ImageError> {
+        let Some(image) = self.next.images.get(id).filter(|image| image.stored.collectible) else { return Ok(()) };
+        let image = Image::new(StoredImage { collectible: false, ..image.stored.clone() }, image.document.clone());
+        self.add(image, &[])
     }
 
     pub(super) fn remove_names(&mut self, names: &[Reference]) -> Result<(), ImageError> {

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
+    config::PullOrigin,
     digest::{Digest, ImageId},
     error::ImageError,
     files::{self, TempPath},
@@ -50,6 +51,7 @@ pub(super) struct StagedImage {
     /// The manifest, for images that have one.
     pub(super) manifest: Option<(Descriptor, Vec<u8>)>,
     pub(super) names: Vec<Reference>,
+    pub(super) origin: PullOrigin,
 }
 
 /// Runs the disk operations of one pull or load job.
@@ -200,10 +202,19 @@ impl Installer {
             if image.layers.iter().any(|layer| !known.contains(&layer.chain_id)) {
                 files::sync_filesystem(&inner.paths.layers())?;
             }
-            let now = time::OffsetDateTime::now_utc().unix_timestamp();
-            let stored =
-                StoredImage { version: VERSION, id: id.clone(), manifest, layers: image.layers, last_tag_time: now };
-            inner.index.write().add(Image::new(stored, image.document), &image.names)?;
+            let last_tag_time = time::OffsetDateTime::now_utc().unix_timestamp();
+            let mut writer = inner.index.write();
+            let was_collectible = writer.snapshot().images.get(&id).is_some_and(|known| known.stored.collectible);
+            let collectible = image.origin == PullOrigin::Task && (was_collectible || !writer.snapshot().contains(&id));
+            let stored = StoredImage {
+                version: VERSION,
+                id: id.clone(),
+                manifest,
+                layers: image.layers,
+                last_tag_time,
+                collectible,
+            };
+            writer.add(Image::new(stored, image.document), &image.names)?;
             Ok(id)
         })
         .await

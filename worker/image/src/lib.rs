@@ -18,14 +18,17 @@
 //! is written in `ingest`, synced and then renamed. Content that no image references and no operation leases is
 //! garbage-collected.
 
+mod collection;
 mod config;
 mod digest;
+mod distribution;
 mod error;
 mod files;
 #[cfg(test)]
 mod fixture;
 mod index;
 mod install;
+mod json;
 mod layers;
 mod leases;
 mod limits;
@@ -35,6 +38,7 @@ mod manifest;
 mod platform;
 mod progress;
 mod progress_total;
+mod proxy;
 mod pull;
 mod record;
 mod reference;
@@ -44,15 +48,20 @@ mod rootfs;
 mod store;
 mod unpack;
 
-pub use config::{PullOptions, RegistryAuth, StoreConfig};
+pub use config::{
+    DEFAULT_CERTIFICATE_DIRECTORIES, DEFAULT_COLLECTION_THRESHOLD, PullOptions, PullOrigin, RegistryAuth,
+    RegistrySettings, StoreConfig,
+};
 pub use digest::{Digest, DigestError, ImageId};
+pub use distribution::Distribution;
 pub use error::{ErrorKind, ImageError, SharedSource};
 pub use list::ImageFilters;
 pub use load::LoadedImage;
 pub use platform::{Platform, PlatformError};
 pub use progress::{Counter, Progress, Status};
 pub use progress_total::{PullState, PullTotals};
-pub use pull::{Distribution, PulledImage};
+pub use proxy::Proxies;
+pub use pull::PulledImage;
 pub use record::{ContainerConfig, Descriptor, Healthcheck, HistoryEntry, ImageRecord};
 pub use reference::{Reference, ReferenceError};
 pub use removal::{Pruned, Removed};

@@ -12,6 +12,8 @@ pub(super) const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 pub(super) const LAYERS_MAX: usize = 500;
 /// Maximum entries in an image index.
 pub(super) const INDEX_ENTRIES_MAX: usize = 1000;
+/// Maximum indexes above a manifest. Real images have at most two.
+pub(super) const INDEX_DEPTH_MAX: usize = 4;
 /// Layers that one pull downloads and unpacks concurrently. Docker's default is also 3.
 pub(super) const CONCURRENT_LAYERS_MAX: usize = 3;
 /// Maximum concurrent pulls. More would only compete for the same network and disk.
@@ -27,6 +29,8 @@ pub(super) const BLOB_BYTES_MAX: u64 = 256 << 30;
 pub(super) const TAR_EXTENSION_BYTES_MAX: u64 = 1 << 20;
 /// Maximum components in a path. It exceeds any real tree but stops deep nesting from exhausting the unpacker.
 pub(super) const PATH_DEPTH_MAX: usize = 512;
+/// Maximum symbolic links in the path of a layer entry, as in Linux.
+pub(super) const SYMLINKS_MAX: usize = 40;
 /// Maximum entries in an archive passed to `load`.
 pub(super) const ARCHIVE_ENTRIES_MAX: usize = 100_000;
 
@@ -44,15 +48,30 @@ pub(super) const CORRUPT_ATTEMPTS_MAX: u32 = 2;
 pub(super) const BACKOFF_FIRST: Duration = Duration::from_millis(200);
 /// Maximum delay between attempts.
 pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(5);
-/// Upper bound applied to a registry's Retry-After header.
+/// Maximum delay between attempts that a registry's Retry-After header can cause.
 pub(super) const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
+/// Pause after a registry's first 429 response. It is short because some registries limit requests per second, and it
+/// grows fourfold with each further one.
+pub(super) const RATE_LIMIT_PAUSE_FIRST: Duration = Duration::from_secs(1);
+/// Maximum pause after a 429 response, so that pulls resume soon after the limit is lifted.
+pub(super) const RATE_LIMIT_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// Longest pause that a pull waits for. During a longer one it fails at once, so that a local image can be used.
+pub(super) const RATE_LIMIT_WAIT_MAX: Duration = Duration::from_secs(5);
+/// References whose last lookup is remembered. Beyond that, a lookup downloads the manifest again.
+pub(super) const LOOKUPS_MAX: usize = 1000;
+/// Maximum size of a remembered lookup. It holds about 100 platforms, and real images have fewer than 30.
+pub(super) const LOOKUP_BYTES_MAX: usize = 8 << 10;
+/// Maximum size of a file in `certs.d`. A bundle of all public CAs has about 250 KiB.
+pub(super) const CERTIFICATE_BYTES_MAX: u64 = 4 << 20;
+/// How far below its threshold image collection frees the disk, so that it does not run after every pull.
+pub(super) const COLLECTION_MARGIN_PERCENT: u8 = 5;
 /// Redirects followed for one request.
 pub(super) const REDIRECTS_MAX: usize = 5;
 /// Idle connections kept to one registry.
 pub(super) const IDLE_CONNECTIONS_MAX: usize = 4;
-/// How long an idle connection is kept.
+/// How long an idle connection is kept during a pull. All of them close when the pull ends.
 pub(super) const IDLE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Minimum bytes between progress reports for a download or extraction.
 pub(super) const PROGRESS_STEP_BYTES: u64 = 512 << 10;
-/// Size of the disk write buffer.
-pub(super) const WRITE_BUFFER_BYTES: usize = 1 << 20;
+/// Size of the disk write buffer. Each download holds two, and the allocator may keep them afterwards.
+pub(super) const WRITE_BUFFER_BYTES: usize = 256 << 10;

@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncWriteExt as _, BufWriter};
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    config::PullOrigin,
     digest::{Digest, ImageId},
     error::ImageError,
     files::{self, TempPath},
@@ -140,7 +141,14 @@ impl Load {
         let (config, manifest) = (image.config, image.manifest);
         let id = self
             .installer
-            .finish(StagedImage { config, document, layers: stored, manifest, names: image.names })
+            .finish(StagedImage {
+                config,
+                document,
+                layers: stored,
+                manifest,
+                names: image.names,
+                origin: PullOrigin::User,
+            })
             .await?;
         Ok(LoadedImage { id, names })
     }

@@ -1,14 +1,14 @@
 //! Parses image manifests and indexes from registries and archives.
 //!
 //! No I/O. The OCI and Docker formats map to the same types. A document that could be read as both a manifest and an
-//! index is rejected.
+//! index is rejected. Fields that are not needed are not checked, because real images omit some that the
+//! specification requires.
 
 use std::collections::BTreeMap;
 
-use oci_spec::image as oci;
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 
-use super::{digest::Digest, error::ImageError, limits, platform::Platform, record::Descriptor};
+use super::{error::ImageError, json::string_map, limits, platform::Platform, record::Descriptor};
 
 /// Accepted media types, in order of preference.
 pub(super) const MEDIA_TYPES: [&str; 4] = [
@@ -33,26 +33,25 @@ pub(super) struct Manifest {
     pub(super) layers: Vec<Descriptor>,
 }
 
-/// One entry of an index. `oci::Descriptor` would reject a platform that lacks `os` or `architecture`.
+/// One entry of an index.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(super) struct IndexEntry {
     #[serde(flatten)]
     pub(super) descriptor: Descriptor,
     pub(super) platform: Option<Platform>,
-    #[serde(default, deserialize_with = "annotations_or_null")]
+    #[serde(default, deserialize_with = "string_map")]
     pub(super) annotations: BTreeMap<String, String>,
 }
 
-/// The fields of both kinds of document. `oci::ImageManifest` would reject an image whose `layers` is null or missing,
-/// and neither it nor `oci::ImageIndex` notices a document that is both.
+/// The fields of both kinds of document.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct RawDocument {
     #[serde(default)]
     schema_version: u32,
     media_type: Option<String>,
-    config: Option<oci::Descriptor>,
-    layers: Option<Vec<oci::Descriptor>>,
+    config: Option<Descriptor>,
+    layers: Option<Vec<Descriptor>>,
     manifests: Option<Vec<IndexEntry>>,
 }
 
@@ -86,33 +85,25 @@ impl Document {
                         limit: format!("{} layers", limits::LAYERS_MAX),
                     });
                 }
-                let layers = layers.iter().map(descriptor).collect::<Result<_, _>>()?;
-                Ok(Self::Manifest(Manifest { config: descriptor(&config)?, layers }))
+                Ok(Self::Manifest(Manifest { config, layers }))
             }
             _ => Err(invalid("it is neither an image (config, layers) nor an index (manifests)".into())),
         }
     }
 }
 
-/// Converts to the stored form. Fails if the digest uses an algorithm that the store cannot verify.
-fn descriptor(wire: &oci::Descriptor) -> Result<Descriptor, ImageError> {
-    let digest = wire.digest().to_string().parse::<Digest>();
-    let digest = digest.map_err(|error| ImageError::malformed("manifest", error.to_string()))?;
-    Ok(Descriptor { media_type: wire.media_type().to_string(), digest, size: wire.size() })
-}
-
-fn annotations_or_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error> {
-    Option::deserialize(deserializer).map(Option::unwrap_or_default)
-}
-
-/// Returns the index entry that best matches a platform.
+/// Returns the index entry that best matches a platform, or else the 32-bit platform that it can run.
 pub(super) fn choose<'a>(entries: &'a [IndexEntry], wanted: &Platform) -> Result<&'a IndexEntry, ImageError> {
-    let ranked = entries.iter().filter(|entry| entry.is_image()).filter_map(|entry| {
+    let images = || entries.iter().filter(|entry| entry.is_image());
+    let best = |wanted: &Platform| {
+        let ranked = images().filter_map(|entry| Some((wanted.rank(entry.platform.as_ref()?)?, entry)));
+        ranked.min_by_key(|(rank, _)| *rank).map(|(_, entry)| entry)
+    };
+    best(wanted)
         // Single-image archives may omit the platform.
-        let rank = entry.platform.as_ref().map_or(Some(u8::MAX), |offered| wanted.rank(offered))?;
-        Some((rank, entry))
-    });
-    ranked.min_by_key(|(rank, _)| *rank).map(|(_, entry)| entry).ok_or_else(|| ImageError::NoPlatform(wanted.clone()))
+        .or_else(|| images().find(|entry| entry.platform.is_none()))
+        .or_else(|| best(&wanted.compatible_32_bit()?))
+        .ok_or_else(|| ImageError::NoPlatform(wanted.clone()))
 }
 
 impl IndexEntry {
@@ -128,6 +119,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::digest::Digest;
 
     fn entry(name: &str, os: &str, architecture: &str) -> serde_json::Value {
         json!({"mediaType": MEDIA_TYPES[2], "digest": Digest::sha256(name.as_bytes()), "size": 1, "platform": {"os": os, "architecture": architecture}})
@@ -148,6 +140,28 @@ mod tests {
     }
 
     #[test]
+    fn the_baseline_variant_is_preferred_and_32_bit_images_come_last() {
+        for (host, offered, expected) in [
+            ("amd64", "amd64/v4 386 amd64/v2 amd64", "amd64"),
+            ("amd64", "amd64/v4 amd64/v2", "amd64/v2"),
+            ("amd64", "arm64 386", "386"),
+            ("amd64/v3", "amd64/v4 amd64 amd64/v3", "amd64/v3"),
+            ("arm64", "arm/v7 arm64/v9 arm64/v8.2 arm64/v8", "arm64/v8"),
+            ("arm64", "amd64 arm/v6 arm/v7", "arm/v7"),
+        ] {
+            let entries = offered.split(' ').map(|name| {
+                let (architecture, variant) = name.split_once('/').unwrap_or((name, ""));
+                let mut entry = entry(name, "linux", architecture);
+                entry["platform"]["variant"] = variant.into();
+                serde_json::from_value(entry).unwrap()
+            });
+            let entries: Vec<IndexEntry> = entries.collect();
+            let chosen = choose(&entries, &format!("linux/{host}").parse().unwrap()).unwrap();
+            assert_eq!(chosen.descriptor.digest, Digest::sha256(expected.as_bytes()), "{host}: {offered}");
+        }
+    }
+
+    #[test]
     fn docker_types_unknown_platforms_and_null_layers_are_accepted() {
         let parse = |document: serde_json::Value| Document::parse(document.to_string().as_bytes(), "");
         let mut docker = entry("a", "linux", "x86_64");
@@ -160,6 +174,8 @@ mod tests {
         assert_eq!(choose(&entries, &"linux/amd64".parse().unwrap()).unwrap().descriptor.media_type, MEDIA_TYPES[3]);
         let mut config = json!({"mediaType": "c", "digest": Digest::sha256(b""), "size": 1});
         parse(json!({"schemaVersion": 2, "config": config, "layers": null})).unwrap();
+        let sparse = json!({"digest": Digest::sha256(b""), "size": 1, "platform": {}});
+        parse(json!({"schemaVersion": 2, "config": sparse, "layers": [sparse]})).unwrap();
         config["digest"] = format!("sha384:{}", "0".repeat(96)).into();
         parse(json!({"schemaVersion": 2, "config": config})).unwrap_err();
     }

@@ -6,17 +6,19 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
+use super::json::null_is_default;
+
 /// An operating system and CPU architecture, as registries name them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Platform {
     /// `linux`.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_is_default")]
     pub os: String,
     /// `amd64`, `arm64`, `arm`, ...; empty means any.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_is_default")]
     pub architecture: String,
     /// `v7`, `v8`; empty when the architecture has no variants or any will do.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[serde(default, deserialize_with = "null_is_default", skip_serializing_if = "String::is_empty")]
     pub variant: String,
 }
 
@@ -42,8 +44,12 @@ impl Platform {
         if wanted != given {
             return None;
         }
-        if wanted_variant == given_variant || wanted_variant.is_empty() {
+        if wanted_variant == given_variant {
             return Some(0);
+        }
+        if wanted_variant.is_empty() {
+            // The CPU may lack a later variant's instructions, so the oldest one is the safest.
+            return Some(level(&given_variant).unwrap_or(u8::MAX));
         }
         match (wanted.as_str(), level(&wanted_variant), level(&given_variant)) {
             // A CPU can run code built for an older variant of its architecture.
@@ -51,6 +57,16 @@ impl Platform {
             ("amd64", Some(have), None) if given_variant.is_empty() => Some(have),
             _ => None,
         }
+    }
+
+    /// Returns the 32-bit platform whose programs this one also runs.
+    pub(super) fn compatible_32_bit(&self) -> Option<Self> {
+        let (architecture, variant) = match normalise(&self.architecture, "").0.as_str() {
+            "amd64" => ("386", ""),
+            "arm64" => ("arm", "v8"),
+            _ => return None,
+        };
+        Some(Self { os: self.os.clone(), architecture: architecture.into(), variant: variant.into() })
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::DropGuard;
 
 use super::{
-    config::{PullOptions, RegistryAuth},
+    config::{PullOptions, PullOrigin, RegistryAuth},
     digest::{Digest, ImageId},
     error::ImageError,
     index::StoredLayer,
@@ -22,7 +22,7 @@ use super::{
     manifest::{self, Document, Manifest},
     platform::Platform,
     progress::{Counter, Listener, Progress, ProgressSender, Status},
-    record::{ConfigDocument, Descriptor},
+    record::{ConfigDocument, Descriptor, ImageRecord},
     reference::Reference,
     registry::{DownloadEvent, ManifestContent, Session},
     store::ImageStore,
@@ -38,15 +38,6 @@ pub struct PulledImage {
     pub name: String,
     /// The image was already in the store.
     pub up_to_date: bool,
-}
-
-/// Registry metadata for a reference.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Distribution {
-    /// The manifest or index.
-    pub descriptor: Descriptor,
-    /// Supported platforms: one for a manifest, or those of all entries of an index.
-    pub platforms: Vec<Platform>,
 }
 
 /// The pulls that are running.
@@ -103,40 +94,12 @@ impl ImageStore {
         outcome.ok().flatten().unwrap_or(Err(ImageError::Cancelled))
     }
 
-    /// Fetches a reference's descriptor and platforms from the registry without pulling the image.
-    pub async fn distribution(
-        &self,
-        reference: &Reference,
-        auth: Option<RegistryAuth>,
-    ) -> Result<Distribution, ImageError> {
-        let session = self.session(reference, auth).await;
-        let content = session.manifest(reference).await?;
-        let size = content.bytes.len() as u64;
-        let platforms = match Document::parse(&content.bytes, &content.media_type)? {
-            Document::Index(entries) => entries.into_iter().filter_map(|entry| entry.platform).collect(),
-            Document::Manifest(manifest) => {
-                let config =
-                    session.small_blob("image configuration", &manifest.config.digest, manifest.config.size).await?;
-                vec![ConfigDocument::parse(&config)?.platform]
-            }
-        };
-        Ok(Distribution {
-            descriptor: Descriptor { media_type: content.media_type, digest: content.digest, size },
-            platforms,
-        })
-    }
-
     /// Checks credentials against the reference's registry.
     ///
     /// # Errors
     /// Fails if the registry rejects them or is unreachable.
     pub async fn log_in(&self, reference: &Reference, auth: Option<RegistryAuth>) -> Result<(), ImageError> {
         self.session(reference, auth).await.log_in().await
-    }
-
-    async fn session(&self, reference: &Reference, auth: Option<RegistryAuth>) -> Session {
-        let auth = auth.filter(|auth| !auth.is_empty());
-        Session::new(Arc::clone(&self.inner.transport), self.policy(), reference, auth).await
     }
 
     /// Returns the running pull for this key, or starts one.
@@ -215,39 +178,63 @@ struct ResolvedImage {
 
 impl Pull {
     async fn run(self) -> Result<PulledImage, ImageError> {
-        if let Some(known) = self.local_by_digest() {
-            return Ok(known);
+        let (store, reference) = (&self.installer.store, &self.key.reference);
+        // Content under a digest is immutable, so the registry is not asked.
+        if let Some(digest) = reference.digest()
+            && let Some(id) = self.reuse(store.resolve_local(reference)).await?
+        {
+            return Ok(self.done(id, digest.clone(), true));
         }
-        let store = &self.installer.store;
         let _slot = store.inner.pulls.slots.acquire().await.map_err(|_| ImageError::Cancelled)?;
-        let reference = &self.key.reference;
         let session = store.session(reference, self.key.options.auth.clone()).await;
+        // Docker Hub counts a manifest download as a pull, but not a HEAD request.
+        if store.resolve_local(reference).is_some()
+            && let Some(digest) = session.current_digest(reference).await?
+            && let Some(id) = self.reuse(self.local_if_current(&digest)).await?
+        {
+            self.report_start();
+            return Ok(self.done(id, digest, true));
+        }
         let content = session.manifest(reference).await?;
         // Send no progress earlier, so that a failure up to here is reported as the request's own error.
-        let id = reference.tag().or(reference.digest().map(Digest::as_str)).map(str::to_owned);
-        self.progress.send(Progress { id, status: Status::PullingFrom(reference.repository().into()) });
-        if let Some(known) = self.local_if_current(&content.digest) {
-            return Ok(known);
+        self.report_start();
+        if let Some(id) = self.reuse(self.local_if_current(&content.digest)).await? {
+            return Ok(self.done(id, content.digest, true));
         }
         let resolved = self.resolve_image(&session, content).await?;
         self.install(&session, resolved).await
     }
 
-    /// Returns the local image for a digest reference, if there is one. Content under a digest is immutable.
-    fn local_by_digest(&self) -> Option<PulledImage> {
+    fn report_start(&self) {
         let reference = &self.key.reference;
-        let digest = reference.digest()?.clone();
-        let record = self.installer.store.resolve_local(reference)?;
-        self.matches_platform(&record.platform).then(|| self.done(record.id, digest, true))
+        let id = reference.tag().or(reference.digest().map(Digest::as_str)).map(str::to_owned);
+        self.progress.send(Progress { id, status: Status::PullingFrom(reference.repository().into()) });
     }
 
     /// Returns the local image if the reference already points to the same digest as in the registry.
-    fn local_if_current(&self, top: &Digest) -> Option<PulledImage> {
+    fn local_if_current(&self, top: &Digest) -> Option<ImageRecord> {
         let snapshot = self.installer.store.snapshot();
         let id = snapshot.names.get(&self.key.reference.at_digest(top.clone()))?;
         let is_named = self.key.reference.digest().is_some() || snapshot.names.get(&self.key.reference) == Some(id);
-        let record = snapshot.record(id)?;
-        (is_named && self.matches_platform(&record.platform)).then(|| self.done(record.id, top.clone(), true))
+        snapshot.record(id).filter(|_| is_named)
+    }
+
+    /// Returns the ID of a local image if it satisfies this pull. A user's pull exempts it from collection.
+    async fn reuse(&self, local: Option<ImageRecord>) -> Result<Option<ImageId>, ImageError> {
+        let Some(ImageRecord { id, .. }) = local.filter(|record| self.matches_platform(&record.platform)) else {
+            return Ok(None);
+        };
+        if self.key.options.origin == PullOrigin::Task {
+            return Ok(Some(id));
+        }
+        self.installer
+            .blocking(move |inner| {
+                let mut writer = inner.index.write();
+                writer.exempt_from_collection(&id)?;
+                // The image may have been collected since it was looked up.
+                Ok(writer.snapshot().contains(&id).then_some(id))
+            })
+            .await
     }
 
     fn matches_platform(&self, platform: &Platform) -> bool {
@@ -271,20 +258,7 @@ impl Pull {
         let reference = &self.key.reference;
         let wanted = self.key.options.platform.clone();
         let top = content.digest.clone();
-        let (content, manifest) = match Document::parse(&content.bytes, &content.media_type)? {
-            Document::Manifest(manifest) => (content, manifest),
-            Document::Index(entries) => {
-                let host = Platform::host();
-                let entry = manifest::choose(&entries, wanted.as_ref().unwrap_or(&host))?;
-                let content = session.manifest(&reference.at_digest(entry.descriptor.digest.clone())).await?;
-                match Document::parse(&content.bytes, &content.media_type)? {
-                    Document::Manifest(manifest) => (content, manifest),
-                    Document::Index(_) => {
-                        return Err(ImageError::malformed("manifest list", "its entry is another manifest list"));
-                    }
-                }
-            }
-        };
+        let (content, manifest) = self.platform_manifest(session, content).await?;
         let Manifest { config, layers } = manifest;
         let bytes = session.small_blob("image configuration", &config.digest, config.size).await?;
         let document = ConfigDocument::parse(&bytes)?;
@@ -301,6 +275,24 @@ impl Pull {
             return Err(ImageError::PlatformMismatch { reference: reference.familiar(), wanted, actual });
         }
         Ok(ResolvedImage { top, manifest: content, layers, config: bytes, document })
+    }
+
+    /// Descends through indexes to the manifest for the wanted platform.
+    async fn platform_manifest(
+        &self,
+        session: &Session,
+        mut content: ManifestContent,
+    ) -> Result<(ManifestContent, Manifest), ImageError> {
+        let wanted = self.key.options.platform.clone().unwrap_or_else(Platform::host);
+        for _ in 0..=limits::INDEX_DEPTH_MAX {
+            let entries = match Document::parse(&content.bytes, &content.media_type)? {
+                Document::Manifest(manifest) => return Ok((content, manifest)),
+                Document::Index(entries) => entries,
+            };
+            let digest = manifest::choose(&entries, &wanted)?.descriptor.digest.clone();
+            content = session.manifest(&self.key.reference.at_digest(digest)).await?;
+        }
+        Err(ImageError::TooLarge { what: "manifest list", limit: format!("{} levels", limits::INDEX_DEPTH_MAX) })
     }
 
     async fn install(&self, session: &Session, resolved: ResolvedImage) -> Result<PulledImage, ImageError> {
@@ -325,6 +317,7 @@ impl Pull {
             layers,
             manifest: Some((descriptor, manifest.bytes.to_vec())),
             names,
+            origin: self.key.options.origin,
         };
         let id = self.installer.finish(staged).await?;
         Ok(self.done(id, resolved.top, false))

@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::{
     digest::{Digest, ImageId},
     error::ImageError,
+    json::{null_is_default, string_map},
     platform::Platform,
 };
 
@@ -64,6 +65,7 @@ impl ImageRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Descriptor {
+    #[serde(default)]
     pub media_type: String,
     pub digest: Digest,
     /// Size in bytes.
@@ -95,7 +97,7 @@ pub struct ContainerConfig {
     /// Working directory; empty is `/`.
     #[serde(deserialize_with = "null_is_default")]
     pub working_dir: String,
-    #[serde(deserialize_with = "null_is_default")]
+    #[serde(deserialize_with = "string_map")]
     pub labels: BTreeMap<String, String>,
     /// Signal that stops the container. Empty means SIGTERM.
     #[serde(deserialize_with = "null_is_default")]
@@ -119,14 +121,19 @@ pub struct Healthcheck {
     #[serde(deserialize_with = "null_is_default")]
     pub test: Vec<String>,
     /// Time between checks.
+    #[serde(deserialize_with = "null_is_default")]
     pub interval: i64,
     /// Timeout for one check.
+    #[serde(deserialize_with = "null_is_default")]
     pub timeout: i64,
     /// Time after start in which failures do not count.
+    #[serde(deserialize_with = "null_is_default")]
     pub start_period: i64,
     /// Time between checks while starting.
+    #[serde(deserialize_with = "null_is_default")]
     pub start_interval: i64,
     /// Consecutive failures after which the container is unhealthy.
+    #[serde(deserialize_with = "null_is_default")]
     pub retries: i64,
 }
 
@@ -144,6 +151,7 @@ pub struct HistoryEntry {
     #[serde(deserialize_with = "null_is_default")]
     pub comment: String,
     /// The step did not create a layer.
+    #[serde(deserialize_with = "null_is_default")]
     pub empty_layer: bool,
 }
 
@@ -199,11 +207,6 @@ pub(super) fn unix_seconds(text: &str) -> i64 {
         .map_or(0, time::OffsetDateTime::unix_timestamp)
 }
 
-/// Go writes `null` for empty values, and so do images built with it.
-fn null_is_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer: D) -> Result<T, D::Error> {
-    Option::<T>::deserialize(deserializer).map(Option::unwrap_or_default)
-}
-
 fn keys_or_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     let map = Option::<BTreeMap<String, serde::de::IgnoredAny>>::deserialize(deserializer)?;
     Ok(map.unwrap_or_default().into_keys().collect())
@@ -238,6 +241,16 @@ mod tests {
         let config = ConfigDocument::parse(json).unwrap().config;
         assert_eq!((config.user.as_str(), config.labels["USER"].as_str()), ("app", "x"));
         assert_eq!(config.healthcheck.unwrap().test, ["NONE"]);
+    }
+
+    #[test]
+    fn null_means_the_default() {
+        let json =
+            br#"{"os": null, "architecture": null, "variant": null, "rootfs": {}, "history": [{"empty_layer": null}],
+            "config": {"Labels": {"a": null}, "Healthcheck": {"Interval": null, "Timeout": null, "Retries": null}}}"#;
+        let document = ConfigDocument::parse(json).unwrap();
+        assert_eq!((document.platform.to_string().as_str(), document.config.labels["a"].as_str()), ("linux", ""));
+        assert_eq!(document.config.healthcheck, Some(Healthcheck::default()));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::{
     collections::HashMap,
     fs::{self, DirBuilder},
     io,
-    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, chown, symlink},
+    os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown, symlink},
     path::{Path, PathBuf},
     sync::{Mutex, PoisonError},
 };
@@ -76,7 +76,7 @@ impl ImageStore {
         }
         let directory = self.inner.paths.containers.join(container);
         let existed = directory.exists();
-        let create = || create_directories(&directory, image, lower.first().map(PathBuf::as_path));
+        let create = || create_directories(&directory, image);
         if let Err(error) = create() {
             if !existed {
                 files::discard(&directory);
@@ -124,7 +124,7 @@ impl ImageStore {
     }
 }
 
-fn create_directories(directory: &Path, image: &ImageId, top: Option<&Path>) -> io::Result<()> {
+fn create_directories(directory: &Path, image: &ImageId) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     for name in DIRECTORIES {
         let path = directory.join(name);
@@ -133,17 +133,11 @@ fn create_directories(directory: &Path, image: &ImageId, top: Option<&Path>) -> 
             _ => {}
         }
     }
-    // The mount's root takes its owner and mode from `upper`, so copy them from the image's root.
+    // The mount's root takes its owner and mode from `upper`. Like Docker, ignore a layer's `./` entry: it often has the
+    // mode 0700 of a temporary directory, which would lock out every user but root.
     let upper = directory.join(DIRECTORIES[0]);
-    let (mode, owner) = match top {
-        Some(top) => {
-            let metadata = fs::metadata(top)?;
-            (metadata.mode() & 0o7777, (metadata.uid(), metadata.gid()))
-        }
-        None => (0o755, (0, 0)),
-    };
-    chown(&upper, Some(owner.0), Some(owner.1))?;
-    fs::set_permissions(&upper, fs::Permissions::from_mode(mode))?;
+    chown(&upper, Some(0), Some(0))?;
+    fs::set_permissions(&upper, fs::Permissions::from_mode(0o755))?;
     let link = directory.join(IMAGE_LINK);
     match symlink(image.as_str(), &link) {
         // Replacing the link is not atomic, and without it nothing protects the image from being pruned.

@@ -1,6 +1,6 @@
 //! The image store handle: opening, crash recovery and in-memory queries.
 //!
-//! Longer operations are in `pull`, `load`, `removal` and `rootfs`.
+//! Longer operations are in `pull`, `load`, `removal`, `collection` and `rootfs`.
 
 use std::{
     path::PathBuf,
@@ -10,17 +10,19 @@ use std::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    config::{RegistryPolicy, StoreConfig},
+    config::{RegistryAuth, RegistryPolicy, RegistrySettings, StoreConfig},
     digest::{Digest, ImageId},
+    distribution::DistributionCache,
     error::ImageError,
     files::{self, Paths},
     index::{Index, Snapshot},
     layers,
     leases::Leases,
+    proxy::Proxies,
     pull::Pulls,
     record::ImageRecord,
     reference::Reference,
-    registry::Transport,
+    registry::{RegistryState, Session},
     rootfs::ImageUsers,
 };
 
@@ -38,7 +40,8 @@ pub(super) struct Inner {
     pub(super) uses: ImageUsers,
     pub(super) layer_locks: layers::LayerLocks,
     pub(super) pulls: Pulls,
-    pub(super) transport: Arc<Transport>,
+    pub(super) lookups: DistributionCache,
+    registries: Arc<RegistryState>,
     /// Running pulls and loads. `stop` cancels them all.
     pub(super) jobs: TaskTracker,
     pub(super) stop: CancellationToken,
@@ -52,7 +55,7 @@ impl ImageStore {
     /// # Errors
     /// Fails if an option is malformed or a disk operation fails.
     pub fn open(config: &StoreConfig) -> Result<Self, ImageError> {
-        let policy = RegistryPolicy::parse(&config.insecure_registries, &config.mirrors)?;
+        let policy = RegistryPolicy::parse(&config.registries)?;
         let paths = Paths::create(&config.root)?;
         for name in files::list_directory(&paths.ingest())? {
             files::discard(&paths.ingest().join(name));
@@ -66,7 +69,8 @@ impl ImageStore {
             uses,
             layer_locks: layers::LayerLocks::default(),
             pulls: Pulls::default(),
-            transport: Arc::default(),
+            lookups: DistributionCache::default(),
+            registries: Arc::default(),
             jobs: TaskTracker::new(),
             stop: CancellationToken::new(),
             policy: RwLock::new(Arc::new(policy)),
@@ -79,10 +83,16 @@ impl ImageStore {
     ///
     /// # Errors
     /// Fails if an option is malformed. The old options then stay in effect.
-    pub fn reconfigure(&self, insecure_registries: &[String], mirrors: &[String]) -> Result<(), ImageError> {
-        let policy = Arc::new(RegistryPolicy::parse(insecure_registries, mirrors)?);
+    pub fn reconfigure(&self, settings: &RegistrySettings) -> Result<(), ImageError> {
+        let policy = Arc::new(RegistryPolicy::parse(settings)?);
         *self.inner.policy.write().unwrap_or_else(PoisonError::into_inner) = policy;
         Ok(())
+    }
+
+    /// Returns the proxies in effect, with their credentials masked.
+    #[must_use]
+    pub fn proxies(&self) -> Proxies {
+        self.policy().proxies.redacted()
     }
 
     /// Cancels all pulls and loads and waits for their cleanup. Later ones are rejected.
@@ -141,6 +151,7 @@ impl ImageStore {
         self.blocking(move |inner| {
             let mut writer = inner.index.write();
             let (id, _) = writer.snapshot().resolve(&image)?;
+            writer.exempt_from_collection(&id)?;
             writer.add_names(&id, &[name])
         })
         .await
@@ -150,7 +161,12 @@ impl ImageStore {
         self.inner.index.snapshot()
     }
 
-    pub(super) fn policy(&self) -> Arc<RegistryPolicy> {
+    pub(super) async fn session(&self, reference: &Reference, auth: Option<RegistryAuth>) -> Session {
+        let auth = auth.filter(|auth| !auth.is_empty());
+        Session::new(Arc::clone(&self.inner.registries), self.policy(), reference, auth).await
+    }
+
+    fn policy(&self) -> Arc<RegistryPolicy> {
         Arc::clone(&self.inner.policy.read().unwrap_or_else(PoisonError::into_inner))
     }
 

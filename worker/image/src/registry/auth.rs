@@ -4,20 +4,16 @@ use std::fmt;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hyper::{
-    HeaderMap, Uri,
+    HeaderMap, Method, StatusCode, Uri,
     header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE},
 };
 use serde::Deserialize;
 
 use super::{
     errors::{self, ErrorResponse},
-    transport::{RequestError, Transport, authority_of},
+    transport::{self, Endpoint, FinalResponse, RegistryRequest, RequestError, Transport, authority_of},
 };
-use crate::{
-    config::{RegistryAuth, RegistryPolicy},
-    error::ImageError,
-    limits,
-};
+use crate::{config::RegistryAuth, error::ImageError, limits};
 
 /// The value of an `Authorization` header; never printed.
 #[derive(Clone, PartialEq, Eq)]
@@ -86,8 +82,7 @@ impl Challenge {
 #[derive(Debug)]
 pub(super) struct Authenticator<'a> {
     pub(super) transport: &'a Transport,
-    pub(super) policy: &'a RegistryPolicy,
-    pub(super) registry: &'a str,
+    pub(super) endpoint: &'a Endpoint,
     /// Path of the repository.
     pub(super) repository: &'a str,
     pub(super) auth: Option<&'a RegistryAuth>,
@@ -103,19 +98,17 @@ impl Authenticator<'_> {
     }
 
     async fn token(&self, realm: &str, service: &str, scope: &str) -> Result<Option<Authorization>, RequestError> {
-        let url: Uri =
-            realm.parse().map_err(|_| self.protocol_error(format!("its token service {realm:?} is not a URL")))?;
+        let url = self.token_url(realm)?;
         let host = authority_of(&url).to_owned();
-        let insecure = self.policy.is_insecure(&host, &[]);
-        match url.scheme_str() {
-            Some("https") => {}
-            Some("http") if insecure || self.auth.is_none() || self.policy.is_insecure(self.registry, &[]) => {}
-            _ => return Err(self.protocol_error(format!("credentials are not sent to {realm:?}, which is not HTTPS"))),
+        let allows_plain =
+            self.auth.is_none() || self.endpoint.insecure || self.transport.is_insecure(self.endpoint, &url);
+        if !transport::is_https(&url) && !allows_plain {
+            return Err(self.protocol_error(format!("credentials are not sent to {realm:?}, which is not HTTPS")));
         }
         let own_scope = format!("repository:{}:pull", self.repository);
         let scope = if scope.is_empty() && !self.repository.is_empty() { own_scope.as_str() } else { scope };
         let refresh = self.auth.map(|auth| auth.identity_token.as_str()).filter(|token| !token.is_empty());
-        let response = match refresh {
+        let (url, request) = match refresh {
             Some(refresh) => {
                 let form = query(&[
                     ("grant_type", "refresh_token"),
@@ -126,7 +119,7 @@ impl Authenticator<'_> {
                 ]);
                 let mut headers = HeaderMap::new();
                 headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
-                self.transport.exchange(&url, headers, Some(form), insecure).await?
+                (url, RegistryRequest { method: Method::POST, headers, audience: None, form: Some(form) })
             }
             None => {
                 let mut pairs = vec![("service", service), ("scope", scope)];
@@ -139,13 +132,14 @@ impl Authenticator<'_> {
                     }
                 }
                 let separator = if realm.contains('?') { '&' } else { '?' };
-                let url = format!("{realm}{separator}{}", query(&pairs));
-                let url: Uri = url
-                    .parse()
-                    .map_err(|_| self.protocol_error(format!("its token service {realm:?} is not a URL")))?;
-                self.transport.exchange(&url, headers, None, insecure).await?
+                let url = self.token_url(&format!("{realm}{separator}{}", query(&pairs)))?;
+                (url, RegistryRequest { headers, ..RegistryRequest::default() })
             }
         };
+        let FinalResponse { response, redirected_to } = self.transport.follow(self.endpoint, url, &request).await?;
+        if let Some(target) = redirected_to.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
+            return Err(transport::withheld_credentials(&host, &target));
+        }
         if !response.status().is_success() {
             return Err(self.token_error(&host, ErrorResponse::read(&host, response).await));
         }
@@ -160,12 +154,17 @@ impl Authenticator<'_> {
         }
     }
 
+    fn token_url(&self, text: &str) -> Result<Uri, RequestError> {
+        let url = transport::parse(text, &self.endpoint.authority);
+        url.map_err(|_| self.protocol_error(format!("its token service {text:?} is not a URL")))
+    }
+
     fn user(&self) -> Option<&RegistryAuth> {
         self.auth.filter(|auth| !auth.username.is_empty() || !auth.password.is_empty())
     }
 
     fn token_error(&self, host: &str, response: ErrorResponse) -> RequestError {
-        let registry = self.registry.to_owned();
+        let registry = self.endpoint.authority.clone();
         let error = match response.status.as_u16() {
             401 | 403 if self.auth.is_some() => ImageError::Unauthorized { registry, detail: response.detail },
             _ => response.error(host, self.repository, "a request for a token", None),
@@ -174,7 +173,7 @@ impl Authenticator<'_> {
     }
 
     fn protocol_error(&self, reason: String) -> RequestError {
-        RequestError::from(ImageError::Protocol { registry: self.registry.into(), reason })
+        RequestError::from(ImageError::Protocol { registry: self.endpoint.authority.clone(), reason })
     }
 }
 

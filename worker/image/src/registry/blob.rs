@@ -4,7 +4,7 @@ use std::path::Path;
 
 use http_body_util::BodyExt as _;
 use hyper::{
-    HeaderMap, StatusCode,
+    HeaderMap, Method, StatusCode,
     body::Incoming,
     header::{CONTENT_RANGE, HeaderValue, RANGE},
 };
@@ -115,7 +115,7 @@ impl Fetch<'_> {
             let offset = partial.length;
             let response = match self
                 .session
-                .request(endpoint_index, self.session.blob_path(&self.descriptor.digest), headers, None)
+                .request(endpoint_index, (Method::GET, self.session.blob_path(&self.descriptor.digest)), headers, None)
                 .await
             {
                 Err(Failure { error: ImageError::UnexpectedStatus { status: 416, .. }, .. }) => {

@@ -104,7 +104,7 @@ struct ErrorItem {
 /// Parses `Retry-After` as seconds. Registries do not use the date form.
 fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let seconds: u64 = headers.get(RETRY_AFTER)?.to_str().ok()?.trim().parse().ok()?;
-    Some(Duration::from_secs(seconds).min(limits::RETRY_AFTER_MAX))
+    Some(Duration::from_secs(seconds))
 }
 
 /// Maximum length of a registry's error message, which is untrusted input.

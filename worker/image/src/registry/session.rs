@@ -1,10 +1,14 @@
 //! A registry session for one repository: its endpoints in order, their tokens, and retries.
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{
+    net::IpAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use hyper::{
-    HeaderMap, Response, StatusCode,
+    HeaderMap, Method, Response, StatusCode, Uri,
     body::Incoming,
     header::{ACCEPT, CONTENT_TYPE, HeaderValue},
 };
@@ -14,7 +18,8 @@ use tokio::sync::Mutex;
 use super::{
     auth::{Authenticator, Authorization, Challenge},
     errors::{self, ErrorResponse},
-    transport::{Endpoint, RegistryRequest, RequestError, Transport},
+    rate_limit::Account,
+    transport::{self, Endpoint, FinalResponse, RegistryRequest, RegistryState, RequestError, Transport},
 };
 use crate::{
     config::{RegistryAuth, RegistryPolicy, host_of},
@@ -27,13 +32,20 @@ use crate::{
 /// A registry session for one repository.
 #[derive(Debug)]
 pub(crate) struct Session {
-    transport: Arc<Transport>,
-    policy: Arc<RegistryPolicy>,
+    transport: Transport,
     repository: String,
     familiar: String,
     auth: Option<RegistryAuth>,
     /// Mirrors first, the registry last.
-    pub(super) endpoints: Vec<(Endpoint, Mutex<Option<Authorization>>)>,
+    pub(super) endpoints: Vec<(Endpoint, Mutex<Option<Grant>>)>,
+}
+
+/// The answer to a challenge.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Grant {
+    authorization: Authorization,
+    /// A URL of the server that issued the challenge, if the endpoint redirects to it.
+    audience: Option<Uri>,
 }
 
 /// The raw bytes of a manifest or index, verified against its digest.
@@ -93,7 +105,7 @@ impl From<RequestError> for Failure {
 impl Session {
     /// Starts a session for the reference's repository.
     pub(crate) async fn new(
-        transport: Arc<Transport>,
+        state: Arc<RegistryState>,
         policy: Arc<RegistryPolicy>,
         reference: &Reference,
         auth: Option<RegistryAuth>,
@@ -107,9 +119,12 @@ impl Session {
             (!auth.registry_token.is_empty()).then(|| Authorization::bearer(&auth.registry_token)).flatten()
         });
         let mut endpoints: Vec<_> = mirrors.into_iter().map(|mirror| (mirror, Mutex::new(None))).collect();
-        endpoints.push((own, Mutex::new(initial_authorization)));
+        endpoints.push((
+            own,
+            Mutex::new(initial_authorization.map(|authorization| Grant { authorization, audience: None })),
+        ));
         let (repository, familiar) = (reference.repository().to_owned(), reference.familiar_name());
-        Self { transport, policy, repository, familiar, auth, endpoints }
+        Self { transport: Transport::new(state, policy), repository, familiar, auth, endpoints }
     }
 
     /// Fetches the manifest or index for a tag or digest from the first endpoint that has it.
@@ -124,16 +139,44 @@ impl Session {
         Err(last.unwrap_or(ImageError::Cancelled))
     }
 
+    /// Asks for the digest of a reference with a HEAD request. Returns `None` if only a download can tell, because the
+    /// registry does not support HEAD, or because its error has no body.
+    pub(crate) async fn current_digest(&self, reference: &Reference) -> Result<Option<Digest>, ImageError> {
+        let mut last = None;
+        for endpoint_index in 0..self.endpoints.len() {
+            match self.retrying(|| self.request_manifest(endpoint_index, Method::HEAD, reference)).await {
+                Ok(response) => return Ok(content_digest(response.headers())),
+                Err(ImageError::UnexpectedStatus { status: 405 | 501, .. }) => return Ok(None),
+                Err(error) => self.record_error(endpoint_index, &error, &mut last),
+            }
+        }
+        match last {
+            Some(error) if error.is_unreachable() || matches!(error, ImageError::Unauthorized { .. }) => Err(error),
+            _ => Ok(None),
+        }
+    }
+
     /// Authenticates against the registry's `/v2/` endpoint, without a repository scope.
     pub(crate) async fn log_in(mut self) -> Result<(), ImageError> {
         self.repository.clear();
-        self.retrying(|| self.request(self.endpoints.len() - 1, "/v2/".to_owned(), HeaderMap::new(), None))
-            .await
-            .map(drop)
+        self.retrying(|| {
+            self.request(self.endpoints.len() - 1, (Method::GET, "/v2/".to_owned()), HeaderMap::new(), None)
+        })
+        .await
+        .map(drop)
     }
 
-    async fn manifest_at(&self, endpoint_index: usize, reference: &Reference) -> Result<ManifestContent, Failure> {
-        let registry = self.endpoints[endpoint_index].0.authority.as_str();
+    /// Requests a manifest, unless the endpoint is rate limiting. Every pull and lookup starts with a manifest, so this
+    /// holds back new work and lets running downloads finish.
+    async fn request_manifest(
+        &self,
+        endpoint_index: usize,
+        method: Method,
+        reference: &Reference,
+    ) -> Result<Response<Incoming>, Failure> {
+        if let Some(failure) = self.rate_limit_failure(endpoint_index) {
+            return Err(failure);
+        }
         let wanted = match (reference.digest(), reference.tag()) {
             (Some(digest), _) => digest.as_str(),
             (None, Some(tag)) => tag,
@@ -145,11 +188,32 @@ impl Session {
         }
         let path = format!("/v2/{}/manifests/{wanted}", self.repository);
         let familiar = reference.familiar();
-        let response = self.request(endpoint_index, path, headers, Some(&familiar)).await?;
-        let header_digest = response
-            .headers()
-            .get("docker-content-digest")
-            .and_then(|value| value.to_str().ok()?.parse::<Digest>().ok());
+        self.request(endpoint_index, (method, path), headers, Some(&familiar)).await.map_err(|failure| {
+            let is_limited = matches!(failure.error, ImageError::RateLimited { .. });
+            self.rate_limit_failure(endpoint_index).filter(|_| is_limited).unwrap_or(failure)
+        })
+    }
+
+    fn rate_limit_failure(&self, endpoint_index: usize) -> Option<Failure> {
+        let account = self.account(endpoint_index);
+        let (pause, detail) = self.transport.state.rate_limits.remaining(&account, Instant::now())?;
+        let detail = format!("{detail} (requests resume in {:.0} s)", pause.as_secs_f64().ceil());
+        let is_short = pause <= limits::RATE_LIMIT_WAIT_MAX;
+        let retry = if is_short { Retry::UpTo(limits::ATTEMPTS_MAX, Some(pause)) } else { Retry::Never };
+        Some(Failure { error: ImageError::RateLimited { registry: account.0, detail }, retry })
+    }
+
+    fn account(&self, endpoint_index: usize) -> Account {
+        let endpoint = &self.endpoints[endpoint_index].0;
+        let auth = self.auth.as_ref().filter(|_| !endpoint.is_mirror);
+        (endpoint.authority.clone(), auth.map(|auth| auth.username.clone()))
+    }
+
+    async fn manifest_at(&self, endpoint_index: usize, reference: &Reference) -> Result<ManifestContent, Failure> {
+        let registry = self.endpoints[endpoint_index].0.authority.as_str();
+        let response = self.request_manifest(endpoint_index, Method::GET, reference).await?;
+        self.transport.state.rate_limits.reset(&self.account(endpoint_index), Instant::now());
+        let header_digest = content_digest(response.headers());
         let media_type = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let media_type = media_type.split(';').next().unwrap_or_default().trim().to_owned();
         let bytes = errors::read_body(registry, "manifest", response.into_body(), limits::MANIFEST_BYTES_MAX).await;
@@ -190,7 +254,8 @@ impl Session {
         what: &'static str,
         digest: &Digest,
     ) -> Result<Bytes, Failure> {
-        let response = self.request(endpoint_index, self.blob_path(digest), HeaderMap::new(), None).await?;
+        let response =
+            self.request(endpoint_index, (Method::GET, self.blob_path(digest)), HeaderMap::new(), None).await?;
         let registry = &self.endpoints[endpoint_index].0.authority;
         let bytes = errors::read_body(registry, what, response.into_body(), limits::CONFIG_BYTES_MAX).await;
         let bytes = bytes.map_err(|error| Failure::from(RequestError::from(error)))?;
@@ -218,59 +283,101 @@ impl Session {
         *last = Some(error.clone());
     }
 
-    /// Sends an authorized request to one endpoint. After a 401, it reauthenticates once and retries.
+    /// Sends an authorized request, given as a method and a path, to one endpoint. Records a 429 response.
     pub(super) async fn request(
         &self,
         endpoint_index: usize,
-        path: String,
+        (method, path): (Method, String),
         headers: HeaderMap,
+        wanted: Option<&str>,
+    ) -> Result<Response<Incoming>, Failure> {
+        let request = RegistryRequest { method, headers, ..RegistryRequest::default() };
+        let outcome = self.authorized_request(endpoint_index, &path, request, wanted).await;
+        if let Err(Failure { error: ImageError::RateLimited { detail, .. }, retry: Retry::UpTo(_, retry_after) }) =
+            &outcome
+        {
+            self.transport.state.rate_limits.record(self.account(endpoint_index), detail, *retry_after, Instant::now());
+        }
+        outcome
+    }
+
+    /// After a 401, reauthenticates once and retries.
+    async fn authorized_request(
+        &self,
+        endpoint_index: usize,
+        path: &str,
+        mut request: RegistryRequest,
         wanted: Option<&str>,
     ) -> Result<Response<Incoming>, Failure> {
         let (endpoint, slot) = &self.endpoints[endpoint_index];
         let mut used = slot.lock().await.clone();
-        let mut request = RegistryRequest { path, headers };
         let mut answered = false;
         loop {
-            if let Some(authorization) = &used {
-                authorization.apply(&mut request.headers);
+            if let Some(grant) = &used {
+                grant.authorization.apply(&mut request.headers);
+                request.audience.clone_from(&grant.audience);
             }
-            let response = self.transport.send(endpoint, &self.policy, &request).await?;
+            let FinalResponse { response, redirected_to } = self.transport.send(endpoint, path, &request).await?;
             if response.status().is_success() {
                 return Ok(response);
             }
             let challenge = Challenge::from_headers(response.headers());
             let error_response = ErrorResponse::read(&endpoint.authority, response).await;
-            if let (StatusCode::UNAUTHORIZED, Some(challenge), false) = (error_response.status, challenge, answered) {
+            let is_unauthorized = error_response.status == StatusCode::UNAUTHORIZED;
+            if let Some(challenge) = challenge.filter(|_| is_unauthorized && !answered) {
                 answered = true;
-                used = self.authorize(endpoint_index, &challenge, used).await?;
+                used = self.authorize(endpoint_index, &challenge, redirected_to.clone(), used).await?;
                 if used.is_some() {
                     continue;
                 }
             }
+            if let Some(target) =
+                redirected_to.filter(|target| is_unauthorized && !shares_credentials(endpoint, target))
+            {
+                return Err(transport::withheld_credentials(&endpoint.authority, &target).into());
+            }
+            let request = format!("{} {path}", request.method);
             return Err(self.response_failure(endpoint, &error_response, &request, wanted));
         }
     }
 
     /// Answers a challenge. Concurrent requests that receive the same challenge share one token request.
+    ///
+    /// `audience` is the server that sent the challenge, if the endpoint redirected to it. Its challenge is answered
+    /// only if the whole registry has moved there, and anonymously if it is another host.
     async fn authorize(
         &self,
         endpoint_index: usize,
         challenge: &Challenge,
-        used: Option<Authorization>,
-    ) -> Result<Option<Authorization>, Failure> {
+        audience: Option<Uri>,
+        used: Option<Grant>,
+    ) -> Result<Option<Grant>, Failure> {
         let (endpoint, slot) = &self.endpoints[endpoint_index];
         let mut current = slot.lock().await;
         if *current != used {
             return Ok(current.clone());
         }
+        if let Some(target) = &audience {
+            let root = self.transport.send(endpoint, "/v2/", &RegistryRequest::default()).await?.redirected_to;
+            if !root.is_some_and(|root| transport::is_same_server(&root, target)) {
+                return Err(transport::withheld_credentials(&endpoint.authority, target).into());
+            }
+        }
+        let is_trusted = !endpoint.is_mirror && audience.as_ref().is_none_or(|url| shares_credentials(endpoint, url));
         let authenticator = Authenticator {
             transport: &self.transport,
-            policy: &self.policy,
-            registry: &endpoint.authority,
+            endpoint,
             repository: &self.repository,
-            auth: self.auth.as_ref().filter(|_| !endpoint.is_mirror),
+            auth: self.auth.as_ref().filter(|_| is_trusted),
         };
-        *current = authenticator.authorize(challenge).await?;
+        let authorization =
+            authenticator.authorize(challenge).await.map_err(|failure| match (&failure.error, &audience) {
+                (ImageError::AccessDenied { .. }, Some(target)) if !is_trusted => {
+                    transport::withheld_credentials(&endpoint.authority, target)
+                }
+                _ => failure,
+            })?;
+        *current = authorization.map(|authorization| Grant { authorization, audience });
         Ok(current.clone())
     }
 
@@ -278,15 +385,14 @@ impl Session {
         &self,
         endpoint: &Endpoint,
         response: &ErrorResponse,
-        sent: &RegistryRequest,
+        request: &str,
         wanted: Option<&str>,
     ) -> Failure {
-        let request = format!("GET {}", sent.path);
         let error = match response.status.as_u16() {
             401 if self.auth.is_some() && !endpoint.is_mirror => {
                 ImageError::Unauthorized { registry: endpoint.authority.clone(), detail: response.detail.clone() }
             }
-            _ => response.error(&endpoint.authority, &self.familiar, &request, wanted),
+            _ => response.error(&endpoint.authority, &self.familiar, request, wanted),
         };
         let retry = if response.is_transient() {
             Retry::UpTo(limits::ATTEMPTS_MAX, response.retry_after)
@@ -324,6 +430,15 @@ impl Session {
     }
 }
 
+/// Returns whether a registry that has moved to `url` still gets its credentials.
+fn shares_credentials(endpoint: &Endpoint, url: &Uri) -> bool {
+    endpoint.has_host_of(url) && (endpoint.insecure || transport::is_https(url))
+}
+
+fn content_digest(headers: &HeaderMap) -> Option<Digest> {
+    headers.get("docker-content-digest")?.to_str().ok()?.parse().ok()
+}
+
 /// Returns the delay after the given failed attempt, or `None` if no attempts remain.
 pub(super) fn retry_delay(attempt: u32, retry: Retry) -> Option<Duration> {
     match retry {
@@ -331,7 +446,7 @@ pub(super) fn retry_delay(attempt: u32, retry: Retry) -> Option<Duration> {
             let doubled = limits::BACKOFF_FIRST.saturating_mul(1 << (attempt - 1).min(16)).min(limits::BACKOFF_MAX);
             // Add jitter so that workers that failed together do not retry together.
             let jittered = doubled.mul_f64(rand::rng().random_range(0.75..1.25));
-            Some(retry_after.unwrap_or(jittered))
+            Some(retry_after.map_or(jittered, |requested| requested.min(limits::RETRY_AFTER_MAX)))
         }
         _ => None,
     }

@@ -1,6 +1,6 @@
-//! Tests certificate verification against a local TLS server.
+//! Tests redirects from a local TLS server.
 
-use std::{path::Path, sync::Arc};
+use std::sync::Arc;
 
 use hyper::{HeaderMap, Uri};
 use tokio::{
@@ -10,26 +10,15 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 
 use super::{
-    super::{config::RegistryPolicy, error::ImageError},
-    Transport,
-    transport::{Endpoint, RegistryRequest, RequestError, authority_of},
+    super::config::RegistryPolicy,
+    transport::{Endpoint, RegistryRequest, Transport, authority_of},
 };
 
-/// Starts a server for `localhost` and returns its URL. Its CA certificate is written to `authority` as PEM.
-async fn serve(authority: &Path) -> Uri {
-    serve_status(authority, "204 No Content".to_owned()).await
-}
-
-/// Like [`serve`]; `status` is the status line of every response, and may be followed by headers.
-async fn serve_status(authority: &Path, status: String) -> Uri {
-    let mut parameters = rcgen::CertificateParams::new(Vec::new()).unwrap();
-    parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-    let authority_key = rcgen::KeyPair::generate().unwrap();
-    std::fs::write(authority, parameters.self_signed(&authority_key).unwrap().pem()).unwrap();
-    let issuer = rcgen::Issuer::new(parameters, authority_key);
+/// Starts a server for `localhost` and returns its URL. `status` is the status line of every response, and may be
+/// followed by headers.
+async fn serve_status(status: String) -> Uri {
     let key = rcgen::KeyPair::generate().unwrap();
-    let certificate =
-        rcgen::CertificateParams::new(vec!["localhost".into()]).unwrap().signed_by(&key, &issuer).unwrap();
+    let certificate = rcgen::CertificateParams::new(vec!["localhost".into()]).unwrap().self_signed(&key).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let key = rustls::pki_types::PrivateKeyDer::try_from(key.serialize_der()).unwrap();
@@ -51,49 +40,9 @@ async fn serve_status(authority: &Path, status: String) -> Uri {
     url
 }
 
-async fn get_status(url: &Uri, insecure: bool) -> Result<u16, RequestError> {
-    let response = Transport::default().exchange(url, HeaderMap::new(), None, insecure).await;
-    response.map(|response| response.status().as_u16())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn untrusted_certificate_is_accepted_only_for_insecure_registries() {
-    let scratch = tempfile::tempdir().unwrap();
-    let url = serve(&scratch.path().join("ca.pem")).await;
-    assert_eq!(get_status(&url, true).await.unwrap(), 204);
-    let error = get_status(&url, false).await.unwrap_err().error;
-    assert!(matches!(error, ImageError::Unreachable { .. }), "{error:?}");
-    assert!(error.to_string().contains("--insecure-registry"), "{error}");
-    let chain = format!("{:?}", std::error::Error::source(&error).unwrap());
-    assert!(chain.contains("UnknownIssuer"), "{chain}");
-}
-
-/// Re-executes itself with `SSL_CERT_FILE` set so that the test CA is a system root.
-#[test]
-fn system_root_certificate_is_trusted() {
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    if let Ok(url) = std::env::var("SHOAL_TEST_TLS_URL") {
-        let status = runtime.block_on(get_status(&url.parse().unwrap(), false)).unwrap();
-        assert_eq!(status, 204);
-        return;
-    }
-    let scratch = tempfile::tempdir().unwrap();
-    let authority = scratch.path().join("ca.pem");
-    let url = runtime.block_on(serve(&authority));
-    let child = std::process::Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "registry::tests::system_root_certificate_is_trusted"])
-        .env("SSL_CERT_FILE", &authority)
-        .env("SHOAL_TEST_TLS_URL", url.to_string())
-        .output()
-        .unwrap();
-    let output = String::from_utf8_lossy(&child.stdout).into_owned() + &String::from_utf8_lossy(&child.stderr);
-    assert!(child.status.success() && output.contains("1 passed"), "{output}");
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_redirect_never_moves_credentials_to_plain_http() {
-    let scratch = tempfile::tempdir().unwrap();
-    let policy = RegistryPolicy::parse(&[], &[]).unwrap();
+    let policy = Arc::new(RegistryPolicy::default());
     for scheme in ["http", "https"] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let target = listener.local_addr().unwrap().to_string();
@@ -105,13 +54,16 @@ async fn a_redirect_never_moves_credentials_to_plain_http() {
             String::from_utf8_lossy(&request[..count]).into_owned()
         });
         let redirect = format!("307 X\r\nLocation: {scheme}://{target}/v2/");
-        let url = serve_status(&scratch.path().join("ca.pem"), redirect).await;
+        let url = serve_status(redirect).await;
         let endpoint = Endpoint::for_registry(authority_of(&url), &policy, &[]);
         let headers = HeaderMap::from_iter([(hyper::header::AUTHORIZATION, "Bearer secret".parse().unwrap())]);
-        let registry_request = RegistryRequest { path: "/v2/".to_owned(), headers };
-        let error = Transport::default().send(&endpoint, &policy, &registry_request).await.unwrap_err().error;
+        let request = RegistryRequest { headers, ..RegistryRequest::default() };
+        let error = match Transport::new(Arc::default(), Arc::clone(&policy)).send(&endpoint, "/v2/", &request).await {
+            Ok(last) => last.redirected_to.unwrap().to_string(),
+            Err(failure) => failure.error.to_string(),
+        };
         // A second attempt at the registry over plain HTTP would end with an error about the registry instead.
-        assert!(error.to_string().contains(&target), "{scheme}: {error}");
+        assert!(error.contains(&target), "{scheme}: {error}");
         assert!(!received.await.unwrap().contains("secret"));
     }
 }

@@ -15,7 +15,7 @@ fn path_of(digest: &Digest) -> String {
 }
 
 /// Builds an archive like Docker 24 and earlier: uncompressed layers in directories, with symlinks for duplicates.
-fn old_docker_save(image: &TestImage, tags: &[&str]) -> Vec<u8> {
+pub(super) fn old_docker_save(image: &TestImage, tags: &[&str]) -> Vec<u8> {
     let config = format!("{}.json", image.id().hex());
     let mut archive = LayerBuilder::default();
     let mut layers: Vec<String> = Vec::new();

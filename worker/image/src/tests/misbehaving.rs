@@ -5,14 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use super::{
-    super::{ErrorKind, ImageError, ImageStore, PullOptions, RegistryAuth, StoreConfig, fixture::TestImage},
-    assert_no_leftovers, image, open, pull, reference,
+    super::{ErrorKind, ImageError, ImageStore, PullOptions, RegistryAuth, RegistrySettings, fixture::TestImage},
+    assert_no_leftovers, image, open, open_with, pull, reference,
     server::{Reply, Server},
+    with_auth,
 };
-
-fn with_auth(auth: RegistryAuth) -> PullOptions {
-    PullOptions { auth: Some(auth), ..PullOptions::default() }
-}
 
 /// Builds an image of random, incompressible bytes so that its blob is large.
 fn large_image() -> TestImage {
@@ -163,7 +160,7 @@ async fn a_host_reached_by_redirect_gets_no_credentials_or_tokens() {
         for auth in &credentials {
             let scratch = tempfile::tempdir().unwrap();
             let error = open(scratch.path()).pull(&name, with_auth(auth.clone()), None).await.unwrap_err().to_string();
-            assert!(error.contains(if redirected == "/token" { "307" } else { &elsewhere.address }), "{error}");
+            assert!(error.contains(&elsewhere.address), "{error}");
         }
     }
     assert!(thief.requests().is_empty(), "{:?}", thief.requests());
@@ -364,8 +361,7 @@ async fn mirrors_are_tried_first_without_credentials() {
     mirror.put("library/web", "1", &test_image);
     let scratch = tempfile::tempdir().unwrap();
     let mirrors = [&broken, &mirror].map(|server| format!("http://{}", server.address)).to_vec();
-    let store =
-        ImageStore::open(&StoreConfig { root: scratch.path().into(), mirrors, ..StoreConfig::default() }).unwrap();
+    let store = open_with(scratch.path(), RegistrySettings { mirrors, ..RegistrySettings::default() });
     let pulled = store.pull(&reference("web:1"), with_auth(RegistryAuth::basic("u", "p")), None).await.unwrap();
     assert_eq!((pulled.id.0, pulled.name.as_str()), (test_image.id(), "web:1"));
     assert!(!broken.requests().is_empty());

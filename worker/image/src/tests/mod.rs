@@ -2,8 +2,13 @@
 //! crashes.
 
 mod archives;
+mod certificates;
+mod collection;
 mod crash;
 mod misbehaving;
+mod proxies;
+mod rate_limits;
+mod redirects;
 mod registry;
 mod server;
 mod store;
@@ -11,12 +16,20 @@ mod store;
 use std::path::Path;
 
 use super::{
-    ImageError, ImageStore, PullOptions, PulledImage, Reference, StoreConfig,
+    ImageError, ImageStore, PullOptions, PulledImage, Reference, RegistryAuth, RegistrySettings, StoreConfig,
     fixture::{LayerBuilder, TestImage},
 };
 
 fn open(root: &Path) -> ImageStore {
-    ImageStore::open(&StoreConfig { root: root.into(), ..StoreConfig::default() }).unwrap()
+    open_with(root, RegistrySettings::default())
+}
+
+fn open_with(root: &Path, registries: RegistrySettings) -> ImageStore {
+    ImageStore::open(&StoreConfig { root: root.into(), registries }).unwrap()
+}
+
+fn with_auth(auth: RegistryAuth) -> PullOptions {
+    PullOptions { auth: Some(auth), ..PullOptions::default() }
 }
 
 fn reference(text: &str) -> Reference {

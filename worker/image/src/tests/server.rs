@@ -1,4 +1,4 @@
-//! A minimal mock registry whose responses a test can override.
+//! A minimal mock registry whose responses a test can override, and a mock proxy in front of it.
 
 use std::{
     collections::HashMap,
@@ -6,9 +6,10 @@ use std::{
 };
 
 use tokio::{
-    io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
-    net::{TcpListener, TcpStream},
+    io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader},
+    net::TcpListener,
 };
+use tokio_rustls::TlsAcceptor;
 
 use super::super::{
     Digest,
@@ -56,6 +57,9 @@ impl Reply {
 type Content = HashMap<String, (String, Vec<u8>)>;
 type Hook = Arc<dyn Fn(&RecordedRequest, usize) -> Option<Reply> + Send + Sync>;
 
+trait Stream: AsyncRead + AsyncWrite + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
+
 /// The mock registry.
 #[derive(Clone)]
 pub(super) struct Server {
@@ -86,6 +90,42 @@ impl Server {
         server
     }
 
+    /// Starts a proxy that passes every request to this server, whatever host it names. Tunnels end in `tls`. Returns
+    /// the proxy's address. Requests to the proxy itself are recorded with the method `PROXY` before their own.
+    pub(super) async fn proxy(&self, authorization: &'static str, tls: Option<TlsAcceptor>) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let server = self.clone();
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let (server, tls) = (server.clone(), tls.clone());
+                tokio::spawn(async move { server.forward(BufReader::new(stream), authorization, tls).await });
+            }
+        });
+        address
+    }
+
+    async fn forward(
+        &self,
+        mut stream: BufReader<impl Stream>,
+        authorization: &str,
+        tls: Option<TlsAcceptor>,
+    ) -> Option<()> {
+        let mut request = read_request(&mut stream).await?;
+        let method = format!("PROXY {}", request.method);
+        self.requests.lock().unwrap().push(RecordedRequest { method, ..request.clone() });
+        if request.headers.remove("proxy-authorization").unwrap_or_default() != authorization {
+            return stream.write_all(b"HTTP/1.1 407 X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n").await.ok();
+        }
+        if request.method != "CONNECT" {
+            request.path = request.path.strip_prefix(&format!("http://{}", request.header("host")))?.to_owned();
+            return self.respond(stream, request).await;
+        }
+        let Some(tls) = tls else { return stream.write_all(b"HTTP/1.1 403 X\r\n\r\n").await.ok() };
+        stream.write_all(b"HTTP/1.1 200 X\r\n\r\n").await.ok()?;
+        self.serve(tls.accept(stream).await.ok()?).await
+    }
+
     pub(super) fn put(&self, repository: &str, tag: &str, image: &TestImage) {
         for blob in image.blobs() {
             self.put_blob(repository, blob);
@@ -114,9 +154,13 @@ impl Server {
         self.requests().iter().filter_map(|request| Some(request.path.split_once("/blobs/")?.1.to_owned())).collect()
     }
 
-    async fn serve(&self, stream: TcpStream) -> Option<()> {
+    async fn serve(&self, stream: impl Stream) -> Option<()> {
         let mut stream = BufReader::new(stream);
         let request = read_request(&mut stream).await?;
+        self.respond(stream, request).await
+    }
+
+    async fn respond(&self, mut stream: impl Stream, request: RecordedRequest) -> Option<()> {
         let before = {
             let mut all = self.requests.lock().unwrap();
             all.push(request.clone());
@@ -129,7 +173,7 @@ impl Server {
             head.push_str(&format!("{name}: {value}\r\n"));
         }
         stream.write_all(format!("{head}\r\n").as_bytes()).await.ok()?;
-        let length = reply.truncate_at.unwrap_or(reply.body.len());
+        let length = if request.method == "HEAD" { 0 } else { reply.truncate_at.unwrap_or(reply.body.len()) };
         stream.write_all(&reply.body[..length]).await.ok()?;
         stream.flush().await.ok()?;
         if reply.hang {
@@ -153,11 +197,14 @@ impl Server {
                 .header("Content-Range", format!("bytes {from}-{}/{}", bytes.len() - 1, bytes.len())),
             None => Reply::new(200, bytes.clone()),
         };
+        let is_manifest = request.path.contains("/manifests/");
+        let reply =
+            if is_manifest { reply.header("Docker-Content-Digest", Digest::sha256(bytes).as_str()) } else { reply };
         reply.header("Content-Type", media_type.clone())
     }
 }
 
-async fn read_request(stream: &mut BufReader<TcpStream>) -> Option<RecordedRequest> {
+async fn read_request(stream: &mut BufReader<impl Stream>) -> Option<RecordedRequest> {
     let mut line = String::new();
     stream.read_line(&mut line).await.ok()?;
     let mut words = line.split(' ').map(str::to_owned);

@@ -126,6 +126,18 @@ async fn a_used_image_stays_until_its_container_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn every_user_can_enter_the_root_directory() {
+    let scratch = tempfile::tempdir().unwrap();
+    let private = TestImage::new(vec![super::LayerBuilder::default().directory("./", 0o700).file("f", "").build()]);
+    let empty = TestImage::new(Vec::new());
+    for (name, test_image) in [("private", private), ("empty", empty)] {
+        let (store, id) = with_image(&scratch.path().join(name), &test_image).await;
+        let upper = store.prepare_rootfs("c1", &id).unwrap().upper;
+        assert_eq!(fs::metadata(upper).unwrap().permissions().mode() & 0o7777, 0o755, "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_root_filesystem_mounts_and_shows_the_image() {
     let scratch = tempfile::tempdir().unwrap();
     let (store, id) = with_image(scratch.path(), &image("web")).await;

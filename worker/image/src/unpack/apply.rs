@@ -132,11 +132,7 @@ impl Layer<'_> {
         if parts.iter().any(|part| part.starts_with(WHITEOUT)) {
             return Err(EntryError::Invalid("a whiteout cannot be a directory".into()));
         }
-        self.open_parent(&parts)?;
-        let (parents, parent) = match self.parent.take() {
-            Some(parent) => parent,
-            None => (parts.clone(), self.root.open(&parts)?),
-        };
+        let (parents, parent) = self.open_parent(parts)?;
         let outcome = match name.strip_prefix(WHITEOUT) {
             _ if name == OPAQUE_MARK => parent.set_opaque().map_err(EntryError::from),
             Some(hidden) => create_whiteout(&parent, hidden),
@@ -250,7 +246,7 @@ impl Layer<'_> {
             EntryError::Invalid(format!("hard link target {:?} is not a file of this layer", display_path(&entry.link)))
         };
         let last = target.pop().ok_or_else(absent)?;
-        let directory = match self.root.open(&target) {
+        let directory = match self.root.resolve_symlinks(&target).and_then(|target| self.root.open(&target)) {
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::XDEV) => return Err(absent()),
             outcome => outcome?,
         };
@@ -261,20 +257,25 @@ impl Layer<'_> {
         Ok(parent.create_hard_link(name, &directory, &last)?)
     }
 
-    /// Creates any missing parent directories and caches the innermost in [`Self::parent`].
-    fn open_parent(&mut self, parts: &[Vec<u8>]) -> Result<(), EntryError> {
-        if self.parent.as_ref().is_some_and(|(known, _)| known == parts) {
-            return Ok(());
+    /// Opens a directory, creating it and its parents if they are missing. Also returns its path without symlinks.
+    fn open_parent(&mut self, parts: PathComponents) -> Result<(PathComponents, DirFd), EntryError> {
+        if let Some(cached) = self.parent.take().filter(|(known, _)| *known == parts) {
+            return Ok(cached);
         }
-        self.parent = None;
-        let directory = match self.root.open(parts) {
-            Ok(directory) => directory,
-            Err(Errno::NOENT | Errno::NOTDIR) => self.create_parents(parts)?,
-            Err(Errno::LOOP) => return Err(EntryError::Invalid("a directory on its path is a symbolic link".into())),
-            Err(error) => return Err(error.into()),
+        match self.root.open(&parts) {
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
+            outcome => return Ok((parts, outcome?)),
+        }
+        let parts = match self.root.resolve_symlinks(&parts) {
+            Err(Errno::NOENT | Errno::LOOP) => {
+                return Err(EntryError::Invalid(
+                    "a symbolic link on its path leads to no directory of the layer".into(),
+                ));
+            }
+            outcome => check_depth(outcome?)?,
         };
-        self.parent = Some((parts.to_vec(), directory));
-        Ok(())
+        let directory = self.create_parents(&parts)?;
+        Ok((parts, directory))
     }
 
     fn create_parents(&mut self, parts: &[Vec<u8>]) -> Result<DirFd, EntryError> {
@@ -329,16 +330,23 @@ impl Layer<'_> {
     }
 }
 
-/// Splits a path into components. Leading slashes and `.` refer to the layer's root.
+/// Splits a path into components. Leading slashes and `.` refer to the layer's root, and `..` is applied lexically.
 fn split(path: &[u8]) -> Result<PathComponents, EntryError> {
-    let parts: PathComponents =
-        path.split(|&b| b == b'/').filter(|part| !part.is_empty() && *part != b".").map(<[u8]>::to_vec).collect();
-    if parts.iter().any(|part| part == b"..") {
-        return Err(EntryError::Invalid(format!("the path {:?} escapes the layer", display_path(path))));
-    }
     if path.contains(&0) {
         return Err(EntryError::Invalid("its path contains a NUL byte".into()));
     }
+    let mut parts = PathComponents::new();
+    for part in path.split(|&b| b == b'/').filter(|part| !part.is_empty() && *part != b".") {
+        if part != b".." {
+            parts.push(part.to_vec());
+        } else if parts.pop().is_none() && !path.starts_with(b"/") {
+            return Err(EntryError::Invalid(format!("the path {:?} escapes the layer", display_path(path))));
+        }
+    }
+    check_depth(parts)
+}
+
+fn check_depth(parts: PathComponents) -> Result<PathComponents, EntryError> {
     if parts.len() > limits::PATH_DEPTH_MAX {
         return Err(EntryError::Invalid(format!("its path has more than {} components", limits::PATH_DEPTH_MAX)));
     }

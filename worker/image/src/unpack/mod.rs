@@ -3,8 +3,9 @@
 //! Owns tar parsing, decompression and file creation, and ensures that no entry escapes its directory. Callers download
 //! and verify the compressed bytes and commit the result. All functions block.
 //!
-//! Invariants: every path is resolved with openat2 beneath the layer's directory, without following symlinks. Files are
-//! always newly created; an existing file is never opened for writing. Entry counts and sizes are bounded.
+//! Invariants: every path is opened with openat2 beneath the layer's directory, and the kernel never follows a symlink.
+//! The layer's own symlinks are resolved beforehand, with the layer as the root. Files are always newly created; an
+//! existing file is never opened for writing. Entry counts and sizes are bounded.
 
 mod apply;
 mod compression;

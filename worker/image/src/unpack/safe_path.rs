@@ -15,6 +15,8 @@ use rustix::{
     io::Errno,
 };
 
+use crate::limits;
+
 /// A path within a layer, as components without `/`, `.`, `..` or NUL. Empty for the layer's root.
 pub(super) type PathComponents = Vec<Vec<u8>>;
 
@@ -38,6 +40,43 @@ impl DirFd {
                 outcome => return outcome.map(Self),
             }
         }
+    }
+
+    /// Replaces the symlinks in the path of a directory by their targets, with this directory as the root. The directory
+    /// need not exist, but as in Docker each target must be an existing directory.
+    pub(super) fn resolve_symlinks(&self, parts: &[Vec<u8>]) -> Result<PathComponents, Errno> {
+        let mut resolved = PathComponents::new();
+        // The next component is last. Those above the first `own` come from symlinks.
+        let mut pending: Vec<Vec<u8>> = parts.iter().rev().cloned().collect();
+        let (mut own, mut links) = (pending.len(), 0);
+        while let Some(part) = pending.pop() {
+            let is_from_link = pending.len() >= own;
+            own = own.min(pending.len());
+            if part == b".." {
+                resolved.pop();
+                continue;
+            }
+            let directory = self.open(&resolved)?;
+            match directory.lstat(&part)?.map(|stat| FileType::from_raw_mode(stat.st_mode)) {
+                Some(FileType::Directory) => resolved.push(part),
+                Some(FileType::Symlink) if links == limits::SYMLINKS_MAX => return Err(Errno::LOOP),
+                Some(FileType::Symlink) => {
+                    links += 1;
+                    let target = rustix::fs::readlinkat(&directory.0, part.as_slice(), Vec::new())?.into_bytes();
+                    if target.starts_with(b"/") {
+                        resolved.clear();
+                    }
+                    let names = target.rsplit(|&byte| byte == b'/').filter(|name| !name.is_empty() && *name != b".");
+                    pending.extend(names.map(<[u8]>::to_vec));
+                }
+                _ if is_from_link => return Err(Errno::NOENT),
+                _ => {
+                    resolved.push(part);
+                    resolved.extend(pending.drain(..).rev());
+                }
+            }
+        }
+        Ok(resolved)
     }
 
     pub(super) fn create_directory(&self, name: &[u8]) -> Result<(), Errno> {

@@ -135,11 +135,12 @@ impl<R: Read> TarReader<R> {
     }
 
     fn skip(&mut self) -> Result<(), TarError> {
-        let rest = self.data + self.padding;
+        let (data, rest) = (self.data, self.data + self.padding);
         (self.data, self.padding) = (0, 0);
         let skipped = io::copy(&mut self.source.by_ref().take(rest), &mut io::sink())?;
         self.position += skipped;
-        if skipped < rest { Err(truncated()) } else { Ok(()) }
+        // Some builders end the stream directly after the last file's data, and Docker accepts that.
+        if skipped < rest && skipped != data { Err(truncated()) } else { Ok(()) }
     }
 
     /// Reads the next header. Returns `None` at the end-of-archive marker or at EOF.
@@ -423,6 +424,7 @@ mod tests {
         builder.append_data(&mut header(tar::EntryType::Regular, 600), "x", &[1; 600][..]).unwrap();
         let mut bytes = builder.into_inner().unwrap();
         assert_eq!(entries(&bytes).unwrap()[0].1.len(), 600);
+        assert_eq!(entries(&bytes[..BLOCK + 600]).unwrap()[0].1.len(), 600, "no padding");
         assert!(entries(&bytes[..900]).is_err(), "truncated");
         assert!(entries(&bytes[..100]).is_err(), "truncated in the header");
         bytes[0] ^= 1;

@@ -121,6 +121,7 @@ fn malicious_layers() -> Vec<(&'static str, LayerBuilder)> {
             "link through a link",
             LayerBuilder::default().symlink("door", "../outside").hard_link("stolen", "door/secret"),
         ),
+        ("through a loop", LayerBuilder::default().symlink("a", "b").symlink("b", "a").file("a/evil", "x")),
         ("link without a target", LayerBuilder::default().symlink("a", "")),
         ("link to itself", LayerBuilder::default().file("a", "x").hard_link("a", "a")),
         ("whiteout of the parent", LayerBuilder::default().directory("a", 0o755).file("a/.wh...", "")),
@@ -197,6 +198,33 @@ fn a_link_that_is_replaced_is_not_followed() {
     assert_eq!(fs::read(scratch.path("secret")).unwrap(), b"secret");
     assert_eq!(fs::read(scratch.path("diff/a")).unwrap(), b"overwritten");
     assert!(fs::symlink_metadata(scratch.path("diff/b")).unwrap().is_dir());
+}
+
+#[test]
+fn symlinks_and_dots_resolve_within_the_layer() {
+    let scratch = Scratch::new();
+    fs::create_dir(scratch.path("usr")).unwrap();
+    let layer = LayerBuilder::default()
+        .directory("usr/lib", 0o755)
+        .symlink("lib", "./usr/lib/")
+        .symlink("usr/lib/absolute", "/lib")
+        .symlink("up", "../usr")
+        .file("lib/a", "a")
+        .file("lib/absolute/new/b", "b")
+        .file("up/c", "c")
+        .hard_link("same", "lib/a")
+        .file("lib/.wh.gone", "")
+        .file("usr/x/../d", "d")
+        .file("/../usr/e", "e");
+    let unpacked = scratch.unpack("diff", layer).unwrap();
+    for (path, content) in
+        [("usr/lib/a", "a"), ("usr/lib/new/b", "b"), ("usr/c", "c"), ("same", "a"), ("usr/d", "d"), ("usr/e", "e")]
+    {
+        assert_eq!(fs::read_to_string(scratch.path("diff").join(path)).unwrap(), content);
+    }
+    assert!(is_whiteout(&scratch.path("diff/usr/lib/gone")) && scratch.path("diff/lib").is_symlink());
+    assert_eq!(fs::read_dir(scratch.path("usr")).unwrap().count(), 0);
+    inherit_metadata(&scratch.path("diff"), &unpacked.implicit_directories, &[]).unwrap();
 }
 
 #[test]

@@ -1,0 +1,79 @@
+//! Deletes unused images that tasks pulled when the disk fills up.
+//!
+//! The caller decides when to run it and which images its tasks need. Invariant: an image is deleted only if its record
+//! says that tasks alone pulled it. A user's pull, load or tag clears that mark durably before it returns.
+
+use std::collections::BTreeSet;
+
+use super::{
+    digest::ImageId,
+    error::ImageError,
+    limits,
+    removal::{Pruned, Removed, untag},
+    store::{ImageStore, Inner},
+};
+
+impl ImageStore {
+    /// If the disk is at least `threshold_percent` full, deletes images that only tasks pulled, oldest first, until it
+    /// is a few points below that. Keeps images that a container uses or that `keep` names by reference or ID. A
+    /// threshold of 0 disables collection.
+    ///
+    /// # Errors
+    /// Fails if a disk operation fails.
+    pub async fn collect_unused(&self, threshold_percent: u8, keep: Vec<String>) -> Result<Pruned, ImageError> {
+        self.blocking(move |inner| inner.collect_unused(threshold_percent, &keep, || inner.disk_usage_percent())).await
+    }
+}
+
+impl Inner {
+    pub(super) fn collect_unused(
+        &self,
+        threshold: u8,
+        keep: &[String],
+        usage: impl Fn() -> Result<u64, ImageError>,
+    ) -> Result<Pruned, ImageError> {
+        let mut pruned = Pruned::default();
+        let snapshot = self.index.snapshot();
+        // While an image is unreadable no layer is deleted, so deleting images would free nothing.
+        if threshold == 0 || !snapshot.unreadable.is_empty() || usage()? < u64::from(threshold) {
+            return Ok(pruned);
+        }
+        let keep: BTreeSet<ImageId> = keep.iter().filter_map(|name| Some(snapshot.resolve(name).ok()?.0)).collect();
+        let images = snapshot.images.values().map(|image| &image.stored);
+        let mut candidates: Vec<_> = images.filter(|image| image.collectible && !keep.contains(&image.id)).collect();
+        candidates.sort_by_key(|image| image.last_tag_time);
+        for candidate in candidates {
+            let mut writer = self.index.write();
+            // Hold the lock so that no container starts using the image.
+            let uses = self.uses.lock();
+            // The record differs if the image was pulled again or claimed by a user meanwhile.
+            let is_unchanged = writer.snapshot().images.get(&candidate.id).is_some_and(|now| now.stored == *candidate);
+            if !is_unchanged || uses.values().any(|used| *used == candidate.id) {
+                continue;
+            }
+            let before = writer.snapshot().layers_size();
+            let names: Vec<_> = writer.snapshot().names_of(&candidate.id).cloned().collect();
+            pruned.removed.extend(untag(&mut writer, &names)?);
+            writer.remove(&candidate.id)?;
+            pruned.removed.push(Removed::Deleted(candidate.id.clone()));
+            let bytes = before - writer.snapshot().layers_size();
+            pruned.bytes += bytes;
+            drop((uses, writer));
+            self.collect_garbage()?;
+            let name = names.first().map(|name| name.familiar()).unwrap_or_default();
+            tracing::info!(image = %candidate.id, name, bytes, "deleted an unused image because the disk is filling up");
+            if usage()? < u64::from(threshold.saturating_sub(limits::COLLECTION_MARGIN_PERCENT)) {
+                break;
+            }
+        }
+        Ok(pruned)
+    }
+
+    /// Returns how full the store's filesystem is. Like `df`, it leaves out the blocks that are reserved for root.
+    fn disk_usage_percent(&self) -> Result<u64, ImageError> {
+        let root = &self.paths.root;
+        let disk = rustix::fs::statvfs(root).map_err(|error| ImageError::storage("measure", root, error.into()))?;
+        let used = disk.f_blocks.saturating_sub(disk.f_bfree);
+        Ok(used.saturating_mul(100).checked_div(used.saturating_add(disk.f_bavail)).unwrap_or(0))
+    }
+}

@@ -1,0 +1,88 @@
+//! Looks up a reference's digest and platforms in its registry, without pulling the image.
+//!
+//! Docker Hub counts each manifest download as a pull. The last result for each reference is therefore remembered, and
+//! reused if a HEAD request with the caller's credentials returns the same digest.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use super::{
+    config::RegistryAuth,
+    error::ImageError,
+    limits,
+    manifest::Document,
+    platform::Platform,
+    record::{ConfigDocument, Descriptor},
+    reference::Reference,
+    store::ImageStore,
+};
+
+/// Registry metadata for a reference.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Distribution {
+    /// The manifest or index.
+    pub descriptor: Descriptor,
+    /// Supported platforms: one for a manifest, or those of all entries of an index.
+    pub platforms: Vec<Platform>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct DistributionCache {
+    by_reference: Mutex<BTreeMap<Reference, Distribution>>,
+}
+
+impl DistributionCache {
+    fn get(&self, reference: &Reference) -> Option<Distribution> {
+        self.lock().get(reference).cloned()
+    }
+
+    fn insert(&self, reference: &Reference, found: &Distribution) {
+        let size = |platform: &Platform| size_of::<Platform>() + platform.to_string().len();
+        if found.platforms.iter().map(size).sum::<usize>() + found.descriptor.media_type.len()
+            > limits::LOOKUP_BYTES_MAX
+        {
+            return;
+        }
+        let mut by_reference = self.lock();
+        if by_reference.len() >= limits::LOOKUPS_MAX && !by_reference.contains_key(reference) {
+            by_reference.pop_first();
+        }
+        by_reference.insert(reference.clone(), found.clone());
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Reference, Distribution>> {
+        self.by_reference.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ImageStore {
+    /// Fetches a reference's descriptor and platforms from the registry without pulling the image.
+    pub async fn distribution(
+        &self,
+        reference: &Reference,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Distribution, ImageError> {
+        let session = self.session(reference, auth).await;
+        if let Some(known) = self.inner.lookups.get(reference)
+            && session.current_digest(reference).await?.as_ref() == Some(&known.descriptor.digest)
+        {
+            return Ok(known);
+        }
+        let content = session.manifest(reference).await?;
+        let size = content.bytes.len() as u64;
+        let platforms = match Document::parse(&content.bytes, &content.media_type)? {
+            Document::Index(entries) => entries.into_iter().filter_map(|entry| entry.platform).collect(),
+            Document::Manifest(manifest) => {
+                let config =
+                    session.small_blob("image configuration", &manifest.config.digest, manifest.config.size).await?;
+                vec![ConfigDocument::parse(&config)?.platform]
+            }
+        };
+        let descriptor = Descriptor { media_type: content.media_type, digest: content.digest, size };
+        let found = Distribution { descriptor, platforms };
+        self.inner.lookups.insert(reference, &found);
+        Ok(found)
+    }
+}
