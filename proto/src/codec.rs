@@ -3,6 +3,11 @@
 //! With field names, old readers skip unknown fields and new readers default missing ones. This lets managers of
 //! adjacent versions share a log.
 
+mod decoder;
+#[cfg(test)]
+mod tests;
+mod tokens;
+
 use serde::{Serialize, de::DeserializeOwned};
 
 /// A value could not be encoded or decoded.
@@ -24,7 +29,7 @@ pub enum CodecError {
         /// The input length in bytes.
         length: usize,
         #[source]
-        source: Box<rmp_serde::decode::Error>,
+        source: serde::de::value::Error,
     },
 }
 
@@ -42,9 +47,9 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
 /// # Errors
 /// Fails if the input is truncated or is of another type.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    rmp_serde::from_slice(bytes).map_err(|source| CodecError::Decode {
+    T::deserialize(&mut decoder::Decoder::new(bytes)).map_err(|source| CodecError::Decode {
         kind: std::any::type_name::<T>(),
         length: bytes.len(),
-        source: Box::new(source),
+        source,
     })
 }

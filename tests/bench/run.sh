@@ -26,7 +26,5 @@ if [ ${#missing[@]} -gt 0 ]; then
     apt-get update -qq
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
 fi
-cargo build --release --locked --bin shoald --bin shoal --bin shoal-runtime
-# What measures takes its hosts down when it fails, which needs unwinding; how fast it is itself does not matter.
-CARGO_PROFILE_RELEASE_PANIC=unwind CARGO_PROFILE_RELEASE_LTO=off cargo build --release --locked --bin shoal-bench
+cargo build --release --locked
 exec target/release/shoal-bench "$@"
