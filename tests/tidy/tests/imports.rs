@@ -44,6 +44,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "shoal-network",
             "shoal-volume",
             "shoal-proto",
+            "shoal-runtime",
             "shoal-sim",
             "shoal-syntax",
         ],

@@ -1,0 +1,145 @@
+//! `shoald cleanup`: stops the containers and the keeper, and undoes Shoal's changes to the kernel.
+//!
+//! The host ends up as after a reboot without Shoal. Nothing in the data root is deleted. Every step is idempotent, so
+//! an interrupted cleanup can be repeated.
+
+use std::io::{self, ErrorKind};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::{fs, iter};
+
+use nix::mount::{MntFlags, umount2};
+use shoal_api::ListenAddress;
+use shoal_fs::chain;
+
+use crate::roots::Roots;
+use crate::settings::Settings;
+
+/// What Shoal creates in the exec root. Anything else there is left alone.
+const EXEC_ROOT_DIRECTORIES: &[&str] =
+    &["bpf", "container", "csi", "events", "keeper", "local", "netns", "network", "payloads", "worker"];
+const EXEC_ROOT_FILES: &[&str] = &["data-root", "format-version", "shoald.lock"];
+
+/// Cleans up after the daemon that has these settings, which must not be running.
+#[must_use]
+pub fn cleanup(settings: &Settings) -> ExitCode {
+    match run(settings) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(message) => {
+            eprintln!("shoald: {message}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(settings: &Settings) -> Result<(), String> {
+    let _roots = Roots::lock(&settings.data_root, &settings.exec_root).map_err(|error| match error {
+        crate::roots::RootError::InUse { flag, path } => {
+            format!("shoald is running with the {flag} {}: stop it before the cleanup", path.display())
+        }
+        other => chain(&other),
+    })?;
+    let keeper = settings.exec_root.join("keeper");
+    let stopped = shoal_runtime::keeper::cleanup(&keeper, settings.cgroup_parent.as_deref())
+        .map_err(|error| format!("failed to {}", chain(&error)))?;
+    println!("containers stopped: {stopped}");
+
+    let network = shoal_network::clean_up(&settings.exec_root);
+    for removed in &network.removed {
+        println!("removed {removed}");
+    }
+    if !network.failed.is_empty() {
+        return Err(network.failed.join("\nshoald: "));
+    }
+
+    let data_root = fs::canonicalize(&settings.data_root).map_err(failed("resolve", &settings.data_root))?;
+    let exec_root = fs::canonicalize(&settings.exec_root).map_err(failed("resolve", &settings.exec_root))?;
+    let table = Path::new("/proc/self/mountinfo");
+    let mountinfo = fs::read(table).map_err(failed("read", table))?;
+    for mount in own_mounts(&String::from_utf8_lossy(&mountinfo), &data_root, &exec_root) {
+        umount2(&mount, MntFlags::MNT_DETACH).map_err(io::Error::from).map_err(failed("unmount", &mount))?;
+    }
+    remove_sockets(settings)?;
+    // If the roots are the same directory, these names also hold persistent data.
+    if exec_root != data_root {
+        empty_exec_root(&exec_root, &data_root)?;
+    }
+    Ok(())
+}
+
+/// Returns the mount points of containers and volumes, the last mounted first. An administrator's mounts, such as a
+/// disk for all volumes, are not included.
+fn own_mounts(mountinfo: &str, data_root: &Path, exec_root: &Path) -> Vec<PathBuf> {
+    let unescape = |field: &str| field.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
+    let is_below =
+        |mount: &Path, directory: PathBuf| mount.parent().is_some_and(|parent| parent.starts_with(directory));
+    let is_own = |mount: &PathBuf| {
+        EXEC_ROOT_DIRECTORIES.iter().any(|name| mount.starts_with(exec_root.join(name)))
+            || is_below(mount, data_root.join("container"))
+            || (is_below(mount, data_root.join("volumes")) && mount.ends_with("_data"))
+    };
+    mountinfo
+        .lines()
+        .rev()
+        .filter_map(|line| line.split(' ').nth(4))
+        .map(unescape)
+        .map(PathBuf::from)
+        .filter(is_own)
+        .collect()
+}
+
+/// Removes the API's socket files, unless something else, such as systemd, listens on them.
+fn remove_sockets(settings: &Settings) -> Result<(), String> {
+    for host in &settings.api.hosts {
+        if let ListenAddress::Unix(path) = host
+            && UnixStream::connect(path).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+        {
+            fs::remove_file(path).map_err(failed("remove", path))?;
+        }
+    }
+    crate::docker_socket::remove(settings).map_err(|error| format!("failed to remove the link docker.sock: {error}"))
+}
+
+fn empty_exec_root(exec_root: &Path, data_root: &Path) -> Result<(), String> {
+    let directories = iter::zip(EXEC_ROOT_DIRECTORIES, iter::repeat(true));
+    for (name, is_directory) in directories.chain(iter::zip(EXEC_ROOT_FILES, iter::repeat(false))) {
+        let path = exec_root.join(name);
+        if path.exists() && !data_root.starts_with(&path) {
+            let removed = if is_directory { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+            removed.map_err(failed("remove", &path))?;
+        }
+    }
+    // The directory stays if it holds other files or is a mount point.
+    drop(fs::remove_dir(exec_root));
+    Ok(())
+}
+
+fn failed(action: &str, path: &Path) -> impl FnOnce(io::Error) -> String {
+    let context = format!("failed to {action} {}", path.display());
+    move |error| format!("{context}: {error}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leaves_an_administrators_mounts_alone() {
+        let points = [
+            "/run",
+            "/run/user/0",
+            "/run/payloads",
+            "/my\\040data",
+            "/my\\040data/container",
+            "/my\\040data/container/1/root",
+            "/my\\040data/volumes",
+            "/my\\040data/volumes/share/_data",
+        ];
+        let mountinfo = points.map(|point| format!("1 1 0:1 / {point} rw - tmpfs none rw")).join("\n");
+        assert_eq!(
+            own_mounts(&mountinfo, Path::new("/my data"), Path::new("/run")),
+            ["/my data/volumes/share/_data", "/my data/container/1/root", "/run/payloads"].map(PathBuf::from)
+        );
+    }
+}

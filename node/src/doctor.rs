@@ -1,0 +1,156 @@
+//! The checks of `shoal doctor` that need no running daemon. [`swarm`] has the others.
+//!
+//! The runtime and the network crates check the kernel features that they use. No check changes the host.
+
+pub(crate) mod swarm;
+
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::path::Path;
+use std::process::{Command, ExitCode};
+
+use shoal_api::types::{DoctorCheck, DoctorReport, DoctorStatus};
+use shoal_proto::model::PortProtocol::{self, Tcp, Udp};
+use shoal_runtime::host::Severity;
+
+use crate::limits::{LOW_DISK_BYTES, MIN_KERNEL};
+use crate::settings::Settings;
+
+/// The default ports on which nodes reach each other.
+const SWARM_PORTS: &[(PortProtocol, u16)] = &[(Tcp, 2377), (Udp, 4789), (Udp, 4790)];
+
+/// Runs `shoald doctor`, which prints the checks as JSON for `shoal doctor`.
+#[must_use]
+pub fn doctor(settings: &Settings) -> ExitCode {
+    match serde_json::to_writer(std::io::stdout(), &DoctorReport { checks: host_checks(settings) }) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("shoald: failed to print the report: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Checks this host. Blocks for up to a few seconds.
+pub(crate) fn host_checks(settings: &Settings) -> Vec<DoctorCheck> {
+    let release = kernel_release();
+    let mut checks = vec![match kernel_problem(&release) {
+        Some(message) => error("kernel", message, "upgrade the kernel"),
+        None => ok("kernel", format!("Linux {release}")),
+    }];
+    checks.extend(shoal_runtime::host::diagnose().into_iter().map(|finding| DoctorCheck {
+        name: finding.subject.to_owned(),
+        status: match finding.severity {
+            Severity::Ok => DoctorStatus::Ok,
+            Severity::Warning => DoctorStatus::Warning,
+            Severity::Error => DoctorStatus::Error,
+        },
+        message: finding.detail,
+        fix: finding.fix.unwrap_or_default(),
+    }));
+    checks.extend([clock(), disk(&settings.data_root)]);
+    if !nix::unistd::geteuid().is_root() {
+        checks.push(warning("network", "not checked, because that needs root", "run the command as root"));
+        return checks;
+    }
+    checks.extend(shoal_network::check_host(SWARM_PORTS).into_iter().map(|check| match check.problem {
+        None => ok(&check.name, "no problems found"),
+        Some(problem) if check.required => error(&check.name, problem, check.fix),
+        Some(problem) => warning(&check.name, problem, check.fix),
+    }));
+    // On a member of a swarm, Shoal itself uses the ports.
+    if !settings.data_root.join("swarm/state.json").exists() {
+        checks.push(ports());
+    }
+    checks
+}
+
+/// Fails if the running kernel is too old for the daemon.
+pub(crate) fn check_kernel() -> Result<(), String> {
+    kernel_problem(&kernel_release()).map_or(Ok(()), |problem| Err(format!("{problem}: upgrade the kernel")))
+}
+
+fn kernel_release() -> String {
+    nix::sys::utsname::uname().map(|names| names.release().to_string_lossy().into_owned()).unwrap_or_default()
+}
+
+fn kernel_problem(release: &str) -> Option<String> {
+    let mut numbers = release.split(|letter: char| !letter.is_ascii_digit()).map(str::parse::<u32>);
+    let version = (numbers.next()?.ok()?, numbers.next()?.ok()?);
+    let (major, minor) = MIN_KERNEL;
+    (version < MIN_KERNEL).then(|| format!("this host runs Linux {release}, but Shoal needs {major}.{minor} or later"))
+}
+
+fn clock() -> DoctorCheck {
+    let output = Command::new("timedatectl").args(["show", "--property=NTPSynchronized", "--value"]).output();
+    let fix = "run an NTP client such as chrony or systemd-timesyncd; certificates and cron jobs depend on the time";
+    match output.as_ref().map(|output| output.stdout.trim_ascii()) {
+        Ok(b"yes") => ok("clock", "synchronized"),
+        Ok(b"no") => warning("clock", "not synchronized", fix),
+        _ => warning("clock", "not checked, because timedatectl is unavailable", fix),
+    }
+}
+
+fn disk(data_root: &Path) -> DoctorCheck {
+    // The data root does not exist before the daemon's first start.
+    let Some(usage) = data_root.ancestors().find_map(|path| nix::sys::statvfs::statvfs(path).ok()) else {
+        return warning("disk", format!("cannot read the free space of {}", data_root.display()), "check --data-root");
+    };
+    let free = usage.blocks_available().saturating_mul(usage.fragment_size());
+    let message = format!("{} MiB free for {}", free >> 20, data_root.display());
+    let fix = "remove unused images and volumes, or move --data-root to a larger disk";
+    // Some file systems have no inode limit and report a total of zero.
+    if usage.files() > 0 && usage.files_available() == 0 {
+        error("disk", format!("no inodes free for {}", data_root.display()), fix)
+    } else if free < LOW_DISK_BYTES {
+        warning("disk", message, fix)
+    } else {
+        ok("disk", message)
+    }
+}
+
+fn ports() -> DoctorCheck {
+    let in_use = |&(protocol, port): &(PortProtocol, u16)| {
+        let address = (Ipv4Addr::UNSPECIFIED, port);
+        let (name, failure) = match protocol {
+            Udp => ("UDP", UdpSocket::bind(address).err()),
+            _ => ("TCP", TcpListener::bind(address).err()),
+        };
+        (failure?.kind() == ErrorKind::AddrInUse).then(|| format!("{name} {port}"))
+    };
+    let taken: Vec<String> = SWARM_PORTS.iter().filter_map(in_use).collect();
+    if taken.is_empty() {
+        return ok("ports", "the swarm's default ports are free");
+    }
+    let fix = "stop the program that uses them, such as Docker in swarm mode, or choose others with --listen-addr and \
+               --data-path-port";
+    warning("ports", format!("already in use: {}", taken.join(", ")), fix)
+}
+
+fn ok(name: &str, message: impl Into<String>) -> DoctorCheck {
+    DoctorCheck { name: name.to_owned(), status: DoctorStatus::Ok, message: message.into(), fix: String::new() }
+}
+
+fn warning(name: &str, message: impl Into<String>, fix: impl Into<String>) -> DoctorCheck {
+    DoctorCheck { status: DoctorStatus::Warning, fix: fix.into(), ..ok(name, message) }
+}
+
+fn error(name: &str, message: impl Into<String>, fix: impl Into<String>) -> DoctorCheck {
+    DoctorCheck { status: DoctorStatus::Error, ..warning(name, message, fix) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn accepts_rhel_9_and_refuses_older_kernels() {
+        for release in ["5.14.0-427.el9.x86_64", "5.15.0-91-generic", "6.1.21-v8+", "7.0-rc1"] {
+            assert_eq!(kernel_problem(release), None, "{release}");
+        }
+        for release in ["4.18.0-553.el8_10.x86_64", "5.4.0-42-generic", "5.10.0"] {
+            let expected = format!("this host runs Linux {release}, but Shoal needs 5.14 or later");
+            assert_eq!(kernel_problem(release), Some(expected));
+        }
+    }
+}
