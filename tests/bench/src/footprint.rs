@@ -1,6 +1,8 @@
-//! Reads the memory usage of processes from /proc.
+//! Reads the memory and CPU usage of processes from /proc.
 
 use std::fs;
+
+use shoal_cluster_tests::{Engine, Swarm};
 
 /// Returns the proportional set size of a process in KiB, or zero if it has exited.
 pub(crate) fn proportional_kib(pid: &str) -> u64 {
@@ -9,13 +11,13 @@ pub(crate) fn proportional_kib(pid: &str) -> u64 {
 }
 
 /// Returns the resident set size of a process in KiB, or zero if it has exited.
-pub(crate) fn resident_kib(pid: u32) -> u64 {
+pub(crate) fn resident_kib(pid: &str) -> u64 {
     field(&fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default(), "VmRSS:")
 }
 
 /// Returns the PIDs of processes whose command line contains all of `words`. Callers identify an engine's processes by
 /// its directory.
-pub(crate) fn processes_with(words: &[&str]) -> Vec<String> {
+fn processes_with(words: &[&str]) -> Vec<String> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     entries
         .flatten()
@@ -32,4 +34,30 @@ pub(crate) fn processes_with(words: &[&str]) -> Vec<String> {
 fn field(text: &str, name: &str) -> u64 {
     let line = text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
     line.split_whitespace().next().and_then(|number| number.parse().ok()).unwrap_or(0)
+}
+
+/// Returns the user and system CPU time of a process, without its children's.
+pub(crate) fn cpu_seconds(pid: &str) -> f64 {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    // utime and stime are fields 14 and 15, in hundredths of a second. Field 2, the name, ends with ')'.
+    let times = stat.rsplit(')').next().unwrap_or_default().split_whitespace().skip(11).take(2);
+    times.filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / 100.0
+}
+
+/// Returns the PIDs of the engine's processes on all hosts, excluding the containers' own processes.
+pub(crate) fn engine_processes(engine: Engine, swarm: &Swarm) -> Vec<String> {
+    let directory = swarm.directory().display().to_string();
+    let programs: &[&str] = match engine {
+        Engine::Docker => &["dockerd", "containerd", "docker-proxy"],
+        Engine::Shoal => &["shoald", "shoal-runtime"],
+    };
+    let mut pids: Vec<String> = programs.iter().flat_map(|program| processes_with(&[program, &directory])).collect();
+    pids.sort_unstable();
+    pids.dedup();
+    pids
+}
+
+pub(crate) fn mib(kib: u64) -> f64 {
+    // These sizes are small enough for an f64 to represent exactly.
+    f64::from(u32::try_from(kib).unwrap_or(u32::MAX)) / 1024.0
 }

@@ -5,6 +5,7 @@
 mod data_path;
 mod encryption;
 mod footprint;
+mod growth;
 mod measure;
 mod measurement;
 mod table;

@@ -2,17 +2,21 @@
 
 use std::time::Instant;
 
-use shoal_cluster_tests::{Client, Engine, Host, Swarm, wait_for};
+use shoal_cluster_tests::{Client, Engine, Swarm, wait_for};
 
 use crate::encryption::ENCRYPTION;
-use crate::footprint::{processes_with, proportional_kib, resident_kib};
-use crate::measurement::{Measurement, WAIT_TIMEOUT};
+use crate::footprint::{engine_processes, mib, proportional_kib};
+use crate::growth;
+use crate::measurement::{Measurement, WAIT_TIMEOUT, wait_containers};
 use crate::table::Row;
 
 pub(crate) const ALL: &[Measurement] = &[
     Measurement { name: "scale", run: scale },
     Measurement { name: "first-answer", run: first_response },
     Measurement { name: "failover", run: failover },
+    Measurement { name: "idle", run: growth::idle },
+    Measurement { name: "growth", run: growth::growth },
+    Measurement { name: "daemon-away", run: growth::daemon_away },
     ENCRYPTION,
 ];
 
@@ -20,7 +24,6 @@ const SCALE_UP: Row =
     Row { name: "scale 100 -> 200, one host, host network", unit: "s", target: "5 times faster, aim 10" };
 const REMOVE: Row = Row { name: "remove 200", unit: "s", target: "10 times faster" };
 const MEMORY: Row = Row { name: "memory per running container, PSS", unit: "MiB", target: "at most 0.5, aim 0.1" };
-const IDLE: Row = Row { name: "idle manager, RSS", unit: "MiB", target: "at most 40, aim 25" };
 const FIRST_RESPONSE: Row =
     Row { name: "service create -> first HTTP response, median of 10", unit: "ms", target: "at most 400, aim 150" };
 const HOST_LOST: Row =
@@ -33,7 +36,6 @@ const LEADER_LOST_WORST: Row =
 fn scale(engine: Engine) -> Vec<(Row, f64)> {
     let swarm = Swarm::with_engine(engine, Client::Docker, 1, 0);
     let host = &swarm.hosts[0];
-    let idle = host.pid().map_or(0.0, |pid| mib(resident_kib(pid)));
     let registry = swarm.start_registry();
     let image = registry.push_idle("idle", "1");
     host.docker(&["pull", &image]).ok();
@@ -49,7 +51,7 @@ fn scale(engine: Engine) -> Vec<(Row, f64)> {
     let started = Instant::now();
     host.docker(&["service", "rm", "many"]).ok();
     wait_containers(host, 0);
-    vec![(SCALE_UP, up.as_secs_f64()), (REMOVE, started.elapsed().as_secs_f64()), (MEMORY, per_container), (IDLE, idle)]
+    vec![(SCALE_UP, up.as_secs_f64()), (REMOVE, started.elapsed().as_secs_f64()), (MEMORY, per_container)]
 }
 
 fn first_response(engine: Engine) -> Vec<(Row, f64)> {
@@ -125,30 +127,7 @@ fn failover(engine: Engine) -> Vec<(Row, f64)> {
     ]
 }
 
-/// Waits until the engine reports `count` running containers on the host.
-fn wait_containers(host: &Host, count: usize) {
-    wait_for(&format!("{count} containers are running"), WAIT_TIMEOUT, || {
-        let list = host.docker(&["ps", "-q"]);
-        let running = list.out.lines().count();
-        if list.code == 0 && running == count { Ok(()) } else { Err(format!("{running} running; {}", list.err)) }
-    });
-}
-
-/// Returns the total PSS of the engine's processes on all hosts, excluding the containers' own processes.
+/// Returns the total PSS of the engine's processes on all hosts.
 fn overhead_kib(engine: Engine, swarm: &Swarm) -> u64 {
-    let directory = swarm.directory().display().to_string();
-    let programs: &[&str] = match engine {
-        Engine::Docker => &["dockerd", "containerd", "docker-proxy"],
-        Engine::Shoal => &["shoald", "shoal-runtime"],
-    };
-    let pids_of = |program: &&str| processes_with(&[program, &directory]);
-    let mut pids: Vec<String> = programs.iter().flat_map(pids_of).collect();
-    pids.sort_unstable();
-    pids.dedup();
-    pids.iter().map(|pid| proportional_kib(pid)).sum()
-}
-
-fn mib(kib: u64) -> f64 {
-    // These sizes are small enough for an f64 to represent exactly.
-    f64::from(u32::try_from(kib).unwrap_or(u32::MAX)) / 1024.0
+    engine_processes(engine, swarm).iter().map(|pid| proportional_kib(pid)).sum()
 }

@@ -1,8 +1,8 @@
-//! The definition of a benchmark, and the timeout that all benchmarks share.
+//! The definition of a benchmark, and the waits that all benchmarks share.
 
 use std::time::Duration;
 
-use shoal_cluster_tests::Engine;
+use shoal_cluster_tests::{Engine, Host, wait_for};
 
 use crate::table::Row;
 
@@ -14,3 +14,12 @@ pub(crate) struct Measurement {
 
 /// Timeout for every wait. Docker takes 20 s for some steps.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// Waits until the engine reports `count` running containers on the host.
+pub(crate) fn wait_containers(host: &Host, count: usize) {
+    wait_for(&format!("{count} containers are running"), WAIT_TIMEOUT, || {
+        let list = host.docker(&["ps", "-q"]);
+        let running = list.out.lines().count();
+        if list.code == 0 && running == count { Ok(()) } else { Err(format!("{running} running; {}", list.err)) }
+    });
+}
