@@ -1,0 +1,75 @@
+#!/usr/bin/env bash
+# Tests the package on Debian 12 with systemd, udev and AppArmor, in QEMU without KVM or a network card. guest.sh has the
+# checks. Usage, as root on x86-64: tests/packaged-host/run.sh [DIRECTORY], where the argument is for deploy/package.sh.
+set -euo pipefail
+programs=${1:+$(realpath "$1")}
+cd "$(dirname "$0")/../.."
+here=tests/packaged-host
+
+packages=(busybox-static dpkg-dev e2fsprogs lintian mmdebstrap qemu-system-x86)
+if ! dpkg-query -s "${packages[@]}" >/dev/null 2>&1; then
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" >/dev/null
+fi
+
+rm -rf target/debian
+deploy/package.sh ${programs:+"$programs"}
+lintian --allow-root --fail-on error target/debian/shoal_*.deb
+
+base=target/packaged-host.tar
+if [ ! -f $base ]; then
+    mmdebstrap --variant=minbase --format=tar \
+        --include=linux-image-cloud-amd64,systemd-sysv,udev,dbus,apparmor,iproute2,nftables,curl,tcpdump,procps \
+        bookworm $base.new
+    mv $base.new $base
+fi
+
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+root=$work/root
+mkdir -p "$root/test"
+tar -C "$root" -xf $base
+cp $here/{guest.sh,stack.yml} "$root/test"
+cp target/debian/shoal_*.deb "$root/test/shoal.deb"
+cp target/debian/shoal_*.tar.gz "$root/test/shoal.tar.gz"
+tests/scripts/v2-host/archive.sh "$root/test/image.tar"
+
+# The next release: a higher version, and programs that differ by a trailing byte.
+dpkg-deb --raw-extract "$root/test/shoal.deb" "$work/next"
+sed -i 's/^Version: .*/&+1/' "$work/next/DEBIAN/control"
+for program in "$work"/next/usr/bin/*; do echo >>"$program"; done
+dpkg-deb -Znone --build "$work/next" "$root/test/next.deb" >/dev/null
+
+# A dummy interface stands in for the network card. systemd-networkd manages it, as on a server.
+echo vm >"$root/etc/hostname"
+printf '[NetDev]\nName=lan0\nKind=dummy\n' >"$root/etc/systemd/network/lan0.netdev"
+printf '[Match]\nName=lan0\n[Network]\nAddress=192.0.2.1/24\n' >"$root/etc/systemd/network/lan0.network"
+cat >"$root/etc/systemd/system/guest.service" <<'UNIT'
+[Unit]
+After=multi-user.target network-online.target
+Wants=network-online.target
+SuccessAction=reboot
+FailureAction=reboot
+[Service]
+ExecStart=/bin/bash /test/guest.sh
+StandardOutput=tty
+TTYPath=/dev/ttyS0
+[Install]
+WantedBy=multi-user.target
+UNIT
+systemctl --quiet --root="$root" enable guest.service systemd-networkd.service
+systemctl --quiet --root="$root" mask serial-getty@ttyS0.service
+mkfs.ext4 -q -d "$root" "$work/disk" 4G
+
+# Usage: boot PHASE [KERNEL_PARAMETER]. QEMU exits when the guest reboots.
+boot() {
+    timeout 1200 qemu-system-x86_64 -accel tcg -m 3072 -smp 2 -nographic -no-reboot -nic none \
+        -drive "file=$work/disk,format=raw,if=virtio,cache=unsafe" \
+        -kernel "$root"/boot/vmlinuz-* -initrd "$root"/boot/initrd.img-* \
+        -append "root=/dev/vda rw console=ttyS0 quiet panic=-1 systemd.setenv=PHASE=$1 ${2:-}" </dev/null |
+        tee "$work/console"
+    grep -q "^$1 passed" "$work/console"
+}
+boot install
+# Raspberry Pi OS disables the memory controller like this.
+boot reboot cgroup_disable=memory
