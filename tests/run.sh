@@ -42,4 +42,13 @@ cargo build --workspace --all-targets --locked
 step tests
 # One failure must not hide another.
 cargo test --workspace --locked --no-fail-fast "${test_options[@]}"
+if ! $quick; then
+    step Traefik
+    traefik=$PWD/target/traefik-3.7.1
+    if [ -x "$traefik/bin/traefik" ] || micromamba create --yes --quiet --prefix "$traefik" --channel conda-forge traefik=3.7.1; then
+        SHOAL_TRAEFIK=$traefik/bin/traefik cargo test --workspace --locked --test cluster -- --ignored traefik::
+    else
+        echo "SKIPPED: the Traefik test, because Traefik could not be installed with micromamba"
+    fi
+fi
 step "done"

@@ -1,1 +1,56 @@
-//! A real Traefik that reads the API socket.
+//! A real Traefik that discovers tasks through a mounted API socket. `tests/run.sh` installs it and runs this test.
+
+use std::time::Duration;
+
+use shoal_cluster_tests::{Client, HttpPoller, Swarm, run, wait_for};
+
+#[test]
+#[ignore = "needs the path of a static Traefik in SHOAL_TRAEFIK"]
+fn keeps_routing_through_a_daemon_restart_and_a_rolling_update() {
+    let traefik = std::env::var("SHOAL_TRAEFIK").expect("SHOAL_TRAEFIK is not set");
+    let mut swarm = Swarm::new(Client::Docker, 1, 0);
+    let registry = swarm.start_registry();
+    let [shell, first, second] =
+        [registry.push_shell("shell", "1"), registry.push_web("web", "first"), registry.push_web("web", "second")];
+    swarm.cli_ok("network create -d overlay front");
+    swarm.cli_ok(&format!(
+        "service create -d --name web --network front --replicas 2 --update-order start-first --update-monitor 0s \
+         --label traefik.http.routers.web.rule=PathPrefix(`/`) \
+         --label traefik.http.services.web.loadbalancer.server.port=80 {first}"
+    ));
+    swarm.cli_ok(&format!(
+        "service create -d --name traefik --network front -p 8080:80 --mount type=bind,src={traefik},dst=/traefik,ro \
+         --mount type=bind,src={},dst=/var/run/docker.sock {shell} /traefik --entrypoints.web.address=:80 \
+         --providers.swarm.refreshSeconds=1 --providers.providersThrottleDuration=100ms \
+         --global.checkNewVersion=false",
+        swarm.hosts[0].socket().display()
+    ));
+    let wait_for_version = |swarm: &Swarm, version: &str| {
+        // Traefik alternates between the tasks, so these requests reach all that it knows.
+        let url = format!("http://{}/", swarm.hosts[0].port(8080));
+        wait_for("Traefik routes to both tasks", Duration::from_secs(60), || {
+            let mut curl = swarm.hosts[0].command("curl");
+            curl.args(["-sS", "--noproxy", "*", "--max-time", "2"]).args([&url; 4]);
+            let output = run(&mut curl, Duration::from_secs(20));
+            let mut answers: Vec<&str> = output.out.lines().filter(|line| line.ends_with(version)).collect();
+            let count = answers.len();
+            answers.sort_unstable();
+            answers.dedup();
+            if (count, answers.len()) == (4, 2) { Ok(()) } else { Err(format!("{}{}", output.out, output.err)) }
+        });
+    };
+    wait_for_version(&swarm, "first");
+    let proxy = swarm.wait_running(0, "traefik", 1, &[]);
+
+    let poller = HttpPoller::start(swarm.external_namespace(), vec![swarm.hosts[0].port(8080)], 50);
+    swarm.hosts[0].restart_with_all([]);
+    wait_for_version(&swarm, "first");
+    for result in poller.finish() {
+        assert!(result.response.as_ref().is_ok_and(|body| body.ends_with("first")), "{result:?}");
+    }
+
+    swarm.cli_ok(&format!("service update -d --image {second} web"));
+    wait_for_version(&swarm, "second");
+    let id = |tasks: &[String]| tasks[0].split(' ').next().map(str::to_owned);
+    assert_eq!(id(&swarm.wait_running(0, "traefik", 1, &[])), id(&proxy));
+}
