@@ -4,12 +4,15 @@
 use std::net::IpAddr;
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::rdata::{A, AAAA, PTR};
+use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use shoal_proto::model::NetworkId;
 
 use super::limits::{ANSWER_BYTES, DATAGRAM_BYTES, MESSAGE_BYTES, TTL_TASK};
 use super::zones::Zones;
+
+/// The size of the DNS header, which precedes the question.
+pub(super) const HEADER: usize = 12;
 
 /// The outcome of handling a query.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,15 +32,9 @@ pub(super) enum Transport {
     Tcp,
 }
 
-/// Answers a query from a container on the networks `on`. `zones` is `None` until the records are known. `shift`
-/// rotates the addresses, so that clients that use the first one spread over all of them.
-pub(super) fn answer(
-    query: &[u8],
-    zones: Option<&Zones>,
-    on: &[NetworkId],
-    transport: Transport,
-    shift: usize,
-) -> Verdict {
+/// Answers a query from a container on the networks `on`. `shift` rotates the addresses, so that
+/// clients that use the first one spread over all of them.
+pub(super) fn answer(query: &[u8], zones: &Zones, on: &[NetworkId], transport: Transport, shift: usize) -> Verdict {
     let Ok(message) = Message::from_vec(query) else { return Verdict::Drop };
     if message.metadata.message_type != MessageType::Query {
         return Verdict::Drop;
@@ -57,7 +54,6 @@ pub(super) fn answer(
         let may_be_ours = name.trim_end_matches('.').split('.').count() < 2 || name.starts_with("tasks.");
         if may_be_ours { reply.error_response(ResponseCode::ServFail) } else { Verdict::Forward }
     };
-    let Some(zones) = zones else { return unknown() };
     if question.query_type() == RecordType::PTR {
         let address = address_of(question.name());
         let owner = address.and_then(|address| zones.reverse(on, address)).and_then(|name| Name::from_ascii(name).ok());
@@ -83,11 +79,12 @@ pub(super) fn is_nxdomain(answer: &[u8]) -> bool {
     code(answer) == Some(NAME_ERROR)
 }
 
-/// Returns whether an upstream response is SERVFAIL or REFUSED, in which case the next server is tried.
+/// Returns whether an upstream response is SERVFAIL, NOTIMP or REFUSED, in which case the next server is tried.
 pub(super) fn is_server_failure(answer: &[u8]) -> bool {
     const SERVER_FAILURE: u8 = 2;
+    const NOT_IMPLEMENTED: u8 = 4;
     const REFUSED: u8 = 5;
-    matches!(code(answer), Some(SERVER_FAILURE | REFUSED))
+    matches!(code(answer), Some(SERVER_FAILURE | NOT_IMPLEMENTED | REFUSED))
 }
 
 /// RFC 1035, section 4.1.1: RCODE.
@@ -103,12 +100,67 @@ pub(super) fn failure(query: &[u8], transport: Transport) -> Verdict {
     }
 }
 
-/// Returns whether a response matches the query's ID and question.
+/// Returns whether a response matches the query's ID and question. Its records are not parsed: they may be cut off, and
+/// are the client's to judge.
 pub(super) fn is_answer_to(query: &[u8], answer: &[u8]) -> bool {
-    let (Ok(request), Ok(response)) = (Message::from_vec(query), Message::from_vec(answer)) else { return false };
-    request.metadata.id == response.metadata.id
-        && response.metadata.message_type == MessageType::Response
-        && (response.queries.is_empty() || response.queries == request.queries)
+    const RESPONSE: u8 = 0x80;
+    let Some((header, body)) = answer.split_first_chunk::<HEADER>() else { return false };
+    let repeats = |question: &[u8]| body.get(..question.len()).is_some_and(|own| own.eq_ignore_ascii_case(question));
+    let has_no_question = header[4..6] == [0, 0];
+    query.starts_with(&header[..2])
+        && header[2] & RESPONSE != 0
+        && (has_no_question || question_of(query).is_some_and(repeats))
+}
+
+/// The bytes of a message's first question: its name, type and class.
+fn question_of(message: &[u8]) -> Option<&[u8]> {
+    let mut end = HEADER;
+    while *message.get(end)? != 0 {
+        end += 1 + usize::from(message[end]);
+    }
+    message.get(HEADER..end + 5)
+}
+
+/// Passes an upstream response on, truncated if it is too large for the client.
+pub(super) fn relay(query: &[u8], response: Vec<u8>, transport: Transport) -> Verdict {
+    let Ok(message) = Message::from_vec(query) else { return Verdict::Drop };
+    if transport == Transport::Tcp || response.len() <= usize::from(message.max_payload()).max(ANSWER_BYTES) {
+        return Verdict::Answer(response);
+    }
+    let reply = Reply { message: &message, transport };
+    let Ok(response) = Message::from_vec(&response) else { return reply.error_response(ResponseCode::ServFail) };
+    let mut answer = reply.begin();
+    answer.metadata.response_code = response.metadata.response_code;
+    answer.add_answers(response.answers);
+    reply.finish(answer)
+}
+
+/// If `query` asks for the address of a name without a dot, returns the same query in each of the search domains.
+pub(super) fn search_queries(query: &[u8], domains: &[String]) -> Vec<Vec<u8>> {
+    let in_domain = |domain: &String| {
+        let mut message = Message::from_vec(query).ok()?;
+        let question = message.queries.first_mut();
+        let question =
+            question.filter(|question| question.name().num_labels() == 1 && question.query_type().is_ip_addr())?;
+        question.set_name(question.name().clone().append_domain(&Name::from_ascii(domain).ok()?).ok()?);
+        message.to_vec().ok()
+    };
+    domains.iter().filter_map(in_domain).collect()
+}
+
+/// Answers `query` with the response to one of its [`search_queries`], as an alias. `None` if that name does not exist.
+pub(super) fn search_result(query: &[u8], response: &[u8], transport: Transport) -> Option<Verdict> {
+    let (message, response) = (Message::from_vec(query).ok()?, Message::from_vec(response).ok()?);
+    if response.metadata.response_code != ResponseCode::NoError {
+        return None;
+    }
+    let (short, full) = (message.queries.first()?.name().clone(), response.queries.first()?.name().clone());
+    let reply = Reply { message: &message, transport };
+    let mut answer = reply.begin();
+    answer.metadata.truncation = response.metadata.truncation;
+    answer.add_answer(Record::from_rdata(short, TTL_TASK, RData::CNAME(CNAME(full))));
+    answer.add_answers(response.answers);
+    Some(reply.finish(answer))
 }
 
 /// A builder for the response to one query.
@@ -146,7 +198,8 @@ impl Reply<'_> {
         answer
     }
 
-    /// Encodes the response, truncating it if it does not fit. The client can then retry over TCP.
+    /// Encodes the response with as many records as fit. If any is left out, the client can retry over TCP, but older
+    /// versions of musl use what they got.
     fn finish(&self, mut answer: Message) -> Verdict {
         let limit = match self.transport {
             Transport::Tcp => MESSAGE_BYTES,
@@ -155,17 +208,21 @@ impl Reply<'_> {
             }
             Transport::Udp => ANSWER_BYTES,
         };
-        loop {
-            match answer.to_vec() {
-                Ok(bytes) if bytes.len() <= limit => return Verdict::Answer(bytes),
-                Ok(_) | Err(_) if !answer.answers.is_empty() => {
-                    let half = answer.answers.len() / 2;
-                    answer.answers.truncate(half);
-                    answer.metadata.truncation = true;
-                }
-                Ok(_) | Err(_) => return Verdict::Drop,
-            }
-        }
+        let records = std::mem::take(&mut answer.answers);
+        let was_truncated = answer.metadata.truncation;
+        let mut encode = |count: usize| {
+            answer.answers = records[..count].to_vec();
+            answer.metadata.truncation = was_truncated || count < records.len();
+            answer.to_vec().ok().filter(|bytes| bytes.len() <= limit)
+        };
+        // An A record with a compressed name takes 16 bytes, and no record of interest takes fewer.
+        let most = records.len().min(limit / 16);
+        let encoded = encode(most).or_else(|| {
+            let counts: Vec<usize> = (1..most).collect();
+            let fitting = counts.partition_point(|count| encode(*count).is_some());
+            encode(fitting)
+        });
+        encoded.map_or(Verdict::Drop, Verdict::Answer)
     }
 }
 
@@ -184,13 +241,13 @@ fn address_of(name: &Name) -> Option<IpAddr> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use proptest::prelude::*;
 
-    use super::super::zones::tests::{network, zones};
+    use super::super::zones::tests::{network, service, zones, zones_of};
     use super::*;
 
-    fn query(name: &str, kind: RecordType) -> Vec<u8> {
+    pub(crate) fn query(name: &str, kind: RecordType) -> Vec<u8> {
         let mut message = Message::query();
         message.metadata.id = 7;
         message.metadata.recursion_desired = true;
@@ -199,7 +256,7 @@ mod tests {
     }
 
     fn resolve(name: &str, kind: RecordType) -> String {
-        match answer(&query(name, kind), Some(&zones()), &[network(1)], Transport::Udp, 0) {
+        match answer(&query(name, kind), &zones(), &[network(1)], Transport::Udp, 0) {
             Verdict::Answer(bytes) => {
                 let message = Message::from_vec(&bytes).unwrap();
                 assert_eq!(message.metadata.id, 7);
@@ -225,7 +282,9 @@ mod tests {
 
     #[test]
     fn names_get_servfail_until_the_zones_are_known() {
-        let code = |name: &str| match answer(&query(name, RecordType::A), None, &[network(1)], Transport::Udp, 0) {
+        let mut zones = Zones::default();
+        zones.set_swarm(None);
+        let code = |name: &str| match answer(&query(name, RecordType::A), &zones, &[network(1)], Transport::Udp, 0) {
             Verdict::Answer(bytes) => Some(Message::from_vec(&bytes).unwrap().metadata.response_code),
             _ => None,
         };
@@ -234,20 +293,47 @@ mod tests {
         assert_eq!(code("example.org."), None);
     }
 
+    fn decoded(verdict: Verdict) -> Message {
+        let Verdict::Answer(bytes) = verdict else { panic!("expected an answer, got {verdict:?}") };
+        Message::from_vec(&bytes).unwrap()
+    }
+
+    #[test]
+    fn a_response_has_as_many_addresses_as_fit() {
+        let tasks: Vec<[u8; 4]> = (1..=34).map(|last| [10, 0, 1, last]).collect();
+        let (zones, request) = (zones_of(service("web", None, &tasks)), query("tasks.web.", RecordType::A));
+        let over = |transport| decoded(answer(&request, &zones, &[network(1)], transport, 0));
+        let summary = |message: Message| (message.answers.len(), message.metadata.truncation);
+        assert_eq!(summary(over(Transport::Udp)), (30, true));
+        assert_eq!(summary(over(Transport::Tcp)), (34, false));
+        let whole = over(Transport::Tcp).to_vec().unwrap();
+        assert!(is_answer_to(&request, &whole[..100]), "a server may cut a record off");
+        assert!(!is_answer_to(&query("tasks.wet.", RecordType::A), &whole));
+        assert_eq!(summary(decoded(relay(&request, whole, Transport::Udp))), (30, true));
+    }
+
+    #[test]
+    fn only_addresses_of_names_without_a_dot_are_searched_for() {
+        let domains = ["a.test".to_owned(), "b.test.".to_owned()];
+        let searched = |name, kind| search_queries(&query(name, kind), &domains);
+        assert_eq!(searched("db.", RecordType::A), ["db.a.test.", "db.b.test."].map(|name| query(name, RecordType::A)));
+        assert!(searched("db.example.", RecordType::A).is_empty() && searched("com.", RecordType::NS).is_empty());
+    }
+
     proptest! {
         #[test]
         fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..600), cut in any::<prop::sample::Index>()) {
             let zones = zones();
             for transport in [Transport::Udp, Transport::Tcp] {
-                answer(&bytes, Some(&zones), &[network(1)], transport, 1);
+                answer(&bytes, &zones, &[network(1)], transport, 1);
                 let mut real = query("tasks.web.", RecordType::A);
                 let index = cut.index(real.len());
                 real[index] ^= bytes.first().copied().unwrap_or(1);
-                if let Verdict::Answer(response) = answer(&real, Some(&zones), &[network(1)], transport, 1) {
+                if let Verdict::Answer(response) = answer(&real, &zones, &[network(1)], transport, 1) {
                     prop_assert!(response.len() <= MESSAGE_BYTES);
                 }
                 real.truncate(index);
-                answer(&real, Some(&zones), &[network(1)], transport, 1);
+                answer(&real, &zones, &[network(1)], transport, 1);
                 is_answer_to(&real, &bytes);
                 is_nxdomain(&bytes);
             }

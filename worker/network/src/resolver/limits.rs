@@ -26,8 +26,26 @@ pub(super) const CONNECTIONS_PER_CONTAINER: usize = 32;
 /// The idle timeout of a TCP connection. RFC 7766 recommends a few seconds.
 pub(super) const CONNECTION_IDLE: Duration = Duration::from_secs(10);
 
-/// The timeout for one upstream server. Two attempts fit in glibc's five-second timeout.
-pub(super) const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for an upstream response before the query is sent again. The default and the cap for the
+/// `timeout` option are those of resolv.conf(5).
+pub(super) const UPSTREAM_TIMEOUT_SECONDS: u32 = 5;
+pub(super) const UPSTREAM_TIMEOUT_SECONDS_MAX: u32 = 30;
+
+/// How often a query is sent to one server. The default and the cap for the `attempts` option are those of
+/// resolv.conf(5).
+pub(super) const UPSTREAM_ATTEMPTS: u32 = 2;
+pub(super) const UPSTREAM_ATTEMPTS_MAX: u32 = 5;
+
+/// The timeout divided by this is the delay before the next server is queried too. The last server then still has
+/// more than half of the time that the client waits.
+pub(super) const UPSTREAM_STAGGER: u32 = 5;
+
+/// How long a container's queries stay in its sockets if its networks' records have not arrived, as after a restart of
+/// the daemon. External names must still resolve within the client's five seconds if the records never arrive.
+pub(super) const RECORDS_WAIT: Duration = Duration::from_secs(3);
+
+/// The buffer for a query over UDP, which each container has. Real queries take a few hundred bytes.
+pub(super) const QUERY_BYTES: usize = 4096;
 
 /// The maximum number of upstream servers, as in resolv.conf(5).
 pub(super) const UPSTREAMS: usize = 3;

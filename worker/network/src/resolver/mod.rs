@@ -3,16 +3,20 @@
 //!
 //! Its inputs are the network memberships ([`ServiceSet`](shoal_proto::model::ServiceSet)) and the sockets to which
 //! each container's port 53 is redirected. `zones` holds the records, `answer` turns a query into a response or a
-//! decision to forward it, `upstream` forwards it, and `serve` is the actor. The network module translates virtual IPs.
+//! decision to forward it, `upstream` forwards it as `resolv_conf` says, `sockets` owns the sockets, and `serve` is the
+//! actor. The network module translates virtual IPs.
 //!
 //! Invariants: a container sees only the names of its own networks; a name is never reported as nonexistent just
 //! because the records have not arrived yet; no query waits for another.
 
 mod answer;
 mod limits;
+mod resolv_conf;
 mod serve;
+mod sockets;
 mod upstream;
 mod zones;
 
 pub(crate) use serve::{Resolver, Scope};
-pub(crate) use zones::{NamedNetwork, Zones};
+pub use sockets::{DnsSockets, ResolverSockets};
+pub(crate) use zones::{LocalNames, NamedNetwork, Zones};

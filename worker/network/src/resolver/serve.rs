@@ -7,21 +7,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use arc_swap::ArcSwapOption;
 use shoal_proto::model::NetworkId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::answer::{Transport, Verdict, answer, failure, is_nxdomain};
+use super::answer::{Transport, Verdict, answer, failure, is_nxdomain, relay, search_queries, search_result};
 use super::limits::{
-    ACCEPT_PAUSE, COMMANDS, CONNECTION_IDLE, CONNECTIONS_PER_CONTAINER, MESSAGE_BYTES, QUERIES_PER_CONTAINER,
+    ACCEPT_PAUSE, COMMANDS, CONNECTION_IDLE, CONNECTIONS_PER_CONTAINER, QUERIES_PER_CONTAINER, QUERY_BYTES,
+    RECORDS_WAIT,
 };
+use super::resolv_conf::PORT;
+use super::sockets::ResolverSockets;
 use super::upstream::{Servers, Upstream, UpstreamFailures};
-use super::zones::Zones;
-use crate::{NetnsHandle, ResolverSockets};
+use super::zones::{LocalNames, Zones};
 
 /// The handle to the resolver. It is cheap to clone, and the resolver stops when the last one is dropped.
 #[derive(Debug, Clone)]
@@ -43,37 +44,47 @@ pub(crate) struct Scope {
 
 #[derive(Debug)]
 enum Command {
-    Attach(String, ResolverSockets, Scope),
+    Attach(String, Arc<ResolverSockets>, Scope),
     Detach(String),
 }
 
 #[derive(Debug)]
 struct Shared {
-    /// `None` until the records are known.
-    zones: ArcSwapOption<Zones>,
+    zones: watch::Sender<Zones>,
     upstream: Upstream,
     /// Counts responses, to rotate the order of addresses.
     rotation: AtomicUsize,
 }
 
 impl Resolver {
-    /// Starts the actor.
-    pub(crate) fn spawn() -> Self {
+    /// Starts the actor. `nameservers`, unless it is empty, replaces the servers in the host's resolv.conf.
+    pub(crate) fn spawn(nameservers: Vec<IpAddr>) -> Self {
+        let configured = nameservers.into_iter().map(|server| SocketAddr::new(server, PORT)).collect();
+        Self::with_upstream(Upstream::new(PathBuf::from("/etc/resolv.conf"), configured))
+    }
+
+    fn with_upstream(upstream: Upstream) -> Self {
         let (commands, inbox) = mpsc::channel(COMMANDS);
-        let upstream = Upstream::new(PathBuf::from("/etc/resolv.conf"));
-        let shared = Arc::new(Shared { zones: ArcSwapOption::empty(), upstream, rotation: AtomicUsize::new(0) });
+        let mut zones = Zones::default();
+        zones.set_swarm(None);
+        let shared = Arc::new(Shared { zones: watch::Sender::new(zones), upstream, rotation: AtomicUsize::new(0) });
         let server = Server { inbox, shared: Arc::clone(&shared), containers: HashMap::new(), serving: JoinSet::new() };
         tokio::spawn(server.run());
         Self { commands, shared }
     }
 
-    /// Replaces the DNS records.
-    pub(crate) fn set_zones(&self, zones: impl Into<Arc<Zones>>) {
-        self.shared.zones.store(Some(zones.into()));
+    /// Replaces the records of the swarm's networks. `None` means that they are not known yet.
+    pub(crate) fn set_swarm_zones(&self, swarm: Option<Zones>) {
+        self.shared.zones.send_modify(|zones| zones.set_swarm(swarm));
     }
 
-    /// Starts serving a container, replacing any previous sockets for it.
-    pub(crate) async fn attach(&self, container: &str, sockets: ResolverSockets, scope: Scope) {
+    /// Replaces a standalone container's records on local networks.
+    pub(crate) fn set_local_names(&self, container: &str, names: Vec<LocalNames>) {
+        self.shared.zones.send_modify(|zones| zones.set_local(container, names));
+    }
+
+    /// Starts serving a container, replacing its previous scope.
+    pub(crate) async fn attach(&self, container: &str, sockets: Arc<ResolverSockets>, scope: Scope) {
         self.send_command(Command::Attach(container.to_owned(), sockets, scope)).await;
     }
 
@@ -112,9 +123,11 @@ impl Server {
     fn handle(&mut self, command: Command) {
         match command {
             Command::Attach(container, sockets, scope) => {
-                let ResolverSockets { udp, tcp, netns, .. } = sockets;
-                let opened = UdpSocket::from_std(udp).and_then(|udp| Ok((Arc::new(udp), TcpListener::from_std(tcp)?)));
-                let (udp, tcp) = match opened {
+                let register = || -> io::Result<_> {
+                    let udp = UdpSocket::from_std(sockets.udp.try_clone()?)?;
+                    Ok((Arc::new(udp), TcpListener::from_std(sockets.tcp.try_clone()?)?))
+                };
+                let (udp, tcp) = match register() {
                     Ok(sockets) => sockets,
                     Err(error) => {
                         tracing::error!(container, %error, "failed to serve the container's DNS sockets; it cannot resolve names");
@@ -125,9 +138,10 @@ impl Server {
                     failures: UpstreamFailures::default(),
                     shared: Arc::clone(&self.shared),
                     scope,
-                    netns,
+                    sockets,
                 });
-                let served = self.serving.spawn(Container { udp, tcp, lookup, work: JoinSet::new() }.run());
+                let (queries, connections) = (JoinSet::new(), JoinSet::new());
+                let served = self.serving.spawn(Container { udp, tcp, lookup, queries, connections }.run());
                 if let Some(before) = self.containers.insert(container, served) {
                     before.abort();
                 }
@@ -145,9 +159,9 @@ impl Server {
 struct ContainerLookup {
     shared: Arc<Shared>,
     scope: Scope,
-    /// The namespace from which the container's own servers are queried, because they may be reachable only on its
+    /// The container's own servers are queried from the sockets' namespace, because they may be reachable only on its
     /// networks.
-    netns: NetnsHandle,
+    sockets: Arc<ResolverSockets>,
     failures: UpstreamFailures,
 }
 
@@ -155,8 +169,8 @@ impl ContainerLookup {
     /// Answers from the local records.
     fn resolve_local(&self, query: &[u8], transport: Transport) -> Verdict {
         let shift = self.shared.rotation.fetch_add(1, Ordering::Relaxed);
-        let zones = self.shared.zones.load();
-        match answer(query, zones.as_deref(), &self.scope.networks, transport, shift) {
+        let zones = self.shared.zones.borrow();
+        match answer(query, &zones, &self.scope.networks, transport, shift) {
             Verdict::Forward if !self.scope.has_egress && self.scope.nameservers.is_empty() => {
                 failure(query, transport)
             }
@@ -167,9 +181,7 @@ impl ContainerLookup {
     /// If `server` is a virtual IP, returns its backends in rotating order, because virtual IPs are translated only for
     /// containers. Otherwise returns `server` itself.
     fn server_addresses(&self, server: IpAddr) -> Vec<IpAddr> {
-        let zones = self.shared.zones.load();
-        let mut tasks =
-            zones.as_ref().map(|zones| zones.vip_backends(&self.scope.networks, server)).unwrap_or_default();
+        let mut tasks = self.shared.zones.borrow().vip_backends(&self.scope.networks, server);
         let Some(offset) = self.shared.rotation.load(Ordering::Relaxed).checked_rem(tasks.len()) else {
             return vec![server];
         };
@@ -177,25 +189,43 @@ impl ContainerLookup {
         tasks
     }
 
-    /// Forwards a query to the upstream servers.
+    /// Resolves a name that no container has. Like the host, it tries a name without a dot in the search domains first.
     async fn forward(&self, query: &[u8], transport: Transport) -> Verdict {
+        // Until the records of its networks are known, an upstream NXDOMAIN may be wrong for a local name.
+        let is_known = !self.shared.zones.borrow().any_pending(&self.scope.networks);
+        for searched in search_queries(query, &self.sockets.search_domains()) {
+            let Some(response) = self.query_upstream(&searched, transport).await else {
+                return failure(query, transport);
+            };
+            if let Some(found) = search_result(query, &response, transport) {
+                return found;
+            }
+        }
+        match self.query_upstream(query, transport).await {
+            Some(response) if is_known || !is_nxdomain(&response) => relay(query, response, transport),
+            _ => failure(query, transport),
+        }
+    }
+
+    async fn query_upstream(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let servers = match self.scope.nameservers.as_slice() {
             [] => Servers::Host,
             own => {
                 // A loopback server is the host's, and would give an isolated container a channel to the outside.
                 let allowed = own.iter().filter(|server| self.scope.has_egress || !server.is_loopback());
-                Servers::Own(allowed.flat_map(|server| self.server_addresses(*server)).collect(), &self.netns)
+                Servers::Own(
+                    allowed.flat_map(|server| self.server_addresses(*server)).collect(),
+                    Arc::clone(&self.sockets),
+                )
             }
         };
-        // Until the records of its networks are known, an upstream NXDOMAIN may be wrong for a local name.
-        let is_known = self.shared.zones.load().as_ref().is_some_and(|zones| !zones.any_pending(&self.scope.networks));
-        let answered = self
-            .shared
-            .upstream
-            .forward(query, servers, &self.failures, transport)
-            .await
-            .filter(|response| is_known || !is_nxdomain(response));
-        answered.map_or_else(|| failure(query, transport), Verdict::Answer)
+        self.shared.upstream.forward(query, servers, &self.failures, transport).await
+    }
+
+    /// Waits until the records of the container's networks have arrived, or for [`RECORDS_WAIT`].
+    async fn await_records(&self) {
+        let mut zones = self.shared.zones.subscribe();
+        drop(timeout(RECORDS_WAIT, zones.wait_for(|zones| !zones.any_pending(&self.scope.networks))).await);
     }
 }
 
@@ -204,23 +234,27 @@ struct Container {
     udp: Arc<UdpSocket>,
     tcp: TcpListener,
     lookup: Arc<ContainerLookup>,
-    /// Forwarded queries in flight, and TCP connections.
-    work: JoinSet<()>,
+    /// Forwarded UDP queries in flight.
+    queries: JoinSet<()>,
+    connections: JoinSet<()>,
 }
 
 impl Container {
     async fn run(mut self) {
-        let mut buffer = vec![0; MESSAGE_BYTES];
+        self.lookup.await_records().await;
+        let mut buffer = vec![0; QUERY_BYTES];
         // While accepting is paused, the time at which it resumes.
         let mut resume: Option<Instant> = None;
         loop {
+            // Further connections wait in the listener's backlog.
+            let accepts = resume.is_none() && self.connections.len() < CONNECTIONS_PER_CONTAINER;
             tokio::select! {
                 received = self.udp.recv_from(&mut buffer) => match received {
                     Ok((length, client)) => self.handle_datagram(&buffer[..length], client).await,
                     // An ICMP error for a client port that has since closed shows up on this socket.
                     Err(error) => tracing::trace!(%error, "failed to receive a DNS query"),
                 },
-                accepted = self.tcp.accept(), if resume.is_none() => match accepted {
+                accepted = self.tcp.accept(), if accepts => match accepted {
                     Ok((stream, _)) => self.connect(stream),
                     Err(error) => {
                         tracing::debug!(%error, "failed to accept a DNS connection");
@@ -228,7 +262,8 @@ impl Container {
                     }
                 },
                 () = sleep_until(resume.unwrap_or_else(Instant::now)), if resume.is_some() => resume = None,
-                Some(_done) = self.work.join_next() => {}
+                Some(_done) = self.queries.join_next() => {}
+                Some(_done) = self.connections.join_next() => {}
             }
         }
     }
@@ -237,10 +272,10 @@ impl Container {
         match self.lookup.resolve_local(query, Transport::Udp) {
             Verdict::Answer(bytes) => send(&self.udp, &bytes, client).await,
             Verdict::Drop => {}
-            Verdict::Forward if self.work.len() >= QUERIES_PER_CONTAINER => {}
+            Verdict::Forward if self.queries.len() >= QUERIES_PER_CONTAINER => {}
             Verdict::Forward => {
                 let (udp, lookup, query) = (Arc::clone(&self.udp), Arc::clone(&self.lookup), query.to_vec());
-                self.work.spawn(async move {
+                self.queries.spawn(async move {
                     if let Verdict::Answer(bytes) = lookup.forward(&query, Transport::Udp).await {
                         send(&udp, &bytes, client).await;
                     }
@@ -250,11 +285,8 @@ impl Container {
     }
 
     fn connect(&mut self, stream: TcpStream) {
-        if self.work.len() >= QUERIES_PER_CONTAINER.min(CONNECTIONS_PER_CONTAINER) {
-            return;
-        }
         let lookup = Arc::clone(&self.lookup);
-        self.work.spawn(async move {
+        self.connections.spawn(async move {
             if let Err(error) = serve_connection(stream, &lookup).await {
                 tracing::trace!(%error, "a DNS connection failed");
             }
@@ -281,5 +313,96 @@ async fn serve_connection(mut stream: TcpStream, lookup: &ContainerLookup) -> io
 async fn send(udp: &UdpSocket, bytes: &[u8], client: SocketAddr) {
     if let Err(error) = udp.send_to(bytes, client).await {
         tracing::trace!(%client, %error, "failed to send a DNS response");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::time::Duration;
+
+    use hickory_proto::op::{Message, ResponseCode};
+    use hickory_proto::rr::RecordType;
+
+    use super::super::answer::tests::query;
+    use super::super::sockets::DnsSockets;
+    use super::super::upstream::tests::NameServer;
+    use super::super::zones::tests::{network, zones};
+    use super::*;
+
+    /// A resolver that serves one container's sockets, which are on the loopback interface, and a client of them.
+    struct Fixture {
+        resolver: Resolver,
+        upstream: NameServer,
+        sockets: Arc<ResolverSockets>,
+        client: UdpSocket,
+    }
+
+    impl Fixture {
+        async fn new() -> Self {
+            let (any, table, namespace) = ("127.0.0.1:0", DnsSockets::default(), Path::new("/proc/self/ns/net"));
+            let (udp, tcp) = (std::net::UdpSocket::bind(any).unwrap(), std::net::TcpListener::bind(any).unwrap());
+            let client = UdpSocket::bind(any).await.unwrap();
+            client.connect(udp.local_addr().unwrap()).await.unwrap();
+            table.inherit("c", namespace, udp.into(), tcp.into()).unwrap();
+            let (sockets, upstream) = (table.open("c", namespace).unwrap(), NameServer::start().await);
+            let resolver = Resolver::with_upstream(Upstream::new("/nonexistent".into(), vec![upstream.address()]));
+            let scope = Scope { networks: vec![network(1)], nameservers: Vec::new(), has_egress: true };
+            resolver.attach("c", Arc::clone(&sockets), scope).await;
+            Self { resolver, upstream, sockets, client }
+        }
+
+        async fn ask(&self, name: &str) {
+            self.client.send(&query(name, RecordType::A)).await.unwrap();
+        }
+
+        async fn response(&self) -> Message {
+            let mut buffer = [0; 512];
+            let received = timeout(Duration::from_secs(20), self.client.recv(&mut buffer)).await;
+            Message::from_vec(&buffer[..received.expect("a response within 20 s").unwrap()]).unwrap()
+        }
+    }
+
+    #[tokio::test]
+    async fn a_query_waits_for_the_records() {
+        let fixture = Fixture::new().await;
+        fixture.ask("web.").await;
+        for _ in 0..10 {
+            tokio::task::yield_now().await;
+        }
+        fixture.resolver.set_swarm_zones(Some(zones()));
+        assert_eq!(fixture.response().await.answers[0].data.to_string(), "10.0.1.2");
+    }
+
+    #[tokio::test]
+    async fn pending_udp_queries_do_not_block_tcp() {
+        let fixture = Fixture::new().await;
+        fixture.resolver.set_swarm_zones(Some(zones()));
+        for number in 0..=CONNECTIONS_PER_CONTAINER {
+            fixture.ask(&format!("{number}.example.test.")).await;
+            fixture.upstream.receive().await;
+        }
+        let mut stream = TcpStream::connect(fixture.sockets.tcp.local_addr().unwrap()).await.unwrap();
+        let request = query("web.", RecordType::A);
+        stream.write_u16(request.len().try_into().unwrap()).await.unwrap();
+        stream.write_all(&request).await.unwrap();
+        assert!(usize::from(stream.read_u16().await.unwrap()) > request.len());
+    }
+
+    #[tokio::test]
+    async fn an_unknown_name_without_a_dot_is_tried_in_the_search_domains() {
+        let fixture = Fixture::new().await;
+        fixture.resolver.set_swarm_zones(Some(zones()));
+        fixture.sockets.set_search_domains(vec!["a.test".into(), "b.test".into()]);
+        fixture.ask("printer.").await;
+        for (name, code) in [("printer.a.test.", 3), ("printer.b.test.", 0)] {
+            let received = fixture.upstream.receive().await;
+            assert_eq!(received.0, query(name, RecordType::A));
+            fixture.upstream.respond(received, code).await;
+        }
+        let response = fixture.response().await;
+        assert_eq!(response.metadata.response_code, ResponseCode::NoError);
+        assert_eq!(response.queries[0].name().to_ascii(), "printer.");
+        assert_eq!(response.answers[0].data.to_string(), "printer.b.test.");
     }
 }

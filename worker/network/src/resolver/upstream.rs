@@ -1,116 +1,178 @@
-//! Forwards queries to upstream servers, one after the other. A container's own servers are queried from its namespace,
-//! and the host's from the host.
+//! Forwards queries to upstream servers. A container's own servers are queried from its namespace, and the host's from
+//! the host.
+//!
+//! A container gives the resolver only as much time as the host gives one server, so the servers cannot be tried one
+//! timeout after the other. The next one is queried after a fraction of the timeout, while the earlier ones may still
+//! respond.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
-use std::time::Instant;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, UdpSocket};
-use tokio::time::timeout;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout};
 
-use super::answer::{Transport, is_answer_to, is_nxdomain, is_server_failure};
+use super::answer::{HEADER, Transport, is_answer_to, is_nxdomain, is_server_failure};
 use super::limits::{
     MESSAGE_BYTES, NEGATIVE_AGE, NEGATIVES, RESOLV_CONF_AGE, UPSTREAM_DEMOTION, UPSTREAM_FAILURES_MAX,
-    UPSTREAM_TIMEOUT, UPSTREAMS,
+    UPSTREAM_STAGGER, UPSTREAMS,
 };
-use crate::NetnsHandle;
+use super::resolv_conf::{Options, PORT, ResolvConf};
+use super::sockets::ResolverSockets;
 
 /// The forwarding state that all containers share.
 #[derive(Debug)]
 pub(super) struct Upstream {
     resolv_conf: PathBuf,
-    host: Mutex<Option<(Instant, Vec<IpAddr>)>>,
+    /// The daemon's servers, which replace those in `resolv_conf`.
+    configured: Vec<SocketAddr>,
+    host: Mutex<Option<(Instant, ResolvConf)>>,
     /// Recent NXDOMAIN responses.
     negative_cache: Mutex<NegativeCache>,
+    /// Counts queries, for the `rotate` option.
+    rotation: AtomicUsize,
 }
 
 /// For one container: each server's last timeout and its number of consecutive timeouts.
-#[derive(Debug, Default)]
-pub(super) struct UpstreamFailures(Mutex<HashMap<IpAddr, (Instant, u32)>>);
+#[derive(Debug, Clone, Default)]
+pub(super) struct UpstreamFailures(Arc<Mutex<HashMap<SocketAddr, (Instant, u32)>>>);
 
 /// The upstream servers to use for a container.
 #[derive(Debug)]
-pub(super) enum Servers<'a> {
+pub(super) enum Servers {
     Host,
-    /// The container's own servers, and the namespace from which to query them.
-    Own(Vec<IpAddr>, &'a NetnsHandle),
+    /// The container's own servers, and its sockets, in whose namespace the servers are queried.
+    Own(Vec<IpAddr>, Arc<ResolverSockets>),
 }
 
 /// NXDOMAIN responses with their time, keyed by server and question, because another server may know the name.
-type NegativeCache = HashMap<(IpAddr, Vec<u8>), (Instant, Vec<u8>)>;
+type NegativeCache = HashMap<(SocketAddr, Vec<u8>), (Instant, Vec<u8>)>;
 
-/// The size of the DNS header, which precedes the question.
-const HEADER: usize = 12;
-const PORT: u16 = 53;
+/// One query to one server.
+#[derive(Debug)]
+struct Exchange {
+    server: SocketAddr,
+    /// `None` for the host's namespace.
+    container: Option<Arc<ResolverSockets>>,
+    query: Vec<u8>,
+    transport: Transport,
+    options: Options,
+    failures: UpstreamFailures,
+}
 
 impl Upstream {
-    /// Creates the state. `resolv_conf` lists the servers for containers that have none of their own.
-    pub(super) fn new(resolv_conf: PathBuf) -> Self {
-        Self { resolv_conf, host: Mutex::default(), negative_cache: Mutex::default() }
+    /// Containers without servers of their own use `configured` or, if it is empty, those in `resolv_conf`.
+    pub(super) fn new(resolv_conf: PathBuf, configured: Vec<SocketAddr>) -> Self {
+        let (host, negative_cache, rotation) = Default::default();
+        Self { resolv_conf, configured, host, negative_cache, rotation }
     }
 
-    /// Returns the first response that is not SERVFAIL or REFUSED, or else the last response. Returns `None` if no
-    /// server replied.
+    /// Returns the best response, or `None` if no server replied. It may be too large for `transport`.
     pub(super) async fn forward(
         &self,
         query: &[u8],
-        servers: Servers<'_>,
+        servers: Servers,
         failures: &UpstreamFailures,
         transport: Transport,
     ) -> Option<Vec<u8>> {
-        let (servers, netns) = match servers {
-            Servers::Host => (self.host_servers(), None),
-            Servers::Own(servers, netns) => (servers, Some(netns)),
+        let ResolvConf { servers: of_host, options } = self.host_configuration();
+        let (mut servers, container) = match servers {
+            Servers::Host if self.configured.is_empty() => (of_host, None),
+            Servers::Host => (self.configured.clone(), None),
+            Servers::Own(own, sockets) => {
+                (own.into_iter().map(|ip| SocketAddr::new(ip, PORT)).collect(), Some(sockets))
+            }
         };
-        let mut last = None;
-        for server in failures.ordered(servers) {
-            if let Some(known) = self.cached_nxdomain(server, query) {
-                return Some(known);
-            }
-            // A loopback server is always the host's, even if the container configured it.
-            let netns = netns.filter(|_| !server.is_loopback());
-            let result = match transport {
-                Transport::Udp => timeout(UPSTREAM_TIMEOUT, query_udp(server, netns, query)).await,
-                Transport::Tcp => timeout(UPSTREAM_TIMEOUT, query_tcp(server, netns, query)).await,
-            };
-            match result {
-                Ok(Ok(answer)) if is_server_failure(&answer) => last = Some(answer),
-                Ok(Ok(answer)) => {
-                    failures.clear(server);
-                    if is_nxdomain(&answer) {
-                        self.cache_nxdomain(server, query, &answer);
-                    }
-                    return Some(answer);
-                }
-                Ok(Err(error)) => tracing::debug!(%server, %error, "failed to reach a DNS server"),
-                Err(_) => failures.record_timeout(server),
-            }
+        servers.truncate(UPSTREAMS);
+        if options.rotate {
+            let first = self.rotation.fetch_add(1, Ordering::Relaxed).checked_rem(servers.len())?;
+            servers.rotate_left(first);
         }
-        last
+        let exchange = |server: SocketAddr| Exchange {
+            server,
+            // A loopback server is always the host's, even if the container configured it.
+            container: container.clone().filter(|_| !server.ip().is_loopback()),
+            query: query.to_vec(),
+            transport: if options.tcp_only { Transport::Tcp } else { transport },
+            options,
+            failures: failures.clone(),
+        };
+        self.race(failures.ordered(servers).into_iter().map(exchange).collect(), options).await
     }
 
-    /// Returns the host's servers. The file is reread periodically, because it changes on laptops and routers.
-    fn host_servers(&self) -> Vec<IpAddr> {
+    /// Returns the first response that has the name. NXDOMAIN counts only when all earlier servers have failed or the
+    /// client is about to give up, because an earlier server may know private names. SERVFAIL and REFUSED come last.
+    async fn race(&self, exchanges: Vec<Exchange>, options: Options) -> Option<Vec<u8>> {
+        let stagger = options.timeout / UPSTREAM_STAGGER;
+        let (mut next_at, patience) = (Instant::now(), Instant::now() + options.timeout - stagger);
+        let mut queued = exchanges.into_iter().enumerate();
+        let (mut running, mut unanswered) = (JoinSet::new(), BTreeSet::new());
+        let (mut nxdomain, mut failure) = (None::<(usize, Vec<u8>)>, None);
+        let response = loop {
+            let is_final = |(rank, _): &mut (usize, Vec<u8>)| {
+                unanswered.range(..*rank).next().is_none() || Instant::now() >= patience
+            };
+            if let Some((_, response)) = nxdomain.take_if(is_final) {
+                break Some(response);
+            }
+            let may_start = nxdomain.is_none() && queued.len() > 0;
+            if may_start
+                && (unanswered.is_empty() || Instant::now() >= next_at)
+                && let Some((rank, exchange)) = queued.next()
+            {
+                match self.cached_nxdomain(exchange.server, &exchange.query) {
+                    Some(known) => nxdomain = Some((rank, known)),
+                    None => {
+                        unanswered.insert(rank);
+                        running.spawn(async move { (rank, exchange.run().await, exchange) });
+                    }
+                }
+                next_at = Instant::now() + stagger;
+                continue;
+            }
+            let finished = tokio::select! {
+                finished = running.join_next() => finished,
+                () = sleep_until(if may_start { next_at } else { patience }), if may_start || nxdomain.is_some() => continue,
+            };
+            let Some(Ok((rank, response, exchange))) = finished else { break failure };
+            unanswered.remove(&rank);
+            match response {
+                Some(response) if is_nxdomain(&response) => {
+                    self.cache_nxdomain(exchange.server, &exchange.query, &response);
+                    nxdomain = nxdomain.filter(|(earlier, _)| *earlier < rank).or(Some((rank, response)));
+                }
+                Some(response) if !is_server_failure(&response) => break Some(response),
+                response => failure = response.or(failure),
+            }
+        };
+        // The slower exchanges run until they time out, so that a dead server is noticed.
+        running.detach_all();
+        response
+    }
+
+    /// The file is reread periodically, because it changes on laptops and routers.
+    fn host_configuration(&self) -> ResolvConf {
         let mut host = self.host.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((read, servers)) = &*host
+        if let Some((read, known)) = &*host
             && read.elapsed() < RESOLV_CONF_AGE
         {
-            return servers.clone();
+            return known.clone();
         }
-        let text = std::fs::read_to_string(&self.resolv_conf).unwrap_or_else(|error| {
+        let bytes = std::fs::read(&self.resolv_conf).unwrap_or_else(|error| {
             tracing::debug!(path = %self.resolv_conf.display(), %error, "failed to read the host's DNS servers");
-            String::new()
+            Vec::new()
         });
-        let servers = servers_in(&text);
-        *host = Some((Instant::now(), servers.clone()));
-        servers
+        let parsed = ResolvConf::parse(&String::from_utf8_lossy(&bytes));
+        *host = Some((Instant::now(), parsed.clone()));
+        parsed
     }
 
-    fn cached_nxdomain(&self, server: IpAddr, query: &[u8]) -> Option<Vec<u8>> {
+    fn cached_nxdomain(&self, server: SocketAddr, query: &[u8]) -> Option<Vec<u8>> {
         let cache = self.negative_cache.lock().unwrap_or_else(PoisonError::into_inner);
         let (at, answer) = cache.get(&(server, query.get(HEADER..)?.to_vec()))?;
         let mut answer = answer.clone();
@@ -118,7 +180,7 @@ impl Upstream {
         (at.elapsed() < NEGATIVE_AGE).then_some(answer)
     }
 
-    fn cache_nxdomain(&self, server: IpAddr, query: &[u8], answer: &[u8]) {
+    fn cache_nxdomain(&self, server: SocketAddr, query: &[u8], answer: &[u8]) {
         let Some(question) = query.get(HEADER..) else { return };
         let mut cache = self.negative_cache.lock().unwrap_or_else(PoisonError::into_inner);
         if cache.len() >= NEGATIVES {
@@ -131,18 +193,16 @@ impl Upstream {
 }
 
 impl UpstreamFailures {
-    /// Returns the servers in their configured order, with recently failing ones last, because each would delay every
-    /// query by its timeout.
-    fn ordered(&self, mut servers: Vec<IpAddr>) -> Vec<IpAddr> {
+    /// Returns the servers in their given order, with recently failing ones last, because each would delay every query.
+    fn ordered(&self, mut servers: Vec<SocketAddr>) -> Vec<SocketAddr> {
         let timeouts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        servers.truncate(UPSTREAMS);
         let is_dead = |(at, times): &(Instant, u32)| *times >= UPSTREAM_FAILURES_MAX && now - *at < UPSTREAM_DEMOTION;
         servers.sort_by_key(|server| timeouts.get(server).is_some_and(is_dead));
         servers
     }
 
-    fn record_timeout(&self, server: IpAddr) {
+    fn record_timeout(&self, server: SocketAddr) {
         tracing::debug!(%server, "a DNS server timed out");
         let mut timeouts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         timeouts.retain(|other, (at, _)| *other == server || at.elapsed() < UPSTREAM_DEMOTION);
@@ -150,77 +210,163 @@ impl UpstreamFailures {
         timeouts.insert(server, (Instant::now(), times));
     }
 
-    fn clear(&self, server: IpAddr) {
+    fn clear(&self, server: SocketAddr) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&server);
     }
 }
 
-async fn query_udp(server: IpAddr, netns: Option<&NetnsHandle>, query: &[u8]) -> io::Result<Vec<u8>> {
-    let any: SocketAddr = match server {
-        IpAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        IpAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    };
-    // A fresh source port for each query makes spoofed responses unlikely (RFC 5452).
-    let open = move || {
-        let socket = std::net::UdpSocket::bind(any)?;
+impl Exchange {
+    async fn run(&self) -> Option<Vec<u8>> {
+        let outcome = match self.transport {
+            Transport::Udp => self.over_udp().await,
+            Transport::Tcp => timeout(self.options.timeout * self.options.attempts, self.over_tcp())
+                .await
+                .inspect_err(|_| self.failures.record_timeout(self.server))
+                .unwrap_or_else(|elapsed| Err(elapsed.into())),
+        };
+        match &outcome {
+            Ok(_) => self.failures.clear(self.server),
+            Err(error) => tracing::debug!(server = %self.server, %error, "failed to query a DNS server"),
+        }
+        outcome.ok()
+    }
+
+    /// All attempts use one socket, so a late response to an earlier attempt still counts.
+    async fn over_udp(&self) -> io::Result<Vec<u8>> {
+        let any: IpAddr =
+            if self.server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        // A fresh source port for each query makes spoofed responses unlikely (RFC 5452).
+        let socket = self.open(move || std::net::UdpSocket::bind((any, 0))).await?;
         socket.set_nonblocking(true)?;
-        Ok(socket)
-    };
-    let socket = UdpSocket::from_std(open_in(netns, open).await?)?;
-    socket.connect((server, PORT)).await?;
-    socket.send(query).await?;
-    let mut buffer = vec![0; MESSAGE_BYTES];
-    loop {
-        let length = socket.recv(&mut buffer).await?;
-        if is_answer_to(query, &buffer[..length]) {
-            buffer.truncate(length);
-            return Ok(buffer);
+        let socket = UdpSocket::from_std(socket)?;
+        socket.connect(self.server).await?;
+        for _ in 0..self.options.attempts {
+            socket.send(&self.query).await?;
+            match timeout(self.options.timeout, self.receive(&socket)).await {
+                Ok(response) => return response,
+                Err(_) => self.failures.record_timeout(self.server),
+            }
+        }
+        Err(io::ErrorKind::TimedOut.into())
+    }
+
+    async fn receive(&self, socket: &UdpSocket) -> io::Result<Vec<u8>> {
+        let mut buffer = vec![0; MESSAGE_BYTES];
+        loop {
+            let length = socket.recv(&mut buffer).await?;
+            if is_answer_to(&self.query, &buffer[..length]) {
+                return Ok(buffer[..length].to_vec());
+            }
+        }
+    }
+
+    async fn over_tcp(&self) -> io::Result<Vec<u8>> {
+        let socket = self.open(if self.server.is_ipv4() { TcpSocket::new_v4 } else { TcpSocket::new_v6 }).await?;
+        let mut stream = socket.connect(self.server).await?;
+        let length = u16::try_from(self.query.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
+        stream.write_all(&[&length.to_be_bytes(), self.query.as_slice()].concat()).await?;
+        let mut answer = vec![0; usize::from(stream.read_u16().await?)];
+        stream.read_exact(&mut answer).await?;
+        if is_answer_to(&self.query, &answer) { Ok(answer) } else { Err(io::ErrorKind::InvalidData.into()) }
+    }
+
+    async fn open<T: Send + 'static>(&self, open: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+        match self.container.clone() {
+            Some(container) => container.within(open).await,
+            None => open(),
         }
     }
 }
 
-/// Opens a socket in `netns`, or on the host if it is `None`.
-async fn open_in<T: Send + 'static>(
-    netns: Option<&NetnsHandle>,
-    open: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    match netns {
-        Some(netns) => netns.within(open).await,
-        None => open(),
-    }
-}
-
-async fn query_tcp(server: IpAddr, netns: Option<&NetnsHandle>, query: &[u8]) -> io::Result<Vec<u8>> {
-    let open = move || if server.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
-    let mut stream = open_in(netns, open).await?.connect((server, PORT).into()).await?;
-    let length = u16::try_from(query.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
-    stream.write_all(&[&length.to_be_bytes(), query].concat()).await?;
-    let mut answer = vec![0; usize::from(stream.read_u16().await?)];
-    stream.read_exact(&mut answer).await?;
-    if is_answer_to(query, &answer) { Ok(answer) } else { Err(io::ErrorKind::InvalidData.into()) }
-}
-
-/// Parses the name servers from a resolv.conf(5). Addresses with a zone ID are skipped.
-fn servers_in(text: &str) -> Vec<IpAddr> {
-    let parse_line = |line: &str| line.trim().strip_prefix("nameserver")?.trim().parse().ok();
-    text.lines().filter_map(parse_line).collect()
-}
-
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
+    use std::time::Duration;
+
+    use hickory_proto::rr::RecordType;
+
+    use super::super::answer::tests::query;
     use super::*;
 
-    #[test]
-    fn parses_nameserver_lines() {
-        let text = "# nameserver 1.1.1.1\nnameserver 127.0.0.53\n nameserver\t::1\nnameserver fe80::1%eth0\nsearch a\n";
-        let expected: Vec<IpAddr> = vec!["127.0.0.53".parse().unwrap(), "::1".parse().unwrap()];
-        assert_eq!(servers_in(text), expected);
+    /// A name server that responds only when the test says so.
+    pub(crate) struct NameServer(UdpSocket);
+
+    /// A query that a [`NameServer`] has received, and its sender.
+    pub(crate) struct Received(pub(crate) Vec<u8>, SocketAddr);
+
+    impl NameServer {
+        pub(crate) async fn start() -> Self {
+            Self(UdpSocket::bind("127.0.0.1:0").await.unwrap())
+        }
+
+        pub(crate) fn address(&self) -> SocketAddr {
+            self.0.local_addr().unwrap()
+        }
+
+        pub(crate) async fn receive(&self) -> Received {
+            let mut buffer = [0; 512];
+            let received = timeout(Duration::from_secs(20), self.0.recv_from(&mut buffer)).await;
+            let (length, client) = received.expect("a query within 20 s").unwrap();
+            Received(buffer[..length].to_vec(), client)
+        }
+
+        /// Responds with the query's question and this RCODE.
+        pub(crate) async fn respond(&self, Received(mut message, client): Received, code: u8) {
+            (message[2], message[3]) = (message[2] | 0x80, code);
+            self.0.send_to(&message, client).await.unwrap();
+        }
+    }
+
+    /// Forwards one query to the servers, and returns the response's RCODE.
+    async fn forward(options: &str, servers: &[&NameServer]) -> Option<u8> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), format!("options {options}\n")).unwrap();
+        let upstream = Upstream::new(file.path().to_owned(), servers.iter().map(|one| one.address()).collect());
+        let (query, failures) = (query("example.test.", RecordType::A), UpstreamFailures::default());
+        Some(upstream.forward(&query, Servers::Host, &failures, Transport::Udp).await?[3])
+    }
+
+    #[tokio::test]
+    async fn a_response_that_arrives_after_the_first_timeout_counts() {
+        let slow = NameServer::start().await;
+        let serve = async {
+            let (first, _repeated) = (slow.receive().await, slow.receive().await);
+            slow.respond(first, 0).await;
+        };
+        let servers = [&slow];
+        assert_eq!(tokio::join!(forward("timeout:1 attempts:5", &servers), serve).0, Some(0));
+    }
+
+    #[tokio::test]
+    async fn a_slow_first_server_overrules_the_second_ones_nxdomain() {
+        let (slow, public) = (NameServer::start().await, NameServer::start().await);
+        let serve = async {
+            let first = slow.receive().await;
+            public.respond(public.receive().await, 3).await;
+            tokio::task::yield_now().await;
+            slow.respond(first, 0).await;
+        };
+        let servers = [&slow, &public];
+        assert_eq!(tokio::join!(forward("", &servers), serve).0, Some(0));
+    }
+
+    #[tokio::test]
+    async fn silent_and_failing_servers_are_passed_over() {
+        for code in [0, 3] {
+            let [silent, failing, working] =
+                [NameServer::start().await, NameServer::start().await, NameServer::start().await];
+            let serve = async {
+                failing.respond(failing.receive().await, 2).await;
+                working.respond(working.receive().await, code).await;
+            };
+            let servers = [&silent, &failing, &working];
+            assert_eq!(tokio::join!(forward("timeout:1 attempts:5", &servers), serve).0, Some(code));
+        }
     }
 
     #[test]
     fn a_failing_server_is_tried_last() {
         let failures = UpstreamFailures::default();
-        let [first, second] = [1, 2].map(|last| IpAddr::from([192, 0, 2, last]));
+        let [first, second] = [1, 2].map(|last| SocketAddr::from(([192, 0, 2, last], PORT)));
         failures.record_timeout(first);
         assert_eq!(failures.ordered(vec![first, second]), [first, second], "one datagram may be lost");
         (1..UPSTREAM_FAILURES_MAX).for_each(|_| failures.record_timeout(first));
@@ -229,9 +375,9 @@ mod tests {
 
     #[test]
     fn nxdomain_is_cached_per_server_and_question() {
-        let upstream = Upstream::new(PathBuf::from("/nonexistent"));
+        let upstream = Upstream::new(PathBuf::from("/nonexistent"), Vec::new());
         let query = [&[0, 1][..], &[0; 10], b"question"].concat();
-        let [server, other] = [1, 2].map(|last| IpAddr::from([192, 0, 2, last]));
+        let [server, other] = [1, 2].map(|last| SocketAddr::from(([192, 0, 2, last], PORT)));
         upstream.cache_nxdomain(server, &query, b"\0\x01answer");
         let again = [&[9, 9][..], &[0; 10], b"question"].concat();
         assert_eq!(upstream.cached_nxdomain(server, &again).as_deref(), Some(&b"\x09\x09answer"[..]));

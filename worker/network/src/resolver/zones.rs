@@ -2,18 +2,34 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
-use std::sync::Arc;
 
-use shoal_proto::model::{Cidr, NetworkId, NetworkService, ServiceSet, short_container_id};
+use shoal_proto::model::{Cidr, NetworkId, NetworkService, NetworkTask, ServiceSet, TaskId, short_container_id};
 
 use super::limits::{TTL_TASK, TTL_VIP};
 
 /// The records of all of this host's networks.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Zones {
-    networks: BTreeMap<NetworkId, Arc<Zone>>,
+    /// The swarm's networks, which are replaced as a whole.
+    swarm: BTreeMap<NetworkId, Zone>,
     /// The swarm's names are not known yet, so a network without a zone may still get one.
     awaits_swarm: bool,
+    /// The local networks, which change one container at a time.
+    local: BTreeMap<NetworkId, Zone>,
+    /// What each container has added to `local`.
+    members: HashMap<String, Vec<LocalNames>>,
+    /// The container that has each address in `local`.
+    holders: HashMap<(NetworkId, IpAddr), String>,
+}
+
+/// A standalone container's names and addresses on one local network.
+#[derive(Debug, Clone)]
+pub(crate) struct LocalNames {
+    pub(crate) network: NetworkId,
+    pub(crate) network_name: String,
+    /// The first is used for reverse lookups.
+    pub(crate) names: Vec<String>,
+    pub(crate) addresses: BTreeSet<IpAddr>,
 }
 
 /// A network's name and subnets.
@@ -27,6 +43,11 @@ impl NamedNetwork {
     /// Returns the IPv6 address that is paired with an allocated address.
     pub(crate) fn paired_ipv6(&self, allocated: IpAddr) -> Option<IpAddr> {
         Cidr::paired_ipv6(allocated, self.subnets.iter().copied()).map(|cidr| cidr.address)
+    }
+
+    /// An allocated address and, on a dual-stack network, its IPv6 address.
+    fn addresses(&self, allocated: IpAddr) -> BTreeSet<IpAddr> {
+        std::iter::once(allocated).chain(self.paired_ipv6(allocated)).collect()
     }
 }
 
@@ -52,56 +73,64 @@ pub(crate) struct Addresses {
 impl Zones {
     /// Builds the records of the services and the attached standalone containers on `networks`.
     pub(crate) fn new(services: &ServiceSet, networks: &BTreeMap<NetworkId, NamedNetwork>) -> Self {
-        let attached =
-            services.standalone_names.iter().map(|((network, address), names)| (*network, names.as_slice(), *address));
-        let mut zones = Self::from_members(networks, attached);
+        let mut swarm: BTreeMap<_, _> =
+            networks.iter().map(|(id, network)| (*id, Zone::named(&network.name))).collect();
         let unknown = NamedNetwork::default();
-        for ((network, _), service) in &services.discovery {
-            zones.zone(*network, networks).add(service, networks.get(network).unwrap_or(&unknown));
+        for ((id, address), names) in &services.standalone_names {
+            let addresses = networks.get(id).unwrap_or(&unknown).addresses(*address);
+            swarm.entry(*id).or_default().add_container(names, &addresses);
         }
-        zones
+        for ((id, _), service) in &services.discovery {
+            swarm.entry(*id).or_default().add_service(service, networks.get(id).unwrap_or(&unknown));
+        }
+        Self { swarm, ..Self::default() }
     }
 
-    /// Builds records from each member's network, names and address. The first name is used for reverse lookups.
-    pub(crate) fn from_members<'a>(
-        networks: &BTreeMap<NetworkId, NamedNetwork>,
-        members: impl Iterator<Item = (NetworkId, &'a [String], IpAddr)>,
-    ) -> Self {
-        let mut zones = Self::default();
-        for network in networks.keys() {
-            zones.zone(*network, networks);
-        }
-        for (network, names, address) in members {
-            let zone = zones.zone(network, networks);
-            let ipv6 = networks.get(&network).and_then(|known| known.paired_ipv6(address));
-            let addresses: BTreeSet<IpAddr> = std::iter::once(address).chain(ipv6).collect();
-            for name in names {
-                zone.add_record(name.to_lowercase(), &addresses, TTL_TASK);
-            }
-            if let Some(own) = names.first() {
-                zone.reverse.extend(addresses.iter().map(|address| (*address, own.clone())));
-            }
-        }
-        zones
+    /// Replaces the swarm's zones. `None` means that they are not known yet.
+    pub(super) fn set_swarm(&mut self, zones: Option<Self>) {
+        self.awaits_swarm = zones.is_none();
+        self.swarm = zones.unwrap_or_default().swarm;
     }
 
-    /// Adds the swarm's zones to those of the local networks. `None` means that they are not known yet.
-    pub(crate) fn with_swarm(mut self, swarm: Option<&Zones>) -> Self {
-        self.networks.extend(swarm.iter().flat_map(|swarm| swarm.networks.clone()));
-        Self { awaits_swarm: swarm.is_none(), ..self }
+    /// Replaces a container's records on local networks, in time that does not depend on the number of containers.
+    pub(super) fn set_local(&mut self, container: &str, all: Vec<LocalNames>) {
+        self.remove_local(container);
+        for member in &all {
+            for address in &member.addresses {
+                // An address is free for another container just before its previous holder's records are removed.
+                if let Some(previous) = self.holders.get(&(member.network, *address)).cloned() {
+                    self.remove_local(&previous);
+                }
+                self.holders.insert((member.network, *address), container.to_owned());
+            }
+            let zone = self.local.entry(member.network).or_insert_with(|| Zone::named(&member.network_name));
+            zone.add_container(&member.names, &member.addresses);
+        }
+        if !all.is_empty() {
+            self.members.insert(container.to_owned(), all);
+        }
+    }
+
+    fn remove_local(&mut self, container: &str) {
+        for member in self.members.remove(container).unwrap_or_default() {
+            for address in &member.addresses {
+                self.holders.remove(&(member.network, *address));
+            }
+            let Some(zone) = self.local.get_mut(&member.network) else { continue };
+            zone.remove_container(&member.names, &member.addresses);
+            if zone.names.is_empty() {
+                self.local.remove(&member.network);
+            }
+        }
     }
 
     /// Returns whether the records of any of these networks have not arrived yet.
     pub(crate) fn any_pending(&self, on: &[NetworkId]) -> bool {
-        self.awaits_swarm && on.iter().any(|id| !self.networks.contains_key(id))
+        self.awaits_swarm && on.iter().any(|id| self.zone(id).is_none())
     }
 
-    fn zone(&mut self, network: NetworkId, networks: &BTreeMap<NetworkId, NamedNetwork>) -> &mut Zone {
-        let zone = Arc::make_mut(self.networks.entry(network).or_default());
-        if zone.name.is_empty() {
-            zone.name = networks.get(&network).map(|known| known.name.to_lowercase()).unwrap_or_default();
-        }
-        zone
+    fn zone(&self, network: &NetworkId) -> Option<&Zone> {
+        self.swarm.get(network).or_else(|| self.local.get(network))
     }
 
     /// Looks up a name for a container on the networks `on`. The first network that has it wins; `NAME.NETWORK` selects
@@ -122,7 +151,7 @@ impl Zones {
         name: &str,
     ) -> Option<&Addresses> {
         let name = name.trim_end_matches('.').to_lowercase();
-        on.iter().filter_map(|id| self.networks.get(id)).find_map(|zone| {
+        on.iter().filter_map(|id| self.zone(id)).find_map(|zone| {
             let unqualified =
                 || name.strip_suffix(zone.name.as_str())?.strip_suffix('.').filter(|_| !zone.name.is_empty());
             names(zone).get(&name).or_else(|| names(zone).get(unqualified()?))
@@ -131,7 +160,7 @@ impl Zones {
 
     /// Returns the backends of a virtual IP in its IP family. Empty if `address` is not a virtual IP.
     pub(crate) fn vip_backends(&self, on: &[NetworkId], address: IpAddr) -> Vec<IpAddr> {
-        let tasks = on.iter().filter_map(|id| self.networks.get(id)).find_map(|zone| {
+        let tasks = on.iter().filter_map(|id| self.zone(id)).find_map(|zone| {
             let name = zone.reverse.get(&address)?.to_lowercase();
             zone.names.get(&format!("tasks.{name}")).filter(|tasks| !tasks.addresses.contains(&address))
         });
@@ -141,7 +170,7 @@ impl Zones {
 
     /// Returns the `NAME.NETWORK` that an address belongs to.
     pub(crate) fn reverse(&self, on: &[NetworkId], address: IpAddr) -> Option<String> {
-        on.iter().filter_map(|id| self.networks.get(id)).find_map(|zone| {
+        on.iter().filter_map(|id| self.zone(id)).find_map(|zone| {
             let name = zone.reverse.get(&address)?;
             Some(if zone.name.is_empty() { name.clone() } else { format!("{name}.{}", zone.name) })
         })
@@ -149,11 +178,37 @@ impl Zones {
 }
 
 impl Zone {
-    fn add(&mut self, service: &NetworkService, network: &NamedNetwork) {
-        let both = |allocated: IpAddr| std::iter::once(allocated).chain(network.paired_ipv6(allocated));
-        let tasks: BTreeSet<IpAddr> = service.tasks.values().flat_map(|task| both(task.address)).collect();
+    fn named(name: &str) -> Self {
+        Self { name: name.to_lowercase(), ..Self::default() }
+    }
+
+    /// The first name is used for reverse lookups.
+    fn add_container(&mut self, names: &[String], addresses: &BTreeSet<IpAddr>) {
+        for name in names {
+            self.add_record(name.to_lowercase(), addresses, TTL_TASK);
+        }
+        if let Some(own) = names.first() {
+            self.reverse.extend(addresses.iter().map(|address| (*address, own.clone())));
+        }
+    }
+
+    fn remove_container(&mut self, names: &[String], addresses: &BTreeSet<IpAddr>) {
+        for address in addresses {
+            self.reverse.remove(address);
+            for name in names.iter().map(|name| name.to_lowercase()) {
+                let Some(record) = self.names.get_mut(&name) else { continue };
+                record.addresses.remove(address);
+                if record.addresses.is_empty() {
+                    self.names.remove(&name);
+                }
+            }
+        }
+    }
+
+    fn add_service(&mut self, service: &NetworkService, network: &NamedNetwork) {
+        let tasks: BTreeSet<IpAddr> = service.tasks.values().flat_map(|task| network.addresses(task.address)).collect();
         let (addresses, ttl) = match service.vip {
-            Some(vip) => (both(vip).collect(), TTL_VIP),
+            Some(vip) => (network.addresses(vip), TTL_VIP),
             None => (tasks.clone(), TTL_TASK),
         };
         for name in std::iter::once(&service.name).chain(&service.aliases) {
@@ -162,18 +217,26 @@ impl Zone {
             self.add_record(name, &addresses, ttl);
         }
         for (id, task) in &service.tasks {
-            let addresses = both(task.address).collect();
-            self.add_record(task.name.to_lowercase(), &addresses, TTL_TASK);
-            // The short container ID is the default host name.
-            self.add_record(short_container_id(*id), &addresses, TTL_TASK);
-            if let Some(name) = &task.hostname {
-                let none = Addresses { addresses: BTreeSet::new(), ttl: TTL_TASK };
-                self.hostnames.entry(name.to_lowercase()).or_insert(none).addresses.extend(addresses);
-            }
-            self.reverse.extend(both(task.address).map(|address| (address, task.name.clone())));
+            self.add_task(*id, task, task.hostname.as_deref(), network.addresses(task.address));
         }
-        let vips = service.vip.into_iter().flat_map(both);
+        // Replicas whose health checks wait for their peers must find each other before any of them is ready. During a
+        // start-first update, a host name stays with the running task.
+        let running: BTreeSet<&str> = service.tasks.values().filter_map(|task| task.hostname.as_deref()).collect();
+        for (id, task) in &service.starting {
+            let hostname = task.hostname.as_deref().filter(|name| !running.contains(name));
+            self.add_task(*id, task, hostname, network.addresses(task.address));
+        }
+        let vips = service.vip.into_iter().flat_map(|vip| network.addresses(vip));
         self.reverse.extend(vips.map(|address| (address, service.name.clone())));
+    }
+
+    fn add_task(&mut self, id: TaskId, task: &NetworkTask, hostname: Option<&str>, addresses: BTreeSet<IpAddr>) {
+        // The short container ID is the default host name.
+        self.add_container(&[task.name.clone(), short_container_id(id)], &addresses);
+        if let Some(name) = hostname {
+            let none = Addresses { addresses: BTreeSet::new(), ttl: TTL_TASK };
+            self.hostnames.entry(name.to_lowercase()).or_insert(none).addresses.extend(addresses);
+        }
     }
 
     /// Adds addresses to a name. If services share an alias, it resolves to all of them.
@@ -186,7 +249,9 @@ impl Zone {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use shoal_proto::model::{Id, Listening, NetworkTask, NodeId, ServiceId, TaskId};
+    use std::sync::Arc;
+
+    use shoal_proto::model::{Id, Listening, NodeId, ServiceId};
 
     use super::*;
 
@@ -194,7 +259,7 @@ pub(super) mod tests {
         NetworkId::from_random(n)
     }
 
-    fn service(name: &str, vip: Option<[u8; 4]>, tasks: &[[u8; 4]]) -> NetworkService {
+    pub(crate) fn service(name: &str, vip: Option<[u8; 4]>, tasks: &[[u8; 4]]) -> NetworkService {
         let task = |(number, address): (usize, &[u8; 4])| {
             let name = format!("{name}.{}.x", number + 1);
             let id = TaskId::from_random(u128::from(address[3]));
@@ -206,7 +271,15 @@ pub(super) mod tests {
             aliases: vec!["all".to_owned()],
             vip: vip.map(IpAddr::from),
             tasks: tasks.iter().enumerate().map(task).collect(),
+            starting: Default::default(),
         }
+    }
+
+    /// Network 1 has only this service.
+    pub(crate) fn zones_of(service: NetworkService) -> Zones {
+        let mut set = ServiceSet::default();
+        set.discovery.insert((network(1), ServiceId::from_random(1)), Arc::new(service));
+        Zones::new(&set, &BTreeMap::new())
     }
 
     /// Network 1 has `web` with a VIP and `db` with DNS round-robin. Network 2 has another `web`.
@@ -258,18 +331,54 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn a_starting_task_has_its_own_names_but_not_those_of_the_service() {
+        let mut db = service("db", None, &[[10, 0, 1, 7]]);
+        db.tasks = db
+            .tasks
+            .into_iter()
+            .map(|(id, task)| (id, NetworkTask { hostname: Some("DB-1".into()), ..task }))
+            .collect();
+        db.starting = std::mem::take(&mut db.tasks);
+        let (zones, on, address) = (zones_of(db.clone()), [network(1)], IpAddr::from([10, 0, 1, 7]));
+        assert_eq!(zones.find_host(&on, "db-1").unwrap().addresses, [address].into());
+        for name in ["db.1.x", &short_container_id(TaskId::from_random(7))] {
+            assert_eq!(zones.find(&on, name).unwrap().addresses, [address].into(), "{name}");
+        }
+        assert_eq!(zones.reverse(&on, address).as_deref(), Some("db.1.x"));
+        assert!(["db", "tasks.db"].iter().all(|name| zones.find(&on, name).unwrap().addresses.is_empty()));
+
+        let running = IpAddr::from([10, 0, 1, 8]);
+        let replaced = NetworkTask { address: running, ..db.starting[&TaskId::from_random(7)].clone() };
+        db.tasks.insert(TaskId::from_random(8), replaced);
+        assert_eq!(zones_of(db).find_host(&on, "db-1").unwrap().addresses, [running].into());
+    }
+
+    #[test]
     fn members_have_names_and_share_aliases() {
-        let [a, b] = [["a", "short", "db"], ["b", "other", "DB"]].map(|names| names.map(str::to_owned));
         let address = |last: u8| IpAddr::from([10, 93, 1, last]);
-        let members = [(network(1), a.as_slice(), address(2)), (network(1), b.as_slice(), address(3))];
-        let own = NamedNetwork { name: "Own".to_owned(), subnets: Vec::new() };
-        let zones = Zones::from_members(&[(network(1), own)].into(), members.into_iter());
-        let found = |name: &str| zones.find(&[network(1)], name).map(|it| it.addresses.clone()).unwrap_or_default();
-        assert_eq!(found("db"), BTreeSet::from([address(2), address(3)]));
-        assert_eq!(found("a.own"), BTreeSet::from([address(2)]));
-        assert_eq!(found("tasks.a"), BTreeSet::new());
+        let member = |names: [&str; 2], last| {
+            let (names, addresses) = (names.map(str::to_owned).into(), [address(last)].into());
+            vec![LocalNames { network: network(1), network_name: "Own".to_owned(), names, addresses }]
+        };
+        let found = |zones: &Zones, name: &str| zones.find(&[network(1)], name).map(|it| it.addresses.clone());
+        let mut zones = Zones::default();
+        zones.set_local("1", member(["a", "db"], 2));
+        zones.set_local("2", member(["b", "DB"], 3));
+        zones.set_swarm(None);
+        assert_eq!(found(&zones, "db"), Some([address(2), address(3)].into()));
+        assert_eq!(found(&zones, "a.own"), Some([address(2)].into()));
+        assert_eq!(found(&zones, "tasks.a"), None);
         assert_eq!(zones.reverse(&[network(1)], address(3)).as_deref(), Some("b.own"));
         assert_eq!(zones.find(&[network(2)], "a"), None);
+        assert!(!zones.any_pending(&[network(1)]) && zones.any_pending(&[network(2)]));
+
+        // The first container is renamed. A third takes the second one's address before that is removed.
+        zones.set_local("1", member(["c", "cache"], 2));
+        zones.set_local("3", member(["d", "db"], 3));
+        zones.set_local("2", Vec::new());
+        assert_eq!(["a", "b", "db"].map(|name| found(&zones, name)), [None, None, Some([address(3)].into())]);
+        ["1", "3"].into_iter().for_each(|container| zones.set_local(container, Vec::new()));
+        assert!(zones.local.is_empty() && zones.members.is_empty() && zones.holders.is_empty());
     }
 
     #[test]
