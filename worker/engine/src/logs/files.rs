@@ -11,7 +11,8 @@ use tokio::fs::File;
 use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
-use crate::limits::{LOG_CHUNK_BYTES, LOG_POLL};
+use super::join::TailSearch;
+use crate::limits::{LOG_CHUNK_BYTES, LOG_LINE_BYTES_MAX, LOG_POLL};
 
 /// An open log file. The inode identifies it, because rotation changes its name.
 #[derive(Debug)]
@@ -62,49 +63,63 @@ pub(super) async fn opened_after(path: &Path, inode: u64) -> io::Result<Vec<LogF
     Ok(files.split_off(later))
 }
 
-/// Positions the files so that reading them yields the last `lines` lines.
-pub(super) async fn seek_to_tail(files: &mut Vec<LogFile>, lines: u64) -> io::Result<()> {
-    let mut left = lines;
-    let mut first = files.len();
-    while left > 0 && first > 0 {
-        first -= 1;
-        left = seek_back(&mut files[first].file, left).await?;
-    }
-    if lines == 0 {
-        if let Some(current) = files.last_mut() {
-            current.file.seek(SeekFrom::End(0)).await?;
-        }
-        first = files.len().saturating_sub(1);
-    }
-    files.drain(..first);
-    Ok(())
-}
-
-/// Seeks to the start of the file's last `lines` lines. Returns how many more lines are needed.
-async fn seek_back(file: &mut File, lines: u64) -> io::Result<u64> {
-    let end = file.seek(SeekFrom::End(0)).await?;
-    let mut position = end;
-    let mut found = 0;
-    let mut chunk = vec![0; LOG_CHUNK_BYTES];
-    while position > 0 {
-        let length = usize::try_from(position).unwrap_or(LOG_CHUNK_BYTES).min(LOG_CHUNK_BYTES);
-        position -= length as u64;
-        file.seek(SeekFrom::Start(position)).await?;
-        file.read_exact(&mut chunk[..length]).await?;
-        for index in (0..length).rev() {
-            let at = position + index as u64;
-            // The final newline ends the last line. Every other newline starts a line.
-            if chunk[index] == b'\n' && at + 1 != end {
-                found += 1;
-                if found == lines {
-                    file.seek(SeekFrom::Start(at + 1)).await?;
-                    return Ok(0);
-                }
+/// Positions the files at the first entry of the last `lines` lines. Returns how many other lines end after that entry
+/// and before those lines.
+pub(super) async fn seek_to_tail(files: &mut Vec<LogFile>, lines: u64) -> io::Result<u64> {
+    let mut search = TailSearch::new(lines);
+    // The index of a file, and an offset in it.
+    let mut start = None;
+    for (index, LogFile { file, .. }) in files.iter_mut().enumerate().rev() {
+        let mut entries = Backwards { position: file.seek(SeekFrom::End(0)).await?, buffer: Vec::new() };
+        start.get_or_insert((index, entries.position));
+        while !search.is_done()
+            && let Some((offset, entry)) = entries.previous(file).await?
+        {
+            if search.visit(&entry) {
+                start = Some((index, offset));
             }
         }
+        file.rewind().await?;
+        if search.is_done() {
+            break;
+        }
     }
-    file.seek(SeekFrom::Start(0)).await?;
-    Ok(if end == 0 { lines } else { lines - found - 1 })
+    if let Some((index, offset)) = start {
+        files.drain(..index);
+        files[0].file.seek(SeekFrom::Start(offset)).await?;
+    }
+    Ok(search.skip)
+}
+
+/// Reads a file's entries, last first.
+struct Backwards {
+    /// The offset of `buffer` in the file.
+    position: u64,
+    buffer: Vec<u8>,
+}
+
+impl Backwards {
+    /// Returns an entry with its offset, or `None` at the start of the file.
+    async fn previous(&mut self, file: &mut File) -> io::Result<Option<(u64, Vec<u8>)>> {
+        loop {
+            // The final newline ends the last entry. Every other newline precedes one.
+            let newline = self.buffer.split_last().and_then(|(_, rest)| rest.iter().rposition(|byte| *byte == b'\n'));
+            if newline.is_some() || self.position == 0 {
+                let start = newline.map_or(0, |at| at + 1);
+                let entry = self.buffer.split_off(start);
+                return Ok((!entry.is_empty()).then_some((self.position + start as u64, entry)));
+            }
+            // The keeper writes no entry this long, so it need not be kept whole.
+            self.buffer.truncate(LOG_LINE_BYTES_MAX);
+            let length = usize::try_from(self.position).unwrap_or(LOG_CHUNK_BYTES).min(LOG_CHUNK_BYTES);
+            self.position -= length as u64;
+            let mut chunk = vec![0; length];
+            file.seek(SeekFrom::Start(self.position)).await?;
+            file.read_exact(&mut chunk).await?;
+            chunk.append(&mut self.buffer);
+            self.buffer = chunk;
+        }
+    }
 }
 
 fn numbered(path: &Path, number: u32) -> PathBuf {

@@ -1,4 +1,4 @@
-//! Parses one line of a json-file log.
+//! Parses one entry of a json-file log.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,15 @@ use shoal_proto::model::Timestamp;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use crate::limits::LOG_PART_BYTES;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OutputStream {
     Stdout,
     Stderr,
 }
 
-/// A line of output, or part of a long line.
+/// A line of output, or part of a line that is longer than 1 MiB.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogRecord {
     pub stream: OutputStream,
@@ -25,6 +27,14 @@ pub struct LogRecord {
     pub line: Bytes,
 }
 
+/// One JSON object of a log file.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Entry {
+    pub(super) record: LogRecord,
+    /// The line continues in the next entry of the same stream.
+    pub(super) partial: bool,
+}
+
 #[derive(Deserialize)]
 struct JsonLine {
     log: String,
@@ -32,20 +42,24 @@ struct JsonLine {
     time: String,
     #[serde(default)]
     attrs: Option<BTreeMap<String, String>>,
+    #[serde(default)]
+    partial: bool,
 }
 
-impl LogRecord {
-    /// Returns `None` for a line that is incomplete or invalid.
+impl Entry {
+    /// Returns `None` for an entry that is incomplete or invalid.
     pub(super) fn parse(line: &[u8]) -> Option<Self> {
         let json: JsonLine = serde_json::from_slice(line).ok()?;
         let stream = if json.stream == "stderr" { OutputStream::Stderr } else { OutputStream::Stdout };
         let time = OffsetDateTime::parse(&json.time, &Rfc3339).ok()?.unix_timestamp_nanos();
-        Some(Self {
+        let partial = json.partial || (json.log.len() >= LOG_PART_BYTES && !json.log.ends_with('\n'));
+        let record = LogRecord {
             stream,
             time: Timestamp(i64::try_from(time).ok()?),
             details: json.attrs.unwrap_or_default(),
             line: json.log.into(),
-        })
+        };
+        Some(Self { record, partial })
     }
 }
 
@@ -56,12 +70,12 @@ mod tests {
     #[test]
     fn only_a_complete_line_is_parsed() {
         let text = br#"{"log":"a\u0000\"b\n","stream":"stderr","time":"2024-02-29T23:59:59.5Z","attrs":{"k":"v"}}"#;
-        let record = LogRecord::parse(text).unwrap();
+        let record = Entry::parse(text).unwrap().record;
         assert_eq!((record.stream, &record.line[..]), (OutputStream::Stderr, &b"a\0\"b\n"[..]));
         assert_eq!(record.time, Timestamp(1_709_251_199_500_000_000));
         assert_eq!(record.details["k"], "v");
         for end in 0..text.len() {
-            assert_eq!(LogRecord::parse(&text[..end]), None, "{end}");
+            assert_eq!(Entry::parse(&text[..end]), None, "{end}");
         }
     }
 }

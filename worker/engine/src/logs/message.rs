@@ -11,6 +11,12 @@ use time::macros::format_description;
 
 use super::plan::{TAG, short};
 use super::{LogRecord, OutputStream};
+use crate::limits::{LOG_DATAGRAM_BYTES, LOG_PART_BYTES};
+
+/// The payload of a GELF chunk, which fits a typical MTU.
+const GELF_CHUNK_BYTES: usize = 1400;
+/// Collectors discard a GELF message that has more chunks.
+const GELF_CHUNKS_MAX: usize = 128;
 
 /// Identifies the container that wrote the lines.
 #[derive(Debug)]
@@ -28,9 +34,27 @@ pub(super) struct Message<'a> {
 
 impl Message<'_> {
     /// Encodes the line as datagrams, or as chunks of a stream.
-    pub(super) fn packets(&self, (format, address): &(LogFormat, LogAddress)) -> io::Result<Vec<Vec<u8>>> {
-        let line = String::from_utf8_lossy(&self.record.line);
-        let text = line.trim_end_matches(['\r', '\n']);
+    pub(super) fn packets(&self, sink: &(LogFormat, LogAddress)) -> io::Result<Vec<Vec<u8>>> {
+        self.split(String::from_utf8_lossy(&self.record.line).trim_end_matches(['\r', '\n']), sink)
+    }
+
+    /// Text that is too long for one message in datagrams becomes several messages.
+    fn split(&self, text: &str, sink: &(LogFormat, LogAddress)) -> io::Result<Vec<Vec<u8>>> {
+        let packets = self.encode(text, sink)?;
+        let fits = match sink.1 {
+            LogAddress::Tcp(_) | LogAddress::Unix(_) => true,
+            LogAddress::Udp(_) | LogAddress::Unixgram(_) => {
+                packets.len() <= GELF_CHUNKS_MAX && packets.iter().all(|packet| packet.len() <= LOG_DATAGRAM_BYTES)
+            }
+        };
+        if fits || text.len() <= LOG_PART_BYTES {
+            return Ok(packets);
+        }
+        let (first, second) = text.split_at(text.floor_char_boundary(text.len() / 2));
+        Ok([self.split(first, sink)?, self.split(second, sink)?].concat())
+    }
+
+    fn encode(&self, text: &str, (format, address): &(LogFormat, LogAddress)) -> io::Result<Vec<Vec<u8>>> {
         Ok(match (format, address) {
             (LogFormat::Journald, _) => vec![self.journald(text)],
             (LogFormat::Fluentd, _) => vec![self.fluentd(text)?],
@@ -114,12 +138,11 @@ impl Message<'_> {
     }
 }
 
-/// Splits a GELF message into chunks that fit a typical MTU.
+/// Splits a GELF message into chunks.
 fn chunks(message: Vec<u8>, id: [u8; 8]) -> Vec<Vec<u8>> {
-    const BYTES: usize = 1400;
-    let count = u8::try_from(message.len().div_ceil(BYTES)).unwrap_or(u8::MAX);
+    let count = u8::try_from(message.len().div_ceil(GELF_CHUNK_BYTES)).unwrap_or(u8::MAX);
     let chunk = |(part, number): (&[u8], u8)| [&[0x1e, 0x0f][..], &id, &[number, count], part].concat();
-    if count == 1 { vec![message] } else { message.chunks(BYTES).zip(0..count).map(chunk).collect() }
+    if count == 1 { vec![message] } else { message.chunks(GELF_CHUNK_BYTES).zip(0..count).map(chunk).collect() }
 }
 
 #[cfg(test)]
@@ -170,5 +193,16 @@ mod tests {
             long.iter().map(|chunk| [chunk[0], chunk[10], chunk[11]]).collect::<Vec<_>>(),
             [[30, 0, 3], [30, 1, 3], [30, 2, 3]]
         );
+    }
+
+    #[test]
+    fn a_line_is_split_only_if_datagrams_cannot_carry_it() {
+        let syslog = |line: &str| encode(LogFormat::Syslog { facility: 3, header: SyslogHeader::Local }, line);
+        assert_eq!(syslog(&"€".repeat(20_000)).len(), 1);
+        let line = "€".repeat(100_001);
+        let packets = syslog(&line);
+        assert!(packets.iter().all(|packet| packet.len() <= LOG_DATAGRAM_BYTES));
+        assert_eq!(String::from_utf8(packets.concat()).unwrap().matches('€').count(), 100_001);
+        assert!(encode(LogFormat::Gelf, &line).iter().all(|chunk| usize::from(chunk[11]) <= GELF_CHUNKS_MAX));
     }
 }

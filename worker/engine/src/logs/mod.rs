@@ -5,6 +5,7 @@
 //! collector.
 
 mod files;
+mod join;
 mod line;
 mod message;
 mod plan;

@@ -10,6 +10,8 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 
 use super::files::{Changes, LogFile, open_all, opened_after, seek_to_tail};
+use super::join::Joiner;
+use super::line::Entry;
 use super::{LogRecord, OutputStream};
 use crate::limits::{LOG_CHUNK_BYTES, LOG_LINE_BYTES_MAX};
 use crate::{ContainerError, Engine, RunState};
@@ -59,6 +61,9 @@ pub(super) struct LogReader {
     buffer: Vec<u8>,
     /// The number of bytes in `buffer` that have been consumed.
     taken: usize,
+    joiner: Joiner,
+    /// The end of the log was reached, and only unfinished lines remain.
+    at_end: bool,
     failed: bool,
 }
 
@@ -67,10 +72,12 @@ impl LogReader {
         // Watch before opening the files, so that no change is missed.
         let changes = if query.follow { Some(Changes::of(&path)?) } else { None };
         let mut files = open_all(&path).await?;
-        if let Some(lines) = query.tail {
-            seek_to_tail(&mut files, lines).await?;
-        }
-        Ok(Self { path, query, state, changes, files: files.into(), buffer: Vec::new(), taken: 0, failed: false })
+        let joiner = match query.tail {
+            Some(lines) => Joiner::skipping(seek_to_tail(&mut files, lines).await?),
+            None => Joiner::default(),
+        };
+        let (files, buffer) = (files.into(), Vec::new());
+        Ok(Self { path, query, state, changes, files, buffer, taken: 0, joiner, at_end: false, failed: false })
     }
 
     pub(super) fn stream(self) -> BoxStream<'static, Result<LogRecord, ContainerError>> {
@@ -102,16 +109,19 @@ impl LogReader {
                     return Ok(Some(record));
                 }
             }
+            if self.at_end {
+                return Ok(None);
+            }
             // Checked before the read, so that everything written before the exit is read.
             let finished = self.state.borrow().is_finished();
             if self.read_some().await? {
                 continue;
             }
             if !self.advance_to_next_file().await? {
-                if !self.query.follow || finished {
-                    return Ok(None);
+                self.at_end = !self.query.follow || finished;
+                if !self.at_end {
+                    self.wait().await?;
                 }
-                self.wait().await?;
             }
         }
     }
@@ -124,16 +134,16 @@ impl LogReader {
         stream && self.query.since.is_none_or(|since| record.time >= since)
     }
 
-    /// Consumes complete lines from the buffer until one parses.
+    /// Consumes entries from the buffer until one ends a line.
     fn take_line(&mut self) -> Option<LogRecord> {
         loop {
             let rest = &self.buffer[self.taken..];
             let Some(length) = rest.iter().position(|byte| *byte == b'\n') else {
                 self.buffer.drain(..self.taken);
                 self.taken = 0;
-                return None;
+                return if self.at_end { self.joiner.finish() } else { None };
             };
-            let record = LogRecord::parse(&rest[..length]);
+            let record = Entry::parse(&rest[..length]).and_then(|entry| self.joiner.push(entry));
             self.taken += length + 1;
             if record.is_some() {
                 return record;
@@ -167,7 +177,7 @@ impl LogReader {
             return Ok(self.files.len() > before);
         }
         self.files.pop_front();
-        // An incomplete line does not continue in the next file.
+        // An incomplete entry does not continue in the next file.
         self.buffer.clear();
         self.taken = 0;
         Ok(true)
@@ -308,5 +318,34 @@ mod tests {
         file.write_all(b"{\"log\":\"torn").unwrap();
         assert_eq!(log.read(both()).await, [0, 1]);
         assert!(Path::new(&log.path()).exists());
+    }
+
+    #[tokio::test]
+    async fn a_long_line_reads_back_whole_with_every_option() {
+        let log = Log::new();
+        let append = |text: &str, partial: bool, second: u8| {
+            let time = format!("1970-01-01T00:00:{second:02}Z");
+            let entry = serde_json::json!({ "log": text, "stream": "stdout", "partial": partial, "time": time });
+            writeln!(OpenOptions::new().append(true).open(log.path()).unwrap(), "{entry}").unwrap();
+        };
+        let (marked, unmarked) = ("€".repeat(5461), "x".repeat(16 << 10));
+        let whole = [marked.repeat(5), unmarked.clone(), "end\n".to_owned()].concat();
+        append("short\n", false, 0);
+        (0..5).for_each(|_| append(&marked, true, 1));
+        let mut following = log.open(LogQuery { follow: true, tail: Some(1), ..both() }).await;
+        log.rotate();
+        // Older keepers do not mark the parts.
+        append(&unmarked, false, 2);
+        append("end\n", false, 3);
+        assert_eq!(following.next().await.unwrap().unwrap().line, whole);
+        for query in
+            [LogQuery { tail: Some(1), ..both() }, LogQuery { since: Some(Timestamp(2_000_000_000)), ..both() }]
+        {
+            let lines: Vec<_> = log.open(query).await.map(|record| record.unwrap().line).collect().await;
+            assert_eq!(lines, [whole.as_bytes()]);
+        }
+        append(&marked, true, 4);
+        log.exit();
+        assert_eq!(following.next().await.unwrap().unwrap().line, marked, "the container exited in mid-line");
     }
 }

@@ -23,6 +23,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use super::message::{Message, Origin};
 use super::reader::LogReader;
 use super::{LogQuery, LogRecord};
+use crate::engine::host_name;
 use crate::limits::{LOG_CURSOR_INTERVAL, LOG_SINK_RETRY, LOG_SINK_TIMEOUT};
 use crate::{Engine, RunState};
 
@@ -36,7 +37,7 @@ impl Engine {
         let (record, state) = (self.inner.index.get(id)?.record, self.inner.index.watch(id)?);
         let driver = LogDriver { name: record.log.driver.clone(), options: record.log.options.clone() };
         let (sink, log) = (LogConfig::parse(&driver).ok()??.sink?, record.log.path.clone()?);
-        let host = self.inner.defaults.hostname.clone();
+        let host = host_name();
         let origin = Origin { host, id: id.to_owned(), name: record.name.clone(), image: record.image.clone() };
         let shipper = Shipper { origin, sink, log, state, connection: None };
         let mut all = self.inner.shippers.0.lock().unwrap_or_else(PoisonError::into_inner);
