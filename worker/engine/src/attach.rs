@@ -18,6 +18,9 @@ impl Engine {
     pub async fn attach(&self, reference: &str, stdin: bool) -> Result<(bool, ExecStreams), ContainerError> {
         let record = self.inspect(reference)?.record;
         let id = &record.id;
+        if !self.has_process(id) {
+            self.check_not_shutting_down()?;
+        }
         let acquired = self.acquire_remote_resources(id).await;
         let _lock = self.lock(id).await;
         let prepared = match acquired {

@@ -5,20 +5,21 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
 
 use shoal_image::Reference;
-use shoal_proto::model::{ContainerKey, Id, Mount, MountKind, container_id};
+use shoal_proto::model::{ContainerKey, DnsConfig, Id, Mount, MountKind, container_id};
 use shoal_runtime::client::KeeperError;
 use shoal_runtime::failure::Failure;
 
-use crate::engine::{Inner, runtime_id};
-use crate::etc_files::{check_values, hosts, hosts_of_host, resolv_conf, with_gateway};
+use crate::engine::{Inner, host_name, runtime_id};
+use crate::etc_files::{check_values, hosts, hosts_of_host, own_addresses, own_names, resolv_conf, with_gateway};
 use crate::events::now;
 use crate::memory_files::{mount_files, unmount_files};
-use crate::mounts::{MountContext, anonymous_name, mounts};
+use crate::mounts::{MountContext, anonymous_name, image_volumes, mounts};
 use crate::plan::{ContainerPlan, PlanInput, plan};
 use crate::stored::{SPEC_FILE, StoredSpec};
 use crate::{ContainerError, ContainerSpec, Engine, Owner, RunState, Sandbox};
@@ -38,6 +39,7 @@ impl Engine {
         if stored.spec.owner.is_none() {
             return self.blocking(move |inner| inner.register(&id, stored).map(|()| id)).await;
         }
+        self.check_not_shutting_down()?;
         let stored = Arc::new(stored);
         // Before the permit is taken, so that an unreachable file server delays no other container.
         self.mount_volumes(&id, &stored).await?;
@@ -131,7 +133,7 @@ impl Inner {
         let is_anonymous =
             |mount: &&Mount| matches!(&mount.kind, MountKind::Volume { source, .. } if source.is_empty());
         let of_spec = stored.spec.mounts.iter().filter(is_anonymous).map(|mount| mount.target.clone());
-        let names = of_spec.chain(of_image).map(|target| anonymous_name(stored.key, &target));
+        let names = of_spec.chain(image_volumes(&of_image)).map(|target| anonymous_name(stored.key, &target));
         names.filter(|name| self.volumes.inspect(name).map_or(true, |volume| !volume.options.is_empty())).collect()
     }
 
@@ -149,11 +151,15 @@ impl Inner {
         let dir = self.roots.dir(id);
         let mut planned = self.plan(id, stored, sandbox)?;
         planned.spec.resources.block_devices = crate::volumes::block_devices(&stored.spec, &planned.record);
-        write_etc_files(&dir.exec, &stored.spec, sandbox, &planned.record.hostname)?;
+        write_etc_files(&dir.exec, &stored.spec, sandbox, &planned.record.hostname, &self.defaults.dns)?;
         mount_files(&dir.memory_files(), &stored.spec.files)?;
         dir.save_record(&planned.record)?;
         let pid = i32::try_from(self.keeper.create(&planned.spec)?.pid).unwrap_or_default();
-        self.index.insert(planned.record, RunState::Created { pid }, None);
+        self.index.insert(planned.record.clone(), RunState::Created { pid }, None);
+        self.hold_new_sockets(&planned.record);
+        for warning in planned.warnings {
+            tracing::warn!(container = planned.record.name, "{warning}");
+        }
         Ok(())
     }
 
@@ -166,8 +172,8 @@ impl Inner {
         let mut rootfs = self.images.prepare_rootfs(id, &image.id)?;
         rootfs.lower.push(self.mountpoints.clone());
         let created_at = self.index.get(id).map_or_else(now, |view| view.record.created_at);
-        let (dir, defaults) = (&self.roots.dir(id), &self.defaults);
-        plan(PlanInput { id, stored, image, rootfs, mounts, sandbox, dir, defaults, created_at })
+        let (dir, defaults, host_name) = (&self.roots.dir(id), &self.defaults, &host_name());
+        plan(PlanInput { id, stored, image, rootfs, mounts, sandbox, dir, defaults, host_name, created_at })
     }
 
     /// Kills the container's process, if it has one, and removes it from the keeper.
@@ -196,16 +202,14 @@ fn write_etc_files(
     spec: &ContainerSpec,
     sandbox: Option<&Sandbox>,
     hostname: &str,
+    default_dns: &DnsConfig,
 ) -> Result<(), ContainerError> {
     fs::create_dir_all(directory).map_err(|error| ContainerError::file("create", directory, error))?;
-    let names = match &spec.domainname {
-        Some(domain) => format!("{hostname}.{domain} {hostname}"),
-        None => hostname.to_owned(),
-    };
+    let names = own_names(hostname, spec.domainname.as_deref());
     check_values(&names, &spec.extra_hosts, &spec.dns)?;
     let hosts = match sandbox {
         Some(sandbox) => {
-            let addresses: Vec<_> = sandbox.interfaces.iter().map(|interface| interface.address.address).collect();
+            let addresses = own_addresses(&sandbox.interfaces, spec.owner.is_some());
             hosts(&names, &addresses, &with_gateway(&spec.extra_hosts, sandbox.host_gateway))
         }
         None => {
@@ -213,10 +217,13 @@ fn write_etc_files(
             hosts_of_host(&read_host_file("/etc/hosts")?, &extra)
         }
     };
-    let resolvers = resolv_conf(&read_host_file("/etc/resolv.conf")?, &spec.dns, sandbox.is_none());
+    let resolvers = resolv_conf(&read_host_file("/etc/resolv.conf")?, &spec.dns, default_dns, sandbox.is_none());
     for (file, text) in [("hosts", hosts), ("hostname", format!("{hostname}\n")), ("resolv.conf", resolvers)] {
         let path = directory.join(file);
-        fs::write(&path, text).map_err(|error| ContainerError::file("write", path, error))?;
+        // Every user in the container must be able to read the file, whatever the daemon's umask is.
+        let written =
+            fs::write(&path, text).and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o644)));
+        written.map_err(|error| ContainerError::file("write", path, error))?;
     }
     Ok(())
 }

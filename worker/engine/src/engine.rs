@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, DirBuilder, OpenOptions};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use std::{fmt, io, thread};
 
@@ -21,7 +23,7 @@ use crate::events::{LocalEvent, LocalEventFeed, LocalEventKind, LocalEvents, now
 use crate::exec::Execs;
 use crate::health::{HealthStore, was_healthy};
 use crate::index::Index;
-use crate::limits::{CONCURRENT_STARTS, EXIT_QUEUE};
+use crate::limits::{BLOCKING_THREADS, CONCURRENT_STARTS, EXIT_QUEUE};
 use crate::logs::Shippers;
 use crate::memory_files::unmount_files;
 use crate::plan::ETC_FILES;
@@ -71,7 +73,8 @@ struct Listener(Arc<dyn Fn(ContainerKey, Notification) + Send + Sync>);
 #[derive(Debug)]
 pub(crate) struct Inner {
     pub(crate) roots: Roots,
-    /// The lowest layer of every container. It holds the mount points, so that they need not be created in each.
+    /// The lowest layer of every container. It holds the mount points, so that they need not be created in each,
+    /// and the files that Docker adds to every container.
     pub(crate) mountpoints: PathBuf,
     pub(crate) keeper: Keeper,
     pub(crate) images: ImageStore,
@@ -84,6 +87,11 @@ pub(crate) struct Inner {
     pub(crate) health: HealthStore,
     pub(crate) shippers: Shippers,
     pub(crate) start_permits: Semaphore,
+    thread_permits: Arc<Semaphore>,
+    /// The daemon's listening sockets, by the names under which the keeper holds them.
+    pub(crate) api_sockets: OnceLock<HashMap<String, OwnedFd>>,
+    /// The host is shutting down.
+    pub(crate) shutting_down: AtomicBool,
     /// Sends the IDs of exited containers to the [`Supervisor`].
     pub(crate) exits: mpsc::Sender<String>,
     /// Becomes true when the supervisor has restored the network endpoints of adopted containers.
@@ -120,12 +128,16 @@ impl Engine {
             health: HealthStore::default(),
             shippers: Shippers::default(),
             start_permits: Semaphore::new(CONCURRENT_STARTS),
+            thread_permits: Arc::new(Semaphore::new(BLOCKING_THREADS)),
+            api_sockets: OnceLock::new(),
+            shutting_down: AtomicBool::new(false),
             exits,
             restored: watch::Sender::new(false),
             events,
             listener: Mutex::new(None),
         });
         inner.load()?;
+        inner.adopt_dns_sockets();
         let weak = Arc::downgrade(&inner);
         thread::Builder::new()
             .name("containers".to_owned())
@@ -135,7 +147,7 @@ impl Engine {
         for view in engine.list() {
             let id = &view.record.id;
             if view.state.is_running() {
-                engine.spawn_monitor(id, was_healthy(&engine.inner.roots.dir(id)))?;
+                engine.spawn_monitor(id, was_healthy(&engine.inner.roots.dir(id)));
             }
             engine.spawn_shipper(id);
         }
@@ -188,11 +200,24 @@ impl Engine {
 
     /// Makes the keeper kill all leased containers at `until` on `CLOCK_BOOTTIME`, unless this is called again first.
     pub async fn hold_lease(&self, until: Duration) -> Result<(), ContainerError> {
-        self.blocking(move |inner| Ok(inner.keeper.hold_lease(until)?)).await
+        // A renewal must not queue behind other work.
+        self.on_thread(move |inner| Ok(inner.keeper.hold_lease(until)?)).await
     }
 
-    /// Runs `work` on a thread that may block.
+    /// Runs `work` on one of a bounded number of threads that may block.
     pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Inner) -> Result<T, ContainerError> + Send + 'static,
+    ) -> Result<T, ContainerError> {
+        let permit = Arc::clone(&self.inner.thread_permits).acquire_owned().await;
+        self.on_thread(move |inner| {
+            let _permit = permit;
+            work(inner)
+        })
+        .await
+    }
+
+    async fn on_thread<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Inner) -> Result<T, ContainerError> + Send + 'static,
     ) -> Result<T, ContainerError> {
@@ -299,6 +324,11 @@ impl Inner {
     }
 }
 
+/// The host's current name, which can change while the daemon runs.
+pub(crate) fn host_name() -> String {
+    nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
+}
+
 impl fmt::Debug for Listener {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("Listener")
@@ -318,10 +348,14 @@ fn create_mountpoints(layer: &Path) -> io::Result<()> {
     for name in ["dev", "proc", "sys", "etc"] {
         DirBuilder::new().recursive(true).mode(0o755).create(layer.join(name))?;
     }
-    for name in ETC_FILES {
-        OpenOptions::new().create(true).append(true).open(layer.join("etc").join(name))?;
+    // Many programs look for `/.dockerenv` to learn that they run in a container.
+    for file in ETC_FILES.map(|name| format!("etc/{name}")).into_iter().chain([".dockerenv".to_owned()]) {
+        OpenOptions::new().create(true).append(true).open(layer.join(file))?;
     }
-    Ok(())
+    match symlink("/proc/mounts", layer.join("etc/mtab")) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => Ok(()),
+    }
 }
 
 /// Converts a container ID to the runtime's type.

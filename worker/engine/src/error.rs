@@ -63,6 +63,8 @@ pub enum ContainerError {
     /// The daemon is shutting down.
     #[error("the worker has stopped")]
     Stopped,
+    #[error("the host is shutting down: no container can start until shoald is started again")]
+    ShuttingDown,
 }
 
 impl ContainerError {

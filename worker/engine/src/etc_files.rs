@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::net::IpAddr;
 
+use shoal_network::ContainerInterface;
 use shoal_proto::model::DnsConfig;
 
 use crate::ContainerError;
@@ -25,6 +26,25 @@ pub(crate) fn check_values(hostname: &str, extra_hosts: &[String], dns: &DnsConf
         }
     }
     Ok(())
+}
+
+/// The container's names in `/etc/hosts`: the fully qualified one and, if that has a dot, its first label.
+pub(crate) fn own_names(hostname: &str, domain: Option<&str>) -> String {
+    let full = domain.map_or_else(|| hostname.to_owned(), |domain| format!("{hostname}.{domain}"));
+    match hostname.split_once('.') {
+        Some((short, _)) if domain.is_some() => format!("{full} {hostname} {short}"),
+        Some((short, _)) => format!("{full} {short}"),
+        None if domain.is_some() => format!("{full} {hostname}"),
+        None => full,
+    }
+}
+
+/// The addresses that the container's own name resolves to. If `bridge_is_gateway`, its address on the bridge is left
+/// out unless it has no other, because programs advertise these addresses to their peers (`hostname -i`).
+pub(crate) fn own_addresses(interfaces: &[ContainerInterface], bridge_is_gateway: bool) -> Vec<IpAddr> {
+    let hides_bridge = bridge_is_gateway && interfaces.len() > 1;
+    let shown = interfaces.iter().filter(|interface| !(hides_bridge && interface.network == "bridge"));
+    shown.flat_map(ContainerInterface::addresses).map(|own| own.address).collect()
 }
 
 /// `/etc/hosts` for a container with its own network namespace: the standard entries, the extra hosts and its own name.
@@ -72,42 +92,56 @@ fn add_extra(text: &mut String, extra: &[String]) {
     }
 }
 
-/// `/etc/resolv.conf`: the host's settings, overridden by the spec's. A container with its own network namespace uses
-/// the embedded resolver, which forwards to the name servers.
-pub(crate) fn resolv_conf(host: &str, dns: &DnsConfig, shares_host_network: bool) -> String {
-    let servers: Vec<String> = if !shares_host_network {
-        vec![RESOLVER.to_owned()]
-    } else if dns.nameservers.is_empty() {
-        values(host, "nameserver").map(str::to_owned).collect()
-    } else {
-        dns.nameservers.clone()
-    };
-    let inherited = |own: &[String], key: &str| {
-        if own.is_empty() { values(host, key).last().unwrap_or_default().to_owned() } else { own.join(" ") }
-    };
-    let mut options = inherited(&dns.options, "options");
-    if !shares_host_network && !options.contains("ndots:") {
-        // Container names have no dots, and must be tried before the search domains.
-        options = format!("{options} ndots:0").trim_start().to_owned();
-    }
-    let mut text = String::new();
-    for server in servers {
-        text.push_str(&format!("nameserver {server}\n"));
-    }
-    for (key, value) in [("search", inherited(&dns.search, "search")), ("options", options)] {
-        // A single dot means no search domain.
-        if !value.is_empty() && value != "." {
-            text.push_str(&format!("{key} {value}\n"));
+/// `/etc/resolv.conf`: the host's settings, overridden by the daemon's and then by the spec's. A container with its own
+/// network namespace uses the embedded resolver, which forwards to the name servers.
+pub(crate) fn resolv_conf(host: &str, own: &DnsConfig, daemon: &DnsConfig, shares_host_network: bool) -> String {
+    let DnsConfig { mut nameservers, search, mut options } = effective_dns(host, own, daemon);
+    if !shares_host_network {
+        nameservers = vec![RESOLVER.to_owned()];
+        if ndots(&options).is_none() {
+            // Container names have no dots, and must be tried before the search domains.
+            options.push("ndots:0".to_owned());
         }
     }
-    text
+    let servers = nameservers.into_iter().map(|server| ("nameserver", server));
+    let lines = servers.chain([("search", search.join(" ")), ("options", options.join(" "))]);
+    lines.filter(|(_, value)| !value.is_empty()).map(|(key, value)| [key, " ", &value, "\n"].concat()).collect()
 }
 
-fn values<'a>(text: &'a str, key: &'a str) -> impl Iterator<Item = &'a str> {
-    text.lines().filter_map(move |line| {
-        let rest = line.trim().strip_prefix(key)?;
-        rest.starts_with([' ', '\t']).then(|| rest.trim())
-    })
+/// The search domains that musl ignores because the container's resolv.conf says `ndots:0`.
+pub(crate) fn unsearched_domains(host: &str, own: &DnsConfig, daemon: &DnsConfig) -> Vec<String> {
+    let DnsConfig { search, options, .. } = effective_dns(host, own, daemon);
+    if ndots(&options).is_none_or(|dots| dots == "0") { search } else { Vec::new() }
+}
+
+fn ndots(options: &[String]) -> Option<&str> {
+    options.iter().rev().find_map(|option| option.strip_prefix("ndots:"))
+}
+
+fn effective_dns(host: &str, own: &DnsConfig, daemon: &DnsConfig) -> DnsConfig {
+    let mut dns = DnsConfig::default();
+    for line in host.lines() {
+        let mut words = line.split(['#', ';']).next().unwrap_or_default().split_whitespace().map(str::to_owned);
+        match words.next().as_deref() {
+            Some("nameserver") => dns.nameservers.extend(words.next()),
+            Some("search" | "domain") => dns.search = words.collect(),
+            Some("options") => dns.options.extend(words),
+            _ => {}
+        }
+    }
+    let replace = |list: &mut Vec<String>, with: &[String]| {
+        if !with.is_empty() {
+            *list = with.to_vec();
+        }
+    };
+    for stronger in [daemon, own] {
+        replace(&mut dns.nameservers, &stronger.nameservers);
+        replace(&mut dns.search, &stronger.search);
+        replace(&mut dns.options, &stronger.options);
+    }
+    // A single dot means no search domain.
+    dns.search.retain(|domain| domain != ".");
+    dns
 }
 
 /// The address of the embedded DNS resolver.
@@ -147,14 +181,45 @@ mod tests {
         let host = "# made by hand\nnameserver 127.0.0.53\nnameserver 10.0.0.2\nsearch a.example\noptions edns0\n";
         let dns = DnsConfig::default();
         let own = "nameserver 127.0.0.11\nsearch a.example\noptions edns0 ndots:0\n";
-        assert_eq!(resolv_conf(host, &dns, false), own);
-        assert!(resolv_conf(host, &dns, true).starts_with("nameserver 127.0.0.53\nnameserver 10.0.0.2\n"));
+        assert_eq!(resolv_conf(host, &dns, &dns, false), own);
+        assert!(resolv_conf(host, &dns, &dns, true).starts_with("nameserver 127.0.0.53\nnameserver 10.0.0.2\n"));
         let requested = DnsConfig {
             nameservers: vec!["1.1.1.1".into()],
             search: vec![".".into()],
             options: vec!["ndots:2".into()],
         };
-        assert_eq!(resolv_conf(host, &requested, false), "nameserver 127.0.0.11\noptions ndots:2\n");
-        assert_eq!(resolv_conf(host, &requested, true), "nameserver 1.1.1.1\noptions ndots:2\n");
+        assert_eq!(resolv_conf(host, &requested, &dns, false), "nameserver 127.0.0.11\noptions ndots:2\n");
+        assert_eq!(resolv_conf(host, &requested, &dns, true), "nameserver 1.1.1.1\noptions ndots:2\n");
+    }
+
+    #[test]
+    fn the_spec_overrides_the_daemon_which_overrides_the_host() {
+        let host =
+            "nameserver 192.0.2.1 # router\nsearch old.test\ndomain lan.test\noptions timeout:9\noptions rotate\n";
+        let (none, list) = (DnsConfig::default(), |text: &str| vec![text.to_owned()]);
+        assert_eq!(
+            resolv_conf(host, &none, &none, true),
+            "nameserver 192.0.2.1\nsearch lan.test\noptions timeout:9 rotate\n"
+        );
+        let daemon = DnsConfig { nameservers: list("192.0.2.2"), search: list("daemon.test"), options: list("edns0") };
+        let own = DnsConfig { search: list("own.test"), ..none.clone() };
+        assert_eq!(resolv_conf(host, &own, &daemon, true), "nameserver 192.0.2.2\nsearch own.test\noptions edns0\n");
+        assert_eq!(unsearched_domains(host, &none, &daemon), ["daemon.test"]);
+        assert!(unsearched_domains(host, &DnsConfig { options: list("ndots:1"), ..none }, &daemon).is_empty());
+    }
+
+    #[test]
+    fn the_own_name_is_listed_as_in_docker() {
+        assert_eq!(own_names("web", None), "web");
+        assert_eq!(own_names("web", Some("example.org")), "web.example.org web");
+        assert_eq!(own_names("web.example.org", None), "web.example.org web");
+        let interface = |network: &str, address: &str| -> ContainerInterface {
+            let address: shoal_proto::model::Cidr = address.parse().unwrap();
+            serde_json::from_value(serde_json::json!({ "network": network, "name": network, "address": address }))
+                .unwrap()
+        };
+        let both = [interface("overlay", "10.0.1.3/24"), interface("bridge", "172.18.0.2/16")];
+        assert_eq!(own_addresses(&both, true), [IpAddr::from([10, 0, 1, 3])]);
+        assert_eq!([own_addresses(&both, false).len(), own_addresses(&both[1..], true).len()], [2, 1]);
     }
 }

@@ -18,7 +18,9 @@ use crate::engine::Inner;
 use crate::events::now;
 use crate::limits::{HEALTH_OUTPUT_BYTES_MAX, HEALTH_REASON_LENGTH, HEALTH_RESULTS_KEPT};
 use crate::record::ContainerDir;
-use crate::{ContainerError, ContainerRecord, Engine, ExecOutput, ExecRequest, Notification, Owner, RunState};
+use crate::{
+    ContainerError, ContainerRecord, ContainerSpec, Engine, ExecOutput, ExecRequest, Notification, Owner, RunState,
+};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum HealthStatus {
@@ -88,38 +90,44 @@ pub(crate) struct Check {
     retries: u32,
 }
 
+/// Rejects a health check in the spec that would never run.
+pub(crate) fn check_command(spec: &ContainerSpec) -> Result<(), ContainerError> {
+    let Some(check) = &spec.health_check else { return Ok(()) };
+    match check.test.split_first().map(|(kind, args)| (kind.as_str(), args)) {
+        None | Some(("NONE", _) | ("", []) | ("CMD" | "CMD-SHELL", [_, ..])) => Ok(()),
+        Some(_) => {
+            let remedy = "it must begin with CMD, CMD-SHELL or NONE, and the first two need a command";
+            Err(ContainerError::invalid("health check", check.test.join(" "), remedy))
+        }
+    }
+}
+
 impl Check {
-    /// Returns `None` if the configuration has no health check or disables it.
-    pub(crate) fn of(config: &ContainerConfig) -> Result<Option<Self>, ContainerError> {
-        let Some(requested) = &config.healthcheck else { return Ok(None) };
+    /// Returns `None` if the configuration has no health check or disables it. As in Docker, a malformed check in an
+    /// image is ignored.
+    pub(crate) fn of(config: &ContainerConfig) -> Option<Self> {
+        let requested = config.healthcheck.as_ref()?;
         let shell = config.shell.clone().filter(|shell| !shell.is_empty());
         let shell = shell.unwrap_or_else(|| vec!["/bin/sh".into(), "-c".into()]);
-        let args = match requested.test.split_first() {
-            None => return Ok(None),
-            Some((kind, _)) if kind == "NONE" => return Ok(None),
-            Some((kind, args)) if kind == "CMD" && !args.is_empty() => args.to_vec(),
-            Some((kind, [line])) if kind == "CMD-SHELL" => [shell, vec![line.clone()]].concat(),
-            Some(_) => {
-                let value = requested.test.join(" ");
-                return Err(ContainerError::invalid(
-                    "health check",
-                    value,
-                    "it must begin with CMD, CMD-SHELL or NONE",
-                ));
-            }
+        let (kind, args) = requested.test.split_first().filter(|(_, args)| !args.is_empty())?;
+        let args = match kind.as_str() {
+            "CMD" => args.to_vec(),
+            // Further words become the shell's positional parameters.
+            "CMD-SHELL" => [&shell[..], args].concat(),
+            _ => return None,
         };
         let or = |nanos: i64, default: Duration| match u64::try_from(nanos) {
             Ok(0) | Err(_) => default,
             Ok(nanos) => Duration::from_nanos(nanos),
         };
-        Ok(Some(Self {
+        Some(Self {
             args,
             interval: or(requested.interval, DEFAULT_INTERVAL),
             timeout: or(requested.timeout, DEFAULT_INTERVAL),
             start_period: or(requested.start_period, Duration::ZERO),
             start_interval: or(requested.start_interval, DEFAULT_START_INTERVAL),
             retries: u32::try_from(requested.retries).ok().filter(|retries| *retries > 0).unwrap_or(DEFAULT_RETRIES),
-        }))
+        })
     }
 }
 
@@ -142,17 +150,16 @@ impl Engine {
     }
 
     /// Starts to monitor a running container, if it has a health check.
-    pub(crate) fn spawn_monitor(&self, id: &str, known_healthy: bool) -> Result<(), ContainerError> {
-        let Some(view) = self.inner.index.get(id) else { return Ok(()) };
-        let Some(check) = Check::of(&view.record.config)? else { return Ok(()) };
-        let Some(state) = self.inner.index.watch(id) else { return Ok(()) };
+    pub(crate) fn spawn_monitor(&self, id: &str, known_healthy: bool) {
+        let Some(view) = self.inner.index.get(id) else { return };
+        let Some(check) = Check::of(&view.record.config) else { return };
+        let Some(state) = self.inner.index.watch(id) else { return };
         let status = if known_healthy { HealthStatus::Healthy } else { HealthStatus::Starting };
         let health = Health { status, ..Health::default() };
         self.inner.health.set(id, health.clone());
         let engine = std::sync::Arc::downgrade(&self.inner);
         let monitor = Monitor { engine, record: view.record, check, state, health, since: Instant::now() };
         tokio::spawn(monitor.run());
-        Ok(())
     }
 }
 
@@ -296,6 +303,7 @@ const HEALTHY_MARKER: &str = "healthy";
 #[cfg(test)]
 mod tests {
     use shoal_image::Healthcheck;
+    use shoal_proto::model::HealthCheck;
 
     use super::*;
 
@@ -340,14 +348,17 @@ mod tests {
         };
         let of = |test: &[&str]| Check::of(&config(test));
         let with_bash = ContainerConfig { shell: Some(words(&["bash", "-c"])), ..config(&["CMD-SHELL", "true"]) };
-        assert_eq!(Check::of(&with_bash).unwrap().unwrap().args, ["bash", "-c", "true"]);
-        assert_eq!(of(&["NONE"]).unwrap(), None);
-        assert_eq!(of(&[]).unwrap(), None);
-        assert_eq!(of(&["CMD-SHELL", "exit 1"]).unwrap().unwrap().args, ["/bin/sh", "-c", "exit 1"]);
-        let check = of(&["CMD", "/check"]).unwrap().unwrap();
+        assert_eq!(Check::of(&with_bash).unwrap().args, ["bash", "-c", "true"]);
+        assert_eq!(of(&["NONE"]), None);
+        assert_eq!(of(&[]), None);
+        assert_eq!(of(&["CMD-SHELL", "exit 1"]).unwrap().args, ["/bin/sh", "-c", "exit 1"]);
+        assert_eq!(of(&["CMD-SHELL", "pg_isready", "-d"]).unwrap().args, ["/bin/sh", "-c", "pg_isready", "-d"]);
+        let check = of(&["CMD", "/check"]).unwrap();
         assert_eq!((check.interval, check.retries), (Duration::from_secs(30), 3));
         for broken in [&["CMD"][..], &["CURL", "x"], &["CMD-SHELL"]] {
-            assert!(of(broken).is_err(), "{broken:?}");
+            assert_eq!(of(broken), None, "{broken:?}");
+            let health_check = Some(HealthCheck { test: words(broken), ..HealthCheck::default() });
+            check_command(&ContainerSpec { health_check, ..ContainerSpec::default() }).unwrap_err();
         }
     }
 }

@@ -38,6 +38,7 @@ impl Engine {
     /// Fails with [`ContainerError::Unchanged`] if it is running. Any other failure releases its ports and addresses.
     pub async fn start(&self, reference: &str) -> Result<(), ContainerError> {
         let id = self.resolve(reference)?;
+        self.check_not_shutting_down()?;
         let acquired = self.acquire_remote_resources(&id).await;
         let _lock = self.lock(&id).await;
         self.start_locked(&id, acquired).await
@@ -83,6 +84,7 @@ impl Engine {
         timeout: Option<Duration>,
     ) -> Result<(), ContainerError> {
         let id = self.resolve(reference)?;
+        self.check_not_shutting_down()?;
         self.lock(&id).await.requested = true;
         let stopped = match self.stop(&id, signal, timeout).await {
             Ok(()) | Err(ContainerError::Unchanged(_)) => Ok(self.acquire_remote_resources(&id).await),
@@ -229,6 +231,8 @@ impl Engine {
         if self.inspect(id).is_ok_and(|view| view.state.is_running()) {
             return Err(ContainerError::Unchanged(id.to_owned()));
         }
+        // This is not a failed start, which would keep the restart policy from applying after the reboot.
+        self.check_not_shutting_down()?;
         let started = async {
             acquired?;
             self.set_should_run(id, true).await?;
@@ -236,7 +240,8 @@ impl Engine {
             self.spawn_shipper(id);
             let (_permit, container) = (self.inner.start_permits.acquire().await, id.to_owned());
             self.blocking(move |inner| inner.start_process(&container)).await?;
-            self.spawn_monitor(id, false)
+            self.spawn_monitor(id, false);
+            Ok::<_, ContainerError>(())
         };
         if let Err(error) = started.await {
             self.abandon_start(id).await?;
@@ -264,7 +269,7 @@ impl Engine {
         self.blocking(move |inner| inner.remove(&id, volumes)).await.and(disconnected)
     }
 
-    async fn stop_process(
+    pub(crate) async fn stop_process(
         &self,
         id: &str,
         mut state: watch::Receiver<RunState>,
@@ -328,6 +333,7 @@ impl Inner {
             self.remove_anonymous_volumes(&view.record)?;
         }
         self.health.remove(id);
+        self.networks.dns_sockets().remove(id);
         if let Some(record) = self.index.remove(id) {
             self.publish_for(&record, "destroy", BTreeMap::new());
         }

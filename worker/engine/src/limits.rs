@@ -5,6 +5,9 @@ use std::time::Duration;
 /// Containers that are created or started concurrently. Each occupies a blocking thread and a keeper slot, and more
 /// than a few per CPU only compete with each other.
 pub(crate) const CONCURRENT_STARTS: usize = 16;
+/// Threads that the engine blocks at a time. Most of them wait for the keeper, which has one thread, so stopping or
+/// removing a thousand containers gains nothing from more. Containers that are starting can take only half of them.
+pub(crate) const BLOCKING_THREADS: usize = 2 * CONCURRENT_STARTS;
 /// Exits queued for the supervisor. It takes them immediately, except while it restores networks at startup.
 pub(crate) const EXIT_QUEUE: usize = 256;
 /// The delay before the first automatic restart, as in Docker. It doubles with each restart.
@@ -34,8 +37,18 @@ pub(crate) const HEALTH_OUTPUT_BYTES_MAX: u64 = 4096;
 pub(crate) const HEALTH_REASON_LENGTH: usize = 200;
 /// Bytes read from a log file at a time.
 pub(crate) const LOG_CHUNK_BYTES: usize = 64 << 10;
-/// The longest log line that is parsed: 16 KiB of output with every byte escaped to six, plus attributes.
+/// The longest log entry that is parsed: 16 KiB of output with every byte escaped to six, plus attributes.
 pub(crate) const LOG_LINE_BYTES_MAX: usize = 256 << 10;
+/// The size at which keepers split a line. Those before format version 3 did not mark the parts.
+pub(crate) const LOG_PART_BYTES: usize = 16 << 10;
+/// The longest line that is always read back whole. Every reader holds this much for each stream, and a line must fit
+/// into one message between nodes.
+pub(crate) const LOG_JOINED_BYTES_MAX: usize = 1 << 20;
+/// How much output of the other stream `tail` passes over in search of the earlier parts of a line. Without a bound, a
+/// rarely used stream would make it read the whole log.
+pub(crate) const LOG_TAIL_LOOKBACK_BYTES: usize = 256 << 10;
+/// The largest datagram for a log collector: the payload limit of UDP over IPv4.
+pub(crate) const LOG_DATAGRAM_BYTES: usize = 65_507;
 /// How often a log is polled if no inotify instance is available. The default limit is 128 per user.
 pub(crate) const LOG_POLL: Duration = Duration::from_millis(250);
 /// How long a log collector may take to accept a connection or a line.

@@ -84,7 +84,8 @@ fn host_path(dir: &Path, number: usize) -> PathBuf {
     dir.join(number.to_string())
 }
 
-const FLAGS: MsFlags = MsFlags::MS_NODEV.union(MsFlags::MS_NOSUID).union(MsFlags::MS_NOEXEC);
+/// Without `noexec`, because a file may be a script that the container runs.
+const FLAGS: MsFlags = MsFlags::MS_NODEV.union(MsFlags::MS_NOSUID);
 
 /// The largest page size. A tmpfs allocates whole pages; with smaller ones the size limit is merely generous.
 const PAGE: usize = 64 << 10;

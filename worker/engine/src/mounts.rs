@@ -31,16 +31,23 @@ pub(crate) struct Mounted {
 /// Validates all mounts, then creates their volumes and missing bind sources.
 pub(crate) fn mounts(
     spec: &ContainerSpec,
-    image_volumes: &[String],
+    of_image: &[String],
     context: MountContext<'_>,
 ) -> Result<Vec<Mounted>, ContainerError> {
     check(&spec.mounts)?;
-    let named: BTreeSet<&str> = spec.mounts.iter().map(|mount| trimmed(&mount.target)).collect();
-    let own = image_volumes.iter().filter(|target| !named.contains(trimmed(target)));
+    let named: BTreeSet<&Path> = spec.mounts.iter().map(|mount| Path::new(&mount.target)).collect();
+    let own = image_volumes(of_image).into_iter().filter(|target| !named.contains(Path::new(target)));
     let own = own.map(|target| {
         Mount::new(MountKind::Volume { source: String::new(), options: VolumeOptions::default() }, target)
     });
     spec.mounts.iter().cloned().chain(own).map(|mount| mounted(&mount, context)).collect()
+}
+
+/// The targets of an image's `VOLUME`s. Images in use have relative paths and several spellings of one path.
+pub(crate) fn image_volumes(declared: &[String]) -> Vec<String> {
+    let absolute = |target: &String| if target.starts_with('/') { target.clone() } else { format!("/{target}") };
+    let mut seen = BTreeSet::from([PathBuf::from("/")]);
+    declared.iter().map(absolute).filter(|target| seen.insert(PathBuf::from(target))).collect()
 }
 
 /// The name of a container's anonymous volume at `target`. It is the same for every run.
@@ -163,10 +170,11 @@ fn volume(
 
 fn tmpfs(mount: &Mount, options: &TmpfsOptions) -> Mounted {
     let flags = [mount.read_only.then_some("ro"), options.exec.then_some("exec")];
+    let owner = [options.uid.map(|uid| format!("uid={uid}")), options.gid.map(|gid| format!("gid={gid}"))];
     let tmpfs = runtime::TmpfsMount {
         size: (options.size_bytes > 0).then_some(options.size_bytes),
         mode: options.mode,
-        options: flags.into_iter().flatten().map(str::to_owned).collect(),
+        options: flags.into_iter().flatten().map(str::to_owned).chain(owner.into_iter().flatten()).collect(),
     };
     let point = MountPoint {
         kind: "tmpfs".to_owned(),
@@ -220,13 +228,16 @@ mod tests {
         let layers = [root.path().to_owned()];
         let context = MountContext { key: ContainerKey::from_random(1), volumes: &volumes, layers: &layers };
         let named = Mount::new(MountKind::Volume { source: "db".into(), options: VolumeOptions::default() }, "/db/");
-        let tmpfs =
-            Mount::new(MountKind::Tmpfs { options: TmpfsOptions { size_bytes: 5, mode: None, exec: false } }, "/tmp");
+        let tmpfs = Mount::new(
+            MountKind::Tmpfs { options: TmpfsOptions { size_bytes: 5, uid: Some(7), ..TmpfsOptions::default() } },
+            "/tmp",
+        );
         let spec = spec(vec![named, tmpfs, bind_of("/etc", "/host")]);
         let mounted = mounts(&spec, &["/db".into(), "/cache".into()], context).unwrap();
         let summary: Vec<_> =
             mounted.iter().map(|mounted| (mounted.point.kind.as_str(), mounted.point.target.as_str())).collect();
         assert_eq!(summary, [("volume", "/db/"), ("tmpfs", "/tmp"), ("bind", "/host"), ("volume", "/cache")]);
+        assert!(matches!(&mounted[1].mount.kind, runtime::MountKind::Tmpfs(tmpfs) if tmpfs.options == ["uid=7"]));
         assert_eq!(mounted[3].point.name, Some(anonymous_name(ContainerKey::from_random(1), "/cache")));
         assert_eq!(volumes.list().unwrap().len(), 2);
     }
@@ -263,5 +274,11 @@ mod tests {
         let foreign = Mount::new(MountKind::Volume { source: "a".into(), options }, "/a");
         assert!(error_for(vec![foreign]).contains("'nfs'"));
         assert_eq!(volumes.list().unwrap(), []);
+    }
+
+    #[test]
+    fn image_volumes_are_absolute_and_distinct() {
+        let declared = ["", "/", "/data", "/data/", "//data", "data", "logs"].map(str::to_owned);
+        assert_eq!(image_volumes(&declared), ["/data", "/logs"]);
     }
 }

@@ -2,15 +2,16 @@
 //! `create` and `mounts` prepare the directories and volumes that it refers to.
 
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use shoal_image::{ImageRecord, Rootfs};
-use shoal_proto::model::{LogDriver, Resources, SHORT_ID, Timestamp, Ulimit};
+use shoal_proto::model::{DnsConfig, LogDriver, Resources, SHORT_ID, Timestamp, Ulimit};
+use shoal_runtime::host::HostSupport;
 use shoal_runtime::seccomp::SeccompProfile;
 use shoal_runtime::spec as runtime;
 
 use crate::engine::runtime_id;
-use crate::health::Check;
+use crate::health::check_command;
 use crate::limits::STOP_TIMEOUT_SECONDS;
 use crate::logs::plan_log;
 use crate::memory_files::file_mounts;
@@ -34,8 +35,8 @@ pub struct ContainerDefaults {
     pub log_driver: Option<LogDriver>,
     /// An absolute cgroup path.
     pub cgroup_parent: Option<String>,
-    /// The host's name, for containers that share its network or UTS namespace.
-    pub hostname: String,
+    /// Each list that is not empty replaces the one in the host's resolv.conf.
+    pub dns: DnsConfig,
 }
 
 #[derive(Debug)]
@@ -49,6 +50,8 @@ pub(crate) struct PlanInput<'a> {
     pub(crate) sandbox: Option<&'a Sandbox>,
     pub(crate) dir: &'a ContainerDir,
     pub(crate) defaults: &'a ContainerDefaults,
+    /// For containers that share the host's network or UTS namespace.
+    pub(crate) host_name: &'a str,
     pub(crate) created_at: Timestamp,
 }
 
@@ -56,6 +59,8 @@ pub(crate) struct PlanInput<'a> {
 pub(crate) struct ContainerPlan {
     pub(crate) spec: runtime::ContainerSpec,
     pub(crate) record: ContainerRecord,
+    /// One for each limit that this host cannot enforce.
+    pub(crate) warnings: Vec<String>,
 }
 
 /// Fails if the spec has a value that the runtime cannot apply.
@@ -65,13 +70,15 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
     let config = merge(&input.image.config, spec, &hostname);
     let mut process = process(&config, spec, &input.defaults.ulimits)?;
     process.no_new_privileges |= input.defaults.no_new_privileges && !spec.allow_new_privileges;
-    Check::of(&config)?;
+    check_command(spec)?;
     let command = process.args.clone();
     let mut container =
         runtime::ContainerSpec::new(runtime_id(input.id)?, rootfs(&input.rootfs, spec.read_only), process);
     container.hostname = (!spec.host_namespaces.uts).then(|| hostname.clone());
-    container.stop_signal = stop_signal(&config)?;
+    container.stop_signal = stop_signal(&config, spec)?;
     configure(&mut container, &input)?;
+    let host = HostSupport::get();
+    let warnings = host.discard_unsupported(&mut container.resources);
     let mut record = ContainerRecord {
         id: input.id.to_owned(),
         name: spec.name.clone(),
@@ -92,14 +99,15 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
         read_only: spec.read_only,
         resources: spec.resources.clone(),
         capabilities: (spec.capability_add.clone(), spec.capability_drop.clone()),
-        options: ContainerOptions::of(spec),
+        options: ContainerOptions::of(spec, container.apparmor.name(host.apparmor)),
         mounts: input.mounts.into_iter().map(|mounted| mounted.point).collect(),
         network: network_settings(spec, input.sandbox),
         log: LogSettings::default(),
         stop_timeout_s: spec.stop_timeout.map_or(STOP_TIMEOUT_SECONDS, |timeout| timeout.as_secs()),
     };
+    container.stop_timeout_s = Some(record.stop_timeout_s);
     (record.log, container.log) = plan_log(log_driver(spec, input.defaults), &record, input.dir)?;
-    Ok(ContainerPlan { spec: container, record })
+    Ok(ContainerPlan { spec: container, record, warnings })
 }
 
 /// Applies the settings that do not depend on the image.
@@ -111,6 +119,11 @@ fn configure(container: &mut runtime::ContainerSpec, input: &PlanInput<'_>) -> R
     container.sysctls.clone_from(&spec.sysctls);
     container.seccomp = seccomp(spec)?.unwrap_or_else(|| defaults.seccomp_profile.clone());
     container.cgroup_parent = spec.cgroup_parent.clone().or_else(|| defaults.cgroup_parent.clone());
+    container.apparmor = match &spec.apparmor_profile {
+        Some(name) => runtime::AppArmorProfile::from_name(name),
+        None if spec.privileges.apparmor_unconfined => runtime::AppArmorProfile::Unconfined,
+        None => runtime::AppArmorProfile::Default,
+    };
     container.resources = runtime::Resources {
         cpu_shares: spec.cpu.shares,
         cpu_quota: spec.cpu.quota,
@@ -149,13 +162,13 @@ fn configure(container: &mut runtime::ContainerSpec, input: &PlanInput<'_>) -> R
 
 /// The spec's host name. Without one: the host's if the container shares its network or UTS namespace, else the short ID.
 fn hostname(input: &PlanInput<'_>) -> Result<String, ContainerError> {
-    let (host, shares_uts) = (&input.defaults.hostname, input.stored.spec.host_namespaces.uts);
+    let (host, shares_uts) = (input.host_name, input.stored.spec.host_namespaces.uts);
     match &input.stored.spec.hostname {
         Some(name) if shares_uts && name != host => {
             Err(ContainerError::invalid("Hostname", name, "it conflicts with HostConfig.UTSMode host; leave it out"))
         }
         Some(name) => Ok(name.clone()),
-        None if (shares_uts || input.sandbox.is_none()) && !host.is_empty() => Ok(host.clone()),
+        None if (shares_uts || input.sandbox.is_none()) && !host.is_empty() => Ok(host.to_owned()),
         None => Ok(input.id[..SHORT_ID].to_owned()),
     }
 }
@@ -188,10 +201,12 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// Bind mounts for the generated `/etc` files, except those that the spec mounts itself.
+/// Bind mounts for the generated `/etc` files, except those that the spec replaces with a mount or a file.
 fn etc_mounts(input: &PlanInput<'_>) -> Vec<runtime::Mount> {
-    let is_mounted =
-        |target: &str| input.mounts.iter().any(|mounted| mounted.point.target.trim_end_matches('/') == target);
+    let mounts = input.mounts.iter().map(|mounted| &mounted.point.target);
+    let targets: Vec<&Path> =
+        mounts.chain(input.stored.spec.files.iter().map(|file| &file.path)).map(Path::new).collect();
+    let is_mounted = |target: &str| targets.contains(&Path::new(target));
     let file = |name: &str| runtime::Mount {
         target: PathBuf::from(format!("/etc/{name}")),
         kind: runtime::MountKind::Bind(runtime::BindMount {

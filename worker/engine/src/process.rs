@@ -11,6 +11,7 @@ use shoal_runtime::signal::Signal;
 use shoal_runtime::spec::{ProcessSpec, Rlimit, RlimitKind};
 
 use crate::environment::environment;
+use crate::health::check_command;
 use crate::{ContainerError, ContainerSpec};
 
 /// Overrides the image's configuration with the spec. Inspect shows the result.
@@ -22,7 +23,7 @@ pub(crate) fn merge(image: &ContainerConfig, spec: &ContainerSpec, hostname: &st
         // The image's arguments were meant for its own entrypoint.
         merged.cmd = None;
     }
-    if spec.clear_entrypoint {
+    if spec.clear_entrypoint || merged.entrypoint.as_ref().is_some_and(|words| *words == [""]) {
         merged.entrypoint = Some(Vec::new());
     }
     if !spec.cmd.is_empty() {
@@ -33,6 +34,8 @@ pub(crate) fn merge(image: &ContainerConfig, spec: &ContainerSpec, hostname: &st
     }
     if let Some(dir) = &spec.working_dir {
         merged.working_dir.clone_from(dir);
+    } else if !merged.working_dir.is_empty() && !merged.working_dir.starts_with('/') {
+        merged.working_dir.insert(0, '/');
     }
     if let Some(signal) = &spec.stop_signal {
         merged.stop_signal.clone_from(signal);
@@ -79,6 +82,10 @@ pub(crate) fn process(
 ) -> Result<ProcessSpec, ContainerError> {
     let words = merged.entrypoint.iter().flatten().chain(merged.cmd.iter().flatten());
     let args: Vec<String> = words.cloned().collect();
+    if args.is_empty() && !spec.entrypoint.is_empty() {
+        let remedy = "no command specified: setting the entrypoint also discards the image's command, so specify one";
+        return Err(ContainerError::invalid("entrypoint", "", remedy));
+    }
     if args.is_empty() {
         return Err(ContainerError::NoCommand(spec.image.clone()));
     }
@@ -105,7 +112,8 @@ pub fn process_problems(spec: &ContainerSpec) -> Vec<ContainerError> {
     let signal = spec.stop_signal.as_deref().and_then(|signal| parse_signal(signal).err());
     let limits = spec.ulimits.iter().map(|ulimit| rlimit_kind(ulimit).err());
     let directory = spec.working_dir.as_deref().and_then(|directory| check_directory(directory).err());
-    [capabilities(spec).err(), signal, directory, seccomp(spec).err()].into_iter().chain(limits).flatten().collect()
+    let others = [capabilities(spec).err(), signal, directory, seccomp(spec).err(), check_command(spec).err()];
+    others.into_iter().chain(limits).flatten().collect()
 }
 
 fn check_directory(directory: &str) -> Result<(), ContainerError> {
@@ -128,11 +136,14 @@ fn capabilities(spec: &ContainerSpec) -> Result<Capabilities, ContainerError> {
     })
 }
 
-pub(crate) fn stop_signal(merged: &ContainerConfig) -> Result<Signal, ContainerError> {
-    if merged.stop_signal.is_empty() {
-        return Ok(shoal_runtime::defaults::STOP_SIGNAL);
+/// As in Docker, an invalid signal is an error only in the spec. The user cannot repair the image.
+pub(crate) fn stop_signal(merged: &ContainerConfig, spec: &ContainerSpec) -> Result<Signal, ContainerError> {
+    match parse_signal(&merged.stop_signal) {
+        Err(_) if merged.stop_signal.is_empty() || spec.stop_signal.is_none() => {
+            Ok(shoal_runtime::defaults::STOP_SIGNAL)
+        }
+        parsed => parsed,
     }
-    parse_signal(&merged.stop_signal)
 }
 
 /// Accepts a name or a number.
@@ -235,5 +246,28 @@ mod tests {
         let soft: Vec<_> = process.rlimits.iter().map(|limit| (limit.kind.name(), limit.soft, limit.hard)).collect();
         assert_eq!(soft, [("nofile", 5, u64::MAX), ("core", 0, u64::MAX)]);
         assert_eq!((process.cwd.as_str(), process.user.as_str()), ("/srv", "1000"));
+    }
+
+    #[test]
+    fn an_empty_entrypoint_is_no_entrypoint() {
+        let cleared = ContainerSpec { entrypoint: words(&[""]), ..ContainerSpec::default() };
+        assert_eq!(args(&ContainerSpec { cmd: words(&["a"]), ..cleared.clone() }), ["a"]);
+        let error = process(&merge(&image(), &cleared, "h"), &cleared, &[]).unwrap_err();
+        assert!(error.to_string().contains("no command specified"), "{error}");
+        let (image, spec) = (ContainerConfig { entrypoint: Some(words(&[""])), ..image() }, ContainerSpec::default());
+        assert_eq!(process(&merge(&image, &spec, "h"), &spec, &[]).unwrap().args, ["image"]);
+    }
+
+    #[test]
+    fn odd_values_are_tolerated_in_an_image_and_refused_in_a_spec() {
+        let image = ContainerConfig { working_dir: "srv".into(), stop_signal: "SIGNONE".into(), ..image() };
+        let spec = ContainerSpec::default();
+        let merged = merge(&image, &spec, "h");
+        assert_eq!(process(&merged, &spec, &[]).unwrap().cwd, "/srv");
+        assert_eq!(stop_signal(&merged, &spec).unwrap(), Signal::TERM);
+        let health_check = Some(HealthCheck { test: words(&["curl", "localhost"]), ..HealthCheck::default() });
+        let spec = ContainerSpec { stop_signal: Some("SIGNONE".into()), health_check, ..spec };
+        stop_signal(&merged, &spec).unwrap_err();
+        assert_eq!(process_problems(&spec).len(), 2);
     }
 }

@@ -70,10 +70,13 @@ pub struct ContainerOptions {
     pub sysctls: BTreeMap<String, String>,
     pub oom_score_adj: i32,
     pub health_check: Option<HealthCheck>,
+    /// The AppArmor profile that confines the container, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub apparmor_profile: Option<String>,
 }
 
 impl ContainerOptions {
-    pub(crate) fn of(spec: &ContainerSpec) -> Self {
+    pub(crate) fn of(spec: &ContainerSpec, apparmor_profile: Option<&str>) -> Self {
         Self {
             hosts: spec.extra_hosts.clone(),
             dns: spec.dns.clone(),
@@ -82,6 +85,7 @@ impl ContainerOptions {
             sysctls: spec.sysctls.clone(),
             oom_score_adj: spec.oom_score_adj,
             health_check: spec.health_check.clone(),
+            apparmor_profile: apparmor_profile.map(str::to_owned),
         }
     }
 }

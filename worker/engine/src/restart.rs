@@ -112,6 +112,9 @@ impl Engine {
 
     async fn restart_after(self, id: String, delay: Duration) {
         tokio::time::sleep(delay).await;
+        if self.check_not_shutting_down().is_err() {
+            return;
+        }
         let acquired = self.acquire_remote_resources(&id).await;
         let _lock = self.lock(&id).await;
         // The user may have started, stopped or removed the container in the meantime.

@@ -3,7 +3,7 @@
 //! This runs on its own thread, because the keeper's client blocks. It never takes a container's lock. After missing
 //! events, it catches up from the keeper's container list.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Weak;
 
 use shoal_proto::model::Timestamp;
@@ -20,9 +20,16 @@ pub(crate) fn follow_keeper(engine: &Weak<Inner>, events: &Events) {
         engine.log_takeover();
         engine.log_unreadable_records();
     }
+    let pid_of = |engine: &Inner| engine.keeper.info().ok().map(|info| info.pid);
+    let mut keeper = engine.upgrade().and_then(|engine| pid_of(&engine));
     while let Some(event) = events.next() {
         let Some(engine) = engine.upgrade() else { return };
+        let current = matches!(event, Event::Lagged).then(|| pid_of(&engine)).flatten();
         engine.handle_event(event);
+        if current.is_some() && current != keeper {
+            keeper = current;
+            engine.hold_all_sockets();
+        }
     }
 }
 
@@ -97,8 +104,8 @@ impl Inner {
     fn catch_up(&self) {
         // Read before the keeper's list, which would otherwise lack the containers that are created in between.
         let unfinished: Vec<_> = self.index.all().into_iter().filter(|view| !view.state.is_finished()).collect();
-        let live = match self.keeper.list() {
-            Ok(live) => live,
+        let mut live: HashMap<_, _> = match self.keeper.list() {
+            Ok(live) => live.into_iter().map(|state| (state.id.as_str().to_owned(), state)).collect(),
             // The next connection begins with another `Lagged`.
             Err(error) => {
                 tracing::warn!(error = &error as &dyn std::error::Error, "the keeper does not respond");
@@ -108,7 +115,7 @@ impl Inner {
         self.log_unreadable_records();
         for view in unfinished {
             let id = view.record.id.as_str();
-            match (state_of(live.iter().find(|state| state.id.as_str() == id).cloned(), None), view.state) {
+            match (state_of(live.remove(id), None), view.state) {
                 (running @ RunState::Running { .. }, _) => self.on_started(id, running),
                 (RunState::Exited(exit), _) => self.on_exited(id, exit),
                 (RunState::Lost, RunState::Running { started_at, .. }) => {

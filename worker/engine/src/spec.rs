@@ -28,7 +28,7 @@ pub struct ContainerSpec {
     pub image: String,
     pub labels: Labels,
 
-    /// Replaces the image's entrypoint and discards the image's command.
+    /// Replaces the image's entrypoint and discards the image's command. `[""]` means no entrypoint.
     #[serde(rename = "command")]
     pub entrypoint: Vec<String>,
     /// Runs the command without any entrypoint.
@@ -67,6 +67,9 @@ pub struct ContainerSpec {
     pub privileges: Privileges,
     /// Overrides the daemon's `no-new-privileges` default.
     pub allow_new_privileges: bool,
+    /// An AppArmor profile that the operator has loaded. It overrides `privileges`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub apparmor_profile: Option<String>,
     /// `CAP_NAME` or `ALL`.
     pub capability_add: Vec<String>,
     pub capability_drop: Vec<String>,
