@@ -72,8 +72,8 @@ pub use network::{
     PerHost, ProbedHost,
 };
 pub use node::{
-    Availability, HostRoute, ManagerStatus, Node, NodeCertificate, NodeDescription, NodePressure, NodeSpec, NodeState,
-    NodeStatus, Platform, Plugin, Reachability, Role,
+    Availability, Departure, HostRoute, ManagerStatus, NODE_GRACE_PERIOD, Node, NodeCertificate, NodeDescription,
+    NodePressure, NodeSpec, NodeState, NodeStatus, Platform, Plugin, Reachability, Role,
 };
 pub use peers::{PeerTable, Peers};
 pub use secret_config::{

@@ -2,6 +2,7 @@
 //! sends back.
 
 use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -58,6 +59,9 @@ pub struct TaskAssignment {
     /// The task's attachments to node-local networks.
     #[serde(default)]
     pub per_host: Vec<HostAttachment>,
+    /// The image that a rollback of the task's service would use. The node must not garbage-collect it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback_image: Option<String>,
 }
 
 /// A task's attachment to a network of which each node has its own instance.
@@ -145,7 +149,7 @@ pub struct PeerEndpoints {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ServiceEndpoints {
     pub name: String,
-    /// Ingress-mode ports, with all port numbers allocated.
+    /// Ingress-mode ports, with all port numbers allocated. In a diff, an empty list means that they are unchanged.
     pub ports: Vec<PortConfig>,
     /// Running tasks.
     pub backends: BTreeMap<TaskId, ServiceBackend>,
@@ -186,7 +190,7 @@ impl ServiceSet {
 }
 
 /// A service's discovery record on one network: its DNS names and what they resolve to.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkService {
     pub name: String,
     /// Additional DNS names on this network.
@@ -195,6 +199,17 @@ pub struct NetworkService {
     pub vip: Option<IpAddr>,
     /// Running tasks.
     pub tasks: BTreeMap<TaskId, NetworkTask>,
+    /// Tasks that are not running or not healthy yet. Their own names resolve, but they get no load-balanced traffic.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub starting: BTreeMap<TaskId, NetworkTask>,
+}
+
+/// Omits `starting`, so that nodes of every format version compute the same [`EndpointDigest`].
+impl Hash for NetworkService {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let Self { name, aliases, vip, tasks, starting: _ } = self;
+        (name, aliases, vip, tasks).hash(state);
+    }
 }
 
 /// A running task's discovery record on one network.
@@ -295,7 +310,10 @@ impl AssignmentDiff {
         self.tasks.extend(tasks);
         self.networks.extend(networks);
         self.peers.extend(peers);
-        self.services.extend(services);
+        for (id, mut service) in services {
+            inherit_ports(&mut service, self.services.get(&id).and_then(Option::as_ref));
+            self.services.insert(id, service);
+        }
         self.discovery.extend(discovery);
         self.drained.extend(drained);
         self.attachments.allocated.extend(attachments.allocated);
@@ -343,7 +361,7 @@ impl AssignmentSet {
     }
 
     /// Applies a diff. The caller must have checked that `base` is the current revision. A full set replaces this one.
-    pub fn apply(&mut self, diff: AssignmentDiff) {
+    pub fn apply(&mut self, mut diff: AssignmentDiff) {
         if diff.base == Revision(0) {
             *self = AssignmentSet::default();
         }
@@ -354,6 +372,9 @@ impl AssignmentSet {
                 Some(peer) => self.peers.insert(key, peer),
                 None => self.peers.remove(key),
             }
+        }
+        for (id, service) in &mut diff.services {
+            inherit_ports(service, self.services.get(id));
         }
         map_apply(&mut self.services, diff.services);
         map_apply(&mut self.discovery, diff.discovery);
@@ -368,6 +389,15 @@ impl AssignmentSet {
 pub struct TaskReport {
     pub task: TaskId,
     pub status: TaskStatus,
+}
+
+/// Completes a diff entry that omits its ports with those of the previous record.
+fn inherit_ports(entry: &mut Option<Arc<ServiceEndpoints>>, previous: Option<&Arc<ServiceEndpoints>>) {
+    if let (Some(entry), Some(previous)) = (entry, previous)
+        && entry.ports.is_empty()
+    {
+        Arc::make_mut(entry).ports.clone_from(&previous.ports);
+    }
 }
 
 fn map_difference<K: Ord + Copy, V: PartialEq + Clone>(
@@ -391,7 +421,7 @@ fn map_apply<K: Ord, V>(map: &mut BTreeMap<K, V>, diff: BTreeMap<K, Option<V>>) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Id;
+    use crate::model::{Id, PortProtocol, PublishMode};
     use proptest::prelude::*;
 
     fn set(members: &[(u8, u8)]) -> AssignmentSet {
@@ -408,6 +438,31 @@ mod tests {
             set.peers.insert(key, Arc::new(peer));
         }
         set
+    }
+
+    #[test]
+    fn omitted_ports_are_inherited_when_a_diff_is_applied_or_merged() {
+        let id = ServiceId::from_random(1);
+        let diff = |base, name: &str, ports: &[PortConfig]| {
+            let service = ServiceEndpoints { name: name.to_owned(), ports: ports.to_vec(), backends: BTreeMap::new() };
+            let services = [(id, Some(Arc::new(service)))].into();
+            AssignmentDiff { base: Revision(base), result: Revision(base + 1), services, ..AssignmentDiff::default() }
+        };
+        let ports = [PortConfig {
+            name: String::new(),
+            protocol: PortProtocol::Udp,
+            target_port: 53,
+            published_port: 53,
+            mode: PublishMode::Ingress,
+            host_address: None,
+        }];
+        let mut set = AssignmentSet::default();
+        set.apply(diff(0, "first", &ports));
+        set.apply(diff(1, "second", &[]));
+        assert_eq!((set.services[&id].name.as_str(), &set.services[&id].ports[..]), ("second", &ports[..]));
+        let mut merged = diff(0, "first", &ports);
+        merged.extend(diff(1, "second", &[]));
+        assert_eq!(merged.services[&id].as_ref(), Some(&set.services[&id]));
     }
 
     proptest! {

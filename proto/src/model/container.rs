@@ -83,6 +83,9 @@ pub struct Privileges {
     pub seccomp_unconfined: bool,
     /// A seccomp profile in Docker's JSON format that replaces the default.
     pub seccomp_profile: Option<String>,
+    /// Run without an AppArmor profile.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub apparmor_unconfined: bool,
 }
 
 /// One resource limit of a process.
@@ -112,7 +115,7 @@ pub struct DnsConfig {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealthCheck {
-    /// `["NONE"]`, `["CMD", ...]`, `["CMD-SHELL", line]`; empty inherits the image's.
+    /// `["NONE"]`, `["CMD", ...]`, `["CMD-SHELL", ...]`; empty inherits the image's.
     pub test: Vec<String>,
     /// Time between checks.
     pub interval: Duration,
@@ -264,4 +267,10 @@ pub struct TmpfsOptions {
     pub mode: Option<u32>,
     /// Allow executing programs from the mount.
     pub exec: bool,
+    /// The owner of the mount's root directory. Defaults to root.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uid: Option<u32>,
+    /// Its group. Defaults to root.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gid: Option<u32>,
 }

@@ -213,9 +213,12 @@ pub struct IpamConfig {
 /// Data-path faults that a node has detected, toward its peers and on itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PathFaults {
-    /// Peers that do not respond to probes.
+    /// Peers on which neither the daemon nor the kernel responds to probes.
     #[serde(rename = "silent")]
     pub unreachable: BTreeSet<NodeId>,
+    /// Peers whose kernel responds on the ingress network while their daemon does not.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub daemon_away: BTreeSet<NodeId>,
     /// Peers whose path MTU is below the IPv6 minimum.
     #[serde(rename = "narrow")]
     pub low_mtu: BTreeSet<NodeId>,

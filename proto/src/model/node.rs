@@ -10,6 +10,9 @@ use super::{
 };
 use crate::format::FormatVersion;
 
+/// The swarm label that sets how long a node keeps its tasks while only its daemon is away, such as `60s`.
+pub const NODE_GRACE_PERIOD: &str = "shoal.node-grace-period";
+
 /// A node in the state store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
@@ -107,6 +110,9 @@ pub struct NodeDescription {
     /// The node's CSI plugins, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub csi: BTreeMap<String, CsiNode>,
+    /// How many containers fit on one of the node's bridges. `None` if the node states no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bridge_capacity: Option<u32>,
 }
 
 /// An entry in a host's routing table.
@@ -169,12 +175,32 @@ pub struct NodeStatus {
     pub address: String,
     /// When the node entered `state`.
     pub since: Timestamp,
-    /// For a node that is down, the time until which at-most-one tasks may still be running on it.
+    /// For a node that is down or disconnected, the time until which at-most-one tasks may still be running on it.
     #[serde(default)]
     pub leased_until: Timestamp,
     #[serde(default)]
     #[serde(rename = "shortage")]
     pub pressure: NodePressure,
+    /// What the node has announced. It is cleared when the node's heartbeats time out or it opens a new session.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub departure: Option<Departure>,
+}
+
+impl NodeStatus {
+    /// Returns whether the host is shutting down. The node is down, but still stops its tasks and reports on them.
+    #[must_use]
+    pub fn is_shutting_down(&self) -> bool {
+        self.state == NodeState::Down && self.departure == Some(Departure::Shutdown)
+    }
+}
+
+/// Why a node is about to stop sending heartbeats.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Departure {
+    /// The daemon stops, and its containers keep running.
+    Restart,
+    /// The host shuts down, and its containers are about to stop.
+    Shutdown,
 }
 
 /// Pressure stall (PSI) flags: the resources for which a host's processes spend much of their time waiting.
@@ -207,7 +233,7 @@ pub enum NodeState {
     Down,
     /// The node is sending heartbeats.
     Ready,
-    /// The node disconnected gracefully.
+    /// The node's daemon is away, but its tasks are kept for the node grace period. It gets no new tasks.
     Disconnected,
 }
 
