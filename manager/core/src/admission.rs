@@ -21,7 +21,7 @@ mod volume;
 pub(crate) use cluster::check_cluster;
 pub use control_characters::check_node_description;
 pub use image_watch::{WATCH_IMAGE, watch_interval};
-pub(crate) use network::{admit_network, check_network_removal, is_encrypted};
+pub(crate) use network::{admit_network, check_network_removal, is_encrypted, is_encrypted_by_yaml_boolean};
 pub(crate) use node::{check_at_most_one_tasks, check_node_removal, check_node_update};
 pub(crate) use secret_config::{
     SecretOrConfigChange, VERSION_OF, check_secret_or_config, check_secret_or_config_change,

@@ -116,7 +116,8 @@ impl Dirty {
     fn mark_node(&mut self, difference: &Difference<Node>, tables: &Tables) {
         let Some(id) = difference.id(|node| node.id) else { return };
         let relevant_fields = |node: &Node| {
-            (node.spec.clone(), node.role, node.description.clone(), node.status.state, node.status.address.clone())
+            let liveness = (node.status.state, node.status.is_shutting_down());
+            (node.spec.clone(), node.role, node.description.clone(), liveness, node.status.address.clone())
         };
         self.allocate |= difference.after.as_ref().is_none_or(|node| node.ingress_address.is_none());
         // A network attachment needs an address, or has released one.

@@ -22,7 +22,7 @@ use shoal_proto::model::{
 use crate::output::{Change, CloseReason, Difference};
 use crate::store::Tables;
 use crate::{Output, SessionId};
-use assignments::is_backend;
+use assignments::{is_backend, is_starting};
 use discovery::{Discovery, DiscoveryChanges};
 use drain::Drains;
 pub(crate) use endpoints::is_placed;
@@ -156,6 +156,11 @@ impl Dispatcher {
         }
     }
 
+    /// Returns whether the node's peers cannot reach it.
+    pub(crate) fn is_suspect(&self, node: NodeId) -> bool {
+        self.suspects.contains(&node)
+    }
+
     /// Returns the state of every session.
     pub(crate) fn views(&self) -> impl Iterator<Item = SessionView> {
         let view = |(node, session): (&NodeId, &Session)| SessionView {
@@ -211,13 +216,16 @@ impl Dispatcher {
         if node.after.is_none() { self.close(id, CloseReason::UnknownNode) } else { None }
     }
 
-    /// Updates the backends when a node goes down or returns, because tasks on a down node get no traffic.
+    /// Updates the backends when a node goes away or returns, because lost tasks get no traffic.
     fn on_reachability_change(&mut self, node: &Difference<Node>, tables: &Tables) {
-        let is_down = |node: &Option<Arc<Node>>| node.as_ref().is_some_and(|node| node.status.state == NodeState::Down);
-        let Some(id) = node.id(|node| node.id).filter(|_| is_down(&node.before) != is_down(&node.after)) else {
+        let absence = |node: &Option<Arc<Node>>| {
+            let state = node.as_ref().map(|node| node.status.state);
+            state.filter(|state| matches!(state, NodeState::Down | NodeState::Disconnected))
+        };
+        let Some(id) = node.id(|node| node.id).filter(|_| absence(&node.before) != absence(&node.after)) else {
             return;
         };
-        for task in tables.node_tasks(id).filter(|task| is_backend(task)) {
+        for task in tables.node_tasks(id).filter(|task| is_backend(task) || is_starting(task)) {
             let networks = assignments::task_addresses(task).map(|(network, ..)| (network, task.service));
             self.discovery.stale.services.insert(task.service);
             self.discovery.stale.names.extend(networks);
@@ -273,6 +281,10 @@ impl Dispatcher {
                 self.mark_stale(*node, |stale| stale.networks = true);
             }
             self.discovery.stale.peers.extend(&peers);
+        }
+        let [was_starting, starts] = versions.map(|task| task.is_some_and(is_starting));
+        if let Some(service) = task.id(|task| task.service).filter(|_| was_starting != starts) {
+            self.discovery.stale.names.extend(was.iter().chain(&is).map(|(network, ..)| (*network, service)));
         }
         let backend_ports = |task: &Task| is_backend(task).then_some(task.status.ports.listening);
         let [was_backend, is_backend] = versions.map(|task| task.and_then(backend_ports));

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AttachmentId, AttachmentSpec, Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, JoinTokens,
+    AttachmentId, AttachmentSpec, Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, Departure, JoinTokens,
     NodeDescription, NodeId, NodePressure, PathFaults, ReleasedVolumes, Revision, Role, RootCa, SecretOrConfigId,
     Sensitive, SensitiveBytes, TaskReport, Timestamp, Verification,
 };
@@ -119,6 +119,8 @@ pub enum Input {
     },
     /// A heartbeat from a worker.
     Heartbeat { node: NodeId, session: SessionId },
+    /// A worker announces that it is about to go away. It may repeat this.
+    Departure { node: NodeId, session: SessionId, departure: Departure },
     /// A worker requests a lease renewal. If it is granted, the reply is [`crate::Output::Renewed`].
     Renew {
         node: NodeId,

@@ -20,6 +20,14 @@ pub const BATCH_WEIGHT: usize = 2 * PLAN_STEPS;
 /// The batch weight of an object with a service spec, which may hold a large spec and the previous one.
 pub const SERVICE_WEIGHT: usize = 100;
 
+/// The published ports that add 1 to a service's batch weight. A service stores each port up to four times, so they
+/// take about 14 KiB.
+pub const PORTS_PER_WEIGHT: usize = 50;
+
+/// The maximum published ports of one service. It covers the usual RTP and TURN ranges, and keeps the service's record
+/// under 6 MiB.
+pub const PORTS_PER_SERVICE: usize = 20_000;
+
 /// The batch weight of a node, which may hold its description and a thousand standalone attachments.
 pub const NODE_WEIGHT: usize = 40;
 
@@ -110,6 +118,9 @@ pub const HISTORY_CHANGES: usize = 16 * 1024;
 /// The maximum secret and config changes within [`HISTORY_CHANGES`]. Each one retains up to a megabyte.
 pub const HISTORY_SECRETS_AND_CONFIGS: usize = 32;
 
+/// The published ports that count as one change within [`HISTORY_CHANGES`], so that port ranges retain about 30 MB.
+pub const PORTS_PER_HISTORY_CHANGE: usize = 16;
+
 /// How many ticks a snapshot created for a follower is kept, in case it must be resent.
 pub const SNAPSHOT_KEPT_TICKS: u32 = 200;
 
@@ -173,6 +184,14 @@ pub const FULL_PASS_PERIOD: Duration = Duration::from_secs(30);
 
 /// The heartbeats that a node may miss before it is marked down, as in swarm mode.
 pub const HEARTBEATS_MISSED: u32 = 3;
+
+/// How long a node keeps its tasks while only its daemon is away, unless the swarm sets another period. It covers a
+/// package upgrade and a slow restart.
+pub const NODE_GRACE_DEFAULT: Duration = Duration::from_secs(60);
+
+/// How long peers must have found a host's kernel silent before that overrides the node grace period. It is the
+/// shortest silence after which default heartbeats time out, so a lost host fails over equally fast in both cases.
+pub const HOST_SILENCE: Duration = Duration::from_secs(2);
 
 /// The factor by which a new leader extends the heartbeat timeout, because workers must first find it.
 pub const NEW_LEADER_GRACE: u32 = 2;
@@ -342,6 +361,10 @@ pub const DIFFERENCE_CHARS_MAX: usize = 2048;
 /// The longest time that a peer is unreachable on the data path before that is reported. Users learn of it within ten
 /// seconds, and a dead node is usually marked down earlier.
 pub const PATH_FAULT_DELAY_MAX: Duration = Duration::from_secs(8);
+
+/// How long a report of a blocked encrypted tunnel must last before it is shown. The worker has already waited, so this
+/// only covers the handshake of a peer that has just returned.
+pub const TUNNEL_FAULT_DELAY: Duration = Duration::from_secs(2);
 
 /// The path MTU between hosts that IPv6 in overlay networks needs, in bytes: 1,280 plus the tunnel headers.
 pub const PATH_MTU_IPV6: u32 = 1350;

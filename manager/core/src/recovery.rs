@@ -115,8 +115,14 @@ pub fn restore_backup(tables: &[u8], restore_node: &RestoreNode, now: Timestamp)
     let others: Vec<Node> = pending_state.tables().nodes().map(|node| Node::clone(node)).collect();
     for node in others {
         let message = "has not connected since the swarm was restored from a backup".to_owned();
-        let status =
-            NodeStatus { state: NodeState::Down, message, address: String::new(), since: now, ..node.status.clone() };
+        let status = NodeStatus {
+            state: NodeState::Down,
+            message,
+            address: String::new(),
+            since: now,
+            departure: None,
+            ..node.status.clone()
+        };
         pending_state.put_node(Node { status, ..node });
     }
     let mut own = new_node(restore_node.manager.node, Role::Manager, restore_node.availability, now);

@@ -23,6 +23,7 @@ mod volumes;
 pub use command::{Command, TaskPatch, TaskRecord, Write};
 pub use history::History;
 pub use index::Addresses;
+pub(crate) use node_usage::is_bridged;
 pub use node_usage::{NodeLoad, is_active, occupies};
 pub use pending_state::{PendingState, PreparedCommand};
 pub(crate) use secrets::label_bytes;

@@ -3,6 +3,7 @@
 //! Frames from the worker become control plane inputs, and events from the driver become frames. The session is closed
 //! if the worker stops reading or sends an invalid frame.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -10,9 +11,12 @@ use shoal_manager_core::{CloseReason, Input, SessionId, check_node_description};
 use shoal_proto::codec::{decode, encode};
 use shoal_proto::grpc::manager_frame::Kind as ManagerKind;
 use shoal_proto::grpc::worker_frame::Kind as WorkerKind;
-use shoal_proto::grpc::{Assignments, Cluster, HeartbeatReply, ManagerFrame, Register, Renewed, Welcome, WorkerFrame};
+use shoal_proto::grpc::{
+    Assignments, Cluster, Departure as WireDeparture, HeartbeatReply, ManagerFrame, Register, Renewed, Welcome,
+    WorkerFrame,
+};
 use shoal_proto::model::{
-    NodeDescription, NodeId, NodePressure, PathFaults, Revision, Role, TaskReport, Timestamp, Verification,
+    Departure, NodeDescription, NodeId, NodePressure, PathFaults, Revision, Role, TaskReport, Timestamp, Verification,
 };
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -167,6 +171,7 @@ impl Session {
 
     async fn handle_frame(&self, kind: WorkerKind, heartbeat: Duration) -> Result<(), SessionEnd> {
         let (node, session) = (self.node, self.id);
+        let announced = if let WorkerKind::Heartbeat(beat) = &kind { beat.departure() } else { WireDeparture::None };
         let input = match kind {
             WorkerKind::Heartbeat(beat) if beat.lease > 0 => Input::Renew { node, session, number: beat.lease },
             WorkerKind::Heartbeat(_) => Input::Heartbeat { node, session },
@@ -176,30 +181,7 @@ impl Session {
                 Input::Reports { node, session, reports }
             }
             WorkerKind::Applied(applied) => Input::Applied { node, session, revision: Revision(applied.revision) },
-            WorkerKind::PathFaults(faults) => {
-                let parse_nodes = |ids: &[String]| ids.iter().map(|id| id.parse::<NodeId>()).collect::<Result<_, _>>();
-                let invalid =
-                    |error| Status::invalid_argument(format!("invalid node ID in a path fault report: {error}"));
-                let unreachable = parse_nodes(&faults.unreachable_ids).map_err(invalid)?;
-                let low_mtu = parse_nodes(&faults.low_mtu_ids).map_err(invalid)?;
-                let on_fallback_port = parse_nodes(&faults.fallback_port_ids).map_err(invalid)?;
-                let tcp_black_hole = parse_nodes(&faults.tcp_black_hole_ids).map_err(invalid)?;
-                let bad_checksum = parse_nodes(&faults.bad_checksum_ids).map_err(invalid)?;
-                let tunnel_unreachable = parse_nodes(&faults.tunnel_unreachable_ids).map_err(invalid)?;
-                let ports_in_use = faults.ports_in_use.into_iter().collect();
-                let faults = PathFaults {
-                    unreachable,
-                    low_mtu,
-                    bad_checksum,
-                    tcp_black_hole,
-                    tunnel_unreachable,
-                    on_fallback_port,
-                    software_checksums: faults.software_checksums,
-                    tunnel_filtered: faults.tunnel_filtered,
-                    ports_in_use,
-                };
-                Input::PathFaults { node, session, faults }
-            }
+            WorkerKind::PathFaults(faults) => Input::PathFaults { node, session, faults: path_faults(faults)? },
             WorkerKind::Pressure(report) => {
                 let pressure = NodePressure { cpu: report.cpu, memory: report.memory, disk: report.disk };
                 Input::Shortage { node, session, shortage: pressure }
@@ -225,11 +207,19 @@ impl Session {
             WorkerKind::Register(_) => return Err(Status::invalid_argument("Register must be the first frame").into()),
         };
         let needs_reply = matches!(input, Input::Heartbeat { .. } | Input::Renew { .. });
-        self.send_to_driver(Message::Inputs(vec![input])).await?;
+        let departure = match announced {
+            WireDeparture::None => None,
+            WireDeparture::Restart => Some(Departure::Restart),
+            WireDeparture::Shutdown => Some(Departure::Shutdown),
+        };
+        let mut inputs = vec![input];
+        inputs.extend(departure.map(|departure| Input::Departure { node, session, departure }));
+        self.send_to_driver(Message::Inputs(inputs)).await?;
         if needs_reply {
             self.send(ManagerKind::Heartbeat(HeartbeatReply {
                 heartbeat_ms: millis(heartbeat),
                 time_ns: wall_clock().0,
+                departure: announced.into(),
             }))
             .await?;
         }
@@ -270,6 +260,25 @@ impl Session {
             CloseReason::HeartbeatTimeout => Status::deadline_exceeded("the node's heartbeats timed out"),
         }
     }
+}
+
+fn path_faults(faults: shoal_proto::grpc::PathFaults) -> Result<PathFaults, Status> {
+    let nodes = |ids: &[String]| {
+        let parsed: Result<BTreeSet<NodeId>, _> = ids.iter().map(|id| id.parse::<NodeId>()).collect();
+        parsed.map_err(|error| Status::invalid_argument(format!("invalid node ID in a path fault report: {error}")))
+    };
+    Ok(PathFaults {
+        unreachable: nodes(&faults.unreachable_ids)?,
+        daemon_away: nodes(&faults.daemon_away_ids)?,
+        low_mtu: nodes(&faults.low_mtu_ids)?,
+        bad_checksum: nodes(&faults.bad_checksum_ids)?,
+        tcp_black_hole: nodes(&faults.tcp_black_hole_ids)?,
+        tunnel_unreachable: nodes(&faults.tunnel_unreachable_ids)?,
+        on_fallback_port: nodes(&faults.fallback_port_ids)?,
+        software_checksums: faults.software_checksums,
+        tunnel_filtered: faults.tunnel_filtered,
+        ports_in_use: faults.ports_in_use.into_iter().collect(),
+    })
 }
 
 fn cluster_frame(info: SwarmInfo) -> ManagerKind {

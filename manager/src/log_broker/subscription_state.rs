@@ -276,7 +276,7 @@ fn missing_reason(node: Option<&KnownNode>) -> Option<&'static str> {
     match node {
         None => Some("it is no longer in the swarm"),
         Some(KnownNode { state: NodeState::Down, .. }) => Some("it is down"),
-        Some(KnownNode { state: NodeState::Disconnected, .. }) => Some("it has left"),
+        Some(KnownNode { state: NodeState::Disconnected, .. }) => Some("its daemon is away"),
         Some(KnownNode { state: NodeState::Ready | NodeState::Unknown, .. }) => None,
     }
 }

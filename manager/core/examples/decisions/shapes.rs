@@ -193,6 +193,7 @@ fn node(number: u64) -> Node {
             address: String::new(),
             since: NOW,
             leased_until: NOW,
+            departure: None,
             pressure: Default::default(),
         },
         manager: None,

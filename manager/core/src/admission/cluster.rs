@@ -5,6 +5,7 @@ use shoal_proto::model::{ClusterSpec, ControlError, LogConfig};
 use super::Problems;
 use super::control_characters::check_default_log_tag;
 use crate::limits::{CERTIFICATE_LIFETIME_MAX, CERTIFICATE_LIFETIME_MIN, HEARTBEAT_MIN};
+use crate::reconcile::liveness::parse_grace_period;
 
 /// Validates a cluster spec. Zero values select the defaults.
 pub(crate) fn check_cluster(spec: &ClusterSpec) -> Result<(), ControlError> {
@@ -23,6 +24,9 @@ pub(crate) fn check_cluster(spec: &ClusterSpec) -> Result<(), ControlError> {
             "Dispatcher.HeartbeatPeriod {period:?} is too short: use at least {HEARTBEAT_MIN:?}, or 0 for the default"
         )
     });
+    if let Err(problem) = parse_grace_period(&spec.labels) {
+        problems.add(problem);
+    }
     if let Some(Err(errors)) = spec.log_driver.as_ref().map(LogConfig::parse) {
         errors.into_iter().for_each(|problem| problems.add(format!("TaskDefaults: {problem}")));
     }

@@ -149,12 +149,25 @@ pub(crate) fn is_encrypted(spec: &NetworkSpec) -> bool {
     spec.driver_options.get(OPTION_ENCRYPTED).and_then(|text| parse_encrypted_option(text)).unwrap_or(false)
 }
 
-/// Parses the `encrypted` option with Docker's boolean spellings. An empty value means true.
+/// Returns whether the `encrypted` option is true in a spelling that only YAML has, such as `yes`.
+pub(crate) fn is_encrypted_by_yaml_boolean(spec: &NetworkSpec) -> bool {
+    spec.driver_options.get(OPTION_ENCRYPTED).is_some_and(|text| parse_yaml_boolean(text) == Some(true))
+}
+
+fn parse_yaml_boolean(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "y" | "yes" | "on" => Some(true),
+        "n" | "no" | "off" => Some(false),
+        _ => None,
+    }
+}
+
+/// Parses the `encrypted` option with the boolean spellings of Docker and of stack files. An empty value means true.
 fn parse_encrypted_option(text: &str) -> Option<bool> {
     match text {
         "" | "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-        _ => None,
+        _ => parse_yaml_boolean(text),
     }
 }
 

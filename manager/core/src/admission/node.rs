@@ -39,7 +39,7 @@ pub(crate) fn check_node_removal(node: &Node, force: bool) -> Result<(), Control
     if node.manager.is_some() {
         return reject(format!("node {id} is still leaving the raft cluster; try again in a moment"));
     }
-    if node.status.state == NodeState::Ready && !force {
+    if matches!(node.status.state, NodeState::Ready | NodeState::Disconnected) && !force {
         return reject(format!(
             "node {id} is not down and can't be removed: let it leave the swarm first, or use force"
         ));

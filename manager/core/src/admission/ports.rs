@@ -2,12 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_proto::model::{EndpointMode, EndpointSpec, PortConfig, PortProtocol, PublishMode, ServiceId};
+use shoal_proto::model::{EndpointMode, EndpointSpec, PortProtocol, PublishMode, Service, ServiceId, ServiceSpec};
 
 use super::Problems;
+use crate::limits::PORTS_PER_SERVICE;
 use crate::store::Tables;
 
 pub(super) fn check_endpoint(spec: &EndpointSpec, problems: &mut Problems) {
+    problems.add_if(spec.ports.len() > PORTS_PER_SERVICE, || {
+        format!(
+            "EndpointSpec: too many published ports: {}, at most {PORTS_PER_SERVICE}; publish a smaller range, or use the \
+             host network",
+            spec.ports.len()
+        )
+    });
     let ingress = spec.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
     problems.add_if(spec.mode == EndpointMode::DnsRoundRobin && ingress.count() > 0, || {
         "EndpointSpec: port published with ingress mode can't be used with dnsrr mode: publish with mode=host, or use \
@@ -54,24 +62,37 @@ pub(super) fn check_reserved_ports(tables: &Tables, spec: &EndpointSpec, problem
 /// Rejects ports that another service already publishes. Two services may share a port in host mode; their tasks are
 /// then never placed on the same node.
 pub(super) fn check_conflicts(tables: &Tables, own: Option<ServiceId>, spec: &EndpointSpec, problems: &mut Problems) {
-    for requested in spec.ports.iter().filter(|port| port.published_port != 0) {
-        for service in tables.services().filter(|service| Some(service.id) != own) {
-            let theirs = service.spec.endpoint.ports.iter().chain(&service.endpoint.ports);
-            if let Some(taken) = theirs.into_iter().find(|port| conflicts(port, requested)) {
-                let port_kind = match taken.mode {
-                    PublishMode::Ingress => "an ingress port",
-                    PublishMode::Host => "a host-published port",
-                };
-                let (port, name, id) = (requested.published_port, &service.spec.name, service.id);
-                problems.add(format!("port '{port}' is already in use by service '{name}' ({id}) as {port_kind}"));
-                break;
+    let mut users: BTreeMap<(PortProtocol, u16), Vec<(&Service, PublishMode)>> = BTreeMap::new();
+    users.extend(spec.ports.iter().map(|port| ((port.protocol, port.published_port), Vec::new())));
+    for service in tables.services().filter(|service| Some(service.id) != own) {
+        for port in service.spec.endpoint.ports.iter().chain(&service.endpoint.ports) {
+            if let Some(users) = users.get_mut(&(port.protocol, port.published_port)) {
+                users.push((&**service, port.mode));
             }
         }
     }
+    for requested in spec.ports.iter().filter(|port| port.published_port != 0) {
+        let port = requested.published_port;
+        let mut users = users.get(&(requested.protocol, port)).into_iter().flatten();
+        let Some((service, mode)) = users.find(|(_, mode)| [*mode, requested.mode].contains(&PublishMode::Ingress))
+        else {
+            continue;
+        };
+        let port_kind = match mode {
+            PublishMode::Ingress => "an ingress port",
+            PublishMode::Host => "a host-published port",
+        };
+        let (name, id) = (&service.spec.name, service.id);
+        problems.add(format!("port '{port}' is already in use by service '{name}' ({id}) as {port_kind}"));
+    }
 }
 
-fn conflicts(one: &PortConfig, other: &PortConfig) -> bool {
-    one.published_port == other.published_port
-        && one.protocol == other.protocol
-        && (one.mode == PublishMode::Ingress || other.mode == PublishMode::Ingress)
+/// Returns the part of a spec that counts toward its size limit. Unnamed ingress ports have a fixed size and their own
+/// limit. Host-mode ports count, because every task holds a copy.
+pub(super) fn without_ingress_ports(spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = spec.clone();
+    spec.endpoint
+        .ports
+        .retain(|port| port.mode == PublishMode::Host || !port.name.is_empty() || port.host_address.is_some());
+    spec
 }

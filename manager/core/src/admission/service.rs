@@ -11,7 +11,7 @@ use super::Problems;
 use super::control_characters::check_control_characters;
 use super::image_watch::watch_interval;
 use super::name::check_service_name;
-use super::ports::{check_conflicts, check_endpoint, check_reserved_ports};
+use super::ports::{check_conflicts, check_endpoint, check_reserved_ports, without_ingress_ports};
 use super::secret_refs::check_secret_and_config_refs;
 use super::task::check_task;
 use super::templates::check_templates;
@@ -48,7 +48,7 @@ pub(crate) fn check_service(
         check_conflicts(tables, existing.map(|existing| existing.id), &spec.endpoint, &mut problems);
         check_reserved_ports(tables, &spec.endpoint, &mut problems);
     }
-    problems.check_size("service", spec, "shorten its environment and labels");
+    problems.check_size("service", &without_ingress_ports(spec), "shorten its environment and labels");
     problems.into_result()
 }
 

@@ -13,7 +13,7 @@ use crate::admission::check_service;
 use crate::cron::schedule_status;
 use crate::explain;
 use crate::reconcile::membership::MembersView;
-use crate::reconcile::predicates::{is_current, is_down_or_removed};
+use crate::reconcile::predicates::{is_current, is_lost};
 use crate::reconcile::volumes;
 use crate::store::{Slot, Tables};
 
@@ -172,8 +172,8 @@ pub(crate) fn status(tables: &Tables, service: &Service) -> ServiceStatus {
     let tasks = || tables.service_tasks(service.id);
     let count = |wanted: &dyn Fn(&Task) -> bool| tasks().filter(|task| wanted(task)).count() as u64;
     let current = |task: &Task| task.job_iteration == service.job_iteration;
-    // The last reported state of a task on a lost node is stale, so the task is not counted.
-    let is_lost = |task: &Task| task.node.is_some_and(|node| is_down_or_removed(tables, node));
+    // The last reported state of a lost task is stale, so the task is not counted.
+    let is_lost = |task: &Task| is_lost(tables, task);
     let desired = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::Global => count(&|task| task.desired == TaskState::Running && !is_lost(task)),

@@ -107,6 +107,7 @@ impl ControlPlane {
                 leader_state.session_opened(Hello { node, session, description, observed_address, data_path_address })
             }
             Input::Heartbeat { node, session } => leader_state.heartbeat(node, session),
+            Input::Departure { node, session, departure } => leader_state.departure(node, session, departure),
             Input::Renew { node, session, number } => leader_state.renew(node, session, number),
             Input::Reports { node, session, reports } => leader_state.reports(node, session, reports),
             Input::Applied { node, session, revision } => leader_state.applied(node, session, revision),
@@ -155,6 +156,7 @@ fn session_of(input: &Input) -> Option<(NodeId, SessionId)> {
     match input {
         Input::SessionOpened { node, session, .. }
         | Input::Heartbeat { node, session }
+        | Input::Departure { node, session, .. }
         | Input::Renew { node, session, .. }
         | Input::Reports { node, session, .. }
         | Input::Applied { node, session, .. }

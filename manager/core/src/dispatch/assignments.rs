@@ -13,7 +13,7 @@ use shoal_proto::template::{Budget, Scope, TaskContext, Template};
 
 use crate::admission::{is_encrypted, requested_mtu};
 use crate::reconcile::allocator::overlays;
-use crate::reconcile::predicates::is_down_or_removed;
+use crate::reconcile::predicates::is_lost;
 use crate::reconcile::volumes::plugin_view;
 use crate::store::Tables;
 
@@ -36,7 +36,9 @@ pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
             mount.kind = MountKind::Cluster { source: volume.id.to_string() };
         }
     }
-    TaskAssignment { task: sent, local_network: local_network(tables, task, &per_host), per_host }
+    let previous_spec = tables.service(task.service).and_then(|service| service.previous_spec.as_ref());
+    let rollback_image = previous_spec.map(|spec| spec.task.container.image.clone());
+    TaskAssignment { task: sent, local_network: local_network(tables, task, &per_host), per_host, rollback_image }
 }
 
 /// Returns the cluster volumes that a node must mount or unmount.
@@ -93,13 +95,19 @@ pub(super) fn is_backend(task: &Task) -> bool {
     can_serve(task) && task.desired == TaskState::Running && !task.status.draining
 }
 
-/// Returns the backends of a service. Tasks on down nodes are included only if there are no others, because possibly
-/// only their daemons are down.
+/// Returns whether the task's own names resolve although it is not a backend yet, so that replicas can find each other
+/// before they are healthy. A hostname from the spec may be known to its peers, so it resolves from assignment on.
+pub(super) fn is_starting(task: &Task) -> bool {
+    let first = if task.spec.container.hostname.is_some() { TaskState::Assigned } else { TaskState::Starting };
+    task.desired == TaskState::Running && (first..TaskState::Running).contains(&task.status.effective_state())
+}
+
+/// Returns the backends of a service. Lost tasks are included only if there are no others, because they may still be
+/// running.
 fn backends(tables: &Tables, service: ServiceId) -> impl Iterator<Item = &Arc<Task>> {
-    let is_on_down_node = |task: &&Arc<Task>| task.node.is_some_and(|node| is_down_or_removed(tables, node));
     let all = move || tables.service_tasks(service).filter(|task| is_backend(task));
-    let are_all_lost = all().all(|task| is_on_down_node(&task));
-    all().filter(move |task| are_all_lost || !is_on_down_node(task))
+    let are_all_lost = all().all(|task| is_lost(tables, task));
+    all().filter(move |task| are_all_lost || !is_lost(tables, task))
 }
 
 /// Returns whether the task could serve connections if it were sent any.
@@ -174,11 +182,13 @@ pub(super) fn network_service(
     };
     let mut tasks: BTreeMap<_, _> = backends(tables, id).filter_map(on_network).collect();
     exclude_suspects(&mut tasks, |task| suspects.contains(&task.node));
+    let starting = tables.service_tasks(id).filter(|task| is_starting(task) && !is_lost(tables, task));
     Some(NetworkService {
         name: service.spec.name.clone(),
         aliases: attachment.aliases.clone(),
         vip: service.endpoint.virtual_ips.iter().find(|held| held.network == network).map(|held| held.address.address),
         tasks,
+        starting: starting.filter_map(on_network).collect(),
     })
 }
 

@@ -6,8 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AssignmentDiff, EndpointDigest, NetworkId, NetworkService, NodeId, PeerEndpoints, ServiceEndpoints, ServiceId,
+    AssignmentDiff, EndpointDigest, NetworkId, NetworkService, NodeId, PeerEndpoints, Revision, ServiceEndpoints,
+    ServiceId,
 };
 
 use super::assignments;
@@ -46,6 +48,8 @@ struct NetworkRecords {
 #[derive(Debug, Default)]
 pub(super) struct DiscoveryChanges {
     services: BTreeMap<ServiceId, Option<Arc<ServiceEndpoints>>>,
+    /// Copies without ports of the `services` whose ports are unchanged. A port range has thousands.
+    without_ports: BTreeMap<ServiceId, Arc<ServiceEndpoints>>,
     peers: BTreeMap<(NetworkId, NodeId), Option<Arc<PeerEndpoints>>>,
     names: BTreeMap<(NetworkId, ServiceId), Option<Arc<NetworkService>>>,
     /// Each worker's set of networks may also have changed.
@@ -59,8 +63,16 @@ impl DiscoveryChanges {
 
     /// Adds the changes to the diff of a worker that was up to date. `has` selects the networks that it had and still
     /// has.
-    pub(super) fn add_to_diff(&self, node: NodeId, has: impl Fn(&NetworkId) -> bool, diff: &mut AssignmentDiff) {
+    pub(super) fn add_to_diff(
+        &self,
+        (node, format_version): (NodeId, FormatVersion),
+        has: impl Fn(&NetworkId) -> bool,
+        diff: &mut AssignmentDiff,
+    ) {
         diff.services.extend(self.services.iter().map(|(id, record)| (*id, record.clone())));
+        if format_version >= FormatVersion::V3 && diff.base != Revision(0) {
+            diff.services.extend(self.without_ports.iter().map(|(id, record)| (*id, Some(Arc::clone(record)))));
+        }
         let peers = self.peers.iter().filter(|((network, peer), _)| *peer != node && has(network));
         diff.peers.extend(peers.map(|(key, record)| (*key, record.clone())));
         let names = self.names.iter().filter(|((network, _), _)| has(network));
@@ -79,7 +91,15 @@ impl Discovery {
         if let Some(services) = &mut self.services {
             for id in stale.services {
                 let record = assignments::service_endpoints(tables, suspects, id);
-                changes.services.extend(replace(services, id, record).map(|record| (id, record)));
+                let before = services.get(&id).cloned();
+                let Some(record) = replace(services, id, record) else { continue };
+                if let Some(record) = &record
+                    && before.is_some_and(|before| before.ports == record.ports)
+                {
+                    let (name, backends) = (record.name.clone(), record.backends.clone());
+                    changes.without_ports.insert(id, Arc::new(ServiceEndpoints { name, ports: Vec::new(), backends }));
+                }
+                changes.services.insert(id, record);
             }
         }
         for key in stale.peers {

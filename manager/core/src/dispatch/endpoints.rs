@@ -6,7 +6,7 @@ use shoal_proto::model::{EndpointState, ServiceId, Task, TaskEndpoint, TaskId, T
 
 use super::Dispatcher;
 use crate::explain;
-use crate::reconcile::predicates::{is_down_or_removed, node_name};
+use crate::reconcile::predicates::{is_lost, node_name};
 use crate::store::Tables;
 
 /// Returns whether the task is assigned to a node and not terminal.
@@ -40,9 +40,6 @@ impl Dispatcher {
     }
 
     fn endpoint_state(&self, task: &Task, tables: &Tables) -> EndpointState {
-        EndpointState::for_task(
-            task,
-            !task.node.is_some_and(|node| self.suspects.contains(&node) || is_down_or_removed(tables, node)),
-        )
+        EndpointState::for_task(task, !is_lost(tables, task) && !task.node.is_some_and(|node| self.is_suspect(node)))
     }
 }

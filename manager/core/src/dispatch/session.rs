@@ -171,7 +171,7 @@ impl Session {
         if stale.networks || flush.changes.networks {
             self.add_networks(flush, node, diff);
         } else {
-            flush.changes.add_to_diff(node, |network| self.networks.contains_key(network), diff);
+            flush.changes.add_to_diff((node, self.format_version), |network| self.networks.contains_key(network), diff);
         }
         if stale.volumes {
             let before = std::mem::replace(&mut self.volumes, assignments::volumes(flush.tables, node));
@@ -218,7 +218,7 @@ impl Session {
             needed.into_iter().filter_map(|id| Some((id, assignments::network(tables, id, stored?)?))).collect();
         let before = std::mem::replace(&mut self.networks, now);
         let stays = |id: &NetworkId| before.contains_key(id) && self.networks.contains_key(id);
-        flush.changes.add_to_diff(node, stays, diff);
+        flush.changes.add_to_diff((node, self.format_version), stays, diff);
         for id in before.keys().filter(|id| !self.networks.contains_key(id)) {
             flush.discovery.retract_network((*id, node), &flush.changes, diff);
         }

@@ -7,7 +7,8 @@ use shoal_proto::model::{
     UpdateState,
 };
 
-use crate::reconcile::predicates::{exited_on_its_own, is_current, is_down_or_removed, is_live, node_name};
+use crate::reconcile::liveness::grace_period;
+use crate::reconcile::predicates::{exited_on_its_own, is_current, is_disconnected, is_live, is_lost, node_name};
 use crate::reconcile::restart::start_hold;
 use crate::reconcile::restart_policy::is_finished;
 use crate::reconcile::scheduler::{capacity_conflict, evaluate_filters};
@@ -71,8 +72,11 @@ fn diagnose(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
     if state.is_terminal() {
         return ended(tables, task, now);
     }
-    if let Some(node) = task.node.filter(|node| state >= TaskState::Assigned && is_down_or_removed(tables, *node)) {
+    if let Some(node) = task.node.filter(|_| state >= TaskState::Assigned && is_lost(tables, task)) {
         return lost(tables, task, node);
+    }
+    if let Some(diagnosis) = in_grace_period(tables, task) {
+        return diagnosis;
     }
     if !is_live(task) {
         return stopping(tables, task);
@@ -86,6 +90,21 @@ fn diagnose(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
         TaskState::Running if !task.status.is_restarting() => running(tables, task),
         _ => held(tables, task, now).unwrap_or_else(|| starting(tables, task)),
     }
+}
+
+/// Explains a task that its node keeps while the daemon is away.
+fn in_grace_period(tables: &Tables, task: &Task) -> Option<Diagnosis> {
+    let node = task.node.filter(|node| task.status.state >= TaskState::Assigned && is_disconnected(tables, *node))?;
+    let name = node_name(tables, node);
+    let (stage, outlook) = match (is_live(task), task.status.state) {
+        (false, _) => (Stage::Stopping, "is stopped when the daemon returns"),
+        (true, TaskState::Running) => (Stage::Running, "is kept until the node grace period ends"),
+        (true, _) => (Stage::Start, "is kept until the node grace period ends"),
+    };
+    let diagnosis = Diagnosis::new(stage, format!("the daemon on {name} is away; the task {outlook}"))
+        .with_remedy(format!("start the daemon on {name}"));
+    let until = is_live(task).then_some(tables.node(node)?.status.since + grace_period(tables));
+    Some(Diagnosis { until, ..diagnosis })
 }
 
 /// Explains a task that the dispatcher does not send, because its node was downgraded after the task was placed.
@@ -249,7 +268,12 @@ fn lost(tables: &Tables, task: &Task, node: NodeId) -> Diagnosis {
     let why = status_message.map_or_else(String::new, |message| format!(" ({message})"));
     let next = replacement(tables, task).map_or_else(String::new, |id| format!("; task {id} replaces it"));
     let remedy = if next.is_empty() { format!("bring {name} back") } else { String::new() };
-    Diagnosis::new(Stage::Lost, format!("{name} is down{why}{next}")).with_remedy(remedy)
+    let cause = if is_disconnected(tables, node) {
+        format!("the daemon on {name} is away, and the task cannot work without it")
+    } else {
+        format!("{name} is down{why}")
+    };
+    Diagnosis::new(Stage::Lost, format!("{cause}{next}")).with_remedy(remedy)
 }
 
 fn stopping(tables: &Tables, task: &Task) -> Diagnosis {

@@ -20,6 +20,11 @@ pub(super) struct Heartbeats {
     /// arrival extends.
     awaited: BTreeSet<NodeId>,
     arriving_until: Duration,
+    /// The nodes that have connected to this leader.
+    connected: BTreeSet<NodeId>,
+    /// The nodes whose kernel has answered in place of their daemon since their last heartbeat. This outlasts the
+    /// peers' reports, because a restarted daemon answers probes before it has a session.
+    daemon_away: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -44,6 +49,8 @@ impl Heartbeats {
     /// Records that a node has connected and is receiving its assignments.
     pub(super) fn on_connect(&mut self, node: NodeId, grace: Duration) {
         self.expect(node, grace);
+        self.connected.insert(node);
+        self.daemon_away.remove(&node);
         self.wait_for_others(grace);
     }
 
@@ -52,6 +59,7 @@ impl Heartbeats {
     pub(super) fn on_heartbeat(&mut self, node: NodeId, grace: Duration) {
         let before = self.deadlines.get(&node).map_or(grace, |deadline| deadline.grace);
         self.deadlines.insert(node, Deadline { at: self.listened + grace.max(before), grace });
+        self.daemon_away.remove(&node);
         if self.awaited.remove(&node) {
             self.wait_for_others(grace);
         }
@@ -65,6 +73,23 @@ impl Heartbeats {
     pub(super) fn forget(&mut self, node: NodeId) {
         self.deadlines.remove(&node);
         self.awaited.remove(&node);
+        self.connected.remove(&node);
+        self.daemon_away.remove(&node);
+    }
+
+    /// Records that a peer finds the node's kernel answering while its daemon does not.
+    pub(super) fn on_daemon_away(&mut self, node: NodeId) {
+        self.daemon_away.insert(node);
+    }
+
+    /// Returns whether a peer has found that since the node's last heartbeat.
+    pub(super) fn was_daemon_away(&self, node: NodeId) -> bool {
+        self.daemon_away.contains(&node)
+    }
+
+    /// Returns whether this leader has listened for `duration`, and the node has never connected to it.
+    pub(super) fn is_unheard_for(&self, node: NodeId, duration: Duration) -> bool {
+        self.listened >= duration && !self.connected.contains(&node)
     }
 
     /// Returns whether the node has missed its deadline.

@@ -1,7 +1,7 @@
 //! Leases for workers that run at-most-one tasks. A lease is renewed only after a quorum confirms that this manager is
 //! still the leader.
 //!
-//! This module tracks the latest possible expiry of each lease. When a node is marked down, that time is written to the
+//! This module tracks the latest possible expiry of each lease. When a node's heartbeats time out, that time is written to the
 //! store.
 
 use std::collections::BTreeMap;
@@ -36,7 +36,8 @@ impl LeaderState {
     /// leader's clock may have been behind this one's.
     pub(super) fn take_over_leases(&mut self, written: Timestamp) {
         let lost = self.pending_state.tables().nodes().filter(|node| node.status.leased_until > written);
-        let lost: Vec<NodeId> = lost.filter(|node| node.status.state == NodeState::Down).map(|node| node.id).collect();
+        let lost = lost.filter(|node| matches!(node.status.state, NodeState::Down | NodeState::Disconnected));
+        let lost: Vec<NodeId> = lost.map(|node| node.id).collect();
         for node in lost {
             let until = self.leases.until(node);
             self.pending_state.change_node(node, |node| node.status.leased_until = until);
@@ -56,7 +57,12 @@ impl LeaderState {
     pub(super) fn grant_renewal(&mut self, renewal: Renewal) -> Option<Output> {
         let Renewal { node, session, number } = renewal;
         self.dispatcher.is_open(node, session).then(|| {
-            self.leases.until.insert(node, self.now + LEASE_EXPIRY);
+            let until = self.now + LEASE_EXPIRY;
+            self.leases.until.insert(node, until);
+            // A leader of an older release would see only that this node is down, and rely on the stored time.
+            if self.pending_state.tables().node(node).is_some_and(|node| node.status.is_shutting_down()) {
+                self.pending_state.change_node(node, |node| node.status.leased_until = until);
+            }
             Output::Renewed { node, session, number }
         })
     }

@@ -12,7 +12,7 @@ use crate::output::{Change, CloseReason};
 use crate::raft::RaftNode;
 use crate::reconcile::allocator::AllocatorCursor;
 use crate::reconcile::leader_cache::LeaderCache;
-use crate::reconcile::{Plan, Step, ca_rotation, execute, liveness, node_status};
+use crate::reconcile::{Plan, Step, ca_rotation, execute, node_status};
 use crate::reconcile_round::{ReconcileFn, ReconcileTarget, run_round, slots_to_examine};
 use crate::store::Tables;
 
@@ -107,8 +107,7 @@ impl LeaderState {
             }
             let mut dirty = std::mem::take(&mut self.dirty);
             if std::mem::take(&mut dirty.liveness) {
-                let plan =
-                    liveness::decide(self.pending_state.tables(), |node| self.heartbeats.is_overdue(node), self.now);
+                let plan = self.decide_liveness();
                 self.perform(raft_node, plan)?;
                 let plan = node_status::decide(
                     self.pending_state.tables(),
@@ -177,9 +176,9 @@ impl LeaderState {
     fn perform(&mut self, raft_node: &mut RaftNode, plan: Plan) -> Result<(), LeadershipLost> {
         self.effort += plan.steps.len() * STEP_WORK;
         for step in plan.steps {
-            let marked_down = if let Step::SetNodeState { node, .. } = &step { Some(*node) } else { None };
+            let timed_out = if let Step::SetNodeState { node, .. } = &step { Some(*node) } else { None };
             execute(&mut self.pending_state, &mut self.random, step);
-            if let Some(node) = marked_down {
+            if let Some(node) = timed_out {
                 self.closed_sessions.extend(self.dispatcher.close(node, CloseReason::HeartbeatTimeout));
                 self.fault_reports.remove(node);
                 self.clock_offsets.remove(node);

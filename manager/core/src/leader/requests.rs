@@ -121,6 +121,7 @@ pub(crate) fn new_node(id: NodeId, role: Role, availability: Availability, now: 
             address: String::new(),
             since: now,
             leased_until: shoal_proto::model::Timestamp::default(),
+            departure: None,
             pressure: Default::default(),
         },
         manager: None,

@@ -39,6 +39,7 @@ pub(super) fn faults(reported: PathFaults, tables: &Tables) -> PathFaults {
     let known = |hosts: BTreeSet<NodeId>| hosts.into_iter().filter(|node| tables.node(*node).is_some()).collect();
     let PathFaults {
         unreachable,
+        daemon_away,
         low_mtu,
         bad_checksum,
         tcp_black_hole,
@@ -54,6 +55,7 @@ pub(super) fn faults(reported: PathFaults, tables: &Tables) -> PathFaults {
         [unreachable, low_mtu, bad_checksum, tcp_black_hole, tunnel_unreachable, on_fallback_port].map(known);
     PathFaults {
         unreachable,
+        daemon_away: known(daemon_away),
         low_mtu,
         bad_checksum,
         tcp_black_hole,

@@ -10,7 +10,6 @@ use shoal_proto::model::{
 };
 
 use super::{LeaderState, sanitize};
-use crate::reconcile::failure_detector;
 use crate::reconcile::liveness::heartbeat_timeout;
 use crate::{CloseReason, Output, SessionId};
 
@@ -33,6 +32,7 @@ impl LeaderState {
         self.heartbeats.on_connect(node, heartbeat_timeout(self.pending_state.tables().cluster().map(AsRef::as_ref)));
         // The worker reports its faults and clock offset again in the new session, and sends nothing if there are none.
         self.fault_reports.remove(node);
+        self.fault_reports.on_connect(node, self.now);
         self.clock_offsets.remove(node);
         self.update_suspects();
         let (now, format_version) = (self.now, description.format_version);
@@ -43,6 +43,7 @@ impl LeaderState {
             }
             node.status.state = NodeState::Ready;
             node.status.message.clear();
+            node.status.departure = None;
             node.status.address = observed_address.to_string();
             node.data_path_address = data_path_address.unwrap_or(observed_address).to_string();
         });
@@ -159,12 +160,6 @@ impl LeaderState {
         }
     }
 
-    /// Removes nodes that too many peers cannot reach from load balancing, and restores those that respond again.
-    pub(super) fn update_suspects(&mut self) {
-        let suspects = failure_detector::decide(self.pending_state.tables(), &self.fault_reports.unreachable_peers());
-        self.dispatcher.set_suspects(suspects, self.pending_state.tables());
-    }
-
     fn report(&mut self, node: NodeId, mut report: TaskReport) {
         let Some(task) = self.pending_state.tables().task(report.task) else { return };
         sanitize::bound_status(&mut report.status, task);
@@ -186,6 +181,7 @@ impl LeaderState {
     fn record_heartbeat(&mut self, node: NodeId) {
         let cluster = self.pending_state.tables().cluster().map(AsRef::as_ref);
         self.heartbeats.on_heartbeat(node, heartbeat_timeout(cluster));
+        self.fault_reports.on_heartbeat(node, self.now);
     }
 }
 

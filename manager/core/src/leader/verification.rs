@@ -105,7 +105,8 @@ impl PendingVerification {
     fn is_complete(&self, tables: &Tables) -> bool {
         let hosts = self.service.map(|service| hosts_of(tables, service));
         let is_selected = |node: &NodeId| hosts.as_ref().is_none_or(|hosts| hosts.contains(node));
-        let mut expected = tables.nodes().filter(|node| node.status.state != NodeState::Down && is_selected(&node.id));
+        let may_answer = |state| matches!(state, NodeState::Ready | NodeState::Unknown);
+        let mut expected = tables.nodes().filter(|node| may_answer(node.status.state) && is_selected(&node.id));
         expected.all(|node| self.found.contains_key(&node.id))
     }
 

@@ -74,9 +74,11 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
         Step::SetNodeMessage { node, message } => pending.change_node(node, |node| node.status.message = message),
         Step::CompleteCaRotation { root } => pending.change_cluster(|cluster| complete_ca_rotation(cluster, &root)),
         Step::SetNodeState { node, state, message } => pending.change_node(node, |node| {
-            node.status.state = state;
+            if std::mem::replace(&mut node.status.state, state) != state {
+                node.status.since = now;
+            }
             message.clone_into(&mut node.status.message);
-            node.status.since = now;
+            node.status.departure = None;
         }),
     }
 }

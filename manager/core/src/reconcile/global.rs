@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use shoal_proto::model::{Availability, NodeState, Service, TaskState, UpdateState};
 
 use super::plan::{Plan, Step};
-use super::predicates::{accepts_tasks, is_live, would_be_eligible};
+use super::predicates::{accepts_tasks, is_live, is_lost, would_be_eligible};
 use super::replicated::remove_all;
 use super::restart_policy::is_finished;
 use super::unreachable::is_presumed_running;
@@ -36,9 +36,9 @@ pub fn decide(tables: &Tables, service: &Service) -> Plan {
             live.for_each(|task| plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown }));
             continue;
         }
-        if node.status.state == NodeState::Down {
+        if matches!(node.status.state, NodeState::Down | NodeState::Disconnected) {
             // Running tasks are assumed to keep running. Tasks that have not reached the node are shut down.
-            let waiting = live.filter(|task| !is_presumed_running(tables, service, task));
+            let waiting = live.filter(|task| is_lost(tables, task) && !is_presumed_running(tables, service, task));
             waiting.for_each(|task| plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown }));
             continue;
         }

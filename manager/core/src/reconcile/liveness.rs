@@ -1,12 +1,33 @@
-//! Marks nodes as down, and orphans the tasks of nodes that have been down for a long time.
+//! Decides the state of nodes whose heartbeats have timed out, and orphans the tasks of nodes that have been down for
+//! a long time.
+//!
+//! Such a node is down, unless there is evidence that only its daemon is away: it announced a restart, or a peer finds
+//! that its kernel still answers. It is then `Disconnected` and keeps its tasks, until the node grace period ends or
+//! its kernel stops answering. The state and its start are in the store, so the next leader continues the same period.
 
 use std::time::Duration;
 
-use shoal_proto::model::{Cluster, NodeId, NodeState, TaskState, Timestamp};
+use shoal_proto::model::{
+    Cluster, Departure, Labels, NODE_GRACE_PERIOD, NodeId, NodeState, NodeStatus, TaskState, Timestamp,
+};
+use shoal_syntax::duration::parse_with_days;
 
 use super::plan::{Plan, Step};
-use crate::limits::{HEARTBEAT_MIN, HEARTBEATS_MISSED, ORPHAN_AFTER};
+use crate::limits::{HEARTBEAT_MIN, HEARTBEATS_MISSED, NODE_GRACE_DEFAULT, ORPHAN_AFTER};
 use crate::store::Tables;
+
+/// What the leader knows about a node from its heartbeats and its peers' probes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Contact {
+    /// Its heartbeats have not timed out. In all other cases they have.
+    Alive,
+    /// The probes say nothing about it.
+    Silent,
+    /// Since its last heartbeat, its kernel has answered probes that its daemon did not.
+    DaemonAway,
+    /// Its kernel does not answer either.
+    HostGone,
+}
 
 /// Returns how long a node may go without a heartbeat.
 #[must_use]
@@ -18,13 +39,33 @@ pub fn heartbeat_timeout(cluster: Option<&Cluster>) -> Duration {
     period.max(HEARTBEAT_MIN) * HEARTBEATS_MISSED
 }
 
-/// Plans the liveness changes for all nodes. `is_overdue` reports whether a node's heartbeat has timed out.
+/// Returns the node grace period that a swarm's labels set.
+///
+/// # Errors
+/// Fails if the label is not a duration, or is longer than the time after which a down node's tasks are orphaned.
+pub(crate) fn parse_grace_period(labels: &Labels) -> Result<Duration, String> {
+    let Some(text) = labels.get(NODE_GRACE_PERIOD) else { return Ok(NODE_GRACE_DEFAULT) };
+    parse_with_days(text.trim()).ok().filter(|period| *period <= ORPHAN_AFTER).ok_or_else(|| {
+        format!(
+            "label {NODE_GRACE_PERIOD}: invalid duration '{text}': specify how long a node keeps its tasks while its \
+             daemon is away, such as 60s; at most 24h, or 0s for not at all"
+        )
+    })
+}
+
+/// Returns the swarm's node grace period. An older release may have stored an invalid label, which means the default.
+pub(crate) fn grace_period(tables: &Tables) -> Duration {
+    tables.cluster().and_then(|cluster| parse_grace_period(&cluster.spec.labels).ok()).unwrap_or(NODE_GRACE_DEFAULT)
+}
+
+/// Plans the liveness changes for all nodes.
 #[must_use]
-pub fn decide(tables: &Tables, is_overdue: impl Fn(NodeId) -> bool, now: Timestamp) -> Plan {
+pub fn decide(tables: &Tables, contact: impl Fn(NodeId) -> Contact, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
+    let grace = grace_period(tables);
     for node in tables.nodes() {
-        if node.status.state != NodeState::Down && is_overdue(node.id) {
-            plan.push(Step::SetNodeState { node: node.id, state: NodeState::Down, message: "heartbeat failure" });
+        if let Some((state, message)) = next_state(&node.status, contact(node.id), grace, now) {
+            plan.push(Step::SetNodeState { node: node.id, state, message });
         }
         if node.status.state == NodeState::Down && now.since(node.status.since) >= ORPHAN_AFTER {
             if !node.attachments.is_empty() {
@@ -41,4 +82,28 @@ pub fn decide(tables: &Tables, is_overdue: impl Fn(NodeId) -> bool, now: Timesta
         }
     }
     plan
+}
+
+/// Returns the node's new state and its reason, or `None` if nothing changes.
+fn next_state(
+    status: &NodeStatus,
+    contact: Contact,
+    grace: Duration,
+    now: Timestamp,
+) -> Option<(NodeState, &'static str)> {
+    let only_daemon_is_away = match contact {
+        Contact::Alive => return None,
+        Contact::Silent => status.departure == Some(Departure::Restart),
+        Contact::DaemonAway => true,
+        Contact::HostGone => false,
+    };
+    match status.state {
+        NodeState::Ready if only_daemon_is_away && !grace.is_zero() => {
+            Some((NodeState::Disconnected, "daemon is away; its tasks are kept for the node grace period"))
+        }
+        NodeState::Disconnected if contact != Contact::HostGone => (now.since(status.since) >= grace)
+            .then_some((NodeState::Down, "daemon did not return within the node grace period")),
+        NodeState::Down => status.is_shutting_down().then_some((NodeState::Down, "host was shut down")),
+        NodeState::Ready | NodeState::Unknown | NodeState::Disconnected => Some((NodeState::Down, "heartbeat failure")),
+    }
 }

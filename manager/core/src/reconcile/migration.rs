@@ -10,13 +10,11 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{
-    Availability, Node, NodeState, Service, ServiceMode, Task, TaskState, Timestamp, UpdateState,
-};
+use shoal_proto::model::{Availability, Node, Service, ServiceMode, Task, TaskState, Timestamp, UpdateState};
 
 use super::backoff;
 use super::plan::{Plan, Step};
-use super::predicates::{exited_on_its_own, is_current, is_live, may_overlap};
+use super::predicates::{exited_on_its_own, is_current, is_live, is_lost, may_overlap};
 use super::restart_policy::is_finished;
 use super::unreachable::{is_presumed_running, replacement_due, unreachable_since};
 use crate::limits::DRAIN_BLOCKED_NAMES;
@@ -103,8 +101,7 @@ impl<'a> Migrations<'a> {
 /// Returns whether the task should leave its drained node start-first. Other tasks leave a drained node at once: those
 /// that are not running yet, and those that must not run twice.
 pub(super) fn should_migrate(tables: &Tables, service: &Service, task: &Task) -> bool {
-    let is_drained =
-        |node: &Arc<Node>| node.spec.availability == Availability::Drain && node.status.state != NodeState::Down;
+    let is_drained = |node: &Arc<Node>| node.spec.availability == Availability::Drain && !is_lost(tables, task);
     task.status.state == TaskState::Running
         && is_live(task)
         && task.node.and_then(|node| tables.node(node)).is_some_and(is_drained)

@@ -7,21 +7,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Node, NodeId, NodeState, PathFaults, Timestamp};
 
 use super::liveness;
-use crate::limits::{PATH_FAULT_DELAY_MAX, PATH_FAULT_NAMES, PATH_MTU_IPV6};
+use crate::limits::{PATH_FAULT_DELAY_MAX, PATH_FAULT_NAMES, PATH_MTU_IPV6, TUNNEL_FAULT_DELAY};
 use crate::store::Tables;
 
 /// The faults that each worker has reported, and since when.
 #[derive(Debug, Default)]
 pub struct FaultReports {
     by_node: BTreeMap<NodeId, FaultReport>,
+    /// Each node's last heartbeat. A peer that has sent none since it became unreachable may simply be dead.
+    last_heard: BTreeMap<NodeId, Timestamp>,
 }
 
 #[derive(Debug, Default)]
 struct FaultReport {
     unreachable_since: BTreeMap<NodeId, Timestamp>,
+    tunnel_unreachable_since: BTreeMap<NodeId, Timestamp>,
     faults: PathFaults,
 }
 
@@ -32,13 +36,30 @@ impl FaultReports {
         if faults == PathFaults::default() {
             return;
         }
-        let since = |host: &NodeId| known.unreachable_since.get(host).copied().unwrap_or(now);
-        let unreachable_since = faults.unreachable.iter().map(|host| (*host, since(host))).collect();
-        self.by_node.insert(reporter, FaultReport { unreachable_since, faults });
+        let since = |hosts: &BTreeSet<NodeId>, known: BTreeMap<NodeId, Timestamp>| -> BTreeMap<NodeId, Timestamp> {
+            hosts.iter().map(|host| (*host, known.get(host).copied().unwrap_or(now))).collect()
+        };
+        let unreachable_since = since(&faults.unreachable, known.unreachable_since);
+        let tunnel_unreachable_since = since(&faults.tunnel_unreachable, known.tunnel_unreachable_since);
+        self.by_node.insert(reporter, FaultReport { unreachable_since, tunnel_unreachable_since, faults });
     }
 
-    /// Drops a worker's report.
+    /// Records that the leader has heard from a node.
+    pub fn on_heartbeat(&mut self, node: NodeId, now: Timestamp) {
+        self.last_heard.insert(node, now);
+    }
+
+    /// Restarts the reports about a node that has opened a session, because it may still be creating its networks.
+    pub fn on_connect(&mut self, node: NodeId, now: Timestamp) {
+        for report in self.by_node.values_mut() {
+            let times = [report.unreachable_since.get_mut(&node), report.tunnel_unreachable_since.get_mut(&node)];
+            times.into_iter().flatten().for_each(|since| *since = now);
+        }
+    }
+
+    /// Drops a worker's report and its last heartbeat.
     pub fn remove(&mut self, reporter: NodeId) {
+        self.last_heard.remove(&reporter);
         self.by_node.remove(&reporter);
     }
 
@@ -50,6 +71,23 @@ impl FaultReports {
             .collect()
     }
 
+    /// Returns the nodes whose kernel answers some worker while their daemon does not.
+    #[must_use]
+    pub fn daemons_away(&self) -> BTreeSet<NodeId> {
+        self.by_node.values().flat_map(|report| &report.faults.daemon_away).copied().collect()
+    }
+
+    /// Returns the earliest time since which a worker has found the node's kernel silent. Workers before format version
+    /// 3 do not count, because they may probe only the daemon.
+    #[must_use]
+    pub fn kernel_silent_since(&self, tables: &Tables, node: NodeId) -> Option<Timestamp> {
+        let probes_kernel = |reporter: NodeId| {
+            tables.node(reporter).is_some_and(|reporter| reporter.description.format_version >= FormatVersion::V3)
+        };
+        let reports = self.by_node.iter().filter(|(reporter, _)| probes_kernel(**reporter));
+        reports.filter_map(|(_, report)| report.unreachable_since.get(&node).copied()).min()
+    }
+
     /// Returns a status message for each node that reports faults involving itself or ready peers.
     #[must_use]
     pub fn status_messages(&self, tables: &Tables, now: Timestamp) -> BTreeMap<NodeId, String> {
@@ -57,22 +95,32 @@ impl FaultReports {
         let min_duration = (grace + Duration::from_secs(1)).min(PATH_FAULT_DELAY_MAX);
         let port = tables.cluster().map_or(0, |cluster| cluster.data_path_port);
         let message = |(reporter, report): (&NodeId, &FaultReport)| {
-            (*reporter, report.message(tables, (now, min_duration), port))
+            (*reporter, report.message(tables, &self.last_heard, (now, min_duration), port))
         };
         self.by_node.iter().map(message).filter(|(_, text)| !text.is_empty()).collect()
     }
 }
 
 impl FaultReport {
-    fn message(&self, tables: &Tables, (now, min_duration): (Timestamp, Duration), port: u16) -> String {
+    fn message(
+        &self,
+        tables: &Tables,
+        last_heard: &BTreeMap<NodeId, Timestamp>,
+        (now, min_duration): (Timestamp, Duration),
+        port: u16,
+    ) -> String {
         let is_ready = |host: &NodeId| {
             tables.node(*host).map(AsRef::as_ref).filter(|node: &&Node| node.status.state == NodeState::Ready)
         };
-        let lasting = self.unreachable_since.iter().filter(|(_, since)| now.since(**since) >= min_duration);
-        let blocked = names(lasting.filter_map(|(host, _)| is_ready(host)));
+        let names_of_live = |hosts: &BTreeMap<NodeId, Timestamp>, min_duration: Duration| {
+            let lasting = hosts.iter().filter(|(_, since)| now.since(**since) >= min_duration);
+            let live = lasting.filter(|(host, since)| last_heard.get(*host).is_some_and(|heard| heard > *since));
+            names(live.filter_map(|(host, _)| is_ready(host)))
+        };
+        let blocked = names_of_live(&self.unreachable_since, min_duration);
         let low_mtu = names(self.faults.low_mtu.iter().filter_map(is_ready));
         let bad_checksums = names(self.faults.bad_checksum.iter().filter_map(is_ready));
-        let encrypted_blocked = names(self.faults.tunnel_unreachable.iter().filter_map(is_ready));
+        let encrypted_blocked = names_of_live(&self.tunnel_unreachable_since, TUNNEL_FAULT_DELAY);
         let mut parts = Vec::new();
         if let Some(hosts) = blocked {
             parts.push(format!(
@@ -177,6 +225,8 @@ mod tests {
         let tables = tables(4);
         let mut reports = FaultReports::default();
         reports.set(node(0), faults(&[1, 3], &[]), Timestamp(1));
+        assert_eq!(messages(&tables, &reports, 60), [], "the peer may be dead");
+        (1..4).for_each(|peer| reports.on_heartbeat(node(peer), Timestamp(2)));
         assert_eq!(messages(&tables, &reports, 1), []);
         // A repeated fault is timed from its first report.
         reports.set(node(0), faults(&[1, 3], &[2]), Timestamp(1) + Duration::from_secs(5));
@@ -196,7 +246,7 @@ mod tests {
             PathFaults { tunnel_unreachable: [node(2)].into(), ..PathFaults::default() },
             Timestamp(1),
         );
-        let [(_, message)] = &messages(&tables, &reports, 1)[..] else {
+        let [(_, message)] = &messages(&tables, &reports, 2)[..] else {
             panic!("expected a message for exactly one node")
         };
         assert!(message.starts_with("no reply to encrypted overlay packets from h2: allow UDP port"), "{message}");
@@ -208,6 +258,18 @@ mod tests {
         assert!(message.contains("published ports 80/tcp (process 7, nginx) are already in use on this node, so it does not forward them; free the ports"), "{message}");
         reports.remove(node(0));
         assert_eq!(messages(&tables, &reports, 60), []);
+    }
+
+    #[test]
+    fn returning_peer_gets_time_to_create_its_networks() {
+        let tables = tables(3);
+        let at = |seconds| Timestamp(1) + Duration::from_secs(seconds);
+        let mut reports = FaultReports::default();
+        reports.set(node(0), faults(&[1], &[]), at(0));
+        reports.on_connect(node(1), at(60));
+        reports.on_heartbeat(node(1), at(61));
+        assert_eq!(messages(&tables, &reports, 61), []);
+        assert_eq!(messages(&tables, &reports, 70).len(), 1);
     }
 
     #[test]

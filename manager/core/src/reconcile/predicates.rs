@@ -9,6 +9,7 @@ use shoal_proto::model::{
 
 use super::constraint::{display_name, satisfies_all};
 use super::scheduler::is_host_local;
+use crate::admission::is_encrypted;
 use crate::limits::{BLOCKED_TASKS_MAX, RESTART_DELAY, STOP_GRACE};
 use crate::store::Tables;
 
@@ -25,6 +26,31 @@ pub(crate) fn exited_on_its_own(task: &Task) -> bool {
 /// Returns whether the node is down or has been removed.
 pub(crate) fn is_down_or_removed(tables: &Tables, node: NodeId) -> bool {
     tables.node(node).is_none_or(|node| node.status.state == NodeState::Down)
+}
+
+/// Returns whether the node's daemon is away and its grace period is running.
+pub(crate) fn is_disconnected(tables: &Tables, node: NodeId) -> bool {
+    tables.node(node).is_some_and(|node| node.status.state == NodeState::Disconnected)
+}
+
+/// Returns whether the task's node is down or removed, or is disconnected and the task gets no grace period.
+pub(crate) fn is_lost(tables: &Tables, task: &Task) -> bool {
+    task.node.is_some_and(|node| match tables.node(node).map(|node| node.status.state) {
+        None | Some(NodeState::Down) => true,
+        Some(NodeState::Disconnected) => !gets_grace(tables, task),
+        Some(NodeState::Ready | NodeState::Unknown) => false,
+    })
+}
+
+/// Returns whether a task is worth keeping while its daemon is away. The daemon renews leases, finishes starting tasks,
+/// and runs the tunnel of encrypted networks.
+fn gets_grace(tables: &Tables, task: &Task) -> bool {
+    let mut networks = task.attachments.iter().filter_map(|attachment| tables.network(attachment.network));
+    let works =
+        task.status.effective_state() == TaskState::Running && !networks.any(|network| is_encrypted(&network.spec));
+    // These may be running too, and a replacement would repeat their work or write to the same data.
+    let must_not_overlap = task.job_iteration.is_some() || has_shared_data(&task.spec);
+    !task.is_at_most_one() && (works || must_not_overlap)
 }
 
 /// Returns the display names of the nodes, separated by commas.
@@ -45,14 +71,22 @@ pub(super) fn must_evacuate(tables: &Tables, node: NodeId) -> bool {
 
 /// Returns whether the task is on a node that tasks must leave.
 pub(super) fn is_on_evacuated_node(tables: &Tables, task: &Task) -> bool {
-    task.node.is_some_and(|node| must_evacuate(tables, node))
+    is_lost(tables, task) || task.node.is_some_and(|node| must_evacuate(tables, node))
 }
 
-/// Returns whether the task holds no resources: it is terminal, was never assigned, or its node is down or removed.
+/// Returns whether nothing needs to wait for the task to stop: it is terminal, was never assigned, or its node has gone
+/// away. If the host is known to be up, a task with shared data is still awaited.
 pub(super) fn is_stopped(tables: &Tables, task: &Task) -> bool {
-    task.status.state.is_terminal()
-        || task.status.state < TaskState::Assigned
-        || task.node.is_some_and(|node| is_down_or_removed(tables, node))
+    let has_gone = |node: NodeId| {
+        tables.node(node).map(|node| &node.status).is_none_or(|status| {
+            if status.state == NodeState::Disconnected || status.is_shutting_down() {
+                !has_shared_data(&task.spec)
+            } else {
+                status.state == NodeState::Down
+            }
+        })
+    };
+    task.status.state.is_terminal() || task.status.state < TaskState::Assigned || task.node.is_some_and(has_gone)
 }
 
 /// Returns whether the task has been asked to stop and has not exited yet.
@@ -71,8 +105,16 @@ pub(crate) fn confirm_stopped(tables: &Tables, task: &Task, now: Timestamp) -> R
     // Admission rejects the removal of a node that may still be running an at-most-one task.
     let Some(node) = task.node.and_then(|node| tables.node(node)) else { return Ok(()) };
     match node.status.state {
-        NodeState::Down if !task.is_at_most_one() || now >= node.status.leased_until => Ok(()),
-        NodeState::Down => Err(Some(node.status.leased_until)),
+        // The node still renews its lease.
+        NodeState::Down if node.status.is_shutting_down() => Err(None),
+        NodeState::Down if !task.is_at_most_one() => Ok(()),
+        NodeState::Down | NodeState::Disconnected if task.is_at_most_one() => {
+            if now >= node.status.leased_until {
+                Ok(())
+            } else {
+                Err(Some(node.status.leased_until))
+            }
+        }
         _ => Err(None),
     }
 }
@@ -93,9 +135,10 @@ pub(super) fn would_be_eligible(service: &Service, node: &Node) -> bool {
     node.spec.availability != Availability::Drain && satisfies_all(&service.spec.task.placement.constraints, node)
 }
 
-/// Returns whether the node is active and not down.
+/// Returns whether the node is active, and neither down nor disconnected.
 pub(crate) fn accepts_tasks(node: &Node) -> bool {
-    node.spec.availability == Availability::Active && node.status.state != NodeState::Down
+    node.spec.availability == Availability::Active
+        && !matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
 }
 
 /// Compares two specs, by pointer first.
@@ -174,7 +217,11 @@ pub(crate) fn needs_ingress(service: &Service) -> bool {
 /// Returns whether two tasks may briefly run in the same slot.
 pub(super) fn may_overlap(service: &Service, spec: &TaskSpec) -> bool {
     let is_replicated = matches!(service.spec.mode, ServiceMode::Replicated { .. });
-    is_replicated && !service.spec.is_at_most_one() && !spec.container.mounts.iter().any(is_shared)
+    is_replicated && !service.spec.is_at_most_one() && !has_shared_data(spec)
+}
+
+fn has_shared_data(spec: &TaskSpec) -> bool {
+    spec.container.mounts.iter().any(is_shared)
 }
 
 /// Returns whether tasks on two hosts would write to the same data through this mount, because the volume is not

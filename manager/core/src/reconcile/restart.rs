@@ -15,7 +15,7 @@ use super::backoff;
 use super::migration::{Migrations, should_migrate};
 use super::plan::{Plan, Step};
 use super::predicates::{
-    confirm_stopped, exited_on_its_own, initial_desired_state, is_current, is_down_or_removed, is_live,
+    confirm_stopped, exited_on_its_own, initial_desired_state, is_current, is_disconnected, is_live, is_lost,
     is_on_evacuated_node, is_stopped, is_stopping, must_evacuate, node_name, same_spec,
 };
 use super::restart_policy::may_restart;
@@ -44,7 +44,8 @@ pub fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
 /// Returns the slots that may need a step: those that have not converged, and those with a task on a node being
 /// evacuated.
 fn slots_to_reconcile(tables: &Tables, service: &Service) -> BTreeSet<Slot> {
-    let evacuated = tables.nodes_with(service.id).filter(|(node, _)| must_evacuate(tables, *node));
+    let may_lose_tasks = |node| must_evacuate(tables, node) || is_disconnected(tables, node);
+    let evacuated = tables.nodes_with(service.id).filter(|(node, _)| may_lose_tasks(*node));
     let displaced = evacuated.flat_map(|(node, _)| tables.node_tasks(node)).filter(|task| task.service == service.id);
     tables.open_slots(service.id).chain(displaced.map(|task| Slot::of(task))).collect()
 }
@@ -61,10 +62,9 @@ fn by_run<'a>(service: &Service, tasks: Vec<&'a Arc<Task>>) -> Vec<Vec<&'a Arc<T
 
 /// Returns whether this is a job task that may have started and must never be repeated.
 fn must_not_repeat(tables: &Tables, task: &Task) -> bool {
-    let is_unreachable = task.node.is_some_and(|node| is_down_or_removed(tables, node));
     task.job_iteration.is_some()
         && task.spec.restart.condition == RestartCondition::None
-        && task.status.state >= if is_unreachable { TaskState::Assigned } else { TaskState::Starting }
+        && task.status.state >= if is_lost(tables, task) { TaskState::Assigned } else { TaskState::Starting }
 }
 
 /// The reason why a task with desired state `Ready` has not been started yet.

@@ -7,21 +7,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_proto::model::{Availability, Labels, Node, NodeState, Service, Task, TaskState, Timestamp};
+use shoal_proto::model::{Availability, Labels, Node, Service, Task, TaskState, Timestamp};
 
-use super::predicates::may_overlap;
+use super::predicates::{is_lost, may_overlap};
 use crate::cron::parse_duration;
 use crate::store::Tables;
 
 /// The service label that sets how long an unreachable node keeps its tasks before they are replaced, such as `60s`.
 pub const RESCHEDULE_AFTER: &str = "shoal.reschedule-after";
 
-/// Returns whether the task is assumed to keep running although its node is down, so that it is kept if the node
+/// Returns whether the task is assumed to keep running although it is lost, so that it is kept if the node
 /// returns.
 pub(super) fn is_presumed_running(tables: &Tables, service: &Service, task: &Task) -> bool {
     let is_global = task.slot == 0 && task.job_iteration.is_none() && !service.spec.is_at_most_one();
-    let is_unreachable =
-        |node: &Arc<Node>| node.status.state == NodeState::Down && node.spec.availability != Availability::Drain;
+    let is_unreachable = |node: &Arc<Node>| is_lost(tables, task) && node.spec.availability != Availability::Drain;
     task.status.state == TaskState::Running
         && task.node.and_then(|node| tables.node(node)).is_some_and(is_unreachable)
         && (is_global || may_overlap(service, &task.spec))

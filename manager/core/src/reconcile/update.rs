@@ -463,7 +463,8 @@ impl Update<'_> {
     /// Returns the unreachable nodes that may still forward the service's published ports with stale rules.
     fn unreachable_nodes(&self) -> Vec<NodeId> {
         let is_unreachable = |node: &&Arc<Node>| {
-            node.status.state == NodeState::Down && self.now.since(node.status.since) < ORPHAN_AFTER
+            matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
+                && self.now.since(node.status.since) < ORPHAN_AFTER
         };
         let is_published = !self.service.spec.endpoint.ports.is_empty();
         self.tables.nodes().filter(|node| is_published && is_unreachable(node)).map(|node| node.id).collect()

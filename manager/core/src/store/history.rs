@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-use crate::limits::{HISTORY_CHANGES, HISTORY_ENTRIES, HISTORY_SECRETS_AND_CONFIGS};
+use super::services::most_ports;
+use crate::limits::{HISTORY_CHANGES, HISTORY_ENTRIES, HISTORY_SECRETS_AND_CONFIGS, PORTS_PER_HISTORY_CHANGE};
 use crate::{Change, ChangeSet};
 
 /// Change sets in log order, without gaps.
@@ -49,6 +50,10 @@ impl History {
 fn weight(set: &ChangeSet) -> usize {
     let change_weight = |change: &Change| match change {
         Change::SecretOrConfig(_) => HISTORY_CHANGES / HISTORY_SECRETS_AND_CONFIGS,
+        Change::Service(service) => {
+            let versions = service.before.iter().chain(&service.after);
+            1 + versions.map(|service| most_ports(service)).sum::<usize>() / PORTS_PER_HISTORY_CHANGE
+        }
         _ => 1,
     };
     set.changes.iter().map(change_weight).sum()

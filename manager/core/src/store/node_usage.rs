@@ -9,6 +9,8 @@ use shoal_proto::model::{GenericAmount, GenericResources, Node, PortProtocol, Re
 pub struct NodeLoad {
     /// The number of live tasks.
     pub active: u64,
+    /// The number of non-terminal tasks that take a port on a bridge.
+    pub bridged: u64,
     /// The reservations of non-terminal tasks.
     pub reserved: ResourceReservations,
     /// The allocated generic resources, by kind.
@@ -39,10 +41,17 @@ pub fn occupies(task: &Task) -> bool {
     task.node.is_some() && task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
 }
 
+/// Returns whether the task is on an overlay network or the default bridge. Nearly all such tasks share a bridge for
+/// egress, so the scheduler counts them per node.
+pub(crate) fn is_bridged(task: &Task) -> bool {
+    !task.attachments.is_empty() || task.spec.networks.is_empty()
+}
+
 impl NodeLoad {
     pub(super) fn add(&mut self, task: &Task) {
         let reservations = task.spec.resources.reservations;
         self.active += u64::from(is_active(task));
+        self.bridged += u64::from(is_bridged(task));
         self.reserved.nano_cpus += reservations.nano_cpus;
         self.reserved.memory_bytes += reservations.memory_bytes;
         for (kind, amount) in &task.generic {
@@ -61,6 +70,7 @@ impl NodeLoad {
     pub(crate) fn subtract(&mut self, task: &Task) {
         let reservations = task.spec.resources.reservations;
         self.active -= u64::from(is_active(task));
+        self.bridged -= u64::from(is_bridged(task));
         self.reserved.nano_cpus -= reservations.nano_cpus;
         self.reserved.memory_bytes -= reservations.memory_bytes;
         for (kind, amount) in &task.generic {

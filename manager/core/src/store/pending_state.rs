@@ -15,8 +15,9 @@ use shoal_proto::model::{
 
 use super::Tables;
 use super::command::{Command, Stamp, TaskPatch, TaskRecord, Write};
+use super::services::most_ports;
 use crate::ObjectKey;
-use crate::limits::{NODE_WEIGHT, SECRET_OR_CONFIG_WEIGHT, SERVICE_WEIGHT};
+use crate::limits::{NODE_WEIGHT, PORTS_PER_WEIGHT, SECRET_OR_CONFIG_WEIGHT, SERVICE_WEIGHT};
 use crate::output::{Change, Difference};
 use crate::versions::required;
 
@@ -170,6 +171,7 @@ impl PendingState {
         if self.tables.service(id).is_some_and(|old| is_same(old, &mut service, old.meta, |it| &mut it.meta)) {
             return;
         }
+        self.weight += most_ports(&service) / PORTS_PER_WEIGHT;
         let after = Some(self.stamp().apply(Arc::new(service), |object| &mut object.meta));
         let before = self.tables.set_service(id, after.clone());
         self.record_original(ObjectKey::Service(id), Stored::Service(before.clone()));

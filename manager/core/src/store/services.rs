@@ -28,22 +28,35 @@ impl Services {
             Some(service) => self.by_id.insert(id, service),
             None => self.by_id.remove(&id),
         };
+        let versions = before.as_ref().zip(service.as_ref());
+        let ports_changed = versions.is_none_or(|(before, after)| before.endpoint.ports != after.endpoint.ports);
         if let Some(before) = &before {
             self.by_name.release(&fold_case(&before.spec.name), &id);
-            ingress_ports(before).for_each(|key| self.published.release(&key, &id));
+            if ports_changed {
+                ingress_ports(before).for_each(|key| self.published.release(&key, &id));
+            }
             self.global.remove(&id);
         }
         if let Some(service) = &service {
             self.by_name.insert(fold_case(&service.spec.name), id);
-            ingress_ports(service).for_each(|key| {
-                self.published.insert(key, id);
-            });
+            if ports_changed {
+                for key in ingress_ports(service) {
+                    self.published.insert(key, id);
+                }
+            }
             if service.spec.mode.is_global() {
                 self.global.insert(id, ());
             }
         }
         before
     }
+}
+
+/// Returns the length of the service's longest port list. Port ranges can make a service far larger than its other
+/// fields do.
+pub(super) fn most_ports(service: &Service) -> usize {
+    let previous = service.previous_spec.as_ref().map_or(0, |spec| spec.endpoint.ports.len());
+    service.spec.endpoint.ports.len().max(service.endpoint.ports.len()).max(previous)
 }
 
 fn ingress_ports(service: &Service) -> impl Iterator<Item = (PortProtocol, u16)> {

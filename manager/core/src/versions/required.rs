@@ -7,14 +7,16 @@
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AssignmentDiff, ClusterSpec, ContainerSpec, ControlRequest, MountKind, NetworkSpec, NodeSpec, SecretOrConfigSpec,
-    ServiceMode, ServiceSpec, TaskSpec, VolumeSpec,
+    AssignmentDiff, ClusterSpec, ContainerSpec, ControlRequest, MountKind, NetworkSpec, NodeSpec, Privileges,
+    SecretOrConfigSpec, ServiceMode, ServiceSpec, TaskSpec, TmpfsOptions, VolumeSpec,
 };
 
 use crate::ObjectKey;
+use crate::admission::is_encrypted_by_yaml_boolean;
 use crate::store::Write;
 
 const V1: FormatVersion = FormatVersion::V1;
+const V3: FormatVersion = FormatVersion::V3;
 
 /// The version that the managers need for the writes that a request causes.
 pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
@@ -103,16 +105,25 @@ pub(crate) fn for_task(spec: &TaskSpec) -> FormatVersion {
 fn for_container(spec: &ContainerSpec) -> FormatVersion {
     let ContainerSpec {
         mounts, image: _, labels: _, command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _,
-        privileges: _, init: _, stop_signal: _, tty: _, open_stdin: _, read_only: _, stop_grace_period: _,
+        privileges, init: _, stop_signal: _, tty: _, open_stdin: _, read_only: _, stop_grace_period: _,
         health_check: _, hosts: _, dns: _, sysctls: _, capability_add: _, capability_drop: _, ulimits: _,
         oom_score_adj: _, pull_credentials: _, secrets_and_configs: _,
     } = spec;
-    mounts.iter().map(|mount| for_mount(&mount.kind)).fold(V1, Ord::max)
+    mounts.iter().map(|mount| for_mount(&mount.kind)).fold(for_privileges(privileges), Ord::max)
+}
+
+fn for_privileges(privileges: &Privileges) -> FormatVersion {
+    let Privileges { apparmor_unconfined, no_new_privileges: _, seccomp_unconfined: _, seccomp_profile: _ } =
+        privileges;
+    if *apparmor_unconfined { V3 } else { V1 }
 }
 
 fn for_mount(kind: &MountKind) -> FormatVersion {
     match kind {
-        MountKind::Bind { .. } | MountKind::Volume { .. } | MountKind::Cluster { .. } | MountKind::Tmpfs { .. } => V1,
+        MountKind::Bind { .. } | MountKind::Volume { .. } | MountKind::Cluster { .. } => V1,
+        MountKind::Tmpfs { options: TmpfsOptions { uid, gid, size_bytes: _, mode: _, exec: _ } } => {
+            if uid.is_some() || gid.is_some() { V3 } else { V1 }
+        }
     }
 }
 
@@ -147,7 +158,8 @@ fn for_network(spec: &NetworkSpec) -> FormatVersion {
         name: _, labels: _, driver: _, driver_options: _, ingress: _, attachable: _, internal: _, ipam: _, reserved: _,
         families: _, per_host: _,
     } = spec;
-    V1
+    // An older manager would treat the network as unencrypted.
+    if is_encrypted_by_yaml_boolean(spec) { V3 } else { V1 }
 }
 
 fn for_secret_or_config(spec: &SecretOrConfigSpec) -> FormatVersion {

@@ -8,6 +8,7 @@ use shoal_manager_core::limits::PLAN_STEPS;
 use shoal_manager_core::reconcile::allocator::{self, AllocatorCursor};
 use shoal_manager_core::reconcile::clock_skew::ClockOffsets;
 use shoal_manager_core::reconcile::leader_cache::LeaderCache;
+use shoal_manager_core::reconcile::liveness::Contact;
 use shoal_manager_core::reconcile::network_faults::FaultReports;
 use shoal_manager_core::reconcile::{
     Plan, Step, constraint_enforcer, cron, global, job, liveness, node_status, reaper, replicated, restart, scheduler,
@@ -191,6 +192,7 @@ impl Fixture {
                 message: String::new(),
                 address: words.get("address").unwrap_or_default().to_owned(),
                 leased_until: words.seconds("leased")?.map_or(Timestamp(0), |time| Timestamp(0) + time),
+                departure: None,
                 since: words.seconds("since")?.map_or(self.now, |time| Timestamp(0) + time),
                 pressure: NodePressure { memory: words.has("pressure"), ..NodePressure::default() },
             },
@@ -447,7 +449,11 @@ impl Fixture {
             }
             "liveness" => {
                 let deadline = words.seconds("deadline")?.map_or(self.now, |time| Timestamp(0) + time);
-                liveness::decide(tables, |_| self.now >= deadline, self.now)
+                liveness::decide(
+                    tables,
+                    |_| if self.now >= deadline { Contact::Silent } else { Contact::Alive },
+                    self.now,
+                )
             }
             "ports" => allocator::decide_service(tables, &*service()?, &mut AllocatorCursor::default()),
             "node-addresses" => allocator::decide_nodes(tables, &mut AllocatorCursor::default()),

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use shoal_manager_core::{Answer, ControlPlane, Input, PlaneConfig, RequestId, Restored, SnapshotRecord};
 use shoal_proto::model::{
-    ControlErrorKind, ControlReply, ControlRequest, HostState, Labels, LocalNetwork, LogDriver, NetworkAttachmentSpec,
-    PortProtocol, PublishMode, Rollback, TaskReport, TaskState, TaskStatus, Verification,
+    ControlErrorKind, ControlReply, ControlRequest, HealthCheck, HostState, Labels, LocalNetwork, LogDriver,
+    NetworkAttachmentSpec, PortProtocol, PublishMode, Rollback, TaskReport, TaskState, TaskStatus, Verification,
 };
 
 use super::host::{Host, SESSION, get, node, web};
@@ -292,4 +292,16 @@ fn tasks_get_the_log_driver_of_the_swarm() {
     host.request(ControlRequest::UpdateCluster { version, spec, rotation: Default::default() }).unwrap();
     host.request(ControlRequest::CreateService { spec: Box::new(web(1)) }).unwrap();
     assert_eq!(host.assignments.tasks.values().next().unwrap().task.spec.log_driver, driver("none"));
+}
+
+#[test]
+fn health_checks_and_entrypoints_that_docker_accepts_reach_the_worker() {
+    let mut host = Host::swarm();
+    let mut spec = web(1);
+    let test = ["CMD-SHELL", "pg_isready", "-d", "db"].map(str::to_owned).to_vec();
+    spec.task.container.health_check = Some(HealthCheck { test, ..HealthCheck::default() });
+    spec.task.container.command = vec![String::new()];
+    host.request(ControlRequest::CreateService { spec: Box::new(spec.clone()) }).unwrap();
+    host.advance(Duration::from_secs(1));
+    assert_eq!(host.assignments.tasks.values().next().unwrap().task.spec.container, spec.task.container);
 }

@@ -10,6 +10,8 @@ mod dry_run;
 mod host;
 mod limits;
 mod networks;
+mod node_grace;
+mod port_ranges;
 mod recovery;
 mod secrets;
 mod unreadable_log;

@@ -328,6 +328,39 @@ fn tunnel_keys_are_sent_only_for_encrypted_networks() {
     assert_eq!(sent(&host, "sealed"), (true, vec![2]));
 }
 
+#[test]
+fn starting_task_has_a_name_but_is_not_a_backend() {
+    let mut host = Host::swarm();
+    create_network(&mut host, network("app", None)).unwrap();
+    let mut spec = service_on("app");
+    spec.task.container.hostname = Some("db-{{.Task.Slot}}".to_owned());
+    host.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    host.advance(Duration::from_secs(1));
+    let hostnames = |host: &Host| {
+        let record = host.assignments.discovery.values().next().unwrap();
+        [&record.starting, &record.tasks]
+            .map(|tasks| tasks.values().filter_map(|task| task.hostname.clone()).collect::<String>())
+    };
+    host.report(TaskState::Starting);
+    assert_eq!(hostnames(&host), ["db-1", ""]);
+    host.report(TaskState::Running);
+    assert_eq!(hostnames(&host), ["", "db-1"]);
+}
+
+#[test]
+fn scheduler_respects_the_capacity_of_a_bridge() {
+    let mut host = Host::swarm();
+    host.open_with(NodeDescription { bridge_capacity: Some(2), ..description() });
+    host.request(ControlRequest::CreateService { spec: Box::new(web(3)) }).unwrap();
+    let mut on_host = ServiceSpec { name: "agent".to_owned(), ..service_on("host") };
+    on_host.endpoint.ports.clear();
+    host.request(ControlRequest::CreateService { spec: Box::new(on_host) }).unwrap();
+    let pending: Vec<_> = host.plane.tables().tasks().filter(|task| task.node.is_none()).collect();
+    let [task] = pending[..] else { panic!("expected one pending task: {pending:?}") };
+    assert_eq!(task.service_name, "web");
+    assert!(task.status.error.contains("the limit of 2 containers per bridge is reached"), "{}", task.status.error);
+}
+
 fn service_on(network: &str) -> ServiceSpec {
     let mut spec = web(1);
     let target = network.to_owned();

@@ -1,6 +1,6 @@
 //! Nodes of different format versions in one swarm.
 //!
-//! Nothing requires more than version 1 yet, so these tests use version 0 as the older release and version 1 as the newer.
+//! Most of these tests use version 0 as the older release and version 1 as the newer, so that every write is a newer one.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -10,8 +10,8 @@ use shoal_manager_core::{Input, RequestId, SessionId, version_skew};
 use shoal_proto::codec;
 use shoal_proto::format::{FORMAT_VERSION, FormatVersion};
 use shoal_proto::model::{
-    Availability, ControlErrorKind, ControlReply, ControlRequest, Id, NodeDescription, NodeId, NodeSpec, NodeState,
-    Role, TaskExplanation,
+    Availability, ControlErrorKind, ControlReply, ControlRequest, Id, Mount, MountKind, NetworkSpec, NodeDescription,
+    NodeId, NodeSpec, NodeState, Role, TaskExplanation, TmpfsOptions,
 };
 
 use super::host::{Host, description, node, web};
@@ -81,6 +81,31 @@ fn nothing_newer_is_written_until_every_manager_is_upgraded() {
     host.advance(Duration::from_secs(1));
     assert!(host.plane.tables().node(third).is_none());
     assert_eq!(version_in_use(&host), OLD);
+}
+
+#[test]
+fn fields_of_version_3_are_refused_until_the_managers_support_them() {
+    assert_eq!(FormatVersion::CURRENT, FormatVersion::V3);
+    let (mut unconfined, mut owned) = (web(1), web(1));
+    unconfined.task.container.privileges.apparmor_unconfined = true;
+    let options = TmpfsOptions { uid: Some(1000), ..TmpfsOptions::default() };
+    owned.task.container.mounts.push(Mount::new(MountKind::Tmpfs { options }, "/tmp"));
+    let driver_options = [("encrypted".to_owned(), "yes".to_owned())].into();
+    let network = NetworkSpec { name: "private".to_owned(), driver_options, ..NetworkSpec::default() };
+    let requests = [
+        ControlRequest::CreateService { spec: Box::new(unconfined) },
+        ControlRequest::CreateService { spec: Box::new(owned) },
+        ControlRequest::CreateNetwork { spec: Box::new(network) },
+    ];
+    for request in requests {
+        let mut host = Host::swarm();
+        host.open_with(described("one", FormatVersion(2)));
+        let error = host.request(request.clone()).unwrap_err();
+        assert_eq!(error.message, "this change requires format version 3 on every manager: upgrade or demote one");
+        host.open_with(described("one", FormatVersion::V3));
+        host.request(request).unwrap();
+        assert_eq!(version_in_use(&host), FormatVersion::V3);
+    }
 }
 
 #[test]

@@ -23,6 +23,7 @@ fn node(n: u128, state: NodeState) -> Node {
             address: String::new(),
             since: Timestamp(0),
             leased_until: Timestamp(0),
+            departure: None,
             pressure: Default::default(),
         },
         manager: None,

@@ -146,6 +146,7 @@ fn attachments_survive_a_daemon_crash(fixture: &mut Fixture) {
 }
 
 fn removing_a_lost_node_releases_its_attachments(fixture: &mut Fixture) {
+    fixture.swarm.hosts[2].partition();
     fixture.swarm.hosts[2].kill();
     wait_for("the node is down", TIMEOUT, || {
         let list = fixture.docker(0, &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);

@@ -46,6 +46,7 @@ fn last_task_keeps_receiving_traffic_while_its_daemon_is_down() {
     let image = registry.push_web("web", "1");
     swarm.cli_ok(&format!("service create -d --name bound -p 8080:80 --constraint node.hostname==host2 {image}"));
     swarm.wait_responses(0, 8080, 1);
+    swarm.hosts[0].shoal(&["swarm", "update", "--node-grace-period", "0s"]).ok();
     let poller = HttpPoller::start(swarm.external_namespace(), vec![swarm.hosts[0].port(8080)], 50);
     swarm.hosts[1].kill();
     wait_for("the node is down", TIMEOUT, || {

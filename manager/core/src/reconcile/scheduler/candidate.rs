@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use shoal_proto::model::{Node, NodeId, Task};
 
 use crate::limits::FAILURES_MAX;
-use crate::store::{NodeLoad, Tables};
+use crate::store::{NodeLoad, Tables, is_bridged};
 
 /// A node, its load, and its counts for the service being scheduled.
 #[derive(Debug)]
@@ -68,6 +68,7 @@ impl<'a> Candidate<'a> {
             load.generic.entry(kind.clone()).or_default().count += count;
         }
         load.active += 1;
+        load.bridged += u64::from(is_bridged(task));
         for port in task.host_ports.iter().filter(|port| port.published_port != 0) {
             *load.host_ports.entry((port.protocol, port.published_port)).or_default() += 1;
         }

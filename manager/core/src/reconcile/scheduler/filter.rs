@@ -6,14 +6,15 @@ use super::candidate::Candidate;
 use super::filter_reasons::FilterReason;
 use super::volumes::choose;
 use crate::reconcile::constraint::first_unmet;
+use crate::store::is_bridged;
 use crate::versions::required;
 
 /// A filter. It returns a reason if it rejects the node.
 type Check = for<'a> fn(&'a Task, &'a Candidate<'_>) -> Option<FilterReason<'a>>;
 
 /// The filters, in evaluation order.
-const CHECKS: [Check; 9] =
-    [ready, resources, plugin, constraint, platform, format_version, host_port, max_replicas, volumes];
+const CHECKS: [Check; 10] =
+    [ready, resources, bridge_capacity, plugin, constraint, platform, format_version, host_port, max_replicas, volumes];
 
 /// Returns the first reason why the node cannot run the task, or `None` if it can.
 pub(super) fn first_rejection<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
@@ -35,7 +36,8 @@ fn ready<'a>(_: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
         (NodeState::Ready, Availability::Pause) => Some(FilterReason::Paused),
         (NodeState::Ready, Availability::Drain) => Some(FilterReason::Drained),
         (NodeState::Down, _) => Some(FilterReason::Down),
-        (NodeState::Unknown | NodeState::Disconnected, _) => Some(FilterReason::Unreachable),
+        (NodeState::Unknown, _) => Some(FilterReason::Unreachable),
+        (NodeState::Disconnected, _) => Some(FilterReason::DaemonAway),
     }
 }
 
@@ -54,6 +56,11 @@ fn resources<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason
         let free = all.saturating_sub(node.load.generic.get(kind).map_or(0, |usage| usage.count));
         (*needed > free).then_some(FilterReason::Generic { kind, needed: *needed, free, all })
     })
+}
+
+fn bridge_capacity<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
+    let limit = node.node.description.bridge_capacity?;
+    (node.load.bridged >= u64::from(limit) && is_bridged(task)).then_some(FilterReason::BridgeFull { limit })
 }
 
 fn plugin<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {

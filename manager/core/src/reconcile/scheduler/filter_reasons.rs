@@ -22,6 +22,7 @@ use crate::versions::name_list;
 pub(super) enum FilterReason<'a> {
     Down,
     Unreachable,
+    DaemonAway,
     Paused,
     Drained,
     Cpus {
@@ -39,6 +40,10 @@ pub(super) enum FilterReason<'a> {
         needed: u64,
         free: u64,
         all: u64,
+    },
+    /// The node runs as many tasks as fit on a Linux bridge.
+    BridgeFull {
+        limit: u32,
     },
     VolumeDriver(&'a str),
     NetworkDriver(&'a str),
@@ -82,8 +87,10 @@ impl FilterReason<'_> {
     /// Returns the filter that produced this reason.
     pub(super) fn filter(&self) -> PlacementFilter {
         match self {
-            Self::Down | Self::Unreachable | Self::Paused | Self::Drained => PlacementFilter::Ready,
-            Self::Cpus { .. } | Self::Memory { .. } | Self::Generic { .. } => PlacementFilter::Resources,
+            Self::Down | Self::Unreachable | Self::DaemonAway | Self::Paused | Self::Drained => PlacementFilter::Ready,
+            Self::Cpus { .. } | Self::Memory { .. } | Self::Generic { .. } | Self::BridgeFull { .. } => {
+                PlacementFilter::Resources
+            }
             Self::VolumeDriver(_) | Self::NetworkDriver(_) | Self::LogDriver(_) => PlacementFilter::Plugin,
             Self::Volume(_) => PlacementFilter::Volumes,
             Self::Constraint { .. } => PlacementFilter::Constraint,
@@ -98,6 +105,8 @@ impl FilterReason<'_> {
         match self {
             Self::Down => "down".to_owned(),
             Self::Unreachable => "unreachable".to_owned(),
+            Self::DaemonAway => "daemon away".to_owned(),
+            Self::BridgeFull { limit } => format!("the limit of {limit} containers per bridge is reached"),
             Self::Paused => "paused".to_owned(),
             Self::Drained => "drained".to_owned(),
             Self::Cpus { needed, .. } => format!("less than {} CPUs free", Cpus(*needed)),
@@ -119,7 +128,9 @@ impl FilterReason<'_> {
     pub(super) fn needed_and_free(&self, node: &Node) -> (String, String) {
         let active = || "ready and active".to_owned();
         match self {
-            Self::Down | Self::Unreachable | Self::Paused | Self::Drained => (active(), self.detail()),
+            Self::Down | Self::Unreachable | Self::DaemonAway | Self::Paused | Self::Drained => {
+                (active(), self.detail())
+            }
             Self::Cpus { needed, free, all } => {
                 (format!("{} CPUs", Cpus(*needed)), format!("{} of {} CPUs", Cpus(*free), Cpus(*all)))
             }
@@ -129,6 +140,7 @@ impl FilterReason<'_> {
             Self::Generic { kind, needed, free, all } => {
                 (format!("{needed} {kind}"), format!("{free} of {all} {kind}"))
             }
+            Self::BridgeFull { limit } => ("1 bridge port".to_owned(), format!("0 of {limit} bridge ports")),
             Self::VolumeDriver(driver) => (format!("volume driver {driver}"), drivers(node, "Volume")),
             Self::Volume(obstacle) => (format!("volume {}", obstacle.source), obstacle.detail()),
             Self::NetworkDriver(driver) => (format!("network driver {driver}"), drivers(node, "Network")),
@@ -169,7 +181,8 @@ impl FilterReason<'_> {
             Self::Generic { needed, all, .. } if needed <= all => (Effort::FreeCapacity, 0),
             Self::Generic { all, .. } if *all > 0 => (Effort::Spec, 0),
             Self::Constraint { .. } | Self::MaxReplicas { .. } | Self::HostPort { .. } => (Effort::Spec, 0),
-            Self::Unreachable | Self::Down => (Effort::Repair, 0),
+            Self::BridgeFull { .. } => (Effort::FreeCapacity, 1),
+            Self::Unreachable | Self::DaemonAway | Self::Down => (Effort::Repair, 0),
             Self::Volume(obstacle) if obstacle.cause > ObstacleCause::OutsideTopology => (Effort::FreeCapacity, 0),
             Self::Generic { .. }
             | Self::Volume(_)
@@ -202,7 +215,8 @@ impl FilterReason<'_> {
             Self::HostPort { port, .. } => {
                 format!("publish a port other than {port}, or use ingress mode, or add a node")
             }
-            Self::Unreachable => format!("check that the daemon on {name} is running"),
+            Self::BridgeFull { .. } => format!("run fewer tasks on {name}, or add a node"),
+            Self::Unreachable | Self::DaemonAway => format!("check that the daemon on {name} is running"),
             Self::Down => format!("bring {name} back"),
             Self::VolumeDriver(driver) => format!("install volume driver {driver} on {name}"),
             Self::Volume(obstacle) => obstacle.remedy(&name),

@@ -20,7 +20,9 @@ use crate::limits::{REBALANCE_COOLDOWN, REBALANCED_AT_ONCE};
 use crate::reconcile::backoff;
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::plan::{Plan, Step};
-use crate::reconcile::predicates::{accepts_tasks, exited_on_its_own, is_current, is_live, may_overlap};
+use crate::reconcile::predicates::{
+    accepts_tasks, exited_on_its_own, is_current, is_disconnected, is_live, may_overlap,
+};
 use crate::reconcile::unreachable::is_presumed_running;
 use crate::store::{Slot, Tables};
 
@@ -100,6 +102,7 @@ fn stable_tasks<'a>(
             && may_overlap(service, &first.spec)
             && !has_data(&first.spec)
             && !is_presumed_running(tables, service, first)
+            && !first.node.is_some_and(|node| is_disconnected(tables, node))
             && is_current(tables, service, first);
         tasks.push(first);
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{MountKind, Placement, Platform, PortConfig, ResourceReservations, Task, TaskId};
 
+use crate::store::is_bridged;
 use crate::versions::required;
 
 /// A task's scheduling equivalence class.
@@ -20,6 +21,7 @@ pub(super) struct Requirements<'a> {
     host_ports: &'a [PortConfig],
     volume_drivers: Vec<&'a str>,
     networks: Vec<&'a str>,
+    is_bridged: bool,
     /// Set for tasks with cluster volumes. Those may be named by slot, so no other task has the same requirements.
     unique_task: Option<TaskId>,
     log_driver: &'a str,
@@ -43,6 +45,7 @@ impl<'a> Requirements<'a> {
             host_ports: &task.host_ports,
             volume_drivers: task.spec.container.mounts.iter().filter_map(|mount| driver(&mount.kind)).collect(),
             networks: task.spec.networks.iter().map(|request| request.target.as_str()).collect(),
+            is_bridged: is_bridged(task),
             unique_task: task.has_cluster_volumes().then_some(task.id),
             log_driver: task.spec.log_driver.as_ref().map_or("", |driver| driver.name.as_str()),
             format_version: required::for_task(&task.spec),

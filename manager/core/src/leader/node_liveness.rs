@@ -1,0 +1,83 @@
+//! Gathers the evidence about nodes that go away: announced departures, heartbeat deadlines and peers' probes.
+//! [`crate::reconcile::liveness`] turns it into node states.
+
+use std::time::Duration;
+
+use shoal_proto::model::{Departure, NodeId, NodeState};
+
+use super::LeaderState;
+use crate::limits::HOST_SILENCE;
+use crate::reconcile::liveness::{self, Contact, heartbeat_timeout};
+use crate::reconcile::{Plan, failure_detector};
+use crate::{Output, SessionId};
+
+impl LeaderState {
+    /// Handles a node's announcement that it is about to go away.
+    ///
+    /// A restart matters only once the heartbeats time out. A shutdown marks the node down at once, but leaves its
+    /// session open so that its tasks can drain and be reported as stopped.
+    pub(crate) fn departure(&mut self, id: NodeId, session: SessionId, departure: Departure) -> Option<Output> {
+        let rejection = self.heartbeat(id, session);
+        let announced = self.pending_state.tables().node(id).and_then(|node| node.status.departure);
+        if rejection.is_some() || announced == Some(departure) || announced == Some(Departure::Shutdown) {
+            return rejection;
+        }
+        let (now, leased_until) = (self.now, self.leases.until(id));
+        self.pending_state.change_node(id, |node| {
+            let status = &mut node.status;
+            status.departure = Some(departure);
+            if departure == Departure::Shutdown {
+                (status.state, status.since, status.leased_until) = (NodeState::Down, now, leased_until);
+                "host is shutting down".clone_into(&mut status.message);
+            }
+        });
+        None
+    }
+
+    /// Removes nodes that too many peers cannot reach from load balancing, and restores those that respond again.
+    pub(super) fn update_suspects(&mut self) {
+        let tables = self.pending_state.tables();
+        let mut suspects = failure_detector::decide(tables, &self.fault_reports.unreachable_peers());
+        // Peers of older releases may report a host as unreachable although only its daemon is away.
+        for node in self.fault_reports.daemons_away() {
+            suspects.remove(&node);
+        }
+        self.dispatcher.set_suspects(suspects, tables);
+    }
+
+    /// Plans the state changes of the nodes whose heartbeats have timed out.
+    pub(super) fn decide_liveness(&mut self) -> Plan {
+        for node in self.fault_reports.daemons_away() {
+            self.heartbeats.on_daemon_away(node);
+        }
+        liveness::decide(self.pending_state.tables(), |node| self.contact(node), self.now)
+    }
+
+    fn contact(&self, node: NodeId) -> Contact {
+        if !self.heartbeats.is_overdue(node) {
+            return if self.is_lost_manager(node) { Contact::HostGone } else { Contact::Alive };
+        }
+        if self.is_host_silent(node, HOST_SILENCE) {
+            Contact::HostGone
+        } else if self.heartbeats.was_daemon_away(node) {
+            Contact::DaemonAway
+        } else {
+            Contact::Silent
+        }
+    }
+
+    /// Returns whether the node is a manager that this leader has not heard from for a whole heartbeat timeout, and
+    /// whose host is silent. It is typically the previous leader, and needs no extra time to find this one.
+    fn is_lost_manager(&self, node: NodeId) -> bool {
+        let tables = self.pending_state.tables();
+        self.is_host_silent(node, Duration::ZERO)
+            && tables.node(node).is_some_and(|node| node.manager.is_some())
+            && self.heartbeats.is_unheard_for(node, heartbeat_timeout(tables.cluster().map(AsRef::as_ref)))
+    }
+
+    /// Returns whether the node's peers agree that its kernel does not answer, and one has found so for `duration`.
+    fn is_host_silent(&self, node: NodeId, duration: Duration) -> bool {
+        let since = || self.fault_reports.kernel_silent_since(self.pending_state.tables(), node);
+        self.dispatcher.is_suspect(node) && since().is_some_and(|since| self.now.since(since) >= duration)
+    }
+}
