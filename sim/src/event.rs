@@ -35,6 +35,10 @@ pub(crate) enum Event {
     Boot { host: HostId },
     /// A daemon restarts, as for an upgrade.
     Restart { host: HostId },
+    /// A daemon that announced a restart exits, unless it already has.
+    Exit { host: HostId, generation: u64 },
+    /// A host that is shutting down powers off if its tasks have stopped.
+    PowerOff { host: HostId },
     /// A fault is injected.
     Fault,
     /// A partition heals.

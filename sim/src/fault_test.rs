@@ -2,7 +2,7 @@
 //! every step. Once faults stop, the swarm must converge to what the clients requested and stay there.
 //!
 //! - [`clients`] and [`cas_clients`] send the requests that [`client`] generates.
-//! - [`faults`] injects faults.
+//! - [`faults`] injects faults, and [`departures`] those in which a daemon or a host goes away in order.
 //! - [`attachments`] attaches and detaches standalone containers.
 //! - [`phases`] decides when the run ends.
 //! - [`check`] checks the invariants.
@@ -13,6 +13,7 @@ mod cas_clients;
 pub(crate) mod check;
 pub(crate) mod client;
 mod clients;
+mod departures;
 mod faults;
 mod phases;
 pub mod runner;
@@ -21,9 +22,10 @@ use std::time::Duration;
 
 use shoal_manager_core::store::Tables;
 use shoal_manager_core::{Answer, Output, RequestId};
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    ClusterSpec, GenericAmount, GenericResources, Id, NodeDescription, NodeId, NodeState, Platform, Plugin,
-    ResourceReservations, Task, TaskId, Timestamp,
+    ClusterSpec, GenericAmount, GenericResources, Id, NODE_GRACE_PERIOD, NodeDescription, NodeId, NodeState, Platform,
+    Plugin, ResourceReservations, Task, TaskId, Timestamp,
 };
 use shoal_worker_core::{Action, WorkerCore};
 
@@ -236,6 +238,7 @@ fn description(number: usize) -> NodeDescription {
             GenericResources::new()
         },
         engine_version: "1".to_owned(),
+        format_version: FormatVersion::CURRENT,
         engine_labels: [("disk", disk), ("rack", rack)].map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
         plugins: ["host", "overlay"].map(|name| Plugin { kind: "Network".to_owned(), name: name.to_owned() }).into(),
         ..NodeDescription::default()
@@ -267,6 +270,8 @@ impl Scenario for FaultTest {
                 None => world.on_client_timer(client, attempt),
             },
             Event::Restart { host } => world.restart(host),
+            Event::Exit { host, generation } => world.exit_daemon(host, generation),
+            Event::PowerOff { host } => world.power_off_when_stopped(host),
             Event::Fault => world.inject_fault(),
             Event::Heal { cut } => world.heal(cut),
             Event::StopFaults => world.stop_faults(),
@@ -282,6 +287,8 @@ impl Scenario for FaultTest {
         spec.raft.snapshot_interval = [20, 100, 500, 5_000][rng.index(4)];
         spec.raft.log_entries_for_slow_followers = [0, 10, 100, 500][rng.index(4)];
         spec.task_history_retention_limit = [0, 1, 5][rng.index(3)];
+        // The period is short enough that it often ends within a run.
+        spec.labels.insert(NODE_GRACE_PERIOD.to_owned(), ["6s", "10s"][rng.index(2)].to_owned());
         spec
     }
 

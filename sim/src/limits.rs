@@ -43,6 +43,14 @@ pub(crate) const CHAOS_MILLIS: std::ops::Range<u64> = 8_000..25_000;
 /// The interval between faults. Most overlap with the effects of the previous one.
 pub(crate) const FAULT_MILLIS: std::ops::Range<u64> = 30..1_200;
 
+/// How long a daemon or a host stays away. It is shorter than the heartbeat timeout, within the node grace period, or
+/// longer than both.
+pub(crate) const ABSENCE_MILLIS: std::ops::Range<u64> = 500..18_000;
+
+/// How long a daemon continues after it has announced a restart, and how often a host that is shutting down checks
+/// whether its tasks have stopped.
+pub(crate) const DEPARTURE_STEP: Duration = Duration::from_millis(200);
+
 /// How long clients continue after faults have stopped, which is a few changes each.
 pub(crate) const CALM_WORK_MILLIS: std::ops::Range<u64> = 1..8_000;
 

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use shoal_manager_core::CloseReason;
 use shoal_proto::model::{
-    AssignmentDiff, AttachmentId, AttachmentSpec, NodeId, PathFaults, Revision, TaskReport, Timestamp, Verification,
+    AssignmentDiff, AttachmentId, AttachmentSpec, Departure, NodeId, PathFaults, Revision, TaskReport, Timestamp,
+    Verification,
 };
 
 use crate::host::SwarmInfo;
@@ -44,6 +45,8 @@ pub(crate) enum Up {
     Heartbeat,
     /// A heartbeat that also requests a lease renewal.
     Renew(u64),
+    /// A heartbeat that also announces that the node is about to go away.
+    Departure(Departure),
     Reports(Vec<TaskReport>),
     Applied(Revision),
     PathFaults(PathFaults),

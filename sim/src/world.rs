@@ -152,6 +152,8 @@ impl<S: Scenario> World<S> {
             Event::Boot { host } => self.boot(host),
             event @ (Event::Client { .. }
             | Event::Restart { .. }
+            | Event::Exit { .. }
+            | Event::PowerOff { .. }
             | Event::Fault
             | Event::Heal { .. }
             | Event::StopFaults

@@ -1,5 +1,5 @@
 //! Injects random faults one after another: crashes, partitions of every shape, degraded links, slow disks, container
-//! exits, address changes and rolling upgrades.
+//! exits, address changes, rolling upgrades, absent daemons and host shutdowns.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -35,10 +35,13 @@ enum Fault {
     AddressChange,
     Upgrade,
     ManyHostsCrash,
+    DaemonAway,
+    AnnouncedRestart,
+    HostShutdown,
 }
 
 /// All kinds of faults, with their relative weights.
-const FAULTS: [(Fault, u64); 17] = [
+const FAULTS: [(Fault, u64); 20] = [
     (Fault::ManagerCrashes, 12),
     (Fault::HostCrashes, 10),
     (Fault::LeaderCrashes, 6),
@@ -56,6 +59,9 @@ const FAULTS: [(Fault, u64); 17] = [
     (Fault::AddressChange, 3),
     (Fault::Upgrade, 1),
     (Fault::ManyHostsCrash, 2),
+    (Fault::DaemonAway, 4),
+    (Fault::AnnouncedRestart, 4),
+    (Fault::HostShutdown, 4),
 ];
 
 /// The faults of one run and their frequency. Half of all runs use only a subset, because one fault often hides the
@@ -71,7 +77,7 @@ impl Faults {
         let mut kinds = FAULTS.to_vec();
         if theme.leased {
             // Use few other faults, so that leases expire under a live leader or under the next one.
-            let kinds = vec![(Fault::LeaseRunsOut, 12), (Fault::LeaderCrashes, 1)];
+            let kinds = vec![(Fault::LeaseRunsOut, 12), (Fault::LeaderCrashes, 1), (Fault::HostShutdown, 2)];
             return Self { kinds, pause_millis: FAULT_MILLIS.start * 3..FAULT_MILLIS.end * 3 };
         }
         let uses_subset = rng.chance(500);
@@ -156,6 +162,14 @@ impl World<FaultTest> {
             Fault::ManyHostsCrash => {
                 let crashing: Vec<HostId> = (0..10).map(|_| HostId(self.rng.index(self.hosts.len()))).collect();
                 crashing.into_iter().for_each(|host| self.crash(host));
+            }
+            fault @ (Fault::DaemonAway | Fault::AnnouncedRestart | Fault::HostShutdown) => {
+                let host = if self.rng.chance(250) { leader } else { any_host };
+                match fault {
+                    Fault::DaemonAway => self.stay_away(host, false),
+                    Fault::AnnouncedRestart => self.announce_restart(host),
+                    _ => self.shut_down(host),
+                }
             }
         }
     }
@@ -282,6 +296,9 @@ impl World<FaultTest> {
         self.fault_rates.clear();
         for host in 0..self.hosts.len() {
             self.hosts[host].suspended_until = Timestamp::default();
+            if self.hosts[host].agent.as_ref().is_some_and(|agent| agent.is_shutting_down) {
+                self.kill_daemon(HostId(host), true);
+            }
             self.boot(HostId(host));
         }
         self.resume_streams();

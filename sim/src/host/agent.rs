@@ -24,6 +24,8 @@ pub(crate) struct AgentProcess {
     pub(crate) timer: Option<Timestamp>,
     pub(crate) leader_search: LeaderSearch,
     pub(crate) session: Option<LiveSession>,
+    /// The host is shutting down, and powers off once the tasks have stopped.
+    pub(crate) is_shutting_down: bool,
 }
 
 /// The state of the search for the leader.
@@ -70,6 +72,7 @@ impl AgentProcess {
                 opening: None,
             },
             session: None,
+            is_shutting_down: false,
         }
     }
 

@@ -83,6 +83,11 @@ impl Kernel {
         self.containers.iter().filter(|(_, container)| container.is_running()).map(|(task, _)| *task)
     }
 
+    /// Returns whether the kernel answers its peers' probes, which it does while it has the ingress network.
+    pub(crate) fn answers_probes(&self) -> bool {
+        self.networks.values().any(|network| network.assignment.ingress)
+    }
+
     /// Removes endpoints that have no live container, and returns what a starting worker finds.
     pub(crate) fn adopt(&mut self) -> (Vec<NetworkId>, Vec<AdoptedContainer>) {
         let lives =

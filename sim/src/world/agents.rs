@@ -5,12 +5,12 @@ use std::time::Duration;
 use shoal_manager_core::{CloseReason, SessionId};
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{PathFaults, Timestamp};
+use shoal_proto::model::{Departure, PathFaults, Timestamp};
 use shoal_worker_core::{Action, Input};
 
 use super::World;
 use crate::event::{DaemonEvent, Event};
-use crate::host::{AgentProcess, Host, LiveSession, host_at, jitter};
+use crate::host::{AgentProcess, LiveSession, host_at, jitter};
 use crate::limits::{AGENT_QUEUE, HEARTBEAT, RECONNECT, REDIRECTS, REGISTER_TIMEOUT, SESSION_TIMEOUT};
 use crate::network::HostId;
 use crate::scenario::Scenario;
@@ -118,6 +118,7 @@ impl<S: Scenario> World<S> {
                         self.send_up(id, Up::Renew(number));
                     }
                 }
+                Action::AnnounceShutdown => self.announce(host, Departure::Shutdown),
                 Action::HoldLease { until } => self.hold_lease(host, until),
                 Action::Resync => self.end_session(host, None),
                 Action::ArmTimer { at } => {
@@ -139,6 +140,13 @@ impl<S: Scenario> World<S> {
         if agent.timer == Some(at) {
             agent.timer = None;
             self.feed_agent(host, Input::Tick);
+        }
+    }
+
+    /// Tells the leader that the node is about to go away, if it has a session.
+    pub(crate) fn announce(&mut self, host: HostId, departure: Departure) {
+        if let Some(id) = self.session_of(host) {
+            self.send_up(id, Up::Departure(departure));
         }
     }
 
@@ -290,12 +298,21 @@ impl<S: Scenario> World<S> {
     /// answer too late.
     fn probe_peers(&mut self, host: HostId) {
         let starved = self.scenario.is_chaos() && self.rng.chance(20);
-        let others = self.hosts.iter().filter(|other| other.id != host);
-        let answers = |other: &&Host| other.agent.is_some() && self.network.connects(host, other.id);
-        let unreachable = others.filter(|other| starved || !answers(other)).map(|other| other.node).collect();
+        let (mut unreachable, mut daemon_away) = (BTreeSet::new(), BTreeSet::new());
+        for other in self.hosts.iter().filter(|other| other.id != host) {
+            let daemon_answers = other.agent.is_some() && other.suspended_until <= self.queue.now();
+            if starved || !self.network.connects(host, other.id) || !(daemon_answers || other.kernel.answers_probes()) {
+                unreachable.insert(other.node);
+            } else if !daemon_answers {
+                daemon_away.insert(other.node);
+            }
+        }
         // A path with a low MTU affects only the reported status.
         let low_mtu = if starved { self.hosts.iter().map(|other| other.node).collect() } else { BTreeSet::new() };
-        self.feed_agent(host, Input::PathFaults(PathFaults { unreachable, low_mtu, ..PathFaults::default() }));
+        self.feed_agent(
+            host,
+            Input::PathFaults(PathFaults { unreachable, daemon_away, low_mtu, ..PathFaults::default() }),
+        );
     }
 
     pub(crate) fn check_session_timeout(&mut self, host: HostId, session: SessionId) {

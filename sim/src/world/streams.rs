@@ -131,6 +131,7 @@ impl<S: Scenario> World<S> {
                 Input::Heartbeat { node, session }
             }
             Up::Renew(number) => Input::Renew { node, session, number },
+            Up::Departure(departure) => Input::Departure { node, session, departure },
             Up::Reports(reports) => Input::Reports { node, session, reports },
             Up::PathFaults(faults) => Input::PathFaults { node, session, faults },
             Up::Verified(verification) => Input::Verified { node, session, verification },
@@ -274,6 +275,7 @@ fn describe_up(frame: &Up) -> String {
     match frame {
         Up::Heartbeat => "heartbeat".to_owned(),
         Up::Renew(number) => format!("renew {number}"),
+        Up::Departure(departure) => format!("announces {departure:?}"),
         Up::Reports(reports) => {
             let each = reports.iter().map(|report| format!("{} {:?}", report.task, report.status.state));
             format!("reports {}", each.collect::<Vec<_>>().join(", "))

@@ -189,7 +189,7 @@ impl CommittedState {
             // Tasks on a down node are in an unknown state, and stop once a replacement runs.
             let is_on_live_node = |id: &&TaskId| {
                 let node = self.tasks.get(*id).and_then(|task| self.nodes.get(&task.node?));
-                node.is_none_or(|node| node.status.state != NodeState::Down)
+                node.is_none_or(|node| !is_away(node))
             };
             let wanted = self.slots.get(&slot).map_or(0, |tasks| tasks.iter().filter(is_on_live_node).count());
             let start_first = self.services.get(&slot.0).is_some_and(|service| {
@@ -235,7 +235,7 @@ impl CommittedState {
         if difference.after.as_ref().is_some_and(|node| node.spec.availability == Availability::Drain) {
             self.drained.extend(difference.after.as_ref().map(|node| node.id));
         }
-        if let Some(node) = difference.after.as_ref().filter(|node| node.status.state == NodeState::Down) {
+        if let Some(node) = difference.after.as_ref().filter(|node| is_away(node)) {
             self.last_down.insert(node.id, node.meta.updated_at);
         }
         let ingress = self.networks.values().find(|network| network.spec.ingress).map(|network| network.id);
@@ -283,9 +283,7 @@ impl CommittedState {
             check_monotonic(before, after)?;
             check_generic_resources(before, after)?;
             let node = after.node.and_then(|node| self.nodes.get(&node));
-            let is_drained = node.is_some_and(|node| {
-                node.spec.availability == Availability::Drain && node.status.state != NodeState::Down
-            });
+            let is_drained = node.is_some_and(|node| node.spec.availability == Availability::Drain && !is_away(node));
             let is_stopping = before.desired <= TaskState::Running && after.desired == TaskState::Shutdown;
             if is_drained && is_stopping && after.status.state == TaskState::Running {
                 self.evicted.push(after.id);
@@ -398,3 +396,8 @@ impl<K, H> Default for Holders<K, H> {
 
 /// The interval between runs of the clients' scheduled jobs, in nanoseconds.
 pub(crate) const HOUR: i64 = 3_600_000_000_000;
+
+/// Returns whether the leader has no contact with the node's daemon, or its host is shutting down.
+pub(super) fn is_away(node: &Node) -> bool {
+    matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
+}

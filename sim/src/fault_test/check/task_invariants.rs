@@ -16,7 +16,7 @@ use shoal_proto::model::{
 };
 
 use super::Violation;
-use super::allocations::CommittedState;
+use super::allocations::{CommittedState, is_away};
 use super::constraints::satisfies_all;
 use crate::limits::RECENTLY_UNREACHABLE;
 
@@ -149,16 +149,15 @@ impl<'a> TransitionCheck<'a> {
     /// Returns whether the task's node was up and not drained throughout the entry.
     fn has_stable_node(&self, task: &Task) -> bool {
         task.node.is_none_or(|id| {
-            let is_fit =
-                |node: &Node| node.status.state != NodeState::Down && node.spec.availability != Availability::Drain;
+            let is_fit = |node: &Node| !is_away(node) && node.spec.availability != Availability::Drain;
             !self.invariants.nodes.contains(&id) && self.committed.nodes.get(&id).is_some_and(|node| is_fit(node))
         })
     }
 
-    /// Returns whether the task's node is down.
+    /// Returns whether the task's node is down or disconnected.
     fn is_on_down_node(&self, task: &Task) -> bool {
         let node = task.node.and_then(|id| self.committed.nodes.get(&id));
-        node.is_some_and(|node| node.status.state == NodeState::Down)
+        node.is_some_and(|node| is_away(node))
     }
 
     /// Returns whether a slot of the service may briefly have two tasks.
@@ -391,7 +390,7 @@ impl<'a> TransitionCheck<'a> {
         let id = self.task.node.filter(|id| !self.invariants.nodes.contains(id))?;
         let node = self.committed.nodes.get(&id)?;
         let constraints = &self.task.spec.placement.constraints;
-        if node.spec.availability != Availability::Active || !satisfies_all(constraints, node) {
+        if is_away(node) || node.spec.availability != Availability::Active || !satisfies_all(constraints, node) {
             return Some(("a task is placed on an eligible node", node.description.hostname.clone()));
         }
         let max_replicas = self.task.spec.placement.max_replicas;

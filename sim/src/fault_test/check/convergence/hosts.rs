@@ -8,7 +8,7 @@ use shoal_manager_core::store::occupies;
 use shoal_proto::model::{
     AttachmentAllocation, NetworkId, NetworkService, NetworkTask, Node, NodeId, PeerEndpoints, PeerTable, PublishMode,
     SecretOrConfigId, SecretOrConfigRef, Service, ServiceBackend, ServiceEndpoints, ServiceId, ServiceSet, Task,
-    TaskId,
+    TaskId, TaskState,
 };
 
 use super::{Swarm, runs};
@@ -133,12 +133,16 @@ impl Swarm<'_> {
                     },
                 ))
             };
+            let is_starting = |task: &Task| {
+                task.desired == TaskState::Running && task.status.effective_state() == TaskState::Starting
+            };
             let vip = service.endpoint.virtual_ips.iter().find(|held| held.network == network);
             Some(Arc::new(NetworkService {
                 name: service.spec.name.clone(),
                 aliases: attachment.aliases.clone(),
                 vip: vip.map(|held| held.address.address),
                 tasks: self.tasks_of(service.id).filter(|task| runs(task)).filter_map(task).collect(),
+                starting: self.tasks_of(service.id).filter(|task| is_starting(task)).filter_map(task).collect(),
             }))
         };
         let services = self.committed().services.values();
