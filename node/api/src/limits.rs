@@ -30,6 +30,16 @@ pub(crate) const STATS_INTERVAL: Duration = Duration::from_secs(1);
 /// costs a file descriptor, and even a hundred clients that follow logs would be unusual.
 pub(crate) const CONNECTIONS_MAX: usize = 1024;
 
+/// How long a connection may take to send the headers of its next request. Clients keep connections open for reuse,
+/// and some never close them.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The same while a listener has [`CONNECTIONS_MAX`] connections: enough for a new client to send its request.
+pub(crate) const IDLE_TIMEOUT_AT_LIMIT: Duration = Duration::from_secs(1);
+
+/// Minimum time between warnings about [`CONNECTIONS_MAX`], which a leaking client reaches with every connection.
+pub(crate) const CONNECTION_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Time allowed for a TLS handshake, so that unauthenticated clients cannot hold the listener's connections open.
 pub(crate) const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 

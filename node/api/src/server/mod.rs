@@ -15,6 +15,7 @@ mod events;
 mod exec;
 mod header_wait;
 mod hijack;
+mod idle;
 mod images;
 mod lifecycle;
 mod listen;

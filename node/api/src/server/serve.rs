@@ -8,23 +8,24 @@ use std::net::SocketAddr;
 use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 
+use http_body_util::BodyExt as _;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::app::App;
 use super::dispatch::Dispatcher;
 use super::header_wait::HeaderWait;
+use super::idle::{Activity, Admission, ConnectionLimit};
 use super::listen::Listener;
 use super::request_line::LenientRequestLine;
 use super::tls::ServerTls;
 use crate::backend::Backend;
-use crate::limits::{ACCEPT_RETRY_PAUSE, CONNECTIONS_MAX, DRAIN_DEADLINE};
+use crate::limits::{ACCEPT_RETRY_PAUSE, DRAIN_DEADLINE, IDLE_TIMEOUT};
 
 /// Serves `backend` on all `listeners` until `shutdown` is cancelled, then drains. Returns within a few seconds of
 /// that.
@@ -35,7 +36,7 @@ pub async fn serve(listeners: Vec<Listener>, backend: Arc<dyn Backend>, shutdown
             listener,
             dispatcher: Dispatcher::new(app.clone()),
             app: app.clone(),
-            permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            limit: ConnectionLimit::new(),
         };
         app.tasks.spawn(acceptor.run());
     }
@@ -52,7 +53,7 @@ struct Acceptor {
     listener: Listener,
     dispatcher: Dispatcher,
     app: App,
-    permits: Arc<Semaphore>,
+    limit: ConnectionLimit,
 }
 
 impl Acceptor {
@@ -61,17 +62,16 @@ impl Acceptor {
         shutdown.run_until_cancelled(self.accept_all()).await;
     }
 
-    async fn accept_all(self) {
+    async fn accept_all(mut self) {
         loop {
-            let Ok(permit) = Arc::clone(&self.permits).acquire_owned().await else { return };
+            let Some(admission) = self.limit.admit().await else { return };
             match self.listener.accept().await {
                 Ok((accepted, header_wait)) => {
                     let (dispatcher, shutdown) = (self.dispatcher.clone(), self.app.shutdown.clone());
                     self.app.spawn(async move {
                         if let Some(socket) = shutdown.run_until_cancelled(accepted.handshake()).await.flatten() {
-                            Connection { socket, header_wait, dispatcher, shutdown }.run().await;
+                            Connection { socket, header_wait, dispatcher, shutdown }.run(&admission).await;
                         }
-                        drop(permit);
                     });
                 }
                 Err(error) => {
@@ -91,18 +91,37 @@ struct Connection {
 }
 
 impl Connection {
-    async fn run(self) {
-        let dispatcher = self.dispatcher;
+    async fn run(self, admission: &Admission) {
+        let (dispatcher, activity) = (self.dispatcher, admission.activity.clone());
         let service = service_fn(move |mut request: hyper::Request<_>| {
             request.extensions_mut().insert(self.header_wait);
-            let dispatcher = dispatcher.clone();
-            async move { Ok::<_, std::convert::Infallible>(dispatcher.handle(request).await) }
+            let (dispatcher, guard) = (dispatcher.clone(), activity.start_request());
+            async move {
+                // The body owns the guard, because a request is in progress until its response has ended.
+                let keep_guard = move |error: axum::Error| {
+                    let _guard = &guard;
+                    error
+                };
+                let response = dispatcher.handle(request).await;
+                Ok::<_, std::convert::Infallible>(response.map(|body| body.map_err(keep_guard)))
+            }
         });
         let socket = TokioIo::new(LenientRequestLine::new(self.socket));
-        let connection = http1::Builder::new().serve_connection(socket, service).with_upgrades();
+        let connection = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(IDLE_TIMEOUT)
+            .serve_connection(socket, service)
+            .with_upgrades();
         tokio::pin!(connection);
         let ended = tokio::select! {
             ended = connection.as_mut() => ended,
+            activity = admission.evicted() => {
+                if activity == Activity::Unused {
+                    return;
+                }
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
             () = self.shutdown.cancelled() => {
                 connection.as_mut().graceful_shutdown();
                 connection.await

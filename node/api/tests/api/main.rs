@@ -6,6 +6,7 @@
 mod docker_cli;
 mod fake;
 mod fidelity;
+mod idle;
 mod routes;
 mod streams;
 mod wire;

@@ -1,0 +1,98 @@
+//! The connection limit of a listener. At the limit, idle connections are closed to make room for new clients.
+//!
+//! A connection is idle while it has no request in progress. A streamed response, such as followed logs, is in progress
+//! until its body ends.
+
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::{Instant, sleep};
+
+use crate::limits::{CONNECTION_WARNING_INTERVAL, CONNECTIONS_MAX, IDLE_TIMEOUT_AT_LIMIT};
+
+/// Admits at most [`CONNECTIONS_MAX`] connections.
+pub(super) struct ConnectionLimit {
+    permits: Arc<Semaphore>,
+    reached: watch::Sender<bool>,
+    warned_at: Option<Instant>,
+}
+
+impl ConnectionLimit {
+    pub(super) fn new() -> Self {
+        Self { permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)), reached: watch::Sender::new(false), warned_at: None }
+    }
+
+    /// Waits until there is room for another connection.
+    pub(super) async fn admit(&mut self) -> Option<Admission> {
+        if self.permits.available_permits() == 0 {
+            if self.warned_at.is_none_or(|at| at.elapsed() >= CONNECTION_WARNING_INTERVAL) {
+                self.warned_at = Some(Instant::now());
+                tracing::warn!(
+                    limit = CONNECTIONS_MAX,
+                    "the API reached its connection limit; closing idle connections, and new clients wait if none is idle"
+                );
+            }
+            self.reached.send_replace(true);
+        }
+        let permit = Arc::clone(&self.permits).acquire_owned().await.ok()?;
+        self.reached.send_if_modified(std::mem::take);
+        let activity = ActivityReporter(watch::Sender::new(Activity::Unused));
+        Some(Admission { activity, limit_reached: self.reached.subscribe(), _permit: permit })
+    }
+}
+
+/// What a connection is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Activity {
+    /// It has not sent a complete request yet.
+    Unused,
+    Busy,
+    /// Its last response has ended, but may not be flushed yet.
+    Idle,
+}
+
+/// One connection's share of the limit, until it is dropped.
+pub(super) struct Admission {
+    pub(super) activity: ActivityReporter,
+    limit_reached: watch::Receiver<bool>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Admission {
+    /// Returns when the connection should be closed to make room.
+    pub(super) async fn evicted(&self) -> Activity {
+        let (mut activity, mut limit_reached) = (self.activity.0.subscribe(), self.limit_reached.clone());
+        loop {
+            let current = *activity.borrow_and_update();
+            let room_needed = async {
+                sleep(IDLE_TIMEOUT_AT_LIMIT).await;
+                limit_reached.wait_for(|reached| *reached).await.is_ok()
+            };
+            tokio::select! {
+                biased;
+                _ = activity.changed() => {}
+                true = room_needed, if current != Activity::Busy => return current,
+            }
+        }
+    }
+}
+
+/// Tells a connection's [`Admission`] about its requests.
+#[derive(Clone)]
+pub(super) struct ActivityReporter(watch::Sender<Activity>);
+
+impl ActivityReporter {
+    /// Marks the connection as busy until the guard is dropped.
+    pub(super) fn start_request(&self) -> RequestGuard {
+        self.0.send_replace(Activity::Busy);
+        RequestGuard(self.0.clone())
+    }
+}
+
+pub(super) struct RequestGuard(watch::Sender<Activity>);
+
+impl Drop for RequestGuard {
+    fn drop(&mut self) {
+        self.0.send_replace(Activity::Idle);
+    }
+}
