@@ -7,24 +7,29 @@
 
 mod api;
 mod bridge;
+mod dns;
 mod error;
 mod file;
 mod flags;
+mod json_text;
 mod protection;
+mod registry;
 mod value;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 pub use api::ApiSettings;
+pub(crate) use api::DEFAULT_SOCKET;
 pub use error::{FileError, SettingsError};
+pub use flags::{CLEANUP, DOCTOR, MAN, MAN_DIRECTORY, SIMULATE, command, write_man_page};
 use flags::{FLAGS, Support};
-pub use flags::{SIMULATE, command};
 pub use protection::ContainerProtection;
 use value::Values;
 
+use shoal_image::RegistrySettings;
 use shoal_network::{BridgeSettings, Mechanism};
-use shoal_proto::model::{GenericAmount, GenericResources, LogConfig, LogDriver};
+use shoal_proto::model::{DnsConfig, GenericAmount, GenericResources, LogConfig, LogDriver};
 
 use crate::limits::KEY_AGES;
 
@@ -45,10 +50,11 @@ pub struct Settings {
     pub log_level: String,
     /// Write log lines as JSON.
     pub log_json: bool,
-    /// Registries that may be reached without TLS or without certificate verification: host[:port] or a subnet.
-    pub insecure_registries: Vec<String>,
-    /// Mirrors to try before docker.io.
-    pub registry_mirrors: Vec<String>,
+    pub registries: RegistrySettings,
+    /// Disk usage in percent above which unused images of tasks are removed. Zero disables that.
+    pub image_gc_threshold: u8,
+    /// DNS settings of containers that do not set their own.
+    pub dns: DnsConfig,
     /// Parent of all containers' cgroups.
     pub cgroup_parent: Option<String>,
     /// The backend that translates service virtual IPs.
@@ -74,6 +80,7 @@ pub struct Settings {
 }
 
 const DEFAULT_CONFIG_FILE: &str = "/etc/shoal/daemon.json";
+pub(crate) const DEFAULT_EXEC_ROOT: &str = "/run/shoal";
 
 impl Settings {
     /// Merges the command line, the configuration file and the defaults, in that order of precedence.
@@ -85,38 +92,46 @@ impl Settings {
         let named = from_flags.last("config-file").map(PathBuf::from);
         let config_file = named.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_CONFIG_FILE));
         let from_file = file::read(&config_file, named.is_some())?;
-        Self::build(&from_flags.merged_over(from_file), config_file)
+        let values = from_flags.merged_over(from_file.values);
+        let locate = |error: SettingsError| match error.flag().and_then(|flag| values.line(flag)) {
+            Some(line) => SettingsError::InFile { path: config_file.clone(), line, source: Box::new(error) },
+            None => error,
+        };
+        let mut settings = Self::build(&values, config_file.clone()).map_err(locate)?;
+        settings.warnings.extend(from_file.warnings);
+        Ok(settings)
     }
 
     fn build(values: &Values, config_file: PathBuf) -> Result<Self, SettingsError> {
-        let path = |name: &str, default: &str| PathBuf::from(values.last(name).unwrap_or(default));
-        let log_level = match (values.flag("debug")?, values.last("log-level")) {
+        let path = |name: &str, default: &str| PathBuf::from(values.text(name).unwrap_or(default));
+        let log_level = match (values.flag("debug")?, values.text("log-level")) {
             (true, _) => "debug".to_owned(),
             (false, level) => parse_log_level(level.unwrap_or("info"))?,
         };
         let mut warnings = warnings(values)?;
         Ok(Self {
             data_root: path("data-root", "/var/lib/shoal"),
-            exec_root: path("exec-root", "/run/shoal"),
+            exec_root: path("exec-root", DEFAULT_EXEC_ROOT),
             api: ApiSettings::parse(values)?,
             validate_only: values.flag("validate")?,
             pidfile: path("pidfile", "/run/shoald.pid"),
             config_file,
             log_level,
             log_json: values.last("log-format") == Some("json"),
-            insecure_registries: values.all("insecure-registry"),
-            registry_mirrors: values.all("registry-mirror"),
-            cgroup_parent: values.last("cgroup-parent").map(str::to_owned),
+            registries: registry::parse(values)?,
+            image_gc_threshold: registry::collection_threshold(values)?,
+            dns: dns::parse(values)?,
+            cgroup_parent: values.text("cgroup-parent").map(str::to_owned),
             vip_translation: parse_mechanism(values, "vip-translation")?,
             mesh_forwarding: parse_mechanism(values, "mesh-forwarding")?,
             bridges: bridge::parse(values)?,
             protection: ContainerProtection::parse(values)?,
-            advertise_default: values.last("swarm-default-advertise-addr").map(str::to_owned),
+            advertise_default: values.text("swarm-default-advertise-addr").map(str::to_owned),
             labels: parse_pairs("--label", &values.all("label"))?,
             generic: parse_generic(&values.all("node-generic-resource"))?,
             csi_plugins: parse_sockets("--csi-plugin", &values.all("csi-plugin"))?,
             log_driver: parse_log_driver(values, &mut warnings)?,
-            tunnel_key_age: values.last("tunnel-key-age").map(parse_key_age).transpose()?,
+            tunnel_key_age: values.text("tunnel-key-age").map(parse_key_age).transpose()?,
             warnings,
         })
     }
@@ -126,6 +141,9 @@ fn warnings(values: &Values) -> Result<Vec<String>, SettingsError> {
     let mut warnings = Vec::new();
     for flag in FLAGS.iter().filter(|flag| flag.support == Support::Accepted && values.is_set(flag.long)) {
         warnings.push(format!("--{} is accepted for dockerd compatibility but has no effect in Shoal", flag.long));
+    }
+    if let Some(format) = values.text("log-format").filter(|format| !matches!(*format, "text" | "json")) {
+        warnings.push(format!("unknown --log-format '{format}': expected text or json; using text"));
     }
     match values.last("storage-driver") {
         None | Some("" | "overlay2" | "overlayfs") => {}
@@ -150,7 +168,7 @@ fn parse_log_level(level: &str) -> Result<String, SettingsError> {
 }
 
 fn parse_mechanism(values: &Values, flag: &str) -> Result<Mechanism, SettingsError> {
-    let name = values.last(flag).unwrap_or("auto");
+    let name = values.text(flag).unwrap_or("auto");
     name.parse().map_err(|_| SettingsError::Value {
         name: format!("--{flag}"),
         value: name.to_owned(),
@@ -184,7 +202,7 @@ fn parse_pairs(name: &str, pairs: &[String]) -> Result<Vec<(String, String)>, Se
 /// Falls back to the `local` driver with a warning, so that the daemon still starts with a dockerd configuration file
 /// that names an unsupported driver or option.
 fn parse_log_driver(values: &Values, warnings: &mut Vec<String>) -> Result<LogDriver, SettingsError> {
-    let name = values.last("log-driver").unwrap_or("json-file").to_owned();
+    let name = values.text("log-driver").unwrap_or("json-file").to_owned();
     let driver = LogDriver { name, options: parse_pairs("--log-opt", &values.all("log-opt"))?.into_iter().collect() };
     let Err(problems) = LogConfig::parse(&driver) else { return Ok(driver) };
     warnings.push(format!("falling back to the local log driver for containers: {}", problems.join("; ")));
@@ -275,6 +293,59 @@ mod tests {
         assert_eq!(settings.warnings.len(), 1);
     }
 
+    fn load_file(text: &str, flags: &[&str]) -> Result<Settings, SettingsError> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), text).unwrap();
+        load(&[&["--config-file", file.path().to_str().unwrap()], flags].concat())
+    }
+
+    #[test]
+    fn a_dockerd_configuration_takes_effect() {
+        let text = r#"{
+            "builder": {"gc": {"enabled": true, "policy": [{"keepStorage": "10GB", "filter": ["unused-for=2200h"]}]}},
+            "data-root": "", "log-level": "", "log-driver": null, "host-gateway-ip": "", "mtu": "1400",
+            "default-address-pools": [{"base": "10.61.0.0/16", "size": 24}, {"base": "fd00:61::/48", "size": 64}],
+            "dns": ["192.0.2.53", "2001:db8::53"], "dns-search": ["example.org"], "dns-opts": ["ndots:2"],
+            "proxies": {"http-proxy": "http://a:3128", "https-proxy": "http://user:secret@b:3128", "no-proxy": "c"}
+        }"#;
+        let settings = load_file(text, &["--no-proxy=d"]).unwrap();
+        assert_eq!(settings.data_root, PathBuf::from("/var/lib/shoal"));
+        assert_eq!((settings.bridges.mtu, settings.bridges.address_pools.len()), (Some(1400), 2));
+        assert_eq!(settings.dns.nameservers, ["192.0.2.53", "2001:db8::53"]);
+        assert_eq!(settings.dns.search, ["example.org"]);
+        assert_eq!(settings.dns.options, ["ndots:2"]);
+        let proxies = &settings.registries.proxies;
+        assert_eq!(
+            [&proxies.http, &proxies.https, &proxies.no_proxy],
+            ["http://a:3128", "http://user:secret@b:3128", "d"]
+        );
+        assert!(!format!("{settings:?}").contains("secret"));
+    }
+
+    #[test]
+    fn an_invalid_value_in_the_file_is_reported_with_its_line() {
+        for setting in [r#""mtu": 1"#, r#""userns-remap": "default""#, r#""https-proxy": "ftp://user:secret@b""#] {
+            let message = shoal_fs::chain(&load_file(&format!("{{\n{setting}\n}}"), &[]).unwrap_err());
+            assert!(message.contains("line 2") && !message.contains("secret"), "{message}");
+        }
+        assert!(matches!(load_file(r#"{"mtu": 1400}"#, &["--mtu=1"]), Err(SettingsError::Value { .. })));
+    }
+
+    #[test]
+    fn subcommands_take_the_flags_before_or_after_their_name() {
+        for subcommand in [CLEANUP, DOCTOR] {
+            let settings = load(&["--exec-root=/a", subcommand, "--data-root=/b", "--config-file=/dev/null"]).unwrap();
+            assert_eq!((settings.exec_root, settings.data_root), (PathBuf::from("/a"), PathBuf::from("/b")));
+        }
+    }
+
+    #[test]
+    fn the_man_page_lists_the_flags() {
+        let directory = tempfile::tempdir().unwrap();
+        write_man_page(directory.path()).unwrap();
+        assert!(std::fs::read_to_string(directory.path().join("shoald.8")).unwrap().contains("pidfile"));
+    }
+
     #[test]
     fn key_ages_have_units() {
         for (text, seconds) in [("10", 10), ("30s", 30), ("2m", 120), ("12h", 43_200)] {
@@ -310,7 +381,12 @@ mod tests {
 
     #[test]
     fn errors_name_flag_value_and_fix() {
-        let cases: [&[&str]; 16] = [
+        let cases: [&[&str]; 21] = [
+            &["--dns", "10.0.0.1:53"],
+            &["--dns-search", "a.example b.example"],
+            &["--dns-opt", "ndots:1\nnameserver"],
+            &["--mtu", "67"],
+            &["--image-gc-threshold", "101"],
             &["--ip", "localhost"],
             &["--bip", "10.60.0.0/24"],
             &["--bip", "fd00::1/64"],

@@ -11,7 +11,7 @@ use shoal_api::{ListenAddress, TlsFiles};
 use super::error::SettingsError;
 use super::value::Values;
 
-const DEFAULT_SOCKET: &str = "/var/run/shoal.sock";
+pub(crate) const DEFAULT_SOCKET: &str = "/var/run/shoal.sock";
 const DEFAULT_GROUP: &str = "docker";
 const DEFAULT_TLS_PORT: u16 = 2376;
 const FILE_FLAGS: [&str; 3] = ["tlscacert", "tlscert", "tlskey"];
@@ -24,13 +24,15 @@ pub struct ApiSettings {
     pub tls: Option<TlsFiles>,
     /// The group ID of the Unix sockets. `None` leaves them to root.
     pub socket_group: Option<u32>,
+    /// Whether `--group` is set, in which case it also applies to sockets from systemd.
+    pub has_explicit_group: bool,
 }
 
 impl ApiSettings {
     pub(super) fn parse(values: &Values) -> Result<Self, SettingsError> {
         let tls = tls_files(values)?;
         let parse_host = |host: &String| {
-            let remedy = "expected unix:///path/to.sock or tcp://ADDRESS:PORT";
+            let remedy = "expected unix:///path/to.sock, tcp://ADDRESS:PORT or fd://";
             host.parse().map_err(|_| SettingsError::invalid("host", host, remedy))
         };
         let mut hosts = values.all("host").iter().map(parse_host).collect::<Result<Vec<_>, _>>()?;
@@ -39,13 +41,14 @@ impl ApiSettings {
             let local = SocketAddr::from((Ipv4Addr::LOCALHOST, DEFAULT_TLS_PORT));
             hosts.extend(tls.is_some().then_some(ListenAddress::Tcp(local)));
         }
-        let serves_tcp = hosts.iter().any(|host| matches!(host, ListenAddress::Tcp(_)));
+        // A socket from systemd may be a TCP socket.
+        let serves_tcp = hosts.iter().any(|host| !matches!(host, ListenAddress::Unix(_)));
         let unused_file = FILE_FLAGS.iter().find_map(|flag| Some((flag, values.text(flag)?)));
         if let Some((flag, path)) = unused_file.filter(|_| serves_tcp && tls.is_none() && !values.is_set("tls")) {
             let remedy = "TLS is off, so the file would not be used; add --tlsverify, or --tls=false for plain HTTP";
             return Err(SettingsError::invalid(flag, path, remedy));
         }
-        Ok(Self { hosts, tls, socket_group: socket_group(values)? })
+        Ok(Self { hosts, tls, socket_group: socket_group(values)?, has_explicit_group: values.is_set("group") })
     }
 
     /// Returns one warning for each listener that other hosts can use without authentication.
@@ -138,8 +141,10 @@ mod tests {
 
     #[test]
     fn certificates_without_tls_are_refused() {
-        let error = parse("-H tcp://192.0.2.1 --tlscacert ca.pem").unwrap_err().to_string();
-        assert!(error.contains("--tlscacert") && error.contains("add --tlsverify"), "{error}");
+        for host in ["tcp://192.0.2.1", "fd://"] {
+            let error = parse(&format!("-H {host} --tlscacert ca.pem")).unwrap_err().to_string();
+            assert!(error.contains("--tlscacert") && error.contains("add --tlsverify"), "{error}");
+        }
     }
 
     #[test]

@@ -24,7 +24,14 @@ pub(super) fn parse(values: &Values) -> Result<BridgeSettings, SettingsError> {
         inter_container: values.flag_or("icc", true)?,
         enable_forwarding: values.flag_or("ip-forward", true)?,
         drop_foreign_forwarding: !values.flag("ip-forward-no-drop")?,
+        // As in dockerd, zero means the default.
+        mtu: values.text("mtu").filter(|text| *text != "0").map(parse_mtu).transpose()?,
     })
+}
+
+fn parse_mtu(text: &str) -> Result<u32, SettingsError> {
+    let mtu = text.parse().ok().filter(|mtu| (68..=65_535).contains(mtu));
+    mtu.ok_or_else(|| SettingsError::invalid("mtu", text, "expected a number of bytes from 68 to 65535"))
 }
 
 fn parse_host_ip(text: &str) -> Result<IpAddr, SettingsError> {
@@ -52,7 +59,8 @@ fn parse_pool(text: &str) -> Result<AddressPool, SettingsError> {
         }
     }
     let (base, size) = base.zip(size).ok_or_else(invalid)?;
-    let longest = Cidr::host(base.address).prefix - HOST_BITS_MIN;
+    // dockerd accepts IPv6 pools of any size.
+    let longest = Cidr::host(base.address).prefix - if base.address.is_ipv4() { HOST_BITS_MIN } else { 0 };
     if (base.prefix..=longest).contains(&size) { Ok(AddressPool { base, size }) } else { Err(invalid()) }
 }
 
@@ -62,9 +70,9 @@ mod tests {
 
     #[test]
     fn every_flag_is_read() {
-        assert_eq!(parse(&Values::from_arguments("--ip 0.0.0.0 --bip=")).unwrap(), BridgeSettings::default());
+        assert_eq!(parse(&Values::from_arguments("--ip 0.0.0.0 --bip= --mtu 0")).unwrap(), BridgeSettings::default());
         let flags = "--ip 127.0.0.1 --icc=false --bip 10.60.0.1/24 --ip-forward=false --ip-forward-no-drop \
-                     --default-address-pool Base=10.61.0.0/16,Size=24";
+                     --default-address-pool Base=10.61.0.0/16,Size=24 --mtu 1400";
         let expected = BridgeSettings {
             address_pools: vec![AddressPool { base: "10.61.0.0/16".parse().unwrap(), size: 24 }],
             bridge_address: "10.60.0.1/24".parse().ok(),
@@ -72,6 +80,7 @@ mod tests {
             inter_container: false,
             enable_forwarding: false,
             drop_foreign_forwarding: false,
+            mtu: Some(1400),
         };
         assert_eq!(parse(&Values::from_arguments(flags)).unwrap(), expected);
     }

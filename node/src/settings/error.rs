@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use crate::limits::CONFIG_FILE_BYTES_MAX;
+
 /// A flag or a key of the configuration file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
@@ -21,6 +23,22 @@ pub enum SettingsError {
          run without that protection"
     )]
     Unsupported { flag: &'static str, key: &'static str, value: String, missing: &'static str },
+    /// A registry or proxy setting is malformed. The source has the value, without credentials.
+    #[error("failed to apply {name}")]
+    Registry {
+        /// The flag with its dashes, or the environment variables.
+        name: String,
+        #[source]
+        source: Box<shoal_image::ImageError>,
+    },
+    /// The invalid setting is in the configuration file.
+    #[error("configuration file {path}, line {line}")]
+    InFile {
+        path: PathBuf,
+        line: usize,
+        #[source]
+        source: Box<SettingsError>,
+    },
     /// The configuration file cannot be read.
     #[error(transparent)]
     File(#[from] FileError),
@@ -30,6 +48,15 @@ impl SettingsError {
     /// Creates an invalid-value error. `flag` is the long name, without dashes.
     pub(super) fn invalid(flag: &str, value: &str, remedy: impl Into<String>) -> Self {
         Self::Value { name: format!("--{flag}"), value: value.to_owned(), remedy: remedy.into() }
+    }
+
+    /// Returns the long name of the flag whose value is wrong.
+    pub(super) fn flag(&self) -> Option<&str> {
+        match self {
+            Self::Value { name, .. } | Self::Registry { name, .. } => name.strip_prefix("--"),
+            Self::Unsupported { flag, .. } => Some(*flag),
+            Self::InFile { .. } | Self::File(_) => None,
+        }
     }
 }
 
@@ -42,23 +69,15 @@ pub enum FileError {
         #[source]
         source: io::Error,
     },
-    /// The file is not a JSON object.
-    #[error("failed to parse the configuration file {path}: expected a JSON object")]
+    #[error("the configuration file {0} is larger than the limit of {CONFIG_FILE_BYTES_MAX} bytes")]
+    TooLarge(PathBuf),
+    /// The file is not JSON. The source has the line and the column.
+    #[error("the configuration file {path} is not valid JSON")]
     Parse {
         path: PathBuf,
         #[source]
         source: serde_json::Error,
     },
-    #[error("unknown key '{key}' in configuration file {path}")]
-    UnknownKey { path: PathBuf, key: String },
-    /// A value has an unsupported JSON type.
-    #[error(
-        "invalid value {value} for '{key}' in configuration file {path}: expected a string, number, boolean or list"
-    )]
-    Type {
-        path: PathBuf,
-        key: String,
-        /// The value, as JSON text.
-        value: String,
-    },
+    #[error("configuration file {path}, line {line}: {problem}")]
+    Invalid { path: PathBuf, line: usize, problem: String },
 }

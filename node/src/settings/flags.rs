@@ -3,6 +3,9 @@
 //! A flag that Shoal implements is `Implemented`. Any other is accepted with one warning, so that a dockerd unit file
 //! keeps working. The exception is a value that asks for a security feature, which `protection` rejects.
 
+use std::io;
+use std::path::{Path, PathBuf};
+
 /// A command-line flag.
 #[derive(Debug)]
 pub(super) struct Flag {
@@ -35,8 +38,16 @@ pub(super) enum Support {
     Accepted,
 }
 
-/// The name of shoald's only subcommand.
+/// The subcommand that removes Shoal's processes and kernel state from the host.
+pub const CLEANUP: &str = "cleanup";
+/// The subcommand that checks the host without a running daemon.
+pub const DOCTOR: &str = "doctor";
+/// The subcommand behind `shoal simulate`.
 pub const SIMULATE: &str = "simulate";
+/// The subcommand that writes the manual page, for packages.
+pub const MAN: &str = "man";
+/// The argument of [`MAN`].
+pub const MAN_DIRECTORY: &str = "DIRECTORY";
 
 /// Builds the command-line parser from the flag table.
 #[must_use]
@@ -54,13 +65,29 @@ pub fn command() -> clap::Command {
         );
     let simulate = clap::Command::new(SIMULATE)
         .about("Simulate a stack deployment from a request on stdin (used by `shoal simulate`)");
-    FLAGS.iter().fold(command, |command, flag| command.arg(argument(flag))).subcommand(simulate)
+    let cleanup = clap::Command::new(CLEANUP)
+        .about("Stop all containers, and remove Shoal's network state, mounts and cgroups; keeps the data root");
+    let doctor = clap::Command::new(DOCTOR).about("Check this host and print the results as JSON");
+    let directory = clap::Arg::new(MAN_DIRECTORY).required(true).value_parser(clap::value_parser!(PathBuf));
+    let man = clap::Command::new(MAN).about("Write the manual page to a directory").arg(directory).hide(true);
+    command.args(FLAGS.iter().map(argument)).subcommands([cleanup, doctor, simulate, man])
+}
+
+/// Writes `shoald.8` to `directory`.
+///
+/// # Errors
+/// Fails if the file cannot be written.
+pub fn write_man_page(directory: &Path) -> io::Result<()> {
+    let page = clap_mangen::Man::new(command().disable_help_subcommand(true)).section("8");
+    std::fs::create_dir_all(directory)?;
+    page.generate_to(directory).map(drop)
 }
 
 fn argument(flag: &'static Flag) -> clap::Arg {
     let argument = clap::Arg::new(flag.long)
         .long(flag.long)
         .help(flag.help)
+        .global(true)
         .action(clap::ArgAction::Append)
         .hide(flag.support == Support::Accepted);
     let argument = match flag.short {
@@ -100,7 +127,7 @@ pub(super) const FLAGS: &[Flag] = &[
         Some('H'),
         Kind::Many,
         "hosts",
-        "Daemon socket(s) to listen on: unix://PATH or tcp://ADDRESS:PORT",
+        "Daemon socket(s) to listen on: unix://PATH, tcp://ADDRESS:PORT or fd://",
     ),
     implemented("data-root", None, Kind::One, "data-root", "Root directory of persistent state"),
     implemented(
@@ -123,6 +150,20 @@ pub(super) const FLAGS: &[Flag] = &[
     implemented("log-format", None, Kind::One, "log-format", "Set the logging format: text or json"),
     implemented("insecure-registry", None, Kind::Many, "insecure-registries", "Allow a registry without verified TLS"),
     implemented("registry-mirror", None, Kind::Many, "registry-mirrors", "Registry mirror to try before docker.io"),
+    implemented("http-proxy", None, Kind::One, "http-proxy", "Proxy URL for HTTP registries (default: HTTP_PROXY)"),
+    implemented("https-proxy", None, Kind::One, "https-proxy", "Proxy URL for HTTPS registries (default: HTTPS_PROXY)"),
+    implemented("no-proxy", None, Kind::One, "no-proxy", "Comma-separated hosts to reach directly (default: NO_PROXY)"),
+    implemented(
+        "image-gc-threshold",
+        None,
+        Kind::One,
+        "image-gc-threshold",
+        "Disk usage in percent above which unused images of tasks are removed; 0 disables this",
+    ),
+    implemented("dns", None, Kind::Many, "dns", "Default DNS server of containers"),
+    implemented("dns-search", None, Kind::Many, "dns-search", "Default DNS search domain of containers"),
+    implemented("dns-opt", None, Kind::Many, "dns-opts", "Default resolv.conf option of containers"),
+    implemented("mtu", None, Kind::One, "mtu", "MTU of the default bridge"),
     implemented("cgroup-parent", None, Kind::One, "cgroup-parent", "Set the parent cgroup for all containers"),
     implemented(
         "vip-translation",
@@ -240,7 +281,6 @@ pub(super) const FLAGS: &[Flag] = &[
         "Do not drop other forwarded traffic after enabling IP forwarding",
     ),
     implemented("validate", None, Kind::Switch, "validate", "Check the settings and the configuration file, then exit"),
-    accepted("dns", None, Kind::Many, "dns"),
     accepted("cri-containerd", None, Kind::Switch, "cri-containerd"),
     accepted("debug-http", None, Kind::Switch, "debug-http"),
     accepted("experimental", None, Kind::Switch, "experimental"),
@@ -274,16 +314,12 @@ pub(super) const FLAGS: &[Flag] = &[
     accepted("fixed-cidr", None, Kind::One, "fixed-cidr"),
     accepted("fixed-cidr-v6", None, Kind::One, "fixed-cidr-v6"),
     accepted("firewall-backend", None, Kind::One, "firewall-backend"),
-    accepted("http-proxy", None, Kind::One, "http-proxy"),
-    accepted("https-proxy", None, Kind::One, "https-proxy"),
-    accepted("no-proxy", None, Kind::One, "no-proxy"),
     accepted("init-path", None, Kind::One, "init-path"),
     accepted("max-concurrent-downloads", None, Kind::One, "max-concurrent-downloads"),
     accepted("max-concurrent-uploads", None, Kind::One, "max-concurrent-uploads"),
     accepted("max-download-attempts", None, Kind::One, "max-download-attempts"),
     accepted("metrics-addr", None, Kind::One, "metrics-addr"),
     accepted("min-api-version", None, Kind::One, "min-api-version"),
-    accepted("mtu", None, Kind::One, "mtu"),
     accepted("network-control-plane-mtu", None, Kind::One, "network-control-plane-mtu"),
     accepted("network-diagnostic-port", None, Kind::One, "network-diagnostic-port"),
     accepted("oom-score-adjust", None, Kind::One, "oom-score-adjust"),
@@ -297,11 +333,10 @@ pub(super) const FLAGS: &[Flag] = &[
     accepted("add-runtime", None, Kind::Many, "runtimes"),
     accepted("allow-nondistributable-artifacts", None, Kind::Many, "allow-nondistributable-artifacts"),
     accepted("authorization-plugin", None, Kind::Many, "authorization-plugins"),
+    accepted("builder", None, Kind::Many, "builder"),
     accepted("cdi-spec-dir", None, Kind::Many, "cdi-spec-dirs"),
     accepted("cluster-store-opt", None, Kind::Many, "cluster-store-opts"),
     accepted("default-network-opt", None, Kind::Many, "default-network-opts"),
-    accepted("dns-opt", None, Kind::Many, "dns-opts"),
-    accepted("dns-search", None, Kind::Many, "dns-search"),
     accepted("exec-opt", None, Kind::Many, "exec-opts"),
     accepted("feature", None, Kind::Many, "features"),
     accepted("host-gateway-ip", None, Kind::Many, "host-gateway-ips"),

@@ -74,13 +74,14 @@ impl ContainerProtection {
 
     /// Returns the `SecurityOptions` of `docker info`.
     #[must_use]
-    pub fn security_options(&self) -> Vec<String> {
+    pub fn security_options(&self, has_apparmor: bool) -> Vec<String> {
         let profile = match self.seccomp_profile {
             SeccompProfile::Default => "builtin",
             SeccompProfile::Unconfined => "unconfined",
             SeccompProfile::Custom(_) => "custom",
         };
-        let mut options = vec![format!("name=seccomp,profile={profile}"), "name=cgroupns".to_owned()];
+        let mut options = Vec::from_iter(has_apparmor.then(|| "name=apparmor".to_owned()));
+        options.extend([format!("name=seccomp,profile={profile}"), "name=cgroupns".to_owned()]);
         options.extend(self.no_new_privileges.then(|| "name=no-new-privileges".to_owned()));
         options
     }

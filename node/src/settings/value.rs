@@ -7,21 +7,35 @@ use super::flags::FLAGS;
 
 /// The values given for each flag, in order.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(super) struct Values(BTreeMap<&'static str, Vec<String>>);
+pub(super) struct Values(BTreeMap<&'static str, Given>);
+
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+struct Given {
+    values: Vec<String>,
+    /// The line in the configuration file. `None` for the command line.
+    line: Option<usize>,
+}
 
 impl Values {
     /// Collects the values from the command line.
     pub(super) fn from_matches(matches: &clap::ArgMatches) -> Self {
         let values_of = |long: &'static str| {
             let values = matches.get_many::<String>(long)?;
-            Some((long, values.cloned().collect()))
+            Some((long, Given { values: values.cloned().collect(), line: None }))
         };
         Self(FLAGS.iter().filter_map(|flag| values_of(flag.long)).collect())
     }
 
-    /// Adds a value for a flag.
-    pub(super) fn push(&mut self, long: &'static str, value: String) {
-        self.0.entry(long).or_default().push(value);
+    /// Adds a value from a line of the configuration file.
+    pub(super) fn push(&mut self, long: &'static str, value: String, line: usize) {
+        let given = self.0.entry(long).or_default();
+        given.values.push(value);
+        given.line = Some(line);
+    }
+
+    /// Returns the line of the configuration file that sets a flag, unless the command line overrides it.
+    pub(super) fn line(&self, long: &str) -> Option<usize> {
+        self.0.get(long)?.line
     }
 
     /// Merges two sets. For a flag that both set, the values in `self` win.
@@ -35,7 +49,7 @@ impl Values {
     }
 
     pub(super) fn last(&self, long: &str) -> Option<&str> {
-        self.0.get(long).and_then(|values| values.last()).map(String::as_str)
+        self.0.get(long).and_then(|given| given.values.last()).map(String::as_str)
     }
 
     /// Returns the last value, unless it is empty: dockerd reads an empty string as "not set".
@@ -44,7 +58,7 @@ impl Values {
     }
 
     pub(super) fn all(&self, long: &str) -> Vec<String> {
-        self.0.get(long).cloned().unwrap_or_default()
+        self.0.get(long).map(|given| given.values.clone()).unwrap_or_default()
     }
 
     /// Returns the value of a switch that is off by default.

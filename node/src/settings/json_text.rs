@@ -1,0 +1,93 @@
+//! Turns a configuration file as editors save it into strict JSON, with every line at its original position.
+//!
+//! It accepts UTF-8 and UTF-16, with or without a byte order mark, `//`, `#` and `/* */` comments, and trailing commas.
+
+/// What is wrong with the file's text, and on which line.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct TextError {
+    pub(super) line: usize,
+    pub(super) problem: &'static str,
+}
+
+pub(super) fn to_strict_json(bytes: &[u8]) -> Result<String, TextError> {
+    blank_comments(&decode(bytes)?)
+}
+
+/// Returns the number of the line that `text`, the start of a file, ends on.
+pub(super) fn last_line(text: &str) -> usize {
+    text.matches('\n').count() + 1
+}
+
+fn decode(bytes: &[u8]) -> Result<String, TextError> {
+    // Without a byte order mark, UTF-16 shows in the first character, which is ASCII.
+    let text = match bytes {
+        [0xff, 0xfe, ..] | [_, 0, ..] => decode_utf16(bytes, u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, _, ..] => decode_utf16(bytes, u16::from_be_bytes),
+        _ => String::from_utf8(bytes.to_vec())
+            .map_err(|error| String::from_utf8_lossy(&bytes[..error.utf8_error().valid_up_to()]).into_owned()),
+    };
+    let problem = "the text is neither UTF-8 nor UTF-16; save the file as UTF-8";
+    let text = text.map_err(|valid| TextError { line: last_line(&valid), problem })?;
+    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
+}
+
+/// On failure, returns the text before the invalid character.
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
+    let (units, rest) = bytes.as_chunks::<2>();
+    let mut text = String::new();
+    for character in char::decode_utf16(units.iter().copied().map(unit)) {
+        let Ok(character) = character else { return Err(text) };
+        text.push(character);
+    }
+    if rest.is_empty() { Ok(text) } else { Err(text) }
+}
+
+/// Replaces comments and trailing commas with spaces.
+fn blank_comments(text: &str) -> Result<String, TextError> {
+    let mut json = String::with_capacity(text.len());
+    // The position in `json` of a comma that only white space and comments have followed.
+    let mut comma = None;
+    let mut rest = text;
+    while let Some(first) = rest.chars().next() {
+        let comment = comment_length(rest).map_err(|problem| TextError { line: last_line(&json), problem })?;
+        if comment > 0 {
+            json.extend(rest[..comment].chars().map(|character| if character == '\n' { '\n' } else { ' ' }));
+            rest = &rest[comment..];
+            continue;
+        }
+        match (first, comma) {
+            (' ' | '\t' | '\n', _) => {}
+            (',', _) => comma = Some(json.len()),
+            ('}' | ']', Some(at)) => {
+                json.replace_range(at..=at, " ");
+                comma = None;
+            }
+            _ => comma = None,
+        }
+        let (token, after) = rest.split_at(if first == '"' { string_length(rest) } else { first.len_utf8() });
+        json.push_str(token);
+        rest = after;
+    }
+    Ok(json)
+}
+
+/// Returns the length of the comment at the start of `text`, or zero if there is none.
+fn comment_length(text: &str) -> Result<usize, &'static str> {
+    if text.starts_with('#') || text.starts_with("//") {
+        return Ok(text.find('\n').unwrap_or(text.len()));
+    }
+    let Some(body) = text.strip_prefix("/*") else { return Ok(0) };
+    body.find("*/").map(|end| end + "/**/".len()).ok_or("the comment that starts with /* has no closing */")
+}
+
+/// Returns the length of the string at the start of `text`, with its quotes. The JSON parser reports an unclosed one.
+fn string_length(text: &str) -> usize {
+    let mut escaped = false;
+    for (index, byte) in text.bytes().enumerate().skip(1) {
+        if byte == b'"' && !escaped {
+            return index + 1;
+        }
+        escaped = byte == b'\\' && !escaped;
+    }
+    text.len()
+}
