@@ -53,7 +53,7 @@ pub use ps::{PsContext, process_list};
 pub use secret::{config, config_spec, secret, secret_spec};
 pub use service::{insert_defaults, keep_bindings, service, service_spec, service_spec_lenient};
 pub use simulation::{simulation, simulation_config};
-pub use standalone::{check_cgroup_support, normalize_networking};
+pub use standalone::{cgroup_warnings, normalize_networking};
 pub use task::task;
 pub use usage::container_stats;
 pub use validation::{ValidationError, timestamp};

@@ -9,19 +9,19 @@ use futures_util::future::BoxFuture;
 use crate::error::ApiError;
 use crate::process::ExecStreams;
 use crate::query::TerminalSize;
-use crate::types::{ContainerCreateRequest, NetworkConnectRequest, NetworkDisconnectRequest};
+use crate::types::{ContainerCreateRequest, ContainerCreateResponse, NetworkConnectRequest, NetworkDisconnectRequest};
 
 /// Operations on standalone containers.
 #[async_trait]
 pub trait LifecycleBackend: Send + Sync + 'static {
-    /// Returns the container's ID. If `name` is empty, the daemon generates one. If `platform` is not empty, the image
-    /// must match it.
+    /// Returns the container's ID, and a warning for each limit that the host cannot enforce. If `name` is empty, the
+    /// daemon generates one. If `platform` is not empty, the image must match it.
     async fn create_container(
         &self,
         name: &str,
         platform: &str,
         request: ContainerCreateRequest,
-    ) -> Result<String, ApiError>;
+    ) -> Result<ContainerCreateResponse, ApiError>;
 
     async fn start_container(&self, id: &str) -> Result<(), ApiError>;
 

@@ -244,7 +244,7 @@ pub(super) fn container_error(error: ContainerError) -> ApiError {
         | ContainerError::NotConnected { .. }
         | ContainerError::FixedNetworkMode(_) => ErrorKind::Forbidden,
         ContainerError::NoLog => ErrorKind::NotImplemented,
-        ContainerError::Stopped => ErrorKind::Unavailable,
+        ContainerError::Stopped | ContainerError::ShuttingDown => ErrorKind::Unavailable,
         _ => ErrorKind::System,
     };
     ApiError::new(kind, shoal_fs::chain(&error))

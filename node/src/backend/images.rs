@@ -29,7 +29,7 @@ impl ImageBackend for Daemon {
             "" => None,
             text => Some(text.parse().map_err(|error| ApiError::invalid_parameter(chain(&error)))?),
         };
-        let options = PullOptions { auth: registry_auth(request.auth), platform };
+        let options = PullOptions { auth: registry_auth(request.auth), platform, origin: image::PullOrigin::User };
         let (out, messages) = mpsc::channel(PROGRESS_MESSAGES);
         let (progress, mut progress_rx) = mpsc::channel(PROGRESS_MESSAGES);
         let images = self.images().clone();
@@ -76,7 +76,7 @@ impl ImageBackend for Daemon {
     async fn load_image(
         &self,
         archive: BoxStream<'static, std::io::Result<Bytes>>,
-        quiet: bool,
+        _quiet: bool,
     ) -> Result<Messages, ApiError> {
         let loaded = self.images().load(StreamReader::new(archive)).await.map_err(|error| image_error(&error))?;
         let line = |text: String| Ok(ProgressMessage::stream(text));
@@ -86,7 +86,8 @@ impl ImageBackend for Daemon {
             }
             image.names.iter().map(|name| line(format!("Loaded image: {}\n", name.familiar()))).collect()
         });
-        let lines: Vec<_> = if quiet { lines.take(0).collect() } else { lines.collect() };
+        // `quiet` hides only progress messages, and none is sent.
+        let lines: Vec<_> = lines.collect();
         Ok(futures_util::stream::iter(lines).boxed())
     }
 

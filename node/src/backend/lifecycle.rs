@@ -3,7 +3,9 @@
 use async_trait::async_trait;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use shoal_api::types::{ContainerCreateRequest, EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest};
+use shoal_api::types::{
+    ContainerCreateRequest, ContainerCreateResponse, EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest,
+};
 use shoal_api::{
     ApiError, AttachQuery, AttachedContainer, ContainerRemoveQuery, ErrorKind, LifecycleBackend, StopQuery,
     TerminalSize, WaitCondition,
@@ -12,13 +14,13 @@ use shoal_engine::{ContainerError, Engine, Owner, WaitFor};
 use shoal_image::Platform;
 use shoal_network::{AttachmentNetwork, EndpointConfig, HostNetworkError};
 use shoal_proto::model::NetworkId;
+use shoal_runtime::host::HostSupport;
 
 use super::Daemon;
 use super::containers::{container_error, exec_streams};
 use super::control::bad_request;
 use super::networks::network_error;
 use crate::convert;
-use crate::host::HostFacts;
 
 #[async_trait]
 impl LifecycleBackend for Daemon {
@@ -27,12 +29,12 @@ impl LifecycleBackend for Daemon {
         name: &str,
         platform: &str,
         mut request: ContainerCreateRequest,
-    ) -> Result<String, ApiError> {
+    ) -> Result<ContainerCreateResponse, ApiError> {
         let name = match name {
             "" => convert::generate_name(rand::random()),
             name => name.to_owned(),
         };
-        convert::check_cgroup_support(&request.host_config, HostFacts::gather().cgroup_version).map_err(bad_request)?;
+        let warnings = convert::cgroup_warnings(&request.host_config, HostSupport::get());
         convert::normalize_networking(&mut request).map_err(bad_request)?;
         let networks = self.requested_networks(&request).await?;
         let image = self.images().inspect(&request.config.image).ok();
@@ -42,7 +44,8 @@ impl LifecycleBackend for Daemon {
         let exposed = image.map(|image| image.config.exposed_ports).unwrap_or_default();
         let mut spec = convert::standalone_spec(name, request, &exposed).map_err(bad_request)?;
         spec.networks = networks;
-        self.worker.containers().create(spec).await.map_err(container_error)
+        let id = self.worker.containers().create(spec).await.map_err(container_error)?;
+        Ok(ContainerCreateResponse { id, warnings })
     }
 
     async fn start_container(&self, id: &str) -> Result<(), ApiError> {

@@ -64,7 +64,11 @@ pub(super) fn container_spec(spec: types::ContainerSpec, errors: &mut ErrorColle
 fn privileges(privileges: Option<types::Privileges>) -> Result<Privileges, ValidationError> {
     const FIELD: &str = "TaskTemplate.ContainerSpec.Privileges";
     let Some(privileges) = privileges else { return Ok(Privileges::default()) };
-    let mut converted = Privileges { no_new_privileges: privileges.no_new_privileges, ..Privileges::default() };
+    let mut converted = Privileges {
+        no_new_privileges: privileges.no_new_privileges,
+        apparmor_unconfined: privileges.app_armor.is_some_and(|options| options.mode == "disabled"),
+        ..Privileges::default()
+    };
     if let Some(seccomp) = privileges.seccomp {
         if seccomp.mode != "custom" && !seccomp.profile.0.is_empty() {
             let remedy = "set it to custom, or leave out Seccomp.Profile";
@@ -178,11 +182,17 @@ fn volume_options(options: types::VolumeOptions) -> VolumeOptions {
 }
 
 fn tmpfs_options(field: &str, options: types::TmpfsOptions) -> Result<TmpfsOptions, ValidationError> {
-    let exec = options.options.iter().try_fold(false, |_, option| match option.join("=").as_str() {
-        "exec" => Ok(true),
-        "noexec" => Ok(false),
-        other => Err(ValidationError::new(&format!("{field}.TmpfsOptions.Options"), other, "expected exec or noexec")),
-    })?;
+    let (mut exec, mut uid, mut gid) = (false, None, None);
+    for option in options.options.iter().map(|option| option.join("=")) {
+        let remedy = "expected exec, noexec, uid=NUMBER or gid=NUMBER";
+        let invalid = || ValidationError::new(&format!("{field}.TmpfsOptions.Options"), &option, remedy);
+        match option.split_once('=') {
+            None if matches!(option.as_str(), "exec" | "noexec") => exec = option == "exec",
+            Some(("uid", number)) => uid = Some(number.parse().map_err(|_| invalid())?),
+            Some(("gid", number)) => gid = Some(number.parse().map_err(|_| invalid())?),
+            _ => return Err(invalid()),
+        }
+    }
     let size_bytes = u64::try_from(options.size_bytes).map_err(|_| {
         ValidationError::new(
             &format!("{field}.TmpfsOptions.SizeBytes"),
@@ -190,7 +200,7 @@ fn tmpfs_options(field: &str, options: types::TmpfsOptions) -> Result<TmpfsOptio
             "expected a non-negative number of bytes",
         )
     })?;
-    Ok(TmpfsOptions { size_bytes, mode: (options.mode != 0).then_some(options.mode), exec })
+    Ok(TmpfsOptions { size_bytes, mode: (options.mode != 0).then_some(options.mode), exec, uid, gid })
 }
 
 pub(super) fn health_check(field: &str, check: types::HealthConfig) -> Result<HealthCheck, ValidationError> {
@@ -267,6 +277,7 @@ fn api_privileges(privileges: Privileges) -> Option<types::Privileges> {
             mode: mode.to_owned(),
             profile: types::Base64Bytes(profile.into_bytes()),
         }),
+        app_armor: privileges.apparmor_unconfined.then(|| types::AppArmorOpts { mode: "disabled".to_owned() }),
         ..types::Privileges::default()
     })
 }
@@ -294,13 +305,19 @@ pub(super) fn api_mount(mount: Mount) -> types::Mount {
         MountKind::Cluster { source } => types::Mount { kind: Some(types::MountType::Cluster), source, ..base },
         MountKind::Tmpfs { options } => types::Mount {
             kind: Some(types::MountType::Tmpfs),
-            tmpfs_options: (options != TmpfsOptions::default()).then(|| types::TmpfsOptions {
-                size_bytes: i64::try_from(options.size_bytes).unwrap_or(i64::MAX),
-                mode: options.mode.unwrap_or(0),
-                options: Vec::from_iter(options.exec.then(|| vec!["exec".to_owned()])),
-            }),
+            tmpfs_options: (options != TmpfsOptions::default()).then(|| api_tmpfs_options(&options)),
             ..base
         },
+    }
+}
+
+fn api_tmpfs_options(options: &TmpfsOptions) -> types::TmpfsOptions {
+    let owner = |name: &str, id: Option<u32>| id.map(|id| vec![name.to_owned(), id.to_string()]);
+    let exec = options.exec.then(|| vec!["exec".to_owned()]);
+    types::TmpfsOptions {
+        size_bytes: i64::try_from(options.size_bytes).unwrap_or(i64::MAX),
+        mode: options.mode.unwrap_or(0),
+        options: [exec, owner("uid", options.uid), owner("gid", options.gid)].into_iter().flatten().collect(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Converts a `docker run` request to the worker's standalone container spec, and back for inspect.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 use std::str::FromStr;
 use std::time::Duration;
@@ -275,9 +275,13 @@ fn mounts(
     Ok(all)
 }
 
-/// Parses `SOURCE:TARGET[:OPTIONS]`, where the source is a host path or a volume name.
+/// Parses `SOURCE:TARGET[:OPTIONS]`, where the source is a host path or a volume name. A target alone is an anonymous
+/// volume.
 fn bind(text: &str) -> Result<Mount, ValidationError> {
     const FIELD: &str = "HostConfig.Binds";
+    if text.starts_with('/') && !text.contains(':') {
+        return Ok(Mount::new(bind_kind(""), text));
+    }
     let mut parts = text.split(':');
     let (Some(source), Some(target), options, None) = (parts.next(), parts.next(), parts.next(), parts.next()) else {
         return Err(ValidationError::new(FIELD, text, "expected SOURCE:TARGET[:OPTIONS]"));
@@ -286,8 +290,8 @@ fn bind(text: &str) -> Result<Mount, ValidationError> {
     for option in options.iter().flat_map(|options| options.split(',')).filter(|option| !option.is_empty()) {
         match (option, &mut mount.kind) {
             ("ro", _) => mount.read_only = true,
-            // Shoal does not use SELinux, so the relabeling options have no effect.
-            ("rw" | "z" | "Z", _) => {}
+            // Shoal does not relabel for SELinux, and the consistency options matter only on macOS.
+            ("rw" | "z" | "Z" | "cached" | "delegated" | "consistent", _) => {}
             ("nocopy", MountKind::Volume { options, .. }) => options.no_copy = true,
             (word, MountKind::Bind { options, .. }) if propagation(word).is_some() => {
                 options.propagation = propagation(word).unwrap_or_default();
@@ -385,9 +389,10 @@ fn ports(
         }
     }
     if host.publish_all_ports {
+        let mut published: HashSet<_> = ports.iter().map(|port| (port.target, protocol_name(port.protocol))).collect();
         for key in config.exposed_ports.keys().chain(exposed) {
             let (target, protocol) = container_port(key)?;
-            if !ports.iter().any(|port| (port.target, port.protocol) == (target, protocol)) {
+            if published.insert((target, protocol_name(protocol))) {
                 ports.push(PortRequest { protocol, host_ip: None, first: 0, last: 0, target });
             }
         }
@@ -466,7 +471,7 @@ mod tests {
     fn invalid_values_are_rejected_by_name() {
         let error_for =
             |change: &dyn Fn(&mut HostConfig)| spec(|request| change(&mut request.host_config)).unwrap_err();
-        assert!(error_for(&|host| host.binds = Some(vec!["/a".to_owned()])).contains("HostConfig.Binds"));
+        assert!(error_for(&|host| host.binds = Some(vec!["a".to_owned()])).contains("HostConfig.Binds"));
         assert!(error_for(&|host| host.restart_policy.name = "sometimes".to_owned()).contains("sometimes"));
         assert!(error_for(&|host| host.extra_hosts = Some(vec!["db".to_owned()])).contains("ExtraHosts"));
     }
@@ -474,12 +479,13 @@ mod tests {
     #[test]
     fn binds_are_paths_or_volumes() {
         let kinds = spec(|request| {
-            let binds = ["/srv:/data:ro,rslave", "named:/var:nocopy"];
+            let binds = ["/srv:/data:ro,rslave,cached", "named:/var:nocopy", "/scratch"];
             request.host_config.binds = Some(binds.map(str::to_owned).into());
         });
         let mounts = kinds.unwrap().mounts;
         assert!(matches!(&mounts[0].kind, MountKind::Bind { options, .. } if options.create_source));
         assert!(mounts[0].read_only && matches!(&mounts[1].kind, MountKind::Volume { options, .. } if options.no_copy));
+        assert!(matches!(&mounts[2].kind, MountKind::Volume { source, .. } if source.is_empty()));
     }
 
     #[test]

@@ -75,6 +75,7 @@ pub fn container_inspect(view: &ContainerView, execs: Vec<String>, health: Healt
         name: format!("/{}", record.name),
         driver: "overlay2".to_owned(),
         platform: "linux".to_owned(),
+        app_armor_profile: record.options.apparmor_profile.clone().unwrap_or_default(),
         exec_ids: (!execs.is_empty()).then_some(execs),
         host_config: host_config(view),
         mounts: mounts(record),

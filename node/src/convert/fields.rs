@@ -8,11 +8,11 @@ use shoal_api::types::{self, ContainerCreateRequest, ContainerInspect, HostConfi
 use shoal_engine::ContainerSpec;
 use shoal_network::AttachmentNetwork;
 use shoal_proto::model::ServiceSpec;
+use shoal_runtime::host::HostSupport;
 
 use super::task_spec::api_task_spec;
 use super::{
-    add_standalone_spec, check_cgroup_support, normalize_networking, service_spec, standalone_endpoint_spec,
-    standalone_spec,
+    add_standalone_spec, cgroup_warnings, normalize_networking, service_spec, standalone_endpoint_spec, standalone_spec,
 };
 
 /// Converts a request as the API server and the backend do, with every endpoint on the default bridge.
@@ -201,11 +201,26 @@ fn invalid_and_conflicting_container_values_are_refused_by_name() {
         let message = container(&request).unwrap_err();
         assert!(message.contains(&format!("for {field}: ")) && !message.contains(char::is_control), "{message}");
     }
-    let is_supported = |swappiness, version| {
-        check_cgroup_support(&HostConfig { memory_swappiness: Some(swappiness), ..HostConfig::default() }, version)
-            .is_ok()
+}
+
+#[test]
+fn limits_that_the_host_cannot_enforce_cause_warnings() {
+    let support = HostSupport { cgroup_version: 2, memory: false, swap: false, cpu: true, ..HostSupport::get() };
+    let warnings = |host: HostConfig| cgroup_warnings(&host, support);
+    assert!(warnings(HostConfig { memory_reservation: 1 << 30, nano_cpus: 1, ..HostConfig::default() }).is_empty());
+    assert_eq!(warnings(HostConfig { memory: 1 << 30, ..HostConfig::default() }).len(), 1);
+    assert!(warnings(HostConfig { memory_swappiness: Some(-1), ..HostConfig::default() }).is_empty());
+    assert_eq!(warnings(HostConfig { memory_swappiness: Some(0), ..HostConfig::default() }).len(), 1);
+}
+
+#[test]
+fn the_last_apparmor_option_wins() {
+    let profile = |options: &[&str]| {
+        let spec = container(&json!({ "HostConfig": { "SecurityOpt": options } })).unwrap();
+        (spec.apparmor_profile, spec.privileges.apparmor_unconfined)
     };
-    assert_eq!([is_supported(0, 1), is_supported(0, 2), is_supported(-1, 2)], [true, false, true]);
+    assert_eq!(profile(&["apparmor=unconfined", "apparmor:web"]), (Some("web".to_owned()), false));
+    assert_eq!(profile(&["apparmor=web", "apparmor=unconfined"]), (None, true));
 }
 
 #[test]

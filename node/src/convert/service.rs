@@ -1,6 +1,8 @@
 //! Converts services, including their published ports and update settings.
 
 use std::collections::BTreeMap;
+use std::collections::{HashMap, VecDeque};
+use std::mem::discriminant;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -112,16 +114,18 @@ fn endpoint_spec(spec: types::EndpointSpec, errors: &mut ErrorCollector) -> Endp
 /// Keeps the current host address of each port for which an update sets none. Docker clients drop fields that they do
 /// not know, and that must not expose a port on all addresses. To bind all addresses, a client sets 0.0.0.0 explicitly.
 pub fn keep_bindings(spec: &mut types::ServiceSpec, current: &EndpointSpec) {
-    let mut bound: Vec<_> = current.ports.iter().cloned().map(api_port).collect();
+    // A port without a published number is identified by its target.
+    let key = |port: &types::PortConfig| {
+        let target = (port.published_port == 0).then_some(port.target_port);
+        (discriminant(&port.publish_mode), discriminant(&port.protocol), port.published_port, target)
+    };
+    let mut bound: HashMap<_, VecDeque<String>> = HashMap::new();
+    for port in current.ports.iter().cloned().map(api_port) {
+        bound.entry(key(&port)).or_default().push_back(port.host_ip);
+    }
     let ports = spec.endpoint_spec.iter_mut().flat_map(|endpoint| &mut endpoint.ports);
     for port in ports.filter(|port| port.host_ip.is_empty()) {
-        let is_same = |known: &types::PortConfig| {
-            let key = |it: &types::PortConfig| (it.publish_mode, it.protocol, it.published_port);
-            key(known) == key(port) && (port.published_port != 0 || known.target_port == port.target_port)
-        };
-        if let Some(key) = bound.iter().position(is_same) {
-            port.host_ip = bound.remove(key).host_ip;
-        }
+        port.host_ip = bound.get_mut(&key(port)).and_then(VecDeque::pop_front).unwrap_or_default();
     }
 }
 

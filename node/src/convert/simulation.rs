@@ -47,7 +47,6 @@ fn node(node: types::SimulatedNode) -> SimNode {
         operating_system: "Linux".to_owned(),
         cpus: 0,
         memory: 0,
-        cgroup_version: 2,
     };
     let mut description = facts.description(&[]);
     description.resources = ResourceReservations { nano_cpus: node.nano_cpus, memory_bytes: node.memory_bytes };

@@ -8,6 +8,8 @@ use std::ops::RangeInclusive;
 use shoal_api::types::{ContainerConfig, ContainerCreateRequest, EndpointSettings, HostConfig};
 use shoal_engine::{ContainerSpec, CpuOptions, HostNamespaces, SHM_SIZE};
 use shoal_proto::model::Privileges;
+use shoal_runtime::host::HostSupport;
+use shoal_runtime::spec::Resources;
 
 use super::validation::{ValidationError, non_empty};
 
@@ -54,19 +56,29 @@ fn configures_interface(settings: &EndpointSettings) -> bool {
         || !settings.mac_address.is_empty()
 }
 
-/// Rejects resource settings that the host's cgroup version does not have.
-///
-/// # Errors
-/// Fails if `MemorySwappiness` is set on a cgroup v2 host.
-pub fn check_cgroup_support(host: &HostConfig, cgroup_version: u8) -> Result<(), ValidationError> {
-    match host.memory_swappiness {
-        Some(value @ 0..) if cgroup_version == 2 => Err(ValidationError::new(
-            "HostConfig.MemorySwappiness",
-            value,
-            "cgroup v2 has no such setting; leave it out",
-        )),
-        _ => Ok(()),
+/// Returns a warning for each limit that the host cannot enforce. The container runs without those.
+#[must_use]
+pub fn cgroup_warnings(host: &HostConfig, support: HostSupport) -> Vec<String> {
+    let swappiness = host.memory_swappiness.and_then(|value| u64::try_from(value).ok());
+    let positive = |value: i64| (value > 0).then_some(value);
+    let unsigned = |value: i64| positive(value).map(i64::unsigned_abs);
+    let mut warnings = support.discard_unsupported(&mut Resources {
+        memory: unsigned(host.memory),
+        memory_swap: (host.memory_swap != 0).then_some(host.memory_swap),
+        memory_swappiness: swappiness,
+        nano_cpus: unsigned(host.nano_cpus),
+        cpu_quota: positive(host.cpu_quota),
+        cpu_period: unsigned(host.cpu_period),
+        cpu_shares: unsigned(host.cpu_shares),
+        cpuset_cpus: non_empty(host.cpuset_cpus.clone()),
+        cpuset_mems: non_empty(host.cpuset_mems.clone()),
+        pids: host.pids_limit.and_then(positive),
+        ..Resources::default()
+    });
+    if swappiness.is_some() && support.cgroup_version == 2 {
+        warnings.push("MemorySwappiness has no effect, because cgroup v2 has no such setting".to_owned());
     }
+    warnings
 }
 
 /// Refuses control characters, which would add lines to `/etc/hosts`, `resolv.conf` or a log.
@@ -108,6 +120,7 @@ pub(super) fn security_options(host: &HostConfig) -> Result<(Privileges, bool), 
                 privileges.seccomp_unconfined = profile == "unconfined";
                 privileges.seccomp_profile = non_empty(profile.to_owned()).filter(|_| !privileges.seccomp_unconfined);
             }
+            ("apparmor", profile) => privileges.apparmor_unconfined = profile == "unconfined",
             _ if option.starts_with("no-new-privileges") => {
                 let remedy = "use no-new-privileges=true or no-new-privileges=false";
                 return Err(ValidationError::new("HostConfig.SecurityOpt", option.escape_debug(), remedy));
@@ -118,6 +131,14 @@ pub(super) fn security_options(host: &HostConfig) -> Result<(Privileges, bool), 
     }
     privileges.no_new_privileges = no_new_privileges == Some(true);
     Ok((privileges, no_new_privileges == Some(false)))
+}
+
+/// Returns the AppArmor profile that `SecurityOpt` names, unless it is `unconfined`.
+fn apparmor_profile(host: &HostConfig) -> Result<Option<String>, ValidationError> {
+    let mut options = host.security_opt.iter().flatten().filter_map(|option| option.split_once(['=', ':']));
+    let profile = options.rfind(|(name, _)| *name == "apparmor").map(|(_, profile)| profile.to_owned());
+    reject_control_characters("HostConfig.SecurityOpt", &profile)?;
+    Ok(profile.filter(|profile| !matches!(profile.as_str(), "" | "unconfined")))
 }
 
 /// Converts the fields that services do not have.
@@ -150,6 +171,7 @@ pub(super) fn standalone_options(
         // The docker client sends `[""]` for `--entrypoint ""`; Compose sends `[]`.
         clear_entrypoint: config.entrypoint.as_ref().is_some_and(|words| words.is_empty() || *words == [""]),
         allow_new_privileges: security_options(host)?.1,
+        apparmor_profile: apparmor_profile(host)?,
         shm_size,
         masked_paths: host.masked_paths.clone(),
         readonly_paths: host.readonly_paths.clone(),

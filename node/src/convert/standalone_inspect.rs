@@ -74,6 +74,8 @@ fn security_options(spec: &ContainerSpec) -> Vec<String> {
         spec.allow_new_privileges.then(|| "no-new-privileges=false".to_owned()),
         privileges.seccomp_profile.as_ref().map(|profile| format!("seccomp={profile}")),
         privileges.seccomp_unconfined.then(|| "seccomp=unconfined".to_owned()),
+        privileges.apparmor_unconfined.then(|| "apparmor=unconfined".to_owned()),
+        spec.apparmor_profile.as_ref().map(|profile| format!("apparmor={profile}")),
     ];
     options.into_iter().flatten().collect()
 }

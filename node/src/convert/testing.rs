@@ -26,6 +26,7 @@ pub(super) fn node() -> Node {
             since: Timestamp(0),
             leased_until: Timestamp::default(),
             pressure: Default::default(),
+            departure: None,
         },
         manager: None,
         data_path_address: String::new(),

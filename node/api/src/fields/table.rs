@@ -122,16 +122,15 @@ const HOST_CONFIG: Schema = &[
     ("Mounts", Object(MOUNT)),
 ];
 
-/// Shoal applies no SELinux label or AppArmor profile and mounts cgroups read-only, so it accepts the options that
-/// ask for exactly that.
+/// Shoal applies no SELinux label and mounts cgroups read-only, so it accepts the options that ask for exactly that.
 const SECURITY_OPTIONS: &[&str] = &[
     "no-new-privileges*",
     "seccomp=*",
     "seccomp:*",
     "label=disable",
     "label:disable",
-    "apparmor=unconfined",
-    "apparmor:unconfined",
+    "apparmor=*",
+    "apparmor:*",
     "writable-cgroups=false",
 ];
 
@@ -307,7 +306,7 @@ const PRIVILEGES: Schema = &[
     ("Seccomp", Object(&[("Mode", Applied), ("Profile", Applied)])),
     ("CredentialSpec", Refused),
     ("SELinuxContext", Object(SELINUX_CONTEXT)),
-    ("AppArmor", Object(&[("Mode", RefusedExcept(&["default", "disabled"]))])),
+    ("AppArmor", Object(&[("Mode", AppliedOnly(&["default", "disabled"]))])),
 ];
 
 const SELINUX_CONTEXT: Schema = &[

@@ -19,10 +19,7 @@ use crate::fields;
 use crate::lifecycle::{AttachQuery, ContainerRemoveQuery, StopQuery, WaitCondition};
 use crate::process::ExecOutput;
 use crate::query::TerminalSize;
-use crate::types::{
-    ContainerCreateRequest, ContainerCreateResponse, ContainerWaitResponse, NetworkConnectRequest,
-    NetworkDisconnectRequest,
-};
+use crate::types::{ContainerCreateRequest, ContainerWaitResponse, NetworkConnectRequest, NetworkDisconnectRequest};
 
 pub(super) async fn create(State(app): State<App>, params: Params, request: axum::extract::Request) -> HandlerResult {
     let request: ContainerCreateRequest = checked_body::read(fields::CONTAINER_CREATE, request).await?;
@@ -30,9 +27,10 @@ pub(super) async fn create(State(app): State<App>, params: Params, request: axum
         return Err(ApiError::invalid_parameter("no image specified: set the Image field"));
     }
     let name = params.text("name").trim_start_matches('/');
-    let warnings = Vec::from_iter(unpublished_ports_warning(&request));
-    let id = app.backend.create_container(name, params.text("platform"), request).await?;
-    response::json_with(StatusCode::CREATED, &ContainerCreateResponse { id, warnings })
+    let warning = unpublished_ports_warning(&request);
+    let mut created = app.backend.create_container(name, params.text("platform"), request).await?;
+    created.warnings.extend(warning);
+    response::json_with(StatusCode::CREATED, &created)
 }
 
 /// Like dockerd, warns instead of refusing: many Compose files list ports next to `network_mode: host`.

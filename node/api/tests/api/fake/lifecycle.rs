@@ -3,7 +3,9 @@
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use shoal_api::types::{ContainerCreateRequest, NetworkConnectRequest, NetworkDisconnectRequest};
+use shoal_api::types::{
+    ContainerCreateRequest, ContainerCreateResponse, NetworkConnectRequest, NetworkDisconnectRequest,
+};
 use shoal_api::{
     ApiError, AttachQuery, AttachedContainer, ContainerRemoveQuery, ErrorKind, ExecOutput, ExecStreams,
     LifecycleBackend, StopQuery, TerminalSize, WaitCondition,
@@ -13,7 +15,12 @@ use super::{CONTAINER_ID, Fake};
 
 #[async_trait]
 impl LifecycleBackend for Fake {
-    async fn create_container(&self, name: &str, _: &str, request: ContainerCreateRequest) -> Result<String, ApiError> {
+    async fn create_container(
+        &self,
+        name: &str,
+        _: &str,
+        request: ContainerCreateRequest,
+    ) -> Result<ContainerCreateResponse, ApiError> {
         let ports: Vec<String> = request
             .host_config
             .port_bindings
@@ -22,7 +29,7 @@ impl LifecycleBackend for Fake {
             .collect();
         let mode = &request.host_config.network_mode;
         self.record(format!("create_container({name}, {}, {mode}, {})", request.config.image, ports.join(" ")));
-        Ok(CONTAINER_ID.into())
+        Ok(ContainerCreateResponse { id: CONTAINER_ID.into(), warnings: Vec::new() })
     }
 
     async fn start_container(&self, id: &str) -> Result<(), ApiError> {
