@@ -34,7 +34,7 @@ pub struct EventBus {
 pub struct SwarmEventFeed {
     past: [History; 2],
     /// Live events. `Lagged` gives the number that a slow reader missed.
-    pub live: broadcast::Receiver<EventMessage>,
+    pub live: broadcast::Receiver<Box<EventMessage>>,
 }
 
 /// The actor that publishes to the [`EventBus`].
@@ -49,7 +49,8 @@ pub struct SwarmEvents {
 #[derive(Debug)]
 struct Shared {
     archives: Option<Archives>,
-    live: broadcast::Sender<EventMessage>,
+    /// Events are boxed, because the channel allocates all of its slots when it is created.
+    live: broadcast::Sender<Box<EventMessage>>,
 }
 
 /// The event history of one swarm.
@@ -159,7 +160,7 @@ impl EventBus {
         }
         for event in events {
             // Having no subscribers is not an error.
-            let _listeners = shared.live.send(event);
+            let _listeners = shared.live.send(Box::new(event));
         }
     }
 }
@@ -168,7 +169,7 @@ impl SwarmEventFeed {
     /// Returns the past events since `since_nanos` (nanoseconds since the Unix epoch) and the receiver for live ones.
     /// Blocks on file I/O.
     #[must_use]
-    pub fn since(self, since_nanos: i64) -> (Vec<EventMessage>, broadcast::Receiver<EventMessage>) {
+    pub fn since(self, since_nanos: i64) -> (Vec<EventMessage>, broadcast::Receiver<Box<EventMessage>>) {
         let events = self.past.into_iter().flat_map(History::records).map(|record| record.event);
         (events.filter(|event| event.time_nano >= since_nanos).collect(), self.live)
     }
@@ -271,7 +272,7 @@ mod tests {
 
         bus.publish(Some(8), vec![event("node", 4)]);
         bus.publish(Some(9), vec![event("node", 5)]);
-        assert_eq!(live.recv().await.unwrap(), event("node", 5), "an entry is published only once");
+        assert_eq!(*live.recv().await.unwrap(), event("node", 5), "an entry is published only once");
 
         let bus = start(1);
         bus.publish(Some(9), vec![event("node", 6)]);

@@ -1,4 +1,4 @@
-//! The daemon's panic policy.
+//! The daemon's two runtimes and its panic policy.
 //!
 //! API requests run on their own Tokio runtime, together with the tasks and blocking work that they spawn. A panic
 //! there unwinds and fails one request. A panic anywhere else aborts the process: a daemon that has lost its Raft
@@ -7,7 +7,10 @@
 
 use std::io;
 
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::allocator::release_unused_memory;
+use crate::limits::{REQUEST_THREADS_MAX, RUNTIME_THREADS_MAX};
 
 const REQUEST_THREAD_NAME: &str = "api";
 
@@ -16,7 +19,22 @@ const REQUEST_THREAD_NAME: &str = "api";
 /// # Errors
 /// Fails if its threads cannot be started.
 pub(crate) fn request_runtime() -> io::Result<Runtime> {
-    tokio::runtime::Builder::new_multi_thread().enable_all().thread_name(REQUEST_THREAD_NAME).build()
+    builder(REQUEST_THREADS_MAX).thread_name(REQUEST_THREAD_NAME).build()
+}
+
+/// Creates the runtime for everything else.
+///
+/// # Errors
+/// Fails if its threads cannot be started.
+pub(crate) fn main_runtime() -> io::Result<Runtime> {
+    builder(RUNTIME_THREADS_MAX).build()
+}
+
+fn builder(threads_max: usize) -> Builder {
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(threads_max);
+    let mut builder = Builder::new_multi_thread();
+    builder.enable_all().worker_threads(threads).on_thread_park(release_unused_memory);
+    builder
 }
 
 /// Installs the panic hook, which logs the panic and aborts unless it happened on the request runtime.

@@ -28,7 +28,7 @@ impl Daemon {
         };
         past.extend(local.past.into_iter().map(local_message));
         past.sort_by_key(|event| event.time_nano);
-        let live = stream::select(messages(local.live, local_message), messages(swarm, |event| event)).boxed();
+        let live = stream::select(messages(local.live, local_message), messages(swarm, |event| *event)).boxed();
         Ok(EventFeed { past, live })
     }
 }
