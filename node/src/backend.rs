@@ -33,14 +33,14 @@ use shoal_worker::WorkerHandle;
 use crate::events::EventBus;
 use crate::settings::Settings;
 use crate::swarm::{LOCKED, Membership, SwarmHandle};
-use control::ControlClient;
+pub(crate) use control::ControlClient;
 
 /// The backend of the API.
 #[derive(Debug, Clone)]
 pub struct Daemon {
-    settings: Arc<Settings>,
-    swarm: SwarmHandle,
-    worker: WorkerHandle,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) swarm: SwarmHandle,
+    pub(crate) worker: WorkerHandle,
     engine_id: Arc<str>,
     events: EventBus,
 }
@@ -63,7 +63,7 @@ impl Daemon {
     }
 
     /// Returns a client for the control API. Fails unless this node is a manager.
-    fn control(&self) -> Result<ControlClient, ApiError> {
+    pub(crate) fn control(&self) -> Result<ControlClient, ApiError> {
         let view = self.swarm.view();
         match (&view.manager, view.membership) {
             (Some(manager), _) => Ok(ControlClient::new(manager.clone())),

@@ -1,12 +1,14 @@
 //! The daemon's lifecycle: start the components, serve until signalled, then drain with a deadline.
 
 use std::io;
+use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
 use clap::ArgMatches;
-use shoal_api::{ListenAccess, ListenAddress, ServerTls};
+use sd_notify::NotifyState;
+use shoal_api::{ListenAccess, Listener, ServerTls};
 use shoal_network::host_routes;
 use shoal_proto::model::NodeDescription;
 use shoal_worker::csi::CsiPlugins;
@@ -18,16 +20,26 @@ use crate::backend::Daemon;
 use crate::events::SwarmEvents;
 use crate::host::HostFacts;
 use crate::limits::DRAIN_TIMEOUT;
+use crate::listeners::{self, Activation, ActivationError, ApiSockets};
 use crate::logging::{LogError, LogLevel};
-use crate::panics;
 use crate::pidfile::{Pidfile, PidfileError};
 use crate::roots::{RootError, Roots};
 use crate::settings::{Settings, SettingsError};
 use crate::swarm::{SwarmHandle, SwarmNode, SwarmNodeConfig};
+use crate::systemd::{self, Notifier};
+use crate::{docker_socket, doctor, panics};
 
 /// The daemon failed to start or to reload its configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum DaemonError {
+    #[error("root is required to manage containers and networks: run this command as root, for example with sudo")]
+    NotRoot,
+    /// The kernel is too old.
+    #[error("{0}")]
+    Kernel(String),
+    /// The sockets from systemd cannot be used.
+    #[error(transparent)]
+    Activation(#[from] ActivationError),
     /// The data root or the exec root cannot be used.
     #[error(transparent)]
     Root(#[from] RootError),
@@ -62,20 +74,49 @@ pub enum DaemonError {
     Log(#[from] LogError),
 }
 
-/// Loads the files that control access to the API. `--validate` calls this too; it changes nothing.
+/// Checks the settings and the files that they name, for `--validate`. It changes nothing.
 ///
 /// # Errors
 /// Fails with [`DaemonError::Tls`] if a certificate or the key cannot be used.
-pub fn api_access(settings: &Settings) -> Result<ListenAccess, DaemonError> {
+pub fn validate(settings: &Settings) -> Result<(), DaemonError> {
+    log_warnings(settings);
+    api_access(settings).map(drop)
+}
+
+/// Checks that the process runs as root.
+///
+/// # Errors
+/// Fails with [`DaemonError::NotRoot`] otherwise.
+pub fn require_root() -> Result<(), DaemonError> {
+    if nix::unistd::geteuid().is_root() { Ok(()) } else { Err(DaemonError::NotRoot) }
+}
+
+fn log_warnings(settings: &Settings) {
+    for warning in settings.warnings.iter().chain(&settings.api.exposure_warnings()) {
+        tracing::warn!("{warning}");
+    }
+}
+
+/// Loads the files that control access to the API.
+fn api_access(settings: &Settings) -> Result<ListenAccess, DaemonError> {
     let tls = settings.api.tls.as_ref().map(ServerTls::load).transpose()?;
     Ok(ListenAccess { tls, group: settings.api.socket_group })
 }
 
-/// Runs the daemon until SIGTERM or SIGINT.
+/// Runs the daemon until SIGTERM or SIGINT. Call it while the process has only one thread.
 ///
 /// # Errors
 /// Fails if a resource that the daemon needs is unavailable.
-pub fn run(settings: Settings, matches: &ArgMatches, level: &LogLevel) -> Result<(), DaemonError> {
+pub fn run(loaded: Settings, matches: &ArgMatches, level: &LogLevel) -> Result<(), DaemonError> {
+    let failed = |what| move |source| DaemonError::Process { what, source };
+    let (notifier, activated) = systemd::take_environment().map_err(failed("take the sockets that systemd passed"))?;
+    require_root()?;
+    doctor::check_kernel().map_err(DaemonError::Kernel)?;
+    let activation = Activation::new(activated)?;
+    let mut settings = loaded.clone();
+    settings.api.hosts = activation.resolve(&loaded.api.hosts)?;
+    let settings = Arc::new(settings);
+    log_warnings(&settings);
     let access = api_access(&settings)?;
     let roots = Roots::lock(&settings.data_root, &settings.exec_root)?;
     let _pidfile = Pidfile::create(&settings.pidfile)?;
@@ -83,42 +124,41 @@ pub fn run(settings: Settings, matches: &ArgMatches, level: &LogLevel) -> Result
     // Select the crypto provider explicitly. With two compiled in, rustls would panic on first use.
     drop(rustls::crypto::ring::default_provider().install_default());
     panics::abort_outside_requests();
-    let failed = |source| DaemonError::Process { what: "start the async runtime's threads", source };
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(failed)?;
-    let requests = panics::request_runtime().map_err(failed)?;
-    // Bind first, so that a conflict with another daemon stops this one before it opens a store or contacts the keeper
-    // (the container supervisor).
-    let bind = |address: &ListenAddress| requests.block_on(address.bind(&access));
-    let listeners = settings.api.hosts.iter().map(bind).collect::<Result<_, _>>()?;
+    let runtime = panics::main_runtime().map_err(failed("start the async runtime's threads"))?;
+    let requests = panics::request_runtime().map_err(failed("start the async runtime's threads"))?;
+    // Listen first, so that a conflict with another daemon stops this one before it opens a store or starts a keeper
+    // (the container supervisor), and so that the socket paths exist before a container that mounts one starts.
+    docker_socket::update(&settings.api.hosts);
+    let ApiSockets { listeners, mountable, own } = requests.block_on(activation.listen(&settings, &access))?;
     roots.claim()?;
-    let api = Api { listeners, runtime: requests.handle().clone() };
-    let outcome = runtime.block_on(serve(Arc::new(settings), roots.engine_id(), api, matches, level));
+    let api = Api { listeners, mountable, runtime: requests.handle().clone(), notifier };
+    let reloader = Reloader { loaded, matches, level };
+    let outcome = runtime.block_on(serve(Arc::clone(&settings), roots.engine_id(), api, reloader));
     let deadline = Instant::now() + DRAIN_TIMEOUT;
     for runtime in [runtime, requests] {
         runtime.shutdown_timeout(deadline.saturating_duration_since(Instant::now()));
     }
+    listeners::remove_socket_files(&settings, &own);
     outcome
 }
 
 /// The API's sockets, and the runtime that its requests run on.
 struct Api {
-    listeners: Vec<shoal_api::Listener>,
+    listeners: Vec<Listener>,
+    mountable: Vec<(PathBuf, OwnedFd)>,
     runtime: tokio::runtime::Handle,
+    notifier: Notifier,
 }
 
-async fn serve(
-    settings: Arc<Settings>,
-    engine_id: &str,
-    api: Api,
-    matches: &ArgMatches,
-    level: &LogLevel,
-) -> Result<(), DaemonError> {
+async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Reloader<'_>) -> Result<(), DaemonError> {
+    let Api { listeners, mountable, runtime: requests, notifier } = api;
     let mut signals = Signals::new()?;
     let facts = HostFacts::gather();
     let generic = settings.generic.clone();
     let description = NodeDescription { generic, routes: host_routes(), ..facts.description(&settings.labels) };
     let (runner, worker, events) = Worker::start(worker_config(&settings, description.clone())).await?;
     let runner = tokio::spawn(runner.run());
+    worker.containers().set_api_sockets(mountable).await;
     let config = SwarmNodeConfig {
         directory: settings.data_root.join("swarm"),
         advertise_default: settings.advertise_default.clone(),
@@ -133,14 +173,17 @@ async fn serve(
     let images = tokio::spawn(stopping.clone().run_until_cancelled_owned(Arc::clone(&backend).watch_images()));
     let volumes = Arc::clone(&backend).control_volumes(CsiPlugins::new(settings.csi_plugins.clone()));
     let volumes = tokio::spawn(stopping.clone().run_until_cancelled_owned(volumes));
-    let api = api.runtime.spawn(serve_clients(api.listeners, backend, swarm.clone(), stopping.clone()));
+    let api = requests.spawn(serve_clients(listeners, backend, swarm.clone(), notifier.clone(), stopping.clone()));
     tracing::info!(version = env!("CARGO_PKG_VERSION"), "shoald started");
     while let SignalAction::Reload = signals.next().await {
-        reload(&settings, matches, level, &worker);
+        reloader.reload(&worker);
     }
     tracing::info!("shoald is stopping; containers keep running");
+    notifier.send(&NotifyState::Stopping);
     stopping.cancel();
     let drain = async {
+        // This node's manager may be the leader, so it must still run.
+        worker.announce_restart().await;
         swarm.stop().await;
         drop(node.await);
         drop(swarm);
@@ -154,19 +197,22 @@ async fn serve(
     if tokio::time::timeout(DRAIN_TIMEOUT, drain).await.is_err() {
         tracing::warn!("some components did not stop before the shutdown deadline");
     }
-    settings.api.hosts.iter().for_each(ListenAddress::remove_socket_file);
     Ok(())
 }
 
 /// Serves the API once the node has loaded its swarm state. Early clients wait, so that none is told that the node is
-/// not in a swarm while it is rejoining one.
+/// not in a swarm while it is rejoining one. The daemon is ready from then on, even if the swarm is locked or has no
+/// quorum, because the commands that fix both need the API.
 async fn serve_clients(
-    listeners: Vec<shoal_api::Listener>,
+    listeners: Vec<Listener>,
     backend: Arc<Daemon>,
     swarm: SwarmHandle,
+    notifier: Notifier,
     stopping: CancellationToken,
 ) {
-    stopping.run_until_cancelled(swarm.wait_until_loaded()).await;
+    if stopping.run_until_cancelled(swarm.wait_until_loaded()).await.is_some() {
+        notifier.send(&NotifyState::Ready);
+    }
     drop(swarm);
     shoal_api::serve(listeners, backend, stopping).await;
 }
@@ -175,8 +221,9 @@ fn worker_config(settings: &Settings, description: NodeDescription) -> WorkerCon
     let defaults = WorkerConfig::new(&settings.data_root, &settings.exec_root, runtime_binary());
     WorkerConfig {
         description,
-        insecure_registries: settings.insecure_registries.clone(),
-        registry_mirrors: settings.registry_mirrors.clone(),
+        registries: settings.registries.clone(),
+        image_gc_threshold: settings.image_gc_threshold,
+        dns: settings.dns.clone(),
         cgroup_parent: settings.cgroup_parent.clone(),
         vip_translation: settings.vip_translation,
         mesh_forwarding: settings.mesh_forwarding,
@@ -200,21 +247,34 @@ fn runtime_binary() -> PathBuf {
     sibling.filter(|path| path.is_file()).unwrap_or_else(|| PathBuf::from("shoal-runtime"))
 }
 
-/// Handles SIGHUP by reloading the log level and registry settings from the configuration file. Other settings need a
-/// restart.
-fn reload(settings: &Settings, matches: &ArgMatches, level: &LogLevel, worker: &WorkerHandle) {
-    let attempt = || -> Result<(), DaemonError> {
-        let fresh = Settings::load(matches)?;
-        level.set(&fresh.log_level)?;
-        worker
-            .images()
-            .reconfigure(&fresh.insecure_registries, &fresh.registry_mirrors)
-            .map_err(DaemonError::Images)?;
+/// Handles SIGHUP by reloading the log level and the registry settings, including proxies, from the configuration
+/// file. Other settings need a restart.
+struct Reloader<'a> {
+    /// The settings at startup, before `fd://` was resolved.
+    loaded: Settings,
+    matches: &'a ArgMatches,
+    level: &'a LogLevel,
+}
+
+impl Reloader<'_> {
+    fn reload(&self, worker: &WorkerHandle) {
+        match self.apply(worker) {
+            Ok(()) => tracing::info!("configuration reloaded"),
+            Err(error) => tracing::error!(
+                error = &error as &dyn std::error::Error,
+                "failed to reload the configuration; keeping the previous one"
+            ),
+        }
+    }
+
+    fn apply(&self, worker: &WorkerHandle) -> Result<(), DaemonError> {
+        let fresh = Settings::load(self.matches)?;
+        self.level.set(&fresh.log_level)?;
+        worker.images().reconfigure(&fresh.registries).map_err(DaemonError::Images)?;
         let applied = Settings {
             log_level: fresh.log_level.clone(),
-            insecure_registries: fresh.insecure_registries.clone(),
-            registry_mirrors: fresh.registry_mirrors.clone(),
-            ..settings.clone()
+            registries: fresh.registries.clone(),
+            ..self.loaded.clone()
         };
         if applied != fresh {
             tracing::warn!(
@@ -222,13 +282,6 @@ fn reload(settings: &Settings, matches: &ArgMatches, level: &LogLevel, worker: &
             );
         }
         Ok(())
-    };
-    match attempt() {
-        Ok(()) => tracing::info!("configuration reloaded"),
-        Err(error) => tracing::error!(
-            error = &error as &dyn std::error::Error,
-            "failed to reload the configuration; keeping the previous one"
-        ),
     }
 }
 

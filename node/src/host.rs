@@ -23,8 +23,6 @@ pub struct HostFacts {
     pub cpus: u64,
     /// Total memory in bytes.
     pub memory: u64,
-    /// 1 or 2, depending on which hierarchy has the controllers.
-    pub cgroup_version: u8,
 }
 
 impl HostFacts {
@@ -34,7 +32,6 @@ impl HostFacts {
         let names = uname().ok();
         let text =
             |field: Option<&std::ffi::OsStr>| field.map(|f| f.to_string_lossy().into_owned()).unwrap_or_default();
-        let controllers = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
         Self {
             hostname: text(names.as_ref().map(nix::sys::utsname::UtsName::nodename)),
             kernel: text(names.as_ref().map(nix::sys::utsname::UtsName::release)),
@@ -42,7 +39,6 @@ impl HostFacts {
             operating_system: operating_system(),
             cpus: std::thread::available_parallelism().map_or(1, |count| count.get() as u64),
             memory: memory(&fs::read_to_string("/proc/meminfo").unwrap_or_default()),
-            cgroup_version: if controllers.contains("memory") { 2 } else { 1 },
         }
     }
 
@@ -70,6 +66,7 @@ impl HostFacts {
             certificate: NodeCertificate::default(),
             routes: Vec::new(),
             csi: Default::default(),
+            bridge_capacity: Some(shoal_network::BRIDGE_CAPACITY),
         }
     }
 }

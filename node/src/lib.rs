@@ -4,18 +4,21 @@
 //! join, leave, promotion, demotion), and conversion between Docker's API types and the model. Swarm-level decisions
 //! belong to the manager crate, and containers to the worker crate.
 
-#![forbid(unsafe_code)]
-
 #[cfg(panic = "abort")]
 compile_error!("shoald needs panic = \"unwind\", so that a panic in one API request does not end the daemon");
 
+mod allocator;
 pub mod backend;
+pub mod cleanup;
 pub mod convert;
 pub mod daemon;
+pub mod docker_socket;
+pub mod doctor;
 pub mod events;
 pub mod host;
 pub mod identity;
 pub mod limits;
+mod listeners;
 pub mod logging;
 mod panics;
 pub mod pidfile;
@@ -23,3 +26,4 @@ pub mod roots;
 pub mod settings;
 pub mod simulation;
 pub mod swarm;
+mod systemd;

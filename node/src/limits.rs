@@ -85,3 +85,26 @@ pub const VALIDATION_ERRORS_MAX: usize = 20;
 /// How far an event's time may be ahead of this host's clock. The same as the clock skew at which a node gets a
 /// warning.
 pub const EVENT_AHEAD_NANOS_MAX: i64 = 5_000_000_000;
+
+/// Maximum size of the configuration file. A real one has a few kilobytes.
+pub const CONFIG_FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Maximum number of threads that run the manager and the worker. Each thread has its own heap, and the busy parts are
+/// a few actors.
+pub const RUNTIME_THREADS_MAX: usize = 8;
+
+/// Maximum number of threads that serve API requests, which mostly wait for those actors.
+pub const REQUEST_THREADS_MAX: usize = 4;
+
+/// Minimum time between a thread's attempts to return memory to the kernel. Pages that are reused sooner would have to
+/// be faulted in again.
+pub const MEMORY_RELEASE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The oldest supported kernel. RHEL 9's 5.14 has the features of 5.15 that Shoal uses.
+pub(crate) const MIN_KERNEL: (u32, u32) = (5, 14);
+
+/// `shoal doctor` warns below this much free space, which is about one large image.
+pub(crate) const LOW_DISK_BYTES: u64 = 1 << 30;
+
+/// How long `shoal doctor` waits for a manager to accept a connection.
+pub(crate) const DOCTOR_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

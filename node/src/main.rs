@@ -1,19 +1,20 @@
 //! The entry point of shoald.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use shoald::daemon;
-use shoald::logging;
 use shoald::settings::{self, Settings};
-use shoald::simulation;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+use shoald::{cleanup, daemon, doctor, logging, simulation};
 
 fn main() -> ExitCode {
     let matches = settings::command().get_matches();
-    if matches.subcommand_matches(settings::SIMULATE).is_some() {
-        return simulation::run().map_or_else(|error| report_error(&error), |()| ExitCode::SUCCESS);
+    match matches.subcommand() {
+        Some((settings::SIMULATE, _)) => return exit_code(simulation::run()),
+        Some((settings::MAN, arguments)) => {
+            let directory = arguments.get_one::<PathBuf>(settings::MAN_DIRECTORY).cloned().unwrap_or_default();
+            return exit_code(settings::write_man_page(&directory));
+        }
+        _ => {}
     }
     let settings = match Settings::load(&matches) {
         Ok(settings) => settings,
@@ -23,14 +24,18 @@ fn main() -> ExitCode {
         Ok(level) => level,
         Err(error) => return report_error(&error),
     };
-    for warning in settings.warnings.iter().chain(&settings.api.exposure_warnings()) {
-        tracing::warn!("{warning}");
+    match matches.subcommand_name() {
+        _ if settings.validate_only => exit_code(daemon::validate(&settings).map(|()| eprintln!("configuration OK"))),
+        Some(settings::DOCTOR) => doctor::doctor(&settings),
+        Some(settings::CLEANUP) => match daemon::require_root() {
+            Ok(()) => cleanup::cleanup(&settings),
+            Err(error) => report_error(&error),
+        },
+        _ => exit_code(daemon::run(settings, &matches, &level)),
     }
-    let outcome = if settings.validate_only {
-        daemon::api_access(&settings).map(|_| eprintln!("configuration OK"))
-    } else {
-        daemon::run(settings, &matches, &level)
-    };
+}
+
+fn exit_code(outcome: Result<(), impl std::error::Error>) -> ExitCode {
     outcome.map_or_else(|error| report_error(&error), |()| ExitCode::SUCCESS)
 }
 

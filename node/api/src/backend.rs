@@ -19,10 +19,10 @@ use crate::query::{
 };
 use crate::types::{
     AuthConfig, AuthStatus, BackupRequest, BackupSummary, Config, ConfigSpec, ContainerInspect, ContainerSummary,
-    DiskUsage, DistributionInspect, EventMessage, ExecCreateRequest, ExecInspect, ExecStartRequest, Filters, Forecast,
-    HostVerification, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageSummary, InitRequest, JoinRequest,
-    LocalNodeState, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse, NetworkResource, Node,
-    NodeAvailability, NodeSpec, PlanRequest, ProgressMessage, RestoreQuery, Secret, SecretSpec, Service,
+    DiskUsage, DistributionInspect, DoctorReport, EventMessage, ExecCreateRequest, ExecInspect, ExecStartRequest,
+    Filters, Forecast, HostVerification, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageSummary, InitRequest,
+    JoinRequest, LocalNodeState, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse, NetworkResource,
+    Node, NodeAvailability, NodeSpec, PlanRequest, ProgressMessage, RestoreQuery, Secret, SecretSpec, Service,
     ServiceCreateResponse, ServiceExplanation, ServiceSpec, ServiceUpdateResponse, StringMap, Survival, Swarm,
     SwarmSpec, SystemInfo, SystemVersion, Task, TaskEndpoint, TaskExplanation, Timestamp, Volume, VolumeCreateRequest,
     VolumeListResponse,
@@ -71,6 +71,12 @@ pub trait SystemBackend: Send + Sync + 'static {
     async fn info(&self) -> Result<SystemInfo, ApiError>;
 
     async fn disk_usage(&self) -> Result<DiskUsage, ApiError>;
+
+    /// Checks whether this host is fit to run Shoal.
+    async fn doctor(&self) -> Result<DoctorReport, ApiError>;
+
+    /// Prepares the host to power off. Returns when all containers have stopped.
+    async fn shut_down_host(&self) -> Result<(), ApiError>;
 
     /// Checks credentials against their registry.
     async fn authenticate(&self, auth: AuthConfig) -> Result<AuthStatus, ApiError>;

@@ -1,22 +1,24 @@
-//! API backend for system requests: version, info, disk usage, registry login and events.
+//! API backend for system requests: version, info, disk usage, registry login, events, host checks and shutdown.
 
 use std::fs;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use shoal_api::types::{
-    AuthConfig, AuthStatus, DiskUsage, IndexConfig, LocalNodeState, Peer, PluginsInfo, RegistryConfig, RuntimeInfo,
-    SwarmInfo, SystemInfo, SystemVersion, Timestamp, VersionComponent, VersionPlatform,
+    AuthConfig, AuthStatus, DiskUsage, DoctorReport, IndexConfig, LocalNodeState, Peer, PluginsInfo, RegistryConfig,
+    RuntimeInfo, SwarmInfo, SystemInfo, SystemVersion, Timestamp, VersionComponent, VersionPlatform,
 };
 use shoal_api::{ApiError, ContainerBackend, ContainerListQuery, EventFeed, ImageBackend, ImageListQuery};
 use shoal_api::{SwarmMembership, SystemBackend};
 use shoal_proto::model::{Cluster, LOG_DRIVERS, NodeState, NodeView};
+use shoal_runtime::host::HostSupport;
 use tokio::runtime::Handle;
 
 use super::Daemon;
 use super::images::bytes;
-use crate::convert;
 use crate::host::HostFacts;
 use crate::swarm::Membership;
+use crate::{convert, doctor};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -64,7 +66,7 @@ impl SystemBackend for Daemon {
         let images = self.list_images(ImageListQuery::default()).await?.len();
         let names = |list: &[&str]| list.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let swarm = self.swarm_info().await;
-        let exposure = self.settings.api.exposure_warnings();
+        let (support, proxies) = (HostSupport::get(), self.images().proxies());
         Ok(SystemInfo {
             id: self.engine_id.to_string(),
             containers: count(containers.len()),
@@ -80,14 +82,14 @@ impl SystemBackend for Daemon {
                 log: names(&LOG_DRIVERS),
                 ..PluginsInfo::default()
             },
-            memory_limit: true,
-            swap_limit: true,
-            cpu_cfs_period: true,
-            cpu_cfs_quota: true,
-            cpu_shares: true,
-            cpu_set: true,
-            pids_limit: true,
-            ipv4_forwarding: true,
+            memory_limit: support.memory,
+            swap_limit: support.swap,
+            cpu_cfs_period: support.cpu,
+            cpu_cfs_quota: support.cpu,
+            cpu_shares: support.cpu,
+            cpu_set: support.cpuset,
+            pids_limit: support.pids,
+            ipv4_forwarding: fs::read_to_string("/proc/sys/net/ipv4/ip_forward").is_ok_and(|text| text.trim() == "1"),
             debug: self.settings.log_level == "debug",
             n_fd: u64::try_from(fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)).unwrap_or(u64::MAX),
             // Tokio tasks are the equivalent of goroutines.
@@ -95,7 +97,7 @@ impl SystemBackend for Daemon {
             n_events_listener: u64::try_from(self.events.listeners()).unwrap_or(u64::MAX),
             logging_driver: self.settings.log_driver.name.clone(),
             cgroup_driver: "cgroupfs".to_owned(),
-            cgroup_version: facts.cgroup_version.to_string(),
+            cgroup_version: support.cgroup_version.to_string(),
             kernel_version: facts.kernel,
             operating_system: facts.operating_system,
             os_type: "linux".to_owned(),
@@ -106,6 +108,9 @@ impl SystemBackend for Daemon {
             mem_total: i64::try_from(facts.memory).unwrap_or(i64::MAX),
             index_server_address: "https://index.docker.io/v1/".to_owned(),
             registry_config: self.registry_config(),
+            http_proxy: proxies.http,
+            https_proxy: proxies.https,
+            no_proxy: proxies.no_proxy,
             name: facts.hostname,
             labels: self.settings.labels.iter().map(|(key, value)| format!("{key}={value}")).collect(),
             server_version: VERSION.to_owned(),
@@ -113,17 +118,10 @@ impl SystemBackend for Daemon {
             runtimes: [("shoal".to_owned(), RuntimeInfo { path: "shoal-runtime".to_owned(), ..Default::default() })]
                 .into(),
             default_runtime: "shoal".to_owned(),
-            warnings: Some(
-                exposure
-                    .iter()
-                    .chain(&swarm.warnings)
-                    .chain(&self.unreadable_objects())
-                    .map(|warning| format!("WARNING: {warning}"))
-                    .collect(),
-            ),
+            warnings: Some(self.warnings(&swarm)),
             swarm,
             live_restore_enabled: true,
-            security_options: self.settings.protection.security_options(),
+            security_options: self.settings.protection.security_options(support.apparmor),
             system_time: convert::timestamp(crate::swarm::now()).to_string(),
             ..SystemInfo::default()
         })
@@ -141,6 +139,20 @@ impl SystemBackend for Daemon {
         Ok(DiskUsage { layers_size, images, containers, volumes, ..DiskUsage::default() })
     }
 
+    async fn doctor(&self) -> Result<DoctorReport, ApiError> {
+        let settings = Arc::clone(&self.settings);
+        let host = tokio::task::spawn_blocking(move || doctor::host_checks(&settings));
+        let swarm = doctor::swarm::swarm_checks(self).await;
+        let mut checks = host.await.map_err(|error| ApiError::system(format!("failed to check the host: {error}")))?;
+        checks.extend(swarm);
+        Ok(DoctorReport { checks })
+    }
+
+    async fn shut_down_host(&self) -> Result<(), ApiError> {
+        tracing::info!("the host is shutting down; stopping all containers");
+        self.worker.shut_down_host().await.map_err(|error| ApiError::system(shoal_fs::chain(&error)))
+    }
+
     async fn authenticate(&self, auth: AuthConfig) -> Result<AuthStatus, ApiError> {
         self.log_in(auth).await?;
         Ok(AuthStatus { status: "Login Succeeded".to_owned(), ..AuthStatus::default() })
@@ -152,15 +164,21 @@ impl SystemBackend for Daemon {
 }
 
 impl Daemon {
+    fn warnings(&self, swarm: &SwarmInfo) -> Vec<String> {
+        let exposure = self.settings.api.exposure_warnings();
+        let all = [exposure, HostSupport::get().warnings(), swarm.warnings.clone(), self.unreadable_objects()];
+        all.iter().flatten().map(|warning| format!("WARNING: {warning}")).collect()
+    }
+
     fn registry_config(&self) -> RegistryConfig {
         let docker_hub = IndexConfig {
             name: "docker.io".to_owned(),
             secure: true,
             official: true,
-            mirrors: self.settings.registry_mirrors.clone(),
+            mirrors: self.settings.registries.mirrors.clone(),
         };
         let (networks, hosts): (Vec<_>, Vec<_>) =
-            self.settings.insecure_registries.iter().cloned().partition(|registry| registry.contains('/'));
+            self.settings.registries.insecure_registries.iter().cloned().partition(|registry| registry.contains('/'));
         let insecure = |name: String| {
             let config = IndexConfig { name: name.clone(), mirrors: Vec::new(), secure: false, official: false };
             (name, config)
@@ -169,7 +187,7 @@ impl Daemon {
         RegistryConfig {
             insecure_registry_cidrs: networks.into_iter().chain(loopback).collect(),
             index_configs: hosts.into_iter().map(insecure).chain([("docker.io".to_owned(), docker_hub)]).collect(),
-            mirrors: Some(self.settings.registry_mirrors.clone()),
+            mirrors: Some(self.settings.registries.mirrors.clone()),
         }
     }
 

@@ -211,7 +211,7 @@ impl SwarmNode {
         self.ensure_not_in_swarm()?;
         let mut state = self.new_state(&parameters.addresses)?;
         state.managers = vec![state.advertise.to_string()];
-        let (enrolled, init) = join::bootstrap(parameters, &state, self.description.clone()).await?;
+        let (enrolled, init) = join::bootstrap(parameters, &state, self.current_description()).await?;
         let node = enrolled.credentials.holder.node;
         self.become_member(enrolled, state, StartMode::Bootstrap(Box::new(init))).await?;
         Ok(node)
@@ -431,6 +431,11 @@ impl SwarmNode {
     /// Builds this node's swarm state from the address flags, with no known managers yet.
     pub(super) fn new_state(&self, flags: &AddressFlags) -> Result<SwarmState, SwarmError> {
         Ok(SwarmState::on_host(flags, self.advertise_default.as_deref(), &host_addresses())?)
+    }
+
+    /// Returns this node's description. The host may have been renamed since the daemon started.
+    pub(super) fn current_description(&self) -> NodeDescription {
+        NodeDescription { hostname: self.worker.refresh_hostname(), ..self.description.clone() }
     }
 
     fn publish_view(&self) {

@@ -31,7 +31,7 @@ impl SwarmNode {
         let enrolled = issue_credentials(&backup).await?;
         let node = enrolled.credentials.holder.node;
         let manager_parameters = shoal_manager::RestoreParameters {
-            description: self.description.clone(),
+            description: self.current_description(),
             availability: Availability::Active,
             data_path_address: state.data_path.to_string(),
         };

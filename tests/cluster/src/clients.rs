@@ -89,7 +89,7 @@ impl HttpPoller {
 /// Fails if the response is missing or truncated.
 pub fn http_get(server: SocketAddr) -> io::Result<String> {
     let mut connection = connect(server)?;
-    connection.write_all(b"GET / HTTP/1.1\r\n\r\n")?;
+    connection.write_all(b"GET / HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n")?;
     let mut response = String::new();
     connection.read_to_string(&mut response)?;
     let body = response.split_once("\r\n\r\n").and_then(|(_, body)| body.strip_suffix('\n'));

@@ -2,6 +2,8 @@
 
 use std::fs::File;
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
@@ -100,10 +102,29 @@ impl Host {
     /// # Panics
     /// Panics and prints the daemon's log if it does not respond in time.
     pub fn start_daemon(&mut self) {
+        self.spawn_daemon(self.daemon_command(""));
+    }
+
+    /// Starts the daemon as systemd does, with `listener` as an activated socket named `api`. `flags` apply only to
+    /// this start.
+    ///
+    /// # Panics
+    /// Panics and prints the daemon's log if it does not respond in time.
+    pub fn start_activated(&mut self, listener: &UnixListener, notify_socket: &Path, flags: &[&str]) {
+        let mut command = self.daemon_command("exec 3<&0 </dev/null; export LISTEN_PID=$$;");
+        let listener = OwnedFd::from(listener.try_clone().expect("failed to duplicate the listener"));
+        command.args(flags).stdin(listener).env("NOTIFY_SOCKET", notify_socket);
+        command.env("LISTEN_FDS", "1").env("LISTEN_FDNAMES", "api");
+        self.spawn_daemon(command);
+    }
+
+    /// Returns the command that runs the shell commands in `setup`, and then the daemon in the same process.
+    fn daemon_command(&self, setup: &str) -> Command {
         let log = File::options().create(true).append(true).open(self.log()).expect("failed to open the log");
         let mut command = self.lan.command(self.number, "unshare");
         command
-            .args(["--uts", "sh", "-c", "echo \"$0\" > /proc/sys/kernel/hostname && exec \"$@\""])
+            .args(["--uts", "sh", "-c"])
+            .arg(format!(r#"{setup} echo "$0" > /proc/sys/kernel/hostname && exec "$@""#))
             .arg(format!("host{}", self.number))
             .arg(match self.engine {
                 Engine::Shoal => self.program("shoald"),
@@ -119,6 +140,14 @@ impl Host {
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("failed to duplicate the log descriptor"))
             .stderr(log);
+        // The test's registries are on its own LAN, which this machine's proxy cannot reach.
+        for variable in ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"] {
+            command.env_remove(variable).env_remove(variable.to_lowercase());
+        }
+        command
+    }
+
+    fn spawn_daemon(&mut self, mut command: Command) {
         self.daemon = Some(command.spawn().expect("failed to start shoald"));
         wait_for(&format!("host {} responds", self.number), Duration::from_secs(40), || {
             self.assert_alive();

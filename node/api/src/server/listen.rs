@@ -1,13 +1,15 @@
 //! Listen addresses and their bound sockets. This module owns a Unix socket's file: it replaces a stale one, fails if
-//! another daemon is serving it, and sets its mode and group.
+//! another daemon is serving it, and sets its mode and group. It also adopts sockets that another process created.
 
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use nix::sys::socket::{Backlog, SockType, getsockopt, listen, sockopt};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 
 use super::tls::ServerTls;
@@ -19,6 +21,8 @@ pub enum ListenAddress {
     Unix(PathBuf),
     /// `tcp://ADDRESS[:PORT]`; port 2375 when none is given.
     Tcp(SocketAddr),
+    /// `fd://[NAME]`: the sockets that systemd passed, or only those with this name.
+    Activated(Option<String>),
 }
 
 /// Who may connect to a listener.
@@ -40,12 +44,16 @@ pub enum Listener {
 /// An address is invalid or cannot be bound.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    #[error("invalid listen address {address:?}: {reason}; expected unix:///PATH or tcp://IP[:PORT]")]
+    #[error("invalid listen address {address:?}: {reason}; expected unix:///PATH, tcp://IP[:PORT] or fd://[NAME]")]
     Address { address: String, reason: &'static str },
     #[error("another daemon is listening on {0:?}; stop it, or choose another socket with --host")]
     InUse(PathBuf),
     #[error("{0:?} exists and is not a socket; remove it, or choose another path with --host")]
     NotASocket(PathBuf),
+    #[error(
+        "systemd passed a socket that cannot serve the API: use ListenStream with a path or a TCP address, and Accept=no"
+    )]
+    UnusableSocket,
     #[error("failed to {step} {address}")]
     Io {
         step: &'static str,
@@ -62,16 +70,84 @@ impl ListenAddress {
     /// Fails if the address is in use or cannot be bound. Another daemon's socket is never modified.
     pub async fn bind(&self, access: &ListenAccess) -> Result<Listener, ListenError> {
         match self {
-            Self::Unix(path) => bind_unix(path, access.group).await.map(Listener::Unix),
-            Self::Tcp(address) => TcpListener::bind(address)
-                .await
-                .map(|listener| Listener::Tcp(listener, access.tls.clone()))
-                .map_err(|source| ListenError::Io { step: "bind", address: self.to_string(), source }),
+            Self::Unix(path) => {
+                let listener = bind_unix(path).await?;
+                self.set_socket_access(access.group)?;
+                Ok(Listener::Unix(listener))
+            }
+            Self::Tcp(address) => {
+                let listener = TcpListener::bind(address).await.map_err(self.failed("bind"))?;
+                Ok(Listener::Tcp(listener, access.tls.clone()))
+            }
+            Self::Activated(_) => {
+                Err(ListenError::Address { address: self.to_string(), reason: "only systemd can bind it" })
+            }
         }
     }
-}
 
-impl ListenAddress {
+    /// Returns the address on which `socket` listens.
+    ///
+    /// # Errors
+    /// Fails unless it is a listening TCP socket, or a Unix stream socket with a file. An abstract Unix socket has no
+    /// permissions, so every user could connect.
+    pub fn of_socket(socket: &OwnedFd) -> Result<Self, ListenError> {
+        let listens = getsockopt(socket, sockopt::AcceptConn) == Ok(true)
+            && getsockopt(socket, sockopt::SockType) == Ok(SockType::Stream);
+        let address = || {
+            if let Ok(address) = std::os::unix::net::UnixListener::from(socket.try_clone().ok()?).local_addr() {
+                return address.as_pathname().map(|path| Self::Unix(path.to_owned()));
+            }
+            std::net::TcpListener::from(socket.try_clone().ok()?).local_addr().ok().map(Self::Tcp)
+        };
+        address().filter(|_| listens).ok_or(ListenError::UnusableSocket)
+    }
+
+    /// Takes over a socket that already listens on this address. Call it in the context of a Tokio runtime.
+    ///
+    /// # Errors
+    /// Fails if `socket` is not such a socket.
+    pub fn adopt(&self, socket: OwnedFd, access: &ListenAccess) -> Result<Listener, ListenError> {
+        let attempt = || -> io::Result<Listener> {
+            // Clients identify the server with SO_PEERCRED, which names the last process that called listen(2).
+            listen(&socket, Backlog::MAXCONN)?;
+            if let Self::Unix(_) = self {
+                let listener = std::os::unix::net::UnixListener::from(socket);
+                listener.set_nonblocking(true)?;
+                return UnixListener::from_std(listener).map(Listener::Unix);
+            }
+            let listener = std::net::TcpListener::from(socket);
+            listener.set_nonblocking(true)?;
+            Ok(Listener::Tcp(TcpListener::from_std(listener)?, access.tls.clone()))
+        };
+        attempt().map_err(self.failed("listen on"))
+    }
+
+    /// Lets only the owner and `group` connect to a Unix socket. `None` means the daemon's own group.
+    ///
+    /// # Errors
+    /// Fails if the socket file cannot be changed.
+    pub fn set_socket_access(&self, group: Option<u32>) -> Result<(), ListenError> {
+        let Self::Unix(path) = self else { return Ok(()) };
+        let group = group.unwrap_or_else(|| nix::unistd::getegid().as_raw());
+        std::os::unix::fs::chown(path, None, Some(group)).map_err(self.failed("set the group of"))?;
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(SOCKET_MODE))
+            .map_err(self.failed("set the mode of"))
+    }
+
+    /// Returns whether both addresses name the same socket, as `/var/run/shoal.sock` and `/run/shoal.sock` do.
+    #[must_use]
+    pub fn is_same(&self, other: &Self) -> bool {
+        let canonical = |address: &Self| match address {
+            Self::Unix(path) => Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?)),
+            _ => None,
+        };
+        self == other || canonical(self).is_some_and(|path| canonical(other) == Some(path))
+    }
+
+    fn failed(&self, step: &'static str) -> impl FnOnce(io::Error) -> ListenError {
+        move |source| ListenError::Io { step, address: self.to_string(), source }
+    }
+
     /// Removes the socket file after the server has stopped, so that clients fail immediately.
     pub fn remove_socket_file(&self) {
         let Self::Unix(path) = self else { return };
@@ -81,6 +157,21 @@ impl ListenAddress {
             }
             _ => {}
         }
+    }
+}
+
+impl Listener {
+    /// Returns another descriptor of the same socket.
+    ///
+    /// # Errors
+    /// Fails if the process has too many open files.
+    pub fn duplicate(&self) -> Result<OwnedFd, ListenError> {
+        let socket = match self {
+            Self::Unix(listener) => listener.as_fd(),
+            Self::Tcp(listener, _) => listener.as_fd(),
+        };
+        let failed = |source| ListenError::Io { step: "duplicate", address: "the API socket".to_owned(), source };
+        socket.try_clone_to_owned().map_err(failed)
     }
 }
 
@@ -95,6 +186,9 @@ impl FromStr for ListenAddress {
             } else {
                 Err(invalid("the path is not absolute"))
             };
+        }
+        if let Some(name) = text.strip_prefix("fd://") {
+            return Ok(Self::Activated((!matches!(name, "" | "*")).then(|| name.to_owned())));
         }
         let Some(host) = text.strip_prefix("tcp://") else { return Err(invalid("unknown scheme")) };
         let host = host.trim_end_matches('/').replace("localhost", "127.0.0.1");
@@ -112,20 +206,18 @@ impl fmt::Display for ListenAddress {
         match self {
             Self::Unix(path) => write!(f, "unix://{}", path.display()),
             Self::Tcp(address) => write!(f, "tcp://{address}"),
+            Self::Activated(name) => write!(f, "fd://{}", name.as_deref().unwrap_or_default()),
         }
     }
 }
 
-async fn bind_unix(path: &Path, group: Option<u32>) -> Result<UnixListener, ListenError> {
+async fn bind_unix(path: &Path) -> Result<UnixListener, ListenError> {
     let failed = |step| move |source| ListenError::Io { step, address: path.display().to_string(), source };
     remove_stale(path).await?;
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory).map_err(failed("create the directory for"))?;
     }
-    let listener = UnixListener::bind(path).map_err(failed("bind"))?;
-    std::os::unix::fs::chown(path, None, group).map_err(failed("set the group of"))?;
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(SOCKET_MODE)).map_err(failed("set the mode of"))?;
-    Ok(listener)
+    UnixListener::bind(path).map_err(failed("bind"))
 }
 
 /// Removes the socket file if no process is listening on it.
@@ -166,7 +258,9 @@ mod tests {
         assert_eq!(read("tcp://localhost:1/").unwrap(), "tcp://127.0.0.1:1");
         assert_eq!(read("tcp://[::1]:7").unwrap(), "tcp://[::1]:7");
         assert_eq!(read("tcp://[::1]").unwrap(), "tcp://[::1]:2375");
-        for broken in ["", "x", "unix://x", "fd://", "tcp://a:b", "tcp://1.2.3.4:99999"] {
+        assert_eq!(read("fd://").unwrap(), "fd://");
+        assert_eq!(read("fd://api").unwrap(), "fd://api");
+        for broken in ["", "x", "unix://x", "tcp://a:b", "tcp://1.2.3.4:99999"] {
             assert!(read(broken).unwrap_err().to_string().contains("expected unix:///PATH"), "{broken}");
         }
     }

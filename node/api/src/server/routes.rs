@@ -36,6 +36,8 @@ fn system_routes() -> Router<App> {
         .route("/info", get(system::info))
         .route("/auth", post(system::authenticate))
         .route("/system/df", get(system::disk_usage))
+        .route("/shoal/doctor", get(system::doctor))
+        .route("/shoal/shutdown", post(system::shut_down_host))
         .route("/events", get(events::stream))
         .route("/plugins", get(system::list_plugins))
         .route("/plugins/{*rest}", get(system::inspect_plugin))

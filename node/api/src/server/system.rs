@@ -1,7 +1,7 @@
-//! Handlers for the daemon itself: ping, version, info, registry login and disk usage.
+//! Handlers for the daemon itself: ping, version, info, registry login, disk usage, host checks and shutdown.
 
 use axum::extract::{Path, State};
-use axum::http::{HeaderName, header};
+use axum::http::{HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 
 use super::app::App;
@@ -43,6 +43,15 @@ pub(super) async fn info(State(app): State<App>) -> HandlerResult {
 
 pub(super) async fn disk_usage(State(app): State<App>) -> HandlerResult {
     response::json(&app.backend.disk_usage().await?)
+}
+
+pub(super) async fn doctor(State(app): State<App>) -> HandlerResult {
+    response::json(&app.backend.doctor().await?)
+}
+
+pub(super) async fn shut_down_host(State(app): State<App>) -> HandlerResult {
+    app.backend.shut_down_host().await?;
+    response::empty(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn authenticate(State(app): State<App>, JsonBody(auth): JsonBody<AuthConfig>) -> HandlerResult {

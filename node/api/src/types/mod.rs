@@ -12,6 +12,7 @@ mod container;
 mod container_config;
 mod container_create;
 mod container_spec;
+mod doctor;
 mod dry_run;
 mod embedded;
 mod events;
@@ -54,6 +55,7 @@ pub use container_spec::{
     AppArmorOpts, ConfigReference, ContainerSpec, CredentialSpec, DnsConfig, FileTarget, HealthConfig, Privileges,
     SeLinuxContext, SeccompOpts, SecretReference, Ulimit,
 };
+pub use doctor::{DoctorCheck, DoctorReport, DoctorStatus};
 pub use dry_run::{
     DomainSurvival, Forecast, HostName, PlanRequest, ServiceForecast, ServiceLoss, Survival, TaskForecast,
 };

@@ -65,6 +65,11 @@ fn security_settings_apply_or_prevent_startup() {
             assert!(error.contains(name), "{error}");
         }
     }
+    // In a new user namespace, the process is nobody.
+    let mut unprivileged = swarm.hosts[0].command("unshare");
+    unprivileged.current_dir(swarm.directory().join("other")).arg("--user").arg(binary("shoald"));
+    unprivileged.arg("--config-file=daemon.json");
+    assert!(run(&mut unprivileged, Duration::from_secs(30)).expect_failure().contains("run this command as root"));
     assert!(!swarm.directory().join("other/data").exists(), "a daemon that failed to start created its data root");
 
     let profile = swarm.directory().join("seccomp.json");

@@ -3,8 +3,8 @@
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use shoal_api::types::{
-    AuthConfig, AuthStatus, Commit, DiskUsage, LocalNodeState, Peer, PluginsInfo, RuntimeInfo, SwarmInfo, SystemInfo,
-    SystemVersion, Timestamp, VersionComponent,
+    AuthConfig, AuthStatus, Commit, DiskUsage, DoctorCheck, DoctorReport, DoctorStatus, LocalNodeState, Peer,
+    PluginsInfo, RuntimeInfo, SwarmInfo, SystemInfo, SystemVersion, Timestamp, VersionComponent,
 };
 use shoal_api::{ApiError, EventFeed, SwarmMembership, SystemBackend};
 use tokio::sync::broadcast::error::RecvError;
@@ -76,6 +76,17 @@ impl SystemBackend for Fake {
     async fn disk_usage(&self) -> Result<DiskUsage, ApiError> {
         self.record("disk_usage()".into());
         Ok(DiskUsage { layers_size: 7, ..DiskUsage::default() })
+    }
+
+    async fn doctor(&self) -> Result<DoctorReport, ApiError> {
+        self.record("doctor()".into());
+        let (name, message, fix) = ("clock".into(), "not synchronized".into(), "enable NTP".into());
+        Ok(DoctorReport { checks: vec![DoctorCheck { name, status: DoctorStatus::Warning, message, fix }] })
+    }
+
+    async fn shut_down_host(&self) -> Result<(), ApiError> {
+        self.record("shut_down_host()".into());
+        Ok(())
     }
 
     async fn authenticate(&self, auth: AuthConfig) -> Result<AuthStatus, ApiError> {
