@@ -13,6 +13,8 @@ pub struct BridgeSettings {
     pub bridge_address: Option<Cidr>,
     /// `--ip`: the host address of ports that are published on the default bridge without an address.
     pub default_host_ip: Option<IpAddr>,
+    /// `--mtu`: the default bridge's MTU in bytes.
+    pub mtu: Option<u32>,
     /// `--icc`: whether containers on the default bridge can reach each other.
     pub inter_container: bool,
     /// `--ip-forward`: whether Shoal may enable IP forwarding on the host.
@@ -28,6 +30,7 @@ impl Default for BridgeSettings {
             address_pools: Vec::new(),
             bridge_address: None,
             default_host_ip: None,
+            mtu: None,
             inter_container: true,
             enable_forwarding: true,
             drop_foreign_forwarding: true,

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use shoal_proto::model::{Id, NodeId};
 
-use super::BridgeSettings;
+use super::{BridgeSettings, DnsSockets};
 
 /// The network configuration, fixed at startup.
 #[derive(Debug, Clone)]
@@ -20,10 +20,15 @@ pub struct NetworkConfig {
     pub bridges: BridgeSettings,
     /// The daemon's exec root, which contains the state files and namespace mounts of both scopes.
     pub exec_root: PathBuf,
-    /// Whether tasks see the source addresses of clients on published ports. `None` enables this if the kernel supports
-    /// it (Linux 5.16). All hosts in a swarm should agree. If disabled, tasks see the address of the host that the
-    /// client connected to.
+    /// The daemon's `--dns` servers. If empty, those in the host's resolv.conf are used.
+    pub nameservers: Vec<IpAddr>,
+    /// The containers' DNS sockets, including those from before a restart.
+    pub dns_sockets: DnsSockets,
+    /// Whether tasks see the source addresses of clients on published ports. `None` enables this if the kernel has eBPF
+    /// or the nftables egress hook. If disabled, tasks see the address of the host that the client connected to.
     pub keep_client_addresses: Option<bool>,
+    /// Whether the nftables egress hook (Linux 5.16) is used if it exists. Tests clear this to emulate older kernels.
+    pub use_egress_hook: bool,
     /// How often the kernel state is compared with the desired state.
     pub verify_period: Duration,
     /// How long a published port must be free before it is reserved, in case another process that needs it is starting.
@@ -109,7 +114,10 @@ impl NetworkConfig {
         Self {
             bridges: BridgeSettings::default(),
             exec_root,
+            nameservers: Vec::new(),
+            dns_sockets: DnsSockets::default(),
             keep_client_addresses: None,
+            use_egress_hook: true,
             verify_period: super::limits::VERIFY_PERIOD,
             port_grace_period: super::limits::PORT_GRACE_PERIOD,
             spare_namespaces: super::limits::SPARE_NAMESPACES,

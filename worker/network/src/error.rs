@@ -69,6 +69,11 @@ pub enum NetworkError {
     /// All addresses in the subnet are allocated.
     #[error("no free addresses in {0}: stop containers or give the bridge a larger subnet")]
     AddressesExhausted(Cidr),
+    /// The bridge has the kernel's maximum of 1,023 ports.
+    #[error(
+        "bridge {0} is full: Linux allows 1023 containers on a bridge, and 1022 on an overlay network, per host; stop containers or use another host"
+    )]
+    BridgeFull(String),
     /// `--bip` changed while containers use the default bridge.
     #[error(
         "--bip {requested} cannot be applied while containers are attached to the default bridge at {current}: start the daemon without --bip, stop those containers, and try again"

@@ -4,7 +4,7 @@
 //! after a plan fails, none of its steps remain queued.
 
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
@@ -12,18 +12,18 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use netlink_sys::protocols::NETLINK_NETFILTER;
-use nix::libc::{EINVAL, ENOENT, EOPNOTSUPP};
+use nix::libc::{EINVAL, ENOENT, EOPNOTSUPP, EXFULL};
 use nix::sys::statfs::{NSFS_MAGIC, statfs};
 
-use super::ebpf::{FlowTable, MeshFlows};
-use super::firewall::{REFUSED, Transaction, VIP_TABLE, VIPS, container_rules};
+use super::ebpf::{FlowTable, MeshFlows, attach_reply_program};
+use super::firewall::{REFUSED, ReplyHook, Transaction, VIP_TABLE, VIPS, container_rules};
 use super::limits::{PORT_WAIT, PORT_WAIT_MAX};
 use super::netlink::{
-    Channel, Namespace, Reaper, Rejection, RouteChannel, SparePool, chains, commit, generation, mount_namespace,
-    translations, unmount_namespace,
+    Channel, Namespace, Reaper, Rejection, RouteChannel, SparePool, TunQueue, chains, commit, generation,
+    mount_namespace, translations, unmount_namespace,
 };
 use super::plan::{NetworkPlan, Step, StepScope};
-use super::{LinkSharing, NetworkError, NetworkScope};
+use super::{LinkSharing, MacAddress, NetworkError, NetworkScope};
 
 /// The netlink sockets and the helper threads that apply plans.
 #[derive(Debug)]
@@ -59,24 +59,32 @@ impl Executor {
         outcome.map_err(|failure| {
             self.routes.reset();
             let step = failure.position.and_then(|position| plan.steps.get(position));
+            if let (Some((_, Step::Veth { bridge, .. })), Some(EXFULL)) = (step, failure.error.raw_os_error()) {
+                return NetworkError::BridgeFull(bridge.clone());
+            }
             let step = step.map_or_else(|| "communicate with the kernel".to_owned(), |(_, step)| step.to_string());
             NetworkError::Kernel { step, source: failure.error }
         })
     }
 
-    /// Returns whether the kernel supports the rules that route a container's replies. Tests this in a throwaway
-    /// namespace.
-    pub(super) fn supports_return_path(&mut self) -> io::Result<bool> {
-        let mut scratch = self.spares.take()?;
-        let result =
-            container_rules("lo", std::iter::empty()).iter().try_for_each(|rules| commit(&mut scratch.firewall, rules));
-        match result {
-            Ok(()) => Ok(true),
-            Err(failure) => match failure.error.raw_os_error() {
-                Some(EOPNOTSUPP | ENOENT | EINVAL) => Ok(false),
-                _ => Err(failure.error),
-            },
+    /// Returns how the kernel can readdress a container's replies. Tests this in a throwaway namespace.
+    pub(super) fn find_reply_hook(&mut self, use_egress_hook: bool) -> io::Result<ReplyHook> {
+        test_reply_hooks(&mut self.spares.take()?, use_egress_hook)
+    }
+
+    /// Creates a persistent TAP device with this MAC address, unless it exists.
+    ///
+    /// A TAP device always starts with a random address, which udev may replace at any later moment. It is therefore
+    /// created in a throwaway namespace, where udev does not see it, and moved here once it has its own.
+    pub(super) fn create_tap(&mut self, name: &str, mac: MacAddress) -> io::Result<()> {
+        if self.routes.find_link(name)?.is_some() {
+            return Ok(());
         }
+        let mut scratch = self.spares.take()?;
+        scratch.within(|| TunQueue::open(name).map(drop))?;
+        let addressed = scratch.routes.queue(&Step::Mac { name: name.to_owned(), mac }, 0, None);
+        addressed.and_then(|()| scratch.routes.flush()).map_err(|failure| failure.error)?;
+        scratch.routes.move_link(name, &fs::File::open("/proc/thread-self/ns/net")?.into())
     }
 
     /// Checks that a macvlan or ipvlan interface can be created on `parent`. Tests this in a throwaway namespace.
@@ -181,6 +189,13 @@ impl Executor {
         }
     }
 
+    /// Schedules a flush of the UDP flows that reached the host's `ports` before they were published.
+    pub(super) fn flush_untranslated(&mut self, ports: BTreeSet<u16>) {
+        if let Err(error) = self.reaper.flush_untranslated(ports) {
+            tracing::warn!(%error, "failed to flush UDP flows to newly published ports; they remain until they expire");
+        }
+    }
+
     /// Schedules reconnection of the UDP sockets in `namespaces` that connected to these virtual IPs while they had no
     /// backends.
     pub(super) fn reconnect_waiting(&mut self, vips: Vec<IpAddr>, namespaces: Vec<PathBuf>) {
@@ -237,6 +252,10 @@ impl Executor {
                     namespace.routes.flush()?;
                     namespace.set(path, value).map_err(at_step)?;
                 }
+                (Step::ReplyProgram { link }, _, Some(namespace)) => {
+                    self.routes.flush()?;
+                    attach_inside(namespace, link).map_err(at_step)?;
+                }
                 (Step::SubinterfaceRemoved { namespace, inside }, ..) => {
                     delete_inside(namespace, inside).map_err(at_step)?
                 }
@@ -263,6 +282,30 @@ impl Executor {
         }
         inside.as_mut().map_or(Ok(()), |namespace| namespace.routes.flush())
     }
+}
+
+/// Returns the first way of readdressing replies that works in the empty namespace `scratch`.
+pub(super) fn test_reply_hooks(scratch: &mut Namespace, use_egress_hook: bool) -> io::Result<ReplyHook> {
+    let mut accepts = |hook| {
+        let tables = container_rules("lo", std::iter::empty(), hook);
+        match tables.iter().try_for_each(|table| commit(&mut scratch.firewall, table)) {
+            Ok(()) => Ok(true),
+            Err(failure) if matches!(failure.error.raw_os_error(), Some(EOPNOTSUPP | ENOENT | EINVAL)) => Ok(false),
+            Err(failure) => Err(failure.error),
+        }
+    };
+    if use_egress_hook && accepts(ReplyHook::Nftables)? {
+        return Ok(ReplyHook::Nftables);
+    }
+    let works = accepts(ReplyHook::Ebpf)?
+        && attach_inside(scratch, "lo")
+            .inspect_err(|error| tracing::debug!(%error, "tc programs are unavailable"))
+            .is_ok();
+    Ok(if works { ReplyHook::Ebpf } else { ReplyHook::Missing })
+}
+
+fn attach_inside(namespace: &Namespace, link: &str) -> io::Result<()> {
+    namespace.within(|| attach_reply_program(link).map_err(io::Error::other))
 }
 
 /// Deletes an interface in the namespace mounted at `namespace`. Does nothing if the namespace is gone, as after a

@@ -19,14 +19,15 @@
 
 mod actor;
 mod bridge_settings;
+mod cleanup;
 mod config;
 mod desired;
-mod dns_sockets;
 mod ebpf;
 mod error;
 mod executor;
 mod firewall;
 mod host;
+mod host_check;
 mod host_routes;
 mod limits;
 mod macvlan;
@@ -49,27 +50,28 @@ mod tests;
 
 pub use actor::{NetworkActor, Networks, ProgrammedVips};
 pub use bridge_settings::{AddressPool, BridgeSettings};
+pub use cleanup::{CleanupReport, clean_up};
 pub use config::{Mechanism, NetworkConfig, NetworkScope, SwarmConfig, Tag, UnknownMechanism, tag_of_link};
 pub use desired::{
     Attachment, AttachmentNetwork, Backend, Endpoint, EndpointRequest, HostPort, InterfaceOptions, LocalMedium,
     LocalNetwork, LocalSubnet, MacAddress, MacAddressError, NetworkKind, NetworkPlanInput, Peer, PublishedPort,
     PublishedService, TunnelEnd, VirtualService,
 };
-pub(crate) use dns_sockets::NetnsHandle;
-pub use dns_sockets::ResolverSockets;
 pub use error::NetworkError;
 pub use host::{
     ContainerEndpoint, ContainerInterface, ContainerRef, EndpointConfig, HostNetworkError, HostNetworks, LocalMember,
     LocalNetworkRecord, LocalNetworkSpec, LocalNetworkView, NetworkEvent, PortRequest, RequestedAttachments,
     SwarmNetworks,
 };
+pub use host_check::{HostCheck, check_host};
 pub use host_routes::{host_routes, host_routes_changed_from};
-pub use limits::TUNNEL_KEY_AGE;
+pub use limits::{BRIDGE_CAPACITY, TUNNEL_KEY_AGE};
 pub use macvlan::{IpvlanFlag, IpvlanMode, LinkSharing, MacvlanMode, SharedLink};
 pub use netlink::{ChecksumSocket, FallbackSocket, FrameSocket, PathSocket, ProbePort};
 pub use ports::bound_addresses;
 pub use probes::{Fallbacks, ProbeSockets};
 pub use readiness::{PortReadiness, await_listeners};
+pub use resolver::{DnsSockets, ResolverSockets};
 pub use traffic::count_traffic;
 pub use tunnel_keys::TunnelKeys;
 pub use wireguard::check_tunnel_keys;

@@ -25,8 +25,9 @@ pub(super) const IPV6_MTU: u32 = 1280;
 /// Elements in one netlink message: an attribute holds at most 65,535 bytes and an element takes at most 64.
 pub(super) const ELEMENTS_PER_MESSAGE: usize = 1000;
 
-/// The send buffer of netlink sockets, in bytes. A whole ruleset is sent as one batch in one datagram.
-pub(super) const SEND_BUFFER: usize = 8 << 20;
+/// The send buffer of netlink sockets, in bytes. A whole ruleset is sent as one batch in one datagram, and each
+/// published port takes about 200 bytes. No memory is reserved in advance.
+pub(super) const SEND_BUFFER: usize = 32 << 20;
 
 /// How often the kernel state is compared with the desired state.
 pub(super) const VERIFY_PERIOD: Duration = Duration::from_secs(5);
@@ -47,6 +48,10 @@ pub(super) const CONTAINER_ID_LENGTH_MAX: usize = 128;
 /// The maximum number of interfaces per container. The index is encoded in one character of the veth name.
 pub(super) const ATTACHMENTS_MAX: usize = 62;
 
+/// The number of containers that fit on any bridge. Linux allows 1,023 ports, and on an overlay network the VXLAN
+/// interface takes one.
+pub const BRIDGE_CAPACITY: u32 = 1022;
+
 /// The polling interval for a bridge port's state. An idle kernel takes much less than this.
 pub(super) const PORT_WAIT: Duration = Duration::from_micros(200);
 
@@ -60,6 +65,14 @@ pub(super) const PROBE_ETHERTYPE: u16 = 0x88b5;
 /// How long a published port must be free before it is reserved. Long enough for a host server to restart, or to start
 /// at boot.
 pub(super) const PORT_GRACE_PERIOD: Duration = Duration::from_secs(60);
+
+/// The maximum number of a service's ports of one protocol that are reserved against other processes. A reservation
+/// takes two sockets, so larger ranges are only checked for conflicts.
+pub(super) const RESERVED_PORTS_MAX: usize = 256;
+
+/// The capacity of the eBPF map `published` in `mesh_maps.h`. A port takes one entry per IP family, and nftables
+/// forwards those that do not fit.
+pub(super) const EBPF_PORTS_MAX: usize = 65_536;
 
 /// Bytes that the tunnel of encrypted networks adds over IPv4: IPv4 20, UDP 8, WireGuard 32.
 pub(super) const TUNNEL_OVERHEAD_V4: u32 = 60;
@@ -169,6 +182,9 @@ pub(super) const FLOW_IDLE_UDP: Duration = Duration::from_secs(300);
 pub(crate) const PROBE_PERIOD: Duration = Duration::from_millis(100);
 /// Probes that may go unanswered. This tolerates two lost frames and a CPU stall on the peer.
 pub(crate) const PROBES_MISSED: u64 = 3;
+/// Ticks between probes of a peer's daemon. With [`PROBES_MISSED`], its absence is reported within a second, well
+/// before its heartbeats time out.
+pub(crate) const DAEMON_PROBE_INTERVAL_TICKS: u64 = 2;
 /// If a tick comes later than this after the previous one and nothing was received meanwhile, this node was stalled
 /// itself, so no peer is charged a miss.
 pub(crate) const PROBE_LATENESS_MAX: Duration = Duration::from_millis(200);

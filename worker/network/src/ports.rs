@@ -178,6 +178,7 @@ fn parse_proc_address(listed: &str) -> Option<IpAddr> {
 /// A row of a `/proc/net` socket table.
 struct FoundSocket {
     address: String,
+    port: u16,
     user: String,
     inode: String,
 }
@@ -187,8 +188,17 @@ fn socket_with(protocol: PortProtocol, port: u16) -> Option<String> {
     sockets_with(protocol, port).into_iter().next().map(|socket| socket.inode)
 }
 
+/// Returns the ports that a socket listens on, or is bound to.
+pub(super) fn ports_in_use(protocol: PortProtocol) -> BTreeSet<u16> {
+    server_sockets(protocol).into_iter().map(|socket| socket.port).collect()
+}
+
 /// Returns the sockets that listen on, or are bound to, a port.
 fn sockets_with(protocol: PortProtocol, port: u16) -> Vec<FoundSocket> {
+    server_sockets(protocol).into_iter().filter(|socket| socket.port == port).collect()
+}
+
+fn server_sockets(protocol: PortProtocol) -> Vec<FoundSocket> {
     // TCP sockets that listen, and UDP sockets without a peer.
     const LISTENING: &str = "0A";
     const WITHOUT_PEER: &str = "07";
@@ -196,18 +206,18 @@ fn sockets_with(protocol: PortProtocol, port: u16) -> Vec<FoundSocket> {
         PortProtocol::Udp => ["udp", "udp6"],
         PortProtocol::Tcp | PortProtocol::Sctp => ["tcp", "tcp6"],
     };
-    let suffix = format!(":{port:04X}");
     let mut found = Vec::new();
     for table in tables {
         // A kernel without IPv6 has no IPv6 table.
         let listing = fs::read_to_string(format!("/proc/thread-self/net/{table}")).unwrap_or_default();
         found.extend(listing.lines().skip(1).filter_map(|line| {
             let fields: Vec<&str> = line.split_whitespace().collect();
-            let address = fields.get(1)?.strip_suffix(&suffix)?;
+            let (address, port) = fields.get(1)?.split_once(':')?;
+            let port = u16::from_str_radix(port, 16).ok()?;
             let state = if protocol == PortProtocol::Udp { WITHOUT_PEER } else { LISTENING };
             let holds = fields.get(3) == Some(&state);
             let field = |index: usize| fields.get(index).map(|field| (*field).to_owned());
-            let found = || Some(FoundSocket { address: address.to_owned(), user: field(7)?, inode: field(9)? });
+            let found = || Some(FoundSocket { address: address.to_owned(), port, user: field(7)?, inode: field(9)? });
             if holds { found() } else { None }
         }));
     }

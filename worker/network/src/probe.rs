@@ -5,6 +5,9 @@
 //! `checksum_probe` detects broken checksum offload, `tcp_probe` checks that TCP passes, and `fallback_port` tries the
 //! fallback port. This file holds the actor that owns the sockets and the timer, and applies path MTUs and workarounds.
 //!
+//! A rule in the kernel answers liveness probes (`firewall::probe_replies`), so a host stays reachable while its daemon
+//! is away. This actor answers them only if that rule is missing.
+//!
 //! The worker core decides what to do about unreachable hosts. Invariant: while there are hosts to probe, the sockets
 //! are open or opening them is being retried.
 
@@ -173,16 +176,19 @@ impl<I: From<PathFaults>> Actor<I> {
 
     fn faults(&self) -> PathFaults {
         let tcp = self.sockets.as_ref().and_then(|sockets| sockets.tcp.as_ref());
+        let daemon_away = self.liveness.nodes_without_daemon();
         PathFaults {
             unreachable: self.liveness.unreachable_nodes(),
-            low_mtu: self.path_mtus.low_mtu_nodes(),
+            low_mtu: &self.path_mtus.low_mtu_nodes() - &daemon_away,
             bad_checksum: self.checksums.bad_checksum_nodes(),
             tcp_black_hole: tcp.map(TcpProbes::black_holed_nodes).unwrap_or_default(),
-            tunnel_unreachable: self.tunnel_unreachable_nodes(),
+            // The tunnel stops with the daemon, which is no fault of the path.
+            tunnel_unreachable: &self.tunnel_unreachable_nodes() - &daemon_away,
             on_fallback_port: self.nodes_on_fallback_port(),
             software_checksums: self.fallbacks.software_checksums,
             tunnel_filtered: *self.tunnel_blocked.borrow(),
             ports_in_use: self.port_conflicts.borrow().clone(),
+            daemon_away,
         }
     }
 
@@ -364,6 +370,7 @@ impl<I: From<PathFaults>> Actor<I> {
                     continue;
                 }
                 FrameKind::MtuReply => {
+                    self.liveness.on_daemon_reply(from, &frame);
                     self.path_mtus.on_reply(from, &frame);
                     continue;
                 }

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use shoal_fs::state_file::{self, Durability};
 use shoal_proto::model::{Cidr, NetworkId};
 
+use super::firewall::IpFamily;
 use super::plan::{EndpointLayout, LocalRecord, OverlayRecord};
 use super::{AttachmentNetwork, Endpoint, EndpointRequest, NetworkError, NetworkScope};
 
@@ -117,7 +118,11 @@ impl StateFiles {
         }
         remove(&self.root.join("network.json"))?;
         for directory in [self.namespaces(), self.endpoints()] {
-            fs::remove_dir(&directory).map_err(|source| NetworkError::File { path: directory, source })?;
+            if let Err(source) = fs::remove_dir(&directory)
+                && source.kind() != ErrorKind::NotFound
+            {
+                return Err(NetworkError::File { path: directory, source });
+            }
         }
         Ok(())
     }
@@ -133,6 +138,14 @@ impl StateFiles {
     fn endpoint(&self, container: &str) -> PathBuf {
         self.endpoints().join(format!("{container}.json"))
     }
+}
+
+/// Returns the file that exists if this daemon has enabled forwarding for an IP family since the host booted.
+pub(super) fn forwarding_marker(exec_root: &Path, family: IpFamily) -> Result<PathBuf, NetworkError> {
+    const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+    let boot = fs::read_to_string(BOOT_ID).map_err(|source| NetworkError::File { path: BOOT_ID.into(), source })?;
+    let version = if family == IpFamily::V4 { "ipv4" } else { "ipv6" };
+    Ok(exec_root.join(format!("enabled-{version}-forwarding.{}", boot.trim())))
 }
 
 fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, NetworkError> {

@@ -18,8 +18,8 @@ fn ten_thousand_udp_ports_are_published_on_every_node() {
     swarm.wait_running(0, "web", 2, &[]);
     for (index, host) in swarm.hosts.iter().enumerate() {
         assert_eq!(swarm.wait_responses(index, 8080, 2).len(), 2);
-        let rules = run(host.command("nft").arg("list ruleset"), TIMEOUT).ok();
-        assert!(rules.contains("udp . 20000 : 40000"), "host {index} does not forward the last port");
+        let rules = run(host.command("nft").arg("list ruleset"), TIMEOUT);
+        assert!(rules.ok().contains("udp . 20000 : 40000"), "host {index} does not forward the last port");
     }
     swarm.hosts[0].shoal(&["network", "verify"]).ok();
 }

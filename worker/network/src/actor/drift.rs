@@ -3,6 +3,7 @@
 //! rules.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use super::Actor;
 use super::start::kernel;
@@ -11,14 +12,14 @@ use crate::netlink::Namespace;
 use crate::plan::{
     Interface, NetworkPlan, OverlayRecord, PeerTable, Step, StepScope, Underlay, bridge_plan, network_plan, peer_plan,
 };
-use crate::{AttachmentNetwork, NetworkError};
+use crate::{AttachmentNetwork, LocalMedium, MacAddress, NetworkError};
 
 impl Actor {
     /// Restores any missing configuration. Returns a message for each item restored.
     pub(super) fn repair_drift(&mut self) -> Result<Vec<String>, NetworkError> {
         let actual = self.executor.routes.snapshot().map_err(kernel("read the host's network configuration"))?;
         let present = &actual.links;
-        let mut plan = NetworkPlan::default();
+        let mut plan = self.bridge_mac_plan(present);
         for bridge in self.scopes.values().map(|scope| &scope.bridge) {
             plan.steps
                 .extend(bridge_plan(&bridge.name, (bridge.gateway, bridge.gateway_ipv6), bridge.mtu, present).steps);
@@ -55,16 +56,25 @@ impl Actor {
         let mut differences: Vec<String> =
             missing.steps.iter().map(|(_, step)| format!("reverted by another process: {step}")).collect();
         self.executor.perform(&missing)?;
-        if missing
-            .steps
-            .iter()
-            .any(|(_, step)| matches!(step, Step::Bridge { .. } | Step::Vxlan { .. } | Step::Mtu { .. }))
-        {
+        if missing.steps.iter().any(|(_, step)| {
+            matches!(step, Step::Bridge { .. } | Step::Vxlan { .. } | Step::Mtu { .. } | Step::Mac { .. })
+        }) {
             self.reapply_offloads();
-            // An interface's sysctls can only be checked once it exists.
+            // An interface's sysctls can only be checked once it exists, and a new MAC address flushes its neighbours.
             differences.extend(self.repair_drift()?);
         }
         Ok(differences)
+    }
+
+    /// Returns the MAC addresses of the existing bridges. Peers and eBPF programs derive them from the host's addresses.
+    fn bridge_mac_plan(&self, present: &BTreeSet<String>) -> NetworkPlan {
+        let own = self.scopes.values().map(|scope| (&scope.bridge.name, scope.bridge.gateway.address));
+        let overlays = self.networks.values().filter_map(|network| Some((&network.bridge, network.spec.node_address?)));
+        let locals = self.locals.networks.values().filter(|local| local.spec.medium == LocalMedium::Bridge);
+        let bridges = own.chain(overlays).chain(locals.map(|local| (&local.bridge, local.spec.gateway)));
+        let step =
+            |(name, address): (&String, IpAddr)| Step::Mac { name: name.clone(), mac: MacAddress::from_ip(address) };
+        NetworkPlan::on_host(bridges.filter(|(name, _)| present.contains(*name)).map(step))
     }
 
     /// Reports interface settings and addresses that are missing inside containers. They are not restored, because the

@@ -80,7 +80,7 @@ impl Actor {
         };
         let container = record.request.container_id.clone();
         self.save_endpoint(&record)?;
-        let plan = endpoint_plan(&record.layout);
+        let plan = endpoint_plan(&record.layout, self.reply_hook);
         let endpoint = record.endpoint.clone();
         self.endpoints.insert(container.clone(), record);
         self.held_ports.insert(container.clone(), held);
@@ -111,22 +111,26 @@ impl Actor {
         let Some(record) = self.endpoints.get_mut(container) else { return Ok(()) };
         record.complete = true;
         self.save_endpoint(&self.endpoints[container])?;
-        self.update_swarm_fast_path()
+        let interfaces = self.endpoints[container].layout.interfaces.clone();
+        self.swarm_path().map_or(Ok(()), |mut path| path.add_to_fast_path(&interfaces))
     }
 
     pub(super) fn remove_endpoint(&mut self, container: &str) -> Result<(), NetworkError> {
+        self.config.dns_sockets.remove(container);
         let Some(known) = self.endpoints.remove(container) else { return Ok(()) };
         self.held_ports.remove(container);
         let mut path = self.data_path(known.scope)?;
         path.forget_vip_namespace(container);
         let rules = if known.endpoint.host_ports.is_empty() { Ok(()) } else { path.update_rules() };
-        let removed = rules.and_then(|()| self.executor.perform(&endpoint_removal(&known.layout)));
+        let interfaces = &known.layout.interfaces;
+        let removed = rules
+            .and_then(|()| self.swarm_path().map_or(Ok(()), |mut path| path.remove_from_fast_path(interfaces)))
+            .and_then(|()| self.executor.perform(&endpoint_removal(&known.layout)));
         if let Err(error) = removed {
             // Keep the record so that a retry finds it.
             self.endpoints.insert(container.to_owned(), known);
             return Err(error);
         }
-        self.update_swarm_fast_path()?;
         self.data_path(known.scope)?
             .flush_connections(known.layout.interfaces.iter().map(|interface| interface.address.address));
         self.scope(known.scope)?.files.remove_endpoint(container)?;
@@ -138,6 +142,7 @@ impl Actor {
         scope: NetworkScope,
         container_ids: &[String],
     ) -> Result<Vec<(String, Endpoint)>, NetworkError> {
+        let container_ids: BTreeSet<&String> = container_ids.iter().collect();
         let unwanted: Vec<String> = self
             .endpoints
             .iter()
@@ -203,10 +208,10 @@ impl Actor {
         Ok(containers)
     }
 
-    /// Returns whether each container's namespace must track which host forwarded a client's packets. With eBPF, the
-    /// programs do that instead.
-    fn namespaces_track_return_path(&self) -> bool {
-        self.scope(NetworkScope::Swarm).is_ok_and(|swarm| swarm.preserves_client_ip && !swarm.mesh.has_programs())
+    /// Returns whether each container's namespace must track which host forwarded a client's packets, and isolate
+    /// the container. With eBPF, the programs do both instead.
+    pub(super) fn namespaces_track_return_path(&self) -> bool {
+        self.scope(NetworkScope::Swarm).is_ok_and(|swarm| !swarm.preserves_client_ip || !swarm.mesh.has_programs())
     }
 
     /// Adds the ingress return-path rules to endpoints of a previous run that relied on eBPF, if eBPF is no longer in
@@ -223,7 +228,7 @@ impl Actor {
             let lacking: Vec<&mut bool> = lacking.collect();
             if !lacking.is_empty() {
                 lacking.into_iter().for_each(|flag| *flag = true);
-                self.executor.perform(&return_path_plan(&record.layout))?;
+                self.executor.perform(&return_path_plan(&record.layout, self.reply_hook))?;
                 swarm.files.save_endpoint(record)?;
             }
         }
@@ -297,14 +302,13 @@ impl Actor {
     /// Returns an unused number for interface names. Numbers are reused as late as possible, so that retired interfaces
     /// have been deleted by then.
     pub(super) fn next_number(&mut self, tag: Tag) -> u32 {
-        let mut in_use = BTreeSet::new();
-        for interface in self.endpoints.values().flat_map(|record| &record.layout.interfaces) {
-            in_use.extend(tag.endpoint_number(&interface.link));
-        }
         loop {
-            self.last_number = self.last_number.wrapping_add(1) & 0xff_ffff;
-            if !in_use.contains(&self.last_number) {
-                return self.last_number;
+            self.last_number = self.last_number.wrapping_add(1);
+            let number = self.last_number & 0xff_ffff;
+            // Until the counter wraps, it is above all numbers in use.
+            let mut interfaces = self.endpoints.values().flat_map(|record| &record.layout.interfaces);
+            if number == self.last_number || !interfaces.any(|other| tag.endpoint_number(&other.link) == Some(number)) {
+                return number;
             }
         }
     }

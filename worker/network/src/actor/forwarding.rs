@@ -5,8 +5,7 @@
 //! daemon and its swarm, and end with a reboot: the marker's name contains the boot ID, in case the exec root persists.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::path::PathBuf;
+use std::fs::File;
 
 use super::Actor;
 use super::start::{kernel, link_names};
@@ -15,9 +14,9 @@ use crate::executor::{has_setting, ipv6_forwarding_enabled};
 use crate::firewall::{Change, FORWARD_CHAIN, IpFamily, forwarding_rules, forwarding_table_removal};
 use crate::netlink::find_chain;
 use crate::plan::{NetworkPlan, Step};
+use crate::state::forwarding_marker;
 
 const IPV4_FORWARDING: &str = "ipv4/ip_forward";
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 impl Actor {
     /// Applies the forwarding settings when a scope is opened.
@@ -34,7 +33,7 @@ impl Actor {
     pub(super) fn ensure_forwarding(&mut self) -> Result<Vec<String>, NetworkError> {
         let mut missing = Vec::new();
         for (family, version) in IpFamily::BOTH.into_iter().zip(["IPv4", "IPv6"]) {
-            let marker = self.forwarding_marker(version)?;
+            let marker = forwarding_marker(&self.config.exec_root, family)?;
             let file_error = |source| NetworkError::File { path: marker.clone(), source };
             let must_enable = self.config.bridges.enable_forwarding && !is_forwarding(family);
             if must_enable {
@@ -76,11 +75,6 @@ impl Actor {
         let filter = forwarding_rules(family, &link_names(&mut self.executor)?);
         self.executor.commit(&filter).map_err(|failure| kernel("install the forwarding filter")(failure.error))?;
         Ok(true)
-    }
-
-    fn forwarding_marker(&self, version: &str) -> Result<PathBuf, NetworkError> {
-        let boot = fs::read_to_string(BOOT_ID).map_err(|source| NetworkError::File { path: BOOT_ID.into(), source })?;
-        Ok(self.config.exec_root.join(format!("enabled-{}-forwarding.{}", version.to_lowercase(), boot.trim())))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use shoal_proto::model::{Cidr, NetworkId};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -275,11 +276,11 @@ impl Networks {
         .await
     }
 
-    /// Opens the sockets of a container's resolver in its namespace, and redirects 127.0.0.11:53 to them.
+    /// Redirects 127.0.0.11:53 to a container's DNS sockets, which are opened on first use.
     ///
     /// # Errors
     /// Fails if the container has no endpoint or the kernel rejects a change.
-    pub async fn open_resolver(&self, container_id: &str) -> Result<ResolverSockets, NetworkError> {
+    pub async fn open_resolver(&self, container_id: &str) -> Result<Arc<ResolverSockets>, NetworkError> {
         let container = container_id.to_owned();
         self.call(move |actor, scope| actor.data_path(scope)?.open_resolver(&container)).await
     }

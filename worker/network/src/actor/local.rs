@@ -210,6 +210,9 @@ impl Actor {
 
     /// Removes on-demand local networks that no container is attached to.
     pub(super) fn remove_unused_locals(&mut self) -> Result<(), NetworkError> {
+        if self.locals.in_scope(NetworkScope::Swarm).next().is_none() {
+            return Ok(());
+        }
         let interfaces = self.endpoints.values().flat_map(|record| &record.layout.interfaces);
         let used: BTreeSet<AttachmentNetwork> = interfaces.map(|interface| interface.network).collect();
         let swarm_scoped = self.locals.in_scope(NetworkScope::Swarm).map(|local| local.spec.id);

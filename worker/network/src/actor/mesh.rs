@@ -14,6 +14,7 @@ mod fast_path;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
+use std::rc::Rc;
 
 use super::DataPath;
 use super::start::kernel;
@@ -25,6 +26,7 @@ use crate::ebpf::{
 };
 use crate::executor::Executor;
 use crate::firewall::{FamilyPort, HostRules, PortVerdict, Target};
+use crate::limits::EBPF_PORTS_MAX;
 use crate::netlink::{FoundChain, has_ipsec_policies};
 use crate::plan::{Interface, TunnelDevice};
 use crate::{LocalMedium, MacAddress, Mechanism, NetworkConfig, NetworkError, NetworkKind};
@@ -208,16 +210,15 @@ impl DataPath<'_> {
         let desired = self.desired_ports();
         let Some(programs) = &self.mesh.programs else { return Ok(differences) };
         let found = programs.read_back().map_err(failed("read the published ports"))?;
-        let actual = found.sets();
-        if actual != desired {
+        if !found.difference(&desired).0.is_empty() {
             let name = |port: &MeshPort| format!("published port {port}");
-            let tasks = |sets: &PublishedSets| -> BTreeMap<MeshPort, Vec<String>> {
-                let named = |(port, (port_entry, tasks)): (&MeshPort, &(PortEntry, Vec<IpAddr>))| {
-                    (*port, tasks.iter().map(|task| format!("{task} {port_entry}")).collect())
-                };
-                sets.iter().map(named).collect()
+            let named = |port: &MeshPort, port_entry: &PortEntry, tasks: &[IpAddr]| -> (MeshPort, Vec<String>) {
+                (*port, tasks.iter().map(|task| format!("{task} {port_entry}")).collect())
             };
-            differences.extend(compare(&tasks(&desired), &tasks(&actual), name, String::clone));
+            let expected = desired.iter().map(|(port, (port_entry, tasks))| named(port, port_entry, tasks)).collect();
+            let actual =
+                found.sets().iter().map(|(port, (port_entry, tasks))| named(port, port_entry, tasks)).collect();
+            differences.extend(compare(&expected, &actual, name, String::clone));
             self.mesh.applied = Some(found);
             self.mesh.apply(&desired).map_err(failed("forward published ports to tasks"))?;
         }
@@ -316,7 +317,7 @@ impl DataPath<'_> {
     /// Returns the ports that eBPF should forward: none while nftables is in use, and only those whose tasks' locations
     /// are known.
     fn desired_ports(&self) -> PublishedSets {
-        if !self.mesh.active {
+        if !self.mesh.active || self.rules.applied().ports().next().is_none() {
             return PublishedSets::new();
         }
         let interfaces = self.endpoints().flat_map(|record| &record.layout.interfaces);
@@ -331,7 +332,7 @@ impl DataPath<'_> {
             let peers = network.spec.with_paired_ipv6(peers.copied());
             links.extend(peers.map(|address| (address, network.bridge.as_str())));
         }
-        let link_of = |(address, _): &Target| {
+        let link_of = |address: &IpAddr| {
             let bridge = links.get(address)?;
             self.mesh.bridges.get(*bridge).map(|(index, _)| *index)
         };
@@ -353,28 +354,34 @@ fn bridged_packets_are_filtered() -> bool {
 }
 
 /// Derives from the nftables rules the ports that eBPF can forward.
-fn published_sets(rules: &HostRules, link_of: impl Fn(&Target) -> Option<u32>) -> PublishedSets {
-    let backend_set = |targets: &[Target]| {
-        let first = targets.first()?;
-        let port_entry = PortEntry { target: first.1, link: link_of(first)? };
-        // eBPF requires all tasks to use the same port on the same bridge; nftables handles the rest.
-        let are_alike =
-            targets.iter().all(|other| other.1 == port_entry.target && link_of(other) == Some(port_entry.link));
-        are_alike.then(|| (port_entry, targets.iter().map(|(address, _)| *address).collect()))
+fn published_sets(rules: &HostRules, link_of: impl Fn(&IpAddr) -> Option<u32>) -> PublishedSets {
+    let mesh_port = |port_key: FamilyPort| {
+        MeshPort::new(port_key).filter(|_| rules.verdicts.get(&port_key).is_none_or(|verdicts| fits_ebpf(verdicts)))
     };
-    let of_services = rules.services.iter().map(|(port_key, targets)| ((None, *port_key), targets.as_slice()));
-    let of_containers = rules.host_ports.iter().map(|(key, target)| (*key, std::slice::from_ref(target)));
-    let entry = |((address, port_key), targets): ((Option<IpAddr>, FamilyPort), &[Target])| {
-        let rules_supported = rules.verdicts.get(&port_key).is_none_or(|verdicts| fits_ebpf(verdicts));
+    let mut sets = PublishedSets::new();
+    let room = EBPF_PORTS_MAX.saturating_sub(rules.host_ports.len());
+    for (&(family, (protocol, _)), group) in &rules.services {
+        let Some(link) = group.backends.first().and_then(&link_of) else { continue };
+        // eBPF requires all tasks to be on the same bridge; nftables handles the rest.
+        if group.backends.iter().any(|other| link_of(other) != Some(link)) {
+            continue;
+        }
+        let tasks: Rc<[IpAddr]> = group.backends.as_slice().into();
+        let entry = |(port, target): (&u16, &u16)| {
+            Some((mesh_port((family, (protocol, *port)))?, (PortEntry { target: *target, link }, Rc::clone(&tasks))))
+        };
+        sets.extend(group.ports.iter().filter_map(entry).take(room - sets.len()));
+    }
+    let of_container = |(&(address, port_key), &(task, target)): (&(Option<IpAddr>, FamilyPort), &Target)| {
         // Loopback clients do not arrive on any of these interfaces.
-        let port =
-            MeshPort::new(port_key).filter(|_| rules_supported && !address.is_some_and(|own| own.is_loopback()))?;
+        let port = mesh_port(port_key).filter(|_| !address.is_some_and(|own| own.is_loopback()))?;
+        let set = link_of(&task).map(|link| (PortEntry { target, link }, Rc::<[IpAddr]>::from([task])));
         // Add an empty entry for an address-specific port that nftables handles, so that it does not match the wildcard
         // entry.
-        let set = backend_set(targets).or_else(|| address.map(|_| Default::default()))?;
-        Some((MeshPort { address, ..port }, set))
+        Some((MeshPort { address, ..port }, set.or_else(|| address.map(|_| Default::default()))?))
     };
-    of_services.chain(of_containers).filter_map(entry).collect()
+    sets.extend(rules.host_ports.iter().filter_map(of_container).take(EBPF_PORTS_MAX));
+    sets
 }
 
 /// Returns whether eBPF can enforce these rules. It supports a limited number of IPv4 source subnets, and rules that

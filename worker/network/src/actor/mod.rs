@@ -21,7 +21,9 @@ mod macvlan;
 mod mesh;
 mod networks;
 mod nftables;
+mod port_groups;
 mod port_reservation;
+mod probe_replies;
 mod scope;
 mod start;
 mod verify;
@@ -39,6 +41,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::config::Tag;
 use super::executor::Executor;
+use super::firewall::ReplyHook;
 use super::limits::TUNNEL_FIREWALL_PROBE_INTERVAL;
 use super::plan::{OverlayRecord, PeerTable};
 use super::ports::HeldPort;
@@ -73,6 +76,8 @@ struct Actor {
     is_leaving: bool,
     /// The number in the interface names of the most recent endpoint.
     last_number: u32,
+    /// What the kernel offers to readdress replies inside tasks' namespaces.
+    reply_hook: ReplyHook,
     held_ports: HashMap<String, Vec<HeldPort>>,
     /// The peers programmed into the kernel. A network has no entry if an update failed part-way and the kernel's state
     /// is unknown.

@@ -55,6 +55,7 @@ impl Actor {
             return Err(error);
         }
         self.swarm_path()?.update_ping_responders();
+        self.update_probe_replies()?;
         self.reapply_offloads();
         self.load_peers(&record)?;
         if record.spec.kind == NetworkKind::Ingress && self.peers.get(&id).is_some_and(PeerTable::is_empty) {
@@ -128,7 +129,7 @@ impl Actor {
             Some(known) => known.clone(),
             None => self.peers_in_kernel(&network)?,
         };
-        let local: Vec<IpAddr> = self.local_addresses(id).chain(network.spec.node_address).collect();
+        let local: BTreeSet<IpAddr> = self.local_addresses(id).chain(network.spec.node_address).collect();
         let mut new = PeerTable::new();
         let mut colocated = BTreeSet::new();
         for peer in peers {
@@ -210,6 +211,7 @@ impl Actor {
         self.peers.remove(&known.spec.id);
         self.colocated.remove(&known.spec.id);
         self.swarm_path()?.update_ping_responders();
+        self.update_probe_replies()?;
         self.remove_network_tunnel_peers(known.spec.id);
         self.update_swarm_fast_path()?;
         self.save_networks()

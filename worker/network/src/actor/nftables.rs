@@ -3,31 +3,31 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use shoal_proto::model::Cidr;
+use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::DataPath;
+use super::port_groups::{not_listening, port_groups};
 use super::start::kernel;
 use super::verify::{NO_ISOLATION, Trigger, compare};
-use crate::config::{NetworkScope, stable_hash};
+use crate::config::NetworkScope;
 use crate::error::protocol_name;
 use crate::firewall::{
-    Change, FamilyPort, FoundTable, HOST_ADDRESS_PORTS, HOST_PORTS, HostRules, IpFamily, PortKey, REFUSED_PORTS,
-    SERVICES, SourceRange, Target, isolation_rules, verdicts,
+    Change, FamilyPort, FoundTable, HOST_ADDRESS_PORTS, HOST_PORTS, HostRules, IpFamily, PortGroup, PortKey,
+    REFUSED_PORTS, SERVICES, SourceRange, TARGET_PORTS, Target, isolation_rules, probe_reply_rules, verdicts,
 };
 use crate::netlink::{
     FoundChain, LegacyFilter, chains, generation, host_ports, input_rules, legacy_filters, published,
 };
 use crate::plan::{Interface, NetworkPlan, OverlayRecord, Step};
 use crate::state::EndpointRecord;
-use crate::{Backend, NetworkError, NetworkKind, PublishedService};
+use crate::{NetworkError, NetworkKind, PublishedService};
 
 /// The known contents of the host's nftables table.
 #[derive(Debug, Default)]
 pub(super) struct KnownRules {
     rules: HostRules,
-    /// The desired targets of each published port, by the tasks' allocated addresses, whether or not a local network
-    /// reaches them.
-    services: BTreeMap<PortKey, Vec<Target>>,
+    /// The desired ports of services, with the tasks' allocated addresses, whether or not a local network reaches them.
+    services: BTreeMap<PortKey, PortGroup>,
     /// Tasks, by allocated address, that do not listen on an IP family.
     not_listening: BTreeSet<(IpAddr, IpFamily)>,
     /// False after a restart until the services are set. Until then the table keeps the previous run's entries.
@@ -36,16 +36,18 @@ pub(super) struct KnownRules {
     in_sync: bool,
     /// The host firewall's input rules.
     filters: Vec<FoundTable>,
+    /// Whether the verdicts in `rules` were derived from these `filters`.
+    verdicts_current: bool,
     /// The iptables-legacy filters as last read. They have no generation counter, so they are compared by value.
     legacy: Vec<LegacyFilter>,
     /// The nftables ruleset generation when the table was last verified.
     generation: Option<u32>,
     /// The number of transactions that this thread has committed since then. Each increments the generation by one.
     commits: u32,
-    /// Whether there were commits since the last verification.
-    is_changing: bool,
     /// Whether the kernel rejected the bridge-family table.
     pub(super) lacks_bridge_table: bool,
+    /// The interface index of the bridge for which the probe reply rule was last installed.
+    pub(super) probed_bridge: Option<u32>,
 }
 
 impl KnownRules {
@@ -83,15 +85,18 @@ impl DataPath<'_> {
     /// Updates the table from the current networks and endpoints.
     pub(super) fn update_rules(&mut self) -> Result<(), NetworkError> {
         self.commit_rules(self.desired_rules())?;
+        self.rules.verdicts_current = true;
         self.update_loopback_nat()?;
         self.update_mesh()
     }
 
     pub(super) fn set_services(&mut self, services: &[PublishedService]) -> Result<(), NetworkError> {
-        let desired = self.desired_services(services)?;
+        let desired = port_groups(services, self.swarm.node_id)?;
         let previous = std::mem::replace(&mut self.rules.services, desired);
         let previous_not_listening = std::mem::replace(&mut self.rules.not_listening, not_listening(services));
-        self.check_new_ports();
+        if !previous.iter().map(ports_of).eq(self.rules.services.iter().map(ports_of)) {
+            self.check_new_ports();
+        }
         // The previous run's entries are unknown, so the table is rebuilt.
         self.rules.in_sync &= self.rules.services_known;
         if let Err(error) = self.commit_rules(self.desired_rules()) {
@@ -99,15 +104,15 @@ impl DataPath<'_> {
             self.rules.not_listening = previous_not_listening;
             return Err(error);
         }
-        self.rules.services_known = true;
+        (self.rules.services_known, self.rules.verdicts_current) = (true, true);
         self.update_mesh()?;
-        self.flush_connections(previous.into_values().flatten().map(|(address, _)| address));
+        self.flush_connections(previous.into_values().flat_map(|group| group.backends));
         Ok(())
     }
 
     /// Returns the ports that services publish, including those that another process has bound.
-    pub(super) fn published_ports(&self) -> impl Iterator<Item = PortKey> {
-        self.rules.services.keys().copied()
+    pub(super) fn published_ports(&self) -> impl Iterator<Item = (PortProtocol, &BTreeMap<u16, u16>)> {
+        self.rules.services.iter().map(ports_of)
     }
 
     /// Flushes the conntrack entries of those `addresses` that no service, container or peer uses any more.
@@ -117,8 +122,11 @@ impl DataPath<'_> {
             // Not all addresses in use are known yet. Stale entries are handled once they are.
             return;
         }
-        for (address, _) in self.rules.services.values().flatten() {
+        for address in self.rules.services.values().flat_map(|group| &group.backends) {
             unused.remove(address);
+        }
+        if unused.is_empty() {
+            return;
         }
         for interface in self.all_endpoints.values().flat_map(|record| &record.layout.interfaces) {
             unused.remove(&interface.address.address);
@@ -153,10 +161,9 @@ impl DataPath<'_> {
         }
         self.refresh_legacy_filters();
         let now = generation(self.executor.firewall()).map_err(kernel("read the nftables generation"))?;
-        // With hundreds of ports, reading the table delays updates by tens of milliseconds. Wait for an idle period,
-        // unless another process has changed the ruleset.
+        // Reading the table takes time in proportion to the ports, so it waits until another process changes the ruleset.
         let is_own = now == self.rules.generation.map(|known| known.wrapping_add(self.rules.commits));
-        let can_wait = std::mem::take(&mut self.rules.is_changing) && is_own && trigger == Trigger::Periodic;
+        let can_wait = is_own && trigger == Trigger::Periodic;
         if can_wait || now == self.rules.generation || !self.rules.services_known {
             return Ok(Vec::new());
         }
@@ -181,6 +188,9 @@ impl DataPath<'_> {
         isolation.changes.truncate(2);
         if let Err(failure) = self.executor.commit(&isolation) {
             tracing::debug!(error = %failure.error, "failed to remove the bridge-family table");
+        }
+        if let Err(failure) = self.executor.commit(&probe_reply_rules(&self.tag.table(), None)) {
+            tracing::debug!(error = %failure.error, "failed to remove the table that answers probes");
         }
         // Reset the state so that verification does not recreate the table.
         *self.rules = KnownRules::default();
@@ -235,7 +245,7 @@ impl DataPath<'_> {
         let filters = self.read_input_filters(&found)?;
         if filters != self.rules.filters {
             warn_about_unsupported_rules(&filters);
-            self.rules.filters = filters;
+            (self.rules.filters, self.rules.verdicts_current) = (filters, false);
             self.update_rules()?;
         }
         let found: BTreeMap<String, u32> =
@@ -253,7 +263,7 @@ impl DataPath<'_> {
         let (table, firewall) = (self.tag.table(), self.executor.firewall());
         let (mut services, mut container_ports) = (BTreeMap::new(), BTreeMap::new());
         for (index, family) in IpFamily::BOTH.into_iter().enumerate() {
-            let found = published(firewall, &table, (SERVICES[index], REFUSED_PORTS[index]))?;
+            let found = published(firewall, &table, (SERVICES[index], REFUSED_PORTS[index]), TARGET_PORTS[index])?;
             services.extend(found.into_iter().map(|(key, targets)| ((family, key), targets)));
             for map in [HOST_PORTS[index], HOST_ADDRESS_PORTS[index]] {
                 let found = host_ports(firewall, &table, map)?.into_iter();
@@ -265,7 +275,10 @@ impl DataPath<'_> {
             format!("published port {port}/{}{clients}", protocol_name(*protocol))
         };
         let target = |(address, port): &Target| SocketAddr::new(*address, *port).to_string();
-        let mut desired = self.rules.rules.services.clone();
+        let targets = |(port, target, backends): (FamilyPort, u16, &[IpAddr])| {
+            (port, backends.iter().map(|address| (*address, target)).collect())
+        };
+        let mut desired: BTreeMap<FamilyPort, Vec<Target>> = self.rules.rules.service_ports().map(targets).collect();
         desired.values_mut().for_each(|targets| targets.sort_unstable());
         let mut differences = compare(&desired, &services, name, target);
         let desired = self.rules.rules.host_ports.iter().map(|(key, target)| (*key, vec![*target])).collect();
@@ -274,6 +287,14 @@ impl DataPath<'_> {
     }
 
     fn commit_rules(&mut self, desired: HostRules) -> Result<(), NetworkError> {
+        let rebuilt = HostRules::default();
+        let udp_ports = desired.udp_ports_added_to(if self.rules.in_sync { &self.rules.rules } else { &rebuilt });
+        self.write_table(desired)?;
+        self.executor.flush_untranslated(udp_ports);
+        Ok(())
+    }
+
+    fn write_table(&mut self, desired: HostRules) -> Result<(), NetworkError> {
         let table = self.tag.table();
         if self.rules.in_sync {
             let steps = self.rules.rules.difference(&desired, &table);
@@ -283,7 +304,6 @@ impl DataPath<'_> {
                 Ok(()) => {
                     self.rules.rules = desired;
                     self.rules.commits = self.rules.commits.wrapping_add(count);
-                    self.rules.is_changing |= count > 0;
                     return Ok(());
                 }
                 Err(failure) => {
@@ -313,12 +333,13 @@ impl DataPath<'_> {
             // Map the address to itself, so that no service rule captures its traffic.
             host_ports.insert((Some(address), port_key), (address, key.1));
             // A reject rule matches on the port alone, so it would also hit the host server's clients.
-            services.retain(|other, targets| *other != port_key || !targets.is_empty());
+            for ((family, (protocol, _)), group) in &mut services {
+                if (*family, *protocol) == (port_key.0, key.0) && group.backends.is_empty() {
+                    group.ports.remove(&key.1);
+                }
+            }
         }
-        let ports = services.keys().chain(host_ports.keys().map(|(_, port_key)| port_key));
-        let verdicts = ports.map(|port_key| (*port_key, verdicts(&self.rules.filters, *port_key)));
-        let verdicts = verdicts.filter(|(_, verdicts)| !verdicts.is_empty()).collect();
-        HostRules {
+        let mut rules = HostRules {
             ranges: self.source_ranges(),
             locals: self.local_ranges(),
             isolated: self.isolated_bridges(),
@@ -326,8 +347,15 @@ impl DataPath<'_> {
             services,
             tunnel: self.tunnel_guard(),
             overlay_port: self.overlay_port,
-            verdicts,
-        }
+            verdicts: BTreeMap::new(),
+        };
+        rules.verdicts = if self.rules.verdicts_current && rules.ports().eq(self.rules.rules.ports()) {
+            self.rules.rules.verdicts.clone()
+        } else {
+            let verdicts = rules.ports().map(|port_key| (port_key, verdicts(&self.rules.filters, port_key)));
+            verdicts.filter(|(_, verdicts)| !verdicts.is_empty()).collect()
+        };
+        rules
     }
 
     /// Returns the bridges on which the host has an IPv6 address and receives replies.
@@ -378,19 +406,23 @@ impl DataPath<'_> {
 
     /// Returns the DNAT targets of services' ports for both IP families. Targets that no local network reaches are
     /// omitted, because their packets would follow the default route.
-    fn service_targets(&self) -> BTreeMap<FamilyPort, Vec<Target>> {
+    fn service_targets(&self) -> BTreeMap<FamilyPort, PortGroup> {
         let ingress_networks = || self.networks.values().filter(|network| network.spec.kind == NetworkKind::Ingress);
         let mut families = vec![IpFamily::V4];
         families.extend(ingress_networks().any(|network| network.spec.has_ipv6()).then_some(IpFamily::V6));
         let mut dnat = BTreeMap::new();
-        for (key, targets) in self.rules.services.iter().filter(|(key, _)| !self.port_reservations.is_taken(key)) {
+        for (id, group) in &self.rules.services {
+            let mut ports = group.ports.clone();
+            for (_, taken) in self.port_reservations.taken_everywhere().filter(|(protocol, _)| *protocol == id.0) {
+                ports.remove(&taken);
+            }
             for family in &families {
-                let reached = |(address, port): &Target| Some((self.address_in_family(*address, *family)?, *port));
-                let listens = |(address, _): &&Target| !self.rules.not_listening.contains(&(*address, *family));
+                let listens = |address: &&IpAddr| !self.rules.not_listening.contains(&(**address, *family));
                 // If no task listens, keep them all, so that clients are refused immediately.
-                let any_listens = targets.iter().any(|target| listens(&target));
-                let backends = targets.iter().filter(|target| !any_listens || listens(target)).filter_map(reached);
-                dnat.insert((*family, *key), backends.collect());
+                let any_listens = group.backends.iter().any(|address| listens(&address));
+                let backends = group.backends.iter().filter(|address| !any_listens || listens(address));
+                let backends = backends.filter_map(|address| self.address_in_family(*address, *family)).collect();
+                dnat.insert((*family, *id), PortGroup { ports: ports.clone(), backends });
             }
         }
         dnat
@@ -404,43 +436,10 @@ impl DataPath<'_> {
         let network = self.networks.values().find(contains_address)?;
         network.spec.with_paired_ipv6([allocated]).find(|address| IpFamily::of(*address) == family)
     }
-
-    fn desired_services(&self, services: &[PublishedService]) -> Result<BTreeMap<PortKey, Vec<Target>>, NetworkError> {
-        let mut desired = BTreeMap::new();
-        for service in services {
-            let mut addresses: Vec<_> =
-                service.backends.iter().map(|backend| (backend.task_id, backend.address)).collect();
-            addresses.sort_unstable();
-            for port in &service.ports {
-                let mut targets: Vec<Target> = addresses.iter().map(|(_, address)| (*address, port.target)).collect();
-                if !targets.is_empty() {
-                    // Each host starts at a different backend; otherwise one backend would get every host's first
-                    // connection.
-                    let start = stable_hash(format!("{} {}", self.swarm.node_id, port.published).as_bytes());
-                    let count = targets.len() as u64;
-                    targets.rotate_left((start % count) as usize);
-                }
-                if port.published == 0 || desired.insert((port.protocol, port.published), targets).is_some() {
-                    return Err(NetworkError::Invalid {
-                        field: "published port",
-                        value: port.published.to_string(),
-                        remedy: "give each service its own port, from 1 to 65535",
-                    });
-                }
-            }
-        }
-        Ok(desired)
-    }
 }
 
-/// Returns the tasks that do not listen on an IP family, with that family.
-fn not_listening(services: &[PublishedService]) -> BTreeSet<(IpAddr, IpFamily)> {
-    let backends = services.iter().flat_map(|service| &service.backends);
-    let missing_family = |backend: &Backend| {
-        let family = IpFamily::BOTH.into_iter().find(|family| !backend.listening.accepts(*family == IpFamily::V4));
-        family.map(|family| (backend.address, family))
-    };
-    backends.filter_map(missing_family).collect()
+fn ports_of<'a>((id, group): (&PortKey, &'a PortGroup)) -> (PortProtocol, &'a BTreeMap<u16, u16>) {
+    (id.0, &group.ports)
 }
 
 /// Warns if another table drops forwarded packets by default. Shoal's own rules cannot override that.

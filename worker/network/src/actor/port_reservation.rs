@@ -15,7 +15,8 @@ use tokio::sync::watch;
 use super::DataPath;
 use crate::error::protocol_name;
 use crate::firewall::PortKey;
-use crate::ports::{BoundAt, HeldPort, bound_at, hold};
+use crate::limits::RESERVED_PORTS_MAX;
+use crate::ports::{BoundAt, HeldPort, bound_at, hold, ports_in_use};
 use crate::{HostPort, NetworkError};
 
 /// Tracks who owns each port that services publish.
@@ -89,9 +90,9 @@ impl PortReservations {
         Self { reserved: BTreeMap::new(), free_since: BTreeMap::new(), taken: BTreeMap::new(), conflicts }
     }
 
-    /// Returns whether another process has bound the port on all addresses.
-    pub(super) fn is_taken(&self, key: &PortKey) -> bool {
-        self.taken.get(key).is_some_and(|taken| taken.at == BoundAt::Everywhere)
+    /// Returns the ports that other processes have bound on all addresses.
+    pub(super) fn taken_everywhere(&self) -> impl Iterator<Item = PortKey> {
+        self.taken.iter().filter(|(_, taken)| taken.at == BoundAt::Everywhere).map(|(key, _)| *key)
     }
 
     /// Returns the ports that other processes have bound on specific addresses.
@@ -160,15 +161,30 @@ impl PortReservations {
 }
 
 impl DataPath<'_> {
+    /// Returns the published ports to reserve. Of a large range, it returns only those that some socket has, so that
+    /// their conflicts are found.
+    fn ports_to_bind(&self) -> BTreeSet<PortKey> {
+        let (mut keys, mut in_use) = (BTreeSet::new(), BTreeMap::new());
+        for (protocol, ports) in self.published_ports() {
+            if ports.len() <= RESERVED_PORTS_MAX {
+                keys.extend(ports.keys().map(|port| (protocol, *port)));
+            } else {
+                let in_use = in_use.entry(protocol).or_insert_with(|| ports_in_use(protocol));
+                keys.extend(in_use.iter().filter(|port| ports.contains_key(port)).map(|port| (protocol, *port)));
+            }
+        }
+        keys
+    }
+
     /// Checks newly published ports for conflicts.
     pub(super) fn check_new_ports(&mut self) {
-        let desired = self.published_ports().collect();
+        let desired = self.ports_to_bind();
         self.port_reservations.reconcile(&desired, None);
     }
 
     /// Reserves the ports that services publish. Returns whether the set of conflicts changed.
     pub(super) fn reserve_published_ports(&mut self) -> bool {
-        let desired = self.published_ports().collect();
+        let desired = self.ports_to_bind();
         self.port_reservations.reconcile(&desired, Some(self.config.port_grace_period))
     }
 }

@@ -15,15 +15,17 @@ use super::mesh::MeshForwarding;
 use super::nftables::KnownRules;
 use super::port_reservation::PortReservations;
 use super::scope::{LocalBridge, ScopeState};
+use super::verify::NO_RETURN_PATH;
 use super::vip::VipState;
 use super::wireguard::TunnelState;
 use super::{Actor, Job};
 use crate::NetworkScope::{self, Local, Swarm};
 use crate::executor::{Executor, ipv6_available};
-use crate::limits::DEFAULT_UNDERLAY_MTU;
+use crate::firewall::ReplyHook;
+use crate::limits::{DEFAULT_UNDERLAY_MTU, IPV6_MTU};
 use crate::netlink::FoundLink;
 use crate::notifications::Notifications;
-use crate::plan::{LocalRecord, bridge_plan};
+use crate::plan::{LocalRecord, NetworkPlan, Step, bridge_plan};
 use crate::state::{EndpointRecord, NetworkState, StateFiles};
 use crate::{Fallbacks, Mechanism, NetworkConfig, NetworkError, SwarmConfig, subnet};
 
@@ -69,6 +71,7 @@ impl Actor {
             vips: None,
             is_leaving: false,
             last_number: 0,
+            reply_hook: ReplyHook::default(),
             held_ports: HashMap::new(),
             peers: BTreeMap::new(),
             colocated: BTreeMap::new(),
@@ -139,6 +142,10 @@ impl Actor {
         let present = link_names(&mut self.executor)?;
         // Persist the subnet first, so that it is reused after a crash.
         files.save(&NetworkState { bridge_subnet: Some(bridge.gateway), ..state.clone() })?;
+        if scope == Local && present.contains(&bridge.name) {
+            // This comes first, because the bridge's IPv6 settings exist only if its MTU allows IPv6.
+            self.executor.perform(&NetworkPlan::on_host([Step::Mtu { name: bridge.name.clone(), mtu: bridge.mtu }]))?;
+        }
         self.executor.perform(&bridge_plan(
             &bridge.name,
             (bridge.gateway, bridge.gateway_ipv6),
@@ -147,13 +154,14 @@ impl Actor {
         ))?;
         let endpoints = files.load_endpoints()?;
         // The daemon's choice of mechanisms applies to services only.
-        let (preserves_client_ip, vip_translation, mesh_forwarding) = match scope {
-            Local => (true, Mechanism::Nftables, Mechanism::Auto),
-            Swarm => (self.preserves_client_ip()?, self.config.vip_translation, self.config.mesh_forwarding),
+        let (vip_translation, mesh_forwarding) = match scope {
+            Local => (Mechanism::Nftables, Mechanism::Auto),
+            Swarm => (self.config.vip_translation, self.config.mesh_forwarding),
         };
         let inherited = endpoints.keys().cloned().collect();
         let vip_state = VipState::start(scope, vip_translation, &directory, inherited, &mut self.executor)?;
         let mesh = MeshForwarding::open(scope, mesh_forwarding, &self.config, &mut self.executor)?;
+        let preserves_client_ip = scope == Local || self.choose_return_path(&mesh)?;
         let (port_reservations, rules, loopback_nat) =
             (PortReservations::new(port_conflicts), KnownRules::default(), Ipv6LoopbackNat::default());
         self.scopes.insert(
@@ -215,16 +223,16 @@ impl Actor {
         Ok(())
     }
 
-    /// Whether tasks can see the source addresses of clients of published ports.
-    fn preserves_client_ip(&mut self) -> Result<bool, NetworkError> {
-        let preserves_client_ip = match self.config.keep_client_addresses {
-            Some(configured) => configured,
-            None => self.executor.supports_return_path().map_err(kernel("probe kernel features"))?,
-        };
-        if !preserves_client_ip {
-            tracing::warn!("tasks will not see client addresses on published ports; that requires Linux 5.16");
+    /// Finds out how tasks' replies can return to the host that forwarded the request. Returns whether tasks can see
+    /// the source addresses of clients of published ports.
+    fn choose_return_path(&mut self, mesh: &MeshForwarding) -> Result<bool, NetworkError> {
+        let hook = self.executor.find_reply_hook(self.config.use_egress_hook);
+        self.reply_hook = hook.map_err(kernel("probe kernel features"))?;
+        let is_possible = mesh.has_programs() || self.reply_hook != ReplyHook::Missing;
+        if !is_possible {
+            tracing::warn!("{NO_RETURN_PATH}");
         }
-        Ok(preserves_client_ip)
+        Ok(self.config.keep_client_addresses.unwrap_or(is_possible))
     }
 
     /// Chooses the addresses and MTU of a scope's bridge.
@@ -241,9 +249,9 @@ impl Actor {
         if scope == Swarm && underlay.is_none() {
             tracing::warn!(%address, "no interface has the data path address; overlay traffic leaves by the route to each host");
         }
-        let mtu = underlay_mtu(underlay.as_ref());
+        let mtu = self.config.bridges.mtu.filter(|_| scope == Local).unwrap_or_else(|| underlay_mtu(underlay.as_ref()));
         let own = if scope == Swarm { subnet::BRIDGE_IPV6 } else { subnet::LOCAL_BRIDGE_IPV6 };
-        let ipv6 = own.with_tail_of(gateway.address).filter(|_| ipv6_available());
+        let ipv6 = own.with_tail_of(gateway.address).filter(|_| ipv6_available() && mtu >= IPV6_MTU);
         Ok(LocalBridge { name, subnet: gateway.network(), gateway, gateway_ipv6: ipv6, mtu, last: None })
     }
 }

@@ -9,6 +9,7 @@ use std::fmt::Display;
 
 use super::Actor;
 use crate::NetworkError;
+use crate::firewall::ReplyHook;
 use crate::limits::DIFFERENCES_MAX;
 
 /// What started a verification.
@@ -23,13 +24,17 @@ pub(super) enum Trigger {
 pub(super) const NO_ISOLATION: &str =
     "containers on different networks can reach each other on this host; the kernel needs NF_TABLES_BRIDGE";
 
+/// Reported if the kernel cannot return replies to the node that forwarded a request. Shoal cannot repair this.
+pub(super) const NO_RETURN_PATH: &str = "tasks on this host cannot answer clients that connect through other nodes; the kernel needs NF_CONNTRACK_ZONES, and NET_CLS_BPF or NETFILTER_EGRESS";
+
 /// Verifies and repairs one part of the state.
 type Check = fn(&mut Actor, Trigger) -> Result<Vec<String>, NetworkError>;
 
 /// In dependency order: tunnels must exist before the entries that use them.
-const CHECKS: [Check; 6] = [
+const CHECKS: [Check; 7] = [
     |actor, _| actor.ensure_forwarding(),
     |actor, _| actor.repair_drift(),
+    |actor, _| actor.update_probe_replies().map(|()| Vec::new()),
     |actor, trigger| Ok(actor.each_path(|path| path.verify_rules(trigger))?.concat()),
     |actor, _| Ok(actor.each_path(|path| path.verify_mesh())?.concat()),
     |actor, _| actor.verify_peers(),
@@ -57,6 +62,8 @@ impl Actor {
             found.insert(0, NO_ISOLATION.to_owned());
         }
         if trigger == Trigger::Requested {
+            let lacks_return_path = self.namespaces_track_return_path() && self.reply_hook == ReplyHook::Missing;
+            found.extend(lacks_return_path.then(|| NO_RETURN_PATH.to_owned()));
             found.extend(self.check_container_interfaces());
         }
         if found.len() > DIFFERENCES_MAX {

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use shoal_proto::model::NetworkId;
 
@@ -162,12 +163,12 @@ impl DataPath<'_> {
         }
     }
 
-    /// Opens a container's DNS sockets and redirects port 53 to them. Each call opens new sockets.
-    pub(super) fn open_resolver(&mut self, container: &str) -> Result<ResolverSockets, NetworkError> {
+    /// Redirects port 53 to a container's DNS sockets, which are opened on first use.
+    pub(super) fn open_resolver(&mut self, container: &str) -> Result<Arc<ResolverSockets>, NetworkError> {
         let unknown = || NetworkError::UnknownEndpoint(container.to_owned());
         let layout = &self.all_endpoints.get(container).ok_or_else(unknown)?.layout;
         let failed = |source| NetworkError::Kernel { step: format!("open the resolver of {container}"), source };
-        let sockets = ResolverSockets::open(&layout.namespace).map_err(failed)?;
+        let sockets = self.config.dns_sockets.open(container, &layout.namespace).map_err(failed)?;
         let networks = layout.interfaces.iter().filter_map(|interface| interface.network.id());
         let netns = ContainerNetns {
             namespace: layout.namespace.clone(),

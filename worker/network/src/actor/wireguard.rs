@@ -14,7 +14,7 @@ use crate::limits::{IPV6_MTU, TUNNEL_OVERHEAD_V4, TUNNEL_OVERHEAD_V6, VXLAN_OVER
 use crate::notifications::Notifications;
 use crate::plan::{NetworkPlan, TunnelDevice, Underlay, tunnel_plan, tunnel_removal};
 use crate::traffic::bytes_received;
-use crate::wireguard::{KeyStep, Keyring, Tunnel, TunnelConfig, TunnelPeer};
+use crate::wireguard::{DEVICE_MAC, KeyStep, Keyring, Tunnel, TunnelConfig, TunnelPeer};
 use crate::{NetworkError, Peer, SwarmConfig};
 
 /// The network thread's WireGuard state.
@@ -74,6 +74,9 @@ impl Actor {
             vxlan_port: TunnelDevice::inner_port(data_path_port),
             unfragmented_max: unfragmented_max as usize,
         };
+        self.executor
+            .create_tap(&config.device, DEVICE_MAC)
+            .map_err(kernel("create the device for encrypted networks"))?;
         let engine = Tunnel::start(&config, self.tunnel.notifications.unreachable_peers.clone());
         let engine = engine.map_err(kernel("start the tunnel for encrypted networks"))?;
         if let Err(error) = self.executor.perform(&tunnel_plan(&device_config)) {

@@ -2,32 +2,27 @@
 //!
 //! A key maps to a set number and a backend count. A set number and an index (a slot) map to one backend. Invariant: a
 //! reader that follows a key to its set and then to a backend sees a complete set at every step of a plan. New backends
-//! are written under a new number before the key points to it, and old ones are removed only afterwards.
+//! are written under a new number before the key points to it, and old ones are removed only afterwards. Keys
+//! that get the same backends in one plan share a set, so a port range writes its backends once.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
 use super::layout::SlotKey;
 
 /// Maps each key to its extra data and its backends. If the list is empty, connections are refused.
-pub(crate) type DesiredSets<K, A> = BTreeMap<K, (A, Vec<IpAddr>)>;
+pub(crate) type DesiredSets<K, A, T = Vec<IpAddr>> = BTreeMap<K, (A, T)>;
 
 /// The contents of the maps, with keys `K` and extra data `A` for each key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SetTables<K, A> {
-    installed: BTreeMap<K, InstalledSet<A>>,
+    installed: BTreeMap<K, SetEntry<A>>,
+    /// The backends of each set that a key refers to.
+    backends: BTreeMap<u32, Vec<IpAddr>>,
     /// Slots that no key refers to, left behind by an interrupted plan.
     orphans: Vec<SlotKey>,
     last_set: u32,
-}
-
-/// A backend set and its number.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct InstalledSet<A> {
-    info: A,
-    set: u32,
-    tasks: Vec<IpAddr>,
 }
 
 /// One change of a map.
@@ -50,75 +45,80 @@ pub(crate) struct SetEntry<A> {
 
 impl<K, A> Default for SetTables<K, A> {
     fn default() -> Self {
-        Self { installed: BTreeMap::new(), orphans: Vec::new(), last_set: 0 }
+        Self { installed: BTreeMap::new(), backends: BTreeMap::new(), orphans: Vec::new(), last_set: 0 }
     }
 }
 
 impl<K: Copy + Ord, A: Copy + PartialEq> SetTables<K, A> {
     /// Builds the state from the entries read from the maps.
     pub(crate) fn from_maps(entries: BTreeMap<K, SetEntry<A>>, mut slots: BTreeMap<SlotKey, IpAddr>) -> Self {
-        let mut tables = Self::default();
-        for (key, SetEntry { info, set, count }) in entries {
-            let tasks = (0..count).map_while(|index| slots.remove(&SlotKey { set, index })).collect();
-            tables.last_set = tables.last_set.max(set);
-            tables.installed.insert(key, InstalledSet { info, set, tasks });
+        let mut backends = BTreeMap::new();
+        for &SetEntry { set, count, .. } in entries.values() {
+            let read = || (0..count).map_while(|index| slots.remove(&SlotKey { set, index })).collect::<Vec<_>>();
+            backends.entry(set).or_insert_with(read);
         }
-        tables.last_set = slots.keys().map(|key| key.set).fold(tables.last_set, u32::max);
-        tables.orphans = slots.into_keys().collect();
-        tables
+        let last_set = slots.keys().map(|key| key.set).chain(backends.keys().copied()).max().unwrap_or_default();
+        Self { installed: entries, backends, orphans: slots.into_keys().collect(), last_set }
     }
 
     /// Returns the changes that produce `desired`, and the resulting state.
-    pub(crate) fn difference(&self, desired: &DesiredSets<K, A>) -> (Vec<SetChange<K, A>>, Self) {
-        let mut updated = Self { installed: BTreeMap::new(), orphans: Vec::new(), last_set: self.last_set };
-        let in_use: BTreeSet<u32> = self.installed.values().map(|installed| installed.set).collect();
-        let (mut added, mut key_changes) = (Vec::new(), Vec::new());
-        for (key, (info, tasks)) in desired {
-            let known = self.installed.get(key);
-            if let Some(known) = known.filter(|known| known.info == *info && known.tasks == *tasks) {
-                updated.installed.insert(*key, known.clone());
-                continue;
-            }
-            let set = free_set(&mut updated.last_set, &in_use);
-            let keys = (0..).map(|index| SlotKey { set, index });
-            added.extend(keys.zip(tasks).map(|(key, task)| SetChange::Slot { key, task: *task }));
-            let installed = InstalledSet { info: *info, set, tasks: tasks.clone() };
-            key_changes.push(SetChange::Set { key: *key, entry: installed.entry() });
-            updated.installed.insert(*key, installed);
-        }
+    pub(crate) fn difference<T: AsRef<[IpAddr]>>(
+        &self,
+        desired: &DesiredSets<K, A, T>,
+    ) -> (Vec<SetChange<K, A>>, Self) {
+        let mut updated = Self { last_set: self.last_set, ..Self::default() };
+        // Keys are removed first, to make room in a full map.
         let removed_keys = self.installed.keys().filter(|key| !desired.contains_key(*key));
-        key_changes.extend(removed_keys.map(|key| SetChange::Removed { key: *key }));
-        let replaced = self.installed.iter().filter(|(key, installed)| updated.installed.get(*key) != Some(*installed));
-        let unreferenced = replaced.flat_map(|(_, installed)| installed.keys()).chain(self.orphans.iter().copied());
-        let removed = unreferenced.map(SetChange::SlotRemoved).collect();
-        ([added, key_changes, removed].concat(), updated)
+        let mut changes: Vec<_> = removed_keys.map(|key| SetChange::Removed { key: *key }).collect();
+        let mut new_sets: BTreeMap<&[IpAddr], u32> = BTreeMap::new();
+        for (key, (info, tasks)) in desired {
+            let tasks = tasks.as_ref();
+            // A swarm has far fewer than 2^32 tasks.
+            let (info, count) = (*info, tasks.len() as u32);
+            let is_current =
+                |known: &&SetEntry<A>| known.info == info && known.count == count && self.tasks(known) == tasks;
+            let known = self.installed.get(key).filter(is_current).copied();
+            let entry = known.unwrap_or_else(|| {
+                let set = *new_sets.entry(tasks).or_insert_with(|| {
+                    let set = free_set(&mut updated.last_set, &self.backends);
+                    changes.extend(slots(set, tasks).map(|(key, task)| SetChange::Slot { key, task }));
+                    set
+                });
+                let entry = SetEntry { info, set, count };
+                changes.push(SetChange::Set { key: *key, entry });
+                entry
+            });
+            updated.backends.entry(entry.set).or_insert_with(|| tasks.to_vec());
+            updated.installed.insert(*key, entry);
+        }
+        let replaced = self.backends.iter().filter(|(set, _)| !updated.backends.contains_key(*set));
+        let unreferenced = replaced.flat_map(|(set, tasks)| slots(*set, tasks)).map(|(key, _)| key);
+        changes.extend(unreferenced.chain(self.orphans.iter().copied()).map(SetChange::SlotRemoved));
+        (changes, updated)
     }
 
     /// Returns the backends of each key.
     pub(crate) fn sets(&self) -> DesiredSets<K, A> {
-        self.installed.iter().map(|(key, installed)| (*key, (installed.info, installed.tasks.clone()))).collect()
+        self.installed.iter().map(|(key, entry)| (*key, (entry.info, self.tasks(entry).to_vec()))).collect()
+    }
+
+    fn tasks(&self, entry: &SetEntry<A>) -> &[IpAddr] {
+        self.backends.get(&entry.set).map(Vec::as_slice).unwrap_or_default()
     }
 }
 
 /// Returns an unused set number. Numbers wrap around, so they are reused as late as possible.
-fn free_set(last: &mut u32, in_use: &BTreeSet<u32>) -> u32 {
+fn free_set(last: &mut u32, in_use: &BTreeMap<u32, Vec<IpAddr>>) -> u32 {
     loop {
         *last = last.checked_add(1).unwrap_or(1);
-        if !in_use.contains(last) {
+        if !in_use.contains_key(last) {
             return *last;
         }
     }
 }
 
-impl<A: Copy> InstalledSet<A> {
-    fn entry(&self) -> SetEntry<A> {
-        // A swarm has far fewer than 2^32 tasks.
-        SetEntry { info: self.info, set: self.set, count: self.tasks.len() as u32 }
-    }
-
-    fn keys(&self) -> impl Iterator<Item = SlotKey> {
-        (0..self.tasks.len() as u32).map(|index| SlotKey { set: self.set, index })
-    }
+fn slots(set: u32, tasks: &[IpAddr]) -> impl Iterator<Item = (SlotKey, IpAddr)> {
+    (0..).zip(tasks).map(move |(index, task)| (SlotKey { set, index }, *task))
 }
 
 impl<A> SetEntry<A> {

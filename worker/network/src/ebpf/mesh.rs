@@ -19,8 +19,8 @@ use nix::time::{ClockId, clock_gettime};
 use super::backends::{SetChange, SetEntry};
 use super::layout::{self, Flow, Slot, SlotKey, Tuple};
 use super::mesh_maps::{
-    BridgeInfo, DenyRules, FastPath, Hosts, IS_HOST, MeshFlow, MeshPort, MeshTables, PortEntry, PortKind,
-    deny_rules_key, port_value, station_key, verdicts_value,
+    BridgeInfo, ContainerPort, DenyRules, FastPath, Hosts, IS_HOST, MeshFlow, MeshPort, MeshTables, PortEntry,
+    PortKind, deny_rules_key, port_value, station_key, verdicts_value,
 };
 use super::pins::{EbpfError, Maps, Pins, ignore_missing, pin_classifier, program};
 use crate::config::Tag;
@@ -194,6 +194,21 @@ impl MeshPrograms {
         replace(&mut self.tunnels, &tunnels).map_err(map_error("update the tunnel map"))?;
         let ports = desired.ports.iter().map(|(link, port)| (*link, port_value(*port))).collect();
         replace(&mut self.ports, &ports).map_err(map_error("update the bridge-port map"))
+    }
+
+    /// Adds one container to the fast path.
+    pub(crate) fn add_port(&mut self, port: ContainerPort) -> Result<(), EbpfError> {
+        let added = self.stations.insert(station_key(port.station), port.station_value(), 0);
+        added
+            .and_then(|()| self.ports.insert(port.link, port_value((port.station.0, PortKind::Container)), 0))
+            .map_err(map_error("add a bridge port"))
+    }
+
+    /// Removes one container from the fast path.
+    pub(crate) fn remove_port(&mut self, port: ContainerPort) -> Result<(), EbpfError> {
+        ignore_missing(self.stations.remove(&station_key(port.station)))
+            .and_then(|()| ignore_missing(self.ports.remove(&port.link)))
+            .map_err(map_error("remove a bridge port"))
     }
 
     /// Updates the MAC-to-host map incrementally from `applied`, or rewrites it if `applied` is `None`.

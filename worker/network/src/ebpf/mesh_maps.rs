@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
+use std::rc::Rc;
 use std::time::Duration;
 
 use shoal_proto::model::{Cidr, PortProtocol};
@@ -36,7 +37,7 @@ pub(crate) struct PortEntry {
 }
 
 /// Maps each port to its entry and its backends. A port without backends is left to nftables.
-pub(crate) type PublishedSets = DesiredSets<MeshPort, PortEntry>;
+pub(crate) type PublishedSets = DesiredSets<MeshPort, PortEntry, Rc<[IpAddr]>>;
 
 /// The contents of the published-port maps.
 pub(crate) type MeshTables = SetTables<MeshPort, PortEntry>;
@@ -91,8 +92,10 @@ fn protocol_byte(protocol: PortProtocol) -> Option<u8> {
 impl SetEntry<PortEntry> {
     pub(super) fn value(self, port: MeshPort) -> layout::Published {
         let PortEntry { target, link } = self.info;
+        // Ports that share their backends start at different ones, because each port of a range may get only one flow.
+        let turn = port.port.into();
         let layout::Front { port, address } = port.key();
-        layout::Published { set: self.number(), port, target: target.into(), unused: 0, link, turn: 0, address }
+        layout::Published { set: self.number(), port, target: target.into(), unused: 0, link, turn, address }
     }
 
     pub(super) fn from_value(value: layout::Published) -> Self {
@@ -156,6 +159,37 @@ pub(crate) struct FastPath {
     pub(crate) tunnels: BTreeMap<u32, Tunnel>,
 }
 
+impl FastPath {
+    pub(crate) fn add(&mut self, port: ContainerPort) {
+        self.ports.insert(port.link, (port.station.0, PortKind::Container));
+        self.stations.insert(port.station, port.station_value());
+    }
+
+    pub(crate) fn contains(&self, port: ContainerPort) -> bool {
+        self.stations.get(&port.station) == Some(&port.station_value())
+    }
+
+    pub(crate) fn remove(&mut self, port: ContainerPort) {
+        self.ports.remove(&port.link);
+        self.stations.remove(&port.station);
+    }
+}
+
+/// A container's port on an overlay bridge.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ContainerPort {
+    pub(crate) station: Station,
+    /// The index of the host's end of the veth pair.
+    pub(crate) link: u32,
+    pub(crate) tracks_return_path: bool,
+}
+
+impl ContainerPort {
+    pub(super) fn station_value(self) -> u32 {
+        if self.tracks_return_path { self.link | TRACKS_RETURN_PATH } else { self.link }
+    }
+}
+
 /// What is behind a port of an overlay bridge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PortKind {
@@ -192,7 +226,7 @@ pub(crate) enum DirectClients {
 }
 
 /// A flag in a station's port index: the container's own rules track which host forwarded a connection.
-pub(crate) const TRACKS_RETURN_PATH: u32 = 1 << 31;
+const TRACKS_RETURN_PATH: u32 = 1 << 31;
 
 /// A flag in a station's bridge index: the station is a host on the ingress network. An entry with a zero MAC address
 /// means that all hosts are known.

@@ -22,6 +22,7 @@ mod mesh;
 mod mesh_maps;
 mod notify;
 mod pins;
+mod reply;
 mod vip_loader;
 mod vip_maps;
 
@@ -33,10 +34,11 @@ pub(super) use backends::SetChange;
 pub(super) use layout::VERDICTS_MAX;
 pub(super) use mesh::{AttachPoint, MeshFlows, MeshPrograms, detach_from_link};
 pub(super) use mesh_maps::{
-    BridgeInfo, DenyRules, DirectClients, FastPath, Hosts, IS_HOST, MeshPort, MeshTables, PortEntry, PortHalf,
-    PortKind, PublishedSets, TRACKS_RETURN_PATH, Tunnel,
+    BridgeInfo, ContainerPort, DenyRules, DirectClients, FastPath, Hosts, IS_HOST, MeshPort, MeshTables, PortEntry,
+    PortHalf, PortKind, PublishedSets, Tunnel,
 };
 pub(super) use notify::Notifier;
 pub(super) use pins::{EbpfError, remove_programs};
-pub(super) use vip_loader::{FlowTable, VipPrograms};
+pub(super) use reply::attach_reply_program;
+pub(super) use vip_loader::{FlowTable, VipPrograms, remove_vip_programs};
 pub(super) use vip_maps::{NetnsEntry, NetworkNumber, TableChange, TablePlan, VipBackends, VipTables};

@@ -13,9 +13,11 @@ use aya::maps::{Map, MapData, MapError};
 use aya::programs::{ProgramError, SchedClassifier};
 use aya::{Ebpf, EbpfLoader};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sched::{CloneFlags, unshare};
 use nix::sys::statfs::{BPF_FS_MAGIC, statfs};
 
 use crate::config::stable_hash;
+use crate::netlink::on_temporary_thread;
 
 /// An error from loading eBPF programs or accessing their maps.
 #[derive(Debug, thiserror::Error)]
@@ -98,9 +100,7 @@ impl Pins {
     /// Loads an object and pins its maps in `directory`.
     fn load(&self, object: &[u8], maps: Maps, directory: &Path) -> Result<Ebpf, EbpfError> {
         maps.persistent.iter().try_for_each(|persistent| self.share(*persistent, directory))?;
-        let mut loader = EbpfLoader::new();
-        // The objects do not depend on kernel types, so BTF is not needed.
-        loader.btf(None);
+        let mut loader = loader();
         for name in maps.names {
             loader.map_pin_path(name, directory.join(name));
         }
@@ -148,6 +148,21 @@ impl Pins {
     }
 }
 
+/// Returns a loader without the kernel's BTF, which the objects do not need.
+///
+/// `EbpfLoader::new` always parses `/sys/kernel/btf/vmlinux`, which takes tens of megabytes that the allocator then
+/// keeps. It is therefore called on a thread whose root directory has no such file.
+pub(super) fn loader<'a>() -> EbpfLoader<'a> {
+    let without_btf = on_temporary_thread(|| {
+        unshare(CloneFlags::CLONE_FS)?;
+        std::os::unix::fs::chroot("/dev")?;
+        Ok(EbpfLoader::new())
+    });
+    let mut loader = without_btf.unwrap_or_default();
+    loader.btf(None);
+    loader
+}
+
 /// Loads and pins a tc classifier.
 pub(super) fn pin_classifier(object: &mut Ebpf, name: &'static str, directory: &Path) -> Result<(), EbpfError> {
     let classifier: &mut SchedClassifier = program(object, name)?;
@@ -161,6 +176,12 @@ where
 {
     let found = object.program_mut(name).ok_or(EbpfError::Missing("the eBPF object is missing a program"))?;
     found.try_into().map_err(|source| EbpfError::Program { what: "find", name, source })
+}
+
+/// Detaches and removes all builds of one kind of object, and leaves the others pinned.
+pub(super) fn remove_kind(exec_root: &Path, kind: &'static str) -> Result<(), EbpfError> {
+    // With no current build, all builds count as previous ones.
+    Pins { root: exec_root.join("bpf"), directory: PathBuf::new(), kind }.remove_previous_builds()
 }
 
 /// Detaches and removes all programs and maps that are pinned under an exec root.

@@ -108,6 +108,17 @@ proptest! {
 }
 
 #[test]
+fn keys_with_the_same_backends_share_their_slots() {
+    let network = NetworkNumber::from_id(NetworkId::from_random(1));
+    let tasks = vec![IpAddr::from([10, 0, 2, 1]), IpAddr::from([10, 0, 2, 2])];
+    let desired: VipBackends =
+        (1..100).map(|last| (IpAddr::from([10, 0, 1, last]), (network, tasks.clone()))).collect();
+    let mut maps = Maps::default();
+    VipTables::default().difference(&desired).0.iter().for_each(|change| maps.change(change));
+    assert_eq!((maps.slots.len(), maps.read_back().sets()), (2, desired));
+}
+
+#[test]
 fn netns_entry_layout_matches_the_programs() {
     let networks: Vec<NetworkNumber> =
         (1..=16).map(|number| NetworkNumber::from_id(NetworkId::from_random(number))).collect();
@@ -147,7 +158,7 @@ fn the_committed_objects_match_their_sources() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/ebpf/program/build.sh");
     let built = Command::new(script).arg(scratch.path()).status().unwrap();
     assert!(built.success(), "build.sh failed; it needs the package clang-14");
-    for (name, committed) in [("vip", OBJECT), ("mesh", MESH)] {
+    for (name, committed) in [("vip", OBJECT), ("mesh", MESH), ("reply", super::reply::OBJECT)] {
         let built = std::fs::read(scratch.path().join(format!("{name}.bpf.o"))).unwrap();
         let committed = sections(committed);
         assert!(committed.contains_key("classifier") && committed.contains_key(".BTF"), "{:?}", committed.keys());

@@ -17,7 +17,7 @@ use aya::programs::{CgroupSock, CgroupSockAddr, ProgramError, SchedClassifier, T
 
 use super::backends::SetChange;
 use super::layout::{self, Address, Choice, Slot, SlotKey, SocketFlow};
-use super::pins::{EbpfError, Maps, Pins, file, ignore_missing, pin_classifier, program};
+use super::pins::{EbpfError, Maps, Pins, file, ignore_missing, pin_classifier, program, remove_kind};
 use super::vip_maps::{NetnsEntry, ServiceEntry, TableChange, TablePlan, VipTables, bridge_value};
 use super::{NetworkNumber, Notifier};
 use crate::MacAddress;
@@ -43,6 +43,8 @@ pub(crate) struct FlowTable {
 /// The object built by `program/build.sh`.
 pub(super) static OBJECT: &[u8] = aya::include_bytes_aligned!("program/vip.bpf.o");
 
+/// The name prefix of the pin directories.
+const KIND: &str = "vip";
 /// The socket hooks. Each is pinned as a link with the same name.
 const HOOKS: [&str; 8] =
     ["connect4", "sendmsg4", "recvmsg4", "getpeername4", "connect6", "sendmsg6", "recvmsg6", "getpeername6"];
@@ -63,7 +65,7 @@ const RESPONDER_PROGRAM: &str = "answer";
 impl VipPrograms {
     /// Adopts the programs that a previous run pinned, or loads and attaches them.
     pub(crate) fn open(exec_root: &Path) -> Result<Self, EbpfError> {
-        let pins = Pins::open(exec_root, "vip", (OBJECT, MAPS), attach_and_pin)?;
+        let pins = Pins::open(exec_root, KIND, (OBJECT, MAPS), attach_and_pin)?;
         Ok(Self {
             services: pins.map("services")?,
             slots: pins.map("slots")?,
@@ -190,6 +192,11 @@ impl FlowTable {
         }
         stale.iter().try_for_each(|flow| ignore_missing(self.choices.remove(flow)).map_err(read))
     }
+}
+
+/// Detaches and removes the virtual IP programs that any run pinned under an exec root.
+pub(crate) fn remove_vip_programs(exec_root: &Path) -> Result<(), EbpfError> {
+    remove_kind(exec_root, KIND)
 }
 
 /// Loads, attaches and pins the object's programs.

@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use shoal_proto::model::{Cidr, PortProtocol};
 
+use crate::MacAddress;
 use crate::error::protocol_name;
 
 /// Changes to one table that the kernel applies atomically.
@@ -81,6 +82,8 @@ pub(crate) enum SetKind {
     Ports,
     /// Protocol and port -> chain.
     PortChains,
+    /// Protocol and port -> port.
+    PortPorts,
     /// Protocol and port -> address and port.
     PortTargets(IpFamily),
     /// Address, protocol and port -> address and port.
@@ -112,6 +115,7 @@ pub(crate) enum Key {
 pub(crate) enum ElementValue {
     None,
     Chain(String),
+    Port(u16),
     Target(IpAddr, u16),
 }
 
@@ -161,6 +165,8 @@ pub(crate) enum Match {
     Marked,
     /// The packet has this mark.
     MarkedAs(u32),
+    /// The frame has this EtherType, and its payload starts with these bytes.
+    FrameStartsWith(u16, [u8; 8]),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -183,8 +189,9 @@ pub(crate) enum Action {
     TranslateAddressTo(IpFamily, &'static str),
     /// Goes to the chain that a map gives for the destination address.
     GotoChainOfAddress(IpFamily, &'static str),
-    /// DNATs connections to these targets round-robin. All must be in one IP family.
-    Balance(Vec<(IpAddr, u16)>),
+    /// DNATs connections to these addresses round-robin, and to the port that a map gives for the protocol and port.
+    /// All must be in one IP family.
+    Balance(Vec<IpAddr>, &'static str),
     /// DNATs each connection to a random one of these addresses and keeps the port. All must be in one IP family.
     BalanceAddresses(Vec<IpAddr>),
     /// DNATs to a fixed address and port.
@@ -203,6 +210,12 @@ pub(crate) enum Action {
     Mark(u32),
     /// Forwards the packet to the loopback interface.
     ForwardToLoopback,
+    /// Sets one byte of the frame's payload, and sends the frame back to its sender from this MAC address.
+    Reflect {
+        offset: u8,
+        value: u8,
+        from: MacAddress,
+    },
     /// Adds the input interface, paired with itself, to this set.
     AddInLinkPair(&'static str),
 }
@@ -228,8 +241,9 @@ impl Action {
     pub(crate) fn dnat_family(&self) -> Option<IpFamily> {
         match self {
             Self::TranslateTo(family, _) | Self::TranslateAddressTo(family, _) => Some(*family),
-            Self::Balance(targets) => targets.first().map(|(address, _)| IpFamily::of(*address)),
-            Self::BalanceAddresses(addresses) => addresses.first().map(|address| IpFamily::of(*address)),
+            Self::Balance(addresses, _) | Self::BalanceAddresses(addresses) => {
+                addresses.first().map(|address| IpFamily::of(*address))
+            }
             Self::Translate(..) => Some(IpFamily::V4),
             _ => None,
         }
@@ -320,7 +334,11 @@ impl fmt::Display for SetKind {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
             Self::Ports | Self::Addresses(_) | Self::LinkPairs => "set",
-            Self::PortChains | Self::PortTargets(_) | Self::AddressPortTargets(_) | Self::AddressChains(_) => "map",
+            Self::PortChains
+            | Self::PortPorts
+            | Self::PortTargets(_)
+            | Self::AddressPortTargets(_)
+            | Self::AddressChains(_) => "map",
         })
     }
 }
@@ -337,6 +355,7 @@ impl fmt::Display for Element {
         match &self.value {
             ElementValue::None => Ok(()),
             ElementValue::Chain(chain) => write!(out, " : goto {chain}"),
+            ElementValue::Port(port) => write!(out, " : {port}"),
             ElementValue::Target(address, port) => write!(out, " : {address} . {port}"),
         }
     }
@@ -380,6 +399,9 @@ impl fmt::Display for Match {
             Self::InGroup(group) => write!(out, "iifgroup {group:#x}"),
             Self::OutGroup(group) => write!(out, "oifgroup {group:#x}"),
             Self::SentToHost => write!(out, "meta pkttype host"),
+            Self::FrameStartsWith(ethertype, start) => {
+                write!(out, "@ll,96,16 {ethertype:#x} @nh,0,64 {:#x}", u64::from_be_bytes(*start))
+            }
             Self::Marked => write!(out, "meta mark != 0"),
             Self::MarkedAs(mark) => write!(out, "meta mark {mark:#x}"),
         }
@@ -402,21 +424,11 @@ impl fmt::Display for Action {
             Self::TranslateAddressTo(family, map) => {
                 write!(out, "dnat {family} to {family} daddr . meta l4proto . th dport map @{map}")
             }
-            Self::Balance(targets) => {
-                let targets: Vec<String> = targets
-                    .iter()
-                    .enumerate()
-                    .map(|(number, (address, port))| format!("{number} : {address} . {port}"))
-                    .collect();
-                let family = self.dnat_family().unwrap_or(IpFamily::V4);
-                write!(out, "dnat {family} to numgen inc mod {} map {{ {} }}", targets.len(), targets.join(", "))
+            Self::Balance(addresses, ports) => {
+                print_balance(out, "inc", addresses)?;
+                write!(out, " : meta l4proto . th dport map @{ports}")
             }
-            Self::BalanceAddresses(addresses) => {
-                let numbered = addresses.iter().enumerate().map(|(number, address)| format!("{number} : {address}"));
-                let numbered: Vec<String> = numbered.collect();
-                let family = self.dnat_family().unwrap_or(IpFamily::V4);
-                write!(out, "dnat {family} to numgen random mod {} map {{ {} }}", addresses.len(), numbered.join(", "))
-            }
+            Self::BalanceAddresses(addresses) => print_balance(out, "random", addresses),
             Self::Translate(address, port) => write!(out, "dnat ip to {address}:{port}"),
             Self::WritePort(port) => write!(out, "udp dport set {port}"),
             Self::ZoneFromSourceMac => write!(out, "ct original zone set @ll,80,16"),
@@ -425,7 +437,18 @@ impl fmt::Display for Action {
             Self::DestinationMacFromMark => write!(out, "@ll,16,32 set meta mark"),
             Self::Mark(mark) => write!(out, "meta mark set {mark:#x}"),
             Self::ForwardToLoopback => write!(out, "@ll,0,48 set 0 fwd to lo"),
+            Self::Reflect { offset, value, from } => {
+                let bit = 8 * u32::from(*offset);
+                write!(out, "@nh,{bit},8 set {value} ether daddr set ether saddr ether saddr set {from} fwd to iif")
+            }
             Self::AddInLinkPair(set) => write!(out, "add @{set} {{ iif . iif }}"),
         }
     }
+}
+
+fn print_balance(out: &mut fmt::Formatter<'_>, mode: &str, addresses: &[IpAddr]) -> fmt::Result {
+    let numbered = addresses.iter().enumerate().map(|(number, address)| format!("{number} : {address}"));
+    let numbered: Vec<String> = numbered.collect();
+    let family = addresses.first().map_or(IpFamily::V4, |address| IpFamily::of(*address));
+    write!(out, "dnat {family} to numgen {mode} mod {} map {{ {} }}", addresses.len(), numbered.join(", "))
 }

@@ -1,4 +1,5 @@
-//! The nftables tables in a container's namespace that send each reply back to the host that forwarded the request.
+//! The nftables tables in a container's namespace that send each reply back to the host that forwarded the request, and
+//! keep tasks from reaching each other over the ingress network.
 //! Hosts that forward published ports with eBPF do this outside the namespace (`ebpf/program/mesh_relayed.h`), without
 //! conntrack.
 //!
@@ -20,9 +21,25 @@ use super::{Action, ChainHook, Change, Family, Hook, IpFamily, Match, Rule, Tran
 /// The name of both tables. It needs no tag, because the namespace belongs to one container.
 const TABLE: &str = "shoal";
 
+/// What writes the packet mark into the destination MAC of a reply.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum ReplyHook {
+    /// A rule on the nftables egress hook (Linux 5.16).
+    #[default]
+    Nftables,
+    /// A tc program that does the same on older kernels.
+    Ebpf,
+    /// Nothing, so all replies go to this host. Tasks are still isolated.
+    Missing,
+}
+
 /// Returns the tables for a container whose ingress interface is `link`. `addresses` pairs each of its addresses on
 /// that network with the host's.
-pub(crate) fn container_rules(link: &str, addresses: impl Iterator<Item = (Cidr, IpAddr)>) -> [Transaction; 2] {
+pub(crate) fn container_rules(
+    link: &str,
+    addresses: impl Iterator<Item = (Cidr, IpAddr)>,
+    reply_hook: ReplyHook,
+) -> Vec<Transaction> {
     let chain = |name: &str, hook: Hook, priority: i32, is_nat: bool| Change::Chain {
         name: name.to_owned(),
         hook: Some(ChainHook { hook, priority, is_nat }),
@@ -31,8 +48,7 @@ pub(crate) fn container_rules(link: &str, addresses: impl Iterator<Item = (Cidr,
         Change::Rule(Rule { chain: chain.to_owned(), matches, action })
     };
     let incoming = || Match::InLink(link.to_owned());
-    let mut inet = vec![
-        Change::Table,
+    let tracking = [
         // Runs before the conntrack lookup.
         chain("sorting", Hook::Prerouting, -300, false),
         rule("sorting", vec![incoming()], Action::ZoneFromSourceMac),
@@ -40,9 +56,13 @@ pub(crate) fn container_rules(link: &str, addresses: impl Iterator<Item = (Cidr,
         rule("arriving", vec![incoming(), Match::New], Action::CtMarkFromSourceMac),
         // An empty NAT chain is enough to make the kernel resolve colliding reply tuples.
         chain("telling-apart", Hook::Input, 100, true),
-        chain("leaving", Hook::Postrouting, -150, false),
-        rule("leaving", vec![Match::OutLink(link.to_owned()), Match::Reply], Action::MarkFromCtMark),
     ];
+    let marking = rule("leaving", vec![Match::OutLink(link.to_owned()), Match::Reply], Action::MarkFromCtMark);
+    let tracks = reply_hook != ReplyHook::Missing;
+    let mut inet = vec![Change::Table];
+    inet.extend(tracking.into_iter().filter(|_| tracks));
+    inet.push(chain("leaving", Hook::Postrouting, -150, false));
+    inet.extend(tracks.then_some(marking));
     // The ingress network is for client traffic only, so tasks must not connect to each other over it.
     for (own, host) in addresses {
         let (out, family) = (Match::OutLink(link.to_owned()), IpFamily::of(host).packet_match());
@@ -55,8 +75,23 @@ pub(crate) fn container_rules(link: &str, addresses: impl Iterator<Item = (Cidr,
         chain("answers", Hook::Egress(link.to_owned()), 0, false),
         rule("answers", vec![Match::Marked], Action::DestinationMacFromMark),
     ];
-    [
-        Transaction { family: Family::Inet, table: TABLE.to_owned(), changes: inet },
-        Transaction { family: Family::Netdev, table: TABLE.to_owned(), changes: netdev },
-    ]
+    let table = |family, changes| Transaction { family, table: TABLE.to_owned(), changes };
+    let mut tables = vec![table(Family::Inet, inet)];
+    tables.extend((reply_hook == ReplyHook::Nftables).then(|| table(Family::Netdev, netdev)));
+    tables
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tasks_are_isolated_with_every_reply_hook() {
+        for hook in [ReplyHook::Nftables, ReplyHook::Ebpf, ReplyHook::Missing] {
+            let addresses = [("10.0.0.5/24".parse().unwrap(), IpAddr::from([10, 0, 0, 1]))];
+            let tables = container_rules("eth0", addresses.into_iter(), hook);
+            assert!(tables[0].to_string().contains("ip daddr 10.0.0.0/24 drop"), "{hook:?}");
+            assert_eq!(tables.iter().any(|table| table.to_string().contains("egress")), hook == ReplyHook::Nftables);
+        }
+    }
 }

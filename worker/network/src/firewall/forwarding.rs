@@ -23,9 +23,7 @@ const SAME_BRIDGE: &str = "same_bridge";
 
 /// Creates or replaces the table. `links` names the host's interfaces.
 pub(crate) fn forwarding_rules(family: IpFamily, links: &BTreeSet<String>) -> Transaction {
-    // dockerd names a network's bridge `br-` and 12 hexadecimal digits. A bridge such as `br-lan` is the host's own.
-    let is_docker_id = |id: &str| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let lookalikes = links.iter().filter(|name| name.strip_prefix("br-").is_some_and(|id| !is_docker_id(id)));
+    let lookalikes = links.iter().filter(|name| name.starts_with("br-") && !is_docker_bridge(name));
     let lookalikes = lookalikes.take(DOCKER_LOOKALIKES_MAX).cloned();
     let accepted = [
         vec![Match::InGroup(BRIDGE_GROUP)],
@@ -56,4 +54,9 @@ pub(crate) fn forwarding_rules(family: IpFamily, links: &BTreeSet<String>) -> Tr
 pub(crate) fn forwarding_table_removal(family: IpFamily) -> Transaction {
     let changes = vec![Change::Table, Change::TableRemoved];
     Transaction { family: Family::Ip(family), table: TABLE.to_owned(), changes }
+}
+
+/// dockerd names a network's bridge `br-` and 12 hexadecimal digits. A bridge such as `br-lan` is the host's own.
+pub(crate) fn is_docker_bridge(name: &str) -> bool {
+    name.strip_prefix("br-").is_some_and(|id| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }

@@ -12,19 +12,12 @@ use shoal_proto::model::{Cidr, PortProtocol};
 use super::ast::ElementValue;
 use super::ipv6_loopback::LOOPBACK_REPLY_MARK;
 use super::local::{LOOPBACK6, LocalRange, local_rules};
+use super::service_ports::{for_family, group_changes};
 use super::{
-    Action, ChainHook, Change, Element, ElementBatch, Family, Hook, IpFamily, Key, Match, PortVerdict, Rule, SetKind,
-    Transaction,
+    Action, ChainHook, Change, Element, ElementBatch, Family, FamilyPort, Hook, IpFamily, Key, Match, PortGroup,
+    PortVerdict, REFUSED_PORTS, Rule, SERVICES, SetKind, TARGET_PORTS, Transaction,
 };
-use crate::config::stable_hash;
-use crate::error::protocol_name;
 use crate::plan::TunnelDevice;
-
-/// A protocol and a port.
-pub(crate) type PortKey = (PortProtocol, u16);
-
-/// A published host port for one IP family.
-pub(crate) type FamilyPort = (IpFamily, PortKey);
 
 /// Address and port of a task.
 pub(crate) type Target = (IpAddr, u16);
@@ -50,8 +43,8 @@ pub(crate) struct HostRules {
     pub(crate) isolated: BTreeSet<String>,
     /// The ports of individual containers, by host address (`None` means all addresses).
     pub(crate) host_ports: BTreeMap<(Option<IpAddr>, FamilyPort), Target>,
-    /// The ports of services. Connections are refused if a port has no targets.
-    pub(crate) services: BTreeMap<FamilyPort, Vec<Target>>,
+    /// The ports of services. No port is in two groups.
+    pub(crate) services: BTreeMap<FamilyPort, PortGroup>,
     /// Restricts encrypted networks' packets to the tunnel device, and the tunnel device to those packets.
     pub(crate) tunnel: Option<TunnelGuard>,
     /// The VXLAN UDP port, which is exempt from conntrack. Each inner flow has its own outer source port and would
@@ -69,9 +62,6 @@ pub(crate) struct TunnelGuard {
     pub(crate) port: u16,
 }
 
-/// The names, per IP family, of the map of ports with backends and the set of rejected ports.
-pub(crate) const SERVICES: [&str; 2] = ["services", "services6"];
-pub(crate) const REFUSED_PORTS: [&str; 2] = ["refused", "refused6"];
 /// The names of the maps for ports of individual containers: on all host addresses, and on a specific one.
 pub(crate) const HOST_PORTS: [&str; 2] = ["host_ports", "host_ports6"];
 pub(crate) const HOST_ADDRESS_PORTS: [&str; 2] = ["host_address_ports", "host_address_ports6"];
@@ -132,6 +122,34 @@ impl HostRules {
         })
     }
 
+    /// Returns each port of a service with its target port and its backends.
+    pub(crate) fn service_ports(&self) -> impl Iterator<Item = (FamilyPort, u16, &[IpAddr])> {
+        self.services.iter().flat_map(|(&(family, (protocol, _)), group)| {
+            group.ports.iter().map(move |(port, target)| ((family, (protocol, *port)), *target, &group.backends[..]))
+        })
+    }
+
+    /// Returns the ports of services and containers.
+    pub(crate) fn ports(&self) -> impl Iterator<Item = FamilyPort> {
+        self.service_ports().map(|(port, ..)| port).chain(self.host_ports.keys().map(|(_, port)| *port))
+    }
+
+    /// Returns the UDP ports that are forwarded here and were not, or not in the same way, in `older`.
+    pub(crate) fn udp_ports_added_to(&self, older: &HostRules) -> BTreeSet<u16> {
+        let mut added = BTreeSet::new();
+        for (id, group) in self.services.iter().filter(|((_, (protocol, _)), _)| *protocol == PortProtocol::Udp) {
+            let known = older.services.get(id).filter(|known| !known.backends.is_empty());
+            if !group.backends.is_empty() && known.is_none_or(|known| known.ports != group.ports) {
+                added.extend(group.ports.keys().copied());
+            }
+        }
+        let host_ports = self.host_ports.iter().filter(|(key, target)| older.host_ports.get(key) != Some(target));
+        added.extend(
+            host_ports.filter_map(|((_, (_, (protocol, port))), _)| (*protocol == PortProtocol::Udp).then_some(*port)),
+        );
+        added
+    }
+
     /// Returns each chain's expected kernel use count: its rules plus the references to it.
     pub(crate) fn chains(&self) -> BTreeMap<String, u32> {
         let mut chains = BTreeMap::new();
@@ -162,8 +180,6 @@ impl HostRules {
     /// unused chains.
     fn port_changes(&self, newer: &HostRules) -> [Vec<Change>; 3] {
         let mut batch = ElementBatch::default();
-        let mut chains_removed = Vec::new();
-        let mut prepared = Vec::new();
         for ((address, key), target) in &self.host_ports {
             if newer.host_ports.get(&(*address, *key)) != Some(target) {
                 batch.removed(host_port_set(*address, *key), host_port_element(*address, *key, *target));
@@ -174,31 +190,9 @@ impl HostRules {
                 batch.added(host_port_set(*address, *key), host_port_element(*address, *key, *target));
             }
         }
-        for (key, targets) in &self.services {
-            if newer.services.get(key) == Some(targets) {
-                continue;
-            }
-            if targets.is_empty() {
-                batch.removed(for_family(key.0, REFUSED_PORTS), Element::new(port_key(*key)));
-            } else {
-                batch.removed(for_family(key.0, SERVICES), service_element(*key, targets));
-                chains_removed.push(Change::ChainRemoved { name: chain_name(*key, targets) });
-            }
-        }
-        for (key, targets) in &newer.services {
-            if self.services.get(key) == Some(targets) {
-                continue;
-            }
-            if targets.is_empty() {
-                batch.added(for_family(key.0, REFUSED_PORTS), Element::new(port_key(*key)));
-                continue;
-            }
-            let chain = chain_name(*key, targets);
-            prepared.push(Change::Chain { name: chain.clone(), hook: None });
-            prepared.push(rule(chain, Vec::new(), Action::Balance(targets.clone())));
-            batch.added(for_family(key.0, SERVICES), service_element(*key, targets));
-        }
-        [prepared, batch.changes().collect(), chains_removed]
+        let [prepared, mut switched, removed] = group_changes(&self.services, &newer.services, &mut batch);
+        switched.extend(batch.changes());
+        [prepared, switched, removed]
     }
 
     /// Returns the rules that accept encrypted networks' packets only from the tunnel, and nothing else from it.
@@ -330,13 +324,14 @@ fn skeleton() -> Vec<Change> {
 }
 
 /// Returns the part of the skeleton for one IP family.
-fn family_skeleton(family: IpFamily) -> [Change; 12] {
+fn family_skeleton(family: IpFamily) -> [Change; 13] {
     let [services, refused, ports, address_ports, published] =
         [SERVICES, REFUSED_PORTS, HOST_PORTS, HOST_ADDRESS_PORTS, PUBLISHED].map(|names| for_family(family, names));
     let to_this_host = || vec![family.packet_match(), Match::DestinationLocal];
     let is_refused = |first: &[Match]| [first, &[family.packet_match(), Match::PortIn(refused)]].concat();
     [
         Change::Set { name: services, kind: SetKind::PortChains },
+        Change::Set { name: for_family(family, TARGET_PORTS), kind: SetKind::PortPorts },
         Change::Set { name: refused, kind: SetKind::Ports },
         Change::Set { name: ports, kind: SetKind::PortTargets(family) },
         Change::Set { name: address_ports, kind: SetKind::AddressPortTargets(family) },
@@ -351,32 +346,12 @@ fn family_skeleton(family: IpFamily) -> [Change; 12] {
     ]
 }
 
-/// Selects the name for an IP family.
-fn for_family(family: IpFamily, [of_ipv4, of_ipv6]: [&'static str; 2]) -> &'static str {
-    match family {
-        IpFamily::V4 => of_ipv4,
-        IpFamily::V6 => of_ipv6,
-    }
-}
-
 fn rule(chain: impl Into<String>, matches: Vec<Match>, action: Action) -> Change {
     Change::Rule(Rule { chain: chain.into(), matches, action })
 }
 
-/// Returns a chain name that is specific to the set of targets. It has at most 22 characters, which the limit on
-/// elements per message relies on. If two sets of one port collide, the kernel rejects the update and the table is
-/// rebuilt.
-fn chain_name((_, (protocol, port)): FamilyPort, targets: &[Target]) -> String {
-    let text: String = targets.iter().map(|(address, port)| format!("{address} {port} ")).collect();
-    format!("to_{}_{port}_{:08x}", protocol_name(protocol), stable_hash(text.as_bytes()) as u32)
-}
-
 fn port_key((_, (protocol, port)): FamilyPort) -> Key {
     Key::Port(protocol, port)
-}
-
-fn service_element(family_port: FamilyPort, targets: &[Target]) -> Element {
-    Element::new(port_key(family_port)).with(ElementValue::Chain(chain_name(family_port, targets)))
 }
 
 fn host_port_set(address: Option<IpAddr>, (family, _): FamilyPort) -> &'static str {

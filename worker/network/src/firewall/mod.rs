@@ -2,6 +2,8 @@
 //!
 //! - `ast`: the rule language, printed the way `nft` prints it.
 //! - `host`: the host's table. `local` adds its rules for host-local bridges.
+//! - `service_ports`: the host table's chains and map elements for the ports of services.
+//! - `probe_replies`: the rule that answers liveness probes.
 //! - `isolation`: the bridge-family table that isolates containers on the gateway bridge.
 //! - `forwarding`: the filter for hosts on which Shoal enabled IP forwarding.
 //! - `fallback_port`: the rewrite to the fallback VXLAN port.
@@ -23,6 +25,8 @@ mod host_deny_rules;
 mod ipv6_loopback;
 mod isolation;
 mod local;
+mod probe_replies;
+mod service_ports;
 mod vip_dnat;
 
 #[cfg(test)]
@@ -32,15 +36,16 @@ pub(super) use ast::{
     Action, ChainHook, Change, Element, ElementValue, Family, Hook, IpFamily, Key, Match, Rule, SetKind, Transaction,
 };
 use batch::ElementBatch;
-pub(super) use container::container_rules;
+pub(super) use container::{ReplyHook, container_rules};
 pub(super) use fallback_port::fallback_port_rules;
-pub(super) use forwarding::{BRIDGE_GROUP, FORWARD_CHAIN, forwarding_rules, forwarding_table_removal};
-pub(super) use host::{
-    FamilyPort, HOST_ADDRESS_PORTS, HOST_PORTS, HostRules, PortKey, REFUSED_PORTS, SERVICES, SourceRange, Target,
-    TunnelGuard,
+pub(super) use forwarding::{
+    BRIDGE_GROUP, FORWARD_CHAIN, forwarding_rules, forwarding_table_removal, is_docker_bridge,
 };
+pub(super) use host::{HOST_ADDRESS_PORTS, HOST_PORTS, HostRules, SourceRange, Target, TunnelGuard};
 pub(super) use host_deny_rules::{Conditions, FoundRule, FoundTable, FoundVerdict, PortVerdict, verdicts};
 pub(super) use ipv6_loopback::{loopback_reply_rules, loopback_reply_table};
 pub(super) use isolation::{ISOLATED_GROUP, isolation_rules};
 pub(super) use local::LocalRange;
+pub(super) use probe_replies::{PROBE_CHAIN, probe_reply_rules};
+pub(super) use service_ports::{FamilyPort, PortGroup, PortKey, REFUSED_PORTS, SERVICES, TARGET_PORTS};
 pub(super) use vip_dnat::{REFUSED, ResolverPorts, VIP_TABLE, VIPS, VipRules};

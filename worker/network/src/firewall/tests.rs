@@ -8,8 +8,8 @@ use proptest::prelude::*;
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::{
-    Change, ElementValue, FamilyPort, HostRules, IpFamily, LocalRange, PortKey, PortVerdict, ResolverPorts, Rule,
-    SourceRange, Target, Transaction, TunnelGuard, VipRules,
+    Action, Change, ElementValue, FamilyPort, HostRules, IpFamily, LocalRange, PortGroup, PortKey, PortVerdict,
+    ResolverPorts, Rule, SourceRange, Target, Transaction, TunnelGuard, VipRules,
 };
 
 /// A model of a kernel table.
@@ -35,6 +35,8 @@ impl Table {
             Change::ChainRemoved { name } => {
                 let used = self.sets.values().flat_map(BTreeMap::values);
                 assert!(!used.into_iter().any(|value| *value == ElementValue::Chain(name.clone())), "{name} is in use");
+                let jump = Action::Jump(name.clone());
+                assert!(self.chains.values().flatten().all(|rule| rule.action != jump), "{name} is in use");
                 self.chains.remove(name).unwrap();
             }
             Change::Set { name, .. } => assert!(self.sets.insert((*name).to_owned(), BTreeMap::new()).is_none()),
@@ -94,15 +96,39 @@ fn for_both_families<K: Ord + Debug, V: Debug>(
         .prop_map(|(of_ipv4, of_ipv6)| of_ipv4.into_iter().chain(of_ipv6).collect())
 }
 
+/// Distributes ports over three services, so that a port can move from one to another.
+fn port_groups(family: IpFamily) -> impl Strategy<Value = BTreeMap<FamilyPort, PortGroup>> {
+    let ports = proptest::collection::btree_map(family_port(family), (1..4u16, 80..82u16), 0..8);
+    let backends = proptest::collection::vec(target(family).prop_map(|(address, _)| address), 0..3);
+    (ports, proptest::collection::vec(backends, 4)).prop_map(|(ports, backends)| {
+        let mut groups: BTreeMap<FamilyPort, PortGroup> = BTreeMap::new();
+        for ((family, (protocol, port)), (service, target)) in ports {
+            let group = groups.entry((family, (protocol, service))).or_default();
+            group.ports.insert(port, target);
+            group.backends.clone_from(&backends[usize::from(service)]);
+        }
+        groups
+    })
+}
+
+#[test]
+fn changing_backends_does_not_depend_on_the_number_of_ports() {
+    let rules = |ports: u16, tasks: u8| {
+        let backends = (1..=tasks).map(|last| address(IpFamily::V4, 0, last)).collect();
+        let group = PortGroup { ports: (1..=ports).map(|port| (port, port)).collect(), backends };
+        HostRules { services: [((IpFamily::V4, (PortProtocol::Udp, 1)), group)].into(), ..HostRules::default() }
+    };
+    assert_eq!(rules(2000, 1).difference(&rules(2000, 2), "t"), rules(1, 1).difference(&rules(1, 2), "t"));
+    assert_eq!(rules(2000, 2).udp_ports_added_to(&rules(2000, 1)).len(), 0);
+    assert_eq!(rules(2000, 1).udp_ports_added_to(&rules(2000, 0)).len(), 2000);
+}
+
 fn host_rules() -> impl Strategy<Value = HostRules> {
     let host_ports = for_both_families(|family| {
         let host_address = prop_oneof![Just(None), Just(Some(address(family, 9, 1)))];
         proptest::collection::btree_map((host_address, family_port(family)), target(family), 0..5).boxed()
     });
-    let services = for_both_families(|family| {
-        proptest::collection::btree_map(family_port(family), proptest::collection::vec(target(family), 0..4), 0..6)
-            .boxed()
-    });
+    let services = for_both_families(|family| port_groups(family).boxed());
     let range = |name: &str, subnet: &str| SourceRange {
         link: name.to_owned(),
         subnet: subnet.parse().unwrap(),
@@ -132,7 +158,7 @@ fn host_rules() -> impl Strategy<Value = HostRules> {
 }
 
 /// Returns `count` host firewall verdicts for each service port.
-fn port_verdicts(services: &BTreeMap<FamilyPort, Vec<Target>>, count: usize) -> BTreeMap<FamilyPort, Vec<PortVerdict>> {
+fn port_verdicts(services: &BTreeMap<FamilyPort, PortGroup>, count: usize) -> BTreeMap<FamilyPort, Vec<PortVerdict>> {
     let source = |number: usize| Cidr { address: IpAddr::from([10, number as u8, 0, 0]), prefix: 16 };
     let verdict =
         |number: usize| PortVerdict { link: None, destination: None, source: source(number), denied: number == 0 };

@@ -4,7 +4,7 @@
 //! external traffic and published ports. Calls for different containers may run concurrently. The caller must serialize
 //! the calls for one container.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use shoal_proto::model::{Cidr, EndpointOptions};
@@ -141,7 +141,7 @@ impl HostNetworks {
             state.members.iter_mut().filter_map(|(id, members)| members.remove(container).map(|_| *id)).collect()
         };
         networks.into_iter().for_each(|network| self.publish("disconnect", network, Some(container)));
-        self.update_dns();
+        self.update_dns(container);
         Ok(())
     }
 
@@ -153,7 +153,7 @@ impl HostNetworks {
             }
         }
         self.inner.attachments.rename(container, name);
-        self.update_dns();
+        self.update_dns(container);
     }
 
     /// Connects a running container to another network, and returns all its interfaces.
@@ -211,8 +211,10 @@ impl HostNetworks {
             return Ok(());
         }
         let ids = containers.iter().map(|(id, ..)| id.clone()).collect();
-        for (kept, endpoint) in self.local().await?.networks.adopt(ids).await? {
-            let Some((id, name, configs)) = containers.iter().find(|(id, ..)| *id == kept) else { continue };
+        let kept: BTreeMap<String, Endpoint> = self.local().await?.networks.adopt(ids).await?.into_iter().collect();
+        let mut scopes = Vec::new();
+        for (id, name, configs) in containers {
+            let Some(endpoint) = kept.get(id) else { continue };
             let container = ContainerRef { id, name };
             for config in configs {
                 let held = address_on(&endpoint.addresses, config.network).map(|held| held.address);
@@ -220,7 +222,11 @@ impl HostNetworks {
                     self.inner.attachments.request(request);
                 }
             }
-            self.register(container, configs, &endpoint).await?;
+            scopes.push((id, self.add_member(container, configs, endpoint)));
+        }
+        // Queries have waited in the sockets, so all names must be known before the first one is answered.
+        for (id, scope) in scopes {
+            self.serve_dns(id, scope).await?;
         }
         Ok(())
     }
@@ -348,6 +354,12 @@ impl HostNetworks {
         configs: &[EndpointConfig],
         endpoint: &Endpoint,
     ) -> Result<(), HostNetworkError> {
+        let scope = self.add_member(container, configs, endpoint);
+        self.serve_dns(container.id, scope).await
+    }
+
+    /// Records a container as a member of its networks. Returns what it may resolve.
+    fn add_member(&self, container: ContainerRef<'_>, configs: &[EndpointConfig], endpoint: &Endpoint) -> Scope {
         let mut scope = Scope { networks: Vec::new(), nameservers: endpoint.nameservers.clone(), has_egress: false };
         for &(network, address) in &endpoint.addresses {
             let mut state = self.state();
@@ -365,9 +377,13 @@ impl HostNetworks {
             let member = LocalMember { names: config.dns_names(container), address, ipv6, mac: config.mac };
             state.members.entry(network).or_default().insert(container.id.to_owned(), member);
         }
-        self.update_dns();
-        let sockets = self.local().await?.networks.open_resolver(container.id).await?;
-        self.running().await?.resolver.attach(container.id, sockets, scope).await;
+        self.update_dns(container.id);
+        scope
+    }
+
+    async fn serve_dns(&self, container: &str, scope: Scope) -> Result<(), HostNetworkError> {
+        let sockets = self.local().await?.networks.open_resolver(container).await?;
+        self.running().await?.resolver.attach(container, sockets, scope).await;
         Ok(())
     }
 

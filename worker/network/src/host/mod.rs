@@ -34,9 +34,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use shoal_proto::model::{AssignmentSet, Cidr, HostAttachment, Id, NetworkId, PortProtocol, Timestamp};
 use tokio::sync::{OnceCell, watch};
 
-use crate::resolver::{NamedNetwork, Resolver, Zones};
+use crate::resolver::{LocalNames, Resolver};
 use crate::{
-    AttachmentNetwork, BridgeSettings, LocalNetwork, MacAddress, NetworkActor, NetworkConfig, NetworkError, Networks,
+    AttachmentNetwork, BridgeSettings, DnsSockets, LocalNetwork, MacAddress, NetworkActor, NetworkConfig, NetworkError,
+    Networks,
 };
 use attachments::Attachments;
 use driver_options::DriverOptions;
@@ -113,8 +114,6 @@ struct State {
     members: BTreeMap<AttachmentNetwork, BTreeMap<String, LocalMember>>,
     /// Containers that are on the default bridge only because they need a gateway.
     gateway_users: BTreeSet<String>,
-    /// The DNS records of the swarm's networks. `None` until the agent has provided them.
-    swarm_zones: Option<Zones>,
     /// The ports of the routing mesh, with the name of the service that publishes each.
     service_ports: BTreeMap<(PortProtocol, u16), String>,
 }
@@ -272,7 +271,6 @@ impl HostNetworks {
         }
         self.publish("destroy", AttachmentNetwork::Local(record.id), None);
         self.update_records(|networks| networks.remove(&record.id))?;
-        self.update_dns();
         Ok(record)
     }
 
@@ -347,24 +345,24 @@ impl HostNetworks {
         (self.inner.on_event)(NetworkEvent { action, id, attributes });
     }
 
-    /// Gives the resolver the current names of local and swarm networks.
-    fn update_dns(&self) {
+    /// The containers' DNS sockets.
+    #[must_use]
+    pub fn dns_sockets(&self) -> &DnsSockets {
+        &self.inner.config.dns_sockets
+    }
+
+    /// Gives the resolver a container's current names on local networks.
+    fn update_dns(&self, container: &str) {
         let Some(running) = self.inner.running.get() else { return };
         let state = self.state();
-        let named = |record: &LocalNetworkRecord| NamedNetwork { name: record.spec.name.clone(), subnets: Vec::new() };
-        let names = state.networks.iter().map(|(id, record)| (*id, named(record))).collect();
-        let members = state.members.iter().filter_map(|(network, members)| match network {
-            AttachmentNetwork::Local(id) => Some((*id, members)),
-            // As in Docker, the default bridge has no DNS names. Names on overlay networks come from the managers.
-            AttachmentNetwork::Bridge | AttachmentNetwork::Overlay(_) => None,
+        // As in Docker, the default bridge has no DNS names. Names on overlay networks come from the managers.
+        let names = state.networks.values().filter_map(|record| {
+            let member = state.members.get(&AttachmentNetwork::Local(record.id))?.get(container)?;
+            let addresses = std::iter::once(member.address).chain(member.ipv6).map(|own| own.address).collect();
+            let (network_name, names) = (record.spec.name.clone(), member.names.clone());
+            Some(LocalNames { network: record.id, network_name, names, addresses })
         });
-        let members = members.flat_map(|(id, members)| {
-            members.values().flat_map(move |member| {
-                let addresses = std::iter::once(member.address).chain(member.ipv6);
-                addresses.map(move |own| (id, member.names.as_slice(), own.address))
-            })
-        });
-        running.resolver.set_zones(Zones::from_members(&names, members).with_swarm(state.swarm_zones.as_ref()));
+        running.resolver.set_local_names(container, names.collect());
     }
 
     /// Starts the actor and the resolver on first use.
@@ -372,7 +370,8 @@ impl HostNetworks {
         let start = async || {
             let config = self.inner.config.clone();
             let actor = tokio::task::spawn_blocking(move || NetworkActor::start(config)).await;
-            Ok(Running { actor: actor.map_err(|_| NetworkError::Stopped)??, resolver: Resolver::spawn() })
+            let actor = actor.map_err(|_| NetworkError::Stopped)??;
+            Ok(Running { actor, resolver: Resolver::spawn(self.inner.config.nameservers.clone()) })
         };
         self.inner.running.get_or_try_init(start).await
     }

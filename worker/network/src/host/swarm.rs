@@ -39,8 +39,7 @@ impl HostNetworks {
         let running = self.running().await?;
         let (node, resolver) = (config.node_id, running.resolver.clone());
         let networks = running.actor.open_swarm(config, self.subnets()).await?;
-        self.state().swarm_zones = None;
-        self.update_dns();
+        resolver.set_swarm_zones(None);
         Ok(SwarmNetworks { host: self.clone(), networks, resolver, node, names: Arc::default() })
     }
 
@@ -106,7 +105,7 @@ impl SwarmNetworks {
             service.ports.iter().map(|port| ((port.protocol, port.published_port), service.name.clone()))
         });
         self.host.state().service_ports = ports.collect();
-        self.set_zones(Zones::new(services, &names));
+        self.resolver.set_swarm_zones(Some(Zones::new(services, &names)));
         self.networks.set_services(published, vips).await
     }
 
@@ -135,16 +134,11 @@ impl SwarmNetworks {
     /// Removes the swarm scope. Local networks and standalone containers are not affected.
     pub async fn teardown(&self) -> Result<(), NetworkError> {
         self.host.state().service_ports.clear();
-        self.set_zones(Zones::default());
+        self.resolver.set_swarm_zones(Some(Zones::default()));
         for container in self.networks.teardown().await? {
             self.resolver.detach(&container).await;
         }
         Ok(())
-    }
-
-    fn set_zones(&self, zones: Zones) {
-        self.host.state().swarm_zones = Some(zones);
-        self.host.update_dns();
     }
 
     async fn serve_dns(&self, container: &str, endpoint: &Endpoint) -> Result<(), NetworkError> {

@@ -1,4 +1,4 @@
-//! Deletes conntrack entries that were DNATed to an address that no longer exists.
+//! Deletes conntrack entries that were DNATed to an address that no longer exists, or that predate a published port.
 //!
 //! Otherwise a UDP client that keeps sending would follow the old translation forever, and TCP clients would wait for a
 //! reply that never comes. Once the entry is deleted, the next packet is refused or goes to another backend. `actor`
@@ -8,10 +8,13 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
-use netlink_packet_netfilter::conntrack::{ConntrackAttribute, ConntrackMessage, IPTuple, Status, Tuple};
+use netlink_packet_netfilter::conntrack::{
+    ConntrackAttribute, ConntrackMessage, IPTuple, ProtoTuple, Protocol, Status, Tuple,
+};
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 use nix::libc::ENOENT;
 
+use super::attribute::{bytes, nest};
 use super::channel::{Channel, Request};
 
 /// Deletes all entries that were DNATed to one of these addresses. Returns how many there were.
@@ -24,20 +27,59 @@ pub(super) fn flush_conntrack(channel: &mut Channel, gone: &BTreeSet<IpAddr>) ->
         (NetfilterProtoFamily::IPv6, IpAddr::is_ipv6),
     ] {
         if gone.iter().any(in_family) {
-            count += flush_family(channel, family, gone)?;
+            // Since Linux 5.15 the kernel filters out entries without DNAT, which on a forwarding host is nearly all.
+            let translated = vec![ConntrackAttribute::CtaStatus(Status::DstNat)];
+            count += flush_family(channel, family, translated, |entry| original_tuple(entry, gone))?;
         }
     }
     Ok(count)
 }
 
-fn flush_family(channel: &mut Channel, family: NetfilterProtoFamily, gone: &BTreeSet<IpAddr>) -> io::Result<usize> {
-    // Since Linux 5.15 the kernel filters out entries without DNAT, which on a forwarding host is nearly all of them.
-    let translated = ConntrackAttribute::CtaStatus(Status::DstNat);
-    let found = channel.dump(message(family, ConntrackMessage::Get(vec![translated])))?;
+/// Deletes the entries of UDP flows to these ports of the host's `addresses` that were not DNATed. Only the first packet
+/// of a flow passes the NAT rules, so a sender that started early would never reach the container.
+pub(super) fn flush_untranslated(
+    channel: &mut Channel,
+    addresses: &BTreeSet<IpAddr>,
+    ports: &BTreeSet<u16>,
+) -> io::Result<usize> {
+    const CTA_FILTER: u16 = 25;
+    const ORIGINAL_FLAGS: u16 = 1;
+    const PROTOCOL_NUMBER: u32 = 1 << 3;
+    let only_udp = vec![
+        ConntrackAttribute::CtaTupleOrig(vec![Tuple::Proto(vec![ProtoTuple::Protocol(Protocol::Udp)])]),
+        ConntrackAttribute::Other(nest(CTA_FILTER, &[bytes(ORIGINAL_FLAGS, &PROTOCOL_NUMBER.to_ne_bytes())])),
+    ];
+    let is_own = |address: &IPTuple| matches!(address, IPTuple::DestinationAddress(to) if to.is_loopback() || addresses.contains(to));
+    let is_published = |part: &ProtoTuple| matches!(part, ProtoTuple::DestinationPort(port) if ports.contains(port));
+    let is_match = |part: &Tuple| match part {
+        Tuple::Ip(ends) => ends.iter().any(is_own),
+        Tuple::Proto(parts) => parts.contains(&ProtoTuple::Protocol(Protocol::Udp)) && parts.iter().any(is_published),
+        _ => true,
+    };
+    let stale = |entry: Vec<ConntrackAttribute>| {
+        let is_dnat = |attribute: &ConntrackAttribute| matches!(attribute, ConntrackAttribute::CtaStatus(status) if status.contains(Status::DstNat));
+        let translated = entry.iter().any(is_dnat);
+        entry.into_iter().find_map(|attribute| match attribute {
+            ConntrackAttribute::CtaTupleOrig(tuple) if !translated && tuple.iter().all(is_match) => Some(tuple),
+            _ => None,
+        })
+    };
+    let families = [NetfilterProtoFamily::IPv4, NetfilterProtoFamily::IPv6];
+    families.into_iter().map(|family| flush_family(channel, family, only_udp.clone(), stale)).sum()
+}
+
+/// Dumps the entries that match `filter`, and deletes those for which `select` returns the original tuple.
+fn flush_family(
+    channel: &mut Channel,
+    family: NetfilterProtoFamily,
+    filter: Vec<ConntrackAttribute>,
+    select: impl Fn(Vec<ConntrackAttribute>) -> Option<Vec<Tuple>>,
+) -> io::Result<usize> {
+    let found = channel.dump(message(family, ConntrackMessage::Get(filter)))?;
     let requests: Vec<Request<NetfilterMessage>> = found
         .into_iter()
         .filter_map(|found| match found.inner {
-            NetfilterMessageInner::Conntrack(ConntrackMessage::New(attributes)) => original_tuple(attributes, gone),
+            NetfilterMessageInner::Conntrack(ConntrackMessage::New(attributes)) => select(attributes),
             _ => None,
         })
         .map(|tuple| Request {

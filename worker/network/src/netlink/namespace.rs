@@ -41,6 +41,8 @@ impl Namespace {
                 ("ipv4/conf/all/rp_filter", "0"),
                 ("ipv4/conf/default/rp_filter", "0"),
                 ("ipv4/ip_unprivileged_port_start", "0"),
+                // As in Docker, so that users other than root can ping.
+                ("ipv4/ping_group_range", "0 2147483647"),
             ] {
                 match fs::write(Path::new("/proc/sys/net").join(path), value) {
                     // A kernel without IPv6 lacks the IPv6 sysctls.
@@ -68,9 +70,14 @@ impl Namespace {
 
     /// Writes a sysctl under the namespace's `/proc/sys/net`.
     pub(crate) fn set(&self, path: &str, value: &str) -> io::Result<()> {
+        self.within(|| fs::write(Path::new("/proc/sys/net").join(path), value))
+    }
+
+    /// Runs `work` on a temporary thread inside the namespace.
+    pub(crate) fn within<T: Send>(&self, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
         on_temporary_thread(|| {
             setns(&self.handle, CloneFlags::CLONE_NEWNET)?;
-            fs::write(Path::new("/proc/sys/net").join(path), value)
+            work()
         })
     }
 

@@ -23,7 +23,7 @@ mod query;
 mod xtables;
 
 pub(crate) use dnat_dump::{host_ports, published, translations};
-pub(crate) use dump::{chains, find_chain, generation};
+pub(crate) use dump::{chains, find_chain, generation, tables};
 pub(crate) use input_rules::input_rules;
 pub(crate) use legacy::{LegacyFilter, legacy_filters};
 pub(crate) use query::FoundChain;
@@ -132,6 +132,7 @@ fn set_attributes(kind: SetKind) -> Vec<DefaultNla> {
     let (key_type, key_length, data) = match kind {
         SetKind::Ports => (TYPE_PORT, 8, None),
         SetKind::PortChains => (TYPE_PORT, 8, Some((DATA_VERDICT, 16))),
+        SetKind::PortPorts => (TYPE_PORT, 8, Some((TYPE_SERVICE, 2))),
         SetKind::PortTargets(family) => (TYPE_PORT, 8, Some(target_type(family))),
         SetKind::AddressPortTargets(family) => {
             let (address, length) = address_type(family);
@@ -177,6 +178,7 @@ fn element(element: &Element) -> DefaultNla {
     match &element.value {
         ElementValue::None => {}
         ElementValue::Chain(chain) => members.push(nest(2, &[expression::verdict(VERDICT_GOTO, Some(chain))])),
+        ElementValue::Port(port) => members.push(nest(2, &[bytes(1, &port.to_be_bytes())])),
         ElementValue::Target(address, port) => {
             members.push(nest(2, &[bytes(1, &expression::target(*address, *port))]));
         }
@@ -221,5 +223,7 @@ const VERDICT_GOTO: i32 = -4;
 const DATA_VERDICT: u32 = 0xffff_ff00;
 /// `inet_proto . inet_service` in `nft`'s type numbers (six bits each), so that `nft` can list these sets readably.
 const TYPE_PORT: u32 = (12 << 6) | 13;
+/// `inet_service`.
+const TYPE_SERVICE: u32 = 13;
 /// iface_index . iface_index.
 const TYPE_LINK_PAIR: u32 = (20 << 6) | 20;

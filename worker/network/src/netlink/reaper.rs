@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::time::ClockId;
 
-use super::conntrack::flush_conntrack;
+use super::conntrack::{flush_conntrack, flush_untranslated};
 use super::sock_diag::{close_sockets, reconnect_waiting};
 use super::{Channel, RouteChannel};
 use crate::NetworkScope;
@@ -44,10 +44,18 @@ struct PendingWork {
     addresses: BTreeSet<IpAddr>,
     /// Virtual IPs that just gained their first backends.
     newly_backed: BTreeSet<IpAddr>,
+    /// UDP ports of the host that were just published.
+    udp_ports: BTreeSet<u16>,
     /// The namespaces to sweep in addition to the host's.
     namespaces: BTreeSet<PathBuf>,
     /// The namespaces of attached standalone containers, which always use nftables NAT.
     attached_namespaces: BTreeSet<PathBuf>,
+}
+
+impl PendingWork {
+    fn is_empty(&self) -> bool {
+        self.addresses.is_empty() && self.newly_backed.is_empty() && self.udp_ports.is_empty()
+    }
 }
 
 /// The eBPF maps that track connections which conntrack does not see.
@@ -107,6 +115,15 @@ impl Reaper {
         if pending.addresses.is_empty() { Ok(()) } else { self.wake() }
     }
 
+    /// Schedules a flush of the UDP flows to these ports of the host that were not translated. Does not wait.
+    pub(crate) fn flush_untranslated(&self, ports: BTreeSet<u16>) -> io::Result<()> {
+        if ports.is_empty() {
+            return Ok(());
+        }
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner).udp_ports.extend(ports);
+        self.wake()
+    }
+
     /// Schedules reconnection of the UDP sockets in `namespaces` that were waiting for these virtual IPs to get
     /// backends. Does not wait.
     pub(crate) fn reconnect_waiting(&self, vips: Vec<IpAddr>, namespaces: Vec<PathBuf>) -> io::Result<()> {
@@ -144,14 +161,20 @@ impl Reaper {
 impl ReaperThread {
     /// Returns whether a sweep has work to do.
     fn has_pending_work(&self) -> bool {
-        let pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
-        !pending.addresses.is_empty() || !pending.newly_backed.is_empty()
+        !self.pending.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
     fn sweep(&mut self, next: &mut Instant) {
         let pending = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
-        if !pending.addresses.is_empty() || !pending.newly_backed.is_empty() {
+        if !pending.is_empty() {
             let before = thread_cpu_time();
+            if !pending.udp_ports.is_empty() {
+                let own = self.routes.addresses();
+                match own.and_then(|own| flush_untranslated(&mut self.connections, &own, &pending.udp_ports)) {
+                    Ok(count) => tracing::debug!(count, "flushed UDP flows to newly published ports"),
+                    Err(error) => tracing::warn!(%error, "failed to flush UDP flows to newly published ports"),
+                }
+            }
             if !pending.addresses.is_empty() {
                 self.flush_connections(&pending);
             }

@@ -18,9 +18,11 @@ use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteMessage, Rout
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use netlink_sys::protocols::NETLINK_ROUTE;
-use nix::libc::{EEXIST, ENODEV, EOPNOTSUPP, ESRCH};
+use nix::libc::{AF_INET6, EAFNOSUPPORT, EEXIST, EINVAL, ENETDOWN, ENODEV, EOPNOTSUPP, ESRCH};
 
+use super::attribute::{bytes, nest};
 use super::channel::{Channel, Rejection, Request};
+use crate::MacAddress;
 use crate::firewall::{BRIDGE_GROUP, ISOLATED_GROUP};
 use crate::plan::{Port, Route, Step};
 
@@ -99,6 +101,12 @@ impl RouteChannel {
         self.channel.perform(vec![request]).map_err(|rejection| rejection.error)
     }
 
+    /// Moves an interface to another namespace.
+    pub(crate) fn move_link(&mut self, name: &str, namespace: &OwnedFd) -> io::Result<()> {
+        let moved = change(with(link(name, None), LinkAttribute::NetNsFd(namespace.as_raw_fd())));
+        self.channel.perform(vec![moved]).map_err(|rejection| rejection.error)
+    }
+
     fn requests(
         &mut self,
         step: &Step,
@@ -128,15 +136,13 @@ impl RouteChannel {
                 }
                 data.extend([InfoVxlan::Learning(false), InfoVxlan::Proxy(true)]);
                 let mut message = link(name, Some((InfoKind::Vxlan, Some(InfoData::Vxlan(data)))));
-                message.attributes.push(LinkAttribute::Mtu(*mtu));
+                message.attributes.extend([random_mac(), LinkAttribute::Mtu(*mtu)]);
                 vec![create(message)]
             }
             Step::TunnelUp { name, mac, mtu } => {
-                let mut message = set_up(link(name, None));
-                message.header.flags |= LinkFlags::Noarp;
-                message.header.change_mask |= LinkFlags::Noarp;
-                message.attributes.extend([LinkAttribute::Address(mac.0.to_vec()), LinkAttribute::Mtu(*mtu)]);
-                vec![change(message)]
+                // A recreated interface gets a new index.
+                self.indexes.remove(name);
+                vec![change(tunnel_up(name, *mac, *mtu))]
             }
             Step::Join { name, bridge, port } => {
                 let bridge = self.index(bridge)?;
@@ -150,7 +156,8 @@ impl RouteChannel {
             }
             Step::Subinterface { .. } | Step::Vlan { .. } => vec![self.subinterface_request(step, inside)?],
             Step::LinkUp { name } => vec![change(set_up(link(name, None)))],
-            Step::Mtu { name, mtu } => vec![change(with_mtu(link(name, None), *mtu))],
+            Step::Mtu { name, mtu } => vec![change(with(link(name, None), LinkAttribute::Mtu(*mtu)))],
+            Step::Mac { name, mac } => vec![change(with(link(name, None), LinkAttribute::Address(mac.0.to_vec())))],
             Step::LinkRemoved { name } => {
                 self.indexes.remove(name);
                 vec![request(RouteNetlinkMessage::DelLink(link(name, None)), 0, &[ENODEV])]
@@ -159,8 +166,9 @@ impl RouteChannel {
                 self.indexes.remove(name);
                 let grouped = with_group(link(name, None), self.retired_group);
                 let disabled = port_settings(name, vec![InfoBridgePort::State(BridgePortState::Disabled)]);
-                // The interface or its bridge may already be gone.
-                let request = |message| request(RouteNetlinkMessage::NewLink(message), 0, &[ENODEV, EOPNOTSUPP]);
+                // The interface may be down, or it or its bridge may already be gone.
+                let request =
+                    |message| request(RouteNetlinkMessage::NewLink(message), 0, &[ENETDOWN, ENODEV, EOPNOTSUPP]);
                 vec![request(disabled), request(grouped)]
             }
             Step::Route(route) => {
@@ -222,9 +230,17 @@ fn veth_requests(step: &Step, bridge: u32, inside: Option<&OwnedFd>) -> io::Resu
     ]);
     let data = InfoData::Veth(InfoVeth::Peer(peer));
     let mut message = link(name, Some((InfoKind::Veth, Some(data))));
-    message.attributes.extend([LinkAttribute::Controller(bridge), LinkAttribute::Mtu(*mtu)]);
-    let created = RouteNetlinkMessage::NewLink(set_up(message));
-    Ok(vec![request(created, NLM_F_CREATE | NLM_F_EXCL, &[]), change(port_options(name, *port))])
+    message.attributes.extend([random_mac(), LinkAttribute::Controller(bridge), LinkAttribute::Mtu(*mtu)]);
+    let created = request(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL, &[]);
+    Ok(vec![created, without_link_local(name), change(set_up(port_options(name, *port)))])
+}
+
+fn tunnel_up(name: &str, mac: MacAddress, mtu: u32) -> LinkMessage {
+    let mut message = set_up(link(name, None));
+    message.header.flags |= LinkFlags::Noarp;
+    message.header.change_mask |= LinkFlags::Noarp;
+    message.attributes.extend([LinkAttribute::Address(mac.0.to_vec()), LinkAttribute::Mtu(mtu)]);
+    message
 }
 
 fn port_options(name: &str, port: Port) -> LinkMessage {
@@ -272,14 +288,35 @@ fn link(name: &str, kind: Option<(InfoKind, Option<InfoData>)>) -> LinkMessage {
     message
 }
 
-fn with_mtu(mut message: LinkMessage, mtu: u32) -> LinkMessage {
-    message.attributes.push(LinkAttribute::Mtu(mtu));
+fn with(mut message: LinkMessage, attribute: LinkAttribute) -> LinkMessage {
+    message.attributes.push(attribute);
     message
 }
 
-fn with_group(mut message: LinkMessage, group: u32) -> LinkMessage {
-    message.attributes.push(LinkAttribute::Group(group));
-    message
+fn with_group(message: LinkMessage, group: u32) -> LinkMessage {
+    with(message, LinkAttribute::Group(group))
+}
+
+/// Returns a locally administered address. udev replaces an address that the kernel chose, and the change flushes the
+/// interface's neighbour entries; it leaves one that was given at creation.
+fn random_mac() -> LinkAttribute {
+    let mut mac: [u8; 6] = rand::random();
+    mac[0] = 0x06;
+    LinkAttribute::Address(mac.to_vec())
+}
+
+/// Keeps an interface from getting an IPv6 link-local address, whose routes make adding further interfaces slower.
+fn without_link_local(name: &str) -> Request<RouteNetlinkMessage> {
+    const AF_SPEC: u16 = 26;
+    const ADDR_GEN_MODE: u16 = 8;
+    const MODE_NONE: u8 = 1;
+    let mode = nest(AF_SPEC, &[nest(AF_INET6 as u16, &[bytes(ADDR_GEN_MODE, &[MODE_NONE])])]);
+    // The kernel or the interface may have no IPv6.
+    request(
+        RouteNetlinkMessage::NewLink(with(link(name, None), LinkAttribute::Other(mode))),
+        0,
+        &[EAFNOSUPPORT, EINVAL],
+    )
 }
 
 fn set_up(mut message: LinkMessage) -> LinkMessage {

@@ -8,7 +8,7 @@ use shoal_proto::model::Cidr;
 
 use super::{NetworkPlan, Port, Route, Step};
 use crate::config::POSITIONS;
-use crate::firewall::container_rules;
+use crate::firewall::{ReplyHook, container_rules};
 use crate::{AttachmentNetwork, InterfaceOptions, LinkSharing, MacAddress};
 
 /// A container's namespace and interfaces, with all names and addresses resolved.
@@ -108,7 +108,7 @@ impl EndpointLayout {
 }
 
 /// Creates a container's namespace and interfaces.
-pub(crate) fn endpoint_plan(layout: &EndpointLayout) -> NetworkPlan {
+pub(crate) fn endpoint_plan(layout: &EndpointLayout, reply_hook: ReplyHook) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
     plan.host(Step::Namespace { path: layout.namespace.clone() });
     for interface in &layout.interfaces {
@@ -117,6 +117,9 @@ pub(crate) fn endpoint_plan(layout: &EndpointLayout) -> NetworkPlan {
     for interface in &layout.interfaces {
         interface.host_steps(&mut plan);
         interface.container_steps(&mut plan);
+        if matches!(interface.role, InterfaceRole::Ingress { tracks_return_path: true, .. }) {
+            interface.add_return_path_rules(&mut plan, reply_hook);
+        }
         if layout.primary() == Some(interface) {
             interface.add_default_routes(&mut plan);
         }
@@ -142,7 +145,8 @@ pub(crate) fn endpoint_removal(layout: &EndpointLayout) -> NetworkPlan {
     plan
 }
 
-/// Adds an interface to an existing namespace. `layout` must already include it, at any position.
+/// Adds an interface to an existing namespace. `layout` must already include it, at any position. It is never on the
+/// ingress network, which only tasks join.
 pub(crate) fn interface_plan(layout: &EndpointLayout, interface: &Interface) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
     plan.host(Step::EnterNamespace { path: layout.namespace.clone() });
@@ -171,11 +175,11 @@ pub(crate) fn interface_removal(layout: &EndpointLayout, interface: &Interface) 
 }
 
 /// Adds the ingress return-path rules to an existing namespace that previously relied on eBPF.
-pub(crate) fn return_path_plan(layout: &EndpointLayout) -> NetworkPlan {
+pub(crate) fn return_path_plan(layout: &EndpointLayout, reply_hook: ReplyHook) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
     plan.host(Step::EnterNamespace { path: layout.namespace.clone() });
     let ingress = layout.interfaces.iter().filter(|one| matches!(one.role, InterfaceRole::Ingress { .. }));
-    ingress.for_each(|interface| interface.add_return_path_rules(&mut plan));
+    ingress.for_each(|interface| interface.add_return_path_rules(&mut plan, reply_hook));
     plan
 }
 
@@ -329,12 +333,7 @@ impl Interface {
             plan.container(Step::Route(Route::on_link(on_link.network(), name)));
         }
         match self.role {
-            InterfaceRole::Ingress { subnet, tracks_return_path, .. } => {
-                self.add_ingress_routes(plan, subnet);
-                if tracks_return_path {
-                    self.add_return_path_rules(plan);
-                }
-            }
+            InterfaceRole::Ingress { subnet, .. } => self.add_ingress_routes(plan, subnet),
             InterfaceRole::Shared { .. } => self.add_source_routes(plan),
             _ => {}
         }
@@ -369,9 +368,12 @@ impl Interface {
         }
     }
 
-    fn add_return_path_rules(&self, plan: &mut NetworkPlan) {
-        for transaction in container_rules(&self.name(), self.addresses().zip(self.gateways())) {
+    fn add_return_path_rules(&self, plan: &mut NetworkPlan, reply_hook: ReplyHook) {
+        for transaction in container_rules(&self.name(), self.addresses().zip(self.gateways()), reply_hook) {
             plan.container(Step::Firewall(transaction));
+        }
+        if reply_hook == ReplyHook::Ebpf {
+            plan.container(Step::ReplyProgram { link: self.name() });
         }
     }
 }

@@ -15,8 +15,8 @@ use super::{
 };
 use crate::ebpf::{NetnsEntry, NetworkNumber, TableChange, TablePlan, VipBackends, VipTables};
 use crate::firewall::{
-    HostRules, IpFamily, LocalRange, PortVerdict, ResolverPorts, SourceRange, Transaction, TunnelGuard,
-    loopback_reply_rules,
+    HostRules, IpFamily, LocalRange, PortGroup, PortVerdict, ReplyHook, ResolverPorts, SourceRange, Transaction,
+    TunnelGuard, loopback_reply_rules,
 };
 use crate::{
     AttachmentNetwork, InterfaceOptions, IpvlanFlag, IpvlanMode, LinkSharing, LocalMedium, LocalNetwork, LocalSubnet,
@@ -138,10 +138,10 @@ fn tunnels() {
 
 #[test]
 fn endpoints() {
-    assert_golden("endpoint", &endpoint_plan(&layout()).to_string());
+    assert_golden("endpoint", &endpoint_plan(&layout(), ReplyHook::Nftables).to_string());
     assert_golden("endpoint-removal", &endpoint_removal(&layout()).to_string());
     let bridge_only = EndpointLayout { interfaces: layout().interfaces[..1].to_vec(), ..layout() };
-    assert_golden("endpoint-bridge", &endpoint_plan(&bridge_only).to_string());
+    assert_golden("endpoint-bridge", &endpoint_plan(&bridge_only, ReplyHook::Nftables).to_string());
     let orphans = Orphans {
         ports: vec!["sv00002a0000010".to_owned()],
         links: vec!["so00002a-1000".to_owned()],
@@ -268,7 +268,8 @@ fn shared_interfaces() {
     let macvlan_layout = EndpointLayout { interfaces: vec![lan, routed], ..layout() };
     assert_golden(
         "macvlan",
-        &(endpoint_plan(&macvlan_layout).to_string() + &endpoint_removal(&macvlan_layout).to_string()),
+        &(endpoint_plan(&macvlan_layout, ReplyHook::Nftables).to_string()
+            + &endpoint_removal(&macvlan_layout).to_string()),
     );
     let added = interface_plan(&macvlan_layout, &macvlan_layout.interfaces[1]).to_string();
     assert_golden(
@@ -321,6 +322,10 @@ fn rules() {
     let tcp = |port: u16| (IpFamily::V4, (PortProtocol::Tcp, port));
     let tcp6 = |port: u16| (IpFamily::V6, (PortProtocol::Tcp, port));
     let target6 = |last: u16| (IpAddr::from([0xfd00, 0, 0, 0, 0, 0, 0, last]), 80);
+    let group = |port: u16, targets: &[(IpAddr, u16)]| PortGroup {
+        ports: BTreeMap::from([(port, 80)]),
+        backends: targets.iter().map(|(address, _)| *address).collect(),
+    };
     let old = HostRules {
         ranges: vec![
             SourceRange { link: "sb00002a".to_owned(), subnet: cidr("172.17.0.0/16"), masquerades_clients: false },
@@ -335,11 +340,11 @@ fn rules() {
             ((None, tcp6(9000)), target6(5)),
         ]),
         services: BTreeMap::from([
-            (tcp(8080), vec![target(5), target(6)]),
-            (tcp(8081), Vec::new()),
-            ((IpFamily::V4, (PortProtocol::Udp, 8080)), vec![target(5)]),
-            (tcp6(8080), vec![target6(5), target6(6)]),
-            (tcp6(8081), Vec::new()),
+            (tcp(8080), group(8080, &[target(5), target(6)])),
+            (tcp(8081), group(8081, &[])),
+            ((IpFamily::V4, (PortProtocol::Udp, 8080)), group(8080, &[target(5)])),
+            (tcp6(8080), group(8080, &[target6(5), target6(6)])),
+            (tcp6(8081), group(8081, &[])),
         ]),
         tunnel: None,
         overlay_port: Some(4789),
@@ -347,13 +352,18 @@ fn rules() {
     };
     assert_golden("rules", &(old.rebuild("shoal-00002a").to_string() + "\n"));
     let mut new = old.clone();
-    new.services.insert(tcp(8080), vec![target(6), target(7)]);
+    new.services.insert(tcp(8080), group(8080, &[target(6), target(7)]));
     assert_golden("rules-backend", &steps(&old.difference(&new, "shoal-00002a")));
-    new.services = BTreeMap::from([(tcp(8080), Vec::new()), (tcp(8081), vec![target(5)])]);
+    new.services = BTreeMap::from([(tcp(8080), group(8080, &[])), (tcp(8081), group(8081, &[target(5)]))]);
     new.host_ports.clear();
     new.overlay_port = None;
     new.ranges.pop();
     assert_golden("rules-all", &steps(&old.difference(&new, "shoal-00002a")));
+    guards(&new, old.ranges);
+}
+
+/// Checks the rules that protect the ports and tunnels of `new`, and masquerading on `ranges`.
+fn guards(new: &HostRules, ranges: Vec<SourceRange>) {
     let mut guarded = new.clone();
     guarded.tunnel = Some(TunnelGuard { device: "sw00002a".to_owned(), port: 4788 });
     assert_golden("rules-tunnel", &steps(&new.difference(&guarded, "shoal-00002a")));
@@ -369,10 +379,10 @@ fn rules() {
         verdict(None, "10.0.0.0/8", false),
         verdict(None, "0.0.0.0/0", true),
     ];
-    with_deny_rules.verdicts.insert(tcp(8081), verdicts);
+    with_deny_rules.verdicts.insert((IpFamily::V4, (PortProtocol::Tcp, 8081)), verdicts);
     assert_golden("rules-deny", &steps(&new.difference(&with_deny_rules, "shoal-00002a")));
-    assert!(new.difference(&new, "shoal-00002a").iter().all(|step| step.changes.is_empty()));
-    let mut masquerading = HostRules { ranges: old.ranges, ..HostRules::default() };
+    assert!(new.difference(new, "shoal-00002a").iter().all(|step| step.changes.is_empty()));
+    let mut masquerading = HostRules { ranges, ..HostRules::default() };
     masquerading.ranges[1].masquerades_clients = true;
     assert_golden("rules-masquerade", &steps(&HostRules::default().difference(&masquerading, "shoal-00002a")));
 }

@@ -114,6 +114,10 @@ pub(crate) enum Step {
         name: String,
         mtu: u32,
     },
+    Mac {
+        name: String,
+        mac: MacAddress,
+    },
     LinkRemoved {
         name: String,
     },
@@ -178,6 +182,10 @@ pub(crate) enum Step {
         path: PathBuf,
     },
     Firewall(Transaction),
+    /// Attaches the eBPF program that readdresses replies to a container's interface.
+    ReplyProgram {
+        link: String,
+    },
 }
 
 /// The mode of a bridge port.
@@ -285,6 +293,7 @@ impl fmt::Display for Step {
             Self::SettingInside { path, value } => write!(out, "set {path} = {value}"),
             Self::LinkUp { name } => write!(out, "bring up link {name}"),
             Self::Mtu { name, mtu } => write!(out, "set mtu of {name} to {mtu}"),
+            Self::Mac { name, mac } => write!(out, "set mac of {name} to {mac}"),
             Self::LinkRemoved { name } => write!(out, "delete link {name}"),
             Self::AwaitPort { name } => write!(out, "await port {name}"),
             Self::PortRetired { name } => write!(out, "retire port {name}"),
@@ -301,6 +310,7 @@ impl fmt::Display for Step {
             Self::Namespace { path } => write!(out, "add namespace {}", path.display()),
             Self::EnterNamespace { path } => write!(out, "enter namespace {}", path.display()),
             Self::NamespaceRemoved { path } => write!(out, "delete namespace {}", path.display()),
+            Self::ReplyProgram { link } => write!(out, "attach the reply program to {link}"),
             Self::Firewall(transaction) => write!(out, "{transaction}"),
         }
     }

@@ -3,6 +3,9 @@
 //! A host is unreachable after several consecutive unanswered ticks beyond its usual reply delay, and one reply clears
 //! that. A late tick means that this host itself was stalled, so it counts against no peer unless some peer replied
 //! since the previous tick.
+//!
+//! A host's kernel answers pings. Its daemon is probed separately, with an unpadded path MTU probe, which daemons of all
+//! versions answer. That probe has the inverted token, to tell it from those of `path_mtu`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -11,7 +14,7 @@ use shoal_proto::model::NodeId;
 
 use super::frame::{Frame, FrameKind};
 use crate::MacAddress;
-use crate::limits::{PROBE_LATENESS_MAX, PROBES_MISSED};
+use crate::limits::{DAEMON_PROBE_INTERVAL_TICKS, PROBE_LATENESS_MAX, PROBES_MISSED};
 
 /// The liveness state of the probed hosts.
 #[derive(Debug)]
@@ -33,6 +36,14 @@ struct Host {
     answered: u64,
     /// Its reply delay in ticks.
     delay: u64,
+    /// The number of probes since its daemon's last reply, or since the host was last unreachable.
+    daemon_missed: u64,
+}
+
+impl Host {
+    fn is_unreachable(&self) -> bool {
+        self.missed > PROBES_MISSED + self.delay
+    }
 }
 
 impl Liveness {
@@ -46,7 +57,7 @@ impl Liveness {
         let mut before = std::mem::take(&mut self.hosts);
         for (node, mac) in hosts {
             let known = before.remove(&node).filter(|host| host.mac == mac);
-            let fresh = || Host { mac, missed: 0, answered: self.sequence, delay: 0 };
+            let fresh = || Host { mac, missed: 0, answered: self.sequence, delay: 0, daemon_missed: 0 };
             self.hosts.insert(node, known.unwrap_or_else(fresh));
         }
     }
@@ -64,11 +75,27 @@ impl Liveness {
         self.last_tick = Some(now);
         self.sequence += 1;
         let frame = Frame { kind: FrameKind::Ping, token: self.token, sequence: self.sequence };
-        let probe = |host: &mut Host| {
+        let probes_daemons = self.sequence.is_multiple_of(DAEMON_PROBE_INTERVAL_TICKS);
+        let mut probes = Vec::new();
+        for host in self.hosts.values_mut() {
             host.missed += u64::from(!stalled);
-            (host.mac, frame)
-        };
-        self.hosts.values_mut().map(probe).collect()
+            host.daemon_missed += u64::from(probes_daemons && !stalled);
+            if host.is_unreachable() {
+                host.daemon_missed = 0;
+            }
+            probes.push((host.mac, frame));
+            if probes_daemons {
+                probes.push((host.mac, Frame { kind: FrameKind::MtuProbe, token: !self.token, ..frame }));
+            }
+        }
+        probes
+    }
+
+    /// Records a reply to a path MTU probe, if it was one of those for the host's daemon.
+    pub(super) fn on_daemon_reply(&mut self, from: MacAddress, frame: &Frame) {
+        if let Some(host) = self.hosts.values_mut().find(|host| frame.token == !self.token && host.mac == from) {
+            host.daemon_missed = 0;
+        }
     }
 
     /// Records a host's reply.
@@ -85,8 +112,16 @@ impl Liveness {
 
     /// Returns the hosts that do not reply.
     pub(super) fn unreachable_nodes(&self) -> BTreeSet<NodeId> {
-        let is_unreachable = |host: &Host| host.missed > PROBES_MISSED + host.delay;
-        self.hosts.iter().filter(|(_, host)| is_unreachable(host)).map(|(node, _)| *node).collect()
+        self.hosts.iter().filter(|(_, host)| host.is_unreachable()).map(|(node, _)| *node).collect()
+    }
+
+    /// Returns the hosts whose kernel replies while their daemon does not.
+    pub(super) fn nodes_without_daemon(&self) -> BTreeSet<NodeId> {
+        self.hosts
+            .iter()
+            .filter(|(_, host)| host.daemon_missed > PROBES_MISSED + host.delay)
+            .map(|(node, _)| *node)
+            .collect()
     }
 }
 
@@ -138,6 +173,26 @@ mod tests {
         let unreachable_after = (1..20).find(|_| fixture.tick(false)).unwrap();
         assert_eq!(unreachable_after, PROBES_MISSED + 1);
         assert!(!fixture.tick(true));
+    }
+
+    #[test]
+    fn a_daemon_is_away_only_while_its_kernel_replies() {
+        let mut fixture = Fixture::new();
+        let is_away = |fixture: &Fixture| !fixture.liveness.nodes_without_daemon().is_empty();
+        for _ in 0..20 {
+            fixture.tick(false);
+            assert!(!is_away(&fixture), "the whole host is gone");
+        }
+        (0..10).for_each(|_| assert!(!fixture.tick(true)));
+        assert!(is_away(&fixture));
+        let reply = |token| Frame { kind: FrameKind::MtuReply, token, sequence: 30 };
+        fixture.liveness.on_daemon_reply(MAC, &reply(7));
+        assert!(is_away(&fixture));
+        fixture.liveness.on_daemon_reply(MAC, &reply(!7));
+        assert!(!is_away(&fixture));
+        (0..10).for_each(|_| assert!(!fixture.tick(true)));
+        assert!((0..10).any(|_| fixture.tick(false)));
+        assert!(!is_away(&fixture), "the host went down while its daemon was away");
     }
 
     #[test]

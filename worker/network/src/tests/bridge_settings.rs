@@ -1,4 +1,4 @@
-//! Tests `--icc`, `--ip`, `--bip` and the address pools, including restarts that change them.
+//! Tests `--icc`, `--ip`, `--bip`, `--mtu` and the address pools, including restarts that change them.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::Command;
@@ -151,4 +151,19 @@ async fn subnets_come_from_the_pools_and_stored_ones_stay() {
     // The first subnet of the pool is reserved.
     let networks = try_start(host, pools(&[("10.61.0.0/16", 24)])).unwrap();
     assert_eq!(networks.bridge().await.unwrap().1.to_string(), "10.61.1.0/24");
+}
+
+#[tokio::test]
+async fn the_mtu_applies_to_the_default_bridge_and_new_containers() {
+    let fabric = Fabric::new(1);
+    let host = &fabric.hosts[0];
+    for (container, mtu) in [("a", Some(1400)), ("b", Some(1200)), ("c", None)] {
+        let networks = try_start(host, BridgeSettings { mtu, ..BridgeSettings::default() }).unwrap();
+        let endpoint = networks.create_endpoint(request(container, on_bridge(), Vec::new())).await.unwrap();
+        for link in [&networks.bridge().await.unwrap().0, &endpoint.links[0]] {
+            let shown = host.ip(&format!("link show {link}"));
+            assert!(shown.contains(&format!("mtu {} ", mtu.unwrap_or(1500))), "{shown}");
+        }
+        networks.close().await.unwrap();
+    }
 }

@@ -3,14 +3,17 @@
 //! These tests need root. `fabric` creates and removes the hosts; each other file covers one feature.
 
 mod bridge_settings;
+mod cleanup;
 mod fabric;
 mod forwarding;
 mod ip_forward;
+mod kernels;
 mod local;
 mod measure;
 mod mesh;
 mod paths;
 mod port_conflicts;
+mod port_ranges;
 mod scopes;
 mod sctp;
 mod single;

@@ -96,7 +96,10 @@ impl ProbingHost {
     /// Waits until exactly these hosts are reported as unreachable.
     async fn until_unreachable(&mut self, hosts: &[&Host]) {
         let unreachable: BTreeSet<NodeId> = hosts.iter().map(|host| node(host)).collect();
-        let expected = PathFaults { unreachable, ..PathFaults::default() };
+        self.until_reported(PathFaults { unreachable, ..PathFaults::default() }).await;
+    }
+
+    async fn until_reported(&mut self, expected: PathFaults) {
         let reported = async { while self.faults.recv().await.expect("the prober runs") != expected {} };
         tokio::time::timeout(Duration::from_secs(10), reported)
             .await
@@ -118,10 +121,26 @@ async fn probing_continues_when_the_network_is_recreated() {
     probing.until_unreachable(&[]).await;
     // Changing the MTU recreates the network.
     probing.join(other, NetworkPlanInput { mtu: Some(1400), ..host.ingress_spec() }).await;
+    answering.networks.remove_network(ingress()).await.unwrap();
     drop(answering);
     probing.until_unreachable(&[other]).await;
     let _answering = ProbingHost::start(other, host).await;
     probing.until_unreachable(&[]).await;
+}
+
+#[tokio::test]
+async fn a_stopped_daemon_is_told_from_a_lost_host() {
+    let fabric = Fabric::new(2);
+    let [host, other] = [&fabric.hosts[0], &fabric.hosts[1]];
+    let mut probing = ProbingHost::start(host, other).await;
+    probing.until_unreachable(&[other]).await;
+    let answering = ProbingHost::start(other, host).await;
+    probing.until_unreachable(&[]).await;
+    other.run_nft("table inet wall { chain in { type filter hook input priority 0; udp dport 4789 accept; drop; }; }");
+    drop(answering);
+    probing.until_reported(PathFaults { daemon_away: [node(other)].into(), ..PathFaults::default() }).await;
+    other.ip("link set up0 down");
+    probing.until_unreachable(&[other]).await;
 }
 
 #[tokio::test]

@@ -66,6 +66,7 @@ async fn links_addresses_neighbours_routes_and_settings() {
         (vec![format!("link set {tunnel} down")], "bring up link sx"),
         (vec![format!("link set {tunnel} nomaster")], "attach sx"),
         (vec![format!("link set {tunnel} mtu 1000")], "set mtu of sx"),
+        (vec![format!("link set {bridge} address 02:00:00:00:00:09")], "set mac of so"),
         (vec![format!("addr flush dev {bridge}")], "add address 10.0.0."),
         (vec![format!("neigh flush dev {bridge} nud permanent")], "add neighbour 10.0.0.103"),
         (vec![format!("route flush dev {bridge}")], "add route 10.0.0.0/24"),

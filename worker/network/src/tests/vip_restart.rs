@@ -79,7 +79,10 @@ async fn nftables_takes_over_from_ebpf_without_a_gap() {
     restart_under_load(&fixture, Mechanism::Nftables).await;
     exchange(&mut open, "still here").unwrap();
     assert_eq!(fixture.sample_backends(20), BTreeMap::from([("t13".to_owned(), 20)]));
-    assert!(!fixture.host().exec_root.join("bpf").exists());
+    let pins = std::fs::read_dir(fixture.host().exec_root.join("bpf")).unwrap();
+    let pins: Vec<String> = pins.map(|pin| pin.unwrap().file_name().into_string().unwrap()).collect();
+    let has = |kind: &str| pins.iter().any(|name| name.starts_with(kind));
+    assert_eq!([has("vip-"), has("mesh-")], [false, true], "published ports still use eBPF: {pins:?}");
 }
 
 #[tokio::test]

@@ -8,8 +8,8 @@ use nix::net::if_::if_nametoindex;
 use super::{bridged_packets_are_filtered, failed};
 use crate::actor::DataPath;
 use crate::actor::start::underlay_link;
-use crate::ebpf::{AttachPoint, DirectClients, FastPath, Hosts, IS_HOST, PortKind, TRACKS_RETURN_PATH, Tunnel};
-use crate::plan::InterfaceRole;
+use crate::ebpf::{AttachPoint, ContainerPort, DirectClients, FastPath, Hosts, IS_HOST, PortKind, Tunnel};
+use crate::plan::{Interface, InterfaceRole};
 use crate::{AttachmentNetwork, MacAddress, NetworkError, NetworkKind};
 
 impl DataPath<'_> {
@@ -86,7 +86,7 @@ impl DataPath<'_> {
     }
 
     /// Returns the fast-path map contents for all overlay bridges, and the names of their ports.
-    fn desired_fast_path(&mut self) -> Result<(FastPath, Vec<String>), NetworkError> {
+    fn desired_fast_path(&mut self) -> Result<(FastPath, BTreeSet<String>), NetworkError> {
         let address = self.swarm.data_path_addr;
         let is_local_address = underlay_link(self.executor, address)?.is_some();
         let underlay = match address {
@@ -95,7 +95,7 @@ impl DataPath<'_> {
         };
         // A deleted interface has no index.
         let index = |name: &str| if_nametoindex(name).ok();
-        let (mut fast_path, mut names) = (FastPath::default(), Vec::new());
+        let (mut fast_path, mut names) = (FastPath::default(), BTreeSet::new());
         for network in self.networks.values() {
             let tunnel = network.tunnel.as_ref().and_then(|name| Some((name, index(name)?)));
             let (Some(bridge), Some((name, tunnel))) = (index(&network.bridge), tunnel) else { continue };
@@ -112,30 +112,65 @@ impl DataPath<'_> {
                 let hosts = hosts.iter().copied().map(MacAddress::from_ip).chain([MacAddress([0; 6])]);
                 fast_path.stations.extend(hosts.map(|host| ((bridge | IS_HOST, host), 0)));
             }
-            names.push(name.clone());
+            names.insert(name.clone());
         }
-        let own = self
-            .all_endpoints
-            .values()
-            .flat_map(|record| &record.layout.interfaces)
-            .filter(|candidate| !candidate.detached);
-        let own = own.filter(
-            |candidate| matches!(candidate.network, AttachmentNetwork::Overlay(id) if self.networks.contains_key(&id)),
-        );
-        let own = own.map(|interface| {
-            let tracks_return_path = matches!(interface.role, InterfaceRole::Ingress { tracks_return_path: true, .. });
-            let flag = if tracks_return_path { TRACKS_RETURN_PATH } else { 0 };
-            (&interface.bridge, &interface.link, interface.address.address, flag)
-        });
-        for (bridge, name, address, flag) in own {
-            let indexes = (index(bridge), index(name));
-            let (Some(bridge), Some(link)) = indexes else { continue };
-            if fast_path.tunnels.contains_key(&bridge) {
-                fast_path.ports.insert(link, (bridge, PortKind::Container));
-                fast_path.stations.insert((bridge, MacAddress::from_ip(address)), link | flag);
-                names.push(name.clone());
+        let interfaces = self.all_endpoints.values().flat_map(|record| &record.layout.interfaces);
+        for interface in interfaces.filter(|interface| self.is_on_tunnel(interface)) {
+            let port = container_port(interface).filter(|port| fast_path.tunnels.contains_key(&port.station.0));
+            if let Some(port) = port {
+                fast_path.add(port);
+                names.insert(interface.link.clone());
             }
         }
         Ok((fast_path, names))
     }
+
+    /// Adds a new container's interfaces, in time that does not depend on the number of containers.
+    pub(in crate::actor) fn add_to_fast_path(&mut self, interfaces: &[Interface]) -> Result<(), NetworkError> {
+        for interface in interfaces {
+            if !self.is_on_tunnel(interface) {
+                continue;
+            }
+            let port =
+                container_port(interface).filter(|port| self.mesh.fast_path.tunnels.contains_key(&port.station.0));
+            let (Some(port), Some(programs)) = (port, &mut self.mesh.programs) else { return self.update_fast_path() };
+            self.mesh.fast_path.add(port);
+            programs.add_port(port).map_err(failed("update the eBPF bridge-port maps"))?;
+            let attached = programs.attach(&interface.link, AttachPoint::Port);
+            attached.map_err(failed("attach an eBPF program to a bridge port"))?;
+            self.mesh.fast_path_ports.insert(interface.link.clone());
+        }
+        Ok(())
+    }
+
+    /// Removes the interfaces of a container that is no longer among the endpoints, before they are deleted.
+    pub(in crate::actor) fn remove_from_fast_path(&mut self, interfaces: &[Interface]) -> Result<(), NetworkError> {
+        for interface in interfaces {
+            if !self.mesh.fast_path_ports.remove(&interface.link) && !self.is_on_tunnel(interface) {
+                continue;
+            }
+            // The container may have deleted the interface, or a newer one may have its address.
+            let port = container_port(interface).filter(|port| self.mesh.fast_path.contains(*port));
+            let (Some(port), Some(programs)) = (port, &mut self.mesh.programs) else { return self.update_fast_path() };
+            programs.remove_port(port).map_err(failed("update the eBPF bridge-port maps"))?;
+            self.mesh.fast_path.remove(port);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the interface is on an overlay network whose VXLAN interface belongs to this daemon.
+    fn is_on_tunnel(&self, interface: &Interface) -> bool {
+        let AttachmentNetwork::Overlay(id) = interface.network else { return false };
+        !interface.detached && self.networks.get(&id).is_some_and(|network| network.tunnel.is_some())
+    }
+}
+
+/// Returns `None` if the interface or its bridge has been deleted.
+fn container_port(interface: &Interface) -> Option<ContainerPort> {
+    let index = |name: &str| if_nametoindex(name).ok();
+    Some(ContainerPort {
+        station: (index(&interface.bridge)?, MacAddress::from_ip(interface.address.address)),
+        link: index(&interface.link)?,
+        tracks_return_path: matches!(interface.role, InterfaceRole::Ingress { tracks_return_path: true, .. }),
+    })
 }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use super::super::verify::compare;
 use super::{ContainerNetns, DesiredVips, VipTranslator, Vips};
-use crate::ebpf::{Notifier, remove_programs};
+use crate::ebpf::{EbpfError, Notifier, remove_programs, remove_vip_programs};
 use crate::executor::Executor;
 use crate::firewall::VipRules;
 use crate::plan::OverlayRecord;
@@ -61,11 +61,10 @@ impl VipTranslator for NftablesTranslator {
     fn set_vips(&mut self, desired: &DesiredVips, executor: &mut Executor) -> Result<(), NetworkError> {
         let all = desired.namespaces.iter();
         all.map(|(container, netns)| self.update((container, netns), desired, executor)).fold(Ok(()), Result::and)?;
-        if std::mem::take(&mut self.stale_programs)
-            && let Err(error) = self.remove()
-        {
-            self.stale_programs = true;
-            return Err(error);
+        if self.stale_programs {
+            // The programs for published ports are pinned next to these, and are still in use.
+            remove_vip_programs(&self.exec_root).map_err(removal_failed)?;
+            self.stale_programs = false;
         }
         Ok(())
     }
@@ -146,9 +145,11 @@ impl VipTranslator for NftablesTranslator {
     }
 
     fn remove(&mut self) -> Result<(), NetworkError> {
-        remove_programs(&self.exec_root).map_err(|error| NetworkError::Kernel {
-            step: "remove the eBPF programs for virtual IPs".to_owned(),
-            source: std::io::Error::other(error),
-        })
+        remove_programs(&self.exec_root).map_err(removal_failed)
     }
+}
+
+fn removal_failed(error: EbpfError) -> NetworkError {
+    let step = "remove the eBPF programs for virtual IPs".to_owned();
+    NetworkError::Kernel { step, source: std::io::Error::other(error) }
 }

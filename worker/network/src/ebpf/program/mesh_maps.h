@@ -290,13 +290,13 @@ struct route {
 	u8 to_mac[6];
 };
 
-/* Bounds: the kernel reserves 16 bytes for each entry that there may be, 10 MiB in all, and the rest as it is used; of
+/* Bounds: the kernel reserves 16 bytes for each entry that there may be, 14 MiB in all, and the rest as it is used; of
  * `closing` it reserves the whole, 2 MiB. `flows`, `closing` and `rests` outlive this build: mesh.rs, MAPS. */
 
 struct {
 	NUMBER(type, HASH);
 	NUMBER(map_flags, NO_PREALLOC);
-	NUMBER(max_entries, 8192);
+	NUMBER(max_entries, 65536);
 	TYPE(key, struct front);
 	TYPE(value, struct published);
 } published SECTION(".maps");
@@ -312,7 +312,7 @@ struct {
 struct {
 	NUMBER(type, HASH);
 	NUMBER(map_flags, NO_PREALLOC);
-	NUMBER(max_entries, 8192);
+	NUMBER(max_entries, 65536);
 	TYPE(key, struct judged);
 	TYPE(value, struct verdicts);
 } judgements SECTION(".maps");

@@ -1,11 +1,12 @@
 //! Reads a table's DNAT targets back from its sets, chains and maps: which address or port goes to which tasks.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::net::IpAddr;
 
 use netlink_packet_netfilter::nftables::{
-    DataAttribute, ExpressionAttribute, Expressions, ListAttribute, Lookup, NfTablesMessage, RuleAttribute,
+    DataAttribute, ExpressionAttribute, Expressions, Immediate, ListAttribute, Lookup, NfTablesMessage, RuleAttribute,
     RuleMessage, SetElementAttribute, SetElementFlags, SetElementList, SetElementMessage, VerdictAttribute,
 };
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
@@ -23,16 +24,27 @@ pub(crate) fn translations(
     table: &str,
     sets: (&str, &str),
 ) -> io::Result<BTreeMap<IpAddr, Vec<IpAddr>>> {
-    read_backends(channel, table, sets, (address_of, address_of))
+    read_backends(channel, table, sets, address_of)
 }
 
-/// Returns the sorted targets of each published port. `sets` is as for [`translations`], for one IP family.
+/// Returns the sorted targets of each published port. `sets` is as for [`translations`], for one IP family, and
+/// `target_ports` names the map of the tasks' ports.
 pub(crate) fn published(
     channel: &mut Channel,
     table: &str,
     sets: (&str, &str),
+    target_ports: &str,
 ) -> io::Result<BTreeMap<PortKey, Vec<Target>>> {
-    read_backends(channel, table, sets, (port_of, target_of))
+    let read = |(key, data): (DataAttribute, Option<DataAttribute>)| {
+        let DataAttribute::Value(bytes) = data? else { return None };
+        Some((port_of(&key)?, u16::from_be_bytes(*bytes.first_chunk()?)))
+    };
+    let ports: BTreeMap<PortKey, u16> = elements(channel, table, target_ports)?.into_iter().filter_map(read).collect();
+    let with_port = |(key, backends): (PortKey, Vec<IpAddr>)| {
+        let port = if backends.is_empty() { 0 } else { *ports.get(&key)? };
+        Some((key, backends.into_iter().map(|address| (address, port)).collect()))
+    };
+    Ok(read_backends(channel, table, sets, port_of)?.into_iter().filter_map(with_port).collect())
 }
 
 /// Returns the entries of a map of individual containers' ports, each with its host address if the key includes one.
@@ -49,60 +61,70 @@ pub(crate) fn host_ports(
     Ok(elements(channel, table, map)?.into_iter().filter_map(read).collect())
 }
 
-/// Parses the key or data of a set element.
-type Parser<T> = fn(&DataAttribute) -> Option<T>;
-
 /// Returns the sorted backends of each key in the `forwarded` map, and an empty list for each key in `refused`.
-fn read_backends<K: Ord, V: Ord>(
+fn read_backends<K: Ord>(
     channel: &mut Channel,
     table: &str,
     (forwarded, refused): (&str, &str),
-    (key_of, value_of): (Parser<K>, Parser<V>),
-) -> io::Result<BTreeMap<K, Vec<V>>> {
-    let maps = maps_of_chains(channel, table)?;
+    key_of: fn(&DataAttribute) -> Option<K>,
+) -> io::Result<BTreeMap<K, Vec<IpAddr>>> {
+    let references = references_of_chains(channel, table)?;
     let mut backends = BTreeMap::new();
     for (key, _) in elements(channel, table, refused)? {
         backends.extend(key_of(&key).map(|key| (key, Vec::new())));
     }
+    let mut maps: HashMap<&String, Vec<IpAddr>> = HashMap::new();
     for (key, data) in elements(channel, table, forwarded)? {
-        let map = data.as_ref().and_then(chain_of).and_then(|chain| maps.get(chain));
-        let (Some(key), Some(map)) = (key_of(&key), map) else { continue };
-        let values = elements(channel, table, map)?.into_iter().filter_map(|(_, data)| value_of(&data?));
-        let mut values: Vec<V> = values.collect();
-        values.sort_unstable();
-        backends.insert(key, values);
+        let next = data.as_ref().and_then(chain_of).and_then(|chain| references.get(chain));
+        let (Some(key), Some(next)) = (key_of(&key), next) else { continue };
+        // A service's chain jumps to the chain that has the map.
+        let map = references.get(next).unwrap_or(next);
+        let addresses = match maps.entry(map) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(slot) => {
+                let found = elements(channel, table, map)?.into_iter().filter_map(|(_, data)| address_of(&data?));
+                let addresses = slot.insert(found.collect());
+                addresses.sort_unstable();
+                addresses
+            }
+        };
+        backends.insert(key, addresses.clone());
     }
     Ok(backends)
 }
 
-/// Returns, for each chain, the map in which its rule looks up a backend.
-fn maps_of_chains(channel: &mut Channel, table: &str) -> io::Result<HashMap<String, String>> {
+/// Returns, for each chain, the first map or chain that its rule refers to.
+fn references_of_chains(channel: &mut Channel, table: &str) -> io::Result<HashMap<String, String>> {
     let wanted = RuleMessage { attributes: vec![RuleAttribute::Table(table.to_owned())] };
     let found = channel.dump(request_message(NfTablesMessage::GetRule(wanted)))?;
     let rules = found.iter().filter_map(|message| match &message.inner {
         NetfilterMessageInner::NfTables(NfTablesMessage::NewRule(rule)) => Some(rule),
         _ => None,
     });
-    Ok(rules.filter_map(map_of_rule).collect())
+    Ok(rules.filter_map(reference_of_rule).collect())
 }
 
-fn map_of_rule(rule: &RuleMessage) -> Option<(String, String)> {
+fn reference_of_rule(rule: &RuleMessage) -> Option<(String, String)> {
     let (mut chain, mut map) = (None, None);
     for attribute in &rule.attributes {
         match attribute {
             RuleAttribute::Chain(name) => chain = Some(name.clone()),
-            RuleAttribute::Expressions(expressions) => map = expressions.iter().find_map(map_of_expression),
+            RuleAttribute::Expressions(expressions) => map = expressions.iter().find_map(reference_of_expression),
             _ => {}
         }
     }
     Some((chain?, map?))
 }
 
-fn map_of_expression(expression: &ListAttribute<ExpressionAttribute>) -> Option<String> {
+fn reference_of_expression(expression: &ListAttribute<ExpressionAttribute>) -> Option<String> {
     let ListAttribute::Element(attributes) = expression else { return None };
     attributes.iter().find_map(|attribute| match attribute {
         ExpressionAttribute::Data(Expressions::Lookup(lookup)) => lookup.iter().find_map(|part| match part {
             Lookup::Set(name) => Some(name.clone()),
+            _ => None,
+        }),
+        ExpressionAttribute::Data(Expressions::Immediate(parts)) => parts.iter().find_map(|part| match part {
+            Immediate::Data(data) => chain_of(data).map(str::to_owned),
             _ => None,
         }),
         _ => None,
@@ -195,7 +217,7 @@ pub(super) fn protocol_of(number: u8) -> Option<PortProtocol> {
     protocols.into_iter().find(|protocol| protocol_number(*protocol) == number)
 }
 
-/// Parses a task's address and port from a load-balancing map.
+/// Parses a task's address and port from a map.
 fn target_of(data: &DataAttribute) -> Option<Target> {
     let DataAttribute::Value(bytes) = data else { return None };
     let (address, port) = bytes.split_at_checked(if bytes.len() < 16 { 4 } else { 16 })?;

@@ -4,7 +4,8 @@ use std::io;
 
 use netlink_packet_netfilter::NetfilterMessageInner;
 use netlink_packet_netfilter::nftables::{
-    ChainAttribute, ChainMessage, GenAttribute, GenMessage, Hook, HookNumber, NfTablesMessage,
+    ChainAttribute, ChainMessage, GenAttribute, GenMessage, Hook, HookNumber, NfTablesMessage, TableAttribute,
+    TableMessage,
 };
 
 use super::super::channel::Channel;
@@ -32,6 +33,21 @@ pub(crate) fn chains(channel: &mut Channel) -> io::Result<Vec<FoundChain>> {
         chain.drops_forwarded = rules.iter().any(|(_, rule)| rule.denies_all());
     }
     Ok(found)
+}
+
+/// Lists the names of the tables of one family.
+pub(crate) fn tables(channel: &mut Channel, family: Family) -> io::Result<Vec<String>> {
+    let mut request = request_message(NfTablesMessage::GetTable(TableMessage { attributes: Vec::new() }));
+    request.header.family = protocol_family(family);
+    let mut names = Vec::new();
+    for message in channel.dump(request)? {
+        let NetfilterMessageInner::NfTables(NfTablesMessage::NewTable(table)) = message.inner else { continue };
+        names.extend(table.attributes.into_iter().find_map(|attribute| match attribute {
+            TableAttribute::Name(name) => Some(name),
+            _ => None,
+        }));
+    }
+    Ok(names)
 }
 
 /// Returns one chain, or `None` if it or its table does not exist.
@@ -111,6 +127,7 @@ fn parse_chain(message: &ChainMessage) -> FoundChain {
     found.drops_forwarded = forwarded && drops;
     found.filters = is_filter && (forwarded || prerouting);
     found.input = is_filter && input;
+    found.drops_by_policy = drops;
     found
 }
 

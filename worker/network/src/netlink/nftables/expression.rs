@@ -9,7 +9,8 @@ use netlink_packet_core::{DefaultNla, NLM_F_CREATE};
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::super::attribute::{bytes, nest, number, text};
-use super::{Encoder, LIST_ELEMENT, NEW_ELEMENTS, NEW_SET, SET_MAP, address_type, target_type};
+use super::{Encoder, LIST_ELEMENT, NEW_ELEMENTS, NEW_SET, SET_MAP, address_type};
+use crate::MacAddress;
 use crate::firewall::{Action, IpFamily, Match, Rule};
 
 impl Encoder<'_> {
@@ -21,11 +22,7 @@ impl Encoder<'_> {
         }
         let family = rule.action.dnat_family().unwrap_or(IpFamily::V4);
         let map = match &rule.action {
-            Action::Balance(targets) => {
-                let targets = targets.iter().map(|(address, port)| target(*address, *port));
-                self.balance_map(target_type(family), targets)
-            }
-            Action::BalanceAddresses(addresses) => {
+            Action::Balance(addresses, _) | Action::BalanceAddresses(addresses) => {
                 self.balance_map(address_type(family), addresses.iter().map(|address| octets(*address)))
             }
             _ => 0,
@@ -130,6 +127,12 @@ impl Program {
                 self.load_payload(PAYLOAD_TRANSPORT, 0, 2, FIRST);
                 self.compare(false, &port.to_be_bytes());
             }
+            Match::FrameStartsWith(ethertype, start) => {
+                self.load_payload(PAYLOAD_LINK, 12, 2, FIRST);
+                self.compare(true, &ethertype.to_be_bytes());
+                self.load_payload(PAYLOAD_NETWORK, 0, 8, FIRST);
+                self.compare(true, start);
+            }
             Match::Marked => {
                 self.load_meta(META_MARK, FIRST);
                 self.compare(false, &[0; 4]);
@@ -169,9 +172,9 @@ impl Program {
                 self.load_address(*family, Side::Destination);
                 self.add("lookup", vec![text(1, map), number(2, FIRST), number(3, REGISTER_VERDICT)]);
             }
-            Action::Balance(targets) => {
-                self.load_backend(targets.len(), NUMGEN_INCREMENTAL, map);
-                self.translate(action.dnat_family().unwrap_or(IpFamily::V4), true);
+            Action::Balance(addresses, ports) => {
+                self.load_backend(addresses.len(), NUMGEN_INCREMENTAL, map);
+                self.translate_with_port_of(action.dnat_family().unwrap_or(IpFamily::V4), ports);
             }
             Action::BalanceAddresses(addresses) => {
                 self.load_backend(addresses.len(), NUMGEN_RANDOM, map);
@@ -197,25 +200,47 @@ impl Program {
             }
             Action::DestinationMacFromMark => {
                 self.load_meta(META_MARK, FIRST);
-                self.write_link_header(2, 4);
+                self.write_payload(PAYLOAD_LINK, 2, 4);
             }
             Action::Mark(mark) => {
                 self.load_value(&mark.to_ne_bytes());
                 self.add("meta", vec![number(2, META_MARK), number(3, FIRST)]);
             }
             Action::ForwardToLoopback => self.forward_to_loopback(),
-            Action::AddInLinkPair(set) => {
-                self.load_meta(META_IIF, FIRST);
-                self.load_meta(META_IIF, FIRST + 1);
-                self.add("dynset", vec![text(1, set), number(3, DYNSET_ADD), number(4, FIRST)]);
-            }
+            Action::Reflect { offset, value, from } => self.reflect(*offset, *value, *from),
+            Action::AddInLinkPair(set) => self.add_in_link_pair(set),
         }
+    }
+
+    fn add_in_link_pair(&mut self, set: &str) {
+        self.load_meta(META_IIF, FIRST);
+        self.load_meta(META_IIF, FIRST + 1);
+        self.add("dynset", vec![text(1, set), number(3, DYNSET_ADD), number(4, FIRST)]);
+    }
+
+    fn reflect(&mut self, offset: u8, value: u8, from: MacAddress) {
+        self.load_value(&[value]);
+        self.write_payload(PAYLOAD_NETWORK, offset.into(), 1);
+        self.load_payload(PAYLOAD_LINK, 6, 6, FIRST);
+        self.write_payload(PAYLOAD_LINK, 0, 6);
+        self.load_value(&from.0);
+        self.write_payload(PAYLOAD_LINK, 6, 6);
+        self.load_meta(META_IIF, FIRST);
+        self.add("fwd", vec![number(1, FIRST)]);
+    }
+
+    /// DNATs to the address in the first registers, and to the port that the map `ports` gives.
+    fn translate_with_port_of(&mut self, family: IpFamily, ports: &str) {
+        let register = after_address(family);
+        self.load_port_key(register);
+        self.add("lookup", vec![text(1, ports), number(2, register), number(3, register)]);
+        self.translate(family, true);
     }
 
     fn forward_to_loopback(&mut self) {
         // The loopback interface's MAC address is all zeros, and its index is 1 in every namespace.
         self.load_value(&[0; 6]);
-        self.write_link_header(0, 6);
+        self.write_payload(PAYLOAD_LINK, 0, 6);
         self.load_value(&1u32.to_ne_bytes());
         self.add("fwd", vec![number(1, FIRST)]);
     }
@@ -224,9 +249,9 @@ impl Program {
         self.add("immediate", vec![number(1, FIRST), nest(2, &[bytes(1, value)])]);
     }
 
-    /// Writes the registers, starting at the first, into the link-layer header.
-    fn write_link_header(&mut self, offset: u32, length: u32) {
-        let location = [number(2, PAYLOAD_LINK), number(3, offset), number(4, length)];
+    /// Writes the registers, starting at the first, into the packet. No checksum is updated.
+    fn write_payload(&mut self, base: u32, offset: u32, length: u32) {
+        let location = [number(2, base), number(3, offset), number(4, length)];
         let no_checksum = [number(6, 0), number(7, 0), number(8, 0)];
         self.add("payload", [&[number(5, FIRST)][..], &location, &no_checksum].concat());
     }

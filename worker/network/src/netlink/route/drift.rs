@@ -23,6 +23,7 @@ pub(crate) struct LinkSnapshot {
     pub(crate) links: BTreeSet<String>,
     up: BTreeSet<String>,
     mtus: BTreeMap<String, u32>,
+    macs: BTreeMap<String, Vec<u8>>,
     /// Pairs of a port and its bridge.
     bridge_ports: BTreeSet<(String, String)>,
     addresses: BTreeSet<(String, IpAddr)>,
@@ -48,6 +49,7 @@ impl RouteChannel {
             for attribute in &link.attributes {
                 match attribute {
                     LinkAttribute::Controller(bridge) => ports.push((name.clone(), *bridge)),
+                    LinkAttribute::Address(mac) => snapshot.macs.extend([(name.clone(), mac.clone())]),
                     LinkAttribute::Mtu(mtu) => snapshot.mtus.extend([(name.clone(), *mtu)]),
                     _ => {}
                 }
@@ -124,10 +126,14 @@ impl LinkSnapshot {
 
     /// Returns whether the step is still in effect, or `None` if the snapshot does not cover it.
     pub(crate) fn is_applied(&self, step: &Step) -> Option<bool> {
+        let has_mac = |name: &str, mac: &MacAddress| self.macs.get(name).is_some_and(|found| *found == mac.0);
         Some(match step {
+            Step::Mac { name, mac } => has_mac(name, mac),
             Step::LinkUp { name } => self.up.contains(name),
             Step::Mtu { name, mtu } => self.mtus.get(name) == Some(mtu),
-            Step::TunnelUp { name, mtu, .. } => self.up.contains(name) && self.mtus.get(name) == Some(mtu),
+            Step::TunnelUp { name, mac, mtu } => {
+                self.up.contains(name) && has_mac(name, mac) && self.mtus.get(name) == Some(mtu)
+            }
             Step::Join { name, bridge, .. } => self.bridge_ports.contains(&(name.clone(), bridge.clone())),
             Step::Address { link, address } => self.addresses.contains(&(link.clone(), address.address)),
             Step::Neighbour { link, address, mac } => self.neighbours.contains(&(link.clone(), *address, *mac)),

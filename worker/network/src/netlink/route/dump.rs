@@ -62,6 +62,19 @@ impl RouteChannel {
         Ok(found.iter().filter_map(found_link).collect())
     }
 
+    /// Lists the addresses of all interfaces.
+    pub(crate) fn addresses(&mut self) -> io::Result<BTreeSet<IpAddr>> {
+        let mut addresses = BTreeSet::new();
+        for message in self.channel.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))? {
+            let RouteNetlinkMessage::NewAddress(message) = message else { continue };
+            addresses.extend(message.attributes.iter().filter_map(|attribute| match attribute {
+                AddressAttribute::Local(address) | AddressAttribute::Address(address @ IpAddr::V6(_)) => Some(*address),
+                _ => None,
+            }));
+        }
+        Ok(addresses)
+    }
+
     /// Returns the interface that has this address.
     pub(crate) fn link_of_address(&mut self, address: IpAddr) -> io::Result<Option<FoundLink>> {
         let found = self.channel.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))?;

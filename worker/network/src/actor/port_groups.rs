@@ -1,0 +1,52 @@
+//! Validates the published services and groups their ports by protocol. It does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use shoal_proto::model::{NodeId, PortProtocol};
+
+use crate::config::stable_hash;
+use crate::firewall::{IpFamily, PortGroup, PortKey};
+use crate::{Backend, NetworkError, PublishedService};
+
+/// Returns the port groups of all services, each under its lowest port.
+pub(super) fn port_groups(
+    services: &[PublishedService],
+    node: NodeId,
+) -> Result<BTreeMap<PortKey, PortGroup>, NetworkError> {
+    let (mut groups, mut seen) = (BTreeMap::new(), BTreeSet::new());
+    for service in services {
+        let mut by_protocol: BTreeMap<PortProtocol, BTreeMap<u16, u16>> = BTreeMap::new();
+        for port in &service.ports {
+            if port.published == 0 || !seen.insert((port.protocol, port.published)) {
+                return Err(NetworkError::Invalid {
+                    field: "published port",
+                    value: port.published.to_string(),
+                    remedy: "give each service its own port, from 1 to 65535",
+                });
+            }
+            by_protocol.entry(port.protocol).or_default().insert(port.published, port.target);
+        }
+        let mut tasks: Vec<_> = service.backends.iter().map(|backend| (backend.task_id, backend.address)).collect();
+        tasks.sort_unstable();
+        for (protocol, ports) in by_protocol {
+            let Some(&lowest) = ports.keys().next() else { continue };
+            let mut backends: Vec<IpAddr> = tasks.iter().map(|(_, address)| *address).collect();
+            // Each host starts at a different backend; otherwise one backend would get every host's first connection.
+            let start = stable_hash(format!("{node} {lowest}").as_bytes()).checked_rem(tasks.len() as u64);
+            backends.rotate_left(start.unwrap_or_default() as usize);
+            groups.insert((protocol, lowest), PortGroup { ports, backends });
+        }
+    }
+    Ok(groups)
+}
+
+/// Returns the tasks that do not listen on an IP family, with that family.
+pub(super) fn not_listening(services: &[PublishedService]) -> BTreeSet<(IpAddr, IpFamily)> {
+    let backends = services.iter().flat_map(|service| &service.backends);
+    let missing_family = |backend: &Backend| {
+        let family = IpFamily::BOTH.into_iter().find(|family| !backend.listening.accepts(*family == IpFamily::V4));
+        family.map(|family| (backend.address, family))
+    };
+    backends.filter_map(missing_family).collect()
+}

@@ -1,0 +1,142 @@
+//! Removes everything that a stopped daemon left in the calling thread's network namespace.
+//!
+//! Objects are found by the tags in their names, so a damaged state file hides only bridges with custom names and VLAN
+//! interfaces. Routes, addresses and neighbour entries go with their interfaces. Shoal adds no rules to other tables, and
+//! no policy rules on the host. Invariant: a step that fails does not stop the others.
+
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::fs;
+use std::path::Path;
+
+use netlink_sys::protocols::NETLINK_NETFILTER;
+
+use crate::ebpf::{detach_from_link, remove_programs};
+use crate::firewall::{
+    Change, FORWARD_CHAIN, Family, IpFamily, Transaction, forwarding_table_removal, is_docker_bridge,
+};
+use crate::netlink::{Channel, RouteChannel, commit, find_chain, tables, unmount_namespace};
+use crate::plan::{Step, local_removal};
+use crate::state::{StateFiles, forwarding_marker};
+use crate::{NetworkConfig, NetworkScope, Tag, tag_of_link};
+
+/// The result of [`clean_up`].
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct CleanupReport {
+    /// One line for each object that was removed.
+    pub removed: Vec<String>,
+    /// One line for each step that failed, with its cause.
+    pub failed: Vec<String>,
+}
+
+impl CleanupReport {
+    /// Records the error, if there is one, of an attempt to do `what`.
+    fn check<T>(&mut self, what: &str, result: Result<T, impl Error>) -> Option<T> {
+        let describe = |error: &dyn Error| {
+            let causes = std::iter::successors(Some(error), |error| (*error).source());
+            causes.fold(format!("failed to {what}"), |line, cause| format!("{line}: {cause}"))
+        };
+        result.map_err(|error| self.failed.push(describe(&error))).ok()
+    }
+
+    fn record(&mut self, object: String, result: Result<(), impl Error>) {
+        if self.check(&format!("remove {object}"), result).is_some() {
+            self.removed.push(object);
+        }
+    }
+}
+
+/// Removes the interfaces, nftables tables, eBPF programs, namespace mounts and network state files of the daemon with
+/// this exec root. The daemon and its containers must be stopped. This blocks, and is idempotent.
+#[must_use]
+pub fn clean_up(exec_root: &Path) -> CleanupReport {
+    let config = NetworkConfig::new(exec_root.to_owned());
+    let mut report = CleanupReport::default();
+    for scope in [NetworkScope::Swarm, NetworkScope::Local] {
+        let (tag, directory) = (config.tag(scope), config.directory(scope));
+        let files = StateFiles::new(directory.clone());
+        let failures = report.failed.len();
+        remove_links(tag, &files, &mut report);
+        remove_tables(tag, &mut report);
+        let pins = directory.join("bpf");
+        if pins.exists() {
+            report.record(format!("eBPF programs in {}", pins.display()), remove_programs(&directory));
+        }
+        for path in report.check("list network namespaces", files.namespace_files()).unwrap_or_default() {
+            report.record(format!("network namespace {}", path.display()), unmount_namespace(&path));
+        }
+        // A later attempt needs the files to find what is left.
+        if report.failed.len() == failures {
+            report.check("remove the network state", files.remove_all());
+        }
+    }
+    for family in IpFamily::BOTH {
+        restore_forwarding(exec_root, family, &mut report);
+    }
+    report
+}
+
+fn remove_links(tag: Tag, files: &StateFiles, report: &mut CleanupReport) {
+    let Some(mut routes) = report.check("open a netlink socket", RouteChannel::open(tag.retired_group())) else {
+        return;
+    };
+    let links = report.check("list interfaces", routes.links()).unwrap_or_default();
+    let state = report.check("read the network state", files.load()).unwrap_or_default();
+    let locals = state.locals.values().filter(|local| !local_removal(local).steps.is_empty());
+    let custom: BTreeSet<&String> = locals.map(|local| &local.bridge).collect();
+    let (own, others): (Vec<_>, Vec<_>) =
+        links.into_iter().map(|link| link.name).partition(|name| tag.owns_link(name) || custom.contains(name));
+    others.iter().for_each(|name| detach_from_link(name, tag));
+    let mut perform = |step: Step| {
+        let done = routes.queue(&step, 0, None).and_then(|()| routes.flush());
+        done.map_err(|failure| failure.error)
+    };
+    // Deleting takes tens of milliseconds, whether for one interface or for a group.
+    for name in own.iter().filter(|name| tag.endpoint_number(name).is_some()) {
+        report.check(&format!("disable interface {name}"), perform(Step::PortRetired { name: name.clone() }));
+    }
+    report.check("delete the containers' interfaces", routes.delete_retired());
+    for name in own {
+        let removed = routes.queue(&Step::LinkRemoved { name: name.clone() }, 0, None).and_then(|()| routes.flush());
+        report.record(format!("interface {name}"), removed.map_err(|failure| failure.error));
+    }
+}
+
+fn remove_tables(tag: Tag, report: &mut CleanupReport) {
+    let Some(mut channel) = report.check("open a netlink socket", Channel::open(NETLINK_NETFILTER)) else { return };
+    for family in [Family::Inet, Family::Netdev, Family::Bridge] {
+        let found = report.check("list nftables tables", tables(&mut channel, family)).unwrap_or_default();
+        for table in found.into_iter().filter(|table| table.starts_with(&tag.table())) {
+            let object = format!("nftables table {table}");
+            let removed = commit(&mut channel, &Transaction { family, table, changes: vec![Change::TableRemoved] });
+            report.record(object, removed.map_err(|failure| failure.error));
+        }
+    }
+}
+
+/// If this daemon enabled forwarding and installed the filter, disables forwarding and removes the filter. The filter
+/// passes only the traffic of Shoal and Docker, so nothing else can depend on forwarding. Both stay for another Shoal
+/// daemon, and forwarding stays for Docker.
+fn restore_forwarding(exec_root: &Path, family: IpFamily, report: &mut CleanupReport) {
+    let marker = report.check("find the forwarding marker", forwarding_marker(exec_root, family));
+    let Some(marker) = marker.filter(|marker| marker.exists()) else { return };
+    let links = RouteChannel::open(0).and_then(|mut routes| routes.links());
+    let Some(links) = report.check("list interfaces", links) else { return };
+    if links.iter().any(|link| tag_of_link(&link.name).is_some()) {
+        return;
+    }
+    let Some(mut channel) = report.check("open a netlink socket", Channel::open(NETLINK_NETFILTER)) else { return };
+    let removal = forwarding_table_removal(family);
+    let filter = find_chain(&mut channel, removal.family, &removal.table, FORWARD_CHAIN);
+    let Some(filter) = report.check("read the forwarding filter", filter) else { return };
+    if filter.is_some() {
+        let setting = if family == IpFamily::V4 { "ipv4/ip_forward" } else { "ipv6/conf/all/forwarding" };
+        if !links.iter().any(|link| link.name.starts_with("docker") || is_docker_bridge(&link.name)) {
+            let disabled = fs::write(Path::new("/proc/sys/net").join(setting), "0");
+            let Some(()) = report.check("disable forwarding", disabled) else { return };
+        }
+        let removed = commit(&mut channel, &removal).map_err(|failure| failure.error);
+        report.record(format!("nftables table {family} {}", removal.table), removed);
+    }
+    report.check("remove the forwarding marker", fs::remove_file(marker));
+}

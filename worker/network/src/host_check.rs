@@ -1,0 +1,168 @@
+//! Checks the kernel's network features and the host firewall, without a daemon.
+//!
+//! Each feature is used in a throwaway network namespace, because version numbers say little about distributions'
+//! kernels. That may load kernel modules. The host's own namespace is only read.
+
+use std::io;
+use std::ops::RangeInclusive;
+
+use netlink_sys::protocols::NETLINK_NETFILTER;
+use shoal_proto::model::PortProtocol;
+
+use crate::MacAddress;
+use crate::ebpf::attach_reply_program;
+use crate::error::protocol_name;
+use crate::executor::{ipv6_available, test_reply_hooks};
+use crate::firewall::{
+    FoundRule, FoundTable, FoundVerdict, HostRules, IpFamily, PortKey, ReplyHook, Transaction, isolation_rules,
+    probe_reply_rules, verdicts,
+};
+use crate::limits::DEFAULT_UNDERLAY_MTU;
+use crate::netlink::{Channel, FoundChain, Namespace, TunQueue, chains, commit, input_rules, legacy_filters};
+use crate::plan::{Port, Step};
+
+/// One result of [`check_host`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HostCheck {
+    /// What was checked.
+    pub name: String,
+    /// Whether a swarm node cannot work while there is a problem.
+    pub required: bool,
+    /// `None` if the check passed.
+    pub problem: Option<String>,
+    /// What to do about a problem.
+    pub fix: String,
+}
+
+impl HostCheck {
+    fn required(name: &str, fix: &str, result: io::Result<()>) -> Self {
+        let problem = result.err().map(|error| error.to_string());
+        Self { name: name.to_owned(), required: true, problem, fix: fix.to_owned() }
+    }
+
+    fn optional(name: &str, fix: &str, result: io::Result<()>) -> Self {
+        Self { required: false, ..Self::required(name, fix, result) }
+    }
+}
+
+/// Checks the kernel, and whether the host firewall lets other nodes reach `ports`. This blocks, and needs root.
+#[must_use]
+pub fn check_host(ports: &[(PortProtocol, u16)]) -> Vec<HostCheck> {
+    let mut checks = match Namespace::create() {
+        Ok(mut scratch) => check_kernel(&mut scratch),
+        Err(error) => {
+            let fix = "run as root, on a kernel with NET_NS and NETFILTER_NETLINK";
+            vec![HostCheck::required("network namespaces", fix, Err(error))]
+        }
+    };
+    match read_firewall() {
+        Ok((chains, tables)) => checks.extend(ports.iter().map(|port| check_port(&chains, &tables, *port))),
+        Err(error) => checks.push(HostCheck::optional("host firewall", "run as root", Err(error))),
+    }
+    checks
+}
+
+fn check_kernel(scratch: &mut Namespace) -> Vec<HostCheck> {
+    let (mac, mtu) = (MacAddress([2, 0, 0, 0, 0, 1]), DEFAULT_UNDERLAY_MTU);
+    let bridge = Step::Bridge { name: "bridge0".to_owned(), mac, mtu };
+    let (name, inside) = ("veth0".to_owned(), "veth1".to_owned());
+    let veth = Step::Veth { name, bridge: "bridge0".to_owned(), port: Port::Learning, inside, index: 100, mac, mtu };
+    let vxlan = Step::Vxlan { name: "vxlan0".to_owned(), vni: 1, local: None, port: 4789, mtu, lower: None };
+    let return_path = test_reply_hooks(scratch, true).and_then(|hook| supported(hook != ReplyHook::Missing));
+    vec![
+        HostCheck::required("bridges", "run `modprobe bridge`", create(scratch, &bridge)),
+        HostCheck::required("veth interfaces", "run `modprobe veth`", create(scratch, &veth)),
+        HostCheck::required(
+            "VXLAN",
+            "run `modprobe vxlan`; on Ubuntu for the Raspberry Pi, install linux-modules-extra-raspi first",
+            create(scratch, &vxlan),
+        ),
+        HostCheck::required(
+            "nftables with NAT",
+            "use a kernel with NF_TABLES_INET, NFT_CT, NFT_NAT, NFT_MASQ, NFT_FIB_INET and NFT_REJECT_INET",
+            install(scratch, &HostRules::default().rebuild("shoal")),
+        ),
+        HostCheck::required(
+            "replies through the routing mesh",
+            "use a kernel with NF_CONNTRACK_ZONES, and NET_CLS_BPF or NETFILTER_EGRESS",
+            return_path,
+        ),
+        HostCheck::optional(
+            "isolation on the gateway bridge",
+            "use a kernel with NF_TABLES_BRIDGE; without it, containers on different networks can reach each other",
+            install(scratch, &isolation_rules("shoal")),
+        ),
+        HostCheck::optional(
+            "probe replies from the kernel",
+            "use a kernel with NFT_FWD_NETDEV; without it, tasks get no grace period while the daemon is away",
+            install(scratch, &probe_reply_rules("shoal", Some(("lo", mac)))),
+        ),
+        HostCheck::optional(
+            "eBPF on interfaces",
+            "use a kernel with BPF_SYSCALL and NET_CLS_BPF; without them, the host firewall must accept forwarded packets",
+            scratch.within(|| attach_reply_program("lo").map_err(io::Error::other)),
+        ),
+        HostCheck::optional(
+            "TAP devices",
+            "run `modprobe tun`; encrypted networks need it",
+            scratch.within(|| TunQueue::open("tap0").map(drop)),
+        ),
+        HostCheck::optional(
+            "IPv6",
+            "remove ipv6.disable=1 from the kernel command line; encrypted networks need IPv6 inside the host",
+            supported(ipv6_available()),
+        ),
+    ]
+}
+
+fn supported(is_supported: bool) -> io::Result<()> {
+    if is_supported { Ok(()) } else { Err(io::Error::other("not supported by this kernel")) }
+}
+
+fn create(scratch: &mut Namespace, step: &Step) -> io::Result<()> {
+    let created = scratch.routes.queue(step, 0, Some(&scratch.handle));
+    created.and_then(|()| scratch.routes.flush()).map_err(|failure| failure.error)
+}
+
+fn install(scratch: &mut Namespace, table: &Transaction) -> io::Result<()> {
+    commit(&mut scratch.firewall, table).map_err(|failure| failure.error)
+}
+
+/// Returns the host's chains, and the rules of the tables that filter input.
+fn read_firewall() -> io::Result<(Vec<FoundChain>, Vec<FoundTable>)> {
+    let mut channel = Channel::open(NETLINK_NETFILTER)?;
+    let found = chains(&mut channel)?;
+    let mut tables = input_rules(&mut channel, &found)?;
+    tables.extend(legacy_filters()?.into_iter().map(|filter| filter.input));
+    Ok((found, tables))
+}
+
+/// The result is advice, because the other nodes' addresses are unknown and not every rule is understood.
+fn check_port(chains: &[FoundChain], tables: &[FoundTable], key @ (protocol, port): PortKey) -> HostCheck {
+    let found = verdicts(tables, (IpFamily::V4, key));
+    let is_denied = !found.is_empty() && found.iter().all(|verdict| verdict.denied);
+    let ends_with_deny = |table: &FoundTable| {
+        table.input.iter().filter_map(|base| table.chains.get(base)).flatten().any(FoundRule::denies_all)
+    };
+    let denies_by_default =
+        chains.iter().any(|chain| chain.input && chain.drops_by_policy) || tables.iter().any(ends_with_deny);
+    let accepts = |FoundRule { conditions, verdict }: &FoundRule| {
+        let names_port = |ports: &Vec<RangeInclusive<u16>>| ports.iter().any(|range| range.contains(&port));
+        *verdict == FoundVerdict::Accept
+            && conditions.protocols.as_ref().is_none_or(|protocols| protocols.contains(&protocol))
+            && conditions.ports.as_ref().map_or(conditions.path.sources.is_some(), names_port)
+    };
+    let is_accepted = tables.iter().flat_map(|table| table.chains.values()).flatten().any(accepts);
+    let problem = if is_denied {
+        Some("a rule denies the port")
+    } else {
+        (denies_by_default && !is_accepted).then_some("input is denied by default, and no rule accepts the port")
+    };
+    let port = format!("{port}/{}", protocol_name(protocol));
+    HostCheck {
+        name: format!("host firewall, port {port}"),
+        required: false,
+        problem: problem.map(str::to_owned),
+        fix: format!("allow {port} from the other nodes"),
+    }
+}
