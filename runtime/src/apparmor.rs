@@ -55,7 +55,7 @@ pub(crate) fn load_default_profile() -> Result<(), StartFailure> {
     Ok(())
 }
 
-/// Unloads the default profile, unless it is not loaded or still confines a process, such as another daemon's container.
+/// Unloads the default profile if it is loaded and confines no process. Another daemon's containers may still use it.
 pub(crate) fn unload_default_profile() -> io::Result<()> {
     let names_default = |path: &Path| lists_default_profile(&fs::read_to_string(path).unwrap_or_default());
     if !names_default(Path::new(PROFILES))

@@ -76,9 +76,11 @@ fn mount_virtual_filesystem(root: &Root, planned: &PlannedMount) -> Result<Owned
     let mount = match &planned.kind {
         PlannedKind::Proc => new_mount("proc", &[], hardened),
         PlannedKind::Sysfs => new_mount("sysfs", &[], hardened | sys::ATTR_RDONLY),
-        PlannedKind::Devices => {
-            new_mount("tmpfs", &[("mode", Some("755")), ("size", Some("65536k"))], sys::ATTR_NOSUID | STRICTATIME)
-        }
+        PlannedKind::Devices => new_mount(
+            "tmpfs",
+            &[("mode", Some("755")), ("size", Some("65536k"))],
+            sys::ATTR_NOSUID | sys::ATTR_STRICTATIME,
+        ),
         PlannedKind::Terminals => {
             let options =
                 [("newinstance", None), ("ptmxmode", Some("0666")), ("mode", Some("0620")), ("gid", Some("5"))];
@@ -161,9 +163,6 @@ pub(super) fn has_magic(descriptor: impl AsFd, magic: i64) -> io::Result<bool> {
     #[expect(clippy::useless_conversion, reason = "the field's type differs between architectures")]
     Ok(i64::from(fstatfs(descriptor)?.f_type) == magic)
 }
-
-/// MOUNT_ATTR_STRICTATIME.
-const STRICTATIME: u64 = 0x20;
 
 /// Whether a descriptor is on a procfs.
 pub(super) fn is_proc(descriptor: impl AsFd) -> io::Result<bool> {

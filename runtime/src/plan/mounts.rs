@@ -116,8 +116,15 @@ fn plan_tmpfs(tmpfs: &TmpfsMount) -> Result<PlannedTmpfs, Failure> {
             "nosuid" => attributes |= sys::ATTR_NOSUID,
             "dev" => attributes &= !sys::ATTR_NODEV,
             "nodev" => attributes |= sys::ATTR_NODEV,
-            "async" | "atime" | "relatime" | "defaults" => {}
-            "noswap" => options.push((word.to_owned(), None)),
+            "noatime" => attributes = (attributes & !sys::ATTR_ATIME_MODE) | sys::ATTR_NOATIME,
+            "strictatime" => attributes = (attributes & !sys::ATTR_ATIME_MODE) | sys::ATTR_STRICTATIME,
+            "atime" => attributes &= !sys::ATTR_NOATIME,
+            "nostrictatime" => attributes &= !sys::ATTR_STRICTATIME,
+            "nodiratime" => attributes |= sys::ATTR_NODIRATIME,
+            "diratime" => attributes &= !sys::ATTR_NODIRATIME,
+            // These describe a new mount already. As with mount(2), `norelatime` alone leaves the kernel's default.
+            "relatime" | "norelatime" | "nomand" | "private" | "rprivate" | "defaults" => {}
+            "noswap" | "sync" | "async" | "dirsync" => options.push((word.to_owned(), None)),
             _ => match word.split_once('=') {
                 Some((name, value)) if TMPFS_OPTIONS.contains(&name) => {
                     options.retain(|(known, _)| known != name);

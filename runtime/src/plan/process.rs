@@ -73,7 +73,7 @@ impl ProcessPlan {
         let name = |pair: &str| pair.split('=').next().unwrap_or_default().to_owned();
         let overridden: Vec<String> = exec.env.iter().map(|pair| name(pair)).collect();
         let mut env: Vec<String> = self.env.into_iter().filter(|pair| !overridden.contains(&name(pair))).collect();
-        env.extend(exec.env.iter().cloned());
+        env.extend(exec.env.iter().filter(|pair| pair.contains('=')).cloned());
         let plan = Self {
             args: exec.args.clone(),
             env,
@@ -187,6 +187,8 @@ mod tests {
             (joined.env, joined.user, joined.cwd),
             (vec!["A=1".into(), "B=3".into(), "C=4".into()], "web".into(), "/srv".into())
         );
+        exec.env = vec!["A".into()];
+        assert_eq!(plan.clone().for_exec(&exec).unwrap().env, ["B=2"]);
         exec.user = Some("0".into());
         exec.args.clear();
         assert!(plan.for_exec(&exec).is_err());

@@ -10,7 +10,7 @@ use crate::capability::Capabilities;
 pub struct ExecSpec {
     /// The command and its arguments; must not be empty. A name without `/` is looked up in `PATH`.
     pub args: Vec<String>,
-    /// `NAME=value` pairs that are added to the container's environment and override it.
+    /// `NAME=value` pairs that are added to the container's environment and override it. A bare `NAME` unsets it.
     #[serde(default)]
     pub env: Vec<String>,
     /// The working directory; defaults to the container's.

@@ -11,7 +11,10 @@ mod single_thread;
 mod terminal;
 
 pub(crate) use bpf::{attach_device_program, load_device_program};
-pub(crate) use mount::{ATTR_NODEV, ATTR_NOEXEC, ATTR_NOSUID, ATTR_RDONLY, MountAttributes, Propagate, set_attributes};
+pub(crate) use mount::{
+    ATTR_ATIME_MODE, ATTR_NOATIME, ATTR_NODEV, ATTR_NODIRATIME, ATTR_NOEXEC, ATTR_NOSUID, ATTR_RDONLY,
+    ATTR_STRICTATIME, MountAttributes, Propagate, set_attributes,
+};
 pub(crate) use probe::missing_system_calls;
 pub(crate) use process::{
     Cloned, SignalError, WaitStatus, block_signals, clone_process, close_descriptors_between, close_descriptors_from,

@@ -8,6 +8,11 @@ pub(crate) const ATTR_RDONLY: u64 = 0x1;
 pub(crate) const ATTR_NOSUID: u64 = 0x2;
 pub(crate) const ATTR_NODEV: u64 = 0x4;
 pub(crate) const ATTR_NOEXEC: u64 = 0x8;
+/// The bits that select when access times are updated. If all are clear, the mode is `relatime`.
+pub(crate) const ATTR_ATIME_MODE: u64 = 0x70;
+pub(crate) const ATTR_NOATIME: u64 = 0x10;
+pub(crate) const ATTR_STRICTATIME: u64 = 0x20;
+pub(crate) const ATTR_NODIRATIME: u64 = 0x80;
 
 /// The changes to apply to a mount.
 #[derive(Debug, Clone, Copy, Default)]

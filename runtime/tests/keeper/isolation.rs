@@ -248,3 +248,14 @@ fn container_is_in_its_cgroups_and_inherits_no_descriptors() {
         fixture.keeper.delete(&spec.id).unwrap();
     }
 }
+
+#[test]
+fn tmpfs_takes_dockers_mount_options() {
+    let fixture = Fixture::new();
+    let mut spec = fixture.shell("c", "cat /proc/self/mounts");
+    let options = vec!["strictatime,noatime,nodiratime,sync,nomand,rprivate".to_owned()];
+    spec.mounts =
+        vec![Mount { target: "/tmp".into(), kind: MountKind::Tmpfs(TmpfsMount { options, ..Default::default() }) }];
+    let (_, mounts) = fixture.output(&spec);
+    assert!(mounts.contains("tmpfs /tmp tmpfs rw,sync,nosuid,nodev,noexec,noatime,nodiratime"), "{mounts}");
+}
