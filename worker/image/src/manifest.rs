@@ -1,14 +1,14 @@
 //! Parses image manifests and indexes from registries and archives.
 //!
 //! No I/O. The OCI and Docker formats map to the same types. A document that could be read as both a manifest and an
-//! index is rejected. Fields that are not needed are not checked, because real images omit some that the
-//! specification requires.
+//! index is rejected.
 
 use std::collections::BTreeMap;
 
+use oci_spec::image as oci;
 use serde::Deserialize;
 
-use super::{error::ImageError, json::string_map, limits, platform::Platform, record::Descriptor};
+use super::{digest::Digest, error::ImageError, json::string_map, limits, platform::Platform, record::Descriptor};
 
 /// Accepted media types, in order of preference.
 pub(super) const MEDIA_TYPES: [&str; 4] = [
@@ -34,25 +34,43 @@ pub(super) struct Manifest {
 }
 
 /// One entry of an index.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct IndexEntry {
-    #[serde(flatten)]
     pub(super) descriptor: Descriptor,
     pub(super) platform: Option<Platform>,
-    #[serde(default, deserialize_with = "string_map")]
     pub(super) annotations: BTreeMap<String, String>,
 }
 
-/// The fields of both kinds of document.
+/// The fields of both kinds of document. `oci::ImageManifest` would reject an image whose `layers` is null or missing,
+/// and neither it nor `oci::ImageIndex` notices a document that is both.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct RawDocument {
     #[serde(default)]
     schema_version: u32,
     media_type: Option<String>,
-    config: Option<Descriptor>,
-    layers: Option<Vec<Descriptor>>,
-    manifests: Option<Vec<IndexEntry>>,
+    config: Option<RawDescriptor>,
+    layers: Option<Vec<RawDescriptor>>,
+    manifests: Option<Vec<RawDescriptor>>,
+}
+
+/// `oci::Descriptor` would reject a missing media type or an incomplete platform, both of which Docker accepts.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct RawDescriptor {
+    media_type: Option<oci::MediaType>,
+    digest: oci::Digest,
+    size: u64,
+    platform: Option<RawPlatform>,
+    #[serde(default, deserialize_with = "string_map")]
+    annotations: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct RawPlatform {
+    os: Option<oci::Os>,
+    architecture: Option<oci::Arch>,
+    variant: Option<String>,
 }
 
 impl Document {
@@ -75,7 +93,7 @@ impl Document {
                     let limit = format!("{} entries", limits::INDEX_ENTRIES_MAX);
                     return Err(ImageError::TooLarge { what: "manifest list", limit });
                 }
-                Ok(Self::Index(entries))
+                Ok(Self::Index(entries.into_iter().map(index_entry).collect::<Result<_, _>>()?))
             }
             (Some(config), layers, None) => {
                 let layers = layers.unwrap_or_default();
@@ -85,11 +103,30 @@ impl Document {
                         limit: format!("{} layers", limits::LAYERS_MAX),
                     });
                 }
-                Ok(Self::Manifest(Manifest { config, layers }))
+                let layers = layers.iter().map(descriptor).collect::<Result<_, _>>()?;
+                Ok(Self::Manifest(Manifest { config: descriptor(&config)?, layers }))
             }
             _ => Err(invalid("it is neither an image (config, layers) nor an index (manifests)".into())),
         }
     }
+}
+
+/// Converts to the stored form. Fails if the digest uses an algorithm that the store cannot verify.
+fn descriptor(wire: &RawDescriptor) -> Result<Descriptor, ImageError> {
+    let digest = wire.digest.to_string().parse::<Digest>();
+    let digest = digest.map_err(|error| ImageError::malformed("manifest", error.to_string()))?;
+    let media_type = wire.media_type.as_ref().map(ToString::to_string).unwrap_or_default();
+    Ok(Descriptor { media_type, digest, size: wire.size })
+}
+
+fn index_entry(wire: RawDescriptor) -> Result<IndexEntry, ImageError> {
+    let descriptor = descriptor(&wire)?;
+    let platform = wire.platform.map(|platform| Platform {
+        os: platform.os.map(|os| os.to_string()).unwrap_or_default(),
+        architecture: platform.architecture.map(|architecture| architecture.to_string()).unwrap_or_default(),
+        variant: platform.variant.unwrap_or_default(),
+    });
+    Ok(IndexEntry { descriptor, platform, annotations: wire.annotations })
 }
 
 /// Returns the index entry that best matches a platform, or else the 32-bit platform that it can run.
@@ -119,7 +156,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::digest::Digest;
 
     fn entry(name: &str, os: &str, architecture: &str) -> serde_json::Value {
         json!({"mediaType": MEDIA_TYPES[2], "digest": Digest::sha256(name.as_bytes()), "size": 1, "platform": {"os": os, "architecture": architecture}})
@@ -153,7 +189,7 @@ mod tests {
                 let (architecture, variant) = name.split_once('/').unwrap_or((name, ""));
                 let mut entry = entry(name, "linux", architecture);
                 entry["platform"]["variant"] = variant.into();
-                serde_json::from_value(entry).unwrap()
+                index_entry(serde_json::from_value(entry).unwrap()).unwrap()
             });
             let entries: Vec<IndexEntry> = entries.collect();
             let chosen = choose(&entries, &format!("linux/{host}").parse().unwrap()).unwrap();
