@@ -1,7 +1,5 @@
 //! Ordered stop of a host's containers.
 
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
-
 use std::fs;
 use std::time::Duration;
 
