@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, CommandOutput, Swarm, run, wait_for};
+use shoal_cluster_tests::{Client, CommandOutput, Swarm, run, wait_for, wait_until_eq};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const CLIENTS: [Client; 2] = [Client::Docker, Client::Shoal];
@@ -314,4 +314,31 @@ fn tmpfs_allows_execution_only_with_the_exec_option() {
         let ran = fixture.cli(Client::Docker, &line);
         assert_eq!(ran.code == 0, runs, "{}", ran.err);
     }
+}
+
+#[test]
+fn host_shutdown_stops_standalone_containers_together_and_keeps_their_restart_policies() {
+    let mut swarm = Swarm::unjoined(1);
+    let registry = swarm.start_registry();
+    let image = registry.push_shell("shell", "1");
+    // A container exits cleanly only after all three have received their signal.
+    let script = "trap 'touch /out/$0; until [ $(ls /out | wc -l) = 3 ]; do sleep 0.1; done; exit 0' USR1; \
+                  echo ready; sleep 1d & wait";
+    let policies = ["always", "unless-stopped", "no"];
+    for policy in policies {
+        let flags = format!("run -d --name {policy} --restart {policy} --stop-signal USR1 -v out:/out {image} sh -c");
+        let arguments: Vec<&str> = flags.split_whitespace().chain([script, policy]).collect();
+        swarm.hosts[0].docker(&arguments).ok();
+        wait_until_eq("the container's log", TIMEOUT, &"ready", || swarm.cli_ok(&format!("logs {policy}")));
+    }
+    let inspect = |swarm: &Swarm, field: &str| swarm.cli_ok(&format!("inspect -f {field} {}", policies.join(" ")));
+
+    swarm.hosts[0].shoal(&["system", "shutdown"]).ok();
+    assert_eq!(inspect(&swarm, "{{.State.Running}},{{.State.ExitCode}}"), "false,0\nfalse,0\nfalse,0");
+    let refused = swarm.hosts[0].docker(&["start", "unless-stopped"]).expect_failure();
+    assert!(refused.contains("the host is shutting down"), "{refused}");
+
+    swarm.hosts[0].stop();
+    swarm.hosts[0].start_daemon();
+    wait_until_eq("which containers run", TIMEOUT, &"true\ntrue\nfalse", || inspect(&swarm, "{{.State.Running}}"));
 }
