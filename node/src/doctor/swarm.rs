@@ -1,8 +1,8 @@
 //! The checks of `shoal doctor` that concern the other nodes.
 
 use futures_util::future::join_all;
-use shoal_api::types::{DoctorCheck, Node, NodeState};
-use shoal_api::{Filters, SwarmBackend as _};
+use shoal_api::SwarmBackend as _;
+use shoal_api::types::{DoctorCheck, Filters, Node, NodeState};
 use tokio::net::TcpStream;
 
 use super::{error, ok, warning};
