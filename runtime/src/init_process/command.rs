@@ -31,23 +31,22 @@ pub(super) fn execute(process: &ProcessPlan, identity: &ResolvedUser) -> Result<
     if name.contains('/') {
         return Err(explicit_failure(name, &try_path(name)));
     }
-    let mut forbidden = None;
+    let (mut forbidden, mut incomplete) = (None, None);
     for candidate in candidates(name, &environment) {
         let error = try_path(&candidate);
         match error.raw_os_error() {
-            Some(libc::ENOENT | libc::ENOTDIR) => {
-                if let Some(reason) = explain_missing(&candidate) {
-                    return Err(stage_failure(Stage::CommandLookup, format!("exec: {name:?}: {reason}")));
-                }
-            }
-            // The file is not executable, but a later directory may have one that is.
+            // As with execvp(3), a later directory may have a file of this name that can be executed.
+            Some(libc::ENOENT | libc::ENOTDIR) => incomplete = incomplete.or_else(|| explain_missing(&candidate)),
             Some(libc::EACCES) => forbidden = forbidden.or(Some(candidate)),
             errno => return Err(StartFailure { stage: Stage::Execute, errno: errno.unwrap_or(0), detail: candidate }),
         }
     }
-    Err(match forbidden {
-        Some(path) => StartFailure { stage: Stage::Execute, errno: libc::EACCES, detail: path },
-        None => stage_failure(Stage::CommandLookup, format!("exec: {name:?}: executable file not found in $PATH")),
+    Err(match (incomplete, forbidden) {
+        (Some(reason), _) => stage_failure(Stage::CommandLookup, format!("exec: {name:?}: {reason}")),
+        (None, Some(path)) => StartFailure { stage: Stage::Execute, errno: libc::EACCES, detail: path },
+        (None, None) => {
+            stage_failure(Stage::CommandLookup, format!("exec: {name:?}: executable file not found in $PATH"))
+        }
     })
 }
 

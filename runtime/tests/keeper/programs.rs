@@ -22,6 +22,17 @@ fn a_missing_interpreter_is_named() {
 }
 
 #[test]
+fn the_path_search_continues_after_a_missing_interpreter() {
+    let fixture = Fixture::new();
+    let mut spec = fixture.container("c", &["sleep", "0"]);
+    spec.process.env = vec!["PATH=/:/bin".to_owned()];
+    let script = fixture.path("c/upper/sleep");
+    fs::write(&script, "#!/bin/bash\n").unwrap();
+    fs::set_permissions(&script, PermissionsExt::from_mode(0o755)).unwrap();
+    assert_eq!(fixture.run_to_exit(&spec).code(), 0);
+}
+
+#[test]
 fn open_file_limit_has_a_stated_default() {
     let fixture = Fixture::new();
     let hard = getrlimit(Resource::Nofile).maximum.unwrap().min(1_048_576);
