@@ -95,6 +95,9 @@ pub(crate) const CSI_RETRY_MAX: Duration = Duration::from_secs(30);
 /// How long a host shutdown waits for the plugins to unpublish volumes. The rest are unpublished after the reboot.
 pub(crate) const CSI_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How long a host shutdown then waits for the managers to take the volumes back. That takes three Raft commits.
+pub(crate) const CSI_RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Interval for checking whether containers still use a volume that another node is waiting for.
 pub(crate) const CSI_POLL_INTERVAL: Duration = Duration::from_millis(100);
 

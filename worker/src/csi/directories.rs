@@ -1,8 +1,8 @@
 //! The mount points of cluster volumes, and the records of which plugin has staged or published them.
 //!
-//! Mount points are in `<exec-root>/csi/ID`. A record is a symbolic link, `<data-root>/csi/ID`, to `PLUGIN=HANDLE`. It
-//! is synced before the first plugin call and removed after the last, so even after a reboot a volume is unpublished
-//! and unstaged before it is released.
+//! Mount points are in `<exec-root>/csi/ID`. A record is a symbolic link, `<data-root>/csi-records/ID`, to
+//! `PLUGIN=HANDLE`. It is synced before the first plugin call and removed after the last, so even after a reboot a
+//! volume is unpublished and unstaged before it is released.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
@@ -31,7 +31,8 @@ pub(super) struct VolumeDirectory {
 
 impl VolumeDirectories {
     pub(super) fn new(data_root: &Path, exec_root: &Path) -> Self {
-        Self { mounts: exec_root.join("csi"), records: data_root.join("csi") }
+        // The names differ because both roots may be the same directory.
+        Self { mounts: exec_root.join("csi"), records: data_root.join("csi-records") }
     }
 
     /// Lists the volumes that a plugin may have staged or published.
@@ -58,7 +59,11 @@ impl VolumeDirectory {
         let owner = format!("{}={}", volume.0.spec.driver, volume.0.info.handle);
         tokio::task::spawn_blocking(move || write_record(&record, &owner)).await.map_err(io::Error::from)??;
         plugins.mount(volume, &at).await?;
-        if is_published(&at.published)? { Ok(at.published) } else { Err(CsiError::Invisible(at.published)) }
+        // This blocks for as long as the server of a network file system does not answer.
+        let target = at.published.clone();
+        let is_visible =
+            tokio::task::spawn_blocking(move || is_published(&target)).await.map_err(io::Error::from)??;
+        if is_visible { Ok(at.published) } else { Err(CsiError::Invisible(at.published)) }
     }
 
     /// Unpublishes and unstages the volume, then removes its mount points and its record.
@@ -119,6 +124,15 @@ mod tests {
         assert!(!is_published(root.path()).unwrap());
         assert!(!is_published(&root.path().join("missing")).unwrap());
         assert!(is_published(Path::new("/proc")).unwrap());
+    }
+
+    #[test]
+    fn a_record_does_not_collide_with_the_mount_points_in_a_shared_root() {
+        let root = tempfile::tempdir().unwrap();
+        let volume = VolumeDirectories::new(root.path(), root.path()).of(VolumeId::from_random(1));
+        fs::create_dir_all(volume.path()).unwrap();
+        write_record(&volume.record, "san=disk1").unwrap();
+        assert_eq!(fs::read_link(&volume.record).unwrap(), Path::new("san=disk1"));
     }
 
     #[tokio::test]

@@ -23,7 +23,9 @@ use super::directories::VolumeDirectories;
 use super::plugins::{CsiError, CsiPlugins};
 use crate::WorkerConfig;
 use crate::executor::chain;
-use crate::limits::{CSI_POLL_INTERVAL, CSI_RETRY, CSI_RETRY_MAX, CSI_SHUTDOWN_TIMEOUT, VOLUME_WAIT_TIMEOUT};
+use crate::limits::{
+    CSI_POLL_INTERVAL, CSI_RELEASE_TIMEOUT, CSI_RETRY, CSI_RETRY_MAX, CSI_SHUTDOWN_TIMEOUT, VOLUME_WAIT_TIMEOUT,
+};
 
 /// Handle to this node's cluster volumes. Clones share state.
 #[derive(Debug, Clone, Default)]
@@ -88,6 +90,15 @@ impl ClusterVolumes {
         if timeout(CSI_SHUTDOWN_TIMEOUT, shutdown.wait_for(|now| *now == Shutdown::Done)).await.is_err() {
             tracing::warn!("timed out waiting for the CSI plugins to unpublish the cluster volumes");
         }
+    }
+
+    /// Waits, with a timeout, until the managers have taken back all volumes. A volume that is still assigned when the
+    /// host powers off cannot move to another node.
+    pub(crate) async fn await_release(&self) {
+        let mut assigned = self.assigned.subscribe();
+        let is_released = assigned.wait_for(|all| all.as_ref().is_none_or(BTreeMap::is_empty));
+        // The timeout is normal if the task has no other node, or no manager is reachable.
+        drop(timeout(CSI_RELEASE_TIMEOUT, is_released).await);
     }
 
     /// Watches the volumes that this node has released at the managers' request.

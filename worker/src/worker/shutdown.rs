@@ -37,7 +37,7 @@ impl WorkerHandle {
         } else {
             tokio::join!(stop_tasks, containers.stop_standalone_containers());
         }
-        containers.stop_all_containers().await;
+        tokio::join!(containers.stop_all_containers(), volumes.await_release());
         // Replacement tasks may be waiting for the last reports.
         self.parts.announcer.announce_and_wait(Departure::Shutdown).await;
         Ok(())

@@ -89,6 +89,21 @@ fn volume_follows_its_task_after_it_is_released() {
 }
 
 #[test]
+fn volume_moves_while_its_host_is_powered_off() {
+    let mut fixture = Fixture::new(Client::Shoal);
+    fixture.swarm.cli_ok("node update --availability pause host1");
+    fixture.create_volume("--type mount data");
+    fixture.create_service("db", "data", "");
+    fixture.swarm.exec_in_task("db", 1, "echo kept > /data/file").ok();
+    fixture.swarm.cli_ok("node update --availability active host1");
+
+    fixture.swarm.hosts[1].shoal(&["system", "shutdown"]).ok();
+    fixture.swarm.hosts[1].kill();
+    fixture.wait_attached("data@1");
+    assert_eq!(fixture.swarm.exec_in_task("db", 0, "cat /data/file").ok(), "kept");
+}
+
+#[test]
 fn volumes_are_assigned_by_group_topology_and_sharing_mode() {
     let fixture = Fixture::new(Client::Shoal);
     fixture.swarm.cli_ok("volume create -d san --type mount locked");
