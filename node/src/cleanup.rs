@@ -3,11 +3,11 @@
 //! The host ends up as after a reboot without Shoal. Nothing in the data root is deleted. Every step is idempotent, so
 //! an interrupted cleanup can be repeated.
 
+use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::{fs, iter};
 
 use nix::mount::{MntFlags, umount2};
 use shoal_api::ListenAddress;
@@ -102,17 +102,28 @@ fn remove_sockets(settings: &Settings) -> Result<(), String> {
 }
 
 fn empty_exec_root(exec_root: &Path, data_root: &Path) -> Result<(), String> {
-    let directories = iter::zip(EXEC_ROOT_DIRECTORIES, iter::repeat(true));
-    for (name, is_directory) in directories.chain(iter::zip(EXEC_ROOT_FILES, iter::repeat(false))) {
+    for name in EXEC_ROOT_DIRECTORIES.iter().chain(EXEC_ROOT_FILES) {
         let path = exec_root.join(name);
-        if path.exists() && !data_root.starts_with(&path) {
-            let removed = if is_directory { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+        if *name == "csi" {
+            // A plugin may still mount a volume on csi/ID/NAME, so nothing there is removed recursively.
+            remove_empty_directories(&path, 2);
+        } else if path.exists() && !data_root.starts_with(&path) {
+            let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
             removed.map_err(failed("remove", &path))?;
         }
     }
     // The directory stays if it holds other files or is a mount point.
     drop(fs::remove_dir(exec_root));
     Ok(())
+}
+
+fn remove_empty_directories(path: &Path, depth: u8) {
+    if let Some(depth) = depth.checked_sub(1) {
+        for entry in fs::read_dir(path).into_iter().flatten().flatten() {
+            remove_empty_directories(&entry.path(), depth);
+        }
+    }
+    drop(fs::remove_dir(path));
 }
 
 fn failed(action: &str, path: &Path) -> impl FnOnce(io::Error) -> String {
