@@ -23,13 +23,14 @@ use crate::events::{LocalEvent, LocalEventFeed, LocalEventKind, LocalEvents, now
 use crate::exec::Execs;
 use crate::health::{HealthStore, was_healthy};
 use crate::index::Index;
-use crate::limits::{BLOCKING_THREADS, CONCURRENT_STARTS, EXIT_QUEUE};
+use crate::limits::{CONCURRENT_STARTS, EXIT_QUEUE};
 use crate::logs::Shippers;
 use crate::memory_files::unmount_files;
 use crate::plan::ETC_FILES;
 use crate::record::{RECORD_FILE, Roots};
 use crate::runtime_events::{follow_keeper, state_of};
 use crate::stored::{SPEC_FILE, StoredSpec};
+use crate::threads::{self, Threads, Work};
 use crate::unreadable::UnreadableContainers;
 use crate::{
     ContainerDefaults, ContainerError, ContainerRecord, ContainerSpec, ContainerView, ExitInfo, Owner, RunState,
@@ -87,7 +88,7 @@ pub(crate) struct Inner {
     pub(crate) health: HealthStore,
     pub(crate) shippers: Shippers,
     pub(crate) start_permits: Semaphore,
-    thread_permits: Arc<Semaphore>,
+    threads: Threads,
     /// The daemon's listening sockets, by the names under which the keeper holds them.
     pub(crate) api_sockets: OnceLock<HashMap<String, OwnedFd>>,
     /// The host is shutting down.
@@ -128,7 +129,7 @@ impl Engine {
             health: HealthStore::default(),
             shippers: Shippers::default(),
             start_permits: Semaphore::new(CONCURRENT_STARTS),
-            thread_permits: Arc::new(Semaphore::new(BLOCKING_THREADS)),
+            threads: Threads::new(),
             api_sockets: OnceLock::new(),
             shutting_down: AtomicBool::new(false),
             exits,
@@ -200,8 +201,9 @@ impl Engine {
 
     /// Makes the keeper kill all leased containers at `until` on `CLOCK_BOOTTIME`, unless this is called again first.
     pub async fn hold_lease(&self, until: Duration) -> Result<(), ContainerError> {
+        let inner = Arc::clone(&self.inner);
         // A renewal must not queue behind other work.
-        self.on_thread(move |inner| Ok(inner.keeper.hold_lease(until)?)).await
+        threads::unbounded(move || Ok(inner.keeper.hold_lease(until)?)).await
     }
 
     /// Runs `work` on one of a bounded number of threads that may block.
@@ -209,24 +211,16 @@ impl Engine {
         &self,
         work: impl FnOnce(&Inner) -> Result<T, ContainerError> + Send + 'static,
     ) -> Result<T, ContainerError> {
-        let permit = Arc::clone(&self.inner.thread_permits).acquire_owned().await;
-        self.on_thread(move |inner| {
-            let _permit = permit;
-            work(inner)
-        })
-        .await
+        self.blocking_as(Work::General, work).await
     }
 
-    async fn on_thread<T: Send + 'static>(
+    pub(crate) async fn blocking_as<T: Send + 'static>(
         &self,
+        kind: Work,
         work: impl FnOnce(&Inner) -> Result<T, ContainerError> + Send + 'static,
     ) -> Result<T, ContainerError> {
         let inner = Arc::clone(&self.inner);
-        match tokio::task::spawn_blocking(move || work(&inner)).await {
-            Ok(outcome) => outcome,
-            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            Err(_) => Err(ContainerError::Stopped),
-        }
+        self.inner.threads.run(kind, move || work(&inner)).await
     }
 }
 

@@ -23,6 +23,7 @@ use tokio::sync::watch;
 
 use crate::engine::{Inner, runtime_id};
 use crate::limits::EXEC_HISTORY;
+use crate::threads::Work;
 use crate::{ContainerError, Engine};
 
 /// A command to run in a container.
@@ -204,7 +205,8 @@ impl Engine {
             Ok((exec.view.container.clone(), exec.view.request.clone(), exec.exited.subscribe()))
         })?;
         let exec = id.to_owned();
-        let handle = self.blocking(move |inner| inner.start_exec(&exec, &container, &request, detach)).await?;
+        let handle =
+            self.blocking_as(Work::Exec, move |inner| inner.start_exec(&exec, &container, &request, detach)).await?;
         if detach {
             return Ok(None);
         }
@@ -226,7 +228,7 @@ impl Engine {
     pub(crate) async fn kill_exec(&self, id: &str) -> Result<(), ContainerError> {
         let keeper_id = self.inner.execs.with(id, |exec| Ok(exec.keeper_id.clone().filter(|_| exec.view.running)))?;
         let Some(keeper_id) = keeper_id else { return Ok(()) };
-        self.blocking(move |inner| match inner.keeper.exec_signal(&keeper_id, Signal::KILL) {
+        self.blocking_as(Work::Signal, move |inner| match inner.keeper.exec_signal(&keeper_id, Signal::KILL) {
             Err(KeeperError::Rejected(Failure::ExecNotFound { .. })) => Ok(()),
             outcome => Ok(outcome?),
         })

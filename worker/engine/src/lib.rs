@@ -43,6 +43,7 @@ mod shutdown;
 mod spec;
 mod stats;
 mod stored;
+mod threads;
 mod unreadable;
 mod volumes;
 

@@ -21,6 +21,7 @@ use crate::process::parse_signal;
 use crate::restart::RestartState;
 use crate::spec::check_name;
 use crate::stored::{SPEC_FILE, StoredSpec};
+use crate::threads::Work;
 use crate::{ContainerError, ContainerRecord, Engine, ExitInfo, RunState};
 
 /// The condition of [`Engine::wait`].
@@ -107,7 +108,7 @@ impl Engine {
             let _lock = self.lock(&id).await;
             self.set_should_run(&id, false).await?;
         }
-        let sent = self.blocking(move |inner| {
+        let sent = self.blocking_as(Work::Signal, move |inner| {
             inner.keeper.signal(&runtime_id(&view.record.id)?, signal)?;
             inner.publish_kill(&view.record.id, signal.number());
             Ok(())
@@ -277,7 +278,7 @@ impl Engine {
         timeout: Duration,
     ) -> Result<(), ContainerError> {
         let (container, signal) = (id.to_owned(), signal.as_deref().map(parse_signal).transpose()?);
-        self.blocking(move |inner| inner.request_stop(&container, signal, timeout)).await?;
+        self.blocking_as(Work::Signal, move |inner| inner.request_stop(&container, signal, timeout)).await?;
         // An error means that the container has been removed.
         drop(state.wait_for(RunState::is_finished).await);
         self.inner.publish(id, "stop", BTreeMap::new());

@@ -5,9 +5,14 @@ use std::time::Duration;
 /// Containers that are created or started concurrently. Each occupies a blocking thread and a keeper slot, and more
 /// than a few per CPU only compete with each other.
 pub(crate) const CONCURRENT_STARTS: usize = 16;
-/// Threads that the engine blocks at a time. Most of them wait for the keeper, which has one thread, so stopping or
-/// removing a thousand containers gains nothing from more. Containers that are starting can take only half of them.
-pub(crate) const BLOCKING_THREADS: usize = 2 * CONCURRENT_STARTS;
+/// Threads that the engine blocks at a time, apart from execs and signals. Most of them wait for the keeper, which has
+/// one thread, so removing a thousand containers gains nothing from more. Starting containers can take only half.
+pub(crate) const GENERAL_THREADS: usize = 2 * CONCURRENT_STARTS;
+/// Execs and health checks that are being started at a time. A few containers whose file server is unreachable must
+/// leave enough for the others.
+pub(crate) const EXEC_THREADS: usize = 32;
+/// Signals that are being sent at a time. The keeper answers each at once.
+pub(crate) const SIGNAL_THREADS: usize = 4;
 /// Exits queued for the supervisor. It takes them immediately, except while it restores networks at startup.
 pub(crate) const EXIT_QUEUE: usize = 256;
 /// The delay before the first automatic restart, as in Docker. It doubles with each restart.
