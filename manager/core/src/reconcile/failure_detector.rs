@@ -18,7 +18,8 @@ pub fn decide(tables: &Tables, reports: &BTreeMap<NodeId, BTreeSet<NodeId>>) -> 
     let ready: BTreeSet<NodeId> =
         tables.nodes().filter(|node| node.status.state == NodeState::Ready).map(|node| node.id).collect();
     let others = ready.len().saturating_sub(1);
-    let is_credible = |peers: &BTreeSet<NodeId>| peers.len() * 2 <= others || others < 2;
+    // Every worker reports the nodes that are down, which says nothing about its own connectivity.
+    let is_credible = |peers: &BTreeSet<NodeId>| peers.intersection(&ready).count() * 2 <= others || others < 2;
     let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
     for (_, peers) in reports.iter().filter(|(reporter, peers)| ready.contains(reporter) && is_credible(peers)) {
         for node in peers {
@@ -62,6 +63,11 @@ mod tests {
         assert_eq!(suspects(5, &[&[4]]), [] as [u128; 0], "the path between the two may be at fault");
         assert_eq!(suspects(3, &[&[2], &[2]]), [2]);
         assert_eq!(suspects(2, &[&[1]]), [1], "no other node could report it");
+    }
+
+    #[test]
+    fn nodes_that_are_not_ready_do_not_discredit_a_report() {
+        assert_eq!(suspects(3, &[&[2, 7, 8], &[2, 7, 8]]), [2]);
     }
 
     #[test]
