@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use shoal_manager_core::reconcile::scheduler::REBALANCE;
-use shoal_manager_core::store::{Slot, SlotKey};
+use shoal_manager_core::store::{Slot, SlotKey, occupies};
 use shoal_manager_core::{Change, Difference};
 use shoal_proto::model::{
     AttachmentId, Availability, Cluster, GenericAmount, JobRun, Network, NetworkId, Node, NodeId, NodeState,
@@ -46,6 +46,8 @@ pub(crate) struct CommittedState {
     drained: BTreeSet<NodeId>,
     /// When each node was last down. The tasks that it had until then are also replaced start-first.
     last_down: BTreeMap<NodeId, Timestamp>,
+    /// The tasks that got no grace period when their node was disconnected. They are replaced start-first too.
+    without_grace: BTreeSet<TaskId>,
     /// The running tasks on drained nodes that the current entry tells to stop.
     evicted: Vec<TaskId>,
     /// The deleted tasks whose containers have not been checked yet.
@@ -121,10 +123,24 @@ impl CommittedState {
             || node.is_some_and(|node| !satisfies_all(&service.placement.constraints, node))
     }
 
-    /// Returns whether a replacement may briefly run alongside the task, because its node has been drained or down.
+    /// Returns whether a replacement may briefly run alongside the task, because it has been drained or lost.
     pub(super) fn may_overlap(&self, task: &Task) -> bool {
         let was_down = |node| self.last_down.get(&node).is_some_and(|at| task.meta.created_at <= *at);
-        task.node.is_some_and(|node| self.drained.contains(&node) || was_down(node))
+        self.without_grace.contains(&task.id)
+            || task.node.is_some_and(|node| self.drained.contains(&node) || was_down(node))
+    }
+
+    /// Returns whether the task's node is down, or is disconnected and need not keep the task.
+    pub(super) fn is_lost(&self, task: &Task) -> bool {
+        match self.node_state(task) {
+            Some(NodeState::Down) => true,
+            Some(NodeState::Disconnected) => !gets_grace(task),
+            Some(NodeState::Ready | NodeState::Unknown) | None => false,
+        }
+    }
+
+    pub(super) fn node_state(&self, task: &Task) -> Option<NodeState> {
+        Some(self.nodes.get(&task.node?)?.status.state)
     }
 
     /// Applies and checks one change of a log entry.
@@ -186,12 +202,9 @@ impl CommittedState {
             return violation("a task leaves a drained node only once its replacement runs", found);
         }
         for slot in std::mem::take(&mut self.touched) {
-            // Tasks on a down node are in an unknown state, and stop once a replacement runs.
-            let is_on_live_node = |id: &&TaskId| {
-                let node = self.tasks.get(*id).and_then(|task| self.nodes.get(&task.node?));
-                node.is_none_or(|node| !is_away(node))
-            };
-            let wanted = self.slots.get(&slot).map_or(0, |tasks| tasks.iter().filter(is_on_live_node).count());
+            // Lost tasks are in an unknown state, and stop once a replacement runs.
+            let counts = |id: &&TaskId| self.tasks.get(*id).is_none_or(|task| !self.is_lost(task));
+            let wanted = self.slots.get(&slot).map_or(0, |tasks| tasks.iter().filter(counts).count());
             let start_first = self.services.get(&slot.0).is_some_and(|service| {
                 [&service.spec.update, &service.spec.rollback].iter().any(|it| it.order == UpdateOrder::StartFirst)
                     || service.spec.labels.contains_key(REBALANCE)
@@ -235,8 +248,12 @@ impl CommittedState {
         if difference.after.as_ref().is_some_and(|node| node.spec.availability == Availability::Drain) {
             self.drained.extend(difference.after.as_ref().map(|node| node.id));
         }
-        if let Some(node) = difference.after.as_ref().filter(|node| is_away(node)) {
+        if let Some(node) = difference.after.as_ref().filter(|node| node.status.state == NodeState::Down) {
             self.last_down.insert(node.id, node.meta.updated_at);
+        }
+        if let Some(node) = difference.after.as_ref().filter(|node| node.status.state == NodeState::Disconnected) {
+            let placed = self.tasks.values().filter(|task| task.node == Some(node.id) && occupies(task));
+            self.without_grace.extend(placed.filter(|task| !gets_grace(task)).map(|task| task.id));
         }
         let ingress = self.networks.values().find(|network| network.spec.ingress).map(|network| network.id);
         let claim = |node: &Arc<Node>| Some(((ingress?, node.ingress_address?.address), Holder::Node(node.id)));
@@ -283,7 +300,8 @@ impl CommittedState {
             check_monotonic(before, after)?;
             check_generic_resources(before, after)?;
             let node = after.node.and_then(|node| self.nodes.get(&node));
-            let is_drained = node.is_some_and(|node| node.spec.availability == Availability::Drain && !is_away(node));
+            let is_drained =
+                node.is_some_and(|node| node.spec.availability == Availability::Drain) && !self.is_lost(after);
             let is_stopping = before.desired <= TaskState::Running && after.desired == TaskState::Shutdown;
             if is_drained && is_stopping && after.status.state == TaskState::Running {
                 self.evicted.push(after.id);
@@ -397,7 +415,7 @@ impl<K, H> Default for Holders<K, H> {
 /// The interval between runs of the clients' scheduled jobs, in nanoseconds.
 pub(crate) const HOUR: i64 = 3_600_000_000_000;
 
-/// Returns whether the leader has no contact with the node's daemon, or its host is shutting down.
-pub(super) fn is_away(node: &Node) -> bool {
-    matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
+/// Returns whether a disconnected node must keep the task. The simulator has no encrypted networks.
+fn gets_grace(task: &Task) -> bool {
+    task.status.effective_state() == TaskState::Running && !task.is_at_most_one()
 }

@@ -16,7 +16,7 @@ use shoal_proto::model::{
 };
 
 use super::Violation;
-use super::allocations::{CommittedState, is_away};
+use super::allocations::CommittedState;
 use super::constraints::satisfies_all;
 use crate::limits::RECENTLY_UNREACHABLE;
 
@@ -146,18 +146,12 @@ impl<'a> TransitionCheck<'a> {
         self.steps.contains(&(task.id, step))
     }
 
-    /// Returns whether the task's node was up and not drained throughout the entry.
+    /// Returns whether the task was neither lost nor on a drained node throughout the entry.
     fn has_stable_node(&self, task: &Task) -> bool {
         task.node.is_none_or(|id| {
-            let is_fit = |node: &Node| !is_away(node) && node.spec.availability != Availability::Drain;
+            let is_fit = |node: &Node| !self.committed.is_lost(task) && node.spec.availability != Availability::Drain;
             !self.invariants.nodes.contains(&id) && self.committed.nodes.get(&id).is_some_and(|node| is_fit(node))
         })
-    }
-
-    /// Returns whether the task's node is down or disconnected.
-    fn is_on_down_node(&self, task: &Task) -> bool {
-        let node = task.node.and_then(|id| self.committed.nodes.get(&id));
-        node.is_some_and(|node| is_away(node))
     }
 
     /// Returns whether a slot of the service may briefly have two tasks.
@@ -179,6 +173,7 @@ impl<'a> TransitionCheck<'a> {
                 && other.status.state >= TaskState::Assigned
                 && !other.status.state.is_terminal()
                 && self.has_stable_node(other)
+                && self.committed.node_state(other) != Some(NodeState::Disconnected)
         };
         let is_awaited = |other: &&Arc<Task>| {
             let grace = other.spec.container.stop_grace_period.unwrap_or_default().max(STOP_GRACE);
@@ -268,7 +263,7 @@ impl<'a> TransitionCheck<'a> {
         let is_migrating = |tasks: &Vec<&Arc<Task>>| {
             let live: Vec<_> = tasks.iter().filter(|task| is_live(task)).collect();
             let same = live.iter().all(|task| task.spec == self.task.spec);
-            let is_lost = live.iter().any(|task| self.is_on_down_node(task));
+            let is_lost = live.iter().any(|task| self.committed.is_lost(task));
             live.len() > 1
                 && same
                 && !is_lost
@@ -390,7 +385,8 @@ impl<'a> TransitionCheck<'a> {
         let id = self.task.node.filter(|id| !self.invariants.nodes.contains(id))?;
         let node = self.committed.nodes.get(&id)?;
         let constraints = &self.task.spec.placement.constraints;
-        if is_away(node) || node.spec.availability != Availability::Active || !satisfies_all(constraints, node) {
+        let is_away = matches!(node.status.state, NodeState::Down | NodeState::Disconnected);
+        if is_away || node.spec.availability != Availability::Active || !satisfies_all(constraints, node) {
             return Some(("a task is placed on an eligible node", node.description.hostname.clone()));
         }
         let max_replicas = self.task.spec.placement.max_replicas;
