@@ -131,8 +131,9 @@ impl Transport {
             },
         }
         let outcome = self.follow(endpoint, url("http")?, request).await;
-        // An HTTPS server answers plain HTTP with 400.
-        if outcome.as_ref().is_ok_and(|last| last.response.status() != StatusCode::BAD_REQUEST) {
+        // Any other status may come from a proxy, another web server, or an HTTPS server that was briefly down.
+        let is_registry = |status: StatusCode| status.is_success() || status == StatusCode::UNAUTHORIZED;
+        if outcome.as_ref().is_ok_and(|last| is_registry(last.response.status())) {
             self.plain().insert(authority.clone(), Instant::now());
         } else {
             self.plain().remove(authority);
@@ -332,7 +333,7 @@ pub(super) fn parse(text: &str, registry: &str) -> Result<Uri, RequestError> {
 fn resolve(base: &Uri, target: &str) -> String {
     let scheme = base.scheme_str().unwrap_or("https");
     let target = target.split('#').next().unwrap_or_default();
-    if target.contains("://") {
+    if target.split(['/', '?']).next().is_some_and(|first| first.ends_with(':')) {
         return target.into();
     }
     if let Some(rest) = target.strip_prefix("//") {
@@ -434,6 +435,7 @@ mod tests {
             ("https://cdn.example/z?q#f", "https://cdn.example/z?q"),
             ("//cdn.example/z", "https://cdn.example/z"),
             ("/z?q", "https://r.example:5000/z?q"),
+            ("/z?service=https://r.example", "https://r.example:5000/z?service=https://r.example"),
             ("z", "https://r.example:5000/v2/a/blobs/z"),
         ] {
             assert_eq!(resolve(&base, target), expected);

@@ -4,7 +4,7 @@ use super::{
     super::{Proxies, RegistrySettings},
     certificates::{acceptor, ca_parameters, self_signed},
     image, open_with, pull,
-    server::Server,
+    server::{Reply, Server},
 };
 
 /// `user:secret`
@@ -53,4 +53,15 @@ async fn a_loopback_registry_is_reached_directly() {
     let store = open_with(scratch.path(), settings(&server.proxy("", None).await));
     pull(&store, &format!("{}/web:1", server.address)).await.unwrap();
     assert!(server.requests().iter().all(|request| !request.method.starts_with("PROXY")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn https_is_tried_again_after_plain_http_gave_an_error() {
+    let server = Server::with(|_, _| Some(Reply::new(403, ""))).await;
+    let scratch = tempfile::tempdir().unwrap();
+    let store = open_with(scratch.path(), settings(&server.proxy("", None).await));
+    for _ in 0..2 {
+        pull(&store, "registry.test/web:1").await.unwrap_err();
+    }
+    assert_eq!(server.requests().iter().filter(|request| request.method == "PROXY CONNECT").count(), 2);
 }
