@@ -2,16 +2,46 @@
 //!
 //! The caller decides when to run it and which images its tasks need. Invariant: an image is deleted only if its record
 //! says that tasks alone pulled it. A user's pull, load or tag clears that mark durably before it returns.
+//!
+//! The caller's list is stale for a task that is assigned during a collection. Looking up or installing an image
+//! therefore claims it until the end of the current or next collection, and later lists include that task.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
 
 use super::{
     digest::ImageId,
     error::ImageError,
     limits,
-    removal::{Pruned, Removed, untag},
+    removal::{Pruned, Removed},
     store::{ImageStore, Inner},
 };
+
+/// Decides whether a lookup or a deletion of an image came first. Its lock is never held during I/O.
+#[derive(Debug, Default)]
+pub(super) struct Claims(Mutex<ClaimState>);
+
+#[derive(Debug, Default)]
+struct ClaimState {
+    /// Collectible images that were handed out since the last collection ended.
+    claimed: BTreeSet<ImageId>,
+    deleting: Option<ImageId>,
+}
+
+impl Claims {
+    /// Returns false if the image is claimed. Otherwise it cannot be claimed until the deletion ends.
+    fn begin_deletion(&self, id: &ImageId) -> bool {
+        let mut state = self.lock();
+        state.deleting = (!state.claimed.contains(id)).then(|| id.clone());
+        state.deleting.is_some()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ClaimState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 impl ImageStore {
     /// If the disk is at least `threshold_percent` full, deletes images that only tasks pulled, oldest first, until it
@@ -26,7 +56,29 @@ impl ImageStore {
 }
 
 impl Inner {
+    /// Protects an image from the current or next collection. Returns false if it is gone or being deleted.
+    pub(super) fn claim(&self, id: &ImageId) -> bool {
+        let mut state = self.claims.lock();
+        let snapshot = self.index.snapshot();
+        let Some(image) = snapshot.images.get(id).filter(|_| state.deleting.as_ref() != Some(id)) else { return false };
+        if image.stored.collectible {
+            state.claimed.insert(id.clone());
+        }
+        true
+    }
+
     pub(super) fn collect_unused(
+        &self,
+        threshold: u8,
+        keep: &[String],
+        usage: impl Fn() -> Result<u64, ImageError>,
+    ) -> Result<Pruned, ImageError> {
+        let outcome = self.delete_unused(threshold, keep, usage);
+        *self.claims.lock() = ClaimState::default();
+        outcome
+    }
+
+    fn delete_unused(
         &self,
         threshold: u8,
         keep: &[String],
@@ -48,18 +100,24 @@ impl Inner {
             let uses = self.uses.lock();
             // The record differs if the image was pulled again or claimed by a user meanwhile.
             let is_unchanged = writer.snapshot().images.get(&candidate.id).is_some_and(|now| now.stored == *candidate);
-            if !is_unchanged || uses.values().any(|used| *used == candidate.id) {
+            if !is_unchanged
+                || uses.values().any(|used| *used == candidate.id)
+                || !self.claims.begin_deletion(&candidate.id)
+            {
                 continue;
             }
             let before = writer.snapshot().layers_size();
             let names: Vec<_> = writer.snapshot().names_of(&candidate.id).cloned().collect();
-            pruned.removed.extend(untag(&mut writer, &names)?);
             writer.remove(&candidate.id)?;
+            self.claims.lock().deleting = None;
+            pruned.removed.extend(names.iter().map(|name| Removed::Untagged(name.familiar())));
             pruned.removed.push(Removed::Deleted(candidate.id.clone()));
             let bytes = before - writer.snapshot().layers_size();
             pruned.bytes += bytes;
             drop((uses, writer));
             self.collect_garbage()?;
+            // This comes last because it needs free space.
+            self.index.write().write_names()?;
             let name = names.first().map(|name| name.familiar()).unwrap_or_default();
             tracing::info!(image = %candidate.id, name, bytes, "deleted an unused image because the disk is filling up");
             if usage()? < u64::from(threshold.saturating_sub(limits::COLLECTION_MARGIN_PERCENT)) {

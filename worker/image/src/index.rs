@@ -2,7 +2,7 @@
 //!
 //! Owns `images/*.json`, `repositories.json` and an in-memory snapshot of both that readers can use without disk I/O.
 //! [`Index::write`] serializes writers. Content is written before the image record, and the record before its names;
-//! removal uses the reverse order. After a crash, every named image is therefore complete.
+//! content is removed last. After a crash, every image is therefore complete, and a name without an image is dropped.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -310,11 +310,12 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Removes an image that has no names.
+    /// Removes an image, which needs no free space. Any names stay on disk until [`Self::write_names`].
     pub(super) fn remove(&mut self, id: &ImageId) -> Result<(), ImageError> {
         let path = self.image_path(id);
         files::remove_file(&path)?;
         files::sync_parent_directory(&path)?;
+        self.next.names.retain(|_, named| named != id);
         self.next.images.remove(id);
         self.next.unreadable.remove(id);
         self.publish();
@@ -334,7 +335,7 @@ impl Writer<'_> {
         files::replace(&self.image_path(&stored.id), &bytes, self.index.paths.temp_path("index"))
     }
 
-    fn write_names(&self) -> Result<(), ImageError> {
+    pub(super) fn write_names(&self) -> Result<(), ImageError> {
         let names = self.next.names.iter().map(|(name, id)| (name.to_string(), id.clone())).collect();
         let bytes = to_json(&RepositoriesFile { version: VERSION, names })?;
         files::replace(&self.index.paths.repositories(), &bytes, self.index.paths.temp_path("index"))

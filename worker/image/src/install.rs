@@ -215,6 +215,7 @@ impl Installer {
                 collectible,
             };
             writer.add(Image::new(stored, image.document), &image.names)?;
+            inner.claim(&id);
             Ok(id)
         })
         .await

@@ -225,7 +225,7 @@ impl Pull {
             return Ok(None);
         };
         if self.key.options.origin == PullOrigin::Task {
-            return Ok(Some(id));
+            return Ok(self.installer.store.inner.claim(&id).then_some(id));
         }
         self.installer
             .blocking(move |inner| {

@@ -82,7 +82,7 @@ impl ImageStore {
     }
 }
 
-pub(super) fn untag(writer: &mut Writer<'_>, names: &[Reference]) -> Result<Vec<Removed>, ImageError> {
+fn untag(writer: &mut Writer<'_>, names: &[Reference]) -> Result<Vec<Removed>, ImageError> {
     if !names.is_empty() {
         writer.remove_names(names)?;
     }

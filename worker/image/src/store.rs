@@ -10,6 +10,7 @@ use std::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
+    collection::Claims,
     config::{RegistryAuth, RegistryPolicy, RegistrySettings, StoreConfig},
     digest::{Digest, ImageId},
     distribution::DistributionCache,
@@ -38,6 +39,7 @@ pub(super) struct Inner {
     pub(super) index: Index,
     pub(super) leases: Leases,
     pub(super) uses: ImageUsers,
+    pub(super) claims: Claims,
     pub(super) layer_locks: layers::LayerLocks,
     pub(super) pulls: Pulls,
     pub(super) lookups: DistributionCache,
@@ -67,6 +69,7 @@ impl ImageStore {
             index,
             leases: Leases::default(),
             uses,
+            claims: Claims::default(),
             layer_locks: layers::LayerLocks::default(),
             pulls: Pulls::default(),
             lookups: DistributionCache::default(),
@@ -124,11 +127,11 @@ impl ImageStore {
         self.snapshot().layers_size()
     }
 
-    /// Returns the local image for a reference without contacting a registry.
+    /// Returns the local image for a reference without contacting a registry. A running collection keeps that image.
     #[must_use]
     pub fn resolve_local(&self, reference: &Reference) -> Option<ImageRecord> {
         let snapshot = self.snapshot();
-        snapshot.record(snapshot.lookup(reference)?)
+        snapshot.record(snapshot.lookup(reference).filter(|id| self.inner.claim(id))?)
     }
 
     /// Returns an image's unpacked layers, top first, in overlayfs order. Fails if the image does not exist.

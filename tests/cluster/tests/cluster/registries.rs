@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, Swarm, run_ok, wait_for};
+use shoal_cluster_tests::{Swarm, run_ok, wait_for};
 
 #[test]
 fn images_arrive_through_a_proxy_or_from_an_archive() {
@@ -30,7 +30,11 @@ fn images_arrive_through_a_proxy_or_from_an_archive() {
 
 #[test]
 fn only_images_that_nothing_needs_are_collected() {
-    let swarm = Swarm::with_flags(Client::Docker, 1, 0, &["--image-gc-threshold=1"]);
+    let mut swarm = Swarm::on_small_disk(64);
+    // The disk stays above the threshold whatever is deleted.
+    fs::write(swarm.hosts[0].data_root().join("fill"), vec![0; 8 << 20]).unwrap();
+    swarm.hosts[0].restart_with("--image-gc-threshold=10".to_owned());
+    swarm.wait_ready(1);
     let registry = swarm.start_registry();
     let [mine, old, previous, current, other] =
         ["mine", "old", "previous", "current", "other"].map(|tag| registry.push_idle("idle", tag));
@@ -55,6 +59,7 @@ fn only_images_that_nothing_needs_are_collected() {
     }
     // A download starts a collection.
     swarm.cli_ok(&format!("service create -d --name other {other}"));
+    swarm.wait_running(0, "other", 1, &[]);
     wait_for("the old image is collected", Duration::from_secs(90), || {
         let versions = versions();
         (versions == "current mine other previous").then_some(()).ok_or(versions)

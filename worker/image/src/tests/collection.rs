@@ -1,6 +1,8 @@
 //! Tests which images are collected when the disk fills up.
 
-use std::cell::Cell;
+use std::{cell::Cell, fs};
+
+use nix::mount::{MsFlags, mount, umount};
 
 use super::{
     super::{ImageId, ImageStore, PullOptions, PullOrigin},
@@ -39,9 +41,9 @@ async fn only_unused_images_that_tasks_alone_pulled_are_collected() {
     drop(store);
     // Earlier releases did not record who pulled an image.
     let path = scratch.path().join(format!("image/images/{}.json", image("earlier").id().hex()));
-    let mut record: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    let mut record: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
     record.as_object_mut().unwrap().remove("collectible").unwrap();
-    std::fs::write(path, record.to_string()).unwrap();
+    fs::write(path, record.to_string()).unwrap();
 
     let store = open(scratch.path());
     let pruned = store.inner.collect_unused(85, &[pinned("rollback"), name("absent:1")], || Ok(100)).unwrap();
@@ -62,4 +64,41 @@ async fn collection_starts_at_the_threshold_and_stops_below_it() {
     let usage = Cell::new(85);
     store.inner.collect_unused(85, &[], || Ok(usage.replace(usage.get() - 3))).unwrap();
     assert_no_leftovers(scratch.path(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_image_that_a_task_has_just_obtained_survives_a_stale_list() {
+    let (server, scratch) = (Server::start().await, tempfile::tempdir().unwrap());
+    let store = open(scratch.path());
+    for name in ["unused", "cached", "current"] {
+        pull_for_task(&store, &server, name).await;
+    }
+    store.collect_unused(0, Vec::new()).await.unwrap();
+    for name in ["current", "new"] {
+        pull_for_task(&store, &server, name).await;
+    }
+    let look_up_meanwhile = || {
+        assert!(store.resolve_local(&reference(&format!("{}/cached:1", server.address))).is_some());
+        Ok(100)
+    };
+    store.inner.collect_unused(85, &[], look_up_meanwhile).unwrap();
+    assert_no_leftovers(scratch.path(), 3);
+    store.inner.collect_unused(85, &[], || Ok(100)).unwrap();
+    assert_no_leftovers(scratch.path(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn collection_needs_no_free_space() {
+    let (server, scratch) = (Server::start().await, tempfile::tempdir().unwrap());
+    let disk = scratch.path();
+    mount(Some("tmpfs"), disk, Some("tmpfs"), MsFlags::empty(), Some("size=1m")).unwrap();
+    let id = pull_for_task(&open(disk), &server, "unused").await;
+    let store = open(disk);
+    let filled = fs::write(disk.join("fill"), vec![0; 1 << 20]);
+    let pruned = store.collect_unused(85, Vec::new()).await;
+    let names = fs::read_to_string(disk.join("image/repositories.json"));
+    drop(store);
+    umount(disk).unwrap();
+    assert_eq!(filled.unwrap_err().kind(), std::io::ErrorKind::StorageFull);
+    assert!(pruned.unwrap().bytes > 0 && !names.unwrap().contains(id.as_str()));
 }
