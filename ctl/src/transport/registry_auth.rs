@@ -23,14 +23,12 @@ use crate::output::console::note;
 pub(crate) fn for_image(client: &Client, image: &str) -> Result<String, Error> {
     let config = client.endpoint().config.settings::<Config>()?;
     let registry = registry_of(image);
-    let credentials = match config.helper(registry, is_installed) {
-        Some(helper) => {
-            let program = format!("{HELPER_PREFIX}{helper}");
-            from_helper(Command::new(&program).arg("get"), registry)
-                .map_err(|error| format!("{program} failed: {}", reason(&error)))
-        }
-        None => config.stored(registry),
-    };
+    let answer = config.helper(registry, is_installed).map(|helper| {
+        let program = format!("{HELPER_PREFIX}{helper}");
+        from_helper(Command::new(&program).arg("get"), registry)
+            .map_err(|error| format!("{program} failed: {}", reason(&error)))
+    });
+    let credentials = config.credentials(registry, answer);
     // The image may be public, so this is not an error.
     let credentials = credentials.unwrap_or_else(|problem| {
         note(&format!("WARNING: continuing without credentials for {registry}: {problem}"));
@@ -41,10 +39,11 @@ pub(crate) fn for_image(client: &Client, image: &str) -> Result<String, Error> {
 
 /// Returns the name under which `docker login` stores the credentials for an image's registry.
 fn registry_of(image: &str) -> &str {
-    match Parts::split(image).registry {
-        None | Some("docker.io" | "index.docker.io") => DOCKER_HUB,
-        Some(registry) => registry,
-    }
+    Parts::split(image).registry.map_or(DOCKER_HUB, key_of)
+}
+
+fn key_of(host: &str) -> &str {
+    if matches!(host, "docker.io" | "index.docker.io") { DOCKER_HUB } else { host }
 }
 
 #[derive(Default, Deserialize)]
@@ -68,11 +67,20 @@ impl Config {
         Some(own.map_or(store, String::as_str)).filter(|name| !name.is_empty())
     }
 
+    /// Returns the helper's answer. If it has no credentials but the file does, returns those.
+    fn credentials(&self, registry: &str, answer: Option<Result<AuthConfig, String>>) -> Result<AuthConfig, String> {
+        let has_secret = |result: &Result<AuthConfig, String>| {
+            result.as_ref().is_ok_and(|found| !found.password.is_empty() || !found.identity_token.is_empty())
+        };
+        let stored = self.stored(registry);
+        answer.filter(|answer| has_secret(answer) || !has_secret(&stored)).unwrap_or(stored)
+    }
+
     /// Returns the entry in `auths`. Its key may be a URL, such as `https://HOST/v2/`.
     fn stored(&self, registry: &str) -> Result<AuthConfig, String> {
         let entries = || self.auths.iter().flatten();
         let exact = entries().find(|(key, _)| *key == registry);
-        let Some((key, entry)) = exact.or_else(|| entries().find(|(key, _)| host_of(key) == registry)) else {
+        let Some((key, entry)) = exact.or_else(|| entries().find(|(key, _)| key_of(host_of(key)) == registry)) else {
             return Ok(AuthConfig::default());
         };
         let mut credentials = AuthConfig { auth: String::new(), server_address: key.clone(), ..entry.clone() };
@@ -171,6 +179,17 @@ mod tests {
         let both = config(json!({"auths": {"https://r": {"username": "url"}, "r": {"username": "exact"}}}));
         assert_eq!(both.stored("r").unwrap().username, "exact");
         assert!(config(json!({"auths": {"r": {"auth": "me:secret"}}})).stored("r").is_err());
+    }
+
+    #[test]
+    fn the_file_is_used_if_the_helper_has_no_credentials() {
+        let config = config(json!({"auths": {"docker.io": {"auth": STANDARD.encode("me:file")}, "r": {}}}));
+        let password = |registry, answer| config.credentials(registry, Some(answer)).map(|found| found.password);
+        let found = AuthConfig { password: "helper".to_owned(), ..AuthConfig::default() };
+        assert_eq!(password(DOCKER_HUB, Ok(found)).unwrap(), "helper");
+        assert_eq!(password(DOCKER_HUB, Ok(AuthConfig::default())).unwrap(), "file");
+        assert_eq!(password(DOCKER_HUB, Err("missing".to_owned())).unwrap(), "file");
+        assert_eq!(password("r", Err("missing".to_owned())).unwrap_err(), "missing");
     }
 
     #[test]
