@@ -31,12 +31,14 @@ use shoal_api::types::{DecodeError, Ipam, IpamConfig, NetworkCreateRequest, Secr
 
 use container_file::ContainerFile;
 use file::{NetworkFile, ServiceFile};
+pub(crate) use merge::replaced_keys;
 pub(crate) use paths::make_absolute;
 pub(crate) use scope::{IMAGE_LABEL, STACK_LABEL, StackContext};
 use scope::{Named, Scope};
 use variables::VariableError;
 pub(crate) use variables::expand;
 use yaml::YamlError;
+pub(crate) use yaml::ignored_tag;
 
 /// The objects of a stack, with the names that they have in the swarm.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -115,7 +117,7 @@ pub(crate) fn parse(text: &str) -> Result<Value, StackError> {
 
 /// Checks the keys and values of one interpolated file, because merging could hide its mistakes. It may be empty.
 pub(crate) fn check(document: &Value) -> Result<(), StackError> {
-    if document.is_null() { Ok(()) } else { shape::normalize(&mut document.clone()).map(drop) }
+    if document.is_null() { Ok(()) } else { shape::check_part(document.clone()) }
 }
 
 /// Merges documents, with each one overriding those before it.

@@ -45,6 +45,25 @@ pub(crate) fn read_text(path: &Path, limit: u64) -> Result<String, Error> {
     decode_text(&read(path, limit)?).map_err(|source| read_error(path, source))
 }
 
+/// Like [`read_text`], for a format with `#` comments, in which bytes of another encoding are harmless. If there are
+/// any, also returns the error to report in case one of them, now U+FFFD, turns out to be in a value.
+pub(crate) fn read_commented_text(path: &Path, limit: u64) -> Result<(String, Option<Error>), Error> {
+    let bytes = read(path, limit)?;
+    let error = match decode_text(&bytes) {
+        Ok(text) => return Ok((text, None)),
+        Err(source) => read_error(path, source),
+    };
+    if bytes.contains(&0) {
+        return Err(error);
+    }
+    let text = String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned();
+    let is_in_value = |line: &str| line.split_once('\u{fffd}').is_some_and(|(before, _)| !before.contains('#'));
+    match text.lines().position(is_in_value) {
+        Some(index) => Err(read_error(path, invalid_text(index + 1))),
+        None => Ok((text, Some(error))),
+    }
+}
+
 /// Reads to the end, and fails after `limit` bytes.
 pub(crate) fn read_bounded(input: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
@@ -72,11 +91,14 @@ fn decode_text(bytes: &[u8]) -> io::Result<String> {
         }
     };
     if let Some(end) = text.find('\0').or((!is_complete).then_some(text.len())) {
-        let line = text[..end].matches('\n').count() + 1;
-        let message = format!("line {line} is not valid UTF-8 or UTF-16 text: save the file as UTF-8");
-        return Err(io::Error::new(ErrorKind::InvalidData, message));
+        return Err(invalid_text(text[..end].matches('\n').count() + 1));
     }
     Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+fn invalid_text(line: usize) -> io::Error {
+    let message = format!("line {line} is not valid UTF-8 or UTF-16 text: save the file as UTF-8");
+    io::Error::new(ErrorKind::InvalidData, message)
 }
 
 /// Returns the text before the first invalid code unit, and whether that is all of it.

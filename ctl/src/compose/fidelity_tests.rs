@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::tests::{error_text, stack};
-use super::{StackContext, check, merged, parse, read};
+use super::{StackContext, check, ignored_tag, merged, parse, read, replaced_keys};
 
 /// Returns a file with one service that has these keys.
 fn file(keys: &str) -> String {
@@ -51,14 +51,12 @@ fn invalid_values_are_explained_in_the_terms_of_the_file() {
         ("ports: [{target: 80, mode: local}]", "ports[0].mode: invalid value \"local\": use one of ingress, host"),
         ("volumes: [{type: volume, target: /a, read_only: maybe}]", "volumes[0].read_only: invalid value \"maybe\""),
         ("volumes: [{type: bind, target: /a}]", "volumes: the bind mount at /a has no source"),
-        ("volumes: ['/a:/b:nocopy']", "volumes: the bind mount at /b has volume options"),
         ("volumes: ['/a:/b:readonly']", "volumes: unknown option \"readonly\""),
         ("volumes: ['${UNSET}:/b']", "volumes: invalid mount \":/b\""),
         ("secrets: [{source: key, mode: rw}]", "secrets[0].mode: invalid value \"rw\": expected an octal mode"),
         ("tmpfs: '/run:uid=me'", "tmpfs: invalid option \"uid=me\""),
         ("restart: sometimes", "restart: invalid value \"sometimes\""),
         ("restart: 'on-failure:few'", "restart: invalid value \"on-failure:few\""),
-        ("deploy: {mode: global, replicas: 2}", "deploy: replicas can only be used with replicated"),
     ] {
         let error = error_text(&file(keys));
         assert!(error.starts_with(&format!("services.web.{message}")), "{keys}: {error}");
@@ -79,6 +77,41 @@ fn keys_without_effect_are_reported() {
         "z in services.web.volumes",
     ];
     assert_eq!(Vec::from_iter(stack.ignored), expected);
+}
+
+#[test]
+fn harmless_settings_are_reported_instead_of_refused() {
+    for (keys, ignored) in [
+        ("deploy: {mode: global, replicas: 2}", "services.web.deploy.replicas"),
+        ("restart: any, deploy: {restart_policy: {condition: any}}", "services.web.restart"),
+        ("networks: {default: {gw_priority: 1}}", "services.web.networks.default.gw_priority"),
+        ("volumes: ['/a:/b:nocopy']", "volume options of the bind mount at /b in services.web.volumes"),
+        ("volumes: ['/a:/b:ro,noatime']", "noatime in services.web.volumes"),
+        ("tmpfs: '/run:noswap'", "noswap in services.web.tmpfs"),
+    ] {
+        assert_eq!(Vec::from_iter(stack(&file(keys), |_| None).unwrap().ignored), [ignored]);
+    }
+    let tagged = "services:\n  web:\n    image: !override web\n";
+    assert_eq!(parse(tagged).unwrap(), json!({"services": {"web": {"image": "web"}}}));
+    assert_eq!(ignored_tag(tagged).unwrap(), "line 3: tags such as !override have no effect in stack files");
+    assert_eq!(ignored_tag("a: !!str 1"), None);
+}
+
+#[test]
+fn extensions_and_empty_sections_are_accepted() {
+    let sections = "configs: []\nvolumes: {x-nfs: &nfs {type: nfs}, x-data: {driver_opts: *nfs, x-note: 1}}";
+    let stack = stack(&(file("volumes: ['x-data:/a']") + sections), |_| None).unwrap();
+    assert!(stack.ignored.is_empty());
+    assert!(error_text(&(file("volumes: ['x-nfs:/a']") + sections)).contains("x-nfs, which is not declared"));
+}
+
+#[test]
+fn a_cluster_volume_has_no_stack_prefix() {
+    for (declaration, name) in [("{}", "data"), ("{external: true, name: other}", "other")] {
+        let text = file("volumes: [{type: cluster, source: data, target: /a}]");
+        let stack = stack(&format!("{text}volumes: {{data: {declaration}}}"), |_| None).unwrap();
+        assert_eq!(json!(stack.services[0].spec.task_template)["ContainerSpec"]["Mounts"][0]["Source"], name);
+    }
 }
 
 #[test]
@@ -114,11 +147,14 @@ fn a_later_declaration_replaces_the_earlier_one() {
     let base =
         "services: {web: {image: web, secrets: [key], ports: ['53:1']}}\nsecrets: {key: {external: true, name: old}}";
     let overlay = "services: {web: {ports: ['53:2', '53:2/udp']}}\nsecrets: {key: {file: key}}";
-    let document = merged(vec![parse(base).unwrap(), parse(overlay).unwrap()]);
+    let documents = vec![parse(base).unwrap(), parse(overlay).unwrap()];
+    assert_eq!(replaced_keys(&documents), ["secrets.key.external", "secrets.key.name"]);
+    let document = merged(documents);
     assert_eq!(document["services"]["web"]["ports"], json!(["53:2", "53:2/udp"]));
     let stack = read(document, StackContext { stack: "shop", directory: Path::new("/stacks") }).unwrap();
     assert_eq!(stack.secrets[0].spec.name, "shop_key");
     assert!(check(&parse("services: {web: {labels: a}}").unwrap()).is_err(), "a merge would drop this value");
+    assert!(check(&parse("services: {web: {ulimits: {nofile: {soft: 1}}}}").unwrap()).is_ok());
     assert!(check(&parse("# empty").unwrap()).is_ok());
 }
 
@@ -136,7 +172,6 @@ fn yaml_errors_name_the_cause_and_the_line() {
     for (text, message) in [
         ("services:\n  a: 1\n  a: 2\n", "line 3: the key \"a\" is repeated"),
         ("services:\n  a: *base\n", "line 2: this alias has no anchor"),
-        ("services:\n  a: !reset {}\n", "line 2: the tag !reset is not supported"),
         ("commit: 1234e567\n", "line 1: 1234e567 is read as a number that is not finite"),
         ("a: 1\n---\nb: 2\n", ": a second document starts here"),
     ] {

@@ -1,7 +1,7 @@
 //! Merges stack files. Maps are merged by key, list entries are replaced by their identity (such as a mount's target),
 //! and other values are overridden. If a value has two syntaxes, both sides are normalized first.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
@@ -16,6 +16,20 @@ pub(super) fn merge_documents(mut base: Value, overlay: Value) -> Value {
         }
     }
     merge_value("", base, overlay)
+}
+
+/// Returns the keys of declarations that are lost because a later document declares the object again without them.
+pub(crate) fn replaced_keys(documents: &[Value]) -> Vec<String> {
+    let mut lost = Vec::new();
+    for section in DECLARATIONS {
+        let mut declared = BTreeMap::new();
+        for (name, later) in documents.iter().filter_map(|document| document[section].as_object()).flatten() {
+            let earlier = declared.insert(name, later).and_then(Value::as_object);
+            let keys = earlier.into_iter().flat_map(Map::keys).filter(|key| later.get(key).is_none());
+            lost.extend(keys.map(|key| format!("{section}.{name}.{key}")));
+        }
+    }
+    lost
 }
 
 fn merge_value(key: &str, base: Value, overlay: Value) -> Value {

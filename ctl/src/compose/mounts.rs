@@ -11,13 +11,12 @@ use crate::flags::quantity::Bytes;
 pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result<Mount, StackError> {
     let path = format!("services.{service}.volumes");
     let invalid = |reason: String| StackError::at(&path, reason);
+    let ignore = |option: &str| scope.ignore(format!("{option} in {path}"));
     let file = match file {
         MountFile::Long(long) => *long,
-        MountFile::Short(text) => {
-            parse_short_syntax(&text, |option| scope.ignore(format!("{option} in {path}"))).map_err(invalid)?
-        }
+        MountFile::Short(text) => parse_short_syntax(&text, ignore).map_err(invalid)?,
     };
-    let kind = mount_type(&file).map_err(invalid)?;
+    let kind = mount_type(&file, ignore).map_err(invalid)?;
     let mut mount = Mount {
         kind: Some(kind),
         source: file.source.clone(),
@@ -51,7 +50,8 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
             mount.image_options = (!subpath.is_empty()).then_some(ImageOptions { subpath });
         }
         MountType::Cluster | MountType::Npipe => {
-            if let Some(volume) = scope.volumes.get(&file.source) {
+            // A stack does not create cluster volumes, so their names have no stack prefix.
+            if let Some(volume) = scope.volumes.get(&file.source).filter(|it| it.is_external() || !it.name.is_empty()) {
                 mount.source = scope.name_of(&file.source, volume);
             }
             mount.cluster_options = Some(Empty {});
@@ -60,8 +60,8 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
     Ok(mount)
 }
 
-/// Returns the type of a mount, if its source and its options suit that type.
-fn mount_type(file: &LongMount) -> Result<MountType, String> {
+/// Returns the type of a mount, if its source suits that type. Options of other types are passed to `ignore`.
+fn mount_type(file: &LongMount, ignore: impl Fn(&str)) -> Result<MountType, String> {
     let (name, target) = (file.kind.as_str(), &file.target);
     let kind = match name {
         "bind" => MountType::Bind,
@@ -77,8 +77,8 @@ fn mount_type(file: &LongMount) -> Result<MountType, String> {
         ("image", !file.image.subpath.is_empty()),
         ("tmpfs", file.tmpfs.size.is_some()),
     ];
-    if let Some((group, _)) = groups.into_iter().find(|(group, is_set)| *is_set && *group != name) {
-        return Err(format!("the {name} mount at {target} has {group} options: remove them"));
+    for (group, _) in groups.into_iter().filter(|(group, is_set)| *is_set && *group != name) {
+        ignore(&format!("{group} options of the {name} mount at {target}"));
     }
     match (kind, file.source.is_empty()) {
         (MountType::Tmpfs, false) => Err(format!("the tmpfs mount at {target} has a source: remove it")),
@@ -125,7 +125,7 @@ fn parse_short_syntax(text: &str, ignore: impl Fn(&str)) -> Result<LongMount, St
         target: target.to_owned(),
         ..LongMount::default()
     };
-    for option in parts.next().unwrap_or_default().split(',') {
+    for option in parts.next().unwrap_or_default().split(',').map(str::trim) {
         match option {
             "" => {}
             "ro" | "rw" => mount.read_only = option == "ro",
@@ -134,8 +134,9 @@ fn parse_short_syntax(text: &str, ignore: impl Fn(&str)) -> Result<LongMount, St
             "shared" | "rshared" | "slave" | "rslave" | "private" | "rprivate" => {
                 mount.bind.propagation = option.to_owned();
             }
-            // Services do not support SELinux relabeling.
-            "z" | "Z" => ignore(option),
+            // Services support neither relabeling nor mount flags.
+            "z" | "Z" | "U" | "bind" | "rbind" | "exec" | "noexec" | "nosuid" | "nodev" => ignore(option),
+            _ if is_ignored_mount_option(option) => ignore(option),
             _ => {
                 return Err(format!("unknown option {option:?} in {text:?}: use ro, rw, nocopy or a propagation mode"));
             }
@@ -151,7 +152,7 @@ pub(super) fn tmpfs(text: &str, service: &str, scope: &Scope<'_>) -> Result<Moun
     let mut mount = Mount { kind: Some(MountType::Tmpfs), target: target.to_owned(), ..Mount::default() };
     let mut options = TmpfsOptions::default();
     let (mut exec, mut uid, mut gid) = (false, None::<u32>, None::<u32>);
-    for option in list.split(',') {
+    for option in list.split(',').map(str::trim) {
         let invalid = |advice: &str| StackError::at(&path, format!("invalid option {option:?} in {text:?}: {advice}"));
         match option.split_once('=').unwrap_or((option, "")) {
             // These are the defaults.
@@ -166,7 +167,7 @@ pub(super) fn tmpfs(text: &str, service: &str, scope: &Scope<'_>) -> Result<Moun
             }
             ("uid", id) => uid = Some(id.parse().map_err(|_| invalid("use a numeric ID"))?),
             ("gid", id) => gid = Some(id.parse().map_err(|_| invalid("use a numeric ID"))?),
-            (name, _) if IGNORED_TMPFS_OPTIONS.contains(&name) => scope.ignore(format!("{name} in {path}")),
+            (name, _) if is_ignored_mount_option(name) => scope.ignore(format!("{name} in {path}")),
             _ => return Err(invalid("use size, mode, uid, gid, ro or exec")),
         }
     }
@@ -178,6 +179,10 @@ pub(super) fn tmpfs(text: &str, service: &str, scope: &Scope<'_>) -> Result<Moun
     Ok(mount)
 }
 
-/// Options of mount(8) that a service's tmpfs cannot have.
-const IGNORED_TMPFS_OPTIONS: &[&str] =
-    &["defaults", "suid", "dev", "atime", "noatime", "nodiratime", "relatime", "strictatime", "nr_inodes", "nr_blocks"];
+/// Returns whether this is an option of mount(8) or tmpfs(5) that a service's mount cannot have.
+fn is_ignored_mount_option(name: &str) -> bool {
+    const OPTIONS: &str = "defaults suid dev atime noatime diratime nodiratime relatime norelatime strictatime \
+                           nostrictatime lazytime sync async dirsync mand nomand private rprivate shared rshared slave \
+                           rslave unbindable runbindable nr_inodes nr_blocks noswap huge mpol inode32 inode64";
+    OPTIONS.split(' ').any(|option| option == name)
+}

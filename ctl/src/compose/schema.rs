@@ -123,9 +123,10 @@ const UPDATE: Shape = Fields(&[
     ("order", Choice(&["stop-first", "start-first"])),
 ]);
 
-const LIMITS: Shape = Fields(&[("cpus", Text), ("memory", Text), ("pids", INTEGER)]);
+const LIMITS: Shape = Fields(&[("cpus", Text), ("memory", Text), ("pids", INTEGER), ("generic_resources", Ignored)]);
 
-const RESERVATIONS: Shape = Fields(&[("cpus", Text), ("memory", Text), ("generic_resources", List(&GENERIC_RESOURCE))]);
+const RESERVATIONS: Shape =
+    Fields(&[("cpus", Text), ("memory", Text), ("generic_resources", List(&GENERIC_RESOURCE)), ("pids", Ignored)]);
 
 const GENERIC_RESOURCE: Shape = Fields(&[("discrete_resource_spec", Fields(&[("kind", Text), ("value", INTEGER)]))]);
 
@@ -165,7 +166,11 @@ const ATTACHMENT: Shape = Fields(&[
     ("driver_opts", PAIRS),
     ("ipv4_address", Ignored),
     ("ipv6_address", Ignored),
+    ("link_local_ips", Ignored),
+    ("mac_address", Ignored),
+    ("interface_name", Ignored),
     ("priority", Ignored),
+    ("gw_priority", Ignored),
 ]);
 
 const PORT: Shape = Fields(&[
@@ -184,10 +189,14 @@ const MOUNT: Shape = Fields(&[
     ("source", Text),
     ("consistency", Text),
     ("read_only", BOOL),
-    ("bind", Fields(&[("propagation", Text), ("create_host_path", Ignored), ("selinux", Ignored)])),
-    ("volume", Fields(&[("nocopy", BOOL), ("subpath", Text)])),
+    (
+        "bind",
+        Fields(&[("propagation", Text), ("create_host_path", Ignored), ("recursive", Ignored), ("selinux", Ignored)]),
+    ),
+    ("volume", Fields(&[("nocopy", BOOL), ("subpath", Text), ("labels", Ignored)])),
     ("image", Fields(&[("subpath", Text)])),
     ("tmpfs", Fields(&[("size", SIZE), ("mode", Ignored)])),
+    ("cluster", Fields(&[])),
 ]);
 
 const NETWORK: Shape = Fields(&[
@@ -199,6 +208,7 @@ const NETWORK: Shape = Fields(&[
     ("external", EXTERNAL),
     ("internal", BOOL),
     ("attachable", BOOL),
+    ("enable_ipv4", Ignored),
     ("enable_ipv6", Ignored),
 ]);
 
@@ -222,10 +232,18 @@ const SECRET: Shape = Fields(&[
     ("driver_opts", PAIRS),
     ("labels", PAIRS),
     ("external", EXTERNAL),
+    ("environment", Ignored),
 ]);
 
-const CONFIG: Shape =
-    Fields(&[("name", Text), ("file", Text), ("template_driver", Text), ("labels", PAIRS), ("external", EXTERNAL)]);
+const CONFIG: Shape = Fields(&[
+    ("name", Text),
+    ("file", Text),
+    ("template_driver", Text),
+    ("labels", PAIRS),
+    ("external", EXTERNAL),
+    ("content", Ignored),
+    ("environment", Ignored),
+]);
 
 const EXTERNAL: Shape = Either(&BOOL, &Fields(&[("name", Required(&Text))]));
 const TEXTS: Shape = List(&Text);

@@ -58,25 +58,28 @@ impl ServiceFile {
         ports.sort_by_key(|port| port.published_port);
         let log_driver = Driver { name: self.logging.driver, options: self.logging.options.into_map() };
         let deploy = self.deploy;
+        let mode = mode(&deploy);
         if deploy.replicas.is_some() && matches!(deploy.mode, Mode::Global | Mode::GlobalJob) {
-            let reason = "replicas can only be used with replicated or replicated-job mode";
-            return Err(StackError::at(format!("services.{name}.deploy"), reason));
+            scope.ignore(format!("services.{name}.deploy.replicas"));
         }
         let restart_path = format!("services.{name}.restart");
-        let legacy_restart = legacy_restart(&self.restart).map_err(|reason| StackError::at(&restart_path, reason))?;
-        if legacy_restart.is_some() && deploy.restart_policy.is_some() {
-            scope.ignore(restart_path);
+        if !self.restart.is_empty() && deploy.restart_policy.is_some() {
+            scope.ignore(restart_path.clone());
         }
+        let restart_policy = match deploy.restart_policy {
+            Some(policy) => Some(restart(policy)),
+            None => legacy_restart(&self.restart).map_err(|reason| StackError::at(restart_path, reason))?,
+        };
         let mut labels = scope.with_stack_label(&deploy.labels);
         labels.insert(IMAGE_LABEL.to_owned(), container.image.clone());
         let env_files = std::mem::take(&mut container.env_file).into_list();
         let spec = ServiceSpec {
             name: scope.prefixed(name),
-            mode: mode(&deploy),
+            mode,
             task_template: TaskSpec {
                 container_spec: Some(container.into_spec(name, scope)?),
                 resources: Some(resources(deploy.resources)),
-                restart_policy: deploy.restart_policy.map(restart).or(legacy_restart),
+                restart_policy,
                 placement: Some(placement(deploy.placement)),
                 networks,
                 log_driver: (log_driver != Driver::default()).then_some(log_driver),

@@ -13,11 +13,19 @@ use super::schema::{FILE, Field, IGNORED_KEYS, OTHER_VERSION_KEYS, Shape};
 
 /// Checks and normalizes a document. Returns the keys in it that have no effect in a swarm.
 pub(super) fn normalize(document: &mut Value) -> Result<BTreeSet<String>, StackError> {
+    run(document, Checker::default())
+}
+
+/// Checks one of several files. Another file may supply a required key.
+pub(super) fn check_part(mut document: Value) -> Result<(), StackError> {
+    run(&mut document, Checker { is_part: true, ..Checker::default() }).map(drop)
+}
+
+fn run(document: &mut Value, mut checker: Checker) -> Result<BTreeSet<String>, StackError> {
     if !document.is_object() {
         return Err(StackError::NoMapping);
     }
     check_version(&document["version"])?;
-    let mut checker = Checker::default();
     checker.value("", document, &FILE)?;
     Ok(checker.ignored)
 }
@@ -31,6 +39,7 @@ fn check_version(version: &Value) -> Result<(), StackError> {
 
 #[derive(Default)]
 struct Checker {
+    is_part: bool,
     ignored: BTreeSet<String>,
 }
 
@@ -46,6 +55,11 @@ impl Checker {
                 }
             }
             (Shape::Named(shape), Value::Object(entries)) => {
+                if matches!(path, "networks" | "volumes") {
+                    // An `x-` entry that is not a declaration only holds an anchor. A service that uses it is an error.
+                    let is_valid = |entry: &Value| Self::default().value("", &mut entry.clone(), shape).is_ok();
+                    entries.retain(|name, entry| !name.starts_with("x-") || entry.is_null() || is_valid(entry));
+                }
                 for (name, entry) in entries {
                     if entry.is_null() {
                         *entry = if matches!(shape, Shape::Text) { "".into() } else { Map::new().into() };
@@ -73,7 +87,7 @@ impl Checker {
         for (key, mut value) in std::mem::take(entries) {
             match fields.iter().find(|(name, _)| *name == key) {
                 Some((_, Shape::Ignored)) => self.ignored.extend([child(path, &key)]),
-                Some(_) if value.is_null() => {}
+                Some(_) if value.is_null() || value.as_array().is_some_and(Vec::is_empty) => {}
                 Some((_, shape)) => {
                     self.value(&child(path, &key), &mut value, shape)?;
                     entries.insert(key, value);
@@ -84,8 +98,8 @@ impl Checker {
         }
         let is_missing = |(name, shape): &&Field| matches!(shape, Shape::Required(_)) && !entries.contains_key(*name);
         match fields.iter().find(is_missing) {
-            Some((name, _)) => Err(StackError::at(path, format!("{name} is missing"))),
-            None => Ok(()),
+            Some((name, _)) if !self.is_part => Err(StackError::at(path, format!("{name} is missing"))),
+            _ => Ok(()),
         }
     }
 

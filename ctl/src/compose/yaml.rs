@@ -23,13 +23,19 @@ pub(super) fn parse(text: &str) -> Result<Value, YamlError> {
     Ok(document)
 }
 
+/// Describes the first tag that [`parse`] ignores, such as `!reset`. `docker stack deploy` ignores them too.
+pub(crate) fn ignored_tag(text: &str) -> Option<String> {
+    let mut strict = options();
+    strict.reject_unsupported_tags = true;
+    let error = serde_saphyr::from_multiple_with_options::<Value>(text, strict).err()?;
+    matches!(cause(&error), Error::UnsupportedTag { .. }).then(|| describe(&error))
+}
+
 fn options() -> Options {
     serde_saphyr::options! {
         legacy_octal_numbers: true,
         // As in Docker, only `true` and `false` are booleans: `NO: no` is a string, and `[n]` names a network.
         strict_booleans: true,
-        // Ignoring `!reset` or `!override` would keep what the file was meant to remove.
-        reject_unsupported_tags: true,
         with_snippet: false,
         // Many services may share a few anchors. The expanded size is what matters.
         budget: serde_saphyr::budget! {
@@ -40,11 +46,12 @@ fn options() -> Options {
     }
 }
 
+fn cause(error: &Error) -> &Error {
+    if let Error::AliasError { error, .. } = error { cause(error) } else { error }
+}
+
 fn describe(error: &Error) -> String {
-    let mut cause = error;
-    while let Error::AliasError { error, .. } = cause {
-        cause = error.as_ref();
-    }
+    let cause = cause(error);
     let problem = match cause {
         Error::DuplicateMappingKey { key: Some(key), .. } => format!("the key {key:?} is repeated: remove one of them"),
         Error::MultipleDocuments { .. } => {
@@ -55,7 +62,7 @@ fn describe(error: &Error) -> String {
         }
         Error::RecursiveReferencesRequireWeakTypes { .. } => "this alias refers to a value that contains it".to_owned(),
         Error::NonFiniteFloat { value, .. } => format!("{value} is read as a number that is not finite: quote it"),
-        Error::UnsupportedTag { tag, .. } => format!("the tag {tag} is not supported in stack files: remove it"),
+        Error::UnsupportedTag { tag, .. } => format!("tags such as {tag} have no effect in stack files"),
         Error::Budget { .. }
         | Error::AliasReplayCounterOverflow { .. }
         | Error::AliasReplayLimitExceeded { .. }

@@ -118,12 +118,15 @@ pub(crate) fn with_inherited_value(variable: &str) -> String {
 }
 
 fn environment_file(path: &Path) -> Result<Vec<String>, Error> {
-    let text = input::read_text(path, SPEC_BYTES_MAX)?;
+    let (text, mut encoding_error) = input::read_commented_text(path, SPEC_BYTES_MAX)?;
     let mut variables = Vec::new();
     for (index, line) in text.lines().enumerate() {
         let line = line.trim_start();
         if line.is_empty() || line.starts_with('#') {
             continue;
+        }
+        if let Some(error) = encoding_error.take_if(|_| line.contains(char::REPLACEMENT_CHARACTER)) {
+            return Err(error);
         }
         let name = variable_name(line);
         let error = if name.is_empty() {
@@ -170,6 +173,8 @@ mod tests {
         let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(read(text.as_bytes()).unwrap(), ["B=x", "A=1"]);
         assert_eq!(read(&utf16).unwrap(), ["B=x", "A=1"]);
+        assert_eq!(read(b"# caf\xe9\nA=1\n").unwrap(), ["A=1"]);
+        assert!(read(b"A=1\nB=#caf\xe9\n").unwrap_err().contains("line 2 is not valid UTF-8"));
         assert!(read(b"A=1\n\nexport B=2\n").unwrap_err().contains("line 3"));
         assert!(environment(&["/dev/zero"], &[]).unwrap_err().report().contains("limit of 4 MiB"));
     }

@@ -64,7 +64,14 @@ fn merged(files: &[PathBuf], interpolate: bool) -> Result<Value, Error> {
     let mut documents = Vec::new();
     for file in files {
         let file_error = |source| stack_error(std::slice::from_ref(file), source);
-        let mut document = compose::parse(&input::read_text(file, SPEC_BYTES_MAX)?).map_err(file_error)?;
+        let (text, encoding_error) = input::read_commented_text(file, SPEC_BYTES_MAX)?;
+        let mut document = compose::parse(&text).map_err(file_error)?;
+        if let Some(error) = encoding_error.filter(|_| document.to_string().contains(char::REPLACEMENT_CHARACTER)) {
+            return Err(error);
+        }
+        if let Some(warning) = compose::ignored_tag(&text) {
+            note(&format!("WARNING: {}: {warning}", file.display()));
+        }
         if interpolate {
             let found = compose::expand(&mut document, |name| std::env::var(name).ok());
             unset.extend(found.map_err(StackError::from).map_err(file_error)?);
@@ -80,6 +87,10 @@ fn merged(files: &[PathBuf], interpolate: bool) -> Result<Value, Error> {
         for (file, document) in files.iter().zip(&documents) {
             compose::check(document).map_err(|source| stack_error(std::slice::from_ref(file), source))?;
         }
+    }
+    let replaced = compose::replaced_keys(&documents);
+    if !replaced.is_empty() {
+        note(&format!("Ignoring options of declarations that a later file replaces: {}", replaced.join(", ")));
     }
     Ok(compose::merged(documents))
 }

@@ -58,7 +58,7 @@ fn an_empty_entrypoint_flag_clears_the_images_entrypoint() {
 }
 
 #[test]
-fn a_utf16_stack_file_gives_the_same_result() {
+fn the_encoding_of_a_stack_file_does_not_change_the_result() {
     let fake = FakeDaemon::start(respond);
     let file = tempfile::NamedTempFile::new().unwrap();
     let config = |bytes: &[u8]| {
@@ -69,4 +69,8 @@ fn a_utf16_stack_file_gives_the_same_result() {
     let saved = "\u{feff}services:\r\n  web:\r\n    image: web\r\n---\r\n".encode_utf16().flat_map(u16::to_le_bytes);
     assert!(clean.status.success());
     assert_eq!(config(&saved.collect::<Vec<u8>>()), clean);
+    assert_eq!(config(b"# caf\xe9\nservices:\n  web: # caf\xe9\n    image: web\n"), clean);
+    for latin1 in [&b"# \xe9\nservices: {web: {image: web, user: \xe9}}"[..], b"\nservices: {web: {user: '#\xe9'}}"] {
+        assert!(String::from_utf8_lossy(&config(latin1).stderr).contains("line 2 is not valid UTF-8"));
+    }
 }
