@@ -57,8 +57,17 @@ install_phase() {
     grep -q '^tcpdump (enforce)' /sys/kernel/security/apparmor/profiles
     contains "$(in_task sh -c 'mkdir -p /usr/bin && cp /bin/busybox /usr/bin/tcpdump &&
         exec -a cat /usr/bin/tcpdump /proc/self/attr/current')" shoal-default
-    shoal run -d --name standalone --restart unless-stopped --init shell:1 sleep 100000
+    docker run -d --name standalone --restart unless-stopped --init shell:1 sleep 100000
     shoal doctor
+
+    step AppArmor with no_new_privs, an init and a health check
+    for init in false true; do
+        docker run -d --name confined --init=$init --user 1000 --security-opt no-new-privileges \
+            --health-cmd 'grep shoal-default /proc/self/attr/current' --health-interval 1s shell:1 sleep 1000
+        eventually sh -c 'docker inspect --format "{{.State.Health.Status}}" confined | grep -x healthy'
+        contains "$(docker exec confined cat /proc/1/attr/current)" "shoal-default (enforce)"
+        docker rm -f confined
+    done
     local before
     before=$(pids)
 
@@ -119,7 +128,7 @@ reboot_phase() {
     tarball/install.sh
     hash -r
     shoal load -i image.tar
-    shoal run -d --name standalone --init shell:1 sleep 100000
+    docker run -d --name standalone --init shell:1 sleep 100000
     local before
     before=$(shoal inspect --format '{{.State.Pid}}' standalone)
     tarball/install.sh

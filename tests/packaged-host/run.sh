@@ -6,7 +6,8 @@ programs=${1:+$(realpath "$1")}
 cd "$(dirname "$0")/../.."
 here=tests/packaged-host
 
-packages=(busybox-static dpkg-dev e2fsprogs lintian mmdebstrap qemu-system-x86)
+tests/scripts/install-packages.sh
+packages=(dpkg-dev e2fsprogs lintian mmdebstrap qemu-system-x86)
 if ! dpkg-query -s "${packages[@]}" >/dev/null 2>&1; then
     apt-get update -qq
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" >/dev/null
@@ -29,6 +30,8 @@ trap 'rm -rf "$work"' EXIT
 root=$work/root
 mkdir -p "$root/test"
 tar -C "$root" -xf $base
+# The client alone, without dockerd.
+cp "$(command -v docker)" "$root/usr/local/bin"
 cp $here/{guest.sh,stack.yml} "$root/test"
 cp target/debian/shoal_*.deb "$root/test/shoal.deb"
 cp target/debian/shoal_*.tar.gz "$root/test/shoal.tar.gz"
