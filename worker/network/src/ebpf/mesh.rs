@@ -185,9 +185,12 @@ impl MeshPrograms {
         for (bridge, _) in
             desired.tunnels.iter().filter(|(_, tunnel)| !has_hosts && matches!(tunnel.kind, PortKind::MeshTunnel(_)))
         {
-            let known: Vec<_> =
-                self.stations.iter().collect::<Result<_, _>>().map_err(map_error("read the MAC address map"))?;
-            stations.extend(known.into_iter().filter(|(station, _)| station.network == bridge | IS_HOST));
+            // After an upgrade they are in the previous build's map.
+            let previous = self.pins.previous_maps::<HashMap<MapData, layout::Station, u32>>("stations")?;
+            for entry in previous.iter().chain([&self.stations]).flatten() {
+                let (station, link) = entry.map_err(map_error("read the MAC address map"))?;
+                stations.extend((station.network == bridge | IS_HOST).then_some((station, link)));
+            }
         }
         replace(&mut self.stations, &stations).map_err(map_error("update the MAC address map"))?;
         let tunnels = desired.tunnels.iter().flat_map(|(bridge, tunnel)| tunnel.entries(*bridge)).collect();

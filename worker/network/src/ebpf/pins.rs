@@ -122,6 +122,13 @@ impl Pins {
         opened.map_err(|source| EbpfError::Map { what: format!("open map {name}"), source })
     }
 
+    /// Opens the map of this name in each previous build that has it with the same key and value sizes.
+    pub(super) fn previous_maps<M: TryFrom<Map, Error = MapError>>(&self, name: &str) -> Result<Vec<M>, EbpfError> {
+        let open =
+            |path: PathBuf| MapData::from_pin(path.join(name)).and_then(Map::from_map_data).and_then(M::try_from);
+        Ok(self.previous_builds()?.into_iter().filter_map(|path| open(path).ok()).collect())
+    }
+
     pub(super) fn classifier(&self, name: &'static str) -> Result<SchedClassifier, EbpfError> {
         let opened = SchedClassifier::from_pin(self.directory.join(name));
         opened.map_err(|source| EbpfError::Program { what: "adopt", name, source })

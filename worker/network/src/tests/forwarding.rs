@@ -13,7 +13,7 @@ use nix::sys::socket::{
 };
 use nix::sys::time::TimeVal;
 
-use super::fabric::{Host, connect, within};
+use super::fabric::{Host, connect, is_dropped, task_address, within};
 use super::mesh::{Mesh, at, one_socket_via_all_hosts, sample_backends};
 use crate::{Mechanism, NetworkConfig};
 
@@ -51,6 +51,23 @@ fn echo(stream: &mut TcpStream, bytes: &[u8]) -> std::io::Result<Vec<u8>> {
 const DROPS: &str = "table inet filter { chain FORWARD { type filter hook forward priority 0; policy drop; }; }";
 const DENIES: &str =
     "table ip filter { chain FORWARD { type filter hook forward priority 0; ip saddr 192.168.77.4 drop; }; }";
+
+#[tokio::test]
+async fn an_upgraded_host_serves_and_isolates_before_it_hears_from_a_manager() {
+    let mut mesh = mesh(Mechanism::Ebpf).await;
+    mesh.publish(&[103]).await;
+    mesh.daemons.remove(1).close().await.unwrap();
+    let host = &mesh.fabric.hosts[1];
+    filter(host, DROPS);
+    let pins = host.exec_root.join("bpf");
+    let mut builds = std::fs::read_dir(&pins).unwrap().map(|entry| entry.unwrap());
+    let build = builds.find(|entry| entry.file_name().to_string_lossy().starts_with("mesh-")).unwrap();
+    std::fs::rename(build.path(), pins.join("mesh-former")).unwrap();
+
+    let _upgraded = host.start_swarm(NetworkConfig { mesh_forwarding: Mechanism::Ebpf, ..host.config() });
+    assert!(is_dropped(&host.exec_root.join("netns/task103"), SocketAddr::new(task_address(104), 80)));
+    one_socket_via_all_hosts(&mesh);
+}
 
 #[tokio::test]
 async fn default_drop_firewall_does_not_block_published_ports() {

@@ -27,11 +27,13 @@ impl DataPath<'_> {
         }
         let (fast_path, names) = if needed { self.desired_fast_path()? } else { Default::default() };
         let Some(programs) = &mut self.mesh.programs else { return Ok(()) };
-        let changed = fast_path != self.mesh.fast_path;
-        if changed {
+        if fast_path != self.mesh.fast_path {
             programs.set_fast_path(&fast_path).map_err(failed("update the eBPF bridge-port maps"))?;
             self.mesh.fast_path = fast_path;
+            // All maps are filled before a program that uses them replaces one of a previous build.
+            self.update_hosts()?;
         }
+        let Some(programs) = &mut self.mesh.programs else { return Ok(()) };
         self.mesh.fast_path_ports.retain(|name| names.contains(name));
         for name in names {
             if !self.mesh.fast_path_ports.contains(&name) {
@@ -39,7 +41,7 @@ impl DataPath<'_> {
                 self.mesh.fast_path_ports.insert(name);
             }
         }
-        if changed { self.update_hosts() } else { Ok(()) }
+        Ok(())
     }
 
     /// Sets the only addresses on the ingress network that tasks may send to.
