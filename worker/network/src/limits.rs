@@ -74,6 +74,11 @@ pub(super) const RESERVED_PORTS_MAX: usize = 256;
 /// forwards those that do not fit.
 pub(super) const EBPF_PORTS_MAX: usize = 65_536;
 
+/// Half the capacity of the eBPF map `judgements`, because new entries are added before old ones are removed. A port
+/// that the host firewall restricts takes one entry per IP family and interface, and nftables forwards those that do not
+/// fit.
+pub(super) const EBPF_DENY_RULES_MAX: usize = 32_768;
+
 /// Bytes that the tunnel of encrypted networks adds over IPv4: IPv4 20, UDP 8, WireGuard 32.
 pub(super) const TUNNEL_OVERHEAD_V4: u32 = 60;
 

@@ -26,7 +26,7 @@ use crate::ebpf::{
 };
 use crate::executor::Executor;
 use crate::firewall::{FamilyPort, HostRules, PortVerdict, Target};
-use crate::limits::EBPF_PORTS_MAX;
+use crate::limits::{EBPF_DENY_RULES_MAX, EBPF_PORTS_MAX};
 use crate::netlink::{FoundChain, has_ipsec_policies};
 use crate::plan::{Interface, TunnelDevice};
 use crate::{LocalMedium, MacAddress, Mechanism, NetworkConfig, NetworkError, NetworkKind};
@@ -109,6 +109,11 @@ impl MeshForwarding {
         programs.perform(&changes)?;
         self.applied = Some(updated);
         Ok(())
+    }
+
+    /// Returns how many ports' deny rules fit in the map.
+    fn restricted_ports_max(&self) -> usize {
+        EBPF_DENY_RULES_MAX / self.external.len().max(1)
     }
 
     /// Attaches the programs to `links`; idempotent. Returns a message for each program that this run had attached but
@@ -302,7 +307,7 @@ impl DataPath<'_> {
     /// Returns the host firewall's deny rules for each external interface and published port.
     fn desired_deny_rules(&self) -> DenyRules {
         let mut deny_rules = DenyRules::new();
-        for (port_key, verdicts) in &self.rules.applied().verdicts {
+        for (port_key, verdicts) in self.rules.applied().verdicts.iter().take(self.mesh.restricted_ports_max()) {
             let Some(port) = MeshPort::new(*port_key) else { continue };
             for (name, index) in &self.mesh.external {
                 let named = verdicts.iter().any(|verdict| verdict.link.as_ref() == Some(name));
@@ -336,7 +341,7 @@ impl DataPath<'_> {
             let bridge = links.get(address)?;
             self.mesh.bridges.get(*bridge).map(|(index, _)| *index)
         };
-        published_sets(self.rules.applied(), link_of)
+        published_sets(self.rules.applied(), self.mesh.restricted_ports_max(), link_of)
     }
 }
 
@@ -353,10 +358,14 @@ fn bridged_packets_are_filtered() -> bool {
     std::fs::read_to_string("/proc/sys/net/bridge/bridge-nf-call-iptables").is_ok_and(|value| value.trim() == "1")
 }
 
-/// Derives from the nftables rules the ports that eBPF can forward.
-fn published_sets(rules: &HostRules, link_of: impl Fn(&IpAddr) -> Option<u32>) -> PublishedSets {
+/// Derives from the nftables rules the ports that eBPF can forward. Of the ports with deny rules, only the first
+/// `restricted_max` qualify.
+fn published_sets(rules: &HostRules, restricted_max: usize, link_of: impl Fn(&IpAddr) -> Option<u32>) -> PublishedSets {
+    let first_excess = rules.verdicts.keys().nth(restricted_max);
     let mesh_port = |port_key: FamilyPort| {
-        MeshPort::new(port_key).filter(|_| rules.verdicts.get(&port_key).is_none_or(|verdicts| fits_ebpf(verdicts)))
+        let fits =
+            |verdicts: &[PortVerdict]| first_excess.is_none_or(|excess| port_key < *excess) && fits_ebpf(verdicts);
+        MeshPort::new(port_key).filter(|_| rules.verdicts.get(&port_key).is_none_or(|verdicts| fits(verdicts)))
     };
     let mut sets = PublishedSets::new();
     let room = EBPF_PORTS_MAX.saturating_sub(rules.host_ports.len());

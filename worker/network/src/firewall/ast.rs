@@ -160,6 +160,8 @@ pub(crate) enum Match {
     DestinationAmong(IpFamily, &'static str),
     SourceAmong(IpFamily, &'static str),
     DestinationPort(u16),
+    /// The destination port is between these two, inclusive.
+    DestinationPorts(u16, u16),
     SourcePortNot(u16),
     /// The packet has a non-zero mark.
     Marked,
@@ -394,6 +396,7 @@ impl fmt::Display for Match {
             Self::PortIn(set) => write!(out, "meta l4proto . th dport @{set}"),
             Self::DestinationAmong(family, set) => write!(out, "{family} daddr @{set}"),
             Self::DestinationPort(port) => write!(out, "th dport {port}"),
+            Self::DestinationPorts(first, last) => write!(out, "th dport {first}-{last}"),
             Self::SourceAmong(family, set) => write!(out, "{family} saddr @{set}"),
             Self::SourcePortNot(port) => write!(out, "th sport != {port}"),
             Self::InGroup(group) => write!(out, "iifgroup {group:#x}"),

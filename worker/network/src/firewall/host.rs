@@ -224,17 +224,25 @@ impl HostRules {
     }
 
     /// Mirrors the host firewall's rules for published ports, which are DNATed before the firewall sees them. Loopback
-    /// traffic comes from the host itself and is exempt.
+    /// traffic comes from the host itself and is exempt. Consecutive ports with the same verdicts share their rules.
     fn verdict_rules(&self) -> Vec<Change> {
         let mut changes = Vec::new();
-        for ((family, (protocol, port)), verdicts) in &self.verdicts {
+        let mut ports = self.verdicts.iter().peekable();
+        while let Some((&(family, (protocol, first)), verdicts)) = ports.next() {
+            let mut last = first;
+            while let Some(next) = last.checked_add(1)
+                && ports.next_if(|(key, other)| **key == (family, (protocol, next)) && *other == verdicts).is_some()
+            {
+                last = next;
+            }
+            let port = if first == last { Match::DestinationPort(first) } else { Match::DestinationPorts(first, last) };
             for verdict in verdicts {
                 let mut matches: Vec<Match> = verdict.link.iter().cloned().map(Match::InLink).collect();
                 matches.extend([Match::InLinkNot("lo".to_owned()), Match::New, Match::DestinationLocal]);
                 matches.push(family.packet_match());
                 matches.extend(Some(verdict.source).filter(|source| source.prefix > 0).map(Match::SourceIn));
                 matches.extend(verdict.destination.map(Match::DestinationIn));
-                matches.extend([Match::Transport(*protocol), Match::DestinationPort(*port)]);
+                matches.extend([Match::Transport(protocol), port.clone()]);
                 let action = if verdict.denied { Action::Drop } else { Action::Accept };
                 changes.push(rule(DENY_CHAIN, matches, action));
             }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use shoal_proto::model::PortProtocol;
 
-use super::fabric::{Fabric, query_udp, serve, service, task_request, within};
+use super::fabric::{Fabric, Host, query_udp, serve, service, task_request, within};
 use super::local::request;
 use crate::{Attachment, AttachmentNetwork, HostPort, Mechanism, NetworkConfig, PublishedPort, PublishedService};
 
@@ -41,6 +41,26 @@ async fn ten_thousand_ports_are_forwarded_and_yield_to_host_servers() {
     assert_eq!(networks.verify().await.unwrap(), Vec::<String>::new());
     let conflicts = networks.port_conflicts().borrow().clone();
     assert!(conflicts.len() == 1 && conflicts.iter().all(|line| line.starts_with("15000/udp")), "{conflicts:?}");
+}
+
+#[tokio::test]
+async fn a_deny_rule_applies_to_a_whole_range() {
+    let fabric = Fabric::new(3);
+    let [host, allowed, denied] = [&fabric.hosts[0], &fabric.hosts[1], &fabric.hosts[2]];
+    // Each interface with an address has its own deny rules in eBPF. With four, they do not all fit.
+    for number in 1..=3 {
+        host.ip(&format!("link add lan{number} type bridge"));
+        host.ip(&format!("address add 198.51.100.{number}/32 dev lan{number}"));
+    }
+    let rules = format!("ip saddr {} udp dport 10000-20000 accept; udp dport 10000-20000 drop;", allowed.address());
+    host.run_nft(&format!("table inet wall {{ chain in {{ type filter hook input priority 0; {rules} }}; }}"));
+    let networks = host.start_with_ingress().await;
+    serve(&networks.create_endpoint(task_request(101)).await.unwrap(), "task101");
+    networks.set_services(range(&[101]), Vec::new()).await.unwrap();
+    let query = |client: &Host| within(&client.namespace, || query_udp((host.address(), 20_000).into()));
+    assert!(query(allowed).unwrap().starts_with("task101 "));
+    assert_eq!(query(denied).unwrap_err().kind(), ErrorKind::WouldBlock);
+    assert!(host.nft().matches("dport").count() < 100);
 }
 
 /// Opens a socket with a fixed source port, and sends its first datagram.

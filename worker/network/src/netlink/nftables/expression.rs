@@ -119,6 +119,7 @@ impl Program {
                 self.load_payload(PAYLOAD_TRANSPORT, 2, 2, FIRST);
                 self.compare(true, &port.to_be_bytes());
             }
+            Match::DestinationPorts(first, last) => self.match_destination_ports(*first, *last),
             Match::SourceAmong(family, set) => {
                 self.load_address(*family, Side::Source);
                 self.add("lookup", vec![text(1, set), number(2, FIRST)]);
@@ -209,6 +210,15 @@ impl Program {
             Action::ForwardToLoopback => self.forward_to_loopback(),
             Action::Reflect { offset, value, from } => self.reflect(*offset, *value, *from),
             Action::AddInLinkPair(set) => self.add_in_link_pair(set),
+        }
+    }
+
+    fn match_destination_ports(&mut self, first: u16, last: u16) {
+        const AT_MOST: u32 = 3;
+        const AT_LEAST: u32 = 5;
+        self.load_payload(PAYLOAD_TRANSPORT, 2, 2, FIRST);
+        for (operator, port) in [(AT_LEAST, first), (AT_MOST, last)] {
+            self.add("cmp", vec![number(1, FIRST), number(2, operator), nest(3, &[bytes(1, &port.to_be_bytes())])]);
         }
     }
 
