@@ -167,14 +167,15 @@ impl DataPath<'_> {
         if can_wait || now == self.rules.generation || !self.rules.services_known {
             return Ok(Vec::new());
         }
+        self.rules.commits = 0;
         let found = self.rule_differences()?;
         if !found.is_empty() {
             self.rules.in_sync = false;
             self.commit_rules(self.rules.rules.clone())?;
         }
         self.update_loopback_nat()?;
-        self.rules.generation = generation(self.executor.firewall()).map_err(kernel("read the nftables generation"))?;
-        self.rules.commits = 0;
+        // This is the generation from before the read, so a change that another process made meanwhile is not missed.
+        self.rules.generation = now;
         Ok(found)
     }
 
