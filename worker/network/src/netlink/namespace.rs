@@ -41,14 +41,17 @@ impl Namespace {
                 ("ipv4/conf/all/rp_filter", "0"),
                 ("ipv4/conf/default/rp_filter", "0"),
                 ("ipv4/ip_unprivileged_port_start", "0"),
-                // As in Docker, so that users other than root can ping.
-                ("ipv4/ping_group_range", "0 2147483647"),
             ] {
                 match fs::write(Path::new("/proc/sys/net").join(path), value) {
                     // A kernel without IPv6 lacks the IPv6 sysctls.
                     Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                     _ => {}
                 }
+            }
+            // As in Docker, so that users other than root can ping. A user namespace rejects groups that it does not map.
+            match fs::write("/proc/sys/net/ipv4/ping_group_range", "0 2147483647") {
+                Err(error) if error.kind() != ErrorKind::InvalidInput => return Err(error),
+                _ => {}
             }
             let mut namespace = Self::current(true)?;
             namespace
