@@ -88,6 +88,12 @@ impl Settings {
     /// # Errors
     /// Fails if a value is invalid. The error names the flag or key, its value and what is expected.
     pub fn load(matches: &clap::ArgMatches) -> Result<Self, SettingsError> {
+        let mut settings = Self::from_flags_and_file(matches)?;
+        settings.warnings.extend(registry::add_environment(&mut settings.registries));
+        Ok(settings)
+    }
+
+    fn from_flags_and_file(matches: &clap::ArgMatches) -> Result<Self, SettingsError> {
         let from_flags = Values::from_matches(matches);
         let named = from_flags.last("config-file").map(PathBuf::from);
         let config_file = named.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_CONFIG_FILE));
@@ -256,7 +262,7 @@ mod tests {
 
     fn load(arguments: &[&str]) -> Result<Settings, SettingsError> {
         let arguments = std::iter::once(&"shoald").chain(arguments);
-        Settings::load(&command().try_get_matches_from(arguments).unwrap())
+        Settings::from_flags_and_file(&command().try_get_matches_from(arguments).unwrap())
     }
 
     #[test]

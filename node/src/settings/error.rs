@@ -26,7 +26,7 @@ pub enum SettingsError {
     /// A registry or proxy setting is malformed. The source has the value, without credentials.
     #[error("failed to apply {name}")]
     Registry {
-        /// The flag with its dashes, or the environment variables.
+        /// The flag, with its dashes.
         name: String,
         #[source]
         source: Box<shoal_image::ImageError>,

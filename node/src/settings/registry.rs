@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use shoal_image::{DEFAULT_CERTIFICATE_DIRECTORIES, DEFAULT_COLLECTION_THRESHOLD, Proxies, RegistrySettings};
+use shoal_image::{DEFAULT_CERTIFICATE_DIRECTORIES, DEFAULT_COLLECTION_THRESHOLD, RegistrySettings};
 
 use super::error::SettingsError;
 use super::value::Values;
@@ -18,23 +18,29 @@ const SETTERS: [(&str, Setter); 5] = [
     ("no-proxy", |settings, mut all| settings.proxies.no_proxy = all.pop().unwrap_or_default()),
 ];
 
-/// A proxy that no flag or key sets comes from the environment.
 pub(super) fn parse(values: &Values) -> Result<RegistrySettings, SettingsError> {
     let mut settings = RegistrySettings {
         certificate_directories: DEFAULT_CERTIFICATE_DIRECTORIES.map(PathBuf::from).into(),
         ..RegistrySettings::default()
     };
     // Validating after each step tells which setting is wrong.
-    let validate = |settings: &RegistrySettings, name: String| {
-        settings.validate().map_err(|source| SettingsError::Registry { name, source: Box::new(source) })
-    };
     for (flag, set) in SETTERS {
         set(&mut settings, values.all(flag));
-        validate(&settings, format!("--{flag}"))?;
+        let invalid = |source| SettingsError::Registry { name: format!("--{flag}"), source: Box::new(source) };
+        settings.validate().map_err(invalid)?;
     }
-    settings.proxies = Proxies::or_environment(settings.proxies);
-    validate(&settings, "HTTP_PROXY, HTTPS_PROXY or NO_PROXY in the environment".to_owned())?;
     Ok(settings)
+}
+
+/// Takes the proxies that no flag or key sets from the environment. Unusable variables may be meant for other programs,
+/// so they only cause a warning, which is returned.
+pub(super) fn add_environment(settings: &mut RegistrySettings) -> Option<String> {
+    let merged = RegistrySettings { proxies: settings.proxies.clone().or_environment(), ..settings.clone() };
+    if let Err(error) = merged.validate() {
+        return Some(format!("ignoring HTTP_PROXY, HTTPS_PROXY and NO_PROXY: {}", shoal_fs::chain(&error)));
+    }
+    *settings = merged;
+    None
 }
 
 /// Returns the disk usage, in percent, above which unused images are collected.

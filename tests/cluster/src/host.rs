@@ -140,9 +140,10 @@ impl Host {
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("failed to duplicate the log descriptor"))
             .stderr(log);
-        // The test's registries are on its own LAN, which this machine's proxy cannot reach.
-        for variable in ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"] {
-            command.env_remove(variable).env_remove(variable.to_lowercase());
+        // Images must not be collected because this machine's disk is nearly full. Earlier releases lack the flag.
+        let is_workspace_build = self.engine == Engine::Shoal && self.program("shoald") == binary("shoald");
+        if is_workspace_build && !self.flags.iter().any(|flag| flag.starts_with("--image-gc-threshold")) {
+            command.arg("--image-gc-threshold=0");
         }
         command
     }

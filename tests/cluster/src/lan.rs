@@ -111,6 +111,10 @@ impl Lan {
     pub fn command(&self, number: usize, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", self.namespace(number).display())).arg("--").arg(program);
+        // This machine's proxy cannot be reached from the LAN.
+        for variable in ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY"] {
+            command.env_remove(variable).env_remove(variable.to_lowercase());
+        }
         command
     }
 

@@ -1,8 +1,6 @@
 //! The API socket survives a restart of the daemon, whether systemd or the keeper holds it. Renaming the host needs no
 //! restart.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::{UnixDatagram, UnixListener};
