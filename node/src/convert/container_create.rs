@@ -331,12 +331,15 @@ fn propagation(name: &str) -> Option<MountPropagation> {
 /// Validates options such as `size=64m,mode=1777`. The runtime also gets the text, and applies what the result omits.
 fn tmpfs_options(text: &str) -> Result<TmpfsOptions, ValidationError> {
     const FIELD: &str = "HostConfig.Tmpfs";
+    const FLAGS: &str = "ro rw suid nosuid dev nodev atime noatime diratime nodiratime relatime norelatime strictatime \
+                         nostrictatime sync async dirsync nomand noswap private rprivate defaults";
     let mut options = TmpfsOptions::default();
     for option in text.split(',') {
-        let remedy = "use size=BYTES, mode=OCTAL, uid=N, gid=N, nr_inodes=N, ro, rw, [no]exec, [no]suid or [no]dev";
+        let remedy =
+            "use size=BYTES, mode=OCTAL, uid=N, gid=N, nr_inodes=N, or a mount flag such as ro, exec or noatime";
         let invalid = || ValidationError::new(FIELD, option, remedy);
         match option.split_once('=') {
-            None if matches!(option, "" | "ro" | "rw" | "suid" | "nosuid" | "dev" | "nodev") => {}
+            None if option.is_empty() || FLAGS.split(' ').any(|flag| flag == option) => {}
             None if matches!(option, "exec" | "noexec") => options.exec = option == "exec",
             Some(("uid" | "gid" | "nr_inodes", number)) if number.parse::<u32>().is_ok() => {}
             Some(("mode", mode)) => options.mode = Some(u32::from_str_radix(mode, 8).map_err(|_| invalid())?),

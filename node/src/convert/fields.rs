@@ -244,7 +244,8 @@ fn a_generated_mac_address_from_inspect_is_not_reused() {
 
 #[test]
 fn inspect_shows_the_mounts_of_a_container_from_format_version_1() {
-    let spec = container(&json!({ "HostConfig": { "Binds": ["/a:/b:ro"], "Tmpfs": { "/c": "size=1m" } } })).unwrap();
+    let spec =
+        container(&json!({ "HostConfig": { "Binds": ["/a:/b:ro"], "Tmpfs": { "/c": "size=1m,noatime" } } })).unwrap();
     // Version 1 stored only `mounts`.
     let stored = ContainerSpec { binds: Vec::new(), tmpfs: Default::default(), ..spec.clone() };
     let mut inspect = ContainerInspect::default();
