@@ -33,14 +33,14 @@ use shoal_worker::WorkerHandle;
 use crate::events::EventBus;
 use crate::settings::Settings;
 use crate::swarm::{LOCKED, Membership, SwarmHandle};
-pub(crate) use control::ControlClient;
+use control::ControlClient;
 
 /// The backend of the API.
 #[derive(Debug, Clone)]
 pub struct Daemon {
-    pub(crate) settings: Arc<Settings>,
+    settings: Arc<Settings>,
     pub(crate) swarm: SwarmHandle,
-    pub(crate) worker: WorkerHandle,
+    worker: WorkerHandle,
     engine_id: Arc<str>,
     events: EventBus,
 }
@@ -63,7 +63,7 @@ impl Daemon {
     }
 
     /// Returns a client for the control API. Fails unless this node is a manager.
-    pub(crate) fn control(&self) -> Result<ControlClient, ApiError> {
+    fn control(&self) -> Result<ControlClient, ApiError> {
         let view = self.swarm.view();
         match (&view.manager, view.membership) {
             (Some(manager), _) => Ok(ControlClient::new(manager.clone())),
