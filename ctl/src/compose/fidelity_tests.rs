@@ -87,6 +87,8 @@ fn harmless_settings_are_reported_instead_of_refused() {
         ("networks: {default: {gw_priority: 1}}", "services.web.networks.default.gw_priority"),
         ("volumes: ['/a:/b:nocopy']", "volume options of the bind mount at /b in services.web.volumes"),
         ("volumes: ['/a:/b:ro,noatime']", "noatime in services.web.volumes"),
+        ("logging: {options: {max-size: }}", "services.web.logging.options.max-size"),
+        ("ulimits: {nofile: }", "services.web.ulimits.nofile"),
         ("tmpfs: '/run:noswap'", "noswap in services.web.tmpfs"),
     ] {
         assert_eq!(Vec::from_iter(stack(&file(keys), |_| None).unwrap().ignored), [ignored]);

@@ -60,6 +60,12 @@ impl Checker {
                     let is_valid = |entry: &Value| Self::default().value("", &mut entry.clone(), shape).is_ok();
                     entries.retain(|name, entry| !name.starts_with("x-") || entry.is_null() || is_valid(entry));
                 }
+                if [".options", ".sysctls", ".ulimits", ".extra_hosts"].iter().any(|key| path.ends_with(key)) {
+                    // Unlike a label or a driver option, these mean nothing without a value.
+                    let unset = entries.iter().filter(|(_, entry)| entry.is_null());
+                    self.ignored.extend(unset.map(|(name, _)| child(path, name)));
+                    entries.retain(|_, entry| !entry.is_null());
+                }
                 for (name, entry) in entries {
                     if entry.is_null() {
                         *entry = if matches!(shape, Shape::Text) { "".into() } else { Map::new().into() };

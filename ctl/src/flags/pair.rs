@@ -119,6 +119,8 @@ pub(crate) fn with_inherited_value(variable: &str) -> String {
 
 fn environment_file(path: &Path) -> Result<Vec<String>, Error> {
     let (text, mut encoding_error) = input::read_commented_text(path, SPEC_BYTES_MAX)?;
+    // Otherwise a file with CR line endings would be one variable, or one comment.
+    let text = if text.contains('\n') { text } else { text.replace('\r', "\n") };
     let mut variables = Vec::new();
     for (index, line) in text.lines().enumerate() {
         let line = line.trim_start();
@@ -173,6 +175,7 @@ mod tests {
         let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(read(text.as_bytes()).unwrap(), ["B=x", "A=1"]);
         assert_eq!(read(&utf16).unwrap(), ["B=x", "A=1"]);
+        assert_eq!(read(b"# note\rA=1\rB=2\r").unwrap(), ["A=1", "B=2"]);
         assert_eq!(read(b"# caf\xe9\nA=1\n").unwrap(), ["A=1"]);
         assert!(read(b"A=1\nB=#caf\xe9\n").unwrap_err().contains("line 2 is not valid UTF-8"));
         assert!(read(b"A=1\n\nexport B=2\n").unwrap_err().contains("line 3"));
