@@ -3,10 +3,14 @@
 //! mimalloc releases freed pages only during later allocations, so an idle daemon would stay at the size of its last
 //! burst of work.
 
-#![expect(unsafe_code, reason = "the mimalloc crate does not wrap mi_collect")]
+#![expect(unsafe_code, reason = "calls mi_collect and madvise, which have no safe wrappers")]
 
 use std::cell::Cell;
+use std::ops::Range;
 use std::time::Instant;
+use std::{fs, io, ptr};
+
+use nix::libc;
 
 use crate::limits::MEMORY_RELEASE_INTERVAL;
 
@@ -28,5 +32,54 @@ pub(crate) fn release_unused_memory() {
     if RELEASED_AT.get().is_none_or(|at| at.elapsed() >= MEMORY_RELEASE_INTERVAL) {
         mi_collect(true);
         RELEASED_AT.set(Some(Instant::now()));
+    }
+}
+
+/// Turns off transparent huge pages for the heap. Where they are set to `always`, as on Debian and RHEL, each partly
+/// used 2 MiB would be resident in full; mimalloc's `no_thp` only stops it from asking for them.
+///
+/// This covers mimalloc's first arena, one mapping of 1 GiB. `PR_SET_THP_DISABLE` would cover more, but the keeper and
+/// all containers would inherit it.
+pub(crate) fn disable_huge_pages() -> io::Result<()> {
+    let address = heap_address();
+    let maps = fs::read_to_string("/proc/self/maps")?;
+    let arena = maps.lines().filter_map(mapping).find(|range| range.contains(&address));
+    let arena = arena.ok_or(io::ErrorKind::NotFound)?;
+    // SAFETY: this advice changes neither the contents nor the protection of any page.
+    let result = unsafe { libc::madvise(ptr::without_provenance_mut(arena.start), arena.len(), libc::MADV_NOHUGEPAGE) };
+    match nix::errno::Errno::result(result) {
+        // EINVAL means that the kernel has no transparent huge pages.
+        Ok(_) | Err(nix::errno::Errno::EINVAL) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn heap_address() -> usize {
+    ptr::from_ref(&*std::hint::black_box(Box::new(0_u8))).addr()
+}
+
+/// Parses the address range at the start of a line of `/proc/self/maps`.
+fn mapping(line: &str) -> Option<Range<usize>> {
+    let (start, end) = line.split_once(' ')?.0.split_once('-')?;
+    Some(usize::from_str_radix(start, 16).ok()?..usize::from_str_radix(end, 16).ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn huge_pages_are_disabled_for_the_heap_but_not_for_child_processes() {
+        let inherited = nix::sys::prctl::get_thp_disable();
+        disable_huge_pages().unwrap();
+        assert_eq!(nix::sys::prctl::get_thp_disable(), inherited);
+
+        let address = heap_address();
+        let smaps = fs::read_to_string("/proc/self/smaps").unwrap();
+        let mut heap = smaps.lines().skip_while(|line| mapping(line).is_none_or(|range| !range.contains(&address)));
+        assert!(mapping(heap.next().unwrap()).unwrap().len() >= 64 << 20, "the heap is no longer one large mapping");
+        let flags = heap.find(|line| line.starts_with("VmFlags:")).unwrap();
+        let has_huge_pages = fs::exists("/sys/kernel/mm/transparent_hugepage").unwrap();
+        assert_eq!(flags.split(' ').any(|flag| flag == "nh"), has_huge_pages, "{flags}");
     }
 }

@@ -27,7 +27,7 @@ use crate::roots::{RootError, Roots};
 use crate::settings::{Settings, SettingsError};
 use crate::swarm::{SwarmHandle, SwarmNode, SwarmNodeConfig};
 use crate::systemd::{self, Notifier};
-use crate::{docker_socket, doctor, panics};
+use crate::{allocator, docker_socket, doctor, panics};
 
 /// The daemon failed to start or to reload its configuration.
 #[derive(Debug, thiserror::Error)]
@@ -110,6 +110,9 @@ fn api_access(settings: &Settings) -> Result<ListenAccess, DaemonError> {
 pub fn run(loaded: Settings, matches: &ArgMatches, level: &LogLevel) -> Result<(), DaemonError> {
     let failed = |what| move |source| DaemonError::Process { what, source };
     let (notifier, activated) = systemd::take_environment().map_err(failed("take the sockets that systemd passed"))?;
+    if let Err(error) = allocator::disable_huge_pages() {
+        tracing::warn!(%error, "failed to disable transparent huge pages; the daemon may use more memory");
+    }
     require_root()?;
     doctor::check_kernel().map_err(DaemonError::Kernel)?;
     let activation = Activation::new(activated)?;
