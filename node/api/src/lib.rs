@@ -44,6 +44,8 @@ pub use query::{
     TokenRotation,
 };
 #[cfg(feature = "server")]
-pub use server::{ListenAccess, ListenAddress, ListenError, Listener, ServerTls, TlsError, TlsFiles, serve};
+pub use server::{
+    ListenAccess, ListenAddress, ListenError, Listener, ServerTls, TlsError, TlsFiles, serve, serve_with_idle_timeout,
+};
 #[cfg(feature = "server")]
 pub use usage::{PruneQuery, UsageBackend};

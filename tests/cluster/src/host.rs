@@ -2,8 +2,7 @@
 
 use std::fs::File;
 use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixListener;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
@@ -110,9 +109,9 @@ impl Host {
     ///
     /// # Panics
     /// Panics and prints the daemon's log if it does not respond in time.
-    pub fn start_activated(&mut self, listener: &UnixListener, notify_socket: &Path, flags: &[&str]) {
+    pub fn start_activated(&mut self, listener: impl AsFd, notify_socket: &Path, flags: &[&str]) {
         let mut command = self.daemon_command("exec 3<&0 </dev/null; export LISTEN_PID=$$;");
-        let listener = OwnedFd::from(listener.try_clone().expect("failed to duplicate the listener"));
+        let listener = listener.as_fd().try_clone_to_owned().expect("failed to duplicate the listener");
         command.args(flags).stdin(listener).env("NOTIFY_SOCKET", notify_socket);
         command.env("LISTEN_FDS", "1").env("LISTEN_FDNAMES", "api");
         self.spawn_daemon(command);

@@ -41,5 +41,5 @@ mod version;
 mod version_gates;
 
 pub use listen::{ListenAccess, ListenAddress, ListenError, Listener};
-pub use serve::serve;
+pub use serve::{serve, serve_with_idle_timeout};
 pub use tls::{ServerTls, TlsError, TlsFiles};

@@ -7,6 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
+use std::time::Duration;
 
 use http_body_util::BodyExt as _;
 use hyper::server::conn::http1;
@@ -30,6 +31,16 @@ use crate::limits::{ACCEPT_RETRY_PAUSE, DRAIN_DEADLINE, IDLE_TIMEOUT};
 /// Serves `backend` on all `listeners` until `shutdown` is cancelled, then drains. Returns within a few seconds of
 /// that.
 pub async fn serve(listeners: Vec<Listener>, backend: Arc<dyn Backend>, shutdown: CancellationToken) {
+    serve_with_idle_timeout(listeners, backend, shutdown, IDLE_TIMEOUT).await;
+}
+
+/// Like [`serve`], but closes a connection that sends no request for `idle_timeout`.
+pub async fn serve_with_idle_timeout(
+    listeners: Vec<Listener>,
+    backend: Arc<dyn Backend>,
+    shutdown: CancellationToken,
+    idle_timeout: Duration,
+) {
     let app = App { backend, shutdown, abort: CancellationToken::new(), tasks: TaskTracker::new() };
     for listener in listeners {
         let acceptor = Acceptor {
@@ -37,6 +48,7 @@ pub async fn serve(listeners: Vec<Listener>, backend: Arc<dyn Backend>, shutdown
             dispatcher: Dispatcher::new(app.clone()),
             app: app.clone(),
             limit: ConnectionLimit::new(),
+            idle_timeout,
         };
         app.tasks.spawn(acceptor.run());
     }
@@ -54,6 +66,7 @@ struct Acceptor {
     dispatcher: Dispatcher,
     app: App,
     limit: ConnectionLimit,
+    idle_timeout: Duration,
 }
 
 impl Acceptor {
@@ -68,9 +81,12 @@ impl Acceptor {
             match self.listener.accept().await {
                 Ok((accepted, header_wait)) => {
                     let (dispatcher, shutdown) = (self.dispatcher.clone(), self.app.shutdown.clone());
+                    let idle_timeout = self.idle_timeout;
                     self.app.spawn(async move {
                         if let Some(socket) = shutdown.run_until_cancelled(accepted.handshake()).await.flatten() {
-                            Connection { socket, header_wait, dispatcher, shutdown }.run(&admission).await;
+                            Connection { socket, header_wait, dispatcher, shutdown, idle_timeout }
+                                .run(&admission)
+                                .await;
                         }
                     });
                 }
@@ -88,6 +104,7 @@ struct Connection {
     header_wait: HeaderWait,
     dispatcher: Dispatcher,
     shutdown: CancellationToken,
+    idle_timeout: Duration,
 }
 
 impl Connection {
@@ -109,7 +126,7 @@ impl Connection {
         let socket = TokioIo::new(LenientRequestLine::new(self.socket));
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(IDLE_TIMEOUT)
+            .header_read_timeout(self.idle_timeout)
             .serve_connection(socket, service)
             .with_upgrades();
         tokio::pin!(connection);

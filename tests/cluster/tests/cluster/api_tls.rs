@@ -1,10 +1,11 @@
-//! The API over TCP: mutual TLS with both CLIs, and the warning for an unauthenticated listener.
+//! The API over TCP: mutual TLS with both CLIs, also on a socket from systemd, and the warning for an unauthenticated listener.
 
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use shoal_cluster_tests::{CommandOutput, Host, Swarm, binary, run};
+use shoal_cluster_tests::{CommandOutput, Host, Swarm, binary, in_netns, run};
 
 const LIMIT: Duration = Duration::from_secs(90);
 
@@ -59,6 +60,16 @@ fn only_clients_with_a_ca_signed_certificate_are_accepted() {
         for untrusted in ["$CLIENT", verify, &format!("{verify} --tlscert stranger.pem --tlskey stranger.key")] {
             assert!(!call(format!("{untrusted} ps")).expect_failure().contains("idle"), "{client}: {untrusted}");
         }
+    }
+
+    swarm.hosts[0].stop();
+    let port = swarm.hosts[0].port(2376);
+    let listener = in_netns(&swarm.lan.namespace(1), || TcpListener::bind(port)).expect("failed to bind the API port");
+    swarm.hosts[0].start_activated(listener, &directory.join("notify.sock"), &["--host=fd://"]);
+    let call = |client: &str| remote(&swarm, &swarm.hosts[0], "docker", &format!("{client} ps"));
+    assert!(call(&trusted).ok().contains("idle"));
+    for untrusted in ["$CLIENT", verify] {
+        assert!(!call(untrusted).expect_failure().contains("idle"), "activated socket: {untrusted}");
     }
 
     swarm.hosts[0].restart_with("--tlsverify=false".to_owned());
