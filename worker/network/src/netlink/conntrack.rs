@@ -11,8 +11,10 @@ use std::net::IpAddr;
 use netlink_packet_netfilter::conntrack::{
     ConntrackAttribute, ConntrackMessage, IPTuple, ProtoTuple, Protocol, Status, Tuple,
 };
-use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
-use nix::libc::ENOENT;
+use netlink_packet_netfilter::{
+    NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily, NetfilterSubsystem,
+};
+use nix::libc::{ENOENT, IPPROTO_UDP};
 
 use super::attribute::{bytes, nest};
 use super::channel::{Channel, Request};
@@ -29,7 +31,8 @@ pub(super) fn flush_conntrack(channel: &mut Channel, gone: &BTreeSet<IpAddr>) ->
         if gone.iter().any(in_family) {
             // Since Linux 5.15 the kernel filters out entries without DNAT, which on a forwarding host is nearly all.
             let translated = vec![ConntrackAttribute::CtaStatus(Status::DstNat)];
-            count += flush_family(channel, family, translated, |entry| original_tuple(entry, gone))?;
+            let query = message(family, ConntrackMessage::Get(translated));
+            count += flush_family(channel, query, |entry| original_tuple(entry, gone))?;
         }
     }
     Ok(count)
@@ -42,13 +45,6 @@ pub(super) fn flush_untranslated(
     addresses: &BTreeSet<IpAddr>,
     ports: &BTreeSet<u16>,
 ) -> io::Result<usize> {
-    const CTA_FILTER: u16 = 25;
-    const ORIGINAL_FLAGS: u16 = 1;
-    const PROTOCOL_NUMBER: u32 = 1 << 3;
-    let only_udp = vec![
-        ConntrackAttribute::CtaTupleOrig(vec![Tuple::Proto(vec![ProtoTuple::Protocol(Protocol::Udp)])]),
-        ConntrackAttribute::Other(nest(CTA_FILTER, &[bytes(ORIGINAL_FLAGS, &PROTOCOL_NUMBER.to_ne_bytes())])),
-    ];
     let is_own = |address: &IPTuple| matches!(address, IPTuple::DestinationAddress(to) if to.is_loopback() || addresses.contains(to));
     let is_published = |part: &ProtoTuple| matches!(part, ProtoTuple::DestinationPort(port) if ports.contains(port));
     let is_match = |part: &Tuple| match part {
@@ -65,17 +61,34 @@ pub(super) fn flush_untranslated(
         })
     };
     let families = [NetfilterProtoFamily::IPv4, NetfilterProtoFamily::IPv6];
-    families.into_iter().map(|family| flush_family(channel, family, only_udp.clone(), stale)).sum()
+    families.into_iter().map(|family| flush_family(channel, udp_query(family), stale)).sum()
 }
 
-/// Dumps the entries that match `filter`, and deletes those for which `select` returns the original tuple.
+/// Returns a query for UDP entries. `ConntrackAttribute` cannot mark the filter as nested, which the kernel requires.
+fn udp_query(family: NetfilterProtoFamily) -> NetfilterMessage {
+    const GET: u8 = 1;
+    const ORIGINAL_TUPLE: u16 = 1;
+    const TUPLE_PROTOCOL: u16 = 2;
+    const PROTOCOL_NUMBER: u16 = 1;
+    const FILTER: u16 = 25;
+    const ORIGINAL_FLAGS: u16 = 1;
+    const COMPARE_PROTOCOL_NUMBER: u32 = 1 << 3;
+    let attributes = vec![
+        nest(ORIGINAL_TUPLE, &[nest(TUPLE_PROTOCOL, &[bytes(PROTOCOL_NUMBER, &[IPPROTO_UDP as u8])])]),
+        nest(FILTER, &[bytes(ORIGINAL_FLAGS, &COMPARE_PROTOCOL_NUMBER.to_ne_bytes())]),
+    ];
+    let query = NetfilterMessageInner::Other { subsys: NetfilterSubsystem::Conntrack, message_type: GET, attributes };
+    NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), query)
+}
+
+/// Dumps the entries that match `query`, and deletes those for which `select` returns the original tuple.
 fn flush_family(
     channel: &mut Channel,
-    family: NetfilterProtoFamily,
-    filter: Vec<ConntrackAttribute>,
+    query: NetfilterMessage,
     select: impl Fn(Vec<ConntrackAttribute>) -> Option<Vec<Tuple>>,
 ) -> io::Result<usize> {
-    let found = channel.dump(message(family, ConntrackMessage::Get(filter)))?;
+    let family = query.header.family;
+    let found = channel.dump(query)?;
     let requests: Vec<Request<NetfilterMessage>> = found
         .into_iter()
         .filter_map(|found| match found.inner {
