@@ -29,6 +29,10 @@ pub(super) const ELEMENTS_PER_MESSAGE: usize = 1000;
 /// published port takes about 200 bytes. No memory is reserved in advance.
 pub(super) const SEND_BUFFER: usize = 32 << 20;
 
+/// The buffer for one datagram of a netlink dump, in bytes, which is the most that the kernel fills. The kernel walks a
+/// set from its start for each datagram, so small ones make large dumps slow.
+pub(super) const RECEIVE_BUFFER: usize = 32 << 10;
+
 /// How often the kernel state is compared with the desired state.
 pub(super) const VERIFY_PERIOD: Duration = Duration::from_secs(5);
 

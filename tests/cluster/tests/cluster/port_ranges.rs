@@ -13,13 +13,21 @@ fn ten_thousand_udp_ports_are_published_on_every_node() {
     let image = registry.push_web("web", "1");
     let ports = ["-p", "8080:80", "-p", "10000-20000:30000-40000/udp"];
     swarm.cli(0, &[&["service", "create", "--detach", "--name", "web"][..], &ports, &[&image]].concat()).ok();
-    swarm.wait_running(0, "web", 1, &[]);
+    swarm.wait_responses(0, 8080, 1);
     swarm.cli(0, &["service", "scale", "--detach", "web=2"]).ok();
-    swarm.wait_running(0, "web", 2, &[]);
     for (index, host) in swarm.hosts.iter().enumerate() {
         assert_eq!(swarm.wait_responses(index, 8080, 2).len(), 2);
-        let rules = run(host.command("nft").arg("list ruleset"), TIMEOUT);
-        assert!(rules.ok().contains("udp . 20000 : 40000"), "host {index} does not forward the last port");
+        // Listing the whole ruleset takes seconds.
+        let nft = |command: &str| run(host.command("nft").arg(command), TIMEOUT);
+        let tables = nft("list tables inet");
+        let mut last_port = tables
+            .ok()
+            .lines()
+            .map(|table| nft(&format!("get element {} target_ports {{ udp . 20000 }}", &table["table ".len()..])));
+        assert!(
+            last_port.any(|found| found.out.contains("udp . 20000 : 40000")),
+            "host {index} does not forward the last port"
+        );
     }
     swarm.hosts[0].shoal(&["network", "verify"]).ok();
 }

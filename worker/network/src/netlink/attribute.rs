@@ -1,6 +1,6 @@
-//! Builders for attributes that the netlink crates have no type for: big-endian numbers, strings and nested attributes.
+//! Builds and finds attributes without the netlink crates' types: big-endian numbers, strings and nested attributes.
 
-use netlink_packet_core::{DefaultNla, Emitable, NLA_F_NESTED};
+use netlink_packet_core::{DefaultNla, Emitable, NLA_F_NESTED, NLA_HEADER_SIZE, NlasIterator};
 
 /// Encodes a number in network byte order, which nftables uses for all numbers.
 pub(super) fn number(kind: u16, value: u32) -> DefaultNla {
@@ -24,4 +24,13 @@ pub(super) fn nest(kind: u16, members: &[DefaultNla]) -> DefaultNla {
     let mut buffer = vec![0; members.buffer_len()];
     members.emit(&mut buffer);
     DefaultNla::new(kind | NLA_F_NESTED, buffer)
+}
+
+/// Returns the values of the attributes of one kind in `encoded`.
+pub(super) fn values(encoded: &[u8], kind: u16) -> impl Iterator<Item = &[u8]> {
+    let found = NlasIterator::new(encoded).flatten().filter(move |attribute| attribute.kind() == kind);
+    found.filter_map(|attribute| {
+        let length = usize::from(attribute.length());
+        attribute.into_inner().get(NLA_HEADER_SIZE..length)
+    })
 }

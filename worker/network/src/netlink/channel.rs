@@ -3,21 +3,24 @@
 //! It is synchronous: the kernel replies before `send` returns. `route` and `nftables` build the messages. Invariant: a
 //! call consumes all of its replies, or later calls skip them by sequence number.
 
+use std::convert::Infallible;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 
 use netlink_packet_core::{
-    NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkDeserializable, NetlinkMessage, NetlinkPayload, NetlinkSerializable,
+    NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkDeserializable, NetlinkHeader, NetlinkMessage, NetlinkPayload,
+    NetlinkSerializable,
 };
 use netlink_sys::{Socket, SocketAddr};
+use nix::libc::{MSG_PEEK, MSG_TRUNC};
 use nix::sched::{CloneFlags, setns};
 use nix::sys::socket::{setsockopt, sockopt};
 use nix::sys::time::TimeVal;
 
 use super::namespace::on_temporary_thread;
-use crate::limits::{REPLY_TIMEOUT_SECONDS, REQUESTS_PER_DATAGRAM, SEND_BUFFER};
+use crate::limits::{RECEIVE_BUFFER, REPLY_TIMEOUT_SECONDS, REQUESTS_PER_DATAGRAM, SEND_BUFFER};
 
 /// A netlink socket, tied to the namespace in which it was opened.
 #[derive(Debug)]
@@ -42,6 +45,17 @@ pub(crate) struct Rejection {
     /// The request's index, or `None` if the whole batch failed.
     pub(crate) position: Option<usize>,
     pub(crate) error: io::Error,
+}
+
+/// A message's bytes after the netlink header.
+struct Unparsed(Vec<u8>);
+
+impl NetlinkDeserializable for Unparsed {
+    type Error = Infallible;
+
+    fn deserialize(_: &NetlinkHeader, payload: &[u8]) -> Result<Self, Infallible> {
+        Ok(Self(payload.to_vec()))
+    }
 }
 
 impl From<io::Error> for Rejection {
@@ -148,6 +162,11 @@ impl Channel {
         self.query(message, NLM_F_DUMP)
     }
 
+    /// Requests all objects of a kind, and returns each reply's bytes after the netlink header.
+    pub(crate) fn dump_unparsed(&mut self, message: impl NetlinkSerializable) -> io::Result<Vec<Vec<u8>>> {
+        Ok(self.query(message, NLM_F_DUMP)?.into_iter().map(|Unparsed(payload)| payload).collect())
+    }
+
     /// Requests one object.
     pub(crate) fn get<M>(&mut self, message: M) -> io::Result<Vec<M>>
     where
@@ -156,16 +175,18 @@ impl Channel {
         self.query(message, NLM_F_ACK)
     }
 
-    fn query<M>(&mut self, message: M, flags: u16) -> io::Result<Vec<M>>
-    where
-        M: NetlinkSerializable + NetlinkDeserializable,
-    {
+    fn query<M: NetlinkDeserializable>(&mut self, message: impl NetlinkSerializable, flags: u16) -> io::Result<Vec<M>> {
         let mut buffer = Vec::new();
         let sequence = self.append(&mut buffer, NetlinkPayload::InnerMessage(message), flags);
         self.socket.send(&buffer, 0)?;
         let mut found = Vec::new();
         loop {
-            let (datagram, _) = self.socket.recv_from_full()?;
+            // The kernel fills the datagrams of a dump up to the size of the largest buffer that it has been offered.
+            let mut datagram = Vec::with_capacity(RECEIVE_BUFFER);
+            let length = self.socket.recv(&mut datagram, MSG_PEEK | MSG_TRUNC)?;
+            datagram.clear();
+            datagram.reserve(length);
+            self.socket.recv(&mut datagram, 0)?;
             for message in messages::<M>(&datagram) {
                 let message = message?;
                 if message.header.sequence_number != sequence {

@@ -2,20 +2,29 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
+use std::ffi::CStr;
 use std::io;
 use std::net::IpAddr;
 
 use netlink_packet_netfilter::nftables::{
     DataAttribute, ExpressionAttribute, Expressions, Immediate, ListAttribute, Lookup, NfTablesMessage, RuleAttribute,
-    RuleMessage, SetElementAttribute, SetElementFlags, SetElementList, SetElementMessage, VerdictAttribute,
+    RuleMessage, SetElementList, SetElementMessage, VerdictAttribute,
 };
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 use nix::libc::ENOENT;
 use shoal_proto::model::PortProtocol;
 
+use super::super::attribute::values;
 use super::super::channel::Channel;
+use super::LIST_ELEMENT;
 use super::expression::protocol_number;
 use crate::firewall::{PortKey, Target};
+
+/// The attributes of a set element, and its flag for the end of an interval.
+const ELEMENT_KEY: u16 = 1;
+const ELEMENT_DATA: u16 = 2;
+const ELEMENT_FLAGS: u16 = 3;
+const INTERVAL_END: u32 = 1;
 
 /// Returns the sorted backends of each virtual IP. `sets` names the map of addresses with backends and the set of
 /// rejected addresses.
@@ -140,59 +149,52 @@ pub(super) fn keys_of_set(
     let attributes = vec![SetElementList::Table(table.to_owned()), SetElementList::Set(set.to_owned())];
     let mut request = request_message(NfTablesMessage::GetSetElement(SetElementMessage { attributes }));
     request.header.family = family.into();
-    let keys = dump_elements(channel, request)?.into_iter().filter_map(|element| {
-        let ListAttribute::Element(attributes) = element else { return None };
-        let (mut key, mut is_end) = (None, false);
-        for attribute in attributes {
-            match attribute {
-                SetElementAttribute::Key(DataAttribute::Value(bytes)) => key = Some(bytes),
-                SetElementAttribute::Flags(flags) => is_end = flags.contains(SetElementFlags::IntervalEnd),
-                _ => {}
-            }
-        }
-        Some((key?, is_end))
-    });
-    Ok(keys.collect())
+    dump_elements(channel, request, |element| {
+        let DataAttribute::Value(key) = data_in(element, ELEMENT_KEY)? else { return None };
+        let flags =
+            values(element, ELEMENT_FLAGS).find_map(<[u8]>::first_chunk).map_or(0, |flags| u32::from_be_bytes(*flags));
+        Some((key, flags & INTERVAL_END != 0))
+    })
 }
 
 /// Returns the keys and data of a set, or nothing if the set does not exist.
 fn elements(channel: &mut Channel, table: &str, set: &str) -> io::Result<Vec<(DataAttribute, Option<DataAttribute>)>> {
     let attributes = vec![SetElementList::Table(table.to_owned()), SetElementList::Set(set.to_owned())];
     let request = request_message(NfTablesMessage::GetSetElement(SetElementMessage { attributes }));
-    Ok(dump_elements(channel, request)?.into_iter().filter_map(element).collect())
+    dump_elements(channel, request, |element| Some((data_in(element, ELEMENT_KEY)?, data_in(element, ELEMENT_DATA))))
 }
 
-/// Dumps set elements. Returns nothing if the set does not exist.
-fn dump_elements(
+/// Dumps set elements, and passes each one's encoded attributes to `parse`. Returns nothing if the set does not exist.
+///
+/// The netlink crate's parser formats the whole list once for each element, which takes seconds for a large set.
+fn dump_elements<T>(
     channel: &mut Channel,
     request: NetfilterMessage,
-) -> io::Result<Vec<ListAttribute<SetElementAttribute>>> {
-    let found = match channel.dump(request) {
+    parse: impl Fn(&[u8]) -> Option<T>,
+) -> io::Result<Vec<T>> {
+    const NETFILTER_HEADER: usize = 4;
+    const ELEMENTS: u16 = 3;
+    let found = match channel.dump_unparsed(request) {
         Err(error) if error.raw_os_error() == Some(ENOENT) => return Ok(Vec::new()),
         outcome => outcome?,
     };
-    let lists = found.into_iter().filter_map(|message| match message.inner {
-        NetfilterMessageInner::NfTables(NfTablesMessage::NewSetElement(list)) => Some(list.attributes),
-        _ => None,
-    });
-    let listed = lists.flatten().filter_map(|attribute| match attribute {
-        SetElementList::Elements(elements) => Some(elements),
-        _ => None,
-    });
-    Ok(listed.flatten().collect())
+    let messages = found.iter().filter_map(|payload| payload.get(NETFILTER_HEADER..));
+    let lists = messages.flat_map(|message| values(message, ELEMENTS));
+    Ok(lists.flat_map(|list| values(list, LIST_ELEMENT)).filter_map(parse).collect())
 }
 
-fn element(element: ListAttribute<SetElementAttribute>) -> Option<(DataAttribute, Option<DataAttribute>)> {
-    let ListAttribute::Element(attributes) = element else { return None };
-    let (mut key, mut data) = (None, None);
-    for attribute in attributes {
-        match attribute {
-            SetElementAttribute::Key(found) => key = Some(found),
-            SetElementAttribute::Data(found) => data = Some(found),
-            _ => {}
-        }
+/// Returns an element's key or data. Of a verdict, only the chain is kept.
+fn data_in(element: &[u8], kind: u16) -> Option<DataAttribute> {
+    const VALUE: u16 = 1;
+    const VERDICT: u16 = 2;
+    const VERDICT_CHAIN: u16 = 2;
+    let data = values(element, kind).next()?;
+    if let Some(value) = values(data, VALUE).next() {
+        return Some(DataAttribute::Value(value.to_vec()));
     }
-    Some((key?, data))
+    let chain = values(data, VERDICT).flat_map(|verdict| values(verdict, VERDICT_CHAIN)).next()?;
+    let chain = CStr::from_bytes_until_nul(chain).ok()?.to_str().ok()?;
+    Some(DataAttribute::Verdict(vec![VerdictAttribute::Chain(chain.to_owned())]))
 }
 
 fn address_of(data: &DataAttribute) -> Option<IpAddr> {
