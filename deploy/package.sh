@@ -40,8 +40,8 @@ maintainer=$(sed -n 's/^maintainer = "\(.*\)"/\1/p' node/Cargo.toml)
 printf 'shoal (%s) stable; urgency=medium\n\n  * Release %s.\n\n -- %s  %s\n' \
     "$version" "$version" "$maintainer" "$(date -R)" >$stage/changelog
 mkdir -p target/debian
-"$tools/bin/cargo-deb" deb --package shoald --no-build --no-strip --deb-revision '' --compress-type gz \
-    --output "target/debian/$name.deb"
+"$tools/bin/cargo-deb" deb --package shoald --no-build --no-strip --deb-revision '' \
+    --compress-type gz --compress-system --output "target/debian/$name.deb"
 
 tarball=$stage/$name
 cp -r $root "$tarball"
