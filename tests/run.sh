@@ -27,6 +27,8 @@ fi
 
 # Snapshots are compared, never written.
 export INSTA_UPDATE=no
+# Cluster tests spend much of their time waiting, so two threads would leave two cores half idle.
+export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) < 4 ? 4 : $(nproc)))}
 step() { printf '\n== %s (after %d s)\n' "$*" "$SECONDS"; }
 
 step format

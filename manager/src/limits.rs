@@ -213,7 +213,7 @@ pub const LOG_READERS_MAX: usize = 256;
 /// HTTP/2 window, and waits while the queue is full.
 pub const LOG_BATCHES_QUEUED: usize = 4;
 
-/// The largest batch of log lines from a node. A node sends about 64 KiB, plus at most one line of 256 KiB.
+/// The largest batch of log lines from a node. A node sends about 64 KiB, plus at most one line of about 1 MiB.
 pub const LOG_BATCH_BYTES_MAX: usize = 2 << 20;
 
 /// How long a ready node may take to start publishing logs, enough to renew its session and connect.
