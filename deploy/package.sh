@@ -22,7 +22,7 @@ fi
 stage=target/package
 root=$stage/root
 rm -rf $stage
-mkdir -p $root/share/{man/man{1,8},bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
+mkdir -p $root/share/{doc/shoal,man/man{1,8},bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
 install -D --strip -t $root/bin "$programs"/{shoald,shoal,shoal-runtime}
 install -D -m 644 -t $root/lib/systemd/system deploy/package/systemd/*
 $root/bin/shoal man $root/share/man/man1
@@ -38,7 +38,7 @@ name=shoal_${version}_$(dpkg --print-architecture)
 maintainer=$(sed -n 's/^maintainer = "\(.*\)"/\1/p' node/Cargo.toml)
 # Debian requires a changelog.
 printf 'shoal (%s) stable; urgency=medium\n\n  * Release %s.\n\n -- %s  %s\n' \
-    "$version" "$version" "$maintainer" "$(date -R)" >$stage/changelog
+    "$version" "$version" "$maintainer" "$(date -R)" | gzip -9n >$root/share/doc/shoal/changelog.gz
 mkdir -p target/debian
 "$tools/bin/cargo-deb" deb --package shoald --no-build --no-strip --deb-revision '' \
     --compress-type gz --compress-system --output "target/debian/$name.deb"
@@ -46,6 +46,7 @@ mkdir -p target/debian
 tarball=$stage/$name
 cp -r $root "$tarball"
 cp LICENSE deploy/package/{daemon.json,install.sh} "$tarball"
+rm -r "$tarball"/share/doc
 mv "$tarball"/share/zsh/{vendor-completions,site-functions}
 sed -i 's|/usr/bin/shoal|/usr/local/bin/shoal|g' "$tarball"/lib/systemd/system/*
 tar --owner=0 --group=0 -C $stage -czf "target/debian/$name.tar.gz" "$name"

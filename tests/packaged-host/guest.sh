@@ -2,7 +2,7 @@
 # Runs inside the virtual machine of run.sh, once per boot. PHASE is "install" at the first boot and "reboot" at the second.
 set -Eeuo pipefail
 cd /test
-trap 'echo "FAILED at line $LINENO: $BASH_COMMAND"; journalctl --no-pager -b -n 60 -u "shoal*"' ERR
+trap 'echo "FAILED at line ${BASH_LINENO[0]} or $LINENO: $BASH_COMMAND"; journalctl --no-pager -b -n 60 -u "shoal*"' ERR
 
 step() { echo "== $* (after $SECONDS s)"; }
 equal() { [ "$1" = "$2" ] || { printf 'expected:\n%s\ngot:\n%s\n' "$2" "$1" && false; }; }
@@ -93,7 +93,7 @@ install_phase() {
 
     step upgrade
     dpkg -i next.deb
-    equal "$(readlink "/proc/$(pgrep -o -f 'shoal-runtime keep')/exe")" /usr/bin/shoal-runtime
+    cmp "/proc/$(pgrep -o -f 'shoal-runtime keep')/exe" /usr/bin/shoal-runtime
     eventually serving
     equal "$(ping_from_task)" OK
     equal "$(pids)" "$before"
