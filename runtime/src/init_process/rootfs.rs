@@ -67,6 +67,12 @@ fn check_directories<'a>(paths: impl Iterator<Item = &'a PathBuf>) -> Result<(),
 }
 
 fn overlay(lower: &[PathBuf], upper: &Path, work: &Path) -> rustix::io::Result<OwnedFd> {
+    // Before Linux 6.5, each failed attempt would also write an error to the kernel's log.
+    let names = nix::sys::utsname::uname().map_err(|_| Errno::NOSYS)?;
+    let release = names.release().to_string_lossy();
+    if release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok()).lt([6, 5]) {
+        return Err(Errno::NOSYS);
+    }
     let fs = fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)?;
     fsconfig_set_string(&fs, "source", "overlay")?;
     // fsconfig rejects strings over 255 bytes, so pass long paths as descriptors. They stay open until the mount
