@@ -111,7 +111,7 @@ impl Session {
                         self.send(ManagerKind::Assignments(Assignments { diff: diff.into() })).await?;
                     }
                     Some(SessionEvent::Close(reason)) => return Err(self.close_status(reason).into()),
-                    None => return Err(Status::resource_exhausted("the session was closed because the node stopped reading it").into()),
+                    None => return Err(Status::resource_exhausted("the session was closed because the manager stopped, or the node stopped reading it").into()),
                 },
                 frame = stream.message() => match frame {
                     Ok(Some(WorkerFrame { kind: Some(kind) })) => {
