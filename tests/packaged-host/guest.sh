@@ -4,7 +4,7 @@ set -Eeuo pipefail
 cd /test
 trap 'echo "FAILED at line ${BASH_LINENO[0]} or $LINENO: $BASH_COMMAND"; journalctl --no-pager -b -n 60 -u "shoal*"' ERR
 
-step() { echo "== $* (after $SECONDS s)"; }
+step() { echo "== $* ($(cut -d. -f1 /proc/uptime) s after boot)"; }
 equal() { [ "$1" = "$2" ] || { printf 'expected:\n%s\ngot:\n%s\n' "$2" "$1" && false; }; }
 contains() { [[ $1 == *"$2"* ]] || { printf 'expected "%s" in:\n%s\n' "$2" "$1" && false; }; }
 eventually() {
@@ -143,4 +143,5 @@ case ${PHASE:?} in
 install) install_phase ;;
 reboot) reboot_phase ;;
 esac
+step end
 echo "$PHASE passed"
