@@ -5,7 +5,7 @@ use std::time::Duration;
 use shoal_cluster_tests::{Client, HttpPoller, Swarm, run, wait_for};
 
 #[test]
-#[ignore = "needs the path of a static Traefik in SHOAL_TRAEFIK"]
+#[ignore = "needs the path of Traefik in SHOAL_TRAEFIK"]
 fn keeps_routing_through_a_daemon_restart_and_a_rolling_update() {
     let traefik = std::env::var("SHOAL_TRAEFIK").expect("SHOAL_TRAEFIK is not set");
     let mut swarm = Swarm::new(Client::Docker, 1, 0);
@@ -18,9 +18,12 @@ fn keeps_routing_through_a_daemon_restart_and_a_rolling_update() {
          --label traefik.http.routers.web.rule=PathPrefix(`/`) \
          --label traefik.http.services.web.loadbalancer.server.port=80 {first}"
     ));
+    // The program is mounted instead of pulled, and needs the host's ELF loader.
+    let libraries = ["/lib", "/lib64"].into_iter().filter(|path| std::path::Path::new(path).exists());
+    let libraries: String = libraries.map(|path| format!(" --mount type=bind,src={path},dst={path},ro")).collect();
     swarm.cli_ok(&format!(
         "service create -d --name traefik --network front -p 8080:80 --mount type=bind,src={traefik},dst=/traefik,ro \
-         --mount type=bind,src={},dst=/var/run/docker.sock {shell} /traefik --entrypoints.web.address=:80 \
+         --mount type=bind,src={},dst=/var/run/docker.sock {libraries} {shell} /traefik --entrypoints.web.address=:80 \
          --providers.swarm.refreshSeconds=1 --providers.providersThrottleDuration=100ms \
          --global.checkNewVersion=false",
         swarm.hosts[0].socket().display()
