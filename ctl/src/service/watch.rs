@@ -78,7 +78,7 @@ impl<'a> Watch<'a> {
                 Ok(poll) => {
                     self.last_response = Instant::now();
                     let outcome = self.process_poll(&poll);
-                    // A task that failed repeatedly may also have failed for the last time.
+                    // A task that failed repeatedly may also have used up its restart attempts.
                     let may_end = matches!(outcome, Ok(false) | Err(Error::NotConverged { .. }));
                     if (may_end && self.has_ended(&poll).await?) || outcome? {
                         return Ok(());

@@ -103,6 +103,7 @@ fn may_be_outdated(tables: &Tables, service: &Service) -> bool {
     let shared = tables.shared_spec(service.id, service.spec_version);
     let matches_spec = |spec: &Arc<TaskSpec>| shared.as_ref().is_some_and(|shared| same_spec(shared, spec));
     let is_outdated = |task: &&Arc<Task>| !is_current_by(matches_spec, (tables, service), task);
+    // Steady slots need no reconciling and are counted by spec version. The other, open slots are examined one by one.
     let has_others = tables.steady_slots(service.id).any(|(version, _)| version != service.spec_version);
     let mut in_open_slots = tables.open_slots(service.id).flat_map(|slot| tables.slot_tasks((service.id, slot)));
     (has_others && tables.service_tasks(service.id).filter(|task| is_live(task)).any(|task| is_outdated(&task)))
@@ -140,11 +141,11 @@ impl<'a> SlotView<'a> {
         let counts = |task: &&Arc<Task>| is_live(task) && !is_presumed_running(tables, service, task);
         let live = tasks.iter().copied().filter(counts);
         let (current, old): (Vec<_>, Vec<_>) = live.partition(|task| is_current(tables, service, task));
-        let settled = current.is_empty() && old.is_empty();
-        if settled && !is_finished(service, &tasks) {
+        let has_no_live_task = current.is_empty() && old.is_empty();
+        if has_no_live_task && !is_finished(service, &tasks) {
             return None;
         }
-        let ended_old = settled && tasks.last().is_some_and(|newest| !is_current(tables, service, newest));
+        let ended_old = has_no_live_task && tasks.last().is_some_and(|newest| !is_current(tables, service, newest));
         let frozen = match slot {
             Slot::Node(node) => !tables.node(node).is_some_and(|node| accepts_tasks(node)),
             Slot::Number(_) => false,
@@ -154,7 +155,7 @@ impl<'a> SlotView<'a> {
 
     /// Returns whether the update has work to do in this slot.
     fn is_dirty(&self) -> bool {
-        // Several tasks with the new spec are a migration, which is not part of the update.
+        // Only tasks with an old spec count. Two with the new spec mean that a drain is moving the slot.
         let differs = !self.old.is_empty() || self.ended_old;
         differs && !self.is_blocked()
     }
@@ -176,7 +177,7 @@ impl<'a> SlotView<'a> {
 
     /// Returns when a new task first ran or exited on its own. A task that was shut down before that, for example by a
     /// drain, does not count; its replacement does.
-    fn reached_at(&self, update: &Update<'_>) -> Option<Timestamp> {
+    fn ran_or_exited_at(&self, update: &Update<'_>) -> Option<Timestamp> {
         let ended = |task: &Arc<Task>| exited_on_its_own(task).then_some(task.status.timestamp);
         // A slot that was scaled away and then refilled starts over, even if its removed task is still stopping.
         let kept = self.new_tasks(update).filter(|task| task.desired != TaskState::Remove);
@@ -185,10 +186,10 @@ impl<'a> SlotView<'a> {
 
     /// Returns whether the slot counts against the update's parallelism.
     fn is_in_progress(&self, update: &Update<'_>) -> bool {
-        if self.is_blocked() || (self.new_tasks(update).next().is_none() && !self.is_taken_over(update)) {
+        if self.is_blocked() || (self.new_tasks(update).next().is_none() && !self.was_started_earlier(update)) {
             return false;
         }
-        match self.reached_at(update) {
+        match self.ran_or_exited_at(update) {
             None => !self.has_running_new_task() && self.tasks.last().is_some_and(|newest| is_live(newest)),
             Some(at) => update.now < at + update.config.delay,
         }
@@ -196,7 +197,7 @@ impl<'a> SlotView<'a> {
 
     /// Returns whether an earlier update already started the task that this one wants, for example if only a label has
     /// changed since.
-    fn is_taken_over(&self, update: &Update<'_>) -> bool {
+    fn was_started_earlier(&self, update: &Update<'_>) -> bool {
         let before = self.tasks.iter().nth_back(1);
         !self.current.is_empty() && before.is_some_and(|task| !is_current(update.tables, update.service, task))
     }
@@ -228,7 +229,7 @@ impl Update<'_> {
         let in_progress = self.slots.iter().filter(|slot| slot.is_in_progress(self)).count();
         let limit = match usize::try_from(self.config.parallelism) {
             Ok(0) | Err(_) => usize::MAX,
-            Ok(limit) => limit.saturating_add(self.surplus()).saturating_sub(in_progress),
+            Ok(limit) => limit.saturating_add(self.excess_replicas()).saturating_sub(in_progress),
         };
         let mut waiting: Vec<_> = self.slots.iter().filter(|slot| slot.is_untouched()).collect();
         // Update slots without a running task first, because that costs no availability.
@@ -251,7 +252,7 @@ impl Update<'_> {
                 None => self.start_slot(slot, plan),
             }
         }
-        let ends = self.slots.iter().filter_map(|slot| slot.reached_at(self)).map(|at| at + self.config.delay);
+        let ends = self.slots.iter().filter_map(|slot| slot.ran_or_exited_at(self)).map(|at| at + self.config.delay);
         if let Some(next) = ends.filter(|end| *end > self.now).min() {
             plan.wake_at(next);
         }
@@ -259,7 +260,7 @@ impl Update<'_> {
 
     /// Counts the new tasks that are unschedulable only because the service has more replicas than fit, as it had
     /// before the update. They do not count against the parallelism.
-    fn surplus(&self) -> usize {
+    fn excess_replicas(&self) -> usize {
         let desired_spec = &self.service.spec.task;
         let frees_capacity = |old: &&Arc<Task>| {
             let needs_as_much =
@@ -411,7 +412,7 @@ impl Update<'_> {
 
     /// Marks the update as completed once the monitor period has passed and every node's data path has converged.
     fn complete(&self, rolling_back: bool, plan: &mut Plan) {
-        let last = self.slots.iter().filter_map(|slot| slot.reached_at(self)).max().unwrap_or(self.started);
+        let last = self.slots.iter().filter_map(|slot| slot.ran_or_exited_at(self)).max().unwrap_or(self.started);
         let monitor_period = if self.config.delay >= self.config.monitor {
             self.config.delay + Duration::from_secs(1)
         } else {

@@ -29,7 +29,7 @@ pub struct GenericUsage {
     pub names: BTreeMap<String, u32>,
 }
 
-/// Returns whether the task counts for spreading.
+/// Returns whether the task counts when tasks are spread across nodes.
 #[must_use]
 pub fn is_active(task: &Task) -> bool {
     occupies(task) && task.desired <= TaskState::Complete

@@ -1,6 +1,7 @@
 //! Nodes of different format versions in one swarm.
 //!
-//! Most of these tests use version 0 as the older release and version 1 as the newer, so that every write is a newer one.
+//! Most of these tests use version 0 as the older release and version 1 as the newer, so that every write needs the
+//! newer version. The hosts are named `one`, `two` and so on.
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -56,8 +56,10 @@ impl DataPath<'_> {
             return Ok(());
         }
         let table = fallback_port_rules(&self.tag.table(), None, self.fallbacks).table;
-        let exists = found.iter().filter(|chain| chain.table == table && chain.uses == 1).count() == 2;
-        if exists == self.fallbacks.fallback_port_from.is_empty() { self.apply_fallback_rules() } else { Ok(()) }
+        // A complete table has two chains with one rule each.
+        let installed = found.iter().filter(|chain| chain.table == table && chain.uses == 1).count() == 2;
+        let wanted = !self.fallbacks.fallback_port_from.is_empty();
+        if installed == wanted { Ok(()) } else { self.apply_fallback_rules() }
     }
 
     pub(super) fn apply_fallback_rules(&mut self) -> Result<(), NetworkError> {

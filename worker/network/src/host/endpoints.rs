@@ -65,7 +65,7 @@ impl HostNetworks {
         Ok(())
     }
 
-    /// Waits until the managers have allocated the container's addresses on overlay networks. It keeps those that it has.
+    /// Waits until the managers have allocated the container's addresses on overlay networks. Existing ones are kept.
     ///
     /// # Errors
     /// Fails if the managers reject a request or do not reply in time.

@@ -2,7 +2,7 @@
 //!
 //! `channel` sends messages and matches replies to them. `route` and `nftables` encode plan steps and ruleset changes.
 //! `namespace` creates and mounts network namespaces. Everything here is synchronous and owned by one thread, because a
-//! netlink socket is tied to the namespace in which it was created. The plan makes all decisions.
+//! netlink socket is tied to the namespace in which it was created. Callers decide what to change.
 
 mod attribute;
 mod channel;

@@ -101,7 +101,7 @@ pub(super) fn failure(query: &[u8], transport: Transport) -> Verdict {
 }
 
 /// Returns whether a response matches the query's ID and question. Its records are not parsed: they may be cut off, and
-/// are the client's to judge.
+/// are left for the client to validate.
 pub(super) fn is_answer_to(query: &[u8], answer: &[u8]) -> bool {
     const RESPONSE: u8 = 0x80;
     let Some((header, body)) = answer.split_first_chunk::<HEADER>() else { return false };
