@@ -18,7 +18,7 @@ if [ ${#missing[@]} -gt 0 ]; then
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
 fi
 
-say "building (the first time it takes some ten to twenty minutes on two processors)"
+say "building (the first time it takes about ten minutes on two processors)"
 cargo build --release --locked --bin shoald --bin shoal --bin shoal-runtime
 bin=$PWD/target/release
 
