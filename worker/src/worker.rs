@@ -337,7 +337,7 @@ impl WorkerHandle {
         self.send_request(Request::Leave).await
     }
 
-    /// Reads and returns the host's name. If it has changed, the managers are told. The worker also does this
+    /// Reads and returns the host's name. If it has changed, reports it to the managers. The worker also does this
     /// periodically.
     pub fn refresh_hostname(&self) -> String {
         read_hostname(&self.parts.hostname);

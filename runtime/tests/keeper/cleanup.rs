@@ -10,7 +10,7 @@ use crate::fixture::{Fixture, cgroups_of};
 
 #[test]
 fn cleanup_stops_only_its_own_containers_and_keeper() {
-    // The fixture's keeper and its container stand for other software under the same cgroup parent.
+    // The fixture's keeper and its container represent other software under the same cgroup parent.
     let fixture = Fixture::new();
     let bystander = fixture.container("bystander", &["/bin/sleep", "1000"]);
     let bystander_pid = fixture.keeper.run(&bystander).unwrap().pid;

@@ -41,7 +41,7 @@ impl ConnectionLimit {
     }
 }
 
-/// What a connection is doing.
+/// The activity of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Activity {
     /// It has not sent a complete request yet.

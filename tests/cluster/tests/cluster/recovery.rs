@@ -52,7 +52,7 @@ fn recover_from_lost_quorum(client: Client, arguments: &[&str], history: u32) {
     wait_node(&swarm, &format!("host{} Ready Leader", SURVIVOR + 1));
     wait_node(&swarm, &format!("host{} Ready", WORKER + 1));
     wait_node(&swarm, &format!("host{} Ready", NEW_MANAGER + 1));
-    // Only the daemons were killed, but they stand for lost hosts.
+    // Only the daemons were killed, but they simulate lost hosts.
     swarm.hosts[SURVIVOR].shoal(&["swarm", "update", "--node-grace-period", "0s"]).ok();
     wait_node(&swarm, "host1 Down");
     let after: Vec<String> = [SURVIVOR, WORKER, NEW_MANAGER].map(|host| containers(&swarm, host)).into();

@@ -21,7 +21,7 @@ use super::{Action, ChainHook, Change, Family, Hook, IpFamily, Match, Rule, Tran
 /// The name of both tables. It needs no tag, because the namespace belongs to one container.
 const TABLE: &str = "shoal";
 
-/// What writes the packet mark into the destination MAC of a reply.
+/// The mechanism that writes the packet mark into the destination MAC of a reply.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum ReplyHook {
     /// A rule on the nftables egress hook (Linux 5.16).

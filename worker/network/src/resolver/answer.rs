@@ -199,7 +199,7 @@ impl Reply<'_> {
     }
 
     /// Encodes the response with as many records as fit. If any is left out, the client can retry over TCP, but older
-    /// versions of musl use what they got.
+    /// versions of musl use the truncated response.
     fn finish(&self, mut answer: Message) -> Verdict {
         let limit = match self.transport {
             Transport::Tcp => MESSAGE_BYTES,

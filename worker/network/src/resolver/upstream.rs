@@ -287,7 +287,7 @@ pub(super) mod tests {
     use super::super::answer::tests::query;
     use super::*;
 
-    /// A name server that responds only when the test says so.
+    /// A name server that responds only when the test triggers it.
     pub(crate) struct NameServer(UdpSocket);
 
     /// A query that a [`NameServer`] has received, and its sender.
