@@ -15,6 +15,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("manager/core", &["shoal-proto", "shoal-syntax"]),
     ("manager", &["shoal-proto", "shoal-manager-core"]),
     ("worker/core", &["shoal-proto"]),
+    ("worker/build", &["shoal-engine", "shoal-image", "shoal-network", "shoal-proto", "shoal-runtime", "shoal-syntax"]),
     ("worker/engine", &["shoal-proto", "shoal-runtime", "shoal-image", "shoal-network", "shoal-volume"]),
     ("worker/image", &["shoal-runtime", "shoal-syntax"]),
     ("worker/network", &["shoal-proto"]),
@@ -37,6 +38,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "node",
         &[
             "shoal-api",
+            "shoal-build",
             "shoal-manager",
             "shoal-worker",
             "shoal-engine",

@@ -1,0 +1,1 @@
+//! Tests of the builder through buildx and Compose.

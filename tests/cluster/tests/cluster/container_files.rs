@@ -1,0 +1,1 @@
+//! Tests of cp, diff, export, commit, image mounts and volumes-from.

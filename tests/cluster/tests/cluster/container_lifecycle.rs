@@ -1,0 +1,1 @@
+//! Tests of pause, update, restart policies and attach.

@@ -1,0 +1,1 @@
+//! Tests of privileged mode, devices, resource limits and shared namespaces.

@@ -1,0 +1,1 @@
+//! Tests of push, save, load, import and search.

@@ -1,0 +1,1 @@
+//! Tests of devices, privileged mode and shm size in services.

@@ -1,0 +1,1 @@
+//! Tests of the swarm API's behaviour that Docker's clients rely on.
