@@ -27,6 +27,10 @@ pub struct ContainerSpec {
     /// The image reference, as the user wrote it.
     pub image: String,
     pub labels: Labels,
+    /// Passed to OCI hooks, as part of the container's state.
+    pub annotations: Labels,
+    /// `ONBUILD` triggers, for an image that is committed from the container.
+    pub on_build: Vec<String>,
 
     /// Replaces the image's entrypoint and discards the image's command. `[""]` means no entrypoint.
     #[serde(rename = "command")]
@@ -46,6 +50,8 @@ pub struct ContainerSpec {
     /// Runs a minimal init as process 1.
     pub init: Option<bool>,
     pub tty: bool,
+    /// The initial size of the terminal, as `(rows, columns)`.
+    pub console_size: Option<(u16, u16)>,
     pub open_stdin: bool,
     /// Closes standard input when the first attached client closes it.
     pub stdin_once: bool,
@@ -65,6 +71,12 @@ pub struct ContainerSpec {
     pub log_driver: Option<LogDriver>,
 
     pub privileges: Privileges,
+    /// Grants all capabilities and all of the host's devices, and lifts the default confinement.
+    pub privileged: bool,
+    /// Mounts `/sys/fs/cgroup` writable. Defaults to `privileged`.
+    pub writable_cgroups: Option<bool>,
+    /// `HostConfig.SecurityOpt`, for inspect. Other fields hold what it means.
+    pub security_opt: Vec<String>,
     /// Overrides the daemon's `no-new-privileges` default.
     pub allow_new_privileges: bool,
     /// An AppArmor profile that the operator has loaded. It overrides `privileges`.
@@ -78,15 +90,29 @@ pub struct ContainerSpec {
     /// Replaces the default list, even if it is empty.
     pub readonly_paths: Option<Vec<String>>,
     pub host_namespaces: HostNamespaces,
+    /// The container whose PID namespace this one joins. It must be running when this one starts.
+    pub pid_container: Option<String>,
+    /// Applies unless the container shares the host's IPC namespace.
+    pub ipc_mode: IpcMode,
     pub sysctls: BTreeMap<String, String>,
 
     pub resources: Resources,
     /// CPU limits other than `NanoCpus`.
     pub cpu: CpuOptions,
+    pub blkio: BlkioOptions,
+    /// Makes processes wait at the memory limit instead of being killed. Only cgroup v1 supports it.
+    pub oom_kill_disable: bool,
     pub ulimits: Vec<Ulimit>,
     pub oom_score_adj: i32,
-    /// An absolute cgroup path.
+    /// A cgroup path, or the name of a systemd slice.
     pub cgroup_parent: Option<String>,
+    /// `HostConfig.Cgroup`, for inspect. As in Docker, it has no effect.
+    pub cgroup: Option<String>,
+
+    pub devices: Vec<DeviceMapping>,
+    /// Additional devices that the container may use, such as `c 189:* rwm`.
+    pub device_cgroup_rules: Vec<String>,
+    pub device_requests: Vec<DeviceRequest>,
 
     /// Makes the root file system read-only.
     pub read_only: bool,
@@ -98,14 +124,21 @@ pub struct ContainerSpec {
     pub binds: Vec<String>,
     /// The keys of `Config.Volumes`, for inspect.
     pub volumes: Vec<String>,
+    /// `CONTAINER[:ro|rw]`: the containers whose volumes and bind mounts this one also mounts.
+    pub volumes_from: Vec<String>,
+    pub image_mounts: Vec<ImageMount>,
+    /// Options of the writable layer.
+    pub storage_opt: Labels,
     /// The size of `/dev/shm` in bytes.
     pub shm_size: Option<u64>,
 
-    /// `default`, `bridge`, `host`, `none`, or the name of a network.
+    /// `default`, `bridge`, `host`, `none`, `container:ID`, or the name of a network.
     #[serde(rename = "mode")]
     pub network_mode: String,
-    /// The networks to attach to, in interface order. Empty in the modes `host` and `none`.
+    /// The networks to attach to, in interface order. Empty in the modes `host`, `none` and `container:ID`.
     pub networks: Vec<EndpointConfig>,
+    /// `HostConfig.Links`, as `CONTAINER[:ALIAS]`.
+    pub links: Vec<String>,
     /// Host ports that are published while the container runs.
     pub ports: Vec<PortRequest>,
     /// Exposed in addition to the image's ports, as `80/tcp`.
@@ -170,6 +203,19 @@ pub struct HostNamespaces {
     pub cgroup: bool,
 }
 
+/// A container's IPC namespace and `/dev/shm`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IpcMode {
+    #[default]
+    Private,
+    /// Its own, which other containers may join.
+    Shareable,
+    /// Its own namespace, without `/dev/shm`.
+    None,
+    /// Those of this container. It must be shareable, and running when this one starts.
+    Container(String),
+}
+
 /// Settings of the cpu and cpuset cgroup controllers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -180,10 +226,68 @@ pub struct CpuOptions {
     pub quota: Option<i64>,
     /// In microseconds.
     pub period: Option<u64>,
+    /// Microseconds of real-time scheduling per real-time period; -1 is unlimited.
+    pub realtime_runtime: Option<i64>,
+    /// In microseconds.
+    pub realtime_period: Option<u64>,
     /// A list such as `0-3,7`.
     pub cpuset_cpus: Option<String>,
     /// A list of NUMA nodes.
     pub cpuset_mems: Option<String>,
+}
+
+/// Block I/O weights and limits. Each list holds pairs of a block device's path on the host and a value.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BlkioOptions {
+    /// Relative weight, from 10 to 1000.
+    pub weight: Option<u16>,
+    pub weight_devices: Vec<(String, u16)>,
+    /// Bytes per second.
+    pub read_bps: Vec<(String, u64)>,
+    pub write_bps: Vec<(String, u64)>,
+    /// Operations per second.
+    pub read_iops: Vec<(String, u64)>,
+    pub write_iops: Vec<(String, u64)>,
+}
+
+/// A device of the host, or a directory of devices, that appears in the container.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeviceMapping {
+    pub host_path: String,
+    /// Empty means `host_path`.
+    pub container_path: String,
+    /// Any of `r` (read), `w` (write) and `m` (mknod). Empty means all three.
+    pub permissions: String,
+}
+
+/// A request for CDI devices or for GPUs, as in Docker's `DeviceRequests`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeviceRequest {
+    /// `cdi`, `nvidia`, `amd`, or empty to choose by `capabilities`.
+    pub driver: String,
+    /// The number of GPUs; -1 means all.
+    pub count: i64,
+    /// Qualified CDI names for the driver `cdi`; otherwise the indexes or UUIDs of GPUs.
+    pub device_ids: Vec<String>,
+    /// Alternatives, each a list of required capabilities such as `gpu`.
+    pub capabilities: Vec<Vec<String>>,
+    pub options: Labels,
+}
+
+/// A read-only mount of an image's files.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ImageMount {
+    /// The image reference, as the user wrote it.
+    pub source: String,
+    /// The image that `source` named when the container was created.
+    pub image_id: String,
+    pub target: String,
+    /// Mounts only this path of the image.
+    pub subpath: Option<String>,
 }
 
 /// A configured network namespace for a container to join.
@@ -211,6 +315,12 @@ pub struct MemoryFile {
 }
 
 impl ContainerSpec {
+    /// The container whose network namespace this one joins.
+    #[must_use]
+    pub fn network_container(&self) -> Option<&str> {
+        self.network_mode.strip_prefix("container:")
+    }
+
     /// Checks the name, the number of ports and the restart policy. Planning checks the rest.
     pub(crate) fn check(&self) -> Result<(), ContainerError> {
         check_name(&self.name)?;
