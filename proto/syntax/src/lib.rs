@@ -4,5 +4,8 @@
 
 #![forbid(unsafe_code)]
 
+pub mod dockerignore;
 pub mod duration;
+pub mod host_access;
 pub mod reference;
+pub mod wildcard;
