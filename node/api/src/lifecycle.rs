@@ -1,5 +1,5 @@
-//! The backend trait for standalone containers: their lifecycle, and connecting them to networks. Objects are
-//! identified as the client gave them. Requests for a task's container are rejected.
+//! The backend trait for the lifecycle of containers, and for connecting them to networks. Objects are identified as
+//! the client gave them. A task's container can be stopped, paused or removed, but not started or reconfigured.
 
 use std::time::Duration;
 
@@ -7,19 +7,19 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
 use crate::error::ApiError;
-use crate::process::ExecStreams;
-use crate::query::TerminalSize;
-use crate::types::{ContainerCreateRequest, ContainerCreateResponse, NetworkConnectRequest, NetworkDisconnectRequest};
+use crate::process::{AttachTarget, ExecStreams};
+use crate::query::{ContainerCreateQuery, TerminalSize};
+use crate::types::{
+    ContainerCreateRequest, ContainerCreateResponse, HostConfig, NetworkConnectRequest, NetworkDisconnectRequest,
+};
 
-/// Operations on standalone containers.
+/// Operations that change containers.
 #[async_trait]
 pub trait LifecycleBackend: Send + Sync + 'static {
-    /// Returns the container's ID, and a warning for each limit that the host cannot enforce. If `name` is empty, the
-    /// daemon generates one. If `platform` is not empty, the image must match it.
+    /// Returns the container's ID, and a warning for each limit that the host cannot enforce.
     async fn create_container(
         &self,
-        name: &str,
-        platform: &str,
+        query: ContainerCreateQuery,
         request: ContainerCreateRequest,
     ) -> Result<ContainerCreateResponse, ApiError>;
 
@@ -33,15 +33,28 @@ pub trait LifecycleBackend: Send + Sync + 'static {
     /// Sends a signal, by name or number.
     async fn kill_container(&self, id: &str, signal: &str) -> Result<(), ApiError>;
 
+    async fn pause_container(&self, id: &str) -> Result<(), ApiError>;
+
+    async fn unpause_container(&self, id: &str) -> Result<(), ApiError>;
+
+    /// Applies the resource limits and the restart policy that are set in `update`, and returns warnings.
+    async fn update_container(&self, id: &str, update: HostConfig) -> Result<Vec<String>, ApiError>;
+
     async fn rename_container(&self, id: &str, name: &str) -> Result<(), ApiError>;
 
     async fn remove_container(&self, id: &str, query: ContainerRemoveQuery) -> Result<(), ApiError>;
+
+    /// Removes the link that the container knows as `alias`.
+    async fn remove_link(&self, id: &str, alias: &str) -> Result<(), ApiError>;
 
     /// Starts waiting immediately. The returned future resolves to the exit code.
     async fn wait_container(&self, id: &str, condition: WaitCondition) -> Result<BoxFuture<'static, i64>, ApiError>;
 
     /// Attaches to the container's streams from now on. Works before the container starts.
     async fn attach_container(&self, id: &str, query: AttachQuery) -> Result<AttachedContainer, ApiError>;
+
+    /// Publishes the event for a client that has typed its detach keys.
+    fn report_detach(&self, target: &AttachTarget);
 
     async fn resize_container(&self, id: &str, size: TerminalSize) -> Result<(), ApiError>;
 
@@ -80,13 +93,14 @@ pub enum WaitCondition {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AttachQuery {
     pub stdin: bool,
-    pub stdout: bool,
-    pub stderr: bool,
+    /// If this is false, the client wants only the log, and the streams are empty.
+    pub stream: bool,
 }
 
 /// The streams of an attached container.
 #[derive(Debug)]
 pub struct AttachedContainer {
+    pub id: String,
     /// The container has a terminal, so its output is sent without stdcopy frames.
     pub tty: bool,
     /// False if the client attached before starting it.

@@ -19,6 +19,13 @@ pub enum ExecStarted {
     Failed(String),
 }
 
+/// The process that a client is attached to, by its full ID.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AttachTarget {
+    Container(String),
+    Exec(String),
+}
+
 /// A process's standard streams, as pipes or as a terminal.
 pub struct ExecStreams {
     /// Dropped when the client closes its side, at which point the process must see EOF. `None` if the exec was created

@@ -57,6 +57,7 @@ fn messages<T: Clone + Send + 'static>(
 
 fn local_message(event: LocalEvent) -> EventMessage {
     let kind = match event.kind {
+        LocalEventKind::Builder => "builder",
         LocalEventKind::Container => "container",
         LocalEventKind::Image => "image",
         LocalEventKind::Network => "network",

@@ -1,20 +1,20 @@
-//! API backend for standalone containers. Resolves network names and passes the requests to the worker.
+//! API backend for the lifecycle of containers. Resolves network names and passes the requests to the engine.
+//!
+//! Stopping or removing a task's container ends the task, and its service replaces it.
 
 use async_trait::async_trait;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use shoal_api::types::{
-    ContainerCreateRequest, ContainerCreateResponse, EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest,
+    ContainerCreateRequest, ContainerCreateResponse, HostConfig, NetworkConnectRequest, NetworkDisconnectRequest,
 };
 use shoal_api::{
-    ApiError, AttachQuery, AttachedContainer, ContainerRemoveQuery, ErrorKind, LifecycleBackend, StopQuery,
-    TerminalSize, WaitCondition,
+    ApiError, AttachQuery, AttachTarget, AttachedContainer, ContainerCreateQuery, ContainerRemoveQuery, ErrorKind,
+    LifecycleBackend, StopQuery, TerminalSize, WaitCondition,
 };
-use shoal_engine::{ContainerError, Engine, Owner, WaitFor};
-use shoal_image::Platform;
-use shoal_network::{AttachmentNetwork, EndpointConfig, HostNetworkError};
+use shoal_engine::{ContainerError, ContainerSpec, Engine, Owner, WaitFor};
+use shoal_network::{AttachmentNetwork, HostNetworkError};
 use shoal_proto::model::NetworkId;
-use shoal_runtime::host::HostSupport;
 
 use super::Daemon;
 use super::containers::{container_error, exec_streams};
@@ -26,26 +26,10 @@ use crate::convert;
 impl LifecycleBackend for Daemon {
     async fn create_container(
         &self,
-        name: &str,
-        platform: &str,
-        mut request: ContainerCreateRequest,
+        query: ContainerCreateQuery,
+        request: ContainerCreateRequest,
     ) -> Result<ContainerCreateResponse, ApiError> {
-        let name = match name {
-            "" => convert::generate_name(rand::random()),
-            name => name.to_owned(),
-        };
-        let warnings = convert::cgroup_warnings(&request.host_config, HostSupport::get());
-        convert::normalize_networking(&mut request).map_err(bad_request)?;
-        let networks = self.requested_networks(&request).await?;
-        let image = self.images().inspect(&request.config.image).ok();
-        if let Some(image) = image.as_ref().filter(|_| !platform.is_empty()) {
-            check_platform(&request.config.image, &image.platform, platform)?;
-        }
-        let exposed = image.map(|image| image.config.exposed_ports).unwrap_or_default();
-        let mut spec = convert::standalone_spec(name, request, &exposed).map_err(bad_request)?;
-        spec.networks = networks;
-        let id = self.worker.containers().create(spec).await.map_err(container_error)?;
-        Ok(ContainerCreateResponse { id, warnings })
+        self.create_standalone(query, request).await
     }
 
     async fn start_container(&self, id: &str) -> Result<(), ApiError> {
@@ -53,34 +37,77 @@ impl LifecycleBackend for Daemon {
     }
 
     async fn stop_container(&self, id: &str, stop: StopQuery) -> Result<(), ApiError> {
-        self.engine_for(id)?.stop(id, stop.signal, stop.grace).await.map_err(container_error)
+        let engine = self.worker.containers();
+        let view = engine.inspect(id).map_err(container_error)?;
+        // The engine would discard the waiting process of a task that has yet to start.
+        if view.record.owner == Owner::Client && !view.state.is_running() {
+            return Err(ApiError::not_modified());
+        }
+        engine.stop(id, stop.signal, stop.grace).await.map_err(prefixed(format!("cannot stop container: {id}")))
     }
 
     async fn restart_container(&self, id: &str, stop: StopQuery) -> Result<(), ApiError> {
-        self.engine_for(id)?.restart(id, stop.signal, stop.grace).await.map_err(container_error)
+        let engine = self.worker.containers();
+        let view = engine.inspect(id).map_err(container_error)?;
+        let restarted = if view.record.owner == Owner::Client && view.state.is_running() {
+            // A task runs only once, so its replacement is the restart.
+            engine.stop(id, stop.signal, stop.grace).await
+        } else {
+            self.engine_for(id)?.restart(id, stop.signal, stop.grace).await
+        };
+        restarted.map_err(prefixed(format!("Cannot restart container {id}")))
     }
 
     async fn kill_container(&self, id: &str, signal: &str) -> Result<(), ApiError> {
-        self.engine_for(id)?.kill(id, signal).await.map_err(|error| match error {
-            ContainerError::NotRunning(id) => {
-                ApiError::conflict(format!("Cannot kill container: {id}: Container {id} is not running"))
+        self.worker.containers().kill(id, signal).await.map_err(prefixed(format!("cannot kill container: {id}")))
+    }
+
+    async fn pause_container(&self, id: &str) -> Result<(), ApiError> {
+        self.worker.containers().pause(id).await.map_err(container_error)
+    }
+
+    async fn unpause_container(&self, id: &str) -> Result<(), ApiError> {
+        self.worker.containers().unpause(id).await.map_err(container_error)
+    }
+
+    async fn update_container(&self, id: &str, update: HostConfig) -> Result<Vec<String>, ApiError> {
+        let engine = self.engine_for(id)?;
+        let id = engine.inspect(id).map_err(container_error)?.record.id.clone();
+        let mut warnings = Vec::new();
+        let change = |current: &ContainerSpec| match convert::updated_spec(current, &update) {
+            Ok((spec, found)) => {
+                warnings = found;
+                Ok(spec)
             }
-            error => container_error(error),
-        })
+            Err(error) if error.is_conflict() => {
+                Err(ContainerError::Conflict(format!("Cannot update container {id}: {error}")))
+            }
+            Err(error) => Err(ContainerError::InvalidRequest(error.to_string())),
+        };
+        let mut unenforced = engine.update(&id, change).await.map_err(container_error)?;
+        unenforced.retain(|warning| !warnings.contains(warning));
+        Ok([warnings, unenforced].concat())
     }
 
     async fn rename_container(&self, id: &str, name: &str) -> Result<(), ApiError> {
         if name.is_empty() {
             return Err(ApiError::invalid_parameter("Neither old nor new names may be empty"));
         }
-        self.engine_for(id)?.rename(id, name).await.map_err(container_error)
+        self.engine_for(id)?.rename(id, name).await.map_err(|error| match error {
+            ContainerError::NameTaken { .. } => ApiError::conflict(format!("Error when allocating new name: {error}")),
+            error => container_error(error),
+        })
     }
 
     async fn remove_container(&self, id: &str, query: ContainerRemoveQuery) -> Result<(), ApiError> {
         if query.force && self.worker.containers().remove_unreadable(id).await.map_err(container_error)? {
             return Ok(());
         }
-        self.engine_for(id)?.remove(id, query.force, query.volumes).await.map_err(container_error)
+        self.worker.containers().remove(id, query.force, query.volumes).await.map_err(container_error)
+    }
+
+    async fn remove_link(&self, id: &str, alias: &str) -> Result<(), ApiError> {
+        self.engine_for(id)?.remove_link(id, alias).await.map_err(container_error)
     }
 
     async fn wait_container(&self, id: &str, condition: WaitCondition) -> Result<BoxFuture<'static, i64>, ApiError> {
@@ -94,13 +121,22 @@ impl LifecycleBackend for Daemon {
     }
 
     async fn attach_container(&self, id: &str, query: AttachQuery) -> Result<AttachedContainer, ApiError> {
-        let (tty, streams) = self.engine_for(id)?.attach(id, query.stdin).await.map_err(container_error)?;
-        let running = self.worker.containers().inspect(id).is_ok_and(|view| view.state.is_running());
-        Ok(AttachedContainer { tty, running, streams: exec_streams(streams) })
+        let engine = self.worker.containers();
+        let view = engine.inspect(id).map_err(container_error)?;
+        let (tty, streams) = engine.attach(id, query.stream, query.stdin).await.map_err(container_error)?;
+        let (id, running) = (view.record.id.clone(), view.state.is_running());
+        Ok(AttachedContainer { id, tty, running, streams: exec_streams(streams) })
+    }
+
+    fn report_detach(&self, target: &AttachTarget) {
+        match target {
+            AttachTarget::Container(id) => self.worker.containers().report_detach(id),
+            AttachTarget::Exec(id) => self.worker.containers().report_exec_detach(id),
+        }
     }
 
     async fn resize_container(&self, id: &str, size: TerminalSize) -> Result<(), ApiError> {
-        self.engine_for(id)?.resize(id, size.rows, size.columns).await.map_err(container_error)
+        self.worker.containers().resize(id, size.rows, size.columns).await.map_err(container_error)
     }
 
     async fn connect_network(&self, network: &str, request: NetworkConnectRequest) -> Result<(), ApiError> {
@@ -120,8 +156,8 @@ impl LifecycleBackend for Daemon {
 }
 
 impl Daemon {
-    /// Returns the engine for a request that changes a container. Fails for a task's container, which only its service
-    /// may change.
+    /// Returns the engine for a request that starts or reconfigures a container. Fails for a task's container, for
+    /// which only its service may do that.
     fn engine_for(&self, reference: &str) -> Result<&Engine, ApiError> {
         let engine = self.worker.containers();
         match engine.inspect(reference) {
@@ -134,49 +170,8 @@ impl Daemon {
         }
     }
 
-    /// Returns the networks for a new container: the one named by the network mode first, then the others.
-    async fn requested_networks(&self, request: &ContainerCreateRequest) -> Result<Vec<EndpointConfig>, ApiError> {
-        let mode = request.host_config.network_mode.as_str();
-        let endpoints = &request.networking_config.endpoints_config;
-        if matches!(mode, "host" | "none") {
-            let other = endpoints.keys().find(|name| *name != mode);
-            return match other {
-                None => Ok(Vec::new()),
-                Some(other) => Err(ApiError::invalid_parameter(format!(
-                    "conflicting options: a container with network mode {mode} cannot be connected to network {other}"
-                ))),
-            };
-        }
-        let mode = if matches!(mode, "" | "default") { "bridge" } else { mode };
-        let mut configs: Vec<EndpointConfig> = Vec::new();
-        let default_settings = EndpointSettings::default();
-        // Clients repeat the network mode's network in the endpoint list, along with its settings.
-        for name in [mode].into_iter().chain(endpoints.keys().map(String::as_str).filter(|name| *name != mode)) {
-            let network = self.attachment_network(if name == "default" { "bridge" } else { name }).await;
-            // Do not return 404 for a missing network, because clients would take it for a missing image and pull.
-            let network = network.map_err(|error| match error.kind {
-                ErrorKind::NotFound => ApiError::invalid_parameter(error.message),
-                _ => error,
-            })?;
-            let spec = convert::standalone_endpoint_spec(network, endpoints.get(name).unwrap_or(&default_settings))
-                .map_err(bad_request)?;
-            match configs.iter_mut().find(|known| known.network == network) {
-                Some(known) => {
-                    known.aliases.extend(spec.aliases);
-                    known.address = known.address.or(spec.address);
-                    known.address6 = known.address6.or(spec.address6);
-                    known.mac = known.mac.or(spec.mac);
-                    known.link_local.extend(spec.link_local);
-                    known.options.extend(spec.options);
-                }
-                None => configs.push(spec),
-            }
-        }
-        Ok(configs)
-    }
-
     /// Resolves a network name or ID to a network that a standalone container may join.
-    async fn attachment_network(&self, reference: &str) -> Result<AttachmentNetwork, ApiError> {
+    pub(super) async fn attachment_network(&self, reference: &str) -> Result<AttachmentNetwork, ApiError> {
         match reference {
             "bridge" => return Ok(AttachmentNetwork::Bridge),
             "host" => {
@@ -222,14 +217,10 @@ impl Daemon {
     }
 }
 
-/// Checks that an image matches the requested platform. A mismatch returns 404, so that the client pulls the image for
-/// that platform and retries.
-fn check_platform(image: &str, actual: &Platform, requested: &str) -> Result<(), ApiError> {
-    let requested = requested.parse::<Platform>().map_err(|error| ApiError::invalid_parameter(error.to_string()))?;
-    match requested.rank(actual) {
-        Some(_) => Ok(()),
-        None => Err(ApiError::not_found(format!(
-            "image {image} was found but does not match the specified platform: wanted {requested}, actual {actual}"
-        ))),
+/// Converts an engine error, and puts Docker's description of the request before it.
+fn prefixed(request: String) -> impl FnOnce(ContainerError) -> ApiError {
+    move |error| match container_error(error) {
+        error if matches!(error.kind, ErrorKind::NotModified) => error,
+        error => ApiError::new(error.kind, format!("{request}: {}", error.message)),
     }
 }

@@ -1,5 +1,6 @@
 //! Attaches clients to the standard streams of a container's main process.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
 
@@ -8,16 +9,33 @@ use tokio::net::unix::pipe;
 
 use crate::engine::runtime_id;
 use crate::exec::{ExecInput, Output, Terminal};
-use crate::{ContainerError, Engine, ExecOutput, ExecStreams, RunState};
+use crate::{ContainerError, ContainerView, Engine, ExecOutput, ExecStreams, RunState};
 
 impl Engine {
-    /// Returns whether the container has a terminal, and its streams from now on.
+    /// Returns whether the container has a terminal, and its streams from now on. They are empty unless `stream` is set.
     ///
     /// If the container is not running, its process is created first, so that no output is missed. If that fails, the
     /// streams are empty: clients attach before they start a container, and the start reports the same failure.
-    pub async fn attach(&self, reference: &str, stdin: bool) -> Result<(bool, ExecStreams), ContainerError> {
-        let record = self.inspect(reference)?.record;
+    pub async fn attach(
+        &self,
+        reference: &str,
+        stream: bool,
+        stdin: bool,
+    ) -> Result<(bool, ExecStreams), ContainerError> {
+        let ContainerView { record, paused, restarting, .. } = self.inspect(reference)?;
         let id = &record.id;
+        if paused || restarting.is_some() {
+            let reason = if paused {
+                "paused, unpause the container before attach"
+            } else {
+                "restarting, wait until the container is running"
+            };
+            return Err(ContainerError::Conflict(format!("container {reference} is {reason}")));
+        }
+        self.inner.publish_for(&record, "attach", BTreeMap::new());
+        if !stream {
+            return Ok((record.tty, ExecStreams::empty()));
+        }
         if !self.has_process(id) {
             self.check_not_shutting_down()?;
         }
@@ -35,10 +53,25 @@ impl Engine {
         Ok((record.tty, self.open_streams(id, stdin).await?))
     }
 
+    /// Publishes the event for a client that has typed its detach keys.
+    pub fn report_detach(&self, id: &str) {
+        self.inner.publish(id, "detach", BTreeMap::new());
+    }
+
     /// Sets the size of the container's terminal.
     pub async fn resize(&self, reference: &str, rows: u16, columns: u16) -> Result<(), ContainerError> {
-        let id = runtime_id(&self.resolve(reference)?)?;
-        self.blocking(move |inner| Ok(inner.keeper.resize(&id, rows, columns)?)).await
+        let ContainerView { record, state, .. } = self.inspect(reference)?;
+        if !state.has_process() {
+            return Err(ContainerError::NotRunning(record.id.clone()));
+        }
+        // As in Docker, this succeeds for a container without a terminal.
+        if record.tty {
+            let id = runtime_id(&record.id)?;
+            self.blocking(move |inner| Ok(inner.keeper.resize(&id, rows, columns)?)).await?;
+        }
+        let size = [("height".to_owned(), rows.to_string()), ("width".to_owned(), columns.to_string())];
+        self.inner.publish_for(&record, "resize", size.into());
+        Ok(())
     }
 
     async fn open_streams(&self, id: &str, stdin: bool) -> Result<ExecStreams, ContainerError> {

@@ -20,7 +20,7 @@ use crate::etc_files::{check_values, hosts, hosts_of_host, own_addresses, own_na
 use crate::events::now;
 use crate::memory_files::{mount_files, unmount_files};
 use crate::mounts::{MountContext, anonymous_name, image_volumes, mounts};
-use crate::plan::{ContainerPlan, PlanInput, plan};
+use crate::plan::{ContainerPlan, HostResources, PlanInput, limit_rootfs, plan};
 use crate::stored::{SPEC_FILE, StoredSpec};
 use crate::{ContainerError, ContainerSpec, Engine, Owner, RunState, Sandbox};
 
@@ -29,8 +29,10 @@ impl Engine {
     ///
     /// If the spec has an owner, the process is created immediately, and repeating the call has no effect. Otherwise the
     /// spec is stored, and the process and the network endpoint are created on the first attach or start.
-    pub async fn create(&self, spec: ContainerSpec) -> Result<String, ContainerError> {
+    pub async fn create(&self, mut spec: ContainerSpec) -> Result<String, ContainerError> {
         spec.check()?;
+        self.inherit_mounts(&mut spec)?;
+        self.pin_namespaces(&mut spec)?;
         spec.networks.iter().try_for_each(|attachment| self.inner.networks.check(attachment))?;
         let key = spec.owner.unwrap_or_else(|| ContainerKey::from_random(rand::random()));
         let id = container_id(key);
@@ -43,6 +45,8 @@ impl Engine {
         let stored = Arc::new(stored);
         // Before the permit is taken, so that an unreachable file server delays no other container.
         self.mount_volumes(&id, &stored).await?;
+        let _lock = self.lock(&id).await;
+        self.close_files(&id).await?;
         let _permit = self.inner.start_permits.acquire().await;
         self.blocking(move |inner| inner.create_owned(&id, &stored).map(|()| id)).await
     }
@@ -52,10 +56,8 @@ impl Engine {
             return Ok(id.clone());
         }
         let (images, name) = (&self.inner.images, &spec.image);
-        let reference =
-            Reference::parse(name).map_err(|error| ContainerError::invalid("image", name, error.to_string()))?;
-        let image = images.resolve_local(&reference).or_else(|| images.inspect(name).ok());
-        image.map(|image| image.id.to_string()).ok_or_else(|| ContainerError::NoSuchImage(reference.to_string()))
+        let named = Reference::parse(name).ok().and_then(|reference| images.resolve_local(&reference));
+        Ok(named.map_or_else(|| images.inspect(name), Ok)?.id.to_string())
     }
 
     /// Creates the endpoint and the process from the stored spec, unless the process exists. Requires the lock.
@@ -65,6 +67,7 @@ impl Engine {
             return Ok(());
         }
         let stored = self.inner.index.stored(id).ok_or_else(|| ContainerError::NotRunning(id.to_owned()))?;
+        self.close_files(id).await?;
         // The supervisor may not have handled the previous exit yet.
         self.release_endpoint(id).await?;
         let created = async {
@@ -94,8 +97,9 @@ impl Inner {
         let (dir, name) = (self.roots.dir(id), stored.spec.name.clone());
         self.unreadable.check_name(&name)?;
         let _reservation = self.index.reserve_name(&name, id)?;
-        let placeholder = (stored.spec.network_mode != "host").then(Sandbox::default);
-        let saved = self.plan(id, &stored, placeholder.as_ref()).and_then(|ContainerPlan { mut record, .. }| {
+        let placeholder = stored.spec.has_endpoint().then(Sandbox::default);
+        let planned = self.plan(id, &stored, placeholder.as_ref(), HostResources::default());
+        let saved = planned.and_then(|ContainerPlan { mut record, .. }| {
             (record.owner, record.network.namespace) = (Owner::User { prepared: false }, None);
             dir.save_record(&record)?;
             stored.save(&dir.file(SPEC_FILE))?;
@@ -149,13 +153,14 @@ impl Inner {
         self.delete_process(id)?;
         self.health.remove(id);
         let dir = self.roots.dir(id);
-        let mut planned = self.plan(id, stored, sandbox)?;
+        let mut planned = self.plan(id, stored, sandbox, self.host_resources(id, &stored.spec)?)?;
         planned.spec.resources.block_devices = crate::volumes::block_devices(&stored.spec, &planned.record);
         write_etc_files(&dir.exec, &stored.spec, sandbox, &planned.record.hostname, &self.defaults.dns)?;
         mount_files(&dir.memory_files(), &stored.spec.files)?;
         dir.save_record(&planned.record)?;
         let pid = i32::try_from(self.keeper.create(&planned.spec)?.pid).unwrap_or_default();
         self.index.insert(planned.record.clone(), RunState::Created { pid }, None);
+        self.publish_volume_mounts(&planned.record);
         self.hold_new_sockets(&planned.record);
         for warning in planned.warnings {
             tracing::warn!(container = planned.record.name, "{warning}");
@@ -164,16 +169,24 @@ impl Inner {
     }
 
     /// Creates the volumes and the root file system's directories, and plans the container.
-    fn plan(&self, id: &str, stored: &StoredSpec, sandbox: Option<&Sandbox>) -> Result<ContainerPlan, ContainerError> {
+    fn plan(
+        &self,
+        id: &str,
+        stored: &StoredSpec,
+        sandbox: Option<&Sandbox>,
+        host: HostResources,
+    ) -> Result<ContainerPlan, ContainerError> {
         let image = &self.images.inspect(&stored.image_id)?;
         let layers = self.images.layers(&image.id)?;
         let context = MountContext { key: stored.key, volumes: &self.volumes, layers: &layers };
-        let mounts = mounts(&stored.spec, &image.config.volumes, context)?;
+        let mut mounts = mounts(&stored.spec, &image.config.volumes, context)?;
         let mut rootfs = self.images.prepare_rootfs(id, &image.id)?;
+        limit_rootfs(&rootfs, &stored.spec.storage_opt)?;
+        mounts.extend(self.image_mounts(id, &stored.spec)?);
         rootfs.lower.push(self.mountpoints.clone());
         let created_at = self.index.get(id).map_or_else(now, |view| view.record.created_at);
         let (dir, defaults, host_name) = (&self.roots.dir(id), &self.defaults, &host_name());
-        plan(PlanInput { id, stored, image, rootfs, mounts, sandbox, dir, defaults, host_name, created_at })
+        plan(PlanInput { id, stored, image, rootfs, mounts, sandbox, host, dir, defaults, host_name, created_at })
     }
 
     /// Kills the container's process, if it has one, and removes it from the keeper.
@@ -197,7 +210,7 @@ impl Inner {
     }
 }
 
-fn write_etc_files(
+pub(crate) fn write_etc_files(
     directory: &Path,
     spec: &ContainerSpec,
     sandbox: Option<&Sandbox>,

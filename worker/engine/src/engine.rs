@@ -21,6 +21,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use crate::events::{LocalEvent, LocalEventFeed, LocalEventKind, LocalEvents, now};
 use crate::exec::Execs;
+use crate::files::OpenFiles;
 use crate::health::{HealthStore, was_healthy};
 use crate::index::Index;
 use crate::limits::{CONCURRENT_STARTS, EXIT_QUEUE};
@@ -85,6 +86,7 @@ pub(crate) struct Inner {
     pub(crate) index: Index,
     pub(crate) unreadable: UnreadableContainers,
     pub(crate) execs: Execs,
+    pub(crate) open_files: OpenFiles,
     pub(crate) health: HealthStore,
     pub(crate) shippers: Shippers,
     pub(crate) start_permits: Semaphore,
@@ -97,7 +99,7 @@ pub(crate) struct Inner {
     pub(crate) exits: mpsc::Sender<String>,
     /// Becomes true when the supervisor has restored the network endpoints of adopted containers.
     pub(crate) restored: watch::Sender<bool>,
-    events: LocalEvents,
+    pub(crate) events: LocalEvents,
     listener: Mutex<Option<Listener>>,
 }
 
@@ -126,6 +128,7 @@ impl Engine {
             index: Index::default(),
             unreadable: UnreadableContainers::default(),
             execs: Execs::default(),
+            open_files: OpenFiles::default(),
             health: HealthStore::default(),
             shippers: Shippers::default(),
             start_permits: Semaphore::new(CONCURRENT_STARTS),
@@ -138,6 +141,7 @@ impl Engine {
             listener: Mutex::new(None),
         });
         inner.load()?;
+        inner.publish_volume_changes();
         inner.adopt_dns_sockets();
         let weak = Arc::downgrade(&inner);
         thread::Builder::new()
@@ -263,12 +267,13 @@ impl Inner {
 
     fn adopt(
         &self,
-        record: ContainerRecord,
+        mut record: ContainerRecord,
         mut stored: Option<StoredSpec>,
         saved_exit: Option<&ExitInfo>,
         live: Option<ContainerState>,
     ) -> Result<(), ContainerError> {
-        let dir = self.roots.dir(&record.id);
+        let (id, paused) = (record.id.clone(), live.as_ref().is_some_and(|live| live.paused));
+        let dir = self.roots.dir(&id);
         let state = match (state_of(live, saved_exit), record.owner) {
             (RunState::Lost, Owner::User { prepared: false }) => RunState::Created { pid: 0 },
             (RunState::Lost, Owner::User { prepared: true }) => {
@@ -285,8 +290,11 @@ impl Inner {
         if let Some(stored) = &mut stored {
             // A rename writes the record first, so the spec has the old name if a crash interrupted it.
             stored.spec.name.clone_from(&record.name);
+            // An update writes the spec first.
+            record.resources.clone_from(&stored.spec.resources);
         }
         self.index.insert(record, state, stored);
+        self.index.with_entry(&id, |entry| entry.paused = paused);
         Ok(())
     }
 

@@ -14,7 +14,7 @@ use shoal_volume::VolumeError;
 pub enum ContainerError {
     #[error("No such container: {0}")]
     NotFound(String),
-    #[error("multiple containers have IDs that begin with {0}: use a longer prefix")]
+    #[error("multiple IDs found with provided prefix: {0}: use a longer prefix")]
     Ambiguous(String),
     #[error("container {0} is not running")]
     NotRunning(String),
@@ -22,8 +22,14 @@ pub enum ContainerError {
         "Conflict. The container name \"/{name}\" is already in use by container \"{holder}\". You have to remove (or rename) that container to be able to reuse that name."
     )]
     NameTaken { name: String, holder: String },
-    #[error("You cannot remove a running container {0}. Stop the container before attempting removal or force remove")]
-    Running(String),
+    #[error("Container {0} is restarting, wait until the container is running")]
+    Restarting(String),
+    /// The container's state or settings do not allow the request. The text is the whole message.
+    #[error("{0}")]
+    Conflict(String),
+    /// A bad value for which Docker has its own wording. The text is the whole message.
+    #[error("{0}")]
+    InvalidRequest(String),
     /// The container's files cannot be parsed. The message names the file, the cause and the remedy.
     #[error("{0}")]
     Unreadable(String),
@@ -31,14 +37,12 @@ pub enum ContainerError {
     Unchanged(String),
     #[error("No such exec instance: {0}")]
     ExecNotFound(String),
-    #[error("exec {0} has already been started: create a new one")]
-    ExecStarted(String),
+    #[error("Could not find the file {path} in container {container}")]
+    PathNotFound { path: String, container: String },
     #[error("configured logging driver does not support reading")]
     NoLog,
     #[error("invalid {field} '{value}': {remedy}")]
     Invalid { field: String, value: String, remedy: String },
-    #[error("No such image: {0}")]
-    NoSuchImage(String),
     #[error("no command specified, and image {0} has no default command")]
     NoCommand(String),
     #[error("invalid mount config for type \"bind\": bind source path does not exist: {}", .0.display())]
@@ -81,6 +85,7 @@ impl ContainerError {
     pub fn is_permanent(&self) -> bool {
         match self {
             Self::Invalid { .. } | Self::NoCommand(_) | Self::BindSourceMissing(_) | Self::Unreadable(_) => true,
+            Self::InvalidRequest(_) => true,
             Self::Keeper(KeeperError::Rejected(Failure::Invalid { .. } | Failure::Start(_))) => true,
             Self::Volume(error) => !error.is_temporary(),
             _ => false,

@@ -25,6 +25,7 @@ pub struct LocalEvent {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LocalEventKind {
+    Builder,
     Container,
     Image,
     Network,

@@ -23,8 +23,9 @@ use tokio::sync::watch;
 
 use crate::engine::{Inner, runtime_id};
 use crate::limits::EXEC_HISTORY;
+use crate::process::all_capabilities;
 use crate::threads::Work;
-use crate::{ContainerError, Engine};
+use crate::{ContainerError, ContainerView, Engine};
 
 /// A command to run in a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -37,7 +38,11 @@ pub struct ExecRequest {
     pub cwd: Option<String>,
     /// `USER[:GROUP]`; defaults to the container's user.
     pub user: Option<String>,
+    /// Grants all capabilities.
+    pub privileged: bool,
     pub tty: bool,
+    /// Kept for the client's connection, which recognizes them.
+    pub detach_keys: String,
     /// Rows and columns of the terminal.
     pub size: Option<(u16, u16)>,
     /// This and the next two fields select the streams to attach.
@@ -172,14 +177,12 @@ impl Engine {
     /// Creates an exec without starting it, and returns its ID. The container must be running.
     pub fn create_exec(&self, container: &str, request: ExecRequest) -> Result<String, ContainerError> {
         let view = self.inner.index.find(container)?;
-        if !view.state.is_running() {
-            return Err(ContainerError::NotRunning(view.record.id.clone()));
-        }
+        check_can_exec(&view, container)?;
         if request.args.is_empty() {
             return Err(ContainerError::invalid("exec command", "", "specify a command"));
         }
         let id = crate::plan::hex(&rand::rng().random::<[u8; 32]>());
-        let action = format!("exec_create: {}", request.args.join(" "));
+        let action = event_action("exec_create", &request);
         let exec = ExecView {
             id: id.clone(),
             container: view.record.id.clone(),
@@ -197,12 +200,15 @@ impl Engine {
     /// Starts an exec and returns its streams, or `None` if `detach` is set. If the command cannot be run, this fails
     /// and the exit code becomes 126 or 127.
     pub async fn start_exec(&self, id: &str, detach: bool) -> Result<Option<ExecStreams>, ContainerError> {
-        let (container, request, mut exited) = self.inner.execs.with(id, |exec| {
+        let container = self.inspect_exec(id)?.container;
+        check_can_exec(&self.inspect(&container)?, &container)?;
+        let (request, mut exited) = self.inner.execs.with(id, |exec| {
             if exec.view.running || exec.view.exit_code.is_some() {
-                return Err(ContainerError::ExecStarted(id.to_owned()));
+                let state = if exec.view.running { "is already running" } else { "has already run" };
+                return Err(ContainerError::Conflict(format!("exec command {id} {state}: create a new one")));
             }
             exec.view.running = true;
-            Ok((exec.view.container.clone(), exec.view.request.clone(), exec.exited.subscribe()))
+            Ok((exec.view.request.clone(), exec.exited.subscribe()))
         })?;
         let exec = id.to_owned();
         let handle =
@@ -222,6 +228,13 @@ impl Engine {
     /// Also works after the exec has exited.
     pub fn inspect_exec(&self, id: &str) -> Result<ExecView, ContainerError> {
         self.inner.execs.with(id, |exec| Ok(exec.view.clone()))
+    }
+
+    /// Publishes the event for a client that has typed its detach keys.
+    pub fn report_exec_detach(&self, id: &str) {
+        if let Ok(exec) = self.inspect_exec(id) {
+            self.inner.publish(&exec.container, "exec_detach", exec_attributes(id));
+        }
     }
 
     /// Kills an exec. Succeeds if it has already exited.
@@ -271,6 +284,7 @@ impl Inner {
         }
         spec.cwd.clone_from(&request.cwd);
         spec.user.clone_from(&request.user);
+        spec.capabilities = request.privileged.then(all_capabilities);
         spec.terminal = request.tty;
         spec.terminal_size = request.size;
         spec.stdin = request.stdin && !detach;
@@ -283,7 +297,7 @@ impl Inner {
                 return Err(error.into());
             }
         };
-        self.publish(container, &format!("exec_start: {}", request.args.join(" ")), exec_attributes(id));
+        self.publish(container, &event_action("exec_start", request), exec_attributes(id));
         let early = {
             let mut table = self.execs.lock();
             if let Some(exec) = table.execs.get_mut(id) {
@@ -293,7 +307,7 @@ impl Inner {
             table.early.get_mut(&handle.exec.0).map(|code| *code)
         };
         if let Some(code) = early {
-            self.finish_exec(id, code);
+            self.report_exec_exit(container, id, code);
         }
         Ok(handle)
     }
@@ -313,11 +327,15 @@ impl Inner {
             id
         };
         if let Some(id) = id {
-            self.finish_exec(&id, code);
-            let mut attributes = exec_attributes(&id);
-            attributes.insert("exitCode".to_owned(), code.to_string());
-            self.publish(container, "exec_die", attributes);
+            self.report_exec_exit(container, &id, code);
         }
+    }
+
+    fn report_exec_exit(&self, container: &str, id: &str, code: i32) {
+        self.finish_exec(id, code);
+        let mut attributes = exec_attributes(id);
+        attributes.insert("exitCode".to_owned(), code.to_string());
+        self.publish(container, "exec_die", attributes);
     }
 
     /// Marks the execs of a container that has exited as killed.
@@ -336,6 +354,25 @@ impl Inner {
             Ok(())
         });
     }
+}
+
+/// `reference` is the client's name for the container.
+fn check_can_exec(view: &ContainerView, reference: &str) -> Result<(), ContainerError> {
+    if view.restarting.is_some() {
+        Err(ContainerError::Restarting(view.record.id.clone()))
+    } else if view.paused {
+        Err(ContainerError::Conflict(format!("Container {reference} is paused, unpause the container before exec")))
+    } else if view.state.is_running() {
+        Ok(())
+    } else {
+        Err(ContainerError::NotRunning(view.record.id.clone()))
+    }
+}
+
+/// Docker writes a space after the program even if it has no arguments.
+fn event_action(action: &str, request: &ExecRequest) -> String {
+    let padding = if request.args.len() == 1 { " " } else { "" };
+    format!("{action}: {}{padding}", request.args.join(" "))
 }
 
 /// Docker's exit code for a command that could not be run.

@@ -1,7 +1,7 @@
 //! Runs health checks, keeps their latest results, and reports when a container becomes healthy or unhealthy.
 //!
-//! Each running container with a check has one monitor, which stops when the container exits. A marker file records
-//! that the container is healthy, so that it is still healthy after a restart of the daemon.
+//! Each running container with a check has one monitor, which stops when the container exits and skips checks while it
+//! is paused. A marker file records that the container is healthy, so that it still is after a restart of the daemon.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -176,9 +176,16 @@ impl Monitor {
                 () = tokio::time::sleep(pause) => {}
             }
             let Some(inner) = self.engine.upgrade() else { return };
+            let is_paused = || inner.index.get(&self.record.id).is_some_and(|view| view.paused);
+            if is_paused() {
+                continue;
+            }
             let result = self.probe(&Engine { inner: inner.clone() }).await;
             if self.state.borrow().is_finished() {
                 return;
+            }
+            if is_paused() {
+                continue;
             }
             let before = self.health.status;
             let in_start_period = self.since.elapsed() < self.check.start_period;
@@ -263,36 +270,31 @@ pub(crate) fn was_healthy(dir: &ContainerDir) -> bool {
     dir.file(HEALTHY_MARKER).exists()
 }
 
-/// Returns the start of a stream and discards the rest, because a check that cannot write would fail.
-async fn read_prefix(stream: Option<impl AsyncRead + Unpin>) -> Vec<u8> {
-    let mut output = Vec::new();
+/// Keeps the start of a stream and discards the rest, because a check that cannot write would fail.
+async fn read_prefix(stream: Option<impl AsyncRead + Unpin>, prefix: &mut Vec<u8>) {
     if let Some(mut stream) = stream {
         // A read error only truncates the output.
-        let _read = (&mut stream).take(HEALTH_OUTPUT_BYTES_MAX).read_to_end(&mut output).await;
+        let _read = tokio::io::copy(&mut (&mut stream).take(HEALTH_OUTPUT_BYTES_MAX), prefix).await;
         let _rest = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
     }
-    output
 }
 
 async fn run_probe(engine: &Engine, id: &str, timeout: Duration) -> Result<(i32, String), ContainerError> {
     let Some(streams) = engine.start_exec(id, false).await? else { return Ok((-1, String::new())) };
     let ExecOutput::Pipes { stdout, stderr } = streams.output else { return Ok((-1, String::new())) };
+    let (mut output, mut errors) = (Vec::new(), Vec::new());
     let completion = async {
-        let (mut output, errors) = tokio::join!(read_prefix(stdout), read_prefix(stderr));
+        tokio::join!(read_prefix(stdout, &mut output), read_prefix(stderr, &mut errors));
         streams.finished.await;
-        output.extend(errors);
-        output
     };
-    match tokio::time::timeout(timeout, completion).await {
-        Ok(output) => {
-            let code = engine.inspect_exec(id)?.exit_code.unwrap_or(-1);
-            Ok((code, String::from_utf8_lossy(&output).into_owned()))
-        }
-        Err(_) => {
-            engine.kill_exec(id).await?;
-            Ok((-1, format!("Health check exceeded timeout ({timeout:?})")))
-        }
+    let completed = tokio::time::timeout(timeout, completion).await.is_ok();
+    let output = String::from_utf8_lossy(&[output, errors].concat()).into_owned();
+    if completed {
+        return Ok((engine.inspect_exec(id)?.exit_code.unwrap_or(-1), output));
     }
+    engine.kill_exec(id).await?;
+    let separator = if output.is_empty() { "" } else { ": " };
+    Ok((-1, format!("Health check exceeded timeout ({timeout:?}){separator}{output}")))
 }
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);

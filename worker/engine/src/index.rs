@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
 
-use crate::restart::RestartState;
+use crate::restart_policy::RestartState;
 use crate::stored::StoredSpec;
-use crate::{ContainerError, ContainerRecord, ContainerView, RunState};
+use crate::{ContainerError, ContainerRecord, ContainerView, RestartPolicy, RunState};
 
 /// The mutex guards only the maps, and is never held across I/O.
 #[derive(Debug, Default)]
@@ -21,11 +21,13 @@ struct Maps {
 }
 
 #[derive(Debug)]
-struct Entry {
-    record: Arc<ContainerRecord>,
-    state: watch::Sender<RunState>,
-    stored: Option<Arc<StoredSpec>>,
-    lock: Arc<tokio::sync::Mutex<RestartState>>,
+pub(crate) struct Entry {
+    pub(crate) record: Arc<ContainerRecord>,
+    pub(crate) state: watch::Sender<RunState>,
+    pub(crate) stored: Option<Arc<StoredSpec>>,
+    pub(crate) paused: bool,
+    pub(crate) restart: RestartState,
+    lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Keeps other containers from taking a name. Dropping it frees the name, unless the container has it by then.
@@ -55,9 +57,21 @@ impl Index {
             entry.record = record;
             entry.state.send_replace(state);
         } else {
-            let (state, stored) = (watch::Sender::new(state), stored.map(Arc::new));
-            maps.entries.insert(record.id.clone(), Entry { record, state, stored, lock: Arc::default() });
+            let restart = RestartState::with_count(stored.as_ref().map_or(0, |stored| stored.restart_count));
+            let (id, state, stored) = (record.id.clone(), watch::Sender::new(state), stored.map(Arc::new));
+            maps.entries.insert(id, Entry { record, state, stored, paused: false, restart, lock: Arc::default() });
         }
+    }
+
+    /// Reads or changes an entry atomically. `work` must not block or use the index.
+    pub(crate) fn with_entry<T>(&self, id: &str, work: impl FnOnce(&mut Entry) -> T) -> Option<T> {
+        self.maps().entries.get_mut(id).map(work)
+    }
+
+    /// Cancels a pending automatic restart and wakes those who wait for it. Returns whether there was one.
+    pub(crate) fn cancel_restart(&self, id: &str) -> bool {
+        let cancel = |entry: &mut Entry| entry.state.send_if_modified(|_| entry.restart.pending.take().is_some());
+        self.with_entry(id, cancel).unwrap_or(false)
     }
 
     /// Changes a record and returns the result. A new name must have been reserved.
@@ -70,17 +84,12 @@ impl Index {
         Some(entry.view())
     }
 
-    /// Sets the state if `is_allowed` accepts the current one. Returns the record if the state was set.
-    pub(crate) fn transition(
-        &self,
-        id: &str,
-        is_allowed: impl FnOnce(&RunState) -> bool,
-        next: RunState,
-    ) -> Option<Arc<ContainerRecord>> {
-        let maps = self.maps();
-        let entry = maps.entries.get(id).filter(|entry| is_allowed(&entry.state.borrow()))?;
-        entry.state.send_replace(next);
-        Some(Arc::clone(&entry.record))
+    /// Sets the state if `is_allowed` accepts the current one.
+    pub(crate) fn transition(&self, id: &str, is_allowed: impl FnOnce(&RunState) -> bool, next: RunState) {
+        let mut maps = self.maps();
+        if let Some(entry) = maps.entries.get_mut(id).filter(|entry| is_allowed(&entry.state.borrow())) {
+            entry.set_state(next);
+        }
     }
 
     /// Removes a container, frees its name and wakes its watchers.
@@ -131,7 +140,7 @@ impl Index {
     }
 
     /// The container's lock. An unknown container gets a new one, because there is nothing left to protect.
-    pub(crate) fn lock_of(&self, id: &str) -> Arc<tokio::sync::Mutex<RestartState>> {
+    pub(crate) fn lock_of(&self, id: &str) -> Arc<tokio::sync::Mutex<()>> {
         self.maps().entries.get(id).map(|entry| Arc::clone(&entry.lock)).unwrap_or_default()
     }
 
@@ -141,8 +150,24 @@ impl Index {
 }
 
 impl Entry {
+    pub(crate) fn set_state(&mut self, state: RunState) {
+        self.paused = false;
+        self.state.send_replace(state);
+    }
+
+    /// The policy for the next exit.
+    pub(crate) fn restart_policy(&self) -> RestartPolicy {
+        self.stored.as_ref().map_or(RestartPolicy::No, |stored| stored.restart_policy())
+    }
+
     fn view(&self) -> ContainerView {
-        ContainerView { record: Arc::clone(&self.record), state: self.state.borrow().clone() }
+        ContainerView {
+            record: Arc::clone(&self.record),
+            state: self.state.borrow().clone(),
+            paused: self.paused,
+            restarting: self.restart.restarting().cloned(),
+            restart_count: self.restart.count,
+        }
     }
 }
 

@@ -24,6 +24,7 @@ mod error;
 mod etc_files;
 pub mod events;
 mod exec;
+mod files;
 mod health;
 mod held;
 mod index;
@@ -33,28 +34,33 @@ mod logs;
 mod memory_files;
 mod mounts;
 mod networks;
+mod pause;
 mod plan;
 mod process;
 mod ps;
 mod record;
 mod restart;
+mod restart_policy;
 mod runtime_events;
 mod shutdown;
 mod spec;
 mod stats;
+mod stop;
 mod stored;
 mod threads;
 mod unreadable;
+mod update;
 mod volumes;
 
 pub use engine::{Engine, EngineParts, Notification};
 pub use error::ContainerError;
 pub use exec::{ExecInput, ExecOutput, ExecRequest, ExecStreams, ExecView};
+pub use files::{ArchiveStream, CommitLayer, CopyOptions, PathStat};
 pub use health::{Health, HealthResult, HealthStatus};
 pub use held::{KEEPER_DIRECTORY, held_api_socket};
 pub use lifecycle::WaitFor;
 pub use logs::{LogQuery, LogRecord, OutputStream};
-pub use plan::ContainerDefaults;
+pub use plan::{CDI_SPEC_DIRS, ContainerDefaults, resource_warnings};
 pub use process::process_problems;
 pub use ps::Process;
 pub use record::{
@@ -63,7 +69,10 @@ pub use record::{
 };
 pub use restart::Supervisor;
 pub use shoal_runtime::defaults::{MASKED_PATHS, READONLY_PATHS, SHM_SIZE};
-pub use spec::{ContainerSpec, CpuOptions, HostNamespaces, MemoryFile, RestartPolicy, Sandbox};
+pub use spec::{
+    BlkioOptions, ContainerSpec, CpuOptions, DeviceMapping, DeviceRequest, HostNamespaces, ImageMount, IpcMode,
+    MemoryFile, RestartPolicy, Sandbox,
+};
 pub use stats::{InterfaceCounters, StatsSample, TrafficCounters};
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
-//! The container lifecycle: start, stop, restart, kill, rename, wait and remove. `restart` handles exits.
+//! The container lifecycle: start, rename, wait and remove. `stop` ends a run, and `restart` handles exits.
 //!
 //! Each change takes the container's lock. Anything that can take long happens outside it: waiting for an exit, and
-//! acquiring resources from other hosts. A container that is slow to stop or start can therefore still be killed or
-//! removed.
+//! acquiring resources from other hosts. A container that is slow to start can therefore still be removed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,22 +11,18 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use shoal_runtime::client::KeeperError;
 use shoal_runtime::failure::Failure;
-use shoal_runtime::signal::Signal;
 use tokio::sync::{OwnedMutexGuard, watch};
 
 use crate::engine::{Inner, runtime_id};
-use crate::limits::{KILL_WAIT, START_WAIT, STOP_TIMEOUT_SECONDS};
-use crate::process::parse_signal;
-use crate::restart::RestartState;
+use crate::limits::START_WAIT;
 use crate::spec::check_name;
 use crate::stored::{SPEC_FILE, StoredSpec};
-use crate::threads::Work;
-use crate::{ContainerError, ContainerRecord, Engine, ExitInfo, RunState};
+use crate::{ContainerError, ContainerRecord, Engine, ExitInfo, Notification, Owner, RunState};
 
 /// The condition of [`Engine::wait`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WaitFor {
-    /// Met immediately if the container is not running.
+    /// Met immediately unless the container is running, paused or restarting.
     NotRunning,
     NextExit,
     Removed,
@@ -42,100 +37,10 @@ impl Engine {
         self.check_not_shutting_down()?;
         let acquired = self.acquire_remote_resources(&id).await;
         let _lock = self.lock(&id).await;
-        self.start_locked(&id, acquired).await
+        self.start_on_request(&id, acquired).await
     }
 
-    /// Sends the stop signal, and SIGKILL after `timeout`. Both default to the container's settings. Returns when the
-    /// container has exited and released its ports.
-    ///
-    /// Fails with [`ContainerError::Unchanged`] if it is not running. An unreadable container can be stopped by its ID.
-    pub async fn stop(
-        &self,
-        reference: &str,
-        signal: Option<String>,
-        timeout: Option<Duration>,
-    ) -> Result<(), ContainerError> {
-        if let Some(state) = self.inner.unreadable.watch(reference) {
-            let timeout = timeout.unwrap_or(Duration::from_secs(STOP_TIMEOUT_SECONDS));
-            return self.stop_process(reference, state, signal, timeout).await;
-        }
-        let id = self.resolve(reference)?;
-        let lock = self.lock(&id).await;
-        self.set_should_run(&id, false).await?;
-        // Read under the lock: the restart policy may have been starting the container.
-        let (view, state) = (self.inspect(&id)?, self.watch(&id)?);
-        // An owner may stop a container whose start the recorded state does not show yet.
-        let has_owner = self.inner.index.stored(&id).is_none();
-        if view.state.is_finished() || !(has_owner || view.state.is_running()) {
-            self.release_endpoint(&id).await?;
-            return Err(ContainerError::Unchanged(id));
-        }
-        drop(lock);
-        let timeout = timeout.unwrap_or(Duration::from_secs(view.record.stop_timeout_s));
-        self.stop_process(&id, state, signal, timeout).await?;
-        let _lock = self.lock(&id).await;
-        self.release_endpoint(&id).await
-    }
-
-    /// Stops the container if it is running, then starts it. The exit in between does not trigger auto-removal.
-    pub async fn restart(
-        &self,
-        reference: &str,
-        signal: Option<String>,
-        timeout: Option<Duration>,
-    ) -> Result<(), ContainerError> {
-        let id = self.resolve(reference)?;
-        self.check_not_shutting_down()?;
-        self.lock(&id).await.requested = true;
-        let stopped = match self.stop(&id, signal, timeout).await {
-            Ok(()) | Err(ContainerError::Unchanged(_)) => Ok(self.acquire_remote_resources(&id).await),
-            Err(error) => Err(error),
-        };
-        let mut restart = self.lock(&id).await;
-        restart.requested = false;
-        self.start_locked(&id, stopped?).await
-    }
-
-    /// Sends a signal. After SIGKILL, returns when the container has exited and released its ports, as Docker does.
-    pub async fn kill(&self, reference: &str, signal: &str) -> Result<(), ContainerError> {
-        let view = self.inspect(reference)?;
-        let id = view.record.id.clone();
-        if !view.state.is_running() {
-            return self.kill_exited(id).await;
-        }
-        let signal = parse_signal(signal)?;
-        if signal == Signal::KILL {
-            let _lock = self.lock(&id).await;
-            self.set_should_run(&id, false).await?;
-        }
-        let sent = self.blocking_as(Work::Signal, move |inner| {
-            inner.keeper.signal(&runtime_id(&view.record.id)?, signal)?;
-            inner.publish_kill(&view.record.id, signal.number());
-            Ok(())
-        });
-        match sent.await {
-            // The container has just exited.
-            Err(ContainerError::Keeper(KeeperError::Rejected(Failure::WrongStatus { .. }))) => {
-                self.await_state(&id, KILL_WAIT, RunState::is_finished).await;
-                self.kill_exited(id).await
-            }
-            Ok(()) if signal == Signal::KILL => {
-                self.await_state(&id, KILL_WAIT, RunState::is_finished).await;
-                let _lock = self.lock(&id).await;
-                self.release_endpoint(&id).await
-            }
-            sent => sent,
-        }
-    }
-
-    /// Fails with [`ContainerError::NotRunning`] once the ports are free, because the caller may reuse them at once.
-    async fn kill_exited(&self, id: String) -> Result<(), ContainerError> {
-        let _lock = self.lock(&id).await;
-        self.release_endpoint(&id).await?;
-        Err(ContainerError::NotRunning(id))
-    }
-
-    /// Removes a container, and its anonymous volumes if `volumes` is set. A running container requires `force`.
+    /// Removes a container, and its anonymous volumes if `volumes` is set. An active container requires `force`.
     pub async fn remove(&self, reference: &str, force: bool, volumes: bool) -> Result<(), ContainerError> {
         let id = self.resolve(reference)?;
         if force {
@@ -146,8 +51,14 @@ impl Engine {
             }
         }
         let _lock = self.lock(&id).await;
-        if !force && self.inspect(&id).is_ok_and(|view| view.state.is_running()) {
-            return Err(ContainerError::Running(id));
+        if let Some(view) = self.inner.index.get(&id).filter(|view| view.is_active() && !force) {
+            let reason = match (view.paused, view.restarting) {
+                (true, _) => "paused and must be unpaused first",
+                (_, Some(_)) => "restarting: stop the container before removing or force remove",
+                (_, None) => "running: stop the container before removing or force remove",
+            };
+            let message = format!("cannot remove container {reference:?}: container is {reason}");
+            return Err(ContainerError::Conflict(message));
         }
         self.remove_locked(&id, volumes).await
     }
@@ -165,7 +76,8 @@ impl Engine {
 
     /// Starts to watch a container. The future returns its exit code when `condition` is met or it is removed.
     pub fn wait(&self, reference: &str, condition: WaitFor) -> Result<BoxFuture<'static, i32>, ContainerError> {
-        let (engine, id) = (self.clone(), self.resolve(reference)?);
+        let (engine, view) = (self.clone(), self.inspect(reference)?);
+        let id = view.record.id.clone();
         let mut state = self.watch(&id)?;
         // A short run can begin and end between two polls, so exits are compared instead of watching for the start.
         let initial = state.borrow().clone();
@@ -176,6 +88,9 @@ impl Engine {
             (WaitFor::Removed, _) => false,
         };
         let wait = async move {
+            if condition == WaitFor::NotRunning && view.restarting.is_some() {
+                engine.await_restart(&id).await;
+            }
             let code = state.wait_for(is_met).await.map_or(0, |state| state.exit_code());
             // The caller may reuse the ports at once. The supervisor does the same, and logs any failure.
             let _lock = engine.lock(&id).await;
@@ -194,7 +109,7 @@ impl Engine {
     }
 
     /// Takes the container's lock. Waits until the endpoints are restored, because that removes all unknown endpoints.
-    pub(crate) async fn lock(&self, id: &str) -> OwnedMutexGuard<RestartState> {
+    pub(crate) async fn lock(&self, id: &str) -> OwnedMutexGuard<()> {
         drop(self.inner.restored.subscribe().wait_for(|restored| *restored).await);
         self.inner.index.lock_of(id).lock_owned().await
     }
@@ -223,6 +138,22 @@ impl Engine {
         self.update_stored(id, |stored| stored.should_run = should_run).await
     }
 
+    /// Like [`Self::start_locked`], but also resets the restart count and delay.
+    pub(crate) async fn start_on_request(
+        &self,
+        id: &str,
+        acquired: Result<(), ContainerError>,
+    ) -> Result<(), ContainerError> {
+        let view = self.inspect(id)?;
+        if view.paused {
+            return Err(ContainerError::Conflict("cannot start a paused container, try unpause instead".to_owned()));
+        }
+        if !view.state.is_running() {
+            self.inner.index.with_entry(id, |entry| entry.restart.reset());
+        }
+        self.start_locked(id, acquired).await
+    }
+
     /// `acquired` is the result of [`Self::acquire_remote_resources`]. Its failure is handled like a failed start.
     pub(crate) async fn start_locked(
         &self,
@@ -236,7 +167,7 @@ impl Engine {
         self.check_not_shutting_down()?;
         let started = async {
             acquired?;
-            self.set_should_run(id, true).await?;
+            self.save_start(id).await?;
             self.prepare(id).await?;
             self.spawn_shipper(id);
             let (_permit, container) = (self.inner.start_permits.acquire().await, id.to_owned());
@@ -252,7 +183,17 @@ impl Engine {
         Ok(())
     }
 
+    /// Stores that the container should run, and its restart count.
+    async fn save_start(&self, id: &str) -> Result<(), ContainerError> {
+        let count = self.inspect(id)?.restart_count;
+        if self.inner.index.stored(id).is_some_and(|stored| stored.should_run && stored.restart_count == count) {
+            return Ok(());
+        }
+        self.update_stored(id, |stored| (stored.should_run, stored.restart_count) = (true, count)).await
+    }
+
     async fn abandon_start(&self, id: &str) -> Result<(), ContainerError> {
+        self.inner.index.cancel_restart(id);
         self.inner.volumes.release(id);
         self.set_should_run(id, false).await?;
         if self.inner.index.stored(id).is_some_and(|stored| stored.spec.auto_remove) {
@@ -264,30 +205,17 @@ impl Engine {
     }
 
     pub(crate) async fn remove_locked(&self, id: &str, volumes: bool) -> Result<(), ContainerError> {
+        // A copy that does not end must not keep the container from being removed.
+        let _stuck = self.close_files(id).await;
         // The network goes first, so that the ports are free when waiters learn of the removal.
         let disconnected = if self.inner.index.stored(id).is_some() { self.leave_networks(id).await } else { Ok(()) };
         let id = id.to_owned();
         self.blocking(move |inner| inner.remove(&id, volumes)).await.and(disconnected)
     }
 
-    pub(crate) async fn stop_process(
-        &self,
-        id: &str,
-        mut state: watch::Receiver<RunState>,
-        signal: Option<String>,
-        timeout: Duration,
-    ) -> Result<(), ContainerError> {
-        let (container, signal) = (id.to_owned(), signal.as_deref().map(parse_signal).transpose()?);
-        self.blocking_as(Work::Signal, move |inner| inner.request_stop(&container, signal, timeout)).await?;
-        // An error means that the container has been removed.
-        drop(state.wait_for(RunState::is_finished).await);
-        self.inner.publish(id, "stop", BTreeMap::new());
-        Ok(())
-    }
-
     /// Waits until the container's recorded state is `reached`. The state follows the keeper's events, which another
     /// thread handles, so it can lag behind the keeper's reply to a request.
-    async fn await_state(&self, id: &str, limit: Duration, reached: fn(&RunState) -> bool) {
+    pub(crate) async fn await_state(&self, id: &str, limit: Duration, reached: fn(&RunState) -> bool) {
         let Ok(mut state) = self.watch(id) else { return };
         if tokio::time::timeout(limit, state.wait_for(reached)).await.is_err() {
             tracing::warn!(container = id, ?limit, "timed out waiting for the container's state to change");
@@ -310,24 +238,15 @@ impl Inner {
         Err(error.into())
     }
 
-    fn request_stop(&self, id: &str, signal: Option<Signal>, timeout: Duration) -> Result<(), ContainerError> {
-        self.publish_kill(id, signal.map_or(libc::SIGTERM, Signal::number));
-        match self.keeper.stop(&runtime_id(id)?, signal, Some(timeout)) {
-            Err(KeeperError::Rejected(Failure::NotFound { .. })) => {
-                self.release_mounts(id);
-                self.index.transition(id, |state| !state.is_finished(), RunState::Lost);
-                Ok(())
-            }
-            outcome => Ok(outcome?),
-        }
-    }
-
-    fn publish_kill(&self, id: &str, signal: i32) {
-        self.publish(id, "kill", BTreeMap::from([("signal".to_owned(), signal.to_string())]));
-    }
-
     fn remove(&self, id: &str, volumes: bool) -> Result<(), ContainerError> {
         self.delete_process(id)?;
+        // The keeper's event for this exit may arrive when the container is no longer in the index.
+        if let Some(view) = self.index.get(id).filter(|view| view.record.owner == Owner::Client)
+            && let RunState::Running { started_at, .. } = view.state
+        {
+            let exit = ExitInfo { started_at, ..ExitInfo::unobserved("the container was removed") };
+            self.notify(view.record.key, Notification::Exited(exit));
+        }
         self.delete_files(id)?;
         self.volumes.release(id);
         if volumes && let Some(view) = self.index.get(id) {
@@ -343,12 +262,13 @@ impl Inner {
 
     fn rename(&self, record: &ContainerRecord, name: &str) -> Result<(), ContainerError> {
         if record.name == name {
-            return Err(ContainerError::NameTaken { name: name.to_owned(), holder: record.id.clone() });
+            let message = "Renaming a container with the same name as its current name";
+            return Err(ContainerError::InvalidRequest(message.to_owned()));
         }
         self.unreadable.check_name(name)?;
         let _reservation = self.index.reserve_name(name, &record.id)?;
         self.update_record(&record.id, |record| name.clone_into(&mut record.name))?;
-        self.publish(&record.id, "rename", BTreeMap::new());
+        self.publish(&record.id, "rename", BTreeMap::from([("oldName".to_owned(), format!("/{}", record.name))]));
         Ok(())
     }
 

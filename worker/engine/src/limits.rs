@@ -21,6 +21,11 @@ pub(crate) const RESTART_DELAY_MIN: Duration = Duration::from_millis(100);
 pub(crate) const RESTART_DELAY_MAX: Duration = Duration::from_secs(60);
 /// A run longer than this resets the restart delay, as in Docker.
 pub(crate) const RESTART_DELAY_RESET: Duration = Duration::from_secs(10);
+/// How long an automatic restart waits for that of a container it depends on: longer than any restart delay. The bound
+/// ends the wait of containers that depend on each other.
+pub(crate) const DEPENDENCY_WAIT: Duration = RESTART_DELAY_MAX.saturating_mul(2);
+/// How long after a stop's timeout the keeper sends SIGKILL, in case the daemon has exited and cannot.
+pub(crate) const KEEPER_KILL_DELAY: Duration = Duration::from_millis(100);
 /// Seconds between the stop signal and SIGKILL if the spec sets no timeout, as in Docker.
 pub(crate) const STOP_TIMEOUT_SECONDS: u64 = 10;
 /// How long to wait for the exit after SIGKILL. It is immediate unless the process is blocked on disk I/O.
@@ -40,6 +45,14 @@ pub(crate) const HEALTH_RESULTS_KEPT: usize = 5;
 pub(crate) const HEALTH_OUTPUT_BYTES_MAX: u64 = 4096;
 /// Characters of health check output in an "unhealthy" notification: one or two terminal lines.
 pub(crate) const HEALTH_REASON_LENGTH: usize = 200;
+/// Concurrent copies, exports, diffs and commits. Each blocks a thread for as long as its client takes.
+pub(crate) const COPY_THREADS: usize = 64;
+/// How long a start or removal waits for the container's copies before it cancels them, and then for them to end.
+pub(crate) const COPY_WAIT: Duration = Duration::from_secs(10);
+/// Size of one chunk of an archive on its way to a client.
+pub(crate) const COPY_CHUNK_BYTES: usize = 256 << 10;
+/// Chunks that wait for a slow client. A few keep both the disk and the socket busy.
+pub(crate) const COPY_CHUNKS: usize = 4;
 /// Bytes read from a log file at a time.
 pub(crate) const LOG_CHUNK_BYTES: usize = 64 << 10;
 /// The longest log entry that is parsed: 16 KiB of output with every byte escaped to six, plus attributes.

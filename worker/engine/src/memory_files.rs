@@ -65,7 +65,7 @@ fn mount_memory(dir: &Path, files: &[MemoryFile]) -> nix::Result<()> {
     let bytes: usize = files.iter().map(|file| file.data.len().next_multiple_of(PAGE)).sum();
     // The root directory is one more inode.
     let size = format!("mode=0700,size={},nr_inodes={}", bytes + PAGE, files.len() + 1);
-    let attempt = |options: &str| mount(Some("shoal"), dir, Some("tmpfs"), FLAGS, Some(options));
+    let attempt = |options: &str| mount(Some("tmpfs"), dir, Some("tmpfs"), FLAGS, Some(options));
     match attempt(&format!("{size},noswap")) {
         Err(Errno::EINVAL) => attempt(&size),
         outcome => outcome,

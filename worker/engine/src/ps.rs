@@ -1,5 +1,6 @@
 //! Lists a container's processes from `/proc`; see proc_pid_stat(5).
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -42,7 +43,11 @@ impl Engine {
     pub async fn processes(&self, name: &str) -> Result<Vec<Process>, ContainerError> {
         let view = self.inner.index.find(name)?;
         let id = view.record.id.clone();
+        if view.restarting.is_some() {
+            return Err(ContainerError::Restarting(id));
+        }
         let RunState::Running { pid, .. } = view.state else { return Err(ContainerError::NotRunning(id)) };
+        self.inner.publish_for(&view.record, "top", BTreeMap::new());
         self.blocking(move |_| {
             let failed = |error| ContainerError::file("read", PROC, error);
             let cgroup = cgroup_of(&Path::new(PROC).join(pid.to_string()), &id);

@@ -17,7 +17,7 @@ use shoal_proto::model::{ContainerKey, DnsConfig, HealthCheck, Labels, PortConfi
 
 use crate::events::now;
 use crate::stored::SPEC_FILE;
-use crate::{ContainerError, ContainerSpec};
+use crate::{ContainerError, ContainerSpec, DeviceMapping, DeviceRequest};
 
 pub(crate) const RECORD_FILE: &str = "record.json";
 const REMOVED_FILE: &str = "record.removed";
@@ -73,6 +73,17 @@ pub struct ContainerOptions {
     /// The AppArmor profile that confines the container, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub apparmor_profile: Option<String>,
+    pub privileged: bool,
+    pub devices: Vec<DeviceMapping>,
+    pub device_cgroup_rules: Vec<String>,
+    pub device_requests: Vec<DeviceRequest>,
+    /// The size of `/dev/shm` in bytes. Records before format version 4 have none.
+    pub shm_size: Option<u64>,
+    pub host_cgroup_namespace: bool,
+    pub shareable_ipc: bool,
+    /// The writable layer has always been mounted without overlayfs's `metacopy` and `redirect_dir`. Containers from
+    /// before format version 4 keep the kernel's defaults, because their files may depend on those features.
+    pub plain_layer: bool,
 }
 
 impl ContainerOptions {
@@ -86,6 +97,11 @@ impl ContainerOptions {
             oom_score_adj: spec.oom_score_adj,
             health_check: spec.health_check.clone(),
             apparmor_profile: apparmor_profile.map(str::to_owned),
+            privileged: spec.privileged,
+            devices: spec.devices.clone(),
+            device_cgroup_rules: spec.device_cgroup_rules.clone(),
+            device_requests: spec.device_requests.clone(),
+            ..Self::default()
         }
     }
 }
@@ -219,6 +235,20 @@ impl RunState {
 pub struct ContainerView {
     pub record: Arc<ContainerRecord>,
     pub state: RunState,
+    /// The processes are frozen. The state is still [`RunState::Running`].
+    pub paused: bool,
+    /// The exit after which the restart policy is about to start the container again.
+    pub restarting: Option<ExitInfo>,
+    /// Restarts by the restart policy since a client or a new daemon started the container.
+    pub restart_count: u32,
+}
+
+impl ContainerView {
+    /// Whether the container is running, paused or restarting.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        self.state.is_running() || self.restarting.is_some()
+    }
 }
 
 /// The daemon's data root and exec root.

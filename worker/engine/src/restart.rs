@@ -1,5 +1,8 @@
-//! Handles the exits of containers whose spec is stored: releases their endpoints, then applies auto-removal or the
-//! restart policy. At startup it also restores endpoints and handles the exits that happened while the daemon was down.
+//! Handles the exits of containers whose spec is stored: releases their endpoints, then removes them or performs the
+//! restart that `restart_policy` has decided on. At startup it also restores endpoints and handles the exits that
+//! happened while the daemon was down.
+//!
+//! A container is restarted after the containers whose namespaces it joins or that it links to.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,7 +11,7 @@ use shoal_network::ContainerRef;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::limits::{RESTART_DELAY_MAX, RESTART_DELAY_MIN, RESTART_DELAY_RESET};
+use crate::limits::DEPENDENCY_WAIT;
 use crate::{ContainerError, Engine, ExitInfo, RestartPolicy, RunState};
 
 /// The engine's background work.
@@ -16,17 +19,6 @@ use crate::{ContainerError, Engine, ExitInfo, RestartPolicy, RunState};
 pub struct Supervisor {
     engine: Engine,
     exits: mpsc::Receiver<String>,
-}
-
-/// The data that a container's lock protects.
-#[derive(Debug, Default)]
-pub(crate) struct RestartState {
-    /// A restart request is between its stop and its start.
-    pub(crate) requested: bool,
-    /// Consecutive automatic restarts.
-    count: u32,
-    /// The delay before the latest of them.
-    delay: Duration,
 }
 
 impl Supervisor {
@@ -45,9 +37,9 @@ impl Supervisor {
         let mut handlers = JoinSet::new();
         let mut active: BTreeSet<String> = engine.live_unreadable().into_iter().collect();
         for id in exited {
-            if let Some(delay) = engine.handle_exit(&id).await {
+            if let Some((exit, delay)) = engine.handle_exit(&id).await {
                 active.insert(id.clone());
-                handlers.spawn(engine.clone().restart_after(id, delay));
+                handlers.spawn(engine.clone().restart_after(id, exit, delay));
             }
         }
         let live = engine.inner.index.all().into_iter().filter(|view| view.state.has_process());
@@ -58,8 +50,8 @@ impl Supervisor {
             while handlers.try_join_next().is_some() {}
             let engine = engine.clone();
             handlers.spawn(async move {
-                if let Some(delay) = engine.handle_exit(&id).await {
-                    engine.restart_after(id, delay).await;
+                if let Some((exit, delay)) = engine.handle_exit(&id).await {
+                    engine.restart_after(id, exit, delay).await;
                 }
             });
         }
@@ -73,30 +65,35 @@ impl Engine {
         for view in self.inner.index.all() {
             let id = view.record.id.clone();
             let Some(spec) = self.spec(&id) else { continue };
-            if view.state.has_process() && spec.network_mode != "host" {
+            if view.state.has_process() && spec.has_endpoint() {
                 live.push((id, spec.name, spec.networks));
-            } else if matches!(view.state, RunState::Exited(_)) {
+            } else if let RunState::Exited(exit) = view.state {
                 if spec.restart_policy == RestartPolicy::Always {
                     self.set_should_run(&id, true).await?;
                 }
-                exited.push(id);
+                exited.push((id, exit));
             }
         }
         self.inner.networks.restore(&live).await?;
-        Ok(exited)
+        for (id, exit) in &exited {
+            self.inner.index.with_entry(id, |entry| entry.restart.on_daemon_start(entry.restart_policy(), exit));
+        }
+        Ok(exited.into_iter().map(|(id, _)| id).collect())
     }
 
-    /// Cleans up after an exit. Returns the delay before the restart, if the policy asks for one.
-    async fn handle_exit(&self, id: &str) -> Option<Duration> {
-        let mut restart = self.lock(id).await;
-        let stored = self.inner.index.stored(id).filter(|_| !restart.requested)?;
-        let RunState::Exited(exit) = self.inner.index.get(id)?.state else { return None };
+    /// Cleans up after an exit. Returns the exit and the delay if a restart is pending.
+    async fn handle_exit(&self, id: &str) -> Option<(ExitInfo, Duration)> {
+        let _lock = self.lock(id).await;
+        let has_exited = matches!(self.inner.index.get(id)?.state, RunState::Exited(_));
+        let restart = self.inner.index.with_entry(id, |entry| entry.restart.clone())?;
+        let stored = self.inner.index.stored(id).filter(|_| restart.requests == 0)?;
         let spec = &stored.spec;
-        let policy = if stored.should_run && !spec.auto_remove { spec.restart_policy } else { RestartPolicy::No };
-        let delay = restart.next_delay(policy, &exit);
-        let cleaned = if spec.auto_remove {
+        let awaits_reboot = self.check_not_shutting_down().is_err() && stored.restart_policy() != RestartPolicy::No;
+        let cleaned = if !has_exited {
+            Ok(())
+        } else if spec.auto_remove {
             self.remove_locked(id, true).await
-        } else if delay.is_some() {
+        } else if restart.pending.is_some() || awaits_reboot {
             let released = self.release_endpoint(id).await;
             self.inner.networks.reserve_addresses(ContainerRef { id, name: &spec.name }, &spec.networks);
             released
@@ -107,63 +104,65 @@ impl Engine {
             let error = &error as &dyn std::error::Error;
             tracing::warn!(container = id, error, "failed to clean up after a container exited");
         }
-        delay
+        Some((restart.pending?, restart.delay))
     }
 
-    async fn restart_after(self, id: String, delay: Duration) {
+    async fn restart_after(self, id: String, exit: ExitInfo, delay: Duration) {
         tokio::time::sleep(delay).await;
-        if self.check_not_shutting_down().is_err() {
+        // After a timeout, the start reports the dependency that is not running.
+        let _timed_out = tokio::time::timeout(DEPENDENCY_WAIT, self.await_dependencies(&id)).await;
+        // A client may start, stop or remove the container at any time until the lock is taken.
+        if self.pending_restart(&id).as_ref() != Some(&exit) {
             return;
         }
         let acquired = self.acquire_remote_resources(&id).await;
         let _lock = self.lock(&id).await;
-        // The user may have started, stopped or removed the container in the meantime.
-        if self.has_process(&id) {
-            return;
-        }
-        if !self.should_run(&id) {
-            return self.inner.volumes.release(&id);
-        }
-        if let Err(error) = self.start_locked(&id, acquired).await {
+        let outcome = match self.pending_restart(&id) {
+            Some(pending) if pending == exit => self.start_locked(&id, acquired).await,
+            Some(_) => Ok(()),
+            None => self.release_unused_resources(&id).await,
+        };
+        if let Err(error) = outcome {
             tracing::warn!(container = id, error = &error as &dyn std::error::Error, "failed to restart a container");
         }
     }
-}
 
-impl RestartState {
-    /// Counts an exit, and returns the delay before the restart. `None` means no restart, and resets the backoff.
-    fn next_delay(&mut self, policy: RestartPolicy, exit: &ExitInfo) -> Option<Duration> {
-        let restarts = match policy {
-            RestartPolicy::No => false,
-            RestartPolicy::Always | RestartPolicy::UnlessStopped => true,
-            RestartPolicy::OnFailure(limit) => exit.code != 0 && (limit == 0 || self.count < limit),
-        };
-        if !restarts {
-            *self = Self::default();
-            return None;
+    async fn await_dependencies(&self, id: &str) {
+        let Some(stored) = self.inner.index.stored(id) else { return };
+        let linked = stored.spec.links.iter().filter_map(|link| link.split(':').next());
+        let references = stored.spec.joined_containers().chain(linked);
+        let dependencies: Vec<String> = references.filter_map(|reference| self.resolve(reference).ok()).collect();
+        for dependency in dependencies {
+            self.await_restart(&dependency).await;
         }
-        self.count += 1;
-        self.delay = if exit.finished_at.since(exit.started_at) > RESTART_DELAY_RESET {
-            RESTART_DELAY_MIN
-        } else {
-            (self.delay * 2).clamp(RESTART_DELAY_MIN, RESTART_DELAY_MAX)
-        };
-        Some(self.delay)
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    /// Returns when the container has no pending restart.
+    pub(crate) async fn await_restart(&self, id: &str) {
+        let Ok(mut state) = self.watch(id) else { return };
+        while self.pending_restart(id).is_some() && state.changed().await.is_ok() {}
+    }
 
-    #[test]
-    fn the_delay_doubles_until_the_retry_limit_and_a_long_run_resets_it() {
-        let long = ExitInfo::unobserved("");
-        let short = ExitInfo { started_at: long.finished_at, ..long.clone() };
-        let mut state = RestartState::default();
-        let delays = [&short, &short, &long, &short]
-            .map(|exit| state.next_delay(RestartPolicy::OnFailure(3), exit).map(|delay| delay.as_millis()));
-        assert_eq!(delays, [Some(100), Some(200), Some(100), None]);
-        assert_eq!(state.next_delay(RestartPolicy::OnFailure(0), &ExitInfo { code: 0, ..short }), None);
+    /// Cancels a pending restart, and returns whether there was one. Requires the lock.
+    pub(crate) async fn cancel_restart(&self, id: &str) -> Result<bool, ContainerError> {
+        let was_pending = self.inner.index.cancel_restart(id);
+        if was_pending {
+            self.release_unused_resources(id).await?;
+        }
+        Ok(was_pending)
+    }
+
+    /// Releases the volumes and addresses that were acquired for a restart that does not happen.
+    async fn release_unused_resources(&self, id: &str) -> Result<(), ContainerError> {
+        let is_requested = self.inner.index.with_entry(id, |entry| entry.restart.requests > 0).unwrap_or(false);
+        if is_requested || self.has_process(id) {
+            return Ok(());
+        }
+        self.inner.volumes.release(id);
+        self.leave_networks(id).await
+    }
+
+    fn pending_restart(&self, id: &str) -> Option<ExitInfo> {
+        self.inner.index.with_entry(id, |entry| entry.restart.pending.clone())?
     }
 }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Weak;
+use std::sync::atomic::Ordering;
 
 use shoal_proto::model::Timestamp;
 use shoal_runtime::client::{Events, Takeover};
@@ -12,7 +13,7 @@ use shoal_runtime::signal::Signal;
 use shoal_runtime::state::{ContainerState, ContainerStatus, Event, ExitStatus};
 
 use crate::engine::Inner;
-use crate::{ExitInfo, Notification, Owner, RunState};
+use crate::{ExitInfo, Notification, Owner, RestartPolicy, RunState};
 
 /// Runs until the engine is dropped.
 pub(crate) fn follow_keeper(engine: &Weak<Inner>, events: &Events) {
@@ -70,10 +71,16 @@ impl Inner {
         }
     }
 
+    /// Like `on_exited`, it publishes the event inside the change of state. A client that sees the event then finds the
+    /// new state, and a request that waits for the state publishes its own event later.
     fn on_started(&self, id: &str, running: RunState) {
-        if let Some(record) = self.index.transition(id, |state| matches!(state, RunState::Created { .. }), running) {
-            self.publish_for(&record, "start", BTreeMap::new());
-        }
+        self.index.with_entry(id, |entry| {
+            if matches!(*entry.state.borrow(), RunState::Created { .. }) {
+                self.publish_for(&entry.record, "start", BTreeMap::new());
+                entry.restart.pending = None;
+                entry.set_state(running);
+            }
+        });
     }
 
     fn on_exited(&self, id: &str, exit: ExitInfo) {
@@ -86,9 +93,18 @@ impl Inner {
         if view.record.owner == Owner::Client {
             self.notify(view.record.key, Notification::Exited(exit.clone()));
         }
-        let attributes = BTreeMap::from([("exitCode".to_owned(), exit.code.to_string())]);
-        self.index.transition(id, |state| !state.is_finished(), RunState::Exited(exit));
-        self.publish_for(&view.record, "die", attributes);
+        let has_run = exit.started_at != Timestamp::default();
+        let duration = if has_run { exit.finished_at.since(exit.started_at).as_secs() } else { 0 };
+        let attributes = [("exitCode", exit.code.to_string()), ("execDuration", duration.to_string())];
+        self.index.with_entry(id, |entry| {
+            self.publish_for(&entry.record, "die", attributes.map(|(key, value)| (key.to_owned(), value)).into());
+            if !entry.state.borrow().is_finished() {
+                let may_restart = (has_run || view.state.is_running()) && !self.shutting_down.load(Ordering::SeqCst);
+                let policy = if may_restart { entry.restart_policy() } else { RestartPolicy::No };
+                entry.restart.on_exit(policy, &exit);
+                entry.set_state(RunState::Exited(exit));
+            }
+        });
         if view.record.owner != Owner::Client {
             // If the supervisor has stopped, the next daemon handles the exit.
             let _stopped = self.exits.blocking_send(id.to_owned());

@@ -46,6 +46,7 @@ impl Engine {
     async fn stop_one_for_shutdown(&self, id: String) {
         // A start that began before the shutdown holds the lock until the container runs.
         drop(self.lock(&id).await);
+        self.inner.index.cancel_restart(&id);
         let stopped = match (self.inner.index.get(&id), self.watch(&id)) {
             (Some(view), Ok(state)) if view.state.is_running() => {
                 let grace = Duration::from_secs(view.record.stop_timeout_s);

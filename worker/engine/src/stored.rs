@@ -3,6 +3,7 @@
 //! The spec is flat, but the released file format spreads its fields over nested JSON objects. [`SECTIONS`] lists where
 //! the fields of format version 1 belong. Every other field goes into `options`, so new fields need no change here.
 
+use std::num::NonZeroU32;
 use std::path::Path;
 use std::{fs, io};
 
@@ -11,7 +12,7 @@ use serde_json::{Map, Value, json};
 use shoal_fs::state_file::{self, Durability};
 use shoal_proto::model::ContainerKey;
 
-use crate::{ContainerError, ContainerSpec};
+use crate::{ContainerError, ContainerSpec, RestartPolicy};
 
 /// The file's name in the container's directory.
 pub(crate) const SPEC_FILE: &str = "person.json";
@@ -36,6 +37,8 @@ pub(crate) struct StoredSpec {
     pub(crate) spec: ContainerSpec,
     /// The container was started, and has not been stopped or killed on request since.
     pub(crate) should_run: bool,
+    /// The restart count at the latest start.
+    pub(crate) restart_count: u32,
     /// The sections without the spec's fields. Earlier releases wrote more keys, which are written back unchanged.
     sections: Value,
 }
@@ -47,11 +50,18 @@ struct File {
     image: String,
     spec: Value,
     wanted: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    restart_count: Option<NonZeroU32>,
 }
 
 impl StoredSpec {
     pub(crate) fn new(key: ContainerKey, image_id: String, spec: ContainerSpec) -> Self {
-        Self { key, image_id, spec, should_run: false, sections: Value::Null }
+        Self { key, image_id, spec, should_run: false, restart_count: 0, sections: Value::Null }
+    }
+
+    /// The policy for the next exit.
+    pub(crate) fn restart_policy(&self) -> RestartPolicy {
+        if self.should_run && !self.spec.auto_remove { self.spec.restart_policy } else { RestartPolicy::No }
     }
 
     /// Returns `None` if the file does not exist.
@@ -87,7 +97,8 @@ impl TryFrom<File> for StoredSpec {
             }
         }
         let spec = serde_json::from_value(fields.into()).map_err(|error| error.to_string())?;
-        Ok(Self { key: file.key, image_id: file.image, spec, should_run: file.wanted, sections })
+        let restart_count = file.restart_count.map_or(0, NonZeroU32::get);
+        Ok(Self { key: file.key, image_id: file.image, spec, should_run: file.wanted, restart_count, sections })
     }
 }
 
@@ -102,7 +113,8 @@ impl Serialize for StoredSpec {
             }
         }
         spec["options"] = fields;
-        File { key: self.key, image: self.image_id.clone(), spec, wanted: self.should_run }.serialize(serializer)
+        let (image, restart_count) = (self.image_id.clone(), NonZeroU32::new(self.restart_count));
+        File { key: self.key, image, spec, wanted: self.should_run, restart_count }.serialize(serializer)
     }
 }
 

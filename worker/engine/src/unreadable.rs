@@ -151,7 +151,7 @@ impl Engine {
         let endpoint = |id: String| match StoredSpec::load(&self.inner.roots.dir(&id).file(SPEC_FILE)) {
             Ok(stored) => {
                 let spec = stored?.spec;
-                (spec.network_mode != "host").then_some((id, spec.name, spec.networks))
+                spec.has_endpoint().then_some((id, spec.name, spec.networks))
             }
             Err(_) => Some((id.clone(), id, Vec::new())),
         };

@@ -2,14 +2,19 @@
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use futures_util::{StreamExt as _, stream};
 
 use super::app::App;
+use super::detach_keys::{DETACH_KEYS_HINT, DetachKeys};
 use super::hijack::Hijack;
 use super::params::Params;
 use super::request_body::JsonBody;
 use super::response::{self, HandlerResult};
+use super::session::Session;
 use crate::error::ApiError;
-use crate::process::{ExecOutput, ExecStarted, ExecStreams};
+use crate::process::{AttachTarget, ExecOutput, ExecStarted, ExecStreams};
 use crate::query::TerminalSize;
 use crate::types::{ExecCreateRequest, ExecStartRequest, IdResponse};
 
@@ -20,6 +25,10 @@ pub(super) async fn create(
 ) -> HandlerResult {
     if request.cmd.is_empty() {
         return Err(ApiError::invalid_parameter("No exec command specified: Cmd is empty"));
+    }
+    if DetachKeys::parse(&request.detach_keys).is_none() {
+        let keys = request.detach_keys.escape_debug();
+        return Err(ApiError::invalid_parameter(format!("Invalid escape keys ({keys}) provided: {DETACH_KEYS_HINT}")));
     }
     let id = app.backend.create_exec(&container, request).await?;
     response::json_with(StatusCode::CREATED, &IdResponse { id })
@@ -34,8 +43,11 @@ pub(super) async fn start(
     JsonBody(request): JsonBody<ExecStartRequest>,
 ) -> HandlerResult {
     let (detach, tty) = (request.detach, request.tty);
+    let mut detach_keys = None;
     if !detach {
-        hijack.check_stdin(app.backend.inspect_exec(&id).await?.open_stdin)?;
+        let exec = app.backend.inspect_exec(&id).await?;
+        hijack.check_stdin(exec.open_stdin)?;
+        detach_keys = DetachKeys::parse(&exec.detach_keys);
     }
     let streams = match app.backend.start_exec(&id, request).await? {
         ExecStarted::Failed(reason) if detach => return Err(ApiError::invalid_parameter(reason)),
@@ -43,7 +55,9 @@ pub(super) async fn start(
         ExecStarted::Attached(streams) => streams,
         ExecStarted::Detached => return response::empty(StatusCode::OK),
     };
-    Ok(hijack.respond(&app, streams, tty))
+    let detach_keys = detach_keys.filter(|_| matches!(streams.output, ExecOutput::Terminal(_)));
+    let (target, history) = (AttachTarget::Exec(id), stream::empty().boxed());
+    Ok(hijack.respond(&app, Session { target, streams, history, framed: !tty, detach_keys }))
 }
 
 fn failure_output(reason: &str) -> ExecStreams {
@@ -64,5 +78,10 @@ pub(super) async fn resize(State(app): State<App>, Path(id): Path<String>, param
 }
 
 pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
-    response::json(&app.backend.inspect_exec(&id).await?)
+    let mut exec = app.backend.inspect_exec(&id).await?;
+    // Docker reports the keys as bytes, which Go encodes in base64.
+    if let Some(keys) = DetachKeys::parse(&exec.detach_keys).filter(|_| !exec.detach_keys.is_empty()) {
+        exec.detach_keys = BASE64_STANDARD.encode(keys.sequence());
+    }
+    response::json(&exec)
 }

@@ -1,85 +1,112 @@
-//! Handlers for standalone containers: create, start, stop, kill, wait, attach (which hijacks the connection) and
-//! remove.
+//! Handlers for the lifecycle of containers: start, stop, kill, pause, update, wait and remove.
 
 use std::time::Duration;
 
+use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::routing::{delete, get, post};
 use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
 
 use super::app::App;
-use super::checked_body;
-use super::hijack::Hijack;
 use super::params::Params;
 use super::request_body::JsonBody;
 use super::response::{self, HandlerResult};
+use super::{attach, checked_body};
 use crate::error::ApiError;
 use crate::fields;
-use crate::lifecycle::{AttachQuery, ContainerRemoveQuery, StopQuery, WaitCondition};
-use crate::process::ExecOutput;
+use crate::lifecycle::{ContainerRemoveQuery, StopQuery, WaitCondition};
 use crate::query::TerminalSize;
-use crate::types::{ContainerCreateRequest, ContainerWaitResponse, NetworkConnectRequest, NetworkDisconnectRequest};
+use crate::types::{
+    ContainerUpdateResponse, ContainerWaitResponse, HostConfig, NetworkConnectRequest, NetworkDisconnectRequest,
+};
 
-pub(super) async fn create(State(app): State<App>, params: Params, request: axum::extract::Request) -> HandlerResult {
-    let request: ContainerCreateRequest = checked_body::read(fields::CONTAINER_CREATE, request).await?;
-    if request.config.image.is_empty() {
-        return Err(ApiError::invalid_parameter("no image specified: set the Image field"));
-    }
-    let name = params.text("name").trim_start_matches('/');
-    let warning = unpublished_ports_warning(&request);
-    let mut created = app.backend.create_container(name, params.text("platform"), request).await?;
-    created.warnings.extend(warning);
-    response::json_with(StatusCode::CREATED, &created)
+pub(super) fn routes() -> Router<App> {
+    Router::new()
+        .route("/containers/{id}", delete(remove))
+        .route("/containers/{id}/{alias}", delete(remove_link))
+        .route("/containers/{id}/start", post(start))
+        .route("/containers/{id}/stop", post(stop))
+        .route("/containers/{id}/restart", post(restart))
+        .route("/containers/{id}/kill", post(kill))
+        .route("/containers/{id}/pause", post(pause))
+        .route("/containers/{id}/unpause", post(unpause))
+        .route("/containers/{id}/update", post(update))
+        .route("/containers/{id}/rename", post(rename))
+        .route("/containers/{id}/wait", post(wait))
+        .route("/containers/{id}/attach", post(attach::hijacked))
+        .route("/containers/{id}/attach/ws", get(attach::websocket))
+        .route("/containers/{id}/resize", post(resize))
 }
 
-/// Like dockerd, warns instead of refusing: many Compose files list ports next to `network_mode: host`.
-fn unpublished_ports_warning(request: &ContainerCreateRequest) -> Option<String> {
-    let host = &request.host_config;
-    let mode = if request.config.network_disabled { "none" } else { &host.network_mode };
-    let publishes = host.publish_all_ports || !host.port_bindings.is_empty();
-    (publishes && matches!(mode, "host" | "none"))
-        .then(|| format!("HostConfig.PortBindings and PublishAllPorts have no effect in network mode {mode}"))
-}
-
-pub(super) async fn start(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
+async fn start(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
     app.backend.start_container(&id).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn stop(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+async fn stop(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     app.backend.stop_container(&id, stop_query(&params)?).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn restart(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+async fn restart(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     app.backend.restart_container(&id, stop_query(&params)?).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn kill(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+async fn kill(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     let signal = params.text("signal");
     app.backend.kill_container(&id, if signal.is_empty() { "KILL" } else { signal }).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn rename(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+async fn pause(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
+    app.backend.pause_container(&id).await?;
+    response::empty(StatusCode::NO_CONTENT)
+}
+
+async fn unpause(State(app): State<App>, Path(id): Path<String>) -> HandlerResult {
+    app.backend.unpause_container(&id).await?;
+    response::empty(StatusCode::NO_CONTENT)
+}
+
+async fn update(State(app): State<App>, Path(id): Path<String>, request: axum::extract::Request) -> HandlerResult {
+    let update: HostConfig = checked_body::read(fields::CONTAINER_UPDATE, request).await?;
+    response::json(&ContainerUpdateResponse { warnings: app.backend.update_container(&id, update).await? })
+}
+
+async fn rename(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     app.backend.rename_container(&id, params.text("name").trim_start_matches('/')).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn remove(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+async fn remove(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     if params.flag("link") {
-        return Err(ApiError::invalid_parameter("invalid value for link: Shoal does not support container links"));
+        return Err(ApiError::invalid_parameter(
+            "Conflict, cannot remove the default link name of the container: name the link as CONTAINER/ALIAS",
+        ));
     }
     let query = ContainerRemoveQuery { force: params.flag("force"), volumes: params.flag("v") };
     app.backend.remove_container(&id, query).await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 
+async fn remove_link(
+    State(app): State<App>,
+    Path((id, alias)): Path<(String, String)>,
+    params: Params,
+) -> HandlerResult {
+    if !params.flag("link") {
+        return Err(ApiError::not_found(format!("No such container: {id}/{alias}")));
+    }
+    app.backend.remove_link(&id, &alias).await?;
+    response::empty(StatusCode::NO_CONTENT)
+}
+
 /// Sends the response headers immediately, because clients start the container only once they know that the wait is in
 /// place.
-pub(super) async fn wait(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+async fn wait(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     let condition = match params.text("condition") {
         "" | "not-running" => WaitCondition::NotRunning,
         "next-exit" => WaitCondition::NextExit,
@@ -98,32 +125,7 @@ pub(super) async fn wait(State(app): State<App>, Path(id): Path<String>, params:
     Ok(response::streaming("application/json", document.into_stream().boxed(), &app.shutdown))
 }
 
-pub(super) async fn attach(
-    State(app): State<App>,
-    Path(id): Path<String>,
-    params: Params,
-    mut hijack: Hijack,
-) -> HandlerResult {
-    if params.flag("logs") {
-        return Err(ApiError::invalid_parameter(
-            "invalid value for logs: request the logs separately from the logs endpoint",
-        ));
-    }
-    let query =
-        AttachQuery { stdin: params.flag("stdin"), stdout: params.flag("stdout"), stderr: params.flag("stderr") };
-    hijack.check_stdin(query.stdin)?;
-    let mut attached = app.backend.attach_container(&id, query).await?;
-    if let ExecOutput::Pipes { stdout, stderr } = &mut attached.streams.output {
-        stdout.take_if(|_| !query.stdout);
-        stderr.take_if(|_| !query.stderr);
-    }
-    if !attached.running {
-        hijack.skip_delay();
-    }
-    Ok(hijack.respond(&app, attached.streams, attached.tty))
-}
-
-pub(super) async fn resize(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
+async fn resize(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
     let required = |name| {
         params.number::<u16>(name)?.ok_or_else(|| {
             ApiError::invalid_parameter(format!("parameter {name} is missing: send the terminal's size as h and w"))

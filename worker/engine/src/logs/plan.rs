@@ -1,6 +1,6 @@
 //! Turns a log driver and its options into the keeper's log configuration.
 
-use shoal_proto::model::{Labels, LogConfig, LogDriver};
+use shoal_proto::model::{LOG_DRIVERS, Labels, LogConfig, LogDriver};
 use shoal_runtime::spec::LogSpec;
 
 use crate::record::ContainerDir;
@@ -16,8 +16,12 @@ pub(crate) fn plan_log(
     if driver.name.is_empty() {
         "json-file".clone_into(&mut driver.name);
     }
-    let config = LogConfig::parse(&driver)
-        .map_err(|problems| ContainerError::invalid("log driver", &driver.name, problems.join("; ")))?;
+    if !LOG_DRIVERS.contains(&driver.name.as_str()) {
+        // Clients compare the whole message, so it has no hint. `docker info` lists the drivers.
+        let message = format!("logger: no log driver named '{}' is registered", driver.name.escape_debug());
+        return Err(ContainerError::InvalidRequest(message));
+    }
+    let config = LogConfig::parse(&driver).map_err(|problems| ContainerError::InvalidRequest(problems.join("; ")))?;
     let spec = config.map(|config| LogSpec {
         path: dir.file(&format!("{}-json.log", record.id)),
         max_size: config.file_bytes,

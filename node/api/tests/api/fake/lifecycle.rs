@@ -4,11 +4,11 @@ use async_trait::async_trait;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use shoal_api::types::{
-    ContainerCreateRequest, ContainerCreateResponse, NetworkConnectRequest, NetworkDisconnectRequest,
+    ContainerCreateRequest, ContainerCreateResponse, HostConfig, NetworkConnectRequest, NetworkDisconnectRequest,
 };
 use shoal_api::{
-    ApiError, AttachQuery, AttachedContainer, ContainerRemoveQuery, ErrorKind, ExecOutput, ExecStreams,
-    LifecycleBackend, StopQuery, TerminalSize, WaitCondition,
+    ApiError, AttachQuery, AttachTarget, AttachedContainer, ContainerCreateQuery, ContainerRemoveQuery, ErrorKind,
+    ExecOutput, ExecStreams, LifecycleBackend, StopQuery, TerminalSize, WaitCondition,
 };
 
 use super::{CONTAINER_ID, Fake};
@@ -17,8 +17,7 @@ use super::{CONTAINER_ID, Fake};
 impl LifecycleBackend for Fake {
     async fn create_container(
         &self,
-        name: &str,
-        _: &str,
+        query: ContainerCreateQuery,
         request: ContainerCreateRequest,
     ) -> Result<ContainerCreateResponse, ApiError> {
         let ports: Vec<String> = request
@@ -27,7 +26,7 @@ impl LifecycleBackend for Fake {
             .iter()
             .flat_map(|(port, all)| all.iter().map(move |one| format!("{}:{}:{port}", one.host_ip, one.host_port)))
             .collect();
-        let mode = &request.host_config.network_mode;
+        let (name, mode) = (query.name, &request.host_config.network_mode);
         self.record(format!("create_container({name}, {}, {mode}, {})", request.config.image, ports.join(" ")));
         Ok(ContainerCreateResponse { id: CONTAINER_ID.into(), warnings: Vec::new() })
     }
@@ -52,6 +51,26 @@ impl LifecycleBackend for Fake {
         Ok(())
     }
 
+    async fn pause_container(&self, id: &str) -> Result<(), ApiError> {
+        self.record(format!("pause_container({id})"));
+        Ok(())
+    }
+
+    async fn unpause_container(&self, id: &str) -> Result<(), ApiError> {
+        self.record(format!("unpause_container({id})"));
+        Ok(())
+    }
+
+    async fn update_container(&self, id: &str, update: HostConfig) -> Result<Vec<String>, ApiError> {
+        self.record(format!("update_container({id}, {}, {})", update.memory, update.restart_policy.name));
+        Ok(Vec::new())
+    }
+
+    async fn remove_link(&self, id: &str, alias: &str) -> Result<(), ApiError> {
+        self.record(format!("remove_link({id}, {alias})"));
+        Ok(())
+    }
+
     async fn rename_container(&self, id: &str, name: &str) -> Result<(), ApiError> {
         self.record(format!("rename_container({id}, {name})"));
         Ok(())
@@ -67,12 +86,30 @@ impl LifecycleBackend for Fake {
         Ok(std::future::ready(7).boxed())
     }
 
+    /// The container `echo` has a terminal that repeats its input and never exits. Any other has already written its
+    /// output.
     async fn attach_container(&self, id: &str, query: AttachQuery) -> Result<AttachedContainer, ApiError> {
         self.record(format!("attach_container({id}, {query:?})"));
-        let output =
-            ExecOutput::Pipes { stdout: Some(Box::pin(&b"said\n"[..])), stderr: Some(Box::pin(&b"complained\n"[..])) };
-        let streams = ExecStreams { stdin: None, output, finished: std::future::ready(()).boxed() };
-        Ok(AttachedContainer { tty: false, running: true, streams })
+        let (tty, finished) = (id == "echo", std::future::ready(()).boxed());
+        let streams = if !query.stream {
+            ExecStreams { stdin: None, output: ExecOutput::Pipes { stdout: None, stderr: None }, finished }
+        } else if tty {
+            let (stdin, terminal) = tokio::io::duplex(1024);
+            let output = ExecOutput::Terminal(Box::pin(terminal));
+            ExecStreams { stdin: Some(Box::pin(stdin)), output, finished: std::future::pending().boxed() }
+        } else {
+            let (stdout, stderr) = (Box::pin(&b"said\n"[..]), Box::pin(&b"complained\n"[..]));
+            ExecStreams {
+                stdin: None,
+                output: ExecOutput::Pipes { stdout: Some(stdout), stderr: Some(stderr) },
+                finished,
+            }
+        };
+        Ok(AttachedContainer { id: id.into(), tty, running: true, streams })
+    }
+
+    fn report_detach(&self, target: &AttachTarget) {
+        self.record(format!("report_detach({target:?})"));
     }
 
     async fn resize_container(&self, id: &str, size: TerminalSize) -> Result<(), ApiError> {

@@ -1,0 +1,208 @@
+//! Copies a process's streams to and from an attached client, over any kind of connection.
+//!
+//! A session ends when the process has exited and its exit code is available, when the client types its detach keys, or
+//! when the client disconnects. EOF from the client closes only the process's stdin; its output continues.
+
+use std::io;
+
+use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::{MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+
+use super::app::App;
+use super::detach_keys::DetachKeys;
+use super::stdcopy::{FrameStream, frame};
+use crate::backend::LogRecord;
+use crate::error::ApiError;
+use crate::limits::{DISCONNECT_POLL, EXEC_CHUNK_BYTES, HIJACK_LINGER};
+use crate::process::{AttachTarget, ByteReader, ByteWriter, ExecOutput, ExecStreams};
+
+/// A process and how to present it to the client.
+pub(super) struct Session {
+    pub(super) target: AttachTarget,
+    pub(super) streams: ExecStreams,
+    /// Earlier output, which is sent first.
+    pub(super) history: BoxStream<'static, Result<LogRecord, ApiError>>,
+    /// Output is sent in stdcopy frames.
+    pub(super) framed: bool,
+    /// `None` unless the process has a terminal.
+    pub(super) detach_keys: Option<DetachKeys>,
+}
+
+impl Session {
+    /// Runs the session to its end. Output starts when `ready` completes.
+    pub(super) async fn run(
+        self,
+        app: App,
+        from_client: ByteReader,
+        to_client: ByteWriter,
+        ready: impl Future<Output = ()>,
+    ) {
+        let ExecStreams { stdin, output, finished } = self.streams;
+        let (is_terminal, stdout, stderr) = match output {
+            ExecOutput::Terminal(terminal) => (true, Some(terminal), None),
+            ExecOutput::Pipes { stdout, stderr } => (false, stdout, stderr),
+        };
+        let is_exec = matches!(self.target, AttachTarget::Exec(_));
+        // Closing an exec's pipes early would kill it with SIGPIPE, so they stay open while it is silent.
+        let input_ended = (is_terminal || !is_exec).then(CancellationToken::new);
+        let mut input = Input { from_client, stdin, detach_keys: self.detach_keys, ended: input_ended.clone() };
+        let mut output = Output { to_client, framed: self.framed, stdout, stderr };
+        let copy_output = async {
+            ready.await;
+            output.replay(self.history).await?;
+            output.copy(finished, &input_ended.unwrap_or_default()).await
+        };
+        let ended = tokio::select! {
+            ended = copy_output => ended,
+            () = input.copy_until_detach() => {
+                app.backend.report_detach(&self.target);
+                Ok(())
+            }
+        };
+        // Nothing else reads an exec's terminal, and the process would block once the terminal's buffer is full.
+        let terminal = output.stdout.take().filter(|_| is_exec && is_terminal);
+        match ended {
+            Ok(()) => hang_up(input, output).await,
+            Err(error) => {
+                tracing::debug!(%error, "the attached client disconnected");
+                drop((input, output));
+            }
+        }
+        if let Some(mut terminal) = terminal {
+            app.shutdown.run_until_cancelled(tokio::io::copy(&mut terminal, &mut tokio::io::sink())).await;
+        }
+    }
+}
+
+/// Sends EOF to the client, then drains its input. Closing a socket with unread bytes would lose the end of the output.
+async fn hang_up(mut input: Input, mut output: Output) {
+    (input.stdin, output.stderr) = (None, None);
+    if let Err(error) = output.to_client.shutdown().await {
+        return tracing::debug!(%error, "the client disconnected before the end of the output");
+    }
+    let mut sink = tokio::io::sink();
+    let rest = tokio::io::copy(&mut input.from_client, &mut sink);
+    if tokio::time::timeout(HIJACK_LINGER, rest).await.is_err() {
+        tracing::debug!("closing the connection: the client kept it open after the end of the output");
+    }
+}
+
+struct Input {
+    from_client: ByteReader,
+    stdin: Option<ByteWriter>,
+    detach_keys: Option<DetachKeys>,
+    /// Cancelled when all of the client's input has been delivered.
+    ended: Option<CancellationToken>,
+}
+
+impl Input {
+    async fn copy_until_detach(&mut self) {
+        let mut chunk = vec![0; EXEC_CHUNK_BYTES];
+        while let Ok(length @ 1..) = self.from_client.read(&mut chunk).await {
+            let Some(keys) = self.detach_keys.as_mut().filter(|_| self.stdin.is_some()) else {
+                self.send(&chunk[..length]).await;
+                continue;
+            };
+            let (bytes, detached) = keys.scan(&chunk[..length]);
+            self.send(&bytes).await;
+            if detached {
+                return;
+            }
+        }
+        if let Some(mut stdin) = self.stdin.take()
+            && let Err(error) = stdin.shutdown().await
+        {
+            tracing::debug!(%error, "failed to close the process's stdin");
+        }
+        if let Some(ended) = &self.ended {
+            ended.cancel();
+        }
+        std::future::pending().await
+    }
+
+    async fn send(&mut self, bytes: &[u8]) {
+        let Some(stdin) = &mut self.stdin else { return };
+        let written = match stdin.write_all(bytes).await {
+            Ok(()) => stdin.flush().await,
+            failed => failed,
+        };
+        if let Err(error) = written {
+            tracing::debug!(%error, "the process stopped accepting input");
+            self.stdin = None;
+        }
+    }
+}
+
+struct Output {
+    to_client: ByteWriter,
+    framed: bool,
+    /// `None` once the stream has ended.
+    stdout: Option<ByteReader>,
+    stderr: Option<ByteReader>,
+}
+
+impl Output {
+    async fn replay(&mut self, mut history: BoxStream<'static, Result<LogRecord, ApiError>>) -> io::Result<()> {
+        while let Some(record) = history.next().await {
+            match record {
+                Ok(record) => self.send(record.stream.into(), &record.line).await?,
+                Err(error) => {
+                    self.send(FrameStream::SystemError, format!("Error attaching: {error}\n").as_bytes()).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Forwards both streams in the order in which data arrives, until they have ended and the process has `finished`.
+    /// Fails if the client has disconnected.
+    async fn copy(&mut self, mut finished: BoxFuture<'static, ()>, input_ended: &CancellationToken) -> io::Result<()> {
+        let mut out_chunk = vec![0; EXEC_CHUNK_BYTES];
+        let mut err_chunk = vec![0; EXEC_CHUNK_BYTES];
+        let mut poll = interval(DISCONNECT_POLL);
+        poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let is_drained = self.stdout.is_none() && self.stderr.is_none();
+            let poll_due = async {
+                input_ended.cancelled().await;
+                poll.tick().await
+            };
+            tokio::select! {
+                length = read_some(&mut self.stdout, &mut out_chunk) => match length {
+                    0 => self.stdout = None,
+                    length => self.send(FrameStream::Stdout, &out_chunk[..length]).await?,
+                },
+                length = read_some(&mut self.stderr, &mut err_chunk) => match length {
+                    0 => self.stderr = None,
+                    length => self.send(FrameStream::Stderr, &err_chunk[..length]).await?,
+                },
+                () = &mut finished, if is_drained => return Ok(()),
+                // EOF does not tell a half-close from a disconnect. An empty write does, on a Unix socket.
+                _ = poll_due => self.to_client.write(&[]).await.map(drop)?,
+            }
+        }
+    }
+
+    async fn send(&mut self, stream: FrameStream, bytes: &[u8]) -> io::Result<()> {
+        if self.framed {
+            self.to_client.write_all(&frame(stream, bytes)).await?;
+        } else {
+            self.to_client.write_all(bytes).await?;
+        }
+        self.to_client.flush().await
+    }
+}
+
+/// Reads from a stream, or waits forever if it is already closed. An error is treated as EOF, because a terminal
+/// returns EIO once its process has exited.
+async fn read_some(reader: &mut Option<ByteReader>, chunk: &mut [u8]) -> usize {
+    let Some(reader) = reader else { return std::future::pending().await };
+    reader.read(chunk).await.unwrap_or_else(|error| {
+        tracing::debug!(%error, "the process's output ended with an error");
+        0
+    })
+}

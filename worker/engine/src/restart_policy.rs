@@ -1,0 +1,103 @@
+//! Decides whether and when a restart policy starts a container again. This module does no I/O.
+
+use std::time::Duration;
+
+use crate::limits::{RESTART_DELAY_MAX, RESTART_DELAY_MIN, RESTART_DELAY_RESET};
+use crate::{ExitInfo, RestartPolicy};
+
+/// The restart history of one container. It changes atomically with the container's state, so a container that will be
+/// restarted never appears to have stopped.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct RestartState {
+    /// Restart requests that are between their stop and their start. They suspend the policy and auto-removal.
+    pub(crate) requests: u32,
+    /// Automatic restarts, including the pending one.
+    pub(crate) count: u32,
+    /// The delay before the latest of them.
+    pub(crate) delay: Duration,
+    /// The exit after which the container is waiting to be started.
+    pub(crate) pending: Option<ExitInfo>,
+}
+
+impl RestartState {
+    pub(crate) fn with_count(count: u32) -> Self {
+        Self { count, ..Self::default() }
+    }
+
+    /// The pending restart that clients see. The first start by a new daemon does not count as one.
+    pub(crate) fn restarting(&self) -> Option<&ExitInfo> {
+        self.pending.as_ref().filter(|_| self.count > 0)
+    }
+
+    pub(crate) fn on_exit(&mut self, policy: RestartPolicy, exit: &ExitInfo) {
+        self.pending = self.should_restart(policy, exit).then(|| exit.clone());
+        if self.pending.is_none() {
+            return;
+        }
+        self.count = self.count.saturating_add(1);
+        self.delay = if exit.finished_at.since(exit.started_at) > RESTART_DELAY_RESET {
+            RESTART_DELAY_MIN
+        } else {
+            (self.delay * 2).clamp(RESTART_DELAY_MIN, RESTART_DELAY_MAX)
+        };
+    }
+
+    /// Handles a container that a new daemon finds exited. As in Docker, reboots do not use up its retries.
+    pub(crate) fn on_daemon_start(&mut self, policy: RestartPolicy, exit: &ExitInfo) {
+        if self.pending.is_none() && self.should_restart(policy, exit) {
+            (self.count, self.delay, self.pending) = (0, RESTART_DELAY_MIN, Some(exit.clone()));
+        }
+    }
+
+    /// Handles a start that a client requested.
+    pub(crate) fn reset(&mut self) {
+        *self = Self { requests: self.requests, ..Self::default() };
+    }
+
+    fn should_restart(&self, policy: RestartPolicy, exit: &ExitInfo) -> bool {
+        self.requests == 0
+            && match policy {
+                RestartPolicy::No => false,
+                RestartPolicy::Always | RestartPolicy::UnlessStopped => true,
+                RestartPolicy::OnFailure(limit) => exit.code != 0 && (limit == 0 || self.count < limit),
+            }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_delay_doubles_until_the_retry_limit_and_a_long_run_resets_it() {
+        let long = ExitInfo::unobserved("");
+        let short = ExitInfo { started_at: long.finished_at, ..long.clone() };
+        let mut state = RestartState::default();
+        let delays = [&short, &short, &long, &short].map(|exit| {
+            state.on_exit(RestartPolicy::OnFailure(3), exit);
+            state.restarting().map(|_| state.delay.as_millis())
+        });
+        assert_eq!((delays, state.count), ([Some(100), Some(200), Some(100), None], 3));
+        state.reset();
+        state.on_exit(RestartPolicy::OnFailure(0), &ExitInfo { code: 0, ..short });
+        assert_eq!((state.pending, state.count), (None, 0));
+    }
+
+    #[test]
+    fn a_new_daemon_renews_the_retries_unless_they_are_used_up() {
+        let exit = ExitInfo::unobserved("");
+        for (count, expected) in [(2, (true, 0)), (3, (false, 3))] {
+            let mut state = RestartState::with_count(count);
+            state.on_daemon_start(RestartPolicy::OnFailure(3), &exit);
+            assert_eq!((state.pending.is_some(), state.count), expected);
+            assert_eq!(state.restarting(), None);
+        }
+    }
+
+    #[test]
+    fn a_restart_request_suspends_the_policy() {
+        let mut state = RestartState { requests: 1, ..RestartState::default() };
+        state.on_exit(RestartPolicy::Always, &ExitInfo::unobserved(""));
+        assert_eq!((state.pending, state.count), (None, 0));
+    }
+}

@@ -1,0 +1,63 @@
+//! Changes a container's settings after its creation: resource limits, the restart policy and links.
+//!
+//! Limits are applied to the cgroup before they are stored, so a value that the kernel rejects is never stored.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::engine::Inner;
+use crate::stored::{SPEC_FILE, StoredSpec};
+use crate::{ContainerError, ContainerSpec, Engine, RestartPolicy};
+
+impl Engine {
+    /// Replaces the spec with the one that `change` derives from it, which may differ only in resource limits and the
+    /// restart policy. They take effect immediately. Returns a warning for each limit that the host cannot enforce.
+    pub async fn update(
+        &self,
+        reference: &str,
+        change: impl FnOnce(&ContainerSpec) -> Result<ContainerSpec, ContainerError>,
+    ) -> Result<Vec<String>, ContainerError> {
+        let id = self.resolve(reference)?;
+        let _lock = self.lock(&id).await;
+        let current = self.inner.index.stored(&id).ok_or_else(|| ContainerError::NotFound(id.clone()))?;
+        let (container, spec) = (id.clone(), change(&current.spec)?);
+        let never_restarts = spec.restart_policy == RestartPolicy::No;
+        let warnings = self.blocking(move |inner| inner.update(&container, current, spec)).await?;
+        if never_restarts {
+            self.cancel_restart(&id).await?;
+        }
+        self.inner.publish(&id, "update", BTreeMap::new());
+        Ok(warnings)
+    }
+
+    /// Removes the link that a container knows as `alias`.
+    pub async fn remove_link(&self, reference: &str, alias: &str) -> Result<(), ContainerError> {
+        let id = self.resolve(reference)?;
+        let _lock = self.lock(&id).await;
+        let has_alias = |link: &String| link.rsplit([':', '/']).next() == Some(alias);
+        if !self.spec(&id).is_some_and(|spec| spec.links.iter().any(has_alias)) {
+            return Err(ContainerError::NotFound(format!("{reference}/{alias}")));
+        }
+        self.update_stored(&id, |stored| stored.spec.links.retain(|link| !has_alias(link))).await
+    }
+}
+
+impl Inner {
+    fn update(&self, id: &str, current: Arc<StoredSpec>, spec: ContainerSpec) -> Result<Vec<String>, ContainerError> {
+        let (mut updated, resources) = (StoredSpec::clone(&current), spec.resources.clone());
+        updated.spec = spec;
+        let applied = self.update_resources(id, &updated.spec);
+        let saved = applied.and_then(|warnings| updated.save(&self.roots.dir(id).file(SPEC_FILE)).map(|()| warnings));
+        // Some limits may be in force although the update failed.
+        if saved.is_err()
+            && let Err(error) = self.update_resources(id, &current.spec)
+        {
+            let error = &error as &dyn std::error::Error;
+            tracing::warn!(container = id, error, "failed to restore the resource limits after a failed update");
+        }
+        let warnings = saved?;
+        self.index.set_stored(id, updated);
+        self.update_record(id, |record| record.resources = resources)?;
+        Ok(warnings)
+    }
+}
