@@ -52,5 +52,13 @@ if ! $quick; then
     else
         echo "SKIPPED: the Traefik test, because Traefik could not be installed with micromamba"
     fi
+    step "buildx and Compose"
+    plugins=$PWD/target/buildx-0.34.1-compose-5.5.1
+    if [ -x "$plugins/bin/docker-buildx" ] ||
+        micromamba create --yes --quiet --prefix "$plugins" --channel conda-forge docker-buildx=0.34.1 docker-compose=5.5.1; then
+        SHOAL_DOCKER_PLUGINS=$plugins cargo test --workspace --locked --test cluster -- --ignored buildx::
+    else
+        echo "SKIPPED: the buildx and Compose tests, because those could not be installed with micromamba"
+    fi
 fi
 step "done"
