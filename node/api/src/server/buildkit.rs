@@ -1,0 +1,67 @@
+//! Handlers for `POST /grpc` and `POST /session`, which upgrade their connections to HTTP/2 and hand them to the backend.
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{StatusCode, header};
+use axum::response::IntoResponse as _;
+use axum::routing::post;
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+
+use super::app::App;
+use super::response::HandlerResult;
+use crate::buildkit::BuildSession;
+use crate::error::ApiError;
+
+const SESSION_ID: &str = "X-Docker-Expose-Session-Uuid";
+const SESSION_SHARED_KEY: &str = "X-Docker-Expose-Session-Sharedkey";
+
+pub(super) fn routes() -> Router<App> {
+    Router::new().route("/grpc", post(grpc)).route("/session", post(session))
+}
+
+async fn grpc(State(app): State<App>, mut request: Request) -> HandlerResult {
+    let upgrade = take_upgrade(&mut request)?;
+    hand_over(&app, upgrade, None)
+}
+
+async fn session(State(app): State<App>, mut request: Request) -> HandlerResult {
+    let upgrade = take_upgrade(&mut request)?;
+    let session =
+        BuildSession { id: header_text(&request, SESSION_ID), shared_key: header_text(&request, SESSION_SHARED_KEY) };
+    if session.id.is_empty() {
+        return Err(ApiError::invalid_parameter(format!("the session has no ID: send the header {SESSION_ID}")));
+    }
+    hand_over(&app, upgrade, Some(session))
+}
+
+fn header_text(request: &Request, name: &str) -> String {
+    request.headers().get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).unwrap_or_default()
+}
+
+fn take_upgrade(request: &mut Request) -> Result<OnUpgrade, ApiError> {
+    const FIX: &str = "send Connection: Upgrade and Upgrade: h2c";
+    match (header_text(request, "Upgrade").as_str(), request.extensions_mut().remove()) {
+        ("h2c", Some(upgrade)) => Ok(upgrade),
+        ("" | "h2c", _) => Err(ApiError::invalid_parameter(format!("no upgrade proto in request: {FIX}"))),
+        (other, _) => Err(ApiError::invalid_parameter(format!("protocol {other} not supported: {FIX}"))),
+    }
+}
+
+/// Returns the 101 response. The backend gets the connection once that is sent.
+fn hand_over(app: &App, upgrade: OnUpgrade, session: Option<BuildSession>) -> HandlerResult {
+    let backend = app.backend.clone();
+    let serve = async move {
+        let connection = match upgrade.await {
+            Ok(upgraded) => Box::new(TokioIo::new(upgraded)),
+            Err(error) => return tracing::debug!(%error, "the client disconnected before the upgrade"),
+        };
+        match session {
+            Some(session) => backend.serve_build_session(session, connection).await,
+            None => backend.serve_buildkit(connection).await,
+        }
+    };
+    app.spawn(app.shutdown.clone().run_until_cancelled_owned(serve));
+    let headers = [(header::CONNECTION, "Upgrade"), (header::UPGRADE, "h2c")];
+    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
+}

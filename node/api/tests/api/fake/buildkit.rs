@@ -1,0 +1,18 @@
+//! The fake's side of BuildKit's upgraded connections. It writes what it was handed, and hangs up.
+
+use async_trait::async_trait;
+use shoal_api::{BuildKitBackend, BuildSession, UpgradedConnection};
+use tokio::io::AsyncWriteExt as _;
+
+use super::Fake;
+
+#[async_trait]
+impl BuildKitBackend for Fake {
+    async fn serve_buildkit(&self, mut connection: Box<dyn UpgradedConnection>) {
+        connection.write_all(b"grpc").await.unwrap();
+    }
+
+    async fn serve_build_session(&self, session: BuildSession, mut connection: Box<dyn UpgradedConnection>) {
+        connection.write_all(format!("session {} {}", session.id, session.shared_key).as_bytes()).await.unwrap();
+    }
+}

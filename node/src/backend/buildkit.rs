@@ -1,0 +1,17 @@
+//! Hands the upgraded connections of buildx clients to the builder's gRPC services.
+
+use async_trait::async_trait;
+use shoal_api::{BuildKitBackend, BuildSession, UpgradedConnection};
+
+use super::Daemon;
+
+#[async_trait]
+impl BuildKitBackend for Daemon {
+    async fn serve_buildkit(&self, connection: Box<dyn UpgradedConnection>) {
+        self.buildkit.serve(connection).await;
+    }
+
+    async fn serve_build_session(&self, session: BuildSession, connection: Box<dyn UpgradedConnection>) {
+        self.buildkit.serve_session(session.id, session.shared_key, connection).await;
+    }
+}
