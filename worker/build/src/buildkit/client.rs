@@ -1,0 +1,199 @@
+//! A client's session: the connection on which the daemon calls the gRPC services of buildx.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, BoxStream, Stream, StreamExt as _, TryStreamExt as _};
+use hyper::body::Incoming;
+use hyper::client::conn::http2::{self, SendRequest};
+use hyper::http::uri::PathAndQuery;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use prost::Message;
+use shoal_image::RegistryAuth;
+use shoal_proto::model::SensitiveBytes;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tonic::body::Body;
+use tonic::metadata::MetadataMap;
+use tonic::{Code, Extensions, Request, Status, Streaming};
+use tonic_prost::ProstCodec;
+
+use super::limits::{SESSION_CONNECTION_WINDOW, SESSION_STREAM_WINDOW};
+use super::rendezvous::Rendezvous;
+use super::wire::session::{Chunk, CredentialsRequest, CredentialsResponse, Secret, SecretRequest};
+use crate::{BuildError, ErrorKind};
+
+/// A handle to a session. Its calls fail once the client has disconnected.
+#[derive(Clone, Debug)]
+pub(super) struct Client {
+    /// The name of the client's context directory, and an ID of its machine.
+    pub(super) shared_key: Arc<str>,
+    channel: Channel,
+}
+
+/// Lists a session in `sessions` until its connection closes.
+pub(super) async fn serve(
+    sessions: &Rendezvous<Client>,
+    id: String,
+    shared_key: String,
+    connection: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+) {
+    let handshake = http2::Builder::new(TokioExecutor::new())
+        .initial_stream_window_size(SESSION_STREAM_WINDOW)
+        .initial_connection_window_size(SESSION_CONNECTION_WINDOW)
+        .handshake(TokioIo::new(connection));
+    let (sender, connection) = match handshake.await {
+        Ok(parts) => parts,
+        Err(error) => return tracing::debug!(%error, "a build session ended during its handshake"),
+    };
+    let client = Client { shared_key: shared_key.into(), channel: Channel(sender) };
+    let _registration = match sessions.register(id, client) {
+        Ok(registration) => registration,
+        Err(refusal) => return tracing::warn!(reason = refusal.message(), "refused a build session"),
+    };
+    if let Err(error) = connection.await {
+        tracing::debug!(%error, "a build session ended with an error");
+    }
+}
+
+impl Client {
+    /// Starts a call. Returns when the client sends its first message or ends the call, so `requests` must not wait for
+    /// that.
+    pub(super) async fn call<Sent, Received>(
+        &self,
+        path: &'static str,
+        metadata: MetadataMap,
+        requests: BoxStream<'static, Sent>,
+    ) -> Result<Streaming<Received>, Status>
+    where
+        Sent: Message + 'static,
+        Received: Message + Default + 'static,
+    {
+        let origin = hyper::Uri::from_static("http://localhost");
+        let mut grpc = tonic::client::Grpc::with_origin(self.channel.clone(), origin);
+        let request = Request::from_parts(metadata, Extensions::new(), Requests(requests));
+        let codec = ProstCodec::<Sent, Received>::default();
+        Ok(grpc.streaming(request, PathAndQuery::from_static(path), codec).await?.into_inner())
+    }
+
+    /// Makes a unary call. Returns `None` if the client lacks the service or the item.
+    async fn look_up<Sent, Received>(&self, path: &'static str, request: Sent) -> Result<Option<Received>, Status>
+    where
+        Sent: Message + 'static,
+        Received: Message + Default + 'static,
+    {
+        let response = match self.call(path, MetadataMap::new(), stream::iter([request]).boxed()).await {
+            Ok(mut responses) => responses.message().await,
+            Err(status) => Err(status),
+        };
+        match response {
+            Err(status) if matches!(status.code(), Code::NotFound | Code::Unimplemented) => Ok(None),
+            response => response,
+        }
+    }
+
+    pub(super) async fn secret(&self, id: &str) -> Result<Option<SensitiveBytes>, BuildError> {
+        let found: Option<Secret> = self
+            .look_up("/moby.buildkit.secrets.v1.Secrets/GetSecret", SecretRequest { id: id.to_owned() })
+            .await
+            .map_err(|status| call_error(&format!("get the secret {id:?}"), &status))?;
+        Ok(found.map(|secret| Vec::from(secret.data).into()))
+    }
+
+    pub(super) async fn credentials(&self, registry: &str) -> Result<Option<RegistryAuth>, BuildError> {
+        let host = if registry == "docker.io" { "registry-1.docker.io" } else { registry };
+        let found: Option<CredentialsResponse> = self
+            .look_up("/moby.filesync.v1.Auth/Credentials", CredentialsRequest { host: host.to_owned() })
+            .await
+            .map_err(|status| call_error(&format!("get the credentials for {registry}"), &status))?;
+        Ok(found.filter(|found| !found.secret.is_empty()).map(|CredentialsResponse { username, secret }| {
+            if username.is_empty() {
+                RegistryAuth { identity_token: secret, ..RegistryAuth::default() }
+            } else {
+                RegistryAuth { username, password: secret, ..RegistryAuth::default() }
+            }
+        }))
+    }
+
+    /// Returns the context that the client reads from its standard input.
+    pub(super) async fn upload(&self, id: &str) -> Result<BoxStream<'static, std::io::Result<Bytes>>, BuildError> {
+        let mut metadata = MetadataMap::new();
+        append_metadata(&mut metadata, ["urlpath", "urlpath-encoded"], &[id]);
+        let chunks = self
+            .call::<Chunk, Chunk>("/moby.upload.v1.Upload/Pull", metadata, stream::empty().boxed())
+            .await
+            .map_err(|status| call_error("read the context from the client's standard input", &status))?;
+        Ok(chunks.map_ok(|chunk| chunk.data).map_err(|status| std::io::Error::other(status.message())).boxed())
+    }
+}
+
+/// Describes a failed call to a session.
+pub(super) fn call_error(action: &str, status: &Status) -> BuildError {
+    BuildError::new(ErrorKind::System, format!("failed to {action}: {}", status.message()))
+}
+
+/// Adds `values` under `key`. If a header cannot carry them, they are percent-encoded and `encoded_key` says so.
+pub(super) fn append_metadata(
+    metadata: &mut MetadataMap,
+    [key, encoded_key]: [&'static str; 2],
+    values: &[impl AsRef<str>],
+) {
+    let is_plain = values.iter().all(|value| value.as_ref().bytes().all(|byte| byte.is_ascii_graphic()));
+    let encode = |byte: u8| {
+        if is_plain || byte.is_ascii_alphanumeric() { char::from(byte).to_string() } else { format!("%{byte:02X}") }
+    };
+    let texts = values.iter().map(|value| (key, value.as_ref().bytes().map(encode).collect::<String>()));
+    for (key, text) in texts.chain((!is_plain).then(|| (encoded_key, "1".to_owned()))) {
+        // Visible ASCII always parses.
+        if let Ok(value) = text.parse() {
+            metadata.append(key, value);
+        }
+    }
+}
+
+/// Hides a boxed stream's lifetime, without which the compiler cannot prove that a call is `Send`.
+struct Requests<T>(BoxStream<'static, T>);
+
+impl<T> Stream for Requests<T> {
+    type Item = T;
+
+    fn poll_next(mut self: std::pin::Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
+        self.0.poll_next_unpin(context)
+    }
+}
+
+/// One HTTP/2 connection as a transport for tonic, whose own `Channel` does not report when its connection closes.
+#[derive(Clone, Debug)]
+struct Channel(SendRequest<Body>);
+
+impl tower::Service<hyper::Request<Body>> for Channel {
+    type Response = hyper::Response<Incoming>;
+    type Error = hyper::Error;
+    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.0.poll_ready(context)
+    }
+
+    fn call(&mut self, request: hyper::Request<Body>) -> Self::Future {
+        Box::pin(self.0.send_request(request))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metadata_is_encoded_only_if_a_value_needs_it() {
+        let headers = |values: &[&str]| {
+            let mut metadata = MetadataMap::new();
+            append_metadata(&mut metadata, ["key", "key-encoded"], values);
+            let headers = metadata.into_headers();
+            headers.iter().map(|(key, value)| format!("{key}: {}", value.to_str().unwrap())).collect::<Vec<_>>()
+        };
+        assert_eq!(headers(&["a/*", "!b+%"]), ["key: a/*", "key: !b+%"]);
+        assert_eq!(headers(&["a+b", "é c"]), ["key: a%2Bb", "key: %C3%A9%20c", "key-encoded: 1"]);
+    }
+}

@@ -1,0 +1,203 @@
+//! The gRPC services `Control` and `LLBBridge`.
+//!
+//! A client spreads one build over concurrent calls: `Control.Solve` has the outputs, `Status` receives the progress,
+//! and `LLBBridge.Solve` has the Dockerfile's options. The others hand their parts to `Control.Solve`, which starts the
+//! build at `LLBBridge.Return`. BuildKit evaluates lazily too, so clients expect the result and any error there.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::io::{ReaderStream, StreamReader};
+use tonic::{Request, Response, Status, Streaming};
+
+use super::client::{self, Client};
+use super::limits::{CHUNK_BYTES, QUEUE_LENGTH, RENDEZVOUS_TIMEOUT};
+use super::options::{HOST_GATEWAY, NEEDS_LLB};
+use super::progress::Progress;
+use super::rendezvous::Rendezvous;
+use super::sources::Shared;
+use super::wire::control::control_server::Control;
+use super::wire::control::{
+    Chunk, DiskUsageRequest, DiskUsageResponse, Empty, InfoResponse, Platform, PruneRequest, SolveRequest,
+    SolveResponse, StatusRequest, StatusResponse, UsageRecord, Version, Worker, Workers,
+};
+use super::wire::gateway::llb_bridge_server::LlbBridge;
+use super::wire::gateway::{self, Capabilities, Capability, Reference, ReturnRequest, SolveResult};
+use super::{cache, solve};
+use crate::Builder;
+
+type Reply<T> = Result<Response<T>, Status>;
+type Replies<T> = BoxStream<'static, Result<T, Status>>;
+
+#[derive(Debug)]
+pub(super) struct Services {
+    shared: Shared,
+    builds: Rendezvous<PendingBuild>,
+}
+
+/// The inboxes of a `Control.Solve` call that has not started to build.
+#[derive(Clone, Debug)]
+struct PendingBuild {
+    gateway_calls: mpsc::Sender<GatewayCall>,
+    followers: mpsc::Sender<mpsc::Sender<StatusResponse>>,
+}
+
+#[derive(Debug)]
+enum GatewayCall {
+    Solve(gateway::SolveRequest),
+    Return(ReturnRequest),
+}
+
+impl Services {
+    pub(super) fn new(builder: Builder) -> Self {
+        let shared = Shared { builder, sessions: Rendezvous::new("session"), mirrors: Arc::default() };
+        Self { shared, builds: Rendezvous::new("build") }
+    }
+
+    pub(super) fn sessions(&self) -> &Rendezvous<Client> {
+        &self.shared.sessions
+    }
+
+    /// Completes `request` from the client's gateway calls, and returns the stream of its `Status` call.
+    async fn gather(&self, request: &mut SolveRequest) -> Result<Progress, Status> {
+        let ((gateway_calls, mut calls), (followers, mut follower)) = (mpsc::channel(1), mpsc::channel(1));
+        let _registration =
+            self.builds.register(request.build_id.clone(), PendingBuild { gateway_calls, followers })?;
+        let mut client_error = None;
+        let uses_gateway = request.frontend.is_empty() && request.llb.is_empty();
+        while uses_gateway && let Some(call) = calls.recv().await {
+            match call {
+                GatewayCall::Solve(solve) => {
+                    (request.frontend, request.frontend_options) = (solve.frontend, solve.options);
+                    request.llb_inputs = solve.llb_inputs;
+                }
+                GatewayCall::Return(returned) => {
+                    client_error = returned.error;
+                    break;
+                }
+            }
+        }
+        // Even an empty build waits, because a `Status` call that finds no build would keep the client waiting.
+        let updates = tokio::time::timeout(RENDEZVOUS_TIMEOUT, follower.recv()).await.ok().flatten();
+        match client_error {
+            Some(error) => Err(Status::unknown(error.message)),
+            None => Ok(Progress::new(&request.build_id, updates.unwrap_or_else(|| mpsc::channel(1).0))),
+        }
+    }
+
+    async fn forward(&self, build_id: &str, call: GatewayCall) -> Result<(), Status> {
+        let sent = self.builds.find(build_id).await?.gateway_calls.send(call).await;
+        sent.map_err(|_| Status::failed_precondition(format!("build {build_id:?} takes no more calls")))
+    }
+}
+
+#[async_trait]
+impl Control for Services {
+    /// The worker has no snapshotter label, so buildx itself refuses what needs containerd's image store.
+    async fn list_workers(&self, _: Request<Empty>) -> Reply<Workers> {
+        let shoal_image::Platform { os, architecture, variant } = shoal_image::Platform::host();
+        let label = "org.mobyproject.buildkit.worker.moby.host-gateway-ip";
+        let worker = Worker {
+            id: "shoal".to_owned(),
+            labels: BTreeMap::from([(label.to_owned(), HOST_GATEWAY.to_string())]),
+            platforms: vec![Platform { architecture, os, variant }],
+        };
+        Ok(Response::new(Workers { workers: vec![worker] }))
+    }
+
+    async fn info(&self, _: Request<Empty>) -> Reply<InfoResponse> {
+        let version = Version { package: "shoal".to_owned(), version: format!("v{}", env!("CARGO_PKG_VERSION")) };
+        Ok(Response::new(InfoResponse { version: Some(version) }))
+    }
+
+    async fn solve(&self, request: Request<SolveRequest>) -> Reply<SolveResponse> {
+        let mut request = request.into_inner();
+        let progress = self.gather(&mut request).await?;
+        // buildx starts with an empty build, to read the capabilities.
+        if request.frontend.is_empty() && request.llb.is_empty() {
+            return Ok(Response::new(SolveResponse::default()));
+        }
+        Ok(Response::new(SolveResponse { metadata: solve::solve(&self.shared, request, progress).await? }))
+    }
+
+    type StatusStream = Replies<StatusResponse>;
+
+    async fn status(&self, request: Request<StatusRequest>) -> Reply<Self::StatusStream> {
+        let build_id = request.into_inner().build_id;
+        let (updates, queue) = mpsc::channel(QUEUE_LENGTH);
+        let sent = self.builds.find(&build_id).await?.followers.try_send(updates);
+        sent.map_err(|_| Status::failed_precondition(format!("build {build_id:?} is already being followed")))?;
+        Ok(Response::new(ReceiverStream::new(queue).map(Ok).boxed()))
+    }
+
+    type SessionStream = Replies<Chunk>;
+
+    async fn session(&self, request: Request<Streaming<Chunk>>) -> Reply<Self::SessionStream> {
+        let id = metadata(&request, "x-docker-expose-session-uuid")?;
+        let shared_key = metadata(&request, "x-docker-expose-session-sharedkey").unwrap_or_default();
+        let incoming = request.into_inner().map_ok(|chunk| chunk.data).map_err(std::io::Error::other);
+        let (writer, outgoing) = tokio::io::duplex(CHUNK_BYTES);
+        let connection = tokio::io::join(StreamReader::new(incoming), writer);
+        let sessions = self.shared.sessions.clone();
+        // The task ends with the call, whose end closes the connection.
+        tokio::spawn(async move { client::serve(&sessions, id, shared_key, connection).await });
+        let chunks = ReaderStream::with_capacity(outgoing, CHUNK_BYTES).map_ok(|data| Chunk { data });
+        Ok(Response::new(chunks.map_err(Status::from).boxed()))
+    }
+
+    async fn disk_usage(&self, request: Request<DiskUsageRequest>) -> Reply<DiskUsageResponse> {
+        let records = cache::usage(self.shared.builder.images(), &request.into_inner().filters).await?;
+        Ok(Response::new(DiskUsageResponse { records }))
+    }
+
+    type PruneStream = Replies<UsageRecord>;
+
+    async fn prune(&self, request: Request<PruneRequest>) -> Reply<Self::PruneStream> {
+        let removed = cache::prune(self.shared.builder.images(), request.into_inner()).await?;
+        Ok(Response::new(stream::iter(removed).map(Ok).boxed()))
+    }
+}
+
+#[async_trait]
+impl LlbBridge for Services {
+    async fn ping(&self, _: Request<gateway::Empty>) -> Reply<Capabilities> {
+        let enabled = |id: &str| Capability { id: id.to_owned(), enabled: true, disabled_reason: String::new() };
+        let mut gateway = Vec::from(["solve.base", "return", "returnmap", "proto.refarray"].map(enabled));
+        gateway.push(Capability {
+            id: "reference.output".to_owned(),
+            enabled: false,
+            disabled_reason: "another target or service as a build context is not supported by Shoal: build that one \
+                              first, and use docker-image://IMAGE"
+                .to_owned(),
+        });
+        let solver = Vec::from(["exporter.multiple", "gc.freespacefilter"].map(enabled));
+        Ok(Response::new(Capabilities { gateway, solver }))
+    }
+
+    async fn solve(&self, request: Request<gateway::SolveRequest>) -> Reply<gateway::SolveResponse> {
+        let (build_id, request) = (metadata(&request, BUILD_ID)?, request.into_inner());
+        if request.frontend.is_empty() || !request.llb.is_empty() {
+            return Err(Status::unknown(NEEDS_LLB));
+        }
+        self.forward(&build_id, GatewayCall::Solve(request)).await?;
+        let result = SolveResult { reference: Some(Reference { id: build_id }) };
+        Ok(Response::new(gateway::SolveResponse { result: Some(result) }))
+    }
+
+    async fn r#return(&self, request: Request<ReturnRequest>) -> Reply<gateway::Empty> {
+        let build_id = metadata(&request, BUILD_ID)?;
+        self.forward(&build_id, GatewayCall::Return(request.into_inner())).await?;
+        Ok(Response::new(gateway::Empty {}))
+    }
+}
+
+const BUILD_ID: &str = "buildkit-controlapi-buildid";
+
+fn metadata<T>(request: &Request<T>, key: &str) -> Result<String, Status> {
+    let value = request.metadata().get(key).and_then(|value| value.to_str().ok());
+    value.map(str::to_owned).ok_or_else(|| Status::invalid_argument(format!("the call lacks the metadata {key}")))
+}

@@ -1,0 +1,179 @@
+//! Supplies a build with its Dockerfile, contexts, secrets and credentials from the client's sessions.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use rustix::fs::{MemfdFlags, memfd_create};
+use shoal_image::{CacheKind, RegistryAuth};
+use shoal_proto::model::SensitiveBytes;
+use shoal_syntax::dockerignore;
+
+use super::client::{Client, call_error};
+use super::file_sync::{STORE, Transfer, blocking};
+use super::limits::DOCKERIGNORE_BYTES_MAX;
+use super::mirror::{Mirrors, reserve};
+use super::options::SourceOptions;
+use super::progress::{Progress, Vertex};
+use super::rendezvous::Rendezvous;
+use crate::limits::DOCKERFILE_BYTES_MAX;
+use crate::{BuildError, Builder, Context, ErrorKind, Session};
+
+/// The client's names for its directories.
+const CONTEXT: &str = "context";
+const DOCKERFILE: &str = "dockerfile";
+/// The prefix of the URL that stands for the client's standard input.
+const UPLOAD: &str = "http://buildkit-session/";
+
+/// What all builds share.
+#[derive(Clone, Debug)]
+pub(super) struct Shared {
+    pub(super) builder: Builder,
+    pub(super) sessions: Rendezvous<Client>,
+    pub(super) mirrors: Arc<Mirrors>,
+}
+
+impl Shared {
+    pub(super) async fn session(&self, id: &str) -> Result<Client, BuildError> {
+        self.sessions.find(id).await.map_err(|status| call_error("reach the client", &status))
+    }
+}
+
+/// The sources of one build.
+pub(super) struct Sources {
+    shared: Shared,
+    client: Client,
+    options: SourceOptions,
+    progress: Progress,
+    /// The main context, if it came from a URL or from standard input.
+    archive: Option<Arc<Context>>,
+    /// The patterns of `<Dockerfile>.dockerignore`, which replace those of the main context.
+    excludes: Option<Vec<String>>,
+}
+
+impl Sources {
+    /// Fetches the main context at once if it is an archive, because it may hold the Dockerfile.
+    pub(super) async fn open(
+        shared: Shared,
+        client: Client,
+        options: SourceOptions,
+        progress: Progress,
+    ) -> Result<Self, BuildError> {
+        let mut archive = None;
+        if let Some(url) = &options.url {
+            let vertex = progress.start("[internal] load remote build context".to_owned()).await;
+            if options.may_have_policy {
+                vertex.report("build policies, if any, are not enforced", 0, 0, true).await;
+            }
+            let fetched = async {
+                match url.strip_prefix(UPLOAD) {
+                    Some(id) => shared.builder.read_context(client.upload(id).await?).await,
+                    None => shared.builder.download_context(url).await,
+                }
+            };
+            archive = Some(Arc::new(vertex.finish(fetched.await).await?));
+        }
+        Ok(Self { shared, client, options, progress, archive, excludes: None })
+    }
+
+    /// Returns the text of the Dockerfile, and notes its own `.dockerignore` file.
+    pub(super) async fn read_dockerfile(&mut self, name: &str, vertex: &Vertex) -> Result<String, BuildError> {
+        let ignore_file = format!("{name}.dockerignore");
+        let directory = match &self.archive {
+            Some(archive) if !self.options.has_local_dockerfile => Arc::clone(archive),
+            _ => Arc::new(self.fetch_files(DOCKERFILE, &[name, &ignore_file], vertex).await?),
+        };
+        let mut text = directory.read(name, DOCKERFILE_BYTES_MAX)?;
+        if text.is_none() && name == "Dockerfile" {
+            text = directory.read("dockerfile", DOCKERFILE_BYTES_MAX)?;
+        }
+        let text = text.ok_or_else(|| {
+            let message = format!("failed to read dockerfile: open {name}: no such file or directory");
+            BuildError::new(ErrorKind::NotFound, message)
+        })?;
+        self.excludes = read_patterns(&directory, &ignore_file)?;
+        Ok(String::from_utf8_lossy(&text).into_owned())
+    }
+
+    async fn list(&self, directory: &str, paths: &[String], excludes: &[String]) -> Result<Transfer, BuildError> {
+        let client = match self.options.session_ids.get(directory) {
+            Some(id) => self.shared.session(id).await?,
+            None => self.client.clone(),
+        };
+        Transfer::list(&client, directory, paths, excludes).await
+    }
+
+    /// Fetches a few small files into memory.
+    async fn fetch_files(&self, directory: &str, names: &[&str], vertex: &Vertex) -> Result<Context, BuildError> {
+        let name = names.first().unwrap_or(&directory);
+        let paths: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
+        let mut transfer = self.list(directory, &paths, &[]).await?;
+        if reserve(0, &mut transfer.entries) > DOCKERFILE_BYTES_MAX + DOCKERIGNORE_BYTES_MAX {
+            return Err(BuildError::invalid(format!("{name} is larger than {DOCKERFILE_BYTES_MAX} bytes")));
+        }
+        let pack = memfd_create("build-definition", MemfdFlags::CLOEXEC).map_err(std::io::Error::from);
+        let pack = pack.map_err(BuildError::io(STORE))?;
+        transfer.receive(pack.into(), vertex, &format!("transferring {name}:")).await?.into_context()
+    }
+
+    /// Fetches `paths` of a context, transferring only the files that its mirror lacks.
+    async fn fetch_context(&self, directory: &str, paths: &[String], vertex: &Vertex) -> Result<Context, BuildError> {
+        let excludes = match &self.excludes {
+            Some(excludes) if directory == CONTEXT => excludes.clone(),
+            _ => {
+                let files = self.fetch_files(directory, &[".dockerignore"], vertex).await?;
+                read_patterns(&files, ".dockerignore")?.unwrap_or_default()
+            }
+        };
+        let mut transfer = self.list(directory, paths, &excludes).await?;
+
+        // The paths are part of the key, so that builds of different parts of a directory do not evict each other.
+        let shared_key = self.options.shared_keys.get(&format!("localdir:{directory}"));
+        let shared_key = shared_key.map_or(&*self.client.shared_key, String::as_str);
+        let key = shoal_image::Digest::sha256(format!("{:?}", (shared_key, directory, paths)).as_bytes()).to_string();
+        let mut mirror = self.shared.mirrors.get(&key).lock_owned().await;
+        let images = self.shared.builder.images();
+        let cache = images.cache_directory(CacheKind::Context, &mirror.number.to_string(), "build context").await?;
+        let (mut entries, path, open_key) = (transfer.entries, cache.path().to_owned(), key.clone());
+        let pack;
+        (mirror, pack, transfer.entries) = blocking(move || {
+            let pack = mirror.open(&path, &open_key, &mut entries).map_err(BuildError::io(STORE))?;
+            Ok((mirror, pack, entries))
+        })
+        .await?;
+
+        let received = transfer.receive(pack, vertex, "transferring context:").await?;
+        blocking(move || {
+            mirror.remember(&key, &received.entries);
+            received.into_context()
+        })
+        .await
+    }
+}
+
+/// Returns the patterns of a `.dockerignore` file, or `None` if it does not exist.
+fn read_patterns(directory: &Context, name: &str) -> Result<Option<Vec<String>>, BuildError> {
+    let text = directory.read(name, DOCKERIGNORE_BYTES_MAX)?;
+    Ok(text.map(|text| dockerignore::parse(&String::from_utf8_lossy(&text))))
+}
+
+#[async_trait]
+impl Session for Sources {
+    async fn context(&self, name: Option<&str>, paths: &[String]) -> Result<Arc<Context>, BuildError> {
+        let title = match (name, &self.archive) {
+            (None, Some(archive)) => return Ok(Arc::clone(archive)),
+            (None, None) => "[internal] load build context".to_owned(),
+            (Some(name), _) => format!("[context {name}] load from client"),
+        };
+        let vertex = self.progress.start(title).await;
+        let fetched = self.fetch_context(name.unwrap_or(CONTEXT), paths, &vertex).await;
+        vertex.finish(fetched).await.map(Arc::new)
+    }
+
+    async fn secret(&self, id: &str) -> Result<Option<SensitiveBytes>, BuildError> {
+        self.client.secret(id).await
+    }
+
+    async fn credentials(&self, registry: &str) -> Result<Option<RegistryAuth>, BuildError> {
+        self.client.credentials(registry).await
+    }
+}
