@@ -4,10 +4,17 @@
 //! client for the managers. This is the only place in the daemon where errors are converted to API errors.
 
 mod backup;
+mod build;
+mod build_cache;
+mod buildkit;
+mod container_create;
+mod container_list;
 mod containers;
 mod control;
 mod csi_controller;
 mod events;
+mod files;
+mod image_transfer;
 mod image_watch;
 mod images;
 mod lifecycle;
@@ -27,6 +34,8 @@ use std::sync::Arc;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use shoal_api::ApiError;
+use shoal_build::Builder;
+use shoal_build::buildkit::BuildKit;
 use shoal_image::ImageStore;
 use shoal_worker::WorkerHandle;
 
@@ -41,6 +50,8 @@ pub struct Daemon {
     settings: Arc<Settings>,
     pub(crate) swarm: SwarmHandle,
     worker: WorkerHandle,
+    builder: Builder,
+    buildkit: BuildKit,
     engine_id: Arc<str>,
     events: EventBus,
 }
@@ -59,7 +70,14 @@ impl Daemon {
         worker: WorkerHandle,
         events: EventBus,
     ) -> Self {
-        Self { settings, swarm, worker, engine_id, events }
+        let builder = Builder::new(worker.containers().clone(), worker.images().clone());
+        let buildkit = BuildKit::new(builder.clone());
+        Self { settings, swarm, worker, builder, buildkit, engine_id, events }
+    }
+
+    /// Cancels the running builds, and waits until they have cleaned up.
+    pub async fn cancel_builds(&self) {
+        self.builder.close().await;
     }
 
     /// Returns a client for the control API. Fails unless this node is a manager.

@@ -176,7 +176,8 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     let images = tokio::spawn(stopping.clone().run_until_cancelled_owned(Arc::clone(&backend).watch_images()));
     let volumes = Arc::clone(&backend).control_volumes(CsiPlugins::new(settings.csi_plugins.clone()));
     let volumes = tokio::spawn(stopping.clone().run_until_cancelled_owned(volumes));
-    let api = requests.spawn(serve_clients(listeners, backend, swarm.clone(), notifier.clone(), stopping.clone()));
+    let clients = serve_clients(listeners, Arc::clone(&backend), swarm.clone(), notifier.clone(), stopping.clone());
+    let api = requests.spawn(clients);
     tracing::info!(version = env!("CARGO_PKG_VERSION"), "shoald started");
     while let SignalAction::Reload = signals.next().await {
         reloader.reload(&worker);
@@ -187,6 +188,8 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     let drain = async {
         // This node's manager may be the leader, so it must still run.
         worker.announce_restart().await;
+        backend.cancel_builds().await;
+        drop(backend);
         swarm.stop().await;
         drop(node.await);
         drop(swarm);
@@ -231,6 +234,7 @@ fn worker_config(settings: &Settings, description: NodeDescription) -> WorkerCon
         vip_translation: settings.vip_translation,
         mesh_forwarding: settings.mesh_forwarding,
         bridges: settings.bridges.clone(),
+        containers: settings.containers.clone(),
         default_ulimits: settings.protection.ulimits.clone(),
         no_new_privileges: settings.protection.no_new_privileges,
         default_seccomp_profile: settings.protection.seccomp_profile.clone(),

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use nix::sys::statfs::{self, statfs};
 use nix::sys::utsname::uname;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
@@ -19,6 +20,8 @@ pub struct HostFacts {
     pub machine: String,
     /// From os-release.
     pub operating_system: String,
+    /// `VERSION_ID` of os-release.
+    pub os_version: String,
     /// Number of CPUs that this process may use.
     pub cpus: u64,
     /// Total memory in bytes.
@@ -29,14 +32,15 @@ impl HostFacts {
     /// Gathers the facts. Any that the kernel does not provide stay empty or zero.
     #[must_use]
     pub fn gather() -> Self {
-        let names = uname().ok();
+        let (names, release) = (uname().ok(), os_release());
         let text =
             |field: Option<&std::ffi::OsStr>| field.map(|f| f.to_string_lossy().into_owned()).unwrap_or_default();
         Self {
             hostname: text(names.as_ref().map(nix::sys::utsname::UtsName::nodename)),
             kernel: text(names.as_ref().map(nix::sys::utsname::UtsName::release)),
             machine: text(names.as_ref().map(nix::sys::utsname::UtsName::machine)),
-            operating_system: operating_system(),
+            operating_system: release_field(&release, "PRETTY_NAME=").unwrap_or_else(|| "Linux".to_owned()),
+            os_version: release_field(&release, "VERSION_ID=").unwrap_or_default(),
             cpus: std::thread::available_parallelism().map_or(1, |count| count.get() as u64),
             memory: memory(&fs::read_to_string("/proc/meminfo").unwrap_or_default()),
         }
@@ -71,14 +75,32 @@ impl HostFacts {
     }
 }
 
-fn operating_system() -> String {
-    let found = ["/etc/os-release", "/usr/lib/os-release"].into_iter().find(|path| Path::new(path).exists());
-    let text = found.and_then(|path| fs::read_to_string(path).ok()).unwrap_or_default();
-    pretty_name(&text).unwrap_or_else(|| "Linux".to_owned())
+/// Returns Docker's name for the type of the file system that holds `path`.
+#[must_use]
+pub fn file_system_name(path: &Path) -> &'static str {
+    match statfs(path).map(|found| found.filesystem_type()) {
+        // ext2, ext3 and ext4 have the same number.
+        Ok(statfs::EXT4_SUPER_MAGIC) => "extfs",
+        Ok(statfs::BTRFS_SUPER_MAGIC) => "btrfs",
+        Ok(statfs::F2FS_SUPER_MAGIC) => "f2fs",
+        Ok(statfs::FUSE_SUPER_MAGIC) => "fuse",
+        Ok(statfs::NFS_SUPER_MAGIC) => "nfs",
+        Ok(statfs::OVERLAYFS_SUPER_MAGIC) => "overlayfs",
+        Ok(statfs::TMPFS_MAGIC) => "tmpfs",
+        // nix lacks the number of ZFS, and with musl that of XFS.
+        Ok(statfs::FsType(0x5846_5342)) => "xfs",
+        Ok(statfs::FsType(0x2fc1_2fc1)) => "zfs",
+        _ => "<unknown>",
+    }
 }
 
-fn pretty_name(os_release: &str) -> Option<String> {
-    let line = os_release.lines().find_map(|line| line.strip_prefix("PRETTY_NAME="))?;
+fn os_release() -> String {
+    let found = ["/etc/os-release", "/usr/lib/os-release"].into_iter().find(|path| Path::new(path).exists());
+    found.and_then(|path| fs::read_to_string(path).ok()).unwrap_or_default()
+}
+
+fn release_field(os_release: &str, prefix: &str) -> Option<String> {
+    let line = os_release.lines().find_map(|line| line.strip_prefix(prefix))?;
     Some(line.trim_matches(['"', '\'']).to_owned())
 }
 
@@ -96,8 +118,13 @@ mod tests {
     fn parses_meminfo_and_os_release() {
         assert_eq!(memory("MemTotal:       24684096 kB\nMemFree: 1 kB\n"), 24_684_096 * 1024);
         assert_eq!(memory(""), 0);
-        assert_eq!(pretty_name("NAME=x\nPRETTY_NAME=\"Debian 12\"\n").as_deref(), Some("Debian 12"));
+        assert_eq!(release_field("NAME=x\nPRETTY_NAME=\"Debian 12\"\n", "PRETTY_NAME=").as_deref(), Some("Debian 12"));
         let facts = HostFacts::gather();
         assert!(facts.cpus > 0 && facts.memory > 0 && !facts.kernel.is_empty());
+    }
+
+    #[test]
+    fn names_the_file_system_of_a_path() {
+        assert_eq!(["/dev/shm", "/proc"].map(|path| file_system_name(Path::new(path))), ["tmpfs", "<unknown>"]);
     }
 }

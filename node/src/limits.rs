@@ -108,3 +108,12 @@ pub(crate) const LOW_DISK_BYTES: u64 = 1 << 30;
 
 /// How long `shoal doctor` waits for a manager to accept a connection.
 pub(crate) const DOCTOR_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The longest host name that the kernel accepts.
+pub(crate) const HOSTNAME_BYTES_MAX: usize = 64;
+
+/// The shortest interval or timeout of a health check, as in Docker. A smaller number was probably meant as seconds.
+pub(crate) const HEALTH_DURATION_NANOS_MIN: i64 = 1_000_000;
+
+/// The stop timeout of a container that is never killed: over a century, and still safe to add to any clock.
+pub(crate) const STOP_TIMEOUT_UNLIMITED: Duration = Duration::from_secs(1 << 32);

@@ -7,6 +7,7 @@
 
 mod api;
 mod bridge;
+mod containers;
 mod dns;
 mod error;
 mod file;
@@ -30,6 +31,7 @@ use value::Values;
 use shoal_image::RegistrySettings;
 use shoal_network::{BridgeSettings, Mechanism};
 use shoal_proto::model::{DnsConfig, GenericAmount, GenericResources, LogConfig, LogDriver};
+use shoal_worker::config::ContainerSettings;
 
 use crate::limits::KEY_AGES;
 
@@ -62,6 +64,7 @@ pub struct Settings {
     /// The backend that forwards packets for published ports.
     pub mesh_forwarding: Mechanism,
     pub bridges: BridgeSettings,
+    pub containers: ContainerSettings,
     pub protection: ContainerProtection,
     /// The address or interface to advertise if `swarm init` or `swarm join` specifies none.
     pub advertise_default: Option<String>,
@@ -131,6 +134,7 @@ impl Settings {
             vip_translation: parse_mechanism(values, "vip-translation")?,
             mesh_forwarding: parse_mechanism(values, "mesh-forwarding")?,
             bridges: bridge::parse(values)?,
+            containers: containers::parse(values)?,
             protection: ContainerProtection::parse(values)?,
             advertise_default: values.text("swarm-default-advertise-addr").map(str::to_owned),
             labels: parse_pairs("--label", &values.all("label"))?,

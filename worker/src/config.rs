@@ -1,8 +1,10 @@
 //! Static configuration that the daemon passes to the worker at startup.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use shoal_engine::CDI_SPEC_DIRS;
 use shoal_image::{DEFAULT_COLLECTION_THRESHOLD, RegistrySettings};
 use shoal_proto::model::{DnsConfig, LogDriver, NodeDescription, Ulimit};
 pub use shoal_runtime::seccomp::SeccompProfile;
@@ -34,6 +36,7 @@ pub struct WorkerConfig {
     pub vip_translation: Mechanism,
     /// Backend that forwards traffic to published ports (the routing mesh).
     pub mesh_forwarding: Mechanism,
+    pub containers: ContainerSettings,
     /// Resource limits of containers whose spec does not name them.
     pub default_ulimits: Vec<Ulimit>,
     /// Sets `no_new_privs` on every container that does not turn it off explicitly.
@@ -50,6 +53,39 @@ pub struct WorkerConfig {
     pub prefer_offline_image: bool,
     /// Age at which the key for encrypted networks is rotated.
     pub tunnel_key_age: Duration,
+}
+
+/// The daemon's defaults for containers' namespaces, shared memory, devices and real-time scheduling.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContainerSettings {
+    /// The size of `/dev/shm` in bytes. `None` means 64 MiB.
+    pub shm_size: Option<u64>,
+    /// The default IPC mode is `shareable` instead of `private`.
+    pub shareable_ipc: bool,
+    /// The default cgroup namespace is the host's instead of a private one.
+    pub host_cgroup_namespace: bool,
+    /// The real-time period of the containers' parent cgroup, in microseconds.
+    pub cpu_realtime_period: Option<u64>,
+    /// The part of that period that all containers together may use, in microseconds.
+    pub cpu_realtime_runtime: Option<u64>,
+    /// Directories of CDI specifications. A later one overrides an earlier one.
+    pub cdi_spec_dirs: Vec<PathBuf>,
+    /// What `host-gateway` resolves to. If empty, it is the host's address on the container's network.
+    pub host_gateway_ips: Vec<IpAddr>,
+}
+
+impl Default for ContainerSettings {
+    fn default() -> Self {
+        Self {
+            shm_size: None,
+            shareable_ipc: false,
+            host_cgroup_namespace: false,
+            cpu_realtime_period: None,
+            cpu_realtime_runtime: None,
+            cdi_spec_dirs: CDI_SPEC_DIRS.map(PathBuf::from).into(),
+            host_gateway_ips: Vec::new(),
+        }
+    }
 }
 
 impl WorkerConfig {
@@ -71,6 +107,7 @@ impl WorkerConfig {
             cgroup_parent: None,
             vip_translation: Mechanism::default(),
             mesh_forwarding: Mechanism::default(),
+            containers: ContainerSettings::default(),
             default_ulimits: Vec::new(),
             no_new_privileges: false,
             default_seccomp_profile: SeccompProfile::Default,

@@ -162,7 +162,6 @@ impl Membership {
             downloaded: Arc::clone(&downloaded),
             store: self.parts.images.clone(),
             prefer_offline: self.config.prefer_offline_image,
-            events: self.parts.events.clone(),
         };
         let scope = networks.actor().clone();
         let tunnel_keys = scope.tunnel_keys();
@@ -240,6 +239,11 @@ impl Parts {
         }
         let keeper = Keeper::launch(options).map_err(WorkerError::Keeper)?;
         let events = LocalEvents::default();
+        let bus = events.clone();
+        images.on_event(move |event| {
+            let (action, id, attributes) = (event.action.to_owned(), event.id, event.attributes);
+            bus.publish(LocalEvent { time: now(), kind: LocalEventKind::Image, action, id, attributes });
+        });
         let assignments = watch::Sender::default();
         let networks = open_networks(config, assignments.clone(), events.clone())?;
         let opened = Engine::open(EngineParts {
@@ -250,14 +254,7 @@ impl Parts {
             volumes: volumes.clone(),
             networks: networks.clone(),
             events: events.clone(),
-            defaults: ContainerDefaults {
-                ulimits: config.default_ulimits.clone(),
-                no_new_privileges: config.no_new_privileges,
-                seccomp_profile: config.default_seccomp_profile.clone(),
-                log_driver: config.default_log_driver.clone(),
-                cgroup_parent: config.cgroup_parent.clone(),
-                dns: config.dns.clone(),
-            },
+            defaults: container_defaults(config),
         });
         let (containers, supervisor) = opened.map_err(WorkerError::Containers)?;
         containers.claim_unreadable(saved.assignments.iter().flat_map(|set| set.tasks.keys()).copied().map(key_of));
@@ -266,6 +263,25 @@ impl Parts {
         let parts =
             Self { images, containers, volumes, cluster_volumes, networks, events, assignments, hostname, announcer };
         Ok((parts, supervisor))
+    }
+}
+
+fn container_defaults(config: &WorkerConfig) -> ContainerDefaults {
+    let settings = config.containers.clone();
+    ContainerDefaults {
+        ulimits: config.default_ulimits.clone(),
+        no_new_privileges: config.no_new_privileges,
+        seccomp_profile: config.default_seccomp_profile.clone(),
+        log_driver: config.default_log_driver.clone(),
+        cgroup_parent: config.cgroup_parent.clone(),
+        dns: config.dns.clone(),
+        shm_size: settings.shm_size,
+        shareable_ipc: settings.shareable_ipc,
+        host_cgroup_namespace: settings.host_cgroup_namespace,
+        cpu_realtime_period: settings.cpu_realtime_period,
+        cpu_realtime_runtime: settings.cpu_realtime_runtime,
+        cdi_spec_dirs: settings.cdi_spec_dirs,
+        host_gateway_ips: settings.host_gateway_ips,
     }
 }
 
@@ -378,6 +394,11 @@ impl WorkerHandle {
     #[must_use]
     pub fn events(&self) -> LocalEventFeed {
         self.parts.events.subscribe()
+    }
+
+    /// Adds an event to this host's events.
+    pub fn publish_event(&self, event: LocalEvent) {
+        self.parts.events.publish(event);
     }
 
     async fn send_request<T>(

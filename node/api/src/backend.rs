@@ -10,7 +10,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 
+use crate::build::BuildBackend;
+use crate::buildkit::BuildKitBackend;
 use crate::error::ApiError;
+use crate::files::FilesBackend;
+use crate::image_transfer::ImageTransferBackend;
 use crate::lifecycle::LifecycleBackend;
 use crate::process::ExecStarted;
 use crate::query::{
@@ -19,8 +23,8 @@ use crate::query::{
 };
 use crate::types::{
     AuthConfig, AuthStatus, BackupRequest, BackupSummary, Config, ConfigSpec, ContainerInspect, ContainerSummary,
-    DiskUsage, DistributionInspect, DoctorReport, EventMessage, ExecCreateRequest, ExecInspect, ExecStartRequest,
-    Filters, Forecast, HostVerification, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageSummary, InitRequest,
+    DistributionInspect, DoctorReport, EventMessage, ExecCreateRequest, ExecInspect, ExecStartRequest, Filters,
+    Forecast, HostVerification, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageSummary, InitRequest,
     JoinRequest, LocalNodeState, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse, NetworkResource,
     Node, NodeAvailability, NodeSpec, PlanRequest, ProgressMessage, RestoreQuery, Secret, SecretSpec, Service,
     ServiceCreateResponse, ServiceExplanation, ServiceSpec, ServiceUpdateResponse, StringMap, Survival, Swarm,
@@ -36,8 +40,12 @@ pub trait Backend:
     + ServiceBackend
     + SecretBackend
     + ImageBackend
+    + ImageTransferBackend
+    + BuildBackend
+    + BuildKitBackend
     + ContainerBackend
     + LifecycleBackend
+    + FilesBackend
     + UsageBackend
     + NetworkBackend
 {
@@ -49,8 +57,12 @@ impl<T> Backend for T where
         + ServiceBackend
         + SecretBackend
         + ImageBackend
+        + ImageTransferBackend
+        + BuildBackend
+        + BuildKitBackend
         + ContainerBackend
         + LifecycleBackend
+        + FilesBackend
         + UsageBackend
         + NetworkBackend
 {
@@ -69,8 +81,6 @@ pub trait SystemBackend: Send + Sync + 'static {
     async fn version(&self) -> Result<SystemVersion, ApiError>;
 
     async fn info(&self) -> Result<SystemInfo, ApiError>;
-
-    async fn disk_usage(&self) -> Result<DiskUsage, ApiError>;
 
     /// Checks whether this host is fit to run Shoal.
     async fn doctor(&self) -> Result<DoctorReport, ApiError>;
@@ -228,13 +238,6 @@ pub trait ImageBackend: Send + Sync + 'static {
     async fn pull_image(
         &self,
         request: PullRequest,
-    ) -> Result<BoxStream<'static, Result<ProgressMessage, ApiError>>, ApiError>;
-
-    /// Loads a Docker or OCI image archive. `quiet` suppresses progress messages.
-    async fn load_image(
-        &self,
-        archive: BoxStream<'static, std::io::Result<Bytes>>,
-        quiet: bool,
     ) -> Result<BoxStream<'static, Result<ProgressMessage, ApiError>>, ApiError>;
 
     async fn list_images(&self, query: ImageListQuery) -> Result<Vec<ImageSummary>, ApiError>;

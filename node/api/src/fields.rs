@@ -10,22 +10,20 @@ use serde_json::Value;
 
 use crate::limits::{REFUSED_FIELDS_MAX, REFUSED_VALUE_CHARS_MAX};
 
-pub use table::{CONTAINER_CREATE, NETWORK_CONNECT, SERVICE_SPEC};
+pub use table::{CONTAINER_CREATE, CONTAINER_UPDATE, NETWORK_CONNECT, SERVICE_SPEC};
 
 /// The fields of one JSON object, by Docker's names.
 pub type Schema = &'static [(&'static str, Handling)];
 
 /// What Shoal does with a non-zero value of a field.
 ///
-/// In a list of values, a trailing `*` matches any suffix. If the field is an array, each element is checked.
+/// If the field is an array, each element is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Handling {
     /// Takes effect. The code that converts it still validates the value.
     Applied,
     /// The listed values take effect; all others are refused.
     AppliedOnly(&'static [&'static str]),
-    /// The listed values are refused; all others take effect.
-    AppliedExcept(&'static [&'static str]),
     /// Refused.
     Refused,
     /// Refused, except for the listed values, which describe what Shoal does anyway.
@@ -70,16 +68,27 @@ fn check(path: &str, handling: Handling, value: &Value, messages: &mut Vec<Strin
             }
             return;
         }
-        (Handling::AppliedOnly(values) | Handling::RefusedExcept(values), _) if !is_listed(values, value) => {
+        (Handling::AppliedOnly(values) | Handling::RefusedExcept(values), _)
+            if !values.iter().any(|listed| value == listed) =>
+        {
             format!("Shoal supports only {}", values.join(", "))
-        }
-        (Handling::AppliedExcept(values), _) if is_listed(values, value) => {
-            format!("Shoal does not support {}; use another value", values.join(", "))
         }
         _ => return,
     };
-    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    messages.push(format!("invalid value '{}' for {path}: {remedy}", printable(&text)));
+    let text = printable(&value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+    messages.push(format!("{}invalid value '{text}' for {path}: {remedy}", dockerd_prefix(path, &text)));
+}
+
+/// Returns the start of the message for a value that dockerd refuses too: dockerd's own text.
+fn dockerd_prefix(path: &str, value: &str) -> String {
+    let unsupported = |what| format!("invalid option: QoS maximum {what} configuration is not supported on linux: ");
+    match path {
+        "HostConfig.Runtime" => format!("unknown or invalid runtime name: {value}: "),
+        "HostConfig.Isolation" => format!("invalid isolation ({value}): linux only supports 'default': "),
+        "HostConfig.IOMaximumBandwidth" => unsupported("bandwidth"),
+        "HostConfig.IOMaximumIOps" => unsupported("IOPs"),
+        _ => String::new(),
+    }
 }
 
 /// Whether `value` is Go's zero value for its type, or an empty collection.
@@ -92,11 +101,6 @@ fn is_zero(value: &Value) -> bool {
         Value::Array(elements) => elements.is_empty(),
         Value::Object(members) => members.is_empty(),
     }
-}
-
-fn is_listed(patterns: &[&str], value: &Value) -> bool {
-    let Some(text) = value.as_str() else { return false };
-    patterns.iter().any(|pattern| pattern.strip_suffix('*').map_or(text == *pattern, |prefix| text.starts_with(prefix)))
 }
 
 /// Shortens client input and replaces its control characters, for use in an error message.
@@ -112,17 +116,17 @@ mod tests {
 
     #[test]
     fn keys_match_in_any_case_and_unknown_keys_are_ignored() {
-        let request = json!({ "Colour": 1, "hostconfig": { "PRIVILEGED": true, "Privileged": false, "Colour": 1 } });
+        let request = json!({ "Colour": 1, "hostconfig": { "CPUCOUNT": 2, "CpuCount": 0, "Colour": 1 } });
         assert_eq!(
             refusals(CONTAINER_CREATE, &request),
-            ["invalid value 'true' for HostConfig.Privileged: Shoal does not support this field; leave it out"]
+            ["invalid value '2' for HostConfig.CpuCount: Shoal does not support this field; leave it out"]
         );
     }
 
     #[test]
     fn messages_are_bounded_and_printable() {
         let options = vec![format!("\n{}", "x".repeat(1000)); 100];
-        let messages = refusals(CONTAINER_CREATE, &json!({ "HostConfig": { "SecurityOpt": options } }));
+        let messages = refusals(CONTAINER_CREATE, &json!({ "HostConfig": { "UsernsMode": options } }));
         assert_eq!(messages.len(), REFUSED_FIELDS_MAX);
         assert!(messages[0].len() < 400 && messages[0].contains("'?xxx"), "{}", messages[0]);
     }

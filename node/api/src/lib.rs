@@ -10,9 +10,17 @@ pub mod types;
 #[cfg(feature = "server")]
 mod backend;
 #[cfg(feature = "server")]
+mod build;
+#[cfg(feature = "server")]
+mod buildkit;
+#[cfg(feature = "server")]
 mod error;
 #[cfg(feature = "server")]
 pub mod fields;
+#[cfg(feature = "server")]
+mod files;
+#[cfg(feature = "server")]
+mod image_transfer;
 #[cfg(feature = "server")]
 mod lifecycle;
 #[cfg(feature = "server")]
@@ -32,20 +40,28 @@ pub use backend::{
     SecretBackend, ServiceBackend, SwarmBackend, SwarmMembership, SystemBackend,
 };
 #[cfg(feature = "server")]
+pub use build::{BuildBackend, BuildQuery};
+#[cfg(feature = "server")]
+pub use buildkit::{BuildKitBackend, BuildSession, UpgradedConnection};
+#[cfg(feature = "server")]
 pub use error::{ApiError, ErrorKind};
+#[cfg(feature = "server")]
+pub use files::{CommitRequest, ExtractQuery, FilesBackend};
+#[cfg(feature = "server")]
+pub use image_transfer::{ImageTransferBackend, ImportRequest, PushRequest, SearchQuery};
 #[cfg(feature = "server")]
 pub use lifecycle::{AttachQuery, AttachedContainer, ContainerRemoveQuery, LifecycleBackend, StopQuery, WaitCondition};
 #[cfg(feature = "server")]
-pub use process::{ByteReader, ByteWriter, ExecOutput, ExecStarted, ExecStreams};
+pub use process::{AttachTarget, ByteReader, ByteWriter, ExecOutput, ExecStarted, ExecStreams};
 #[cfg(feature = "server")]
 pub use query::{
-    ContainerListQuery, ImageListQuery, ImageRemoveQuery, LogStreams, LogsQuery, NetworkInspectQuery, PullRequest,
-    RegistryAuthFrom, ServiceCreateQuery, ServiceListQuery, ServiceUpdateQuery, SwarmUpdateQuery, TerminalSize,
-    TokenRotation,
+    ContainerCreateQuery, ContainerListQuery, ImageListQuery, ImageRemoveQuery, LegacyDefaults, LogStreams, LogsQuery,
+    NetworkInspectQuery, PullRequest, RegistryAuthFrom, ServiceCreateQuery, ServiceListQuery, ServiceUpdateQuery,
+    SwarmUpdateQuery, TerminalSize, TokenRotation,
 };
 #[cfg(feature = "server")]
 pub use server::{
     ListenAccess, ListenAddress, ListenError, Listener, ServerTls, TlsError, TlsFiles, serve, serve_with_idle_timeout,
 };
 #[cfg(feature = "server")]
-pub use usage::{PruneQuery, UsageBackend};
+pub use usage::{BuildCachePruneQuery, DiskUsageQuery, PruneQuery, UsageBackend};

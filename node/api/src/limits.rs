@@ -70,3 +70,10 @@ pub(crate) const BACKUP_CHUNK_BYTES: usize = 256 << 10;
 
 /// Maximum number of undecodable fields that one error names. The body is decoded again for each.
 pub(crate) const UNREADABLE_FIELDS_MAX: usize = 8;
+
+/// How often an attach whose client has closed its input checks whether the client is still connected. It bounds how
+/// long a silent container holds the descriptors of a client that has gone.
+pub(crate) const DISCONNECT_POLL: Duration = Duration::from_secs(1);
+
+/// Largest WebSocket message from a client, which is buffered whole. Terminals send a key or a paste at a time.
+pub(crate) const WEBSOCKET_MESSAGE_BYTES_MAX: usize = 1 << 20;

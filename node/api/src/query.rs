@@ -132,6 +132,27 @@ pub struct ImageRemoveQuery {
     pub keep_parents: bool,
 }
 
+/// `POST /containers/create`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ContainerCreateQuery {
+    /// Without a leading slash. If it is empty, the daemon generates a name.
+    pub name: String,
+    /// If it is not empty, the image must match it.
+    pub platform: String,
+    pub legacy: LegacyDefaults,
+}
+
+/// The defaults of older API versions that apply to a new container, in place of the daemon's.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LegacyDefaults {
+    /// The IPC mode is `shareable`.
+    pub shareable_ipc: bool,
+    /// On a host with cgroup v1, the cgroup namespace is the host's.
+    pub host_cgroupns_on_v1: bool,
+    /// The mounts below a read-only bind mount stay writable.
+    pub read_only_non_recursive: bool,
+}
+
 /// `GET /containers/json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContainerListQuery {

@@ -1,22 +1,21 @@
-//! API backend for system requests: version, info, disk usage, registry login, events, host checks and shutdown.
+//! API backend for system requests: version, info, registry login, events, host checks and shutdown.
 
 use std::fs;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use shoal_api::types::{
-    AuthConfig, AuthStatus, DiskUsage, DoctorReport, IndexConfig, LocalNodeState, Peer, PluginsInfo, RegistryConfig,
-    RuntimeInfo, SwarmInfo, SystemInfo, SystemVersion, Timestamp, VersionComponent, VersionPlatform,
+    AddressPool, AuthConfig, AuthStatus, DeviceInfo, DoctorReport, IndexConfig, LocalNodeState, Peer, PluginsInfo,
+    RegistryConfig, RuntimeInfo, SwarmInfo, SystemInfo, SystemVersion, Timestamp, VersionComponent, VersionPlatform,
 };
-use shoal_api::{ApiError, ContainerBackend, ContainerListQuery, EventFeed, ImageBackend, ImageListQuery};
+use shoal_api::{ApiError, EventFeed, ImageBackend, ImageListQuery};
 use shoal_api::{SwarmMembership, SystemBackend};
 use shoal_proto::model::{Cluster, LOG_DRIVERS, NodeState, NodeView};
 use shoal_runtime::host::HostSupport;
 use tokio::runtime::Handle;
 
 use super::Daemon;
-use super::images::bytes;
-use crate::host::HostFacts;
+use crate::host::{HostFacts, file_system_name};
 use crate::swarm::Membership;
 use crate::{convert, doctor};
 
@@ -61,34 +60,23 @@ impl SystemBackend for Daemon {
 
     async fn info(&self) -> Result<SystemInfo, ApiError> {
         let facts = HostFacts::gather();
-        let containers = self.list_containers(ContainerListQuery { all: true, ..Default::default() }).await?;
-        let running = containers.iter().filter(|container| container.state == "running").count();
+        let containers = self.worker.containers().list();
+        let active = containers.iter().filter(|view| view.is_active()).count();
+        let paused = containers.iter().filter(|view| view.paused).count();
         let images = self.list_images(ImageListQuery::default()).await?.len();
-        let names = |list: &[&str]| list.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let swarm = self.swarm_info().await;
-        let (support, proxies) = (HostSupport::get(), self.images().proxies());
+        let proxies = self.images().proxies();
+        let engine = self.worker.containers().clone();
+        let devices = tokio::task::spawn_blocking(move || engine.cdi_devices()).await;
+        let devices = devices.map_err(|error| ApiError::system(format!("failed to list CDI devices: {error}")))?;
         Ok(SystemInfo {
             id: self.engine_id.to_string(),
             containers: count(containers.len()),
-            containers_running: count(running),
-            containers_stopped: count(containers.len() - running),
+            containers_running: count(active - paused),
+            containers_paused: count(paused),
+            containers_stopped: count(containers.len() - active),
             images: count(images),
-            driver: "overlay2".to_owned(),
-            driver_status: vec![["Backing Filesystem".to_owned(), "overlayfs".to_owned()]],
-            docker_root_dir: self.settings.data_root.display().to_string(),
-            plugins: PluginsInfo {
-                volume: names(&["local"]),
-                network: names(&["bridge", "host", "ipvlan", "macvlan", "null", "overlay"]),
-                log: names(&LOG_DRIVERS),
-                ..PluginsInfo::default()
-            },
-            memory_limit: support.memory,
-            swap_limit: support.swap,
-            cpu_cfs_period: support.cpu,
-            cpu_cfs_quota: support.cpu,
-            cpu_shares: support.cpu,
-            cpu_set: support.cpuset,
-            pids_limit: support.pids,
+            discovered_devices: devices.into_iter().map(|id| DeviceInfo { source: "cdi".to_owned(), id }).collect(),
             ipv4_forwarding: fs::read_to_string("/proc/sys/net/ipv4/ip_forward").is_ok_and(|text| text.trim() == "1"),
             debug: self.settings.log_level == "debug",
             n_fd: u64::try_from(fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)).unwrap_or(u64::MAX),
@@ -96,10 +84,9 @@ impl SystemBackend for Daemon {
             n_goroutines: u64::try_from(Handle::current().metrics().num_alive_tasks()).unwrap_or(u64::MAX),
             n_events_listener: u64::try_from(self.events.listeners()).unwrap_or(u64::MAX),
             logging_driver: self.settings.log_driver.name.clone(),
-            cgroup_driver: "cgroupfs".to_owned(),
-            cgroup_version: support.cgroup_version.to_string(),
             kernel_version: facts.kernel,
             operating_system: facts.operating_system,
+            os_version: facts.os_version,
             os_type: "linux".to_owned(),
             architecture: facts.machine,
             generic_resources: Some(convert::api_generic_resources(&self.settings.generic))
@@ -121,22 +108,9 @@ impl SystemBackend for Daemon {
             warnings: Some(self.warnings(&swarm)),
             swarm,
             live_restore_enabled: true,
-            security_options: self.settings.protection.security_options(support.apparmor),
             system_time: convert::timestamp(crate::swarm::now()).to_string(),
-            ..SystemInfo::default()
+            ..self.capabilities()
         })
-    }
-
-    async fn disk_usage(&self) -> Result<DiskUsage, ApiError> {
-        let mut images = self.list_images(ImageListQuery::default()).await?;
-        let containers =
-            self.list_containers(ContainerListQuery { all: true, size: true, ..Default::default() }).await?;
-        for image in &mut images {
-            let of_image = containers.iter().filter(|container| container.image_id == image.id).count();
-            image.containers = i64::try_from(of_image).unwrap_or(i64::MAX);
-        }
-        let (layers_size, volumes) = (bytes(self.images().layers_size()), self.measured_volumes().await?);
-        Ok(DiskUsage { layers_size, images, containers, volumes, ..DiskUsage::default() })
     }
 
     async fn doctor(&self) -> Result<DoctorReport, ApiError> {
@@ -164,6 +138,41 @@ impl SystemBackend for Daemon {
 }
 
 impl Daemon {
+    /// Returns the part of `GET /info` that describes the drivers and what they can do on this host.
+    fn capabilities(&self) -> SystemInfo {
+        let (support, settings) = (HostSupport::get(), &self.settings);
+        let names = |list: &[&str]| list.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
+        let pools = settings.bridges.address_pools.iter();
+        let has_private_cgroupns = !settings.containers.host_cgroup_namespace;
+        SystemInfo {
+            driver: "overlay2".to_owned(),
+            driver_status: vec![["Backing Filesystem", file_system_name(&settings.data_root)].map(str::to_owned)],
+            docker_root_dir: settings.data_root.display().to_string(),
+            plugins: PluginsInfo {
+                volume: names(&["local"]),
+                network: names(&["bridge", "host", "ipvlan", "macvlan", "null", "overlay"]),
+                log: names(&LOG_DRIVERS),
+                ..PluginsInfo::default()
+            },
+            memory_limit: support.memory,
+            swap_limit: support.swap,
+            oom_kill_disable: support.oom_kill_disable,
+            cpu_cfs_period: support.cpu,
+            cpu_cfs_quota: support.cpu,
+            cpu_shares: support.cpu,
+            cpu_set: support.cpuset,
+            pids_limit: support.pids,
+            cgroup_driver: "cgroupfs".to_owned(),
+            cgroup_version: support.cgroup_version.to_string(),
+            security_options: settings.protection.security_options(support.apparmor, has_private_cgroupns),
+            cdi_spec_dirs: settings.containers.cdi_spec_dirs.iter().map(|path| path.display().to_string()).collect(),
+            default_address_pools: pools
+                .map(|pool| AddressPool { base: pool.base.to_string(), size: pool.size })
+                .collect(),
+            ..SystemInfo::default()
+        }
+    }
+
     fn warnings(&self, swarm: &SwarmInfo) -> Vec<String> {
         let exposure = self.settings.api.exposure_warnings();
         let all = [exposure, HostSupport::get().warnings(), swarm.warnings.clone(), self.unreadable_objects()];

@@ -1,150 +1,140 @@
 //! Converts this node's containers to the responses of container list and inspect.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use shoal_api::types::{
-    self, ContainerHealth, ContainerInspect, ContainerNetworkSettings, ContainerState, ContainerSummary, Empty,
-    EndpointSettings, HealthLogEntry, HostConfig, LogConfig, MountPoint, PortBinding, PortSummary, SummaryHostConfig,
-    SummaryNetworkSettings,
+    self, ContainerInspect, ContainerNetworkSettings, ContainerSummary, Empty, EndpointSettings, HealthConfig,
+    HostConfig, LogConfig, MountPoint, PortBinding, PortSummary, SummaryHostConfig, SummaryNetworkSettings,
 };
-use shoal_engine::{
-    ContainerRecord, ContainerView, Health, HealthResult, HealthStatus, MASKED_PATHS, Owner, READONLY_PATHS, RunState,
-    SHM_SIZE,
-};
-use shoal_network::ContainerInterface;
-use shoal_proto::model::{PortProtocol, Timestamp};
+use shoal_engine::{ContainerRecord, ContainerSpec, ContainerView, Health, MASKED_PATHS, READONLY_PATHS, SHM_SIZE};
+use shoal_network::AttachmentNetwork;
+use shoal_proto::model::Timestamp;
 
-use super::container::{api_health_check, api_ulimit};
-use super::container_create::protocol_name;
+use super::container::api_ulimit;
+use super::container_isolation::{api_device, api_device_request};
+use super::container_mounts::{bind_parts, clean_path};
+use super::container_ports::{active_bindings, api_ports};
+use super::container_resources::show_resources;
+use super::container_state::{api_state, container_status, status_text};
+use super::endpoint::api_endpoints;
+use super::standalone_inspect::add_standalone_spec;
 use super::validation::timestamp;
 
-/// Returns Docker's status for a container: created, running, exited or dead.
-#[must_use]
-pub fn container_status(run_state: &RunState) -> &'static str {
-    match run_state {
-        RunState::Created { .. } => "created",
-        RunState::Running { .. } => "running",
-        RunState::Exited(_) => "exited",
-        RunState::Lost | RunState::Removed { .. } => "dead",
+/// What is known about a container.
+pub struct ContainerFacts<'a> {
+    pub view: &'a ContainerView,
+    /// `None` for a task's container.
+    pub spec: Option<&'a ContainerSpec>,
+    pub health: Health,
+    /// Returns the name of a network, if this host knows it.
+    pub network_name: &'a dyn Fn(AttachmentNetwork) -> Option<String>,
+}
+
+impl fmt::Debug for ContainerFacts<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ContainerFacts").field("view", &self.view).finish_non_exhaustive()
     }
 }
 
 /// Builds a container's entry for `docker ps`, with durations relative to `now`.
 #[must_use]
-pub fn container_summary(view: &ContainerView, health: &Health, now: Timestamp) -> ContainerSummary {
-    let record = &view.record;
+pub fn container_summary(facts: &ContainerFacts<'_>, now: Timestamp) -> ContainerSummary {
+    let (view, record) = (facts.view, &facts.view.record);
+    let quoted = |(index, word): (usize, &String)| {
+        if index > 0 && word.contains(' ') { format!("'{word}'") } else { word.clone() }
+    };
+    let mut networks = api_endpoints(view, facts.spec, facts.network_name);
+    for endpoint in networks.values_mut() {
+        (endpoint.links, endpoint.aliases, endpoint.driver_opts, endpoint.dns_names) = (None, None, None, None);
+    }
     ContainerSummary {
         id: record.id.clone(),
         names: vec![format!("/{}", record.name)],
         image: record.image.clone(),
         image_id: record.image_id.clone(),
-        command: record.command.join(" "),
+        command: record.command.iter().enumerate().map(quoted).collect::<Vec<_>>().join(" "),
         created: record.created_at.0.div_euclid(1_000_000_000),
-        ports: host_ports(view)
-            .into_iter()
-            .map(|port| PortSummary {
-                ip: port.address,
-                private_port: port.target,
-                public_port: port.published,
-                kind: protocol_name(port.protocol).to_owned(),
-            })
-            .collect(),
-        labels: record.config.labels.clone().into_iter().collect(),
-        state: container_status(&view.state).to_owned(),
-        status: format!("{}{}", status_text(&view.state, now), health_text(&view.state, health)),
-        host_config: SummaryHostConfig { network_mode: record.network.mode.clone() },
-        network_settings: SummaryNetworkSettings { networks: networks(view) },
-        mounts: mounts(record),
+        ports: api_ports(view).into_iter().flat_map(|(port, bindings)| port_summaries(&port, bindings)).collect(),
+        labels: record.config.labels.clone(),
+        state: container_status(view).to_owned(),
+        status: status_text(view, &facts.health, now),
+        host_config: SummaryHostConfig {
+            network_mode: network_mode(record),
+            annotations: facts.spec.map(|spec| spec.annotations.clone()).unwrap_or_default(),
+        },
+        network_settings: SummaryNetworkSettings { networks },
+        mounts: mounts(record, facts.spec),
         ..ContainerSummary::default()
     }
 }
 
-/// Builds a container's inspect response.
+/// Returns an entry for each binding of `port`, or one without a public port if it has none.
+fn port_summaries(port: &str, bindings: Option<Vec<PortBinding>>) -> Vec<PortSummary> {
+    let (number, protocol) = port.split_once('/').unwrap_or_default();
+    // An image may expose anything.
+    let Ok(private_port) = number.parse() else { return Vec::new() };
+    let summary = |binding: PortBinding| PortSummary {
+        ip: binding.host_ip,
+        private_port,
+        public_port: binding.host_port.parse().unwrap_or_default(),
+        kind: protocol.to_owned(),
+    };
+    bindings.unwrap_or_else(|| vec![PortBinding::default()]).into_iter().map(summary).collect()
+}
+
+/// Builds a container's inspect response, except for its exec IDs, links and paths on the host.
 #[must_use]
-pub fn container_inspect(view: &ContainerView, execs: Vec<String>, health: Health) -> ContainerInspect {
-    let record = &view.record;
+pub fn container_inspect(facts: ContainerFacts<'_>) -> ContainerInspect {
+    let (view, record) = (facts.view, &facts.view.record);
     let mut command = record.command.iter().cloned();
-    ContainerInspect {
+    let mut inspect = ContainerInspect {
         id: record.id.clone(),
         created: timestamp(record.created_at),
         path: command.next().unwrap_or_default(),
         args: command.collect(),
-        state: ContainerState { health: api_health(health), ..state(&view.state) },
+        state: api_state(view, facts.health),
         image: record.image_id.clone(),
         log_path: record.log.path.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
         name: format!("/{}", record.name),
+        restart_count: i64::from(view.restart_count),
         driver: "overlay2".to_owned(),
         platform: "linux".to_owned(),
         app_armor_profile: record.options.apparmor_profile.clone().unwrap_or_default(),
-        exec_ids: (!execs.is_empty()).then_some(execs),
         host_config: host_config(view),
-        mounts: mounts(record),
+        mounts: mounts(record, facts.spec),
         config: config(record),
-        network_settings: ContainerNetworkSettings {
-            sandbox_id: record.id.clone(),
-            sandbox_key: record.network.namespace.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
-            ip_address: networks(view).into_values().next().unwrap_or_default().ip_address,
-            ports: api_ports(view),
-            networks: networks(view),
-            ..ContainerNetworkSettings::default()
-        },
+        network_settings: network_settings(view, api_endpoints(view, facts.spec, facts.network_name)),
         ..ContainerInspect::default()
-    }
-}
-
-/// Returns Docker's name for the health status.
-#[must_use]
-pub fn health_status(health: &Health) -> &'static str {
-    match health.status {
-        HealthStatus::None => "none",
-        HealthStatus::Starting => "starting",
-        HealthStatus::Healthy => "healthy",
-        HealthStatus::Unhealthy => "unhealthy",
-    }
-}
-
-/// Returns the health suffix of a running container's status text.
-fn health_text(run_state: &RunState, health: &Health) -> &'static str {
-    match health.status {
-        HealthStatus::Starting if run_state.is_running() => " (health: starting)",
-        HealthStatus::Healthy if run_state.is_running() => " (healthy)",
-        HealthStatus::Unhealthy if run_state.is_running() => " (unhealthy)",
-        _ => "",
-    }
-}
-
-fn api_health(health: Health) -> Option<ContainerHealth> {
-    if health.status == HealthStatus::None {
-        return None;
-    }
-    let status = health_status(&health).to_owned();
-    let entry = |result: HealthResult| HealthLogEntry {
-        start: timestamp(result.start),
-        end: timestamp(result.end),
-        exit_code: i64::from(result.exit_code),
-        output: result.output,
     };
-    let log = health.log.into_iter().map(entry).collect();
-    Some(ContainerHealth { status, failing_streak: i64::from(health.failing_streak), log })
+    if let Some(spec) = facts.spec {
+        add_standalone_spec(&mut inspect, spec);
+    }
+    inspect
 }
 
-fn state(run_state: &RunState) -> ContainerState {
-    let state = ContainerState { status: container_status(run_state).to_owned(), ..ContainerState::default() };
-    match run_state {
-        RunState::Created { pid } => ContainerState { pid: i64::from(*pid), ..state },
-        RunState::Running { pid, started_at } => {
-            ContainerState { running: true, pid: i64::from(*pid), started_at: timestamp(*started_at), ..state }
-        }
-        RunState::Exited(exit) => ContainerState {
-            oom_killed: exit.oom_killed,
-            exit_code: i64::from(exit.code),
-            error: exit.error.clone(),
-            started_at: timestamp(exit.started_at),
-            finished_at: timestamp(exit.finished_at),
-            ..state
-        },
-        RunState::Lost | RunState::Removed { .. } => ContainerState { dead: true, ..state },
+fn network_settings(view: &ContainerView, networks: BTreeMap<String, EndpointSettings>) -> ContainerNetworkSettings {
+    let bridge = networks.get("bridge").cloned().unwrap_or_default();
+    let namespace = view.record.network.namespace.as_ref();
+    ContainerNetworkSettings {
+        sandbox_id: view.record.id.clone(),
+        sandbox_key: namespace.map(|path| path.display().to_string()).unwrap_or_default(),
+        bridge: String::new(),
+        endpoint_id: bridge.endpoint_id,
+        gateway: bridge.gateway,
+        ip_address: bridge.ip_address,
+        ip_prefix_len: bridge.ip_prefix_len,
+        ipv6_gateway: bridge.ipv6_gateway,
+        global_ipv6_address: bridge.global_ipv6_address,
+        global_ipv6_prefix_len: bridge.global_ipv6_prefix_len,
+        mac_address: bridge.mac_address,
+        ports: api_ports(view),
+        networks,
     }
+}
+
+fn network_mode(record: &ContainerRecord) -> String {
+    if record.network.mode == "default" { "bridge".to_owned() } else { record.network.mode.clone() }
 }
 
 fn config(record: &ContainerRecord) -> types::ContainerConfig {
@@ -160,59 +150,63 @@ fn config(record: &ContainerRecord) -> types::ContainerConfig {
         cmd: merged.cmd.clone(),
         image: record.image.clone(),
         volumes: (!merged.volumes.is_empty()).then(|| keys(&merged.volumes)),
-        working_dir: merged.working_dir.clone(),
+        working_dir: clean_path(&merged.working_dir),
         entrypoint: merged.entrypoint.clone(),
-        labels: merged.labels.clone().into_iter().collect(),
-        healthcheck: record.options.health_check.clone().map(api_health_check),
+        labels: merged.labels.clone(),
+        healthcheck: merged.healthcheck.clone().map(|check| HealthConfig {
+            test: check.test,
+            interval: check.interval,
+            timeout: check.timeout,
+            start_period: check.start_period,
+            start_interval: check.start_interval,
+            retries: check.retries,
+        }),
         stop_signal: merged.stop_signal.clone(),
         stop_timeout: i64::try_from(record.stop_timeout_s).ok(),
         ..types::ContainerConfig::default()
     }
 }
 
+/// Returns what the record knows of `HostConfig`, which is all that a task's container has.
 fn host_config(view: &ContainerView) -> HostConfig {
+    fn listed<T>(items: impl IntoIterator<Item = T>) -> Option<Vec<T>> {
+        Some(Vec::from_iter(items)).filter(|items| !items.is_empty())
+    }
     let record = &view.record;
-    let options = &record.options;
-    let (limits, reservations) = (record.resources.limits, record.resources.reservations);
-    let listed = |names: &[String]| (!names.is_empty()).then(|| names.to_vec());
-    let paths = |paths: &[&str]| Some(paths.iter().map(|path| (*path).to_owned()).collect());
-    HostConfig {
-        log_config: LogConfig {
-            kind: record.log.driver.clone(),
-            config: record.log.options.clone().into_iter().collect(),
-        },
-        network_mode: record.network.mode.clone(),
-        cap_add: listed(&record.capabilities.0),
-        cap_drop: listed(&record.capabilities.1),
-        cgroup_ns_mode: "private".to_owned(),
-        ipc_mode: "private".to_owned(),
+    let options = record.options.clone();
+    let paths = |paths: &[&str]| (!options.privileged).then(|| paths.iter().map(|path| (*path).to_owned()).collect());
+    let mut host = HostConfig {
+        log_config: LogConfig { kind: record.log.driver.clone(), config: record.log.options.clone() },
+        network_mode: network_mode(record),
+        restart_policy: types::RestartPolicyConfig { name: "no".to_owned(), maximum_retry_count: 0 },
+        cap_add: listed(record.capabilities.0.clone()),
+        cap_drop: listed(record.capabilities.1.clone()),
+        cgroup_ns_mode: if options.host_cgroup_namespace { "host" } else { "private" }.to_owned(),
+        ipc_mode: if options.shareable_ipc { "shareable" } else { "private" }.to_owned(),
+        privileged: options.privileged,
         readonly_rootfs: record.read_only,
         runtime: "shoal".to_owned(),
-        memory: limits.memory_bytes,
-        memory_reservation: reservations.memory_bytes,
-        memory_swap: match record.resources.swap_bytes {
-            None => 0,
-            Some(-1) => -1,
-            Some(swap) => limits.memory_bytes.saturating_add(swap),
-        },
-        memory_swappiness: record.resources.memory_swappiness,
-        shm_size: SHM_SIZE.cast_signed(),
+        shm_size: options.shm_size.unwrap_or(SHM_SIZE).cast_signed(),
         masked_paths: paths(MASKED_PATHS),
         readonly_paths: paths(READONLY_PATHS),
-        nano_cpus: limits.nano_cpus,
-        pids_limit: (limits.pids != 0).then_some(limits.pids),
+        devices: listed(options.devices.into_iter().map(api_device)),
+        device_cgroup_rules: listed(options.device_cgroup_rules),
+        device_requests: listed(options.device_requests.into_iter().map(api_device_request)),
+        oom_kill_disable: Some(false),
         init: record.init.then_some(true),
-        port_bindings: api_ports(view).into_iter().filter_map(|(port, at)| Some((port, at?))).collect(),
-        dns: options.dns.nameservers.clone(),
-        dns_search: options.dns.search.clone(),
-        dns_options: options.dns.options.clone(),
-        extra_hosts: listed(&options.hosts.iter().flat_map(|line| extra_hosts(line)).collect::<Vec<_>>()),
-        group_add: listed(&options.groups),
+        port_bindings: active_bindings(view),
+        dns: listed(options.dns.nameservers),
+        dns_search: listed(options.dns.search),
+        dns_options: listed(options.dns.options),
+        extra_hosts: listed(options.hosts.iter().flat_map(|line| extra_hosts(line))),
+        group_add: listed(options.groups),
         oom_score_adj: i64::from(options.oom_score_adj),
-        sysctls: options.sysctls.clone().into_iter().collect(),
-        ulimits: (!options.ulimits.is_empty()).then(|| options.ulimits.iter().cloned().map(api_ulimit).collect()),
+        sysctls: options.sysctls,
+        ulimits: listed(options.ulimits.into_iter().map(api_ulimit)),
         ..HostConfig::default()
-    }
+    };
+    show_resources(&mut host, &record.resources);
+    host
 }
 
 /// Returns `NAME:ADDRESS` for each name in a line of /etc/hosts.
@@ -222,144 +216,34 @@ fn extra_hosts(line: &str) -> impl Iterator<Item = String> {
     words.map(move |name| format!("{name}:{address}"))
 }
 
-fn mounts(record: &ContainerRecord) -> Vec<MountPoint> {
-    let convert = |mount: &shoal_engine::MountPoint| MountPoint {
-        kind: mount.kind.clone(),
-        name: mount.name.clone().unwrap_or_default(),
-        source: mount.source.display().to_string(),
-        destination: mount.target.clone(),
-        driver: if mount.kind == "volume" { "local".to_owned() } else { String::new() },
-        read_write: mount.writable,
-        propagation: mount.propagation.clone(),
-        ..MountPoint::default()
-    };
-    record.mounts.iter().map(convert).collect()
-}
-
-/// A host port that is forwarded to a container.
-struct HostPort {
-    address: String,
-    protocol: PortProtocol,
-    published: u16,
-    target: u16,
-}
-
-/// Returns a container's published ports. A standalone container has them only while it is running.
-fn host_ports(view: &ContainerView) -> Vec<HostPort> {
-    let network = &view.record.network;
-    let tasks = network.ports.iter().map(|port| HostPort {
-        address: "0.0.0.0".to_owned(),
-        protocol: port.protocol,
-        published: port.published_port,
-        target: port.target_port,
-    });
-    let standalone = network.bindings.iter().filter(|_| view.state.is_running()).map(|port| HostPort {
-        address: port.host_ip.map_or_else(|| "0.0.0.0".to_owned(), |address| address.to_string()),
-        protocol: port.protocol,
-        published: port.published,
-        target: port.target,
-    });
-    tasks.chain(standalone).collect()
-}
-
-fn api_ports(view: &ContainerView) -> BTreeMap<String, Option<Vec<PortBinding>>> {
-    let mut ports: BTreeMap<String, Option<Vec<PortBinding>>> = BTreeMap::new();
-    if view.record.owner != Owner::Client && view.state.is_running() {
-        ports.extend(view.record.config.exposed_ports.iter().map(|port| (port.clone(), None)));
-    }
-    for port in host_ports(view) {
-        let binding = PortBinding { host_ip: port.address, host_port: port.published.to_string() };
-        let key = format!("{}/{}", port.target, protocol_name(port.protocol));
-        ports.entry(key).or_default().get_or_insert_default().push(binding);
-    }
-    ports
-}
-
-/// Returns a container's endpoints by network name. For a task, the bridge is listed only if it is the task's sole
-/// network; otherwise it only provides egress. A standalone container has addresses only while it is running.
-fn networks(view: &ContainerView) -> BTreeMap<String, EndpointSettings> {
-    let record = &view.record;
-    let all = &record.network.interfaces;
-    if all.is_empty() {
-        let mode = if record.network.mode == "default" { "bridge" } else { &record.network.mode };
-        return [(mode.to_owned(), EndpointSettings::default())].into();
-    }
-    let is_standalone = record.owner != Owner::Client;
-    let is_bridge = |interface: &&ContainerInterface| interface.network == "bridge";
-    let listed = all.iter().filter(|interface| is_standalone || all.len() == 1 || !is_bridge(interface));
-    let settings = |interface: &ContainerInterface| {
-        let names = EndpointSettings {
-            network_id: interface.network.clone(),
-            aliases: (!interface.aliases.is_empty()).then(|| interface.aliases.clone()),
-            ..EndpointSettings::default()
-        };
-        if is_standalone && !view.state.is_running() {
-            return names;
-        }
-        let [ipv4, ipv6] = [true, false].map(|ipv4| interface.address_in(ipv4));
-        EndpointSettings {
-            endpoint_id: record.id.clone(),
-            gateway: interface.gateway_in(true).map(|gateway| gateway.to_string()).unwrap_or_default(),
-            ipv6_gateway: interface.gateway_in(false).map(|gateway| gateway.to_string()).unwrap_or_default(),
-            ip_address: ipv4.map(|cidr| cidr.address.to_string()).unwrap_or_default(),
-            ip_prefix_len: ipv4.map_or(0, |cidr| cidr.prefix),
-            global_ipv6_address: ipv6.map(|cidr| cidr.address.to_string()).unwrap_or_default(),
-            global_ipv6_prefix_len: ipv6.map_or(0, |cidr| cidr.prefix),
-            mac_address: interface.mac().to_string(),
-            ..names
+/// As in Docker, the mounts of `HostConfig.Tmpfs` are not listed.
+fn mounts(record: &ContainerRecord, spec: Option<&ContainerSpec>) -> Vec<MountPoint> {
+    let convert = |mount: &shoal_engine::MountPoint| {
+        let destination = clean_path(&mount.target);
+        MountPoint {
+            kind: mount.kind.clone(),
+            name: mount.name.clone().unwrap_or_default(),
+            source: mount.source.display().to_string(),
+            driver: if mount.kind == "volume" { "local".to_owned() } else { String::new() },
+            mode: mount_mode(&destination, mount.kind == "volume", record, spec),
+            destination,
+            read_write: mount.writable,
+            propagation: mount.propagation.clone(),
         }
     };
-    listed.map(|interface| (interface.name.clone(), settings(interface))).collect()
+    let is_listed = |mount: &&shoal_engine::MountPoint| spec.is_none_or(|spec| !spec.tmpfs.contains_key(&mount.target));
+    record.mounts.iter().filter(is_listed).map(convert).collect()
 }
 
-/// Returns whether a container is on the network with this name or ID.
-#[must_use]
-pub fn is_on_network(view: &ContainerView, network: &str) -> bool {
-    networks(view).iter().any(|(name, settings)| name == network || settings.network_id == network)
-}
-
-/// Returns Docker's status text, such as `Up 5 minutes` or `Exited (0) 2 hours ago`.
-fn status_text(run_state: &RunState, now: Timestamp) -> String {
-    match run_state {
-        RunState::Created { .. } => "Created".to_owned(),
-        RunState::Running { started_at, .. } => format!("Up {}", human_duration(now, *started_at)),
-        RunState::Exited(exit) => format!("Exited ({}) {} ago", exit.code, human_duration(now, exit.finished_at)),
-        RunState::Lost | RunState::Removed { .. } => "Dead".to_owned(),
-    }
-}
-
-/// Formats a duration the way Docker does.
-fn human_duration(now: Timestamp, then: Timestamp) -> String {
-    let seconds = now.since(then).as_secs();
-    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
-    match seconds {
-        0 => "Less than a second".to_owned(),
-        1 => "1 second".to_owned(),
-        2..=59 => format!("{seconds} seconds"),
-        60..=119 => "About a minute".to_owned(),
-        _ if minutes < 60 => format!("{minutes} minutes"),
-        _ if hours < 2 => "About an hour".to_owned(),
-        _ if hours < 48 => format!("{hours} hours"),
-        _ if days < 14 => format!("{days} days"),
-        _ if days < 60 => format!("{} weeks", days / 7),
-        _ if days < 730 => format!("{} months", days / 30),
-        _ => format!("{} years", days / 365),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn formats_durations_like_docker() {
-        let ago = |seconds: i64| human_duration(Timestamp(seconds * 1_000_000_000), Timestamp(0));
-        assert_eq!(ago(0), "Less than a second");
-        assert_eq!(ago(59), "59 seconds");
-        assert_eq!(ago(61), "About a minute");
-        assert_eq!(ago(300), "5 minutes");
-        assert_eq!(ago(3700), "About an hour");
-        assert_eq!(ago(86_400 * 3), "3 days");
-        assert_eq!(ago(86_400 * 20), "2 weeks");
+/// Returns the options that `Binds` gives the mount at `target`. Without any, Docker shows `z` for a volume, unless it
+/// exists only because `Config.Volumes` declares it.
+fn mount_mode(target: &str, is_volume: bool, record: &ContainerRecord, spec: Option<&ContainerSpec>) -> String {
+    let mut binds = spec.iter().flat_map(|spec| &spec.binds).filter_map(|text| bind_parts(text));
+    let mut declared = record.config.volumes.iter().chain(spec.iter().flat_map(|spec| &spec.volumes));
+    match binds.find(|(_, path, _)| clean_path(path) == target) {
+        Some((_, _, mode)) if !mode.is_empty() => mode.to_owned(),
+        None if declared.any(|path| clean_path(path) == target) => String::new(),
+        _ if is_volume => "z".to_owned(),
+        _ => String::new(),
     }
 }

@@ -3,20 +3,24 @@
 //! The JSON files in `fields/` set every applied field. The cluster tests also run `containers.json` on a daemon.
 
 use serde_json::{Value, json};
+use shoal_api::LegacyDefaults;
 use shoal_api::fields::{CONTAINER_CREATE, Handling, SERVICE_SPEC, Schema, refusals};
-use shoal_api::types::{self, ContainerCreateRequest, ContainerInspect, HostConfig};
-use shoal_engine::ContainerSpec;
+use shoal_api::types::{self, ContainerCreateRequest, ContainerInspect};
+use shoal_engine::{ContainerSpec, IpcMode};
 use shoal_network::AttachmentNetwork;
 use shoal_proto::model::ServiceSpec;
-use shoal_runtime::host::HostSupport;
+use shoal_worker::config::ContainerSettings;
 
+use super::standalone_inspect::add_standalone_spec;
 use super::task_spec::api_task_spec;
-use super::{
-    add_standalone_spec, cgroup_warnings, normalize_networking, service_spec, standalone_endpoint_spec, standalone_spec,
-};
+use super::{CreateContext, normalize_networking, service_spec, standalone_endpoint_spec, standalone_spec};
 
-/// Converts a request as the API server and the backend do, with every endpoint on the default bridge.
-fn container(document: &Value) -> Result<ContainerSpec, String> {
+/// Converts a request as the API server and the backend do on cgroup v1, with every endpoint on the default bridge.
+fn create(
+    document: &Value,
+    settings: &ContainerSettings,
+    legacy: LegacyDefaults,
+) -> Result<(ContainerSpec, Vec<String>), String> {
     let refused = refusals(CONTAINER_CREATE, document);
     if !refused.is_empty() {
         return Err(refused.join("; "));
@@ -27,8 +31,24 @@ fn container(document: &Value) -> Result<ContainerSpec, String> {
     let endpoints = request.networking_config.endpoints_config.values();
     let networks: Result<_, _> =
         endpoints.map(|settings| standalone_endpoint_spec(AttachmentNetwork::Bridge, settings)).collect();
-    let spec = standalone_spec("web".to_owned(), request, &[]).map_err(|error| error.to_string())?;
-    Ok(ContainerSpec { networks: networks.map_err(|error| error.to_string())?, ..spec })
+    let context = CreateContext { image: &Default::default(), settings, legacy, cgroup_version: 1 };
+    let (spec, warnings) = standalone_spec("web".to_owned(), request, context).map_err(|error| error.to_string())?;
+    Ok((ContainerSpec { networks: networks.map_err(|error| error.to_string())?, ..spec }, warnings))
+}
+
+fn create_with_defaults(document: &Value) -> Result<(ContainerSpec, Vec<String>), String> {
+    create(document, &ContainerSettings::default(), LegacyDefaults::default())
+}
+
+/// Returns the spec without its copy of the request, so that only the fields that take effect are compared.
+fn container(document: &Value) -> Result<ContainerSpec, String> {
+    create_with_defaults(document).map(|(spec, _)| ContainerSpec { inspect_only: Value::Null, ..spec })
+}
+
+fn inspect(spec: &ContainerSpec) -> ContainerInspect {
+    let mut inspect = ContainerInspect::default();
+    add_standalone_spec(&mut inspect, spec);
+    inspect
 }
 
 fn service(document: &Value) -> Result<ServiceSpec, String> {
@@ -38,10 +58,24 @@ fn service(document: &Value) -> Result<ServiceSpec, String> {
 
 fn container_examples() -> Vec<Value> {
     let mut examples: Vec<Value> = serde_json::from_str(include_str!("fields/containers.json")).unwrap();
-    // Not in the file: inspect shows the first elsewhere, and the others need features that not every host has.
+    // Not in the file: inspect shows these differently, or they need devices, containers or features of the host.
+    examples.push(json!({ "MacAddress": "02:00:00:00:00:07", "HostConfig": { "Links": ["db:store"] } }));
+    examples.push(json!({ "HostConfig": host_dependent_fields() }));
     examples
-        .push(json!({ "MacAddress": "02:00:00:00:00:07", "HostConfig": { "IpcMode": "host", "MemorySwappiness": 0 } }));
-    examples
+}
+
+fn host_dependent_fields() -> Value {
+    let rate = json!([{ "Path": "/dev/sda", "Rate": 1000 }]);
+    json!({
+        "Privileged": true, "IpcMode": "host", "MemorySwappiness": 0, "OomKillDisable": true, "VolumesFrom": ["db:ro"],
+        "CpuRealtimePeriod": 1000, "CpuRealtimeRuntime": 500, "StorageOpt": { "size": "1G" },
+        "BlkioWeight": 100, "BlkioWeightDevice": [{ "Path": "/dev/sda", "Weight": 200 }],
+        "BlkioDeviceReadBps": rate, "BlkioDeviceWriteBps": rate, "BlkioDeviceReadIOps": rate, "BlkioDeviceWriteIOps": rate,
+        "DeviceRequests": [
+            { "Driver": "nvidia", "Count": -1, "DeviceIDs": ["0"], "Capabilities": [["gpu"]], "Options": { "a": "b" } },
+        ],
+        "Mounts": [{ "Type": "image", "Source": "tools", "Target": "/tools", "ImageOptions": { "Subpath": "bin" } }],
+    })
 }
 
 fn service_examples() -> Vec<Value> {
@@ -91,13 +125,13 @@ fn check_rows<T: PartialEq>(schema: Schema, examples: &[Value], convert: fn(&Val
             let names_it = |message: String| message.contains(&format!("for {path}: Shoal "));
             requests(&path, values).iter().any(|request| convert(request).err().is_some_and(names_it))
         };
-        let listed = |values: &[&str]| values.iter().map(|value| json!(value.replace('*', "x"))).collect::<Vec<_>>();
+        let listed = |values: &[&str]| values.iter().map(|value| json!(value)).collect::<Vec<_>>();
         let changes_the_model = |example: &Value| {
             let mut without = example.clone();
             remove(&mut without, &path);
             convert(&without) != convert(example)
         };
-        if matches!(handling, Handling::Applied | Handling::AppliedOnly(_) | Handling::AppliedExcept(_)) {
+        if matches!(handling, Handling::Applied | Handling::AppliedOnly(_)) {
             assert!(examples.iter().any(changes_the_model), "{path} is dropped, or no example sets it");
         }
         match handling {
@@ -105,7 +139,6 @@ fn check_rows<T: PartialEq>(schema: Schema, examples: &[Value], convert: fn(&Val
             Handling::AppliedOnly(values) | Handling::RefusedExcept(values) => {
                 assert!(is_refused(&non_zero) && !is_refused(&listed(values)), "{path}");
             }
-            Handling::AppliedExcept(values) => assert!(is_refused(&listed(values)), "{path}"),
             _ => assert!(!is_refused(&non_zero), "{path}"),
         }
         let zero = [json!(null), json!(""), json!(0), json!(false), json!([])];
@@ -170,29 +203,14 @@ fn invalid_and_conflicting_container_values_are_refused_by_name() {
         (host(json!({ "DnsOptions": ["a\0b"] })), "HostConfig.DnsOptions"),
         (host(json!({ "LogConfig": { "Config": { "tag": "a\nb" } } })), "HostConfig.LogConfig.Config"),
         (json!({ "NetworkingConfig": endpoint(json!({ "Aliases": ["a\nb"] })) }), "EndpointConfig.Aliases"),
-        (host(json!({ "CpuQuota": 999 })), "HostConfig.CpuQuota"),
-        (host(json!({ "CpuPeriod": -5 })), "HostConfig.CpuPeriod"),
-        (host(json!({ "CpuShares": 1 })), "HostConfig.CpuShares"),
-        (host(json!({ "CpusetCpus": "3-1" })), "HostConfig.CpusetCpus"),
-        (host(json!({ "NanoCpus": 1, "CpuQuota": 5000 })), "HostConfig.NanoCpus"),
-        (host(json!({ "MemorySwappiness": 101 })), "HostConfig.MemorySwappiness"),
-        (host(json!({ "ShmSize": -1 })), "HostConfig.ShmSize"),
-        (host(json!({ "ShmSize": 4096, "IpcMode": "host" })), "HostConfig.ShmSize"),
         (host(json!({ "MaskedPaths": ["proc"] })), "HostConfig.MaskedPaths"),
-        (host(json!({ "CgroupParent": "/a/../b" })), "HostConfig.CgroupParent"),
-        (host(json!({ "SecurityOpt": ["no-new-privileges=maybe"] })), "HostConfig.SecurityOpt"),
-        (host(json!({ "RestartPolicy": { "MaximumRetryCount": 1 } })), "HostConfig.RestartPolicy.MaximumRetryCount"),
+        (host(json!({ "Links": ["a:b\nc"] })), "HostConfig.Links"),
         (
-            host(json!({ "Mounts": [{ "Type": "bind", "VolumeOptions": { "NoCopy": true } }] })),
-            "HostConfig.Mounts.Type",
-        ),
-        (
-            host(json!({ "Mounts": [{ "Type": "bind", "BindOptions": both }] })),
+            host(json!({ "Mounts": [{ "Type": "bind", "Source": "/a", "Target": "/a", "BindOptions": both }] })),
             "HostConfig.Mounts.BindOptions.ReadOnlyForceRecursive",
         ),
         (json!({ "Domainname": "a", "HostConfig": { "UTSMode": "host" } }), "Domainname"),
         (json!({ "NetworkDisabled": true, "HostConfig": { "NetworkMode": "host" } }), "NetworkDisabled"),
-        (json!({ "NetworkDisabled": true, "MacAddress": "02:00:00:00:00:07" }), "MacAddress"),
         (
             json!({ "HostConfig": { "NetworkMode": "host" }, "NetworkingConfig": endpoint(json!({ "Aliases": ["a"] })) }),
             "NetworkingConfig.EndpointsConfig",
@@ -204,13 +222,101 @@ fn invalid_and_conflicting_container_values_are_refused_by_name() {
 }
 
 #[test]
-fn limits_that_the_host_cannot_enforce_cause_warnings() {
-    let support = HostSupport { cgroup_version: 2, memory: false, swap: false, cpu: true, ..HostSupport::get() };
-    let warnings = |host: HostConfig| cgroup_warnings(&host, support);
-    assert!(warnings(HostConfig { memory_reservation: 1 << 30, nano_cpus: 1, ..HostConfig::default() }).is_empty());
-    assert_eq!(warnings(HostConfig { memory: 1 << 30, ..HostConfig::default() }).len(), 1);
-    assert!(warnings(HostConfig { memory_swappiness: Some(-1), ..HostConfig::default() }).is_empty());
-    assert_eq!(warnings(HostConfig { memory_swappiness: Some(0), ..HostConfig::default() }).len(), 1);
+fn errors_start_with_dockers_text() {
+    let host = |fields: Value| json!({ "HostConfig": fields });
+    let joined = json!({ "NetworkMode": "container:db" });
+    for (request, expected) in [
+        (json!({ "Env": ["=a"] }), "invalid environment variable: =a"),
+        (json!({ "Env": [""] }), "invalid environment variable: "),
+        (json!({ "WorkingDir": "srv" }), "the working directory 'srv' is invalid"),
+        (json!({ "Hostname": "h".repeat(65) }), "hostname \"hhh"),
+        (json!({ "Healthcheck": { "Interval": 999_999 } }), "Interval in Healthcheck cannot be less than 1ms"),
+        (json!({ "Healthcheck": { "StartPeriod": -1 } }), "StartPeriod in Healthcheck cannot be less than 1ms"),
+        (json!({ "Healthcheck": { "Retries": -1 } }), "Retries in Healthcheck cannot be negative"),
+        (json!({ "Hostname": "a", "HostConfig": joined }), "conflicting options: hostname and the network mode"),
+        (json!({ "ExposedPorts": { "80": {} }, "HostConfig": joined }), "conflicting options: port exposing"),
+        (json!({ "MacAddress": "02:00:00:00:00:07", "HostConfig": joined }), "conflicting options: mac-address"),
+        (host(json!({ "NetworkMode": "container:" })), "invalid network mode: invalid container format"),
+        (host(json!({ "NetworkMode": "host", "Links": ["a"] })), "conflicting options: host type networking"),
+        (host(json!({ "Links": ["a:b:c"] })), "bad format for links: a:b:c"),
+        (host(json!({ "ExtraHosts": ["db"] })), "bad format for add-host: \"db\""),
+        (host(json!({ "ExtraHosts": ["db:x"] })), "invalid IP address in add-host: \"x\""),
+        (host(json!({ "IpcMode": "container:" })), "invalid IPC mode: container:"),
+        (host(json!({ "PidMode": "private" })), "invalid PID mode: private"),
+        (host(json!({ "UTSMode": "container:db" })), "invalid UTS mode: container:db"),
+        (host(json!({ "CgroupnsMode": "own" })), "invalid cgroup namespace mode: own"),
+        (host(json!({ "SecurityOpt": ["seccomp"] })), "invalid --security-opt 1: \"seccomp\""),
+        (host(json!({ "SecurityOpt": ["no-new-privileges=maybe"] })), "invalid --security-opt 2: "),
+        (host(json!({ "SecurityOpt": ["label=type:web_t"] })), "invalid --security-opt 2: \"label=type:web_t\""),
+        (host(json!({ "Runtime": "runsc" })), "unknown or invalid runtime name: runsc"),
+        (host(json!({ "Isolation": "hyperv" })), "invalid isolation (hyperv): linux only supports 'default'"),
+        (host(json!({ "ShmSize": -1 })), "SHM size can not be less than 0"),
+        (host(json!({ "CpuShares": -1 })), "invalid CPU shares (-1)"),
+        (host(json!({ "MemorySwap": 1 })), "You should always set the Memory limit"),
+        (host(json!({ "OomScoreAdj": 1001 })), "Invalid value 1001, range for oom score adj is [-1000, 1000]"),
+        (host(json!({ "RestartPolicy": { "Name": "often" } })), "invalid restart policy: unknown policy 'often'"),
+        (host(json!({ "RestartPolicy": { "MaximumRetryCount": 1 } })), "invalid restart policy: maximum retry count"),
+        (host(json!({ "Annotations": { "": "a" } })), "invalid Annotations: the empty string"),
+        (host(json!({ "VolumeDriver": "nfs", "Binds": ["data:/data"] })), "error looking up volume plugin nfs"),
+    ] {
+        let message = container(&request).unwrap_err();
+        assert!(message.starts_with(expected), "{request}: {message}");
+    }
+}
+
+#[test]
+fn settings_without_effect_cause_a_warning() {
+    let warnings = |host: Value| create_with_defaults(&json!({ "HostConfig": host })).unwrap().1;
+    assert_eq!(warnings(json!({ "IpcMode": "host", "NetworkMode": "host", "VolumeDriver": "nfs" })), [""; 0]);
+    for (host, expected) in [
+        (json!({ "NetworkMode": "host", "PortBindings": { "80": [] } }), "Published ports are discarded"),
+        (json!({ "IpcMode": "host", "ShmSize": 4096 }), "ShmSize has no effect"),
+        (json!({ "KernelMemory": 1 }), "KernelMemory"),
+        (json!({ "Cgroup": "container:db" }), "Cgroup has no effect"),
+    ] {
+        assert!(matches!(&warnings(host)[..], [one] if one.starts_with(expected)), "{expected}");
+    }
+}
+
+#[test]
+fn defaults_come_from_the_api_version_and_the_daemon() {
+    let resolved = |host: Value, settings: &ContainerSettings, legacy| {
+        let (spec, _) = create(&json!({ "HostConfig": host }), settings, legacy).unwrap();
+        (spec.ipc_mode == IpcMode::Shareable, spec.host_namespaces.cgroup, spec.shm_size)
+    };
+    let (plain, current) = (ContainerSettings::default(), LegacyDefaults::default());
+    let custom =
+        ContainerSettings { shareable_ipc: true, host_cgroup_namespace: true, shm_size: Some(7), ..plain.clone() };
+    let old = LegacyDefaults { shareable_ipc: true, host_cgroupns_on_v1: true, read_only_non_recursive: true };
+    assert_eq!(resolved(json!({}), &plain, current), (false, false, Some(64 << 20)));
+    assert_eq!(resolved(json!({ "Privileged": true }), &plain, current), (false, true, Some(64 << 20)));
+    assert_eq!(resolved(json!({}), &plain, old), (true, true, Some(64 << 20)));
+    assert_eq!(resolved(json!({}), &custom, current), (true, true, Some(7)));
+    let own = json!({ "IpcMode": "private", "CgroupnsMode": "private", "ShmSize": 9 });
+    assert_eq!(resolved(own, &custom, old), (false, false, Some(9)));
+}
+
+#[test]
+fn inspect_repeats_the_request() {
+    let mut fields = host_dependent_fields();
+    let without_effect = json!({
+        "Init": false, "Isolation": "default", "Runtime": "runc", "VolumeDriver": "nfs", "UsernsMode": "host",
+        "ContainerIDFile": "/id", "Dns": [], "DnsSearch": null, "SecurityOpt": ["label:disable"],
+    });
+    fields.as_object_mut().unwrap().extend(without_effect.as_object().unwrap().clone());
+    let request = json!({ "AttachStdout": true, "StopTimeout": -1, "HostConfig": fields });
+    let ContainerInspect { config, host_config, .. } = inspect(&create_with_defaults(&request).unwrap().0);
+    assert_eq!((config.attach_stdout, config.stop_timeout), (true, Some(-1)));
+    let shown = json!(host_config);
+    for (name, value) in fields.as_object().unwrap() {
+        assert_eq!(shown.get(name), Some(value), "{name}");
+    }
+}
+
+#[test]
+fn links_are_accepted_as_inspect_shows_them() {
+    let spec = container(&json!({ "HostConfig": { "Links": ["db", "db:store", "/db:/web/store"] } })).unwrap();
+    assert_eq!(spec.links, ["db:db", "db:store", "db:store"]);
 }
 
 #[test]
@@ -248,9 +354,7 @@ fn inspect_shows_the_mounts_of_a_container_from_format_version_1() {
         container(&json!({ "HostConfig": { "Binds": ["/a:/b:ro"], "Tmpfs": { "/c": "size=1m,noatime" } } })).unwrap();
     // Version 1 stored only `mounts`.
     let stored = ContainerSpec { binds: Vec::new(), tmpfs: Default::default(), ..spec.clone() };
-    let mut inspect = ContainerInspect::default();
-    add_standalone_spec(&mut inspect, &stored);
-    let recreated = container(&json!({ "HostConfig": inspect.host_config })).unwrap();
+    let recreated = container(&json!({ "HostConfig": inspect(&stored).host_config })).unwrap();
     assert_eq!(recreated.mounts, spec.mounts);
 }
 
@@ -265,7 +369,6 @@ fn manual_table(schema: Schema) -> String {
         let handling = match handling {
             Handling::Refused => "Refused".to_owned(),
             Handling::AppliedOnly(values) | Handling::RefusedExcept(values) => format!("Only {}", quoted(values)),
-            Handling::AppliedExcept(values) => format!("Refused if {}", quoted(values)),
             Handling::NoEffect(reason) => format!("Accepted without effect: {reason}"),
             _ => continue,
         };

@@ -40,14 +40,7 @@ pub fn simulation_config(request: types::SimulationRequest) -> Result<StackSimCo
 /// Builds a simulated node with the description that a real shoald would report, independent of the host that runs the
 /// simulation.
 fn node(node: types::SimulatedNode) -> SimNode {
-    let facts = HostFacts {
-        hostname: node.hostname,
-        kernel: String::new(),
-        machine: "x86_64".to_owned(),
-        operating_system: "Linux".to_owned(),
-        cpus: 0,
-        memory: 0,
-    };
+    let facts = HostFacts { hostname: node.hostname, machine: "x86_64".to_owned(), ..HostFacts::default() };
     let mut description = facts.description(&[]);
     description.resources = ResourceReservations { nano_cpus: node.nano_cpus, memory_bytes: node.memory_bytes };
     SimNode { description, labels: node.labels }

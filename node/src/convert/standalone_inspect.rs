@@ -1,47 +1,107 @@
 //! Adds a standalone container's own settings to its inspect output.
 //!
-//! The output is complete enough to create an equivalent container from it, as tools that update containers do.
+//! The output is complete enough to create an equivalent container from it, as tools that update containers do. Like
+//! Docker, it repeats `HostConfig` as the client wrote it. The spec supplies what can change or is resolved later.
 
-use shoal_api::types::{self, ContainerInspect, Empty, EndpointIpamConfig, EndpointSettings, HostConfig};
-use shoal_engine::ContainerSpec;
-use shoal_network::{AttachmentNetwork, EndpointConfig};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use shoal_api::types::{self, ContainerConfig, ContainerInspect, Empty, HostConfig};
+use shoal_engine::{ContainerSpec, IpcMode};
 use shoal_proto::model::{Mount, MountKind, VolumeOptions};
 
 use super::container::api_mount;
+use super::container_ports::requested_bindings;
+use super::container_resources::show_updatable;
+use crate::limits::STOP_TIMEOUT_UNLIMITED;
 
-/// Overrides the defaults in `inspect` with the settings of `spec`.
-pub(super) fn add_standalone_settings(inspect: &mut ContainerInspect, spec: &ContainerSpec) {
+/// The content of [`ContainerSpec::inspect_only`]. Serialized field names are part of the disk format.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct StoredRequest {
+    attach_stdin: bool,
+    attach_stdout: bool,
+    attach_stderr: bool,
+    args_escaped: bool,
+    /// With the daemon's defaults.
+    host_config: HostConfig,
+}
+
+impl StoredRequest {
+    pub(super) fn encode(config: &ContainerConfig, host_config: HostConfig) -> Value {
+        let ContainerConfig { attach_stdin, attach_stdout, attach_stderr, args_escaped, .. } = *config;
+        json!(Self { attach_stdin, attach_stdout, attach_stderr, args_escaped, host_config })
+    }
+}
+
+/// Overrides the values that `inspect` has from the container's record with the settings of `spec`.
+pub(super) fn add_standalone_spec(inspect: &mut ContainerInspect, spec: &ContainerSpec) {
     let (config, host) = (&mut inspect.config, &mut inspect.host_config);
     config.domainname = spec.domainname.clone().unwrap_or_default();
+    config.stdin_once = spec.stdin_once;
     config.network_disabled = spec.network_disabled;
+    config.mac_address =
+        spec.networks.first().and_then(|first| first.mac).map(|mac| mac.to_string()).unwrap_or_default();
     config.shell.clone_from(&spec.shell);
+    config.on_build = (!spec.on_build.is_empty()).then(|| spec.on_build.clone());
+    config.stop_timeout = spec
+        .stop_timeout
+        .map(|timeout| if timeout < STOP_TIMEOUT_UNLIMITED { timeout.as_secs().cast_signed() } else { -1 });
     for target in &spec.volumes {
         config.volumes.get_or_insert_default().insert(target.clone(), Empty {});
     }
-    add_runtime_options(host, spec);
+    match StoredRequest::deserialize(&spec.inspect_only) {
+        Ok(stored) => {
+            (config.attach_stdin, config.attach_stdout) = (stored.attach_stdin, stored.attach_stdout);
+            (config.attach_stderr, config.args_escaped) = (stored.attach_stderr, stored.args_escaped);
+            *host = resolved(stored.host_config, std::mem::take(host), spec);
+        }
+        Err(_) => reconstruct(host, spec),
+    }
+    show_updatable(host, spec);
+    host.masked_paths = spec.masked_paths.clone().or(host.masked_paths.take());
+    host.readonly_paths = spec.readonly_paths.clone().or(host.readonly_paths.take());
+}
+
+/// Replaces the parts of `requested` that the daemon resolved. `recorded` comes from the container's record.
+fn resolved(mut requested: HostConfig, recorded: HostConfig, spec: &ContainerSpec) -> HostConfig {
+    if let Some(id) = &spec.pid_container {
+        requested.pid_mode = format!("container:{id}");
+    }
+    if let IpcMode::Container(id) = &spec.ipc_mode {
+        requested.ipc_mode = format!("container:{id}");
+    }
+    if requested.runtime.is_empty() {
+        requested.runtime = recorded.runtime;
+    }
+    // Docker adds this option to a container that could not use the host's resources under an SELinux label.
+    let is_unlabelled = spec.privileged || spec.host_namespaces.pid || spec.host_namespaces.ipc;
+    if is_unlabelled && !requested.security_opt.iter().flatten().any(|option| option.starts_with("label")) {
+        requested.security_opt.get_or_insert_default().push("label=disable".to_owned());
+    }
+    HostConfig {
+        log_config: recorded.log_config,
+        network_mode: recorded.network_mode,
+        masked_paths: recorded.masked_paths,
+        readonly_paths: recorded.readonly_paths,
+        oom_kill_disable: Some(spec.oom_kill_disable),
+        kernel_memory: 0,
+        kernel_memory_tcp: 0,
+        ..requested
+    }
+}
+
+/// Derives `HostConfig` from the spec of a container that was created before format version 4, without its request.
+fn reconstruct(host: &mut HostConfig, spec: &ContainerSpec) {
+    host.auto_remove = spec.auto_remove;
+    host.init = spec.init;
+    host.port_bindings = requested_bindings(spec);
     host.publish_all_ports = spec.publish_all_ports;
     host.binds = (!spec.binds.is_empty()).then(|| spec.binds.clone());
     host.tmpfs.clone_from(&spec.tmpfs);
     host.mounts = explicit_mounts(spec);
     host.security_opt = Some(security_options(spec)).filter(|options| !options.is_empty());
-    for endpoint in inspect.network_settings.networks.values_mut() {
-        if let Some(attachment) = spec.networks.iter().find(|one| network_id(one.network) == endpoint.network_id) {
-            add_endpoint_settings(endpoint, attachment);
-        }
-    }
-}
-
-fn add_runtime_options(host: &mut HostConfig, spec: &ContainerSpec) {
-    let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
-    host.shm_size = spec.shm_size.map_or(host.shm_size, signed);
-    host.masked_paths = spec.masked_paths.clone().or(host.masked_paths.take());
-    host.readonly_paths = spec.readonly_paths.clone().or(host.readonly_paths.take());
+    host.shm_size = spec.shm_size.map_or(host.shm_size, u64::cast_signed);
     host.cgroup_parent = spec.cgroup_parent.clone().unwrap_or_default();
-    host.cpu_shares = spec.cpu.shares.map_or(0, signed);
-    host.cpu_quota = spec.cpu.quota.unwrap_or(0);
-    host.cpu_period = spec.cpu.period.map_or(0, signed);
-    host.cpuset_cpus = spec.cpu.cpuset_cpus.clone().unwrap_or_default();
-    host.cpuset_mems = spec.cpu.cpuset_mems.clone().unwrap_or_default();
     let shared = spec.host_namespaces;
     for (mode, is_shared) in [
         (&mut host.pid_mode, shared.pid),
@@ -78,24 +138,4 @@ fn security_options(spec: &ContainerSpec) -> Vec<String> {
         spec.apparmor_profile.as_ref().map(|profile| format!("apparmor={profile}")),
     ];
     options.into_iter().flatten().collect()
-}
-
-fn network_id(network: AttachmentNetwork) -> String {
-    match network {
-        AttachmentNetwork::Bridge => "bridge".to_owned(),
-        AttachmentNetwork::Overlay(id) | AttachmentNetwork::Local(id) => id.to_string(),
-    }
-}
-
-fn add_endpoint_settings(endpoint: &mut EndpointSettings, attachment: &EndpointConfig) {
-    let ipam = EndpointIpamConfig {
-        ipv4_address: attachment.address.map(|address| address.to_string()).unwrap_or_default(),
-        ipv6_address: attachment.address6.map(|address| address.to_string()).unwrap_or_default(),
-        link_local_ips: attachment.link_local.iter().map(ToString::to_string).collect(),
-    };
-    endpoint.ipam_config = (ipam != EndpointIpamConfig::default()).then_some(ipam);
-    endpoint.driver_opts = (!attachment.options.is_empty()).then(|| attachment.options.clone());
-    if let Some(mac) = attachment.mac {
-        endpoint.mac_address = mac.to_string();
-    }
 }

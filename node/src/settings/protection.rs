@@ -74,14 +74,15 @@ impl ContainerProtection {
 
     /// Returns the `SecurityOptions` of `docker info`.
     #[must_use]
-    pub fn security_options(&self, has_apparmor: bool) -> Vec<String> {
+    pub fn security_options(&self, has_apparmor: bool, has_private_cgroupns: bool) -> Vec<String> {
         let profile = match self.seccomp_profile {
             SeccompProfile::Default => "builtin",
             SeccompProfile::Unconfined => "unconfined",
             SeccompProfile::Custom(_) => "custom",
         };
         let mut options = Vec::from_iter(has_apparmor.then(|| "name=apparmor".to_owned()));
-        options.extend([format!("name=seccomp,profile={profile}"), "name=cgroupns".to_owned()]);
+        options.push(format!("name=seccomp,profile={profile}"));
+        options.extend(has_private_cgroupns.then(|| "name=cgroupns".to_owned()));
         options.extend(self.no_new_privileges.then(|| "name=no-new-privileges".to_owned()));
         options
     }

@@ -3,10 +3,11 @@
 //! To add support for a field, convert it in the daemon and change its row. The daemon's tests check each row, and
 //! that docs/compatibility.md agrees with this table.
 
-use super::Handling::{Applied, AppliedExcept, AppliedOnly, Map, NoEffect, Object, Refused, RefusedExcept};
+use super::Handling::{Applied, AppliedOnly, Map, NoEffect, Object, Refused, RefusedExcept};
 use super::{Handling, Schema};
 
 const FOR_CLIENT: Handling = NoEffect("the client acts on it");
+const OBSOLETE: Handling = NoEffect("Docker ignores it too");
 const OUTPUT: Handling = NoEffect("it is output of inspect");
 
 /// The body of `POST /containers/create`.
@@ -31,7 +32,7 @@ pub const CONTAINER_CREATE: Schema = &[
     ("StopTimeout", Applied),
     ("Shell", Applied),
     ("Healthcheck", Object(HEALTHCHECK)),
-    ("OnBuild", Refused),
+    ("OnBuild", Applied),
     ("AttachStdin", FOR_CLIENT),
     ("AttachStdout", FOR_CLIENT),
     ("AttachStderr", FOR_CLIENT),
@@ -42,6 +43,10 @@ pub const CONTAINER_CREATE: Schema = &[
 
 /// The body of `POST /networks/{id}/connect`.
 pub const NETWORK_CONNECT: Schema = &[("Container", Applied), ("EndpointConfig", Object(ENDPOINT_SETTINGS))];
+
+/// The body of `POST /containers/{id}/update`. The daemon warns about the other resources, which cannot be updated.
+pub const CONTAINER_UPDATE: Schema =
+    &[("CpuCount", Refused), ("CpuPercent", Refused), ("IOMaximumIOps", Refused), ("IOMaximumBandwidth", Refused)];
 
 const HOST_CONFIG: Schema = &[
     ("AutoRemove", Applied),
@@ -78,61 +83,54 @@ const HOST_CONFIG: Schema = &[
     ("PortBindings", Map(&[("HostIp", Applied), ("HostPort", Applied)])),
     ("RestartPolicy", Object(&[("Name", Applied), ("MaximumRetryCount", Applied)])),
     ("Ulimits", Object(ULIMIT)),
-    ("Annotations", Refused),
-    ("Cgroup", Refused),
-    ("Links", Refused),
-    ("OomKillDisable", Refused),
-    ("Privileged", Refused),
-    ("StorageOpt", Refused),
-    ("VolumesFrom", Refused),
-    ("Devices", Refused),
-    ("DeviceCgroupRules", Refused),
-    ("DeviceRequests", Refused),
-    ("BlkioWeight", Refused),
-    ("BlkioWeightDevice", Refused),
-    ("BlkioDeviceReadBps", Refused),
-    ("BlkioDeviceWriteBps", Refused),
-    ("BlkioDeviceReadIOps", Refused),
-    ("BlkioDeviceWriteIOps", Refused),
-    ("CpuRealtimePeriod", Refused),
-    ("CpuRealtimeRuntime", Refused),
+    ("Annotations", Applied),
+    ("BlkioWeight", Applied),
+    ("CgroupnsMode", Applied),
+    ("ConsoleSize", Applied),
+    ("CpuRealtimePeriod", Applied),
+    ("CpuRealtimeRuntime", Applied),
+    ("DeviceCgroupRules", Applied),
+    ("IpcMode", Applied),
+    ("Links", Applied),
+    ("NetworkMode", Applied),
+    ("OomKillDisable", Applied),
+    ("PidMode", Applied),
+    ("Privileged", Applied),
+    ("SecurityOpt", Applied),
+    ("StorageOpt", Applied),
+    ("UTSMode", Applied),
+    ("VolumesFrom", Applied),
+    ("Devices", Object(&[("PathOnHost", Applied), ("PathInContainer", Applied), ("CgroupPermissions", Applied)])),
+    ("DeviceRequests", Object(DEVICE_REQUEST)),
+    ("BlkioWeightDevice", Object(&[("Path", Applied), ("Weight", Applied)])),
+    ("BlkioDeviceReadBps", Object(THROTTLE_DEVICE)),
+    ("BlkioDeviceWriteBps", Object(THROTTLE_DEVICE)),
+    ("BlkioDeviceReadIOps", Object(THROTTLE_DEVICE)),
+    ("BlkioDeviceWriteIOps", Object(THROTTLE_DEVICE)),
     // Windows only.
     ("CpuCount", Refused),
     ("CpuPercent", Refused),
     ("IOMaximumIOps", Refused),
     ("IOMaximumBandwidth", Refused),
-    // Only in older API versions.
+    // Only in API 1.40. Docker refuses it too.
     ("Capabilities", Refused),
-    ("DiskQuota", Refused),
-    ("InitPath", Refused),
-    ("KernelMemory", Refused),
-    ("KernelMemoryTCP", Refused),
-    ("NetworkMode", AppliedExcept(&["container:*"])),
-    ("CgroupnsMode", AppliedOnly(&["private", "host"])),
-    ("IpcMode", AppliedOnly(&["private", "shareable", "host"])),
-    ("PidMode", AppliedOnly(&["host"])),
-    ("UTSMode", AppliedOnly(&["host"])),
-    ("SecurityOpt", AppliedOnly(SECURITY_OPTIONS)),
+    ("Cgroup", OBSOLETE),
+    ("DiskQuota", OBSOLETE),
+    ("InitPath", OBSOLETE),
+    ("KernelMemory", OBSOLETE),
+    ("KernelMemoryTCP", OBSOLETE),
     ("UsernsMode", RefusedExcept(&["host"])),
     ("Isolation", RefusedExcept(&["default"])),
-    ("Runtime", RefusedExcept(&["shoal", "runc"])),
-    ("VolumeDriver", RefusedExcept(&["local"])),
-    ("ConsoleSize", FOR_CLIENT),
+    ("Runtime", RefusedExcept(&["shoal", "runc", "io.containerd.runc.v2"])),
+    ("VolumeDriver", NoEffect("the only driver is `local`; with another name, a container that needs it is refused")),
     ("ContainerIDFile", FOR_CLIENT),
-    ("Mounts", Object(MOUNT)),
+    ("Mounts", Object(CONTAINER_MOUNT)),
 ];
 
-/// Shoal applies no SELinux label and mounts cgroups read-only, so it accepts the options that ask for exactly that.
-const SECURITY_OPTIONS: &[&str] = &[
-    "no-new-privileges*",
-    "seccomp=*",
-    "seccomp:*",
-    "label=disable",
-    "label:disable",
-    "apparmor=*",
-    "apparmor:*",
-    "writable-cgroups=false",
-];
+const DEVICE_REQUEST: Schema =
+    &[("Driver", Applied), ("Count", Applied), ("DeviceIDs", Applied), ("Capabilities", Applied), ("Options", Applied)];
+
+const THROTTLE_DEVICE: Schema = &[("Path", Applied), ("Rate", Applied)];
 
 const ENDPOINT_SETTINGS: Schema = &[
     ("IPAMConfig", Object(&[("IPv4Address", Applied), ("IPv6Address", Applied), ("LinkLocalIPs", Applied)])),
@@ -165,7 +163,20 @@ const ULIMIT: Schema = &[("Name", Applied), ("Soft", Applied), ("Hard", Applied)
 
 const DRIVER: Schema = &[("Name", Applied), ("Options", Applied)];
 
-const MOUNT: Schema = &[
+const CONTAINER_MOUNT: Schema = &[
+    ("Type", AppliedOnly(&["bind", "volume", "tmpfs", "image"])),
+    ("Source", Applied),
+    ("Target", Applied),
+    ("ReadOnly", Applied),
+    ("Consistency", Applied),
+    ("ImageOptions", Object(&[("Subpath", Applied)])),
+    ("ClusterOptions", NoEffect("it has no fields")),
+    ("BindOptions", Object(BIND_OPTIONS)),
+    ("VolumeOptions", Object(VOLUME_OPTIONS)),
+    ("TmpfsOptions", Object(TMPFS_OPTIONS)),
+];
+
+const SERVICE_MOUNT: Schema = &[
     ("Type", AppliedOnly(&["bind", "volume", "tmpfs", "cluster"])),
     ("Source", Applied),
     ("Target", Applied),
@@ -175,8 +186,10 @@ const MOUNT: Schema = &[
     ("ClusterOptions", NoEffect("it has no fields")),
     ("BindOptions", Object(BIND_OPTIONS)),
     ("VolumeOptions", Object(VOLUME_OPTIONS)),
-    ("TmpfsOptions", Object(&[("SizeBytes", Applied), ("Mode", Applied), ("Options", Applied)])),
+    ("TmpfsOptions", Object(TMPFS_OPTIONS)),
 ];
+
+const TMPFS_OPTIONS: Schema = &[("SizeBytes", Applied), ("Mode", Applied), ("Options", Applied)];
 
 const BIND_OPTIONS: Schema = &[
     ("Propagation", Applied),
@@ -252,8 +265,10 @@ const RESOURCES: Schema = &[
 const RESERVATIONS: Schema =
     &[("NanoCPUs", Applied), ("MemoryBytes", Applied), ("GenericResources", Object(GENERIC_RESOURCE))];
 
-const GENERIC_RESOURCE: Schema =
-    &[("DiscreteResourceSpec", Object(&[("Kind", Applied), ("Value", Applied)])), ("NamedResourceSpec", Refused)];
+const GENERIC_RESOURCE: Schema = &[
+    ("DiscreteResourceSpec", Object(&[("Kind", Applied), ("Value", Applied)])),
+    ("NamedResourceSpec", Object(&[("Kind", Applied), ("Value", Applied)])),
+];
 
 const RESTART_POLICY: Schema =
     &[("Condition", Applied), ("Delay", Applied), ("MaxAttempts", Applied), ("Window", Applied)];
@@ -288,7 +303,7 @@ const CONTAINER_SPEC: Schema = &[
     ("OomScoreAdj", Applied),
     ("Isolation", RefusedExcept(&["default"])),
     ("Privileges", Object(PRIVILEGES)),
-    ("Mounts", Object(MOUNT)),
+    ("Mounts", Object(SERVICE_MOUNT)),
     ("Healthcheck", Object(HEALTHCHECK)),
     ("DNSConfig", Object(&[("Nameservers", Applied), ("Search", Applied), ("Options", Applied)])),
     ("Secrets", Object(&[("File", Object(FILE)), ("SecretID", Applied), ("SecretName", Applied)])),

@@ -8,7 +8,7 @@ use super::logs;
 use super::params::Params;
 use super::response::{self, HandlerResult};
 use super::version::ApiVersion;
-use crate::ApiError;
+use super::version_gates;
 use crate::query::ContainerListQuery;
 
 pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResult {
@@ -20,15 +20,21 @@ pub(super) async fn list(State(app): State<App>, params: Params) -> HandlerResul
         size: params.flag("size"),
         filters: params.filters(FILTERS)?,
     };
-    if let Some(unknown) = query.filters.values("status").find(|status| !STATUSES.contains(status)) {
-        let known = STATUSES.join(", ");
-        return Err(ApiError::invalid_parameter(format!("invalid filter 'status={unknown}': expected one of {known}")));
-    }
+    query.filters.allow_values("status", STATUSES)?;
+    query.filters.allow_values("health", &["starting", "healthy", "unhealthy", "none"])?;
+    query.filters.allow_values("is-task", &["true", "false", "1", "0"])?;
     response::json(&app.backend.list_containers(query).await?)
 }
 
-pub(super) async fn inspect(State(app): State<App>, Path(id): Path<String>, params: Params) -> HandlerResult {
-    response::json(&app.backend.inspect_container(&id, params.flag("size")).await?)
+pub(super) async fn inspect(
+    State(app): State<App>,
+    Extension(version): Extension<ApiVersion>,
+    Path(id): Path<String>,
+    params: Params,
+) -> HandlerResult {
+    let mut container = app.backend.inspect_container(&id, params.flag("size")).await?;
+    version_gates::container_inspect(version, &mut container);
+    response::json(&container)
 }
 
 pub(super) async fn logs(
@@ -46,6 +52,19 @@ pub(super) async fn logs(
 const STATUSES: &[&str] = &["created", "running", "paused", "restarting", "removing", "exited", "dead"];
 
 const FILTERS: &[&str] = &[
-    "ancestor", "before", "exited", "health", "id", "is-task", "label", "name", "network", "publish", "since",
-    "status", "volume",
+    "ancestor",
+    "before",
+    "exited",
+    "expose",
+    "health",
+    "id",
+    "is-task",
+    "isolation",
+    "label",
+    "name",
+    "network",
+    "publish",
+    "since",
+    "status",
+    "volume",
 ];

@@ -5,18 +5,26 @@
 //! Docker endpoints that Shoal does not have and rejects them by name.
 
 mod app;
+mod attach;
 mod backup;
+mod build;
+mod buildkit;
 mod checked_body;
+mod container_create;
 mod containers;
+mod detach_keys;
 mod dispatch;
 mod distribution;
 mod dry_run;
 mod events;
 mod exec;
+mod files;
 mod header_wait;
 mod hijack;
 mod idle;
+mod image_transfer;
 mod images;
+mod json_errors;
 mod lifecycle;
 mod listen;
 mod logs;
@@ -30,6 +38,7 @@ mod routes;
 mod secrets;
 mod serve;
 mod services;
+mod session;
 mod stdcopy;
 mod swarm;
 mod system;
@@ -39,6 +48,7 @@ mod unimplemented;
 mod usage;
 mod version;
 mod version_gates;
+mod websocket;
 
 pub use listen::{ListenAccess, ListenAddress, ListenError, Listener};
 pub use serve::{serve, serve_with_idle_timeout};

@@ -22,6 +22,11 @@ impl Params {
         self.get(name).unwrap_or_default()
     }
 
+    /// Returns every value of a parameter that may be repeated.
+    pub(super) fn all(&self, name: &str) -> Vec<String> {
+        self.0.iter().filter(|(key, _)| key == name).map(|(_, value)| value.clone()).collect()
+    }
+
     /// Returns false if the parameter is absent, empty, `0`, `no`, `false` or `none`, and true otherwise.
     pub(super) fn flag(&self, name: &str) -> bool {
         self.flag_or(name, false)
@@ -113,7 +118,7 @@ impl<S: Sync> FromRequestParts<S> for RegistryAuth {
 }
 
 /// Parses an RFC 3339 time, a Unix timestamp, or a duration before `now` (`24h`, `1h30m`).
-fn parse_time(text: &str, now: Timestamp) -> Option<Timestamp> {
+pub(super) fn parse_time(text: &str, now: Timestamp) -> Option<Timestamp> {
     if let Ok(time) = OffsetDateTime::parse(text, &Rfc3339) {
         return Some(Timestamp(time));
     }

@@ -6,9 +6,10 @@ use axum::http::header;
 use http_body_util::BodyExt as _;
 use serde::de::DeserializeOwned;
 
+use super::json_errors::describe;
 use crate::error::ApiError;
 use crate::limits::UNREADABLE_FIELDS_MAX;
-use crate::types::{DecodeError, decode_partial, invalid_enum_message};
+use crate::types::decode_partial;
 
 /// A JSON body of type `T`. An empty body gives `T`'s default, and unknown fields are ignored.
 #[derive(Debug)]
@@ -56,7 +57,7 @@ async fn read_partial<T: DeserializeOwned + Default>(
     }
     let content_type = content_type.and_then(|value| value.to_str().ok()).unwrap_or_default();
     check_content_type(content_type)?;
-    let describe = |error| describe(&error, document.len());
+    let describe = |error| describe(&error, &document);
     let (object, errors) =
         decode_partial(&document, UNREADABLE_FIELDS_MAX).map_err(describe).map_err(ApiError::invalid_parameter)?;
     Ok(PartialBody(object, errors.into_iter().map(describe).collect()))
@@ -66,7 +67,7 @@ fn check_content_type(content_type: &str) -> Result<(), ApiError> {
     let essence = content_type.split(';').next().unwrap_or_default().trim();
     if essence.is_empty() {
         return Err(ApiError::invalid_parameter(format!(
-            "malformed Content-Type header ({content_type}): must be 'application/json'"
+            "malformed Content-Type header ({content_type}): mime: no media type; it must be 'application/json'"
         )));
     }
     if essence.eq_ignore_ascii_case("application/json") {
@@ -75,27 +76,4 @@ fn check_content_type(content_type: &str) -> Result<(), ApiError> {
     Err(ApiError::invalid_parameter(format!(
         "unsupported Content-Type header ({content_type}): must be 'application/json'"
     )))
-}
-
-fn describe(error: &DecodeError, length: usize) -> String {
-    match error {
-        DecodeError::Syntax(source) if source.is_eof() => {
-            format!("invalid JSON: unexpected end of body after {length} bytes: {source}")
-        }
-        DecodeError::Syntax(source) if source.to_string().starts_with("trailing characters") => {
-            format!("unexpected content after JSON: {source}")
-        }
-        DecodeError::Syntax(source) => format!("invalid JSON: {source}"),
-        // Do not suggest the empty string, which Go clients send for an unset value.
-        DecodeError::Field { path, source } => {
-            let source = source.to_string().replace("expected one of ``, ", "expected one of ");
-            dockerd_enum_error(path, &source).unwrap_or_else(|| format!("invalid JSON: field {path}: {source}"))
-        }
-    }
-}
-
-/// Returns dockerd's message for an invalid enum value, which the Docker CLI passes on exactly as the user typed it.
-fn dockerd_enum_error(path: &str, problem: &str) -> Option<String> {
-    let (value, expected) = problem.strip_prefix("unknown variant `")?.rsplit_once("`, expected ")?;
-    Some(format!("{}: field {path} takes {expected}", invalid_enum_message(path.rsplit('.').next()?, value)))
 }

@@ -2,12 +2,12 @@
 
 use axum::Router;
 use axum::http::Method;
-use axum::routing::{delete, get, post};
+use axum::routing::{get, post};
 
 use super::app::App;
 use super::{
-    backup, containers, distribution, dry_run, events, exec, images, lifecycle, networks, nodes, secrets, services,
-    swarm, system, tasks, usage,
+    backup, build, buildkit, container_create, containers, distribution, dry_run, events, exec, files, images,
+    lifecycle, networks, nodes, secrets, services, swarm, system, tasks, usage,
 };
 use crate::error::ApiError;
 
@@ -16,8 +16,12 @@ pub(super) fn router(app: App) -> Router {
     Router::new()
         .merge(system_routes())
         .merge(swarm_routes())
-        .merge(image_routes())
+        .merge(images::routes())
+        .merge(build::routes())
+        .merge(buildkit::routes())
+        .merge(lifecycle::routes())
         .merge(container_routes())
+        .merge(files::routes())
         .merge(network_routes())
         .fallback(page_not_found)
         .method_not_allowed_fallback(page_not_found)
@@ -26,7 +30,11 @@ pub(super) fn router(app: App) -> Router {
 
 /// Returns whether the handler streams the request body instead of receiving it buffered in memory.
 pub(super) fn streams_body(method: &Method, path: &str) -> bool {
-    method == Method::POST && [IMAGES_LOAD, SWARM_RESTORE].contains(&path)
+    match *method {
+        Method::POST => ["/build", "/images/create", "/images/load", SWARM_RESTORE].contains(&path),
+        Method::PUT => path.starts_with("/containers/") && path.ends_with("/archive"),
+        _ => false,
+    }
 }
 
 fn system_routes() -> Router<App> {
@@ -35,7 +43,8 @@ fn system_routes() -> Router<App> {
         .route("/version", get(system::version))
         .route("/info", get(system::info))
         .route("/auth", post(system::authenticate))
-        .route("/system/df", get(system::disk_usage))
+        .route("/distribution/{*rest}", get(distribution::inspect))
+        .route("/system/df", get(usage::disk_usage))
         .route("/shoal/doctor", get(system::doctor))
         .route("/shoal/shutdown", post(system::shut_down_host))
         .route("/events", get(events::stream))
@@ -80,29 +89,10 @@ fn swarm_routes() -> Router<App> {
         .route("/configs/{id}/update", post(secrets::update_config))
 }
 
-fn image_routes() -> Router<App> {
-    Router::new()
-        .route("/images/json", get(images::list))
-        .route("/images/create", post(images::pull))
-        .route(IMAGES_LOAD, post(images::load))
-        .route("/images/prune", post(usage::prune_images))
-        .route("/images/{*rest}", get(images::read).post(images::tag).delete(images::remove))
-        .route("/distribution/{*rest}", get(distribution::inspect))
-}
-
 fn container_routes() -> Router<App> {
     Router::new()
         .route("/containers/json", get(containers::list))
-        .route("/containers/create", post(lifecycle::create))
-        .route("/containers/{id}", delete(lifecycle::remove))
-        .route("/containers/{id}/start", post(lifecycle::start))
-        .route("/containers/{id}/stop", post(lifecycle::stop))
-        .route("/containers/{id}/restart", post(lifecycle::restart))
-        .route("/containers/{id}/kill", post(lifecycle::kill))
-        .route("/containers/{id}/rename", post(lifecycle::rename))
-        .route("/containers/{id}/wait", post(lifecycle::wait))
-        .route("/containers/{id}/attach", post(lifecycle::attach))
-        .route("/containers/{id}/resize", post(lifecycle::resize))
+        .route("/containers/create", post(container_create::create))
         .route("/containers/{id}/json", get(containers::inspect))
         .route("/containers/{id}/stats", get(usage::stats))
         .route("/containers/{id}/top", get(usage::top))
@@ -139,4 +129,3 @@ async fn page_not_found() -> ApiError {
 }
 
 const SWARM_RESTORE: &str = "/shoal/swarm/restore";
-const IMAGES_LOAD: &str = "/images/load";

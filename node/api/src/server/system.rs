@@ -1,4 +1,4 @@
-//! Handlers for the daemon itself: ping, version, info, registry login, disk usage, host checks and shutdown.
+//! Handlers for the daemon itself: ping, version, info, registry login, host checks and shutdown.
 
 use axum::extract::{Path, State};
 use axum::http::{HeaderName, StatusCode, header};
@@ -18,7 +18,7 @@ pub(super) async fn ping(State(app): State<App>) -> Response {
         (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
         (header::CACHE_CONTROL, "no-cache, no-store, must-revalidate"),
         (header::PRAGMA, "no-cache"),
-        // Advertise the classic builder. Otherwise clients try to use BuildKit's protocol.
+        // Clients with buildx use it regardless. Version 2 would make the others send `POST /build?version=2`.
         (HeaderName::from_static("builder-version"), "1"),
         (HeaderName::from_static("swarm"), swarm),
     ];
@@ -39,10 +39,6 @@ pub(super) async fn version(State(app): State<App>) -> HandlerResult {
 
 pub(super) async fn info(State(app): State<App>) -> HandlerResult {
     response::json(&app.backend.info().await?)
-}
-
-pub(super) async fn disk_usage(State(app): State<App>) -> HandlerResult {
-    response::json(&app.backend.disk_usage().await?)
 }
 
 pub(super) async fn doctor(State(app): State<App>) -> HandlerResult {

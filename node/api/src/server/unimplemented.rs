@@ -27,37 +27,16 @@ fn matches(pattern: &str, path: &str) -> bool {
         && pattern[at + 1..].iter().zip(&path[path.len() - tail..]).all(same)
 }
 
-const CONTAINERS: &str = "stop, remove and recreate the container instead";
-const READING: &str = "use exec and logs instead";
-const IMAGES: &str = "Shoal pulls, loads and removes images; build and publish them elsewhere";
+const CHECKPOINTS: &str = "stop the container, and keep its state in a volume";
 const PLUGINS: &str =
     "run the plugin as a service on its host, and pass a CSI plugin's socket to shoald with --csi-plugin";
-const BUILDING: &str = "build elsewhere, then pull or load the image";
 
 /// The method, path pattern and suggested alternative for each route.
 const UNIMPLEMENTED_ROUTES: &[(&str, &str, &str)] = &[
-    ("POST", "/containers/{}/pause", CONTAINERS),
-    ("POST", "/containers/{}/unpause", CONTAINERS),
-    ("POST", "/containers/{}/update", CONTAINERS),
-    ("GET", "/containers/{}/attach/ws", READING),
-    ("GET", "/containers/{}/changes", READING),
-    ("GET", "/containers/{}/export", READING),
-    ("HEAD", "/containers/{}/archive", READING),
-    ("GET", "/containers/{}/archive", READING),
-    ("PUT", "/containers/{}/archive", READING),
-    ("GET", "/containers/{}/checkpoints", READING),
-    ("POST", "/containers/{}/checkpoints", READING),
-    ("DELETE", "/containers/{}/checkpoints/{}", READING),
-    ("POST", "/commit", IMAGES),
-    ("POST", "/images/{*}/push", IMAGES),
-    ("GET", "/images/{*}/get", IMAGES),
-    ("GET", "/images/{*}/attestations", IMAGES),
-    ("GET", "/images/get", IMAGES),
-    ("GET", "/images/search", IMAGES),
-    ("POST", "/build", BUILDING),
-    ("POST", "/build/cancel", BUILDING),
-    ("POST", "/session", BUILDING),
-    ("POST", "/grpc", BUILDING),
+    ("GET", "/containers/{}/checkpoints", CHECKPOINTS),
+    ("POST", "/containers/{}/checkpoints", CHECKPOINTS),
+    ("DELETE", "/containers/{}/checkpoints/{}", CHECKPOINTS),
+    ("POST", "/build/cancel", "close the build's connection to cancel it"),
     ("GET", "/plugins/privileges", PLUGINS),
     ("POST", "/plugins/{*}", PLUGINS),
     ("DELETE", "/plugins/{*}", PLUGINS),
@@ -69,21 +48,20 @@ mod tests {
 
     #[test]
     fn errors_name_the_route_and_an_alternative() {
-        let error = error_for(&Method::POST, "/images/10.0.0.1:5000/a/b/push").unwrap();
+        let error = error_for(&Method::POST, "/plugins/10.0.0.1:5000/a/b/push").unwrap();
         assert_eq!(error.kind.status(), 501);
-        assert!(error.message.starts_with("POST /images/{*}/push is not supported by Shoal yet: "), "{error}");
-        assert!(error_for(&Method::POST, "/containers/a/pause").unwrap().message.contains("recreate the container"));
+        assert!(error.message.starts_with("POST /plugins/{*} is not supported by Shoal yet: "), "{error}");
+        assert!(error_for(&Method::POST, "/containers/a/checkpoints").unwrap().message.contains("in a volume"));
     }
 
     #[test]
     fn other_routes_are_not_matched() {
         for (method, path) in [
             (Method::GET, "/containers/json"),
-            (Method::POST, "/images/create"),
-            (Method::POST, "/images/push"),
-            (Method::GET, "/containers//changes"),
-            (Method::GET, "/images/a/b/json"),
-            (Method::DELETE, "/images/a/push"),
+            (Method::POST, "/plugins"),
+            (Method::GET, "/containers//checkpoints"),
+            (Method::GET, "/plugins/a/b/json"),
+            (Method::DELETE, "/containers/a/checkpoints"),
             (Method::POST, "/"),
         ] {
             assert_eq!(error_for(&method, path), None, "{method} {path}");

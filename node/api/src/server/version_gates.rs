@@ -5,7 +5,7 @@
 
 use super::version::ApiVersion;
 use crate::error::ApiError;
-use crate::types::{Driver, ImageInspect, ImageSummary, InitRequest, Service, ServiceSpec};
+use crate::types::{ContainerInspect, Driver, ImageInspect, ImageSummary, InitRequest, Service, ServiceSpec};
 
 /// Moves the deprecated `Networks` field into the task template. If the two differ, the backend refuses the spec.
 pub(super) fn service_spec(spec: &mut ServiceSpec) {
@@ -42,6 +42,25 @@ pub(super) fn init_request(version: ApiVersion, request: &mut InitRequest) {
     }
     if version.before(40) {
         request.data_path_port = 0;
+    }
+}
+
+/// Adapts a container inspect response to the client's API version.
+pub(super) fn container_inspect(version: ApiVersion, container: &mut ContainerInspect) {
+    if !version.before(45) {
+        return;
+    }
+    // These versions list the short ID and the host name among the aliases on user-defined networks.
+    let names = [container.id.chars().take(12).collect(), container.config.hostname.clone()];
+    for (network, endpoint) in &mut container.network_settings.networks {
+        if !matches!(network.as_str(), "bridge" | "host" | "none") {
+            let aliases = endpoint.aliases.get_or_insert_default();
+            for name in &names {
+                if !aliases.contains(name) {
+                    aliases.push(name.clone());
+                }
+            }
+        }
     }
 }
 
@@ -87,6 +106,19 @@ mod tests {
             targets(r#"{"Networks":[{"Target":"a"}],"TaskTemplate":{"Networks":[{"Target":"b"}]}}"#),
             ["a", "b"]
         );
+    }
+
+    #[test]
+    fn old_clients_get_the_short_id_as_an_alias() {
+        let aliases = |api: &str| {
+            let json = br#"{"Id":"0123456789abcdef","Config":{"Hostname":"0123456789ab"},
+                "NetworkSettings":{"Networks":{"bridge":{},"net":{"Aliases":["db"]}}}}"#;
+            let mut container: ContainerInspect = decode(json).unwrap();
+            container_inspect(version(api), &mut container);
+            container.network_settings.networks.into_values().flat_map(|one| one.aliases).collect::<Vec<_>>()
+        };
+        assert_eq!(aliases("1.45"), [["db"]]);
+        assert_eq!(aliases("1.44"), [["db", "0123456789ab"]]);
     }
 
     #[test]

@@ -56,6 +56,8 @@ pub struct PortSummary {
 pub struct SummaryHostConfig {
     #[serde(skip_serializing_if = "unset")]
     pub network_mode: String,
+    #[serde(skip_serializing_if = "unset")]
+    pub annotations: StringMap,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,7 +70,7 @@ pub struct SummaryNetworkSettings {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct MountPoint {
-    /// `bind`, `volume` or `tmpfs`.
+    /// `bind`, `volume`, `tmpfs` or `image`.
     #[serde(rename = "Type", skip_serializing_if = "unset")]
     pub kind: String,
     #[serde(skip_serializing_if = "unset")]
@@ -109,6 +111,7 @@ pub struct ContainerInspect {
     #[serde(rename = "ExecIDs")]
     pub exec_ids: Option<Vec<String>>,
     pub host_config: HostConfig,
+    pub graph_driver: GraphDriver,
     /// In bytes. Set only on request.
     #[serde(skip_serializing_if = "unset")]
     pub size_rw: Option<i64>,
@@ -117,6 +120,14 @@ pub struct ContainerInspect {
     pub mounts: Vec<MountPoint>,
     pub config: ContainerConfig,
     pub network_settings: ContainerNetworkSettings,
+}
+
+/// The storage driver, and the directories of a container's root file system.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct GraphDriver {
+    pub name: String,
+    pub data: StringMap,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -173,6 +184,12 @@ pub struct ContainerNetworkSettings {
     pub ip_address: String,
     #[serde(rename = "IPPrefixLen")]
     pub ip_prefix_len: u8,
+    #[serde(rename = "IPv6Gateway")]
+    pub ipv6_gateway: String,
+    #[serde(rename = "GlobalIPv6Address")]
+    pub global_ipv6_address: String,
+    #[serde(rename = "GlobalIPv6PrefixLen")]
+    pub global_ipv6_prefix_len: u8,
     pub mac_address: String,
     /// Keyed like `80/tcp`. A port that is exposed but not published has no bindings.
     pub ports: BTreeMap<String, Option<Vec<PortBinding>>>,

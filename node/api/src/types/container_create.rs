@@ -1,4 +1,4 @@
-//! Request and response types for creating, waiting for and connecting containers.
+//! Request and response types for creating, updating, waiting for and connecting containers.
 
 use std::collections::BTreeMap;
 
@@ -53,6 +53,13 @@ pub struct ContainerCreateResponse {
     pub warnings: Vec<String>,
 }
 
+/// The response to `POST /containers/{id}/update`, whose body is a subset of [`HostConfig`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ContainerUpdateResponse {
+    pub warnings: Vec<String>,
+}
+
 /// The response to `POST /containers/{id}/wait`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -96,5 +103,13 @@ mod tests {
         let endpoint = &request.networking_config.endpoints_config["net"];
         assert_eq!(endpoint.aliases, Some(vec!["db".to_owned()]));
         assert_eq!(endpoint.ipam_config.as_ref().unwrap().ipv4_address, "10.9.0.5");
+    }
+
+    #[test]
+    fn a_string_is_one_word_and_a_short_console_size_is_padded() {
+        let sent = br#"{"Cmd":"a b","Entrypoint":[],"HostConfig":{"CapAdd":"ALL","ConsoleSize":[24]}}"#;
+        let ContainerCreateRequest { config, host_config, .. } = decode(sent).unwrap();
+        assert_eq!((config.cmd, config.entrypoint), (Some(vec!["a b".to_owned()]), Some(Vec::new())));
+        assert_eq!((host_config.cap_add, host_config.console_size), (Some(vec!["ALL".to_owned()]), [24, 0]));
     }
 }

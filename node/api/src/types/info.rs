@@ -85,8 +85,31 @@ pub struct SystemInfo {
     pub security_options: Vec<String>,
     #[serde(rename = "CDISpecDirs")]
     pub cdi_spec_dirs: Vec<String>,
+    #[serde(skip_serializing_if = "unset")]
+    pub discovered_devices: Vec<DeviceInfo>,
+    #[serde(skip_serializing_if = "unset")]
+    pub default_address_pools: Vec<AddressPool>,
     /// Printed by the client.
     pub warnings: Option<Vec<String>>,
+}
+
+/// A device that containers can request.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct DeviceInfo {
+    /// The device driver: `cdi`.
+    pub source: String,
+    #[serde(rename = "ID")]
+    pub id: String,
+}
+
+/// A range from which local networks get their subnets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct AddressPool {
+    pub base: String,
+    /// The prefix length of each subnet.
+    pub size: u8,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,6 +11,7 @@ mod base64_bytes;
 mod container;
 mod container_config;
 mod container_create;
+mod container_devices;
 mod container_spec;
 mod doctor;
 mod dry_run;
@@ -18,6 +19,7 @@ mod embedded;
 mod events;
 mod exec;
 mod explanation;
+mod files;
 mod filters;
 mod image;
 mod info;
@@ -43,14 +45,15 @@ pub use auth::{AuthConfig, AuthStatus};
 pub use backup::{BackupRequest, BackupSummary, RestoreQuery};
 pub use base64_bytes::Base64Bytes;
 pub use container::{
-    ContainerHealth, ContainerInspect, ContainerNetworkSettings, ContainerState, ContainerSummary, HealthLogEntry,
-    MountPoint, PortSummary, SummaryHostConfig, SummaryNetworkSettings,
+    ContainerHealth, ContainerInspect, ContainerNetworkSettings, ContainerState, ContainerSummary, GraphDriver,
+    HealthLogEntry, MountPoint, PortSummary, SummaryHostConfig, SummaryNetworkSettings,
 };
 pub use container_config::{ContainerConfig, HostConfig, LogConfig, PortBinding, RestartPolicyConfig};
 pub use container_create::{
-    ContainerCreateRequest, ContainerCreateResponse, ContainerWaitResponse, NetworkConnectRequest,
-    NetworkDisconnectRequest, NetworkingConfig,
+    ContainerCreateRequest, ContainerCreateResponse, ContainerUpdateResponse, ContainerWaitResponse,
+    NetworkConnectRequest, NetworkDisconnectRequest, NetworkingConfig,
 };
+pub use container_devices::{DeviceMapping, DeviceRequest, ThrottleDevice, WeightDevice};
 pub use container_spec::{
     AppArmorOpts, ConfigReference, ContainerSpec, CredentialSpec, DnsConfig, FileTarget, HealthConfig, Privileges,
     SeLinuxContext, SeccompOpts, SecretReference, Ulimit,
@@ -63,12 +66,13 @@ pub use embedded::{Driver, Empty, Version};
 pub use events::{EventActor, EventMessage};
 pub use exec::{ExecCreateRequest, ExecInspect, ExecProcessConfig, ExecStartRequest};
 pub use explanation::{NodeFilterResult, ServiceExplanation, TaskExplanation};
+pub use files::{FilesystemChange, PathStat};
 pub use filters::{FilterError, Filters};
 pub use image::{
     Descriptor, DistributionInspect, ImageConfig, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageMetadata,
-    ImageSummary, OciPlatform, RootFs,
+    ImageSummary, OciPlatform, RootFs, SearchResult,
 };
-pub use info::{Commit, IndexConfig, PluginsInfo, RegistryConfig, RuntimeInfo, SystemInfo};
+pub use info::{AddressPool, Commit, DeviceInfo, IndexConfig, PluginsInfo, RegistryConfig, RuntimeInfo, SystemInfo};
 pub use json::{DecodeError, decode, decode_exact, decode_partial, invalid_enum_message};
 pub use mount::{BindOptions, ClusterOptions, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
 pub use network::{
@@ -96,7 +100,7 @@ pub use swarm::{
     CaConfig, ClusterInfo, DispatcherConfig, EncryptionConfig, ExternalCa, InitRequest, JoinRequest, JoinTokens,
     LocalNodeState, OrchestrationConfig, Peer, RaftConfig, Swarm, SwarmInfo, SwarmSpec, TaskDefaults, UnlockRequest,
 };
-pub use system::{DiskUsage, SystemVersion, VersionComponent, VersionPlatform};
+pub use system::{SystemVersion, VersionComponent, VersionPlatform};
 pub use task::{
     ContainerStatus, NetworkAttachment, NetworkAttachmentConfig, NetworkAttachmentSpec, Placement, PlacementPreference,
     PluginPrivilege, PluginSpec, PortStatus, RestartCondition, RestartPolicy, SpreadOver, SwarmIpamConfig,
@@ -104,8 +108,9 @@ pub use task::{
 };
 pub use timestamp::Timestamp;
 pub use usage::{
-    BlkioEntry, BlkioStats, BuildCachePruneResponse, ContainerStats, ContainersPruneResponse, CpuStats, CpuUsage,
-    ImagesPruneResponse, InterfaceStats, MemoryStats, PidsStats, ProcessList, ThrottlingData, VolumesPruneResponse,
+    BlkioEntry, BlkioStats, BuildCachePruneResponse, BuildCacheRecord, ContainerStats, ContainersPruneResponse,
+    CpuStats, CpuUsage, DiskUsage, ImagesPruneResponse, InterfaceStats, MemoryStats, PidsStats, ProcessList,
+    ThrottlingData, VolumesPruneResponse,
 };
 pub use volume::{
     AccessMode, CapacityRange, ClusterVolume, ClusterVolumeInfo, ClusterVolumeSpec, MountVolume, NodeCsiInfo,

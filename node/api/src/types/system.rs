@@ -1,13 +1,9 @@
-//! Types for the daemon's version and disk usage.
+//! Types for the daemon's version.
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::StringMap;
-use super::container::ContainerSummary;
-use super::image::ImageSummary;
 use super::json::unset;
-use super::volume::Volume;
 
 /// `GET /version`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,17 +47,4 @@ pub struct VersionComponent {
     /// `Experimental`.
     #[serde(skip_serializing_if = "unset")]
     pub details: StringMap,
-}
-
-/// `GET /system/df`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct DiskUsage {
-    /// Bytes.
-    pub layers_size: i64,
-    pub images: Vec<ImageSummary>,
-    pub containers: Vec<ContainerSummary>,
-    pub volumes: Vec<Volume>,
-    /// Always empty: there is no builder.
-    pub build_cache: Vec<Value>,
 }

@@ -225,8 +225,8 @@ async fn container_lifecycle_from_run_to_rm() {
 async fn unsupported_routes_and_missing_objects_are_named_in_errors() {
     let client = Client::start().await;
     assert_contains(
-        &client.run_err(&["pause", "web:1"]).await,
-        &["POST /containers/{}/pause is not supported by Shoal yet", "recreate the container"],
+        &client.run_err(&["plugin", "disable", "web"]).await,
+        &["POST /plugins/{*} is not supported by Shoal yet", "--csi-plugin"],
     );
     assert_contains(&client.run_err(&["inspect", "nothing"]).await, &["No such object: nothing"]);
 }

@@ -3,9 +3,12 @@
 
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "tests panic on the first unexpected result")]
 
+mod attach;
+mod buildkit;
 mod docker_cli;
 mod fake;
 mod fidelity;
+mod files;
 mod idle;
 mod routes;
 mod streams;

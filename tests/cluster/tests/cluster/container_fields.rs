@@ -45,8 +45,10 @@ fn container_fields_are_applied_or_rejected() {
     let on_overlay = json!({ "Image": image, "Cmd": ["sleep", "1000"], "HostConfig": { "NetworkMode": "overlay" } });
     create_and_recreate(host, "attached", &on_overlay);
 
+    created_container_is_shown_as_in_docker(&swarm, image);
+    old_clients_get_old_defaults(&swarm, image);
     files_and_sockets_are_bound(&swarm, image);
-    unsupported_flags_are_rejected(host, image);
+    invalid_flags_are_rejected(host, image);
 }
 
 /// Creates a container, then replaces it with one created from its inspect output. Both must show `request`.
@@ -59,18 +61,27 @@ fn create_and_recreate(host: &Host, name: &str, request: &Value) {
     assert_eq!(second_copy["HostConfig"], copy["HostConfig"]);
 }
 
-/// Returns the running container's inspect output in the shape of a create request.
-fn create_and_inspect(host: &Host, name: &str, request: &Value) -> Value {
+fn create(host: &Host, version: &str, name: &str, request: &Value) {
     let mut curl = host.command("curl");
     curl.args(["-sS", "--fail-with-body", "-H", "Content-Type: application/json", "--unix-socket"]).arg(host.socket());
-    curl.args(["-d", &request.to_string(), &format!("http://localhost/containers/create?name={name}")]);
+    curl.args(["-d", &request.to_string(), &format!("http://localhost/v{version}/containers/create?name={name}")]);
     run(&mut curl, Duration::from_secs(60)).ok();
+}
+
+/// Returns the running container's inspect output in the shape of a create request.
+fn create_and_inspect(host: &Host, name: &str, request: &Value) -> Value {
+    create(host, "1.51", name, request);
     host.docker(&["start", name]).ok();
-    let inspect: Value = serde_json::from_str(host.docker(&["inspect", name]).ok()).expect("inspect prints JSON");
-    let mut copy = inspect[0]["Config"].clone();
-    copy["HostConfig"] = inspect[0]["HostConfig"].clone();
-    copy["NetworkingConfig"] = json!({ "EndpointsConfig": inspect[0]["NetworkSettings"]["Networks"] });
+    let shown = inspect(host, name);
+    let mut copy = shown["Config"].clone();
+    copy["HostConfig"] = shown["HostConfig"].clone();
+    copy["NetworkingConfig"] = json!({ "EndpointsConfig": shown["NetworkSettings"]["Networks"] });
     copy
+}
+
+fn inspect(host: &Host, name: &str) -> Value {
+    let all: Value = serde_json::from_str(host.docker(&["inspect", name]).ok()).expect("inspect prints JSON");
+    all[0].clone()
 }
 
 fn assert_contains(path: &str, actual: &Value, expected: &Value) {
@@ -78,8 +89,8 @@ fn assert_contains(path: &str, actual: &Value, expected: &Value) {
         (Value::Object(_), Value::Object(members)) => {
             members.iter().for_each(|(key, member)| assert_contains(&format!("{path}.{key}"), &actual[key], member));
         }
-        // The daemon adds its own environment variables.
-        (Value::Array(all), Value::Array(some)) if path == ".Env" => assert!(some.iter().all(|one| all.contains(one))),
+        // The image's variables follow.
+        (Value::Array(all), Value::Array(some)) if path == ".Env" => assert!(all.starts_with(some), "{all:?}"),
         _ => assert_eq!(actual, expected, "{path}"),
     }
 }
@@ -99,8 +110,49 @@ fn isolated_container_has_its_settings(host: &Host) {
             "/proc/irq ro",
         ),
         ("stat -c %u /scratch", "1000"),
+        ("stat -c %t:%T /dev/blank", "1:5"),
     ] {
         assert_eq!(host.docker(&["exec", "isolated", "sh", "-c", script]).ok(), expected, "{script}");
+    }
+}
+
+fn created_container_is_shown_as_in_docker(swarm: &Swarm, image: &str) {
+    let host = &swarm.hosts[0];
+    let flags = "-w /tmp/ -v data:/data/ --tmpfs /scratch --expose 53/udp --mac-address 02:00:00:00:00:09";
+    let arguments = ["create", "--name", "shown"].into_iter().chain(flags.split(' '));
+    host.docker(&arguments.chain([image, "sh", "-c", "sleep 1000"]).collect::<Vec<_>>()).ok();
+    swarm.cli_ok("network connect --ip 10.94.0.9 --alias early fields shown");
+    let endpoint = json!({ "IPAMConfig": { "IPv4Address": "10.94.0.9" }, "Aliases": ["early"], "IPAddress": "" });
+    let expected = json!({
+        "Config": { "WorkingDir": "/tmp", "StopTimeout": null },
+        "HostConfig": { "NetworkMode": "bridge", "ShmSize": 64 << 20 },
+        "NetworkSettings": { "MacAddress": "02:00:00:00:00:09", "Networks": { "fields": endpoint } },
+    });
+    let shown = inspect(host, "shown");
+    assert_contains("", &shown, &expected);
+    assert!(!shown["Config"]["Env"].to_string().contains("HOSTNAME="), "{}", shown["Config"]);
+    assert_contains("Mounts", &shown["Mounts"][0], &json!({ "Destination": "/data", "Mode": "z" }));
+    assert_eq!(shown["Mounts"][1], Value::Null, "a tmpfs of --tmpfs should not be listed");
+
+    swarm.cli_ok("start shown");
+    let listed = swarm.cli_ok("ps --no-trunc --filter expose=50-60/udp --format {{.Command}},{{.Ports}}");
+    assert_eq!(listed, r#""sh -c 'sleep 1000'",53/udp"#);
+    assert_eq!(swarm.cli_ok("ps -q --filter expose=53"), "");
+    assert_eq!(inspect(host, "shown")["NetworkSettings"]["Networks"]["fields"]["DNSNames"][1], "early");
+    swarm.cli_ok("pause shown");
+    assert_eq!(swarm.cli_ok("info --format {{.ContainersPaused}}"), "1");
+    swarm.cli_ok("rm -f shown");
+}
+
+fn old_clients_get_old_defaults(swarm: &Swarm, image: &str) {
+    let old_cgroupns = if swarm.cli_ok("info --format {{.CgroupVersion}}") == "1" { "host" } else { "private" };
+    for (version, ipc, cgroupns) in
+        [("1.39", "shareable", old_cgroupns), ("1.40", "private", old_cgroupns), ("1.41", "private", "private")]
+    {
+        let name = format!("api-{version}");
+        create(&swarm.hosts[0], version, &name, &json!({ "Image": image, "Cmd": ["true"] }));
+        let expected = json!({ "HostConfig": { "IpcMode": ipc, "CgroupnsMode": cgroupns } });
+        assert_contains(&name, &inspect(&swarm.hosts[0], &name), &expected);
     }
 }
 
@@ -115,22 +167,22 @@ fn files_and_sockets_are_bound(swarm: &Swarm, image: &str) {
     assert_eq!(types, "regular file\nregular file\nsocket\ndirectory");
 }
 
-fn unsupported_flags_are_rejected(host: &Host, image: &str) {
-    for (flag, expected) in [
-        ("--gpus=all", "HostConfig.DeviceRequests"),
-        ("--storage-opt=size=1g", "HostConfig.StorageOpt"),
-        ("--volume-driver=nfs", "HostConfig.VolumeDriver"),
-        ("--network=container:attached", "HostConfig.NetworkMode"),
+fn invalid_flags_are_rejected(host: &Host, image: &str) {
+    for (flags, expected) in [
+        ("--runtime=runsc", "unknown or invalid runtime name: runsc"),
+        ("--security-opt=label=type:web_t", "SELinux"),
+        ("--volume-driver=nfs --volume=/data", "error looking up volume plugin nfs"),
+        ("--network=container:attached --dns=10.94.0.53", "conflicting options: dns and the network mode"),
+        ("--link=missing", "could not get container for missing"),
+        ("--health-cmd=true --health-interval=1us", "Interval in Healthcheck cannot be less than 1ms"),
         ("--hostname=a\nb", "Hostname"),
+        ("--uts=host --hostname=other", "UTS"),
         ("--platform=linux/s390x", "does not match the specified platform"),
     ] {
-        let error = host.docker(&["create", "--pull=never", flag, image, "true"]).expect_failure();
-        assert!(error.contains(expected), "{flag}: {error}");
+        let arguments = ["create", "--pull=never"].into_iter().chain(flags.split(' ')).chain([image, "true"]);
+        let error = host.docker(&arguments.collect::<Vec<_>>()).expect_failure();
+        assert!(error.contains(expected), "{flags}: {error}");
     }
-    let error = host.docker(&["create", "--uts=host", "--hostname=other", image, "true"]).expect_failure();
-    assert!(error.contains("UTSMode"), "{error}");
-    let error = host.docker(&["network", "connect", "--link=a:b", "fields", "attached"]).expect_failure();
-    assert!(error.contains("EndpointConfig.Links"), "{error}");
     let created = host.docker(&["create", "--platform=linux", "--network=host", "-p", "80:80", image, "true"]);
-    assert!(created.code == 0 && created.err.contains("no effect in network mode host"), "{created:?}");
+    assert!(created.code == 0 && created.err.contains("Published ports are discarded"), "{created:?}");
 }

@@ -1,4 +1,5 @@
-//! Daemon security settings either take effect or prevent startup, and starting a second daemon does no harm.
+//! The daemon's defaults reach containers, security settings either take effect or prevent startup, and starting a
+//! second daemon does no harm.
 
 #![expect(clippy::expect_used, reason = "a test panics on failure")]
 
@@ -7,6 +8,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use shoal_cluster_tests::{Client, CommandOutput, Host, Swarm, binary, run};
 
 /// Runs a daemon that is expected to exit. It keeps everything in `directory` unless `flags` say otherwise.
@@ -85,6 +87,40 @@ fn security_settings_apply_or_prevent_startup() {
     swarm.cli_ok(&format!("service create -d --name app {image} sleep 1d"));
     assert_eq!(swarm.exec_in_task("app", 0, script).ok(), confined);
     assert!(swarm.cli_ok("info --format {{.SecurityOptions}}").contains("name=no-new-privileges"));
+}
+
+#[test]
+fn container_defaults_apply_to_containers_and_tasks() {
+    let mut swarm = Swarm::new(Client::Docker, 1, 0);
+    let registry = swarm.start_registry();
+    let image = registry.push_shell("shell", "1");
+    swarm.cli_ok(&format!("create --name earlier {image} df -k /dev/shm"));
+    let cdi = swarm.directory().join("cdi");
+    fs::create_dir(&cdi).expect("failed to create the directory");
+    let device = r#"{"name": "zero", "containerEdits": {"deviceNodes": [{"path": "/dev/zero"}]}}"#;
+    let text = format!(r#"{{"cdiVersion": "0.6.0", "kind": "example.org/device", "devices": [{device}]}}"#);
+    fs::write(cdi.join("example.json"), text).expect("failed to write the CDI specification");
+    let flags = ["--default-shm-size=2m", "--default-ipc-mode=shareable", "--default-cgroupns-mode=host"];
+    swarm.hosts[0]
+        .restart_with_all(flags.map(str::to_owned).into_iter().chain([format!("--cdi-spec-dir={}", cdi.display())]));
+
+    swarm.cli_ok(&format!("run -d --name later {image} sleep 1d"));
+    swarm.cli_ok(&format!("service create -d --name app {image} sleep 1d"));
+    let shm_size = "df -k /dev/shm | awk 'END { print $2 }'";
+    assert_eq!(swarm.cli(0, &["exec", "later", "sh", "-c", shm_size]).ok(), "2048");
+    assert_eq!(swarm.exec_in_task("app", 0, shm_size).ok(), "2048");
+    assert!(swarm.cli_ok("start -a earlier").contains(" 65536 "), "an existing container should keep its size");
+    for container in ["later", &swarm.cli_ok("ps -q --filter is-task=true")] {
+        let modes = swarm
+            .cli_ok(&format!("inspect -f {{{{.HostConfig.IpcMode}}}},{{{{.HostConfig.CgroupnsMode}}}} {container}"));
+        assert_eq!(modes, "shareable,host", "{container}");
+    }
+
+    let mut curl = swarm.hosts[0].command("curl");
+    curl.args(["-sS", "--unix-socket"]).arg(swarm.hosts[0].socket()).arg("http://localhost/info");
+    let info: Value = serde_json::from_str(run(&mut curl, Duration::from_secs(30)).ok()).expect("info is JSON");
+    assert_eq!(info["CDISpecDirs"], json!([cdi]));
+    assert_eq!(info["DiscoveredDevices"], json!([{ "Source": "cdi", "ID": "example.org/device=zero" }]));
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! An in-memory backend with one manager, services whose tasks run immediately, and a container whose execs are real
 //! processes. It records every call, so that tests can check how the server parsed a request.
 
+mod buildkit;
 mod containers;
+mod files;
 mod images;
 mod lifecycle;
 mod secrets;

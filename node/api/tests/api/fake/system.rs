@@ -3,8 +3,8 @@
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use shoal_api::types::{
-    AuthConfig, AuthStatus, Commit, DiskUsage, DoctorCheck, DoctorReport, DoctorStatus, LocalNodeState, Peer,
-    PluginsInfo, RuntimeInfo, SwarmInfo, SystemInfo, SystemVersion, Timestamp, VersionComponent,
+    AuthConfig, AuthStatus, Commit, DoctorCheck, DoctorReport, DoctorStatus, LocalNodeState, Peer, PluginsInfo,
+    RuntimeInfo, SwarmInfo, SystemInfo, SystemVersion, Timestamp, VersionComponent,
 };
 use shoal_api::{ApiError, EventFeed, SwarmMembership, SystemBackend};
 use tokio::sync::broadcast::error::RecvError;
@@ -71,11 +71,6 @@ impl SystemBackend for Fake {
             },
             ..SystemInfo::default()
         })
-    }
-
-    async fn disk_usage(&self) -> Result<DiskUsage, ApiError> {
-        self.record("disk_usage()".into());
-        Ok(DiskUsage { layers_size: 7, ..DiskUsage::default() })
     }
 
     async fn doctor(&self) -> Result<DoctorReport, ApiError> {

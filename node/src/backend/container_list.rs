@@ -1,0 +1,216 @@
+//! Lists and inspects this node's containers.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::path::Path;
+
+use shoal_api::types::{ContainerInspect, ContainerSummary, Filters, GraphDriver, PortSummary};
+use shoal_api::{ApiError, ContainerListQuery};
+use shoal_engine::{ContainerSpec, ContainerView, Owner, RunState};
+use shoal_proto::model::Timestamp;
+
+use super::Daemon;
+use super::containers::container_error;
+use crate::convert::{self, ContainerFacts};
+
+impl Daemon {
+    pub(super) async fn container_list(&self, query: ContainerListQuery) -> Result<Vec<ContainerSummary>, ApiError> {
+        let mut summaries = self.summaries(&query)?;
+        if query.size {
+            for container in &mut summaries {
+                (container.size_rw, container.size_root_fs) =
+                    self.container_sizes(&container.id, &container.image_id).await;
+            }
+        }
+        Ok(summaries)
+    }
+
+    pub(super) async fn container_details(&self, id: &str, size: bool) -> Result<ContainerInspect, ApiError> {
+        let engine = self.worker.containers();
+        let view = engine.inspect(id).map_err(container_error)?;
+        let spec = engine.spec(&view.record.id);
+        let mut inspect = self.with_facts(&view, spec.as_ref(), convert::container_inspect);
+        inspect.exec_ids = Some(engine.execs_of(&inspect.id)).filter(|execs| !execs.is_empty());
+        let link = |(id, name)| Some(format!("/{}:{name}", engine.inspect(id).ok()?.record.name));
+        let links: Vec<_> = spec.iter().flat_map(bridge_links).filter_map(link).collect();
+        inspect.host_config.links = (!links.is_empty()).then_some(links);
+        self.add_host_paths(&mut inspect);
+        if size {
+            let (written, all) = self.container_sizes(&inspect.id, &inspect.image).await;
+            (inspect.size_rw, inspect.size_root_fs) = (Some(written), Some(all));
+        }
+        Ok(inspect)
+    }
+
+    /// Returns the containers that match the query, newest first.
+    fn summaries(&self, query: &ContainerListQuery) -> Result<Vec<ContainerSummary>, ApiError> {
+        let (engine, now) = (self.worker.containers(), crate::swarm::now());
+        let filter = self.list_filter(query)?;
+        let mut views = engine.list();
+        views.sort_by_key(|view| std::cmp::Reverse(view.record.created_at));
+        let mut link_names: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut summaries = Vec::new();
+        for view in &views {
+            let spec = engine.spec(&view.record.id);
+            for (target, name) in spec.iter().flat_map(bridge_links) {
+                link_names.entry(target.to_owned()).or_default().push(name);
+            }
+            if !filter.matches_record(view) {
+                continue;
+            }
+            let (mut summary, health) = self.with_facts(view, spec.as_ref(), |facts| {
+                (convert::container_summary(&facts, now), convert::health_status(&facts.health))
+            });
+            // As in Docker, the ID replaces a name that no longer refers to the container's image.
+            if spec.is_some() && self.image_id(&summary.image).as_ref() != Some(&summary.image_id) {
+                summary.image.clone_from(&summary.image_id);
+            }
+            if filter.matches_summary(&summary) && query.filters.matches_exact("health", health) {
+                summaries.push(summary);
+            }
+        }
+        summaries.truncate(query.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX));
+        for summary in &mut summaries {
+            summary.names.extend(link_names.remove(&summary.id).unwrap_or_default());
+        }
+        Ok(summaries)
+    }
+
+    fn with_facts<T>(
+        &self,
+        view: &ContainerView,
+        spec: Option<&ContainerSpec>,
+        describe: impl FnOnce(ContainerFacts<'_>) -> T,
+    ) -> T {
+        // The container may have just been removed.
+        let health = self.worker.containers().health(&view.record.id).unwrap_or_default();
+        let network_name = &|network| self.worker.networks().name_of(network);
+        describe(ContainerFacts { view, spec, health, network_name })
+    }
+
+    fn image_id(&self, name: &str) -> Option<String> {
+        self.images().inspect(name).ok().map(|image| image.id.to_string())
+    }
+
+    fn add_host_paths(&self, inspect: &mut ContainerInspect) {
+        let id = inspect.id.clone();
+        let path = |root: &Path, name: &str| root.join("container").join(&id).join(name);
+        // These files exist once the container has started.
+        [inspect.resolv_conf_path, inspect.hostname_path, inspect.hosts_path] = ["resolv.conf", "hostname", "hosts"]
+            .map(|name| path(&self.settings.exec_root, name))
+            .map(|file| if file.exists() { file.display().to_string() } else { String::new() });
+        let data = [("UpperDir", "upper"), ("WorkDir", "work")]
+            .map(|(key, name)| (key.to_owned(), path(&self.settings.data_root, name).display().to_string()));
+        inspect.graph_driver = GraphDriver { name: inspect.driver.clone(), data: data.into() };
+    }
+
+    fn list_filter<'a>(&self, query: &'a ContainerListQuery) -> Result<ListFilter<'a>, ApiError> {
+        let filters = &query.filters;
+        let created_at = |key| {
+            let named = filters.values(key).next().map(|name| self.worker.containers().inspect(name));
+            named.transpose().map(|view| view.map(|view| view.record.created_at)).map_err(container_error)
+        };
+        let exit_code = |text: &str| text.parse().map_err(|_| invalid_filter("exited", text, "an exit code"));
+        let implies_all = ["status", "exited", "before", "since"].iter().any(|key| filters.contains(key));
+        Ok(ListFilter {
+            filters,
+            includes_stopped: query.all || query.limit.is_some() || implies_all,
+            before: created_at("before")?,
+            since: created_at("since")?,
+            ancestors: filters.values("ancestor").filter_map(|name| self.image_id(name)).collect(),
+            exit_codes: filters.values("exited").map(exit_code).collect::<Result<_, _>>()?,
+            published: PortFilter::parse(filters, "publish")?,
+            exposed: PortFilter::parse(filters, "expose")?,
+        })
+    }
+}
+
+/// Returns the ID of each container that `spec` links to on the default bridge, and the name that the link gives it.
+fn bridge_links(spec: &ContainerSpec) -> impl Iterator<Item = (&str, String)> {
+    let links = spec.links.iter().filter(|_| matches!(spec.network_mode.as_str(), "default" | "bridge"));
+    links.filter_map(|link| link.split_once(':')).map(|(id, alias)| (id, format!("/{}/{alias}", spec.name)))
+}
+
+/// The filters of a list request, parsed and resolved. As in Docker on Linux, `isolation` matches every container.
+struct ListFilter<'a> {
+    filters: &'a Filters,
+    includes_stopped: bool,
+    before: Option<Timestamp>,
+    since: Option<Timestamp>,
+    /// Image IDs.
+    ancestors: Vec<String>,
+    exit_codes: Vec<i32>,
+    published: Vec<PortFilter<'a>>,
+    exposed: Vec<PortFilter<'a>>,
+}
+
+impl ListFilter<'_> {
+    /// Applies the filters that are cheap enough for every container.
+    fn matches_record(&self, view: &ContainerView) -> bool {
+        let (record, filters) = (&view.record, self.filters);
+        let image = record.image.split('@').next().unwrap_or_default();
+        let has_image = |name: &str| name == record.image || name == image || self.ancestors.contains(&record.image_id);
+        let has_exit_code = matches!(&view.state, RunState::Exited(exit) if self.exit_codes.contains(&exit.code));
+        let has_volume = |value: &str| {
+            let mut mounts = record.mounts.iter();
+            mounts.any(|mount| {
+                mount.volume() == Some(value)
+                    || [mount.source.as_path(), Path::new(&mount.target)].contains(&Path::new(value))
+            })
+        };
+        (self.includes_stopped || view.is_active())
+            && self.before.is_none_or(|before| record.created_at < before)
+            && self.since.is_none_or(|since| record.created_at > since)
+            && (self.exit_codes.is_empty() || (has_exit_code && !view.is_active()))
+            && filters.matches_prefix("id", &record.id)
+            && filters.matches_name("name", &record.name)
+            && filters.matches_labels("label", &record.config.labels)
+            && filters.matches_exact("status", convert::container_status(view))
+            && filters.matches("is-task", |value| matches!(value, "true" | "1") == (record.owner == Owner::Client))
+            && filters.matches("ancestor", has_image)
+            && filters.matches("volume", has_volume)
+    }
+
+    fn matches_summary(&self, summary: &ContainerSummary) -> bool {
+        let networks = &summary.network_settings.networks;
+        let has_network = |value: &str| {
+            // A predefined network's ID is its name, which a prefix must not match.
+            let mut ids = networks.values().map(|endpoint| &endpoint.network_id);
+            networks.contains_key(value) || ids.any(|id| id.starts_with(value) && !networks.contains_key(id))
+        };
+        let has_port = |port: &PortSummary| {
+            self.published.iter().any(|filter| filter.matches(port.public_port, &port.kind))
+                || self.exposed.iter().any(|filter| filter.matches(port.private_port, &port.kind))
+        };
+        self.filters.matches("network", has_network)
+            && ((self.published.is_empty() && self.exposed.is_empty()) || summary.ports.iter().any(has_port))
+    }
+}
+
+/// A value of the `publish` or `expose` filter: `PORT[-PORT][/PROTOCOL]`.
+struct PortFilter<'a> {
+    numbers: RangeInclusive<u16>,
+    protocol: &'a str,
+}
+
+impl<'a> PortFilter<'a> {
+    fn parse(filters: &'a Filters, key: &str) -> Result<Vec<Self>, ApiError> {
+        let parse = |text: &'a str| {
+            let (range, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+            let (first, last) = range.split_once('-').unwrap_or((range, range));
+            match (first.parse(), last.parse()) {
+                (Ok(first), Ok(last)) => Ok(Self { numbers: first..=last, protocol }),
+                _ => Err(invalid_filter(key, text, "a port or a range, such as 53/udp or 8000-8010")),
+            }
+        };
+        filters.values(key).map(parse).collect()
+    }
+
+    fn matches(&self, number: u16, protocol: &str) -> bool {
+        self.numbers.contains(&number) && self.protocol.eq_ignore_ascii_case(protocol)
+    }
+}
+
+fn invalid_filter(key: &str, value: &str, expected: &str) -> ApiError {
+    ApiError::invalid_parameter(format!("invalid filter '{key}={}': expected {expected}", value.escape_debug()))
+}

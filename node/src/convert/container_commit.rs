@@ -1,0 +1,94 @@
+//! Merges the configuration in a commit request with that of the container, for the new image.
+
+use shoal_api::types::{self, HealthConfig};
+use shoal_image::{ContainerConfig, Healthcheck};
+
+use super::container_checks::check_config;
+use super::container_mounts::clean_path;
+use super::container_ports::with_protocol;
+use super::validation::{ValidationError, non_empty};
+
+/// Returns `container` with the fields that `overrides` sets. Variables, labels, ports and volumes are combined.
+///
+/// # Errors
+/// Fails if a field of `overrides` is invalid.
+pub fn commit_config(
+    container: &ContainerConfig,
+    overrides: types::ContainerConfig,
+) -> Result<ContainerConfig, ValidationError> {
+    check_config(&overrides)?;
+    let base = container.clone();
+    let cmd = overrides.cmd.filter(|words| !words.is_empty());
+    // The container's arguments were meant for its own entrypoint.
+    let keeps_cmd = overrides.entrypoint.as_ref().is_none_or(Vec::is_empty);
+    Ok(ContainerConfig {
+        user: non_empty(overrides.user).unwrap_or(base.user),
+        exposed_ports: union(
+            overrides.exposed_ports.keys().map(|port| with_protocol(port)).collect(),
+            base.exposed_ports,
+            |port| port,
+        ),
+        env: union(overrides.env, base.env, |entry| entry.split_once('=').map_or(entry, |(name, _)| name)),
+        entrypoint: overrides.entrypoint.or(base.entrypoint),
+        cmd: cmd.or(base.cmd.filter(|_| keeps_cmd)),
+        volumes: union(overrides.volumes.unwrap_or_default().into_keys().collect(), base.volumes, |path| path),
+        working_dir: non_empty(clean_path(&overrides.working_dir)).unwrap_or(base.working_dir),
+        labels: base.labels.into_iter().chain(overrides.labels).collect(),
+        stop_signal: non_empty(overrides.stop_signal).unwrap_or(base.stop_signal),
+        stop_timeout: overrides.stop_timeout.or(base.stop_timeout),
+        healthcheck: match overrides.healthcheck {
+            Some(check) => Some(merged_health(check, base.healthcheck.unwrap_or_default())),
+            None => base.healthcheck,
+        },
+        shell: Some(overrides.shell).filter(|words| !words.is_empty()).or(base.shell),
+        on_build: overrides.on_build.or(base.on_build),
+    })
+}
+
+/// Appends the entries of `base` whose key is not in `first`.
+fn union(mut first: Vec<String>, mut base: Vec<String>, key: fn(&str) -> &str) -> Vec<String> {
+    base.retain(|entry| !first.iter().any(|known| key(known) == key(entry)));
+    first.append(&mut base);
+    first
+}
+
+fn merged_health(check: HealthConfig, base: Healthcheck) -> Healthcheck {
+    let or = |value: i64, base: i64| if value == 0 { base } else { value };
+    Healthcheck {
+        test: if check.test.is_empty() { base.test } else { check.test },
+        interval: or(check.interval, base.interval),
+        timeout: or(check.timeout, base.timeout),
+        start_period: or(check.start_period, base.start_period),
+        start_interval: or(check.start_interval, base.start_interval),
+        retries: or(check.retries, base.retries),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn commit(container: Value, overrides: Value) -> Result<ContainerConfig, ValidationError> {
+        commit_config(&serde_json::from_value(container).unwrap(), serde_json::from_value(overrides).unwrap())
+    }
+
+    #[test]
+    fn the_request_overrides_the_container() {
+        let container = json!({
+            "User": "web", "Env": ["A=1", "B=2"], "Cmd": ["serve"], "Labels": { "a": "1", "b": "2" },
+            "Healthcheck": { "Test": ["CMD", "true"], "Retries": 2 },
+        });
+        assert_eq!(commit(container.clone(), json!({})), Ok(serde_json::from_value(container.clone()).unwrap()));
+        let overrides = json!({
+            "Env": ["B=3"], "Entrypoint": ["sh"], "Labels": { "b": "3" }, "WorkingDir": "/srv/", "Healthcheck": { "Retries": 5 },
+        });
+        let expected = json!({
+            "User": "web", "Env": ["B=3", "A=1"], "Entrypoint": ["sh"], "Labels": { "a": "1", "b": "3" }, "WorkingDir": "/srv",
+            "Healthcheck": { "Test": ["CMD", "true"], "Retries": 5 },
+        });
+        assert_eq!(commit(container.clone(), overrides), Ok(serde_json::from_value(expected).unwrap()));
+        commit(container, json!({ "Env": ["=1"] })).unwrap_err();
+    }
+}

@@ -1,0 +1,329 @@
+//! Converts a standalone container's mounts, which a request spreads over `Binds`, `Mounts`, `Tmpfs` and `Volumes`.
+//!
+//! The engine checks what depends on the host, such as whether a bind mount's source exists.
+
+use shoal_api::types::{self, ContainerConfig, HostConfig, MountType};
+use shoal_engine::ImageMount;
+use shoal_proto::model::{BindOptions, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions};
+
+use super::container::mount;
+use super::validation::{ValidationError, non_empty};
+
+/// Returns the mounts other than images: those of `Binds` first, in their order. With `writable_below`, the mounts
+/// below a read-only bind mount stay writable, unless the request forces the opposite.
+pub(super) fn mounts(
+    config: &ContainerConfig,
+    host: &HostConfig,
+    writable_below: bool,
+) -> Result<Vec<Mount>, ValidationError> {
+    let mut all = Vec::new();
+    for text in host.binds.iter().flatten() {
+        all.push(adjusted(bind(text)?, writable_below));
+    }
+    for requested in &host.mounts {
+        check(requested)?;
+        if requested.kind != Some(MountType::Image) {
+            let is_forced = requested.bind_options.as_ref().is_some_and(|options| options.read_only_force_recursive);
+            all.push(adjusted(mount("HostConfig.Mounts", requested.clone())?, writable_below && !is_forced));
+        }
+    }
+    for (target, options) in &host.tmpfs {
+        check_target(target).map_err(ValidationError::text)?;
+        let read_only = options.split(',').rfind(|option| matches!(*option, "ro" | "rw")) == Some("ro");
+        // The target stays as written, because it is also the key of the options in the spec.
+        all.push(Mount { read_only, ..Mount::new(MountKind::Tmpfs { options: tmpfs_options(options)? }, target) });
+    }
+    let named = all.iter().map(|mount| &mount.target).chain(host.mounts.iter().map(|mount| &mount.target));
+    let mut taken: Vec<String> = named.map(|target| clean_path(target)).collect();
+    for target in config.volumes.iter().flatten().map(|(target, _)| clean_path(target)) {
+        if !taken.contains(&target) {
+            all.push(Mount::new(bind_kind(""), &target));
+            taken.push(target);
+        }
+    }
+    Ok(all)
+}
+
+/// Returns the mounts of images, without their IDs. As in Docker, they are read-only whatever the request says.
+pub(super) fn image_mounts(host: &HostConfig) -> Vec<ImageMount> {
+    let convert = |mount: &types::Mount| ImageMount {
+        source: mount.source.clone(),
+        image_id: String::new(),
+        target: clean_path(&mount.target),
+        subpath: mount.image_options.clone().and_then(|options| non_empty(options.subpath)),
+    };
+    host.mounts.iter().filter(|mount| mount.kind == Some(MountType::Image)).map(convert).collect()
+}
+
+/// Refuses a `VolumeDriver` other than `local` if it applies to a volume: one of `Binds`, `Volumes` or the image.
+pub(super) fn check_volume_driver(
+    config: &ContainerConfig,
+    host: &HostConfig,
+    of_image: &[String],
+) -> Result<(), ValidationError> {
+    let is_volume = |text: &String| bind(text).is_ok_and(|mount| matches!(mount.kind, MountKind::Volume { .. }));
+    let has_volumes = host.binds.iter().flatten().any(is_volume)
+        || config.volumes.as_ref().is_some_and(|volumes| !volumes.is_empty())
+        || !of_image.is_empty();
+    match host.volume_driver.as_str() {
+        name if has_volumes && !matches!(name, "" | "local") => Err(ValidationError::text(format!(
+            "error looking up volume plugin {}: plugin {name:?} not found: set HostConfig.VolumeDriver to local",
+            name.escape_debug()
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Removes repeated and trailing slashes from an absolute path, and resolves `.` and `..` without looking at any file.
+/// Any other text is returned unchanged.
+pub(super) fn clean_path(path: &str) -> String {
+    if !path.starts_with('/') {
+        return path.to_owned();
+    }
+    let mut parts = Vec::new();
+    for part in path.split('/') {
+        match part {
+            "" | "." => {}
+            ".." => drop(parts.pop()),
+            name => parts.push(name),
+        }
+    }
+    format!("/{}", parts.join("/"))
+}
+
+fn adjusted(mut mount: Mount, writable_below: bool) -> Mount {
+    mount.target = clean_path(&mount.target);
+    if let MountKind::Bind { source, options } = &mut mount.kind {
+        *source = clean_path(source);
+        options.read_only_non_recursive |= writable_below && mount.read_only;
+    }
+    mount
+}
+
+/// Checks an entry of `Mounts` for the errors that have a text of their own in Docker.
+fn check(mount: &types::Mount) -> Result<(), ValidationError> {
+    fn is_set<T: Default + PartialEq>(options: Option<&T>) -> bool {
+        options.is_some_and(|options| *options != T::default())
+    }
+    let kind = mount.kind.unwrap_or(MountType::Volume);
+    let name = format!("{kind:?}").to_lowercase();
+    let invalid = |problem: String| ValidationError::text(format!("invalid mount config for type {name:?}: {problem}"));
+    for (options, owner, is_set) in [
+        ("BindOptions", MountType::Bind, is_set(mount.bind_options.as_ref())),
+        ("VolumeOptions", MountType::Volume, is_set(mount.volume_options.as_ref())),
+        ("TmpfsOptions", MountType::Tmpfs, is_set(mount.tmpfs_options.as_ref())),
+    ] {
+        if is_set && kind != owner {
+            return Err(ValidationError::text(format!("{options} must not be specified on mount type {name:?}")));
+        }
+    }
+    check_target(&mount.target).map_err(invalid)?;
+    let (source, propagation_name) =
+        (&mount.source, mount.bind_options.as_ref().map_or("", |options| &options.propagation));
+    let volume_subpath = mount.volume_options.as_ref().map_or("", |options| &options.subpath);
+    let subpath = mount.image_options.as_ref().map_or(volume_subpath, |options| &options.subpath);
+    let problem = match kind {
+        MountType::Bind | MountType::Image if source.is_empty() => "field Source must not be empty".to_owned(),
+        MountType::Tmpfs if !source.is_empty() => "field Source must not be specified".to_owned(),
+        MountType::Bind if !source.starts_with('/') => not_absolute(source),
+        MountType::Bind if !propagation_name.is_empty() && propagation(propagation_name).is_none() => format!(
+            "invalid propagation mode: {}: use rprivate, private, rshared, shared, rslave or slave",
+            propagation_name.escape_debug()
+        ),
+        MountType::Volume if source.is_empty() && !volume_subpath.is_empty() => {
+            "must not set Subpath when using anonymous volumes".to_owned()
+        }
+        _ if kind != MountType::Image && is_set(mount.image_options.as_ref()) => {
+            "field ImageOptions must not be specified".to_owned()
+        }
+        _ if !is_local(subpath) => format!("subpath must be a relative path within the volume: {subpath:?}"),
+        _ => return Ok(()),
+    };
+    Err(invalid(problem))
+}
+
+/// Returns whether a path is relative, and never leads above its starting point.
+fn is_local(path: &str) -> bool {
+    let descend = |depth: usize, part| match part {
+        "" | "." => Some(depth),
+        ".." => depth.checked_sub(1),
+        _ => Some(depth + 1),
+    };
+    !path.starts_with('/') && path.split('/').try_fold(0, descend).is_some()
+}
+
+fn check_target(target: &str) -> Result<(), String> {
+    match clean_path(target).as_str() {
+        "" => Err("field Target must not be empty".to_owned()),
+        "/" => Err("invalid specification: destination can't be '/'".to_owned()),
+        path if !path.starts_with('/') => Err(not_absolute(target)),
+        _ => Ok(()),
+    }
+}
+
+fn not_absolute(path: &str) -> String {
+    format!("invalid mount path: '{}' mount path must be absolute", path.escape_debug())
+}
+
+/// Parses `SOURCE:TARGET[:OPTIONS]`, where the source is a host path or a volume name. A target alone is an anonymous
+/// volume.
+fn bind(text: &str) -> Result<Mount, ValidationError> {
+    let invalid = |problem: &str| {
+        ValidationError::text(format!("invalid volume specification: '{}': {problem}", text.escape_debug()))
+    };
+    let (source, target, mode) = bind_parts(text).ok_or_else(|| invalid("expected SOURCE:TARGET[:OPTIONS]"))?;
+    let kind = if source.starts_with('/') { "bind" } else { "volume" };
+    check_target(target).map_err(|problem| invalid(&format!("invalid mount config for type {kind:?}: {problem}")))?;
+    let mut mount = Mount::new(bind_kind(source), target);
+    for option in mode.split(',').filter(|option| !option.is_empty()) {
+        match (option, &mut mount.kind) {
+            ("ro", _) => mount.read_only = true,
+            // Shoal does not relabel for SELinux, and the consistency options matter only on macOS.
+            ("rw" | "z" | "Z" | "cached" | "delegated" | "consistent", _) => {}
+            ("nocopy", MountKind::Volume { options, .. }) => options.no_copy = true,
+            (word, MountKind::Bind { options, .. }) if propagation(word).is_some() => {
+                options.propagation = propagation(word).unwrap_or_default();
+            }
+            _ => {
+                let mode = mode.escape_debug();
+                return Err(ValidationError::text(format!(
+                    "invalid mode: {mode}: a {kind} mount has no option {option:?}"
+                )));
+            }
+        }
+    }
+    Ok(mount)
+}
+
+/// Splits an entry of `Binds` into source, target and options.
+pub(super) fn bind_parts(text: &str) -> Option<(&str, &str, &str)> {
+    match text.split(':').collect::<Vec<_>>()[..] {
+        [target] => Some(("", target, "")),
+        [source, target] => Some((source, target, "")),
+        [source, target, mode] => Some((source, target, mode)),
+        _ => None,
+    }
+}
+
+fn bind_kind(source: &str) -> MountKind {
+    if source.starts_with('/') {
+        let options = BindOptions { create_source: true, ..BindOptions::default() };
+        return MountKind::Bind { source: source.to_owned(), options };
+    }
+    MountKind::Volume { source: source.to_owned(), options: VolumeOptions::default() }
+}
+
+fn propagation(name: &str) -> Option<MountPropagation> {
+    Some(match name {
+        "rprivate" => MountPropagation::RPrivate,
+        "private" => MountPropagation::Private,
+        "rshared" => MountPropagation::RShared,
+        "shared" => MountPropagation::Shared,
+        "rslave" => MountPropagation::RSlave,
+        "slave" => MountPropagation::Slave,
+        _ => return None,
+    })
+}
+
+/// Validates options such as `size=64m,mode=1777`. The runtime also gets the text, and applies what the result omits.
+fn tmpfs_options(text: &str) -> Result<TmpfsOptions, ValidationError> {
+    const FIELD: &str = "HostConfig.Tmpfs";
+    const FLAGS: &str = "ro rw suid nosuid dev nodev atime noatime diratime nodiratime relatime norelatime strictatime \
+                         nostrictatime sync async dirsync nomand noswap private rprivate defaults";
+    let mut options = TmpfsOptions::default();
+    for option in text.split(',') {
+        let remedy =
+            "use size=BYTES, mode=OCTAL, uid=N, gid=N, nr_inodes=N, or a mount flag such as ro, exec or noatime";
+        let invalid = || ValidationError::new(FIELD, option, remedy);
+        match option.split_once('=') {
+            None if option.is_empty() || FLAGS.split(' ').any(|flag| flag == option) => {}
+            None if matches!(option, "exec" | "noexec") => options.exec = option == "exec",
+            Some(("uid" | "gid" | "nr_inodes", number)) if number.parse::<u32>().is_ok() => {}
+            Some(("mode", mode)) => options.mode = Some(u32::from_str_radix(mode, 8).map_err(|_| invalid())?),
+            Some(("size", size)) if size.strip_suffix('%').is_some_and(|share| share.parse::<u16>().is_ok()) => {}
+            Some(("size", size)) => {
+                let lower = size.to_ascii_lowercase();
+                let shift = match lower.chars().last() {
+                    Some('k') => 10,
+                    Some('m') => 20,
+                    Some('g') => 30,
+                    _ => 0,
+                };
+                let digits = lower.trim_end_matches(['k', 'm', 'g']);
+                let bytes = digits.parse::<u64>().ok().and_then(|number| number.checked_mul(1 << shift));
+                options.size_bytes = bytes.ok_or_else(invalid)?;
+            }
+            _ => return Err(invalid()),
+        }
+    }
+    Ok(options)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+    use shoal_api::types::{ContainerCreateRequest, decode};
+
+    use super::*;
+
+    fn convert(request: Value, writable_below: bool) -> Result<Vec<Mount>, String> {
+        let request: ContainerCreateRequest = decode(request.to_string().as_bytes()).unwrap();
+        mounts(&request.config, &request.host_config, writable_below).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn binds_are_paths_or_volumes() {
+        let binds = ["/srv:/data:ro,rslave,cached", "named:/var:nocopy", "/scratch"];
+        let mounts = convert(json!({ "HostConfig": { "Binds": binds } }), false).unwrap();
+        assert!(matches!(&mounts[0].kind, MountKind::Bind { options, .. } if options.create_source));
+        assert!(mounts[0].read_only && matches!(&mounts[1].kind, MountKind::Volume { options, .. } if options.no_copy));
+        assert!(matches!(&mounts[2].kind, MountKind::Volume { source, .. } if source.is_empty()));
+    }
+
+    #[test]
+    fn paths_are_cleaned() {
+        let host = json!({ "Binds": ["/srv/:/a//b/"], "Mounts": [{ "Type": "image", "Source": "x", "Target": "/c" }] });
+        let volumes = json!({ "/a/b": {}, "/c/": {}, "/d/": {}, "/e/../d/.": {} });
+        let mounts = convert(json!({ "Volumes": volumes, "HostConfig": host }), false).unwrap();
+        assert_eq!(mounts.iter().map(|mount| mount.target.as_str()).collect::<Vec<_>>(), ["/a/b", "/d"]);
+        assert!(matches!(&mounts[0].kind, MountKind::Bind { source, .. } if source == "/srv"));
+    }
+
+    #[test]
+    fn old_clients_get_read_only_binds_that_are_not_recursive() {
+        let options = json!({ "ReadOnlyForceRecursive": true });
+        let forced =
+            json!({ "Type": "bind", "Source": "/b", "Target": "/b", "ReadOnly": true, "BindOptions": options });
+        let request = json!({ "HostConfig": { "Binds": ["/a:/a:ro"], "Mounts": [forced] } });
+        let is_shallow =
+            |mount: &Mount| matches!(&mount.kind, MountKind::Bind { options, .. } if options.read_only_non_recursive);
+        let shallow = |is_old| convert(request.clone(), is_old).unwrap().iter().map(is_shallow).collect::<Vec<_>>();
+        assert_eq!([shallow(true), shallow(false)], [[true, false], [false, false]]);
+    }
+
+    #[test]
+    fn errors_have_dockers_text() {
+        let image = json!({ "Type": "image", "Source": "x", "Target": "/a", "ImageOptions": { "Subpath": "b/../.." } });
+        for (host, expected) in [
+            (json!({ "Binds": ["a:b:c:d"] }), "invalid volume specification: 'a:b:c:d'"),
+            (
+                json!({ "Binds": ["/a:b"] }),
+                "invalid volume specification: '/a:b': invalid mount config for type \"bind\"",
+            ),
+            (json!({ "Binds": ["/a:/b:ro,fast"] }), "invalid mode: ro,fast"),
+            (json!({ "Tmpfs": { "/a/..": "" } }), "invalid specification: destination can't be '/'"),
+            (
+                json!({ "Mounts": [{ "Type": "bind", "Target": "/a" }] }),
+                "invalid mount config for type \"bind\": field Source",
+            ),
+            (
+                json!({ "Mounts": [{ "Type": "bind", "VolumeOptions": { "NoCopy": true } }] }),
+                "VolumeOptions must not be",
+            ),
+            (json!({ "Mounts": [image] }), "invalid mount config for type \"image\": subpath must be a relative path"),
+        ] {
+            let message = convert(json!({ "HostConfig": host }), false).unwrap_err();
+            assert!(message.starts_with(expected), "{message}");
+        }
+    }
+}
