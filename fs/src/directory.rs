@@ -1,8 +1,14 @@
-//! Syncing and crash-safe removal of directories.
+//! Syncing and crash-safe removal of directories, and the paths of open ones.
 
 use std::fs::{self, File};
 use std::io;
+use std::os::fd::{AsFd, AsRawFd};
 use std::path::{Path, PathBuf};
+
+/// Returns a path to the file or directory behind a descriptor, wherever it is now. It is valid while that is open.
+pub fn descriptor_path(descriptor: impl AsFd) -> PathBuf {
+    PathBuf::from(format!("/proc/self/fd/{}", descriptor.as_fd().as_raw_fd()))
+}
 
 /// Makes the creation, removal and renaming of a directory's entries durable.
 ///

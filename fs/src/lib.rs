@@ -1,4 +1,5 @@
-//! File system helpers shared by the crates that do I/O: atomic file replacement, disk usage and error formatting.
+//! File system helpers shared by the crates that do I/O: atomic file replacement, disk usage, detached overlay
+//! mounts and error formatting.
 //!
 //! This crate depends on no other Shoal crate. The cores and `shoal-proto` do no I/O and must not use it.
 
@@ -6,8 +7,10 @@ mod atomic;
 mod directory;
 pub mod disk;
 mod error;
+pub mod namespace;
+pub mod overlay;
 pub mod state_file;
 
 pub use atomic::{AtomicFile, Durability, write_atomic};
-pub use directory::{finish_removal, remove_directory, sync_directory};
+pub use directory::{descriptor_path, finish_removal, remove_directory, sync_directory};
 pub use error::chain;

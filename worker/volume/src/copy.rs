@@ -5,20 +5,17 @@
 
 use std::fs;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, chown, lchown, symlink};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::{chroot, fchdir};
-use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, mknodat, openat, openat2};
+use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, mknodat, openat2};
 use rustix::io::Errno;
-use rustix::mount::{
-    FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen,
-};
+use shoal_fs::{descriptor_path, overlay};
 
 use super::VolumeError;
 use crate::limits::COPY_DEPTH_MAX;
@@ -30,7 +27,7 @@ const OPEN_ATTEMPTS: usize = 100;
 pub(super) fn populate(data: &Path, layers: &[PathBuf], target: &str) -> Result<(), VolumeError> {
     let Some((_image, directory)) = open_source(data, layers, target)? else { return Ok(()) };
     // Use the descriptor's path, because the mount is not attached anywhere.
-    let source = PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd()));
+    let source = descriptor_path(&directory);
     copy_tree(&source, data)
 }
 
@@ -52,8 +49,7 @@ pub(super) fn populate_shared(data: &Path, layers: &[PathBuf], target: &str) -> 
 
 /// Opens the image root and its `target` directory. Returns `None` if there is no such directory.
 fn open_source(data: &Path, layers: &[PathBuf], target: &str) -> Result<Option<(OwnedFd, OwnedFd)>, VolumeError> {
-    let root = open_image(layers, &data.with_extension("image"))
-        .map_err(|error| VolumeError::file("read the image for", data, error))?;
+    let root = overlay::mount(layers, None).map_err(|error| VolumeError::file("read the image for", data, error))?;
     let inside = Path::new(target).strip_prefix("/").unwrap_or(Path::new(target));
     let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC;
     // The kernel returns EAGAIN if a mount or rename anywhere on the host races with the lookup of a `..`.
@@ -75,51 +71,6 @@ fn copy_tree(source: &Path, data: &Path) -> Result<(), VolumeError> {
 fn inside_or_root(path: &Path) -> &Path {
     if path.as_os_str().is_empty() { Path::new(".") } else { path }
 }
-
-/// Opens the image root read-only. `mount_point` is a path for a temporary mount point.
-fn open_image(layers: &[PathBuf], mount_point: &Path) -> io::Result<OwnedFd> {
-    if let [only] = layers {
-        return Ok(openat(CWD, only, DIRECTORY, Mode::empty())?);
-    }
-    match open_layers(layers) {
-        // `lowerdir+` needs Linux 6.5, so fall back to mount(2).
-        Err(error) if error.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => {
-            open_layers_legacy(layers, mount_point)
-        }
-        outcome => outcome,
-    }
-}
-
-fn open_layers(layers: &[PathBuf]) -> io::Result<OwnedFd> {
-    let context = fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)?;
-    for layer in layers {
-        fsconfig_set_string(context.as_fd(), "lowerdir+", layer)?;
-    }
-    fsconfig_set_flag(context.as_fd(), "ro")?;
-    fsconfig_create(context.as_fd())?;
-    Ok(fsmount(context.as_fd(), FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::MOUNT_ATTR_RDONLY)?)
-}
-
-/// Mounts the layers with mount(2) and detaches the mount, which then lives as long as its descriptor. Mount options
-/// must fit in one page, so layers are referenced by descriptor.
-fn open_layers_legacy(layers: &[PathBuf], mount_point: &Path) -> io::Result<OwnedFd> {
-    let path = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let held = layers.iter().map(|layer| openat(CWD, layer, path, Mode::empty()));
-    let held: Vec<OwnedFd> = held.collect::<Result<_, _>>()?;
-    let names: Vec<String> = held.iter().map(|layer| format!("/proc/self/fd/{}", layer.as_raw_fd())).collect();
-    let options = format!("lowerdir={}", names.join(":"));
-    fs::create_dir_all(mount_point)?;
-    let mounted = mount(Some("overlay"), mount_point, Some("overlay"), MsFlags::MS_RDONLY, Some(options.as_str()));
-    let opened = mounted.map_err(io::Error::from).and_then(|()| {
-        let opened = openat(CWD, mount_point, DIRECTORY, Mode::empty());
-        umount2(mount_point, MntFlags::MNT_DETACH)?;
-        Ok(opened?)
-    });
-    fs::remove_dir(mount_point)?;
-    opened
-}
-
-const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::RDONLY).union(OFlags::CLOEXEC);
 
 fn copy_directory(source: &Path, target: &Path, depth: usize) -> Result<(), VolumeError> {
     if depth > COPY_DEPTH_MAX {
@@ -188,24 +139,6 @@ fn copy_metadata(from: &Path, to: &Path, metadata: &fs::Metadata) -> io::Result<
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn both_mount_apis_show_the_same_image() {
-        let directory = tempfile::tempdir().unwrap();
-        let layers = ["upper", "middle", "lower"].map(|name| directory.path().join(name));
-        for (number, layer) in layers.iter().enumerate() {
-            fs::create_dir_all(layer.join("data")).unwrap();
-            fs::write(layer.join("data/shared"), format!("{number}")).unwrap();
-            fs::write(layer.join(format!("data/own{number}")), "").unwrap();
-        }
-        let mount_point = directory.path().join("aside");
-        for root in [open_image(&layers, &mount_point).unwrap(), open_layers_legacy(&layers, &mount_point).unwrap()] {
-            let inside = PathBuf::from(format!("/proc/self/fd/{}/data", root.as_raw_fd()));
-            assert_eq!(fs::read_to_string(inside.join("shared")).unwrap(), "0");
-            assert_eq!(fs::read_dir(&inside).unwrap().count(), 4);
-            assert!(!mount_point.exists());
-        }
-    }
 
     #[test]
     fn symlinks_in_the_volume_cannot_escape_it() {

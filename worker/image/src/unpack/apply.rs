@@ -5,20 +5,23 @@
 
 use std::{
     collections::BTreeSet,
-    io::{self, Read, Write as _},
+    io::{self, Read},
     path::Path,
 };
 
 use rustix::{
-    fs::{FileType, Mode, Timespec, Timestamps, XattrFlags},
+    fs::{FileType, Mode},
     io::Errno,
 };
 
-use super::{
-    safe_path::{self, DirFd, PathComponents},
-    tarball::{Entry, EntryKind, TarError, TarReader, display_path},
-};
 use crate::{
+    archive::{
+        Entry, EntryKind, TarError, TarReader,
+        create::{COPY_BUFFER, EntryError, check_depth, create_leaf, set_metadata, split, times},
+        directory::{DirFd, PathComponents, is_directory, is_whiteout},
+        entry::display_path,
+        layer::{OPAQUE_MARK, WHITEOUT},
+    },
     digest::{Algorithm, Digest, Hasher},
     error::ImageError,
     limits,
@@ -50,7 +53,7 @@ pub(crate) fn unpack(stream: impl Read, target: &Path, algorithm: Algorithm) -> 
         bytes: 0,
         buffer: vec![0; COPY_BUFFER],
     };
-    while let Some(entry) = reader.next().map_err(|e| layer.read_error(e))? {
+    while let Some(entry) = reader.next_entry().map_err(|e| layer.read_error(e))? {
         layer.apply(&entry, &mut reader)?;
     }
     let hashing = reader.drain().map_err(|e| layer.read_error(e))?;
@@ -71,26 +74,6 @@ struct Layer<'a> {
     entries: u64,
     bytes: u64,
     buffer: Vec<u8>,
-}
-
-/// Error from creating one entry.
-enum EntryError {
-    Invalid(String),
-    System(io::Error),
-    /// Reading the input stream failed.
-    Stream(io::Error),
-}
-
-impl From<Errno> for EntryError {
-    fn from(error: Errno) -> Self {
-        Self::System(error.into())
-    }
-}
-
-impl From<io::Error> for EntryError {
-    fn from(error: io::Error) -> Self {
-        Self::System(error)
-    }
 }
 
 impl Layer<'_> {
@@ -150,7 +133,7 @@ impl Layer<'_> {
         if entry.kind != EntryKind::Directory {
             return Err(EntryError::Invalid("the root of a layer must be a directory".into()));
         }
-        self.set_directory_metadata(&self.root.open(&[])?, entry)?;
+        set_metadata(self.root.open(&[])?, entry)?;
         self.implicit_directories.remove(&PathComponents::new());
         self.directory_times.push((PathComponents::new(), entry.mtime));
         Ok(())
@@ -176,23 +159,15 @@ impl Layer<'_> {
         }
         if let Some(found) = found {
             parent.remove(name)?;
-            if safe_path::is_directory(&found) {
+            if is_directory(&found) {
                 self.implicit_directories.retain(|known| !known.starts_with(&path));
                 self.directory_times.retain(|(known, _)| !known.starts_with(&path));
             }
         }
-        match entry.kind {
-            EntryKind::File => self.create_file(entry, parent, name, data),
-            EntryKind::HardLink => self.create_hard_link(entry, parent, name),
-            EntryKind::Symlink => {
-                parent.create_symlink(name, &entry.link)?;
-                set_metadata_at(entry, parent, name)
-            }
-            EntryKind::CharDevice => create_node(entry, parent, name, FileType::CharacterDevice),
-            EntryKind::BlockDevice => create_node(entry, parent, name, FileType::BlockDevice),
-            EntryKind::Fifo => create_node(entry, parent, name, FileType::Fifo),
-            EntryKind::Directory => Ok(()),
+        if entry.kind == EntryKind::HardLink {
+            return self.create_hard_link(entry, parent, name);
         }
+        create_leaf(parent, name, entry, data, &mut self.buffer)
     }
 
     fn create_directory(
@@ -203,40 +178,20 @@ impl Layer<'_> {
         found: Option<&rustix::fs::Stat>,
     ) -> Result<(), EntryError> {
         let Some(name) = path.last() else { return Ok(()) };
-        if !found.is_some_and(safe_path::is_directory) {
+        if !found.is_some_and(is_directory) {
             if found.is_some() {
                 parent.remove(name)?;
             }
             parent.create_directory(name)?;
         }
         let directory = parent.open(std::slice::from_ref(name))?;
-        if found.is_some_and(safe_path::is_whiteout) {
+        if found.is_some_and(is_whiteout) {
             // The directory was deleted and recreated, so it must hide the lower layers' content.
             directory.set_opaque()?;
         }
-        self.set_directory_metadata(&directory, entry)?;
+        set_metadata(&directory, entry)?;
         self.implicit_directories.remove(&path);
         self.directory_times.push((path, entry.mtime));
-        Ok(())
-    }
-
-    fn create_file(
-        &mut self,
-        entry: &Entry,
-        parent: &DirFd,
-        name: &[u8],
-        data: &mut impl Read,
-    ) -> Result<(), EntryError> {
-        let mut file = parent.create_file(name)?;
-        loop {
-            let count = data.read(&mut self.buffer).map_err(EntryError::Stream)?;
-            if count == 0 {
-                break;
-            }
-            file.write_all(&self.buffer[..count])?;
-        }
-        set_metadata(&file, entry)?;
-        rustix::fs::futimens(&file, &times(entry.mtime))?;
         Ok(())
     }
 
@@ -251,7 +206,7 @@ impl Layer<'_> {
             outcome => outcome?,
         };
         let found = directory.lstat(&last)?.ok_or_else(absent)?;
-        if safe_path::is_directory(&found) || safe_path::is_whiteout(&found) {
+        if is_directory(&found) || is_whiteout(&found) {
             return Err(absent());
         }
         Ok(parent.create_hard_link(name, &directory, &last)?)
@@ -283,8 +238,8 @@ impl Layer<'_> {
         for (depth, name) in parts.iter().enumerate() {
             let found = directory.lstat(name)?;
             let next = match &found {
-                Some(stat) if safe_path::is_directory(stat) => directory.open(std::slice::from_ref(name))?,
-                Some(stat) if !safe_path::is_whiteout(stat) => {
+                Some(stat) if is_directory(stat) => directory.open(std::slice::from_ref(name))?,
+                Some(stat) if !is_whiteout(stat) => {
                     return Err(EntryError::Invalid("a directory on its path is a file of the same layer".into()));
                 }
                 _ => {
@@ -307,10 +262,6 @@ impl Layer<'_> {
         Ok(directory)
     }
 
-    fn set_directory_metadata(&self, directory: &DirFd, entry: &Entry) -> Result<(), EntryError> {
-        set_metadata(directory, entry)
-    }
-
     fn finish(&mut self) -> Result<(), ImageError> {
         for (path, mtime) in &self.directory_times {
             let set = || -> Result<(), Errno> { rustix::fs::futimens(self.root.open(path)?, &times(*mtime)) };
@@ -330,29 +281,6 @@ impl Layer<'_> {
     }
 }
 
-/// Splits a path into components. Leading slashes and `.` refer to the layer's root, and `..` is applied lexically.
-fn split(path: &[u8]) -> Result<PathComponents, EntryError> {
-    if path.contains(&0) {
-        return Err(EntryError::Invalid("its path contains a NUL byte".into()));
-    }
-    let mut parts = PathComponents::new();
-    for part in path.split(|&b| b == b'/').filter(|part| !part.is_empty() && *part != b".") {
-        if part != b".." {
-            parts.push(part.to_vec());
-        } else if parts.pop().is_none() && !path.starts_with(b"/") {
-            return Err(EntryError::Invalid(format!("the path {:?} escapes the layer", display_path(path))));
-        }
-    }
-    check_depth(parts)
-}
-
-fn check_depth(parts: PathComponents) -> Result<PathComponents, EntryError> {
-    if parts.len() > limits::PATH_DEPTH_MAX {
-        return Err(EntryError::Invalid(format!("its path has more than {} components", limits::PATH_DEPTH_MAX)));
-    }
-    Ok(parts)
-}
-
 /// Creates a whiteout that hides `name` in the lower layers.
 fn create_whiteout(parent: &DirFd, name: &[u8]) -> Result<(), EntryError> {
     if name.is_empty() || name == b"." || name == b".." {
@@ -361,59 +289,9 @@ fn create_whiteout(parent: &DirFd, name: &[u8]) -> Result<(), EntryError> {
     match parent.lstat(name)? {
         None => Ok(parent.create_node(name, FileType::CharacterDevice, (0, 0))?),
         // This layer has a directory with that name. Keep it, but hide the lower layers' content.
-        Some(stat) if safe_path::is_directory(&stat) => Ok(parent.open(&[name.to_vec()])?.set_opaque()?),
+        Some(stat) if is_directory(&stat) => Ok(parent.open(&[name.to_vec()])?.set_opaque()?),
         Some(_) => Ok(()),
     }
-}
-
-fn create_node(entry: &Entry, parent: &DirFd, name: &[u8], kind: FileType) -> Result<(), EntryError> {
-    parent.create_node(name, kind, entry.device)?;
-    set_metadata_at(entry, parent, name)?;
-    parent.set_node_mode(name, entry.mode)?;
-    parent.set_times(name, &times(entry.mtime))?;
-    Ok(())
-}
-
-/// Sets the owner, xattrs and timestamps of an entry that cannot be opened. Symlinks have no mode.
-fn set_metadata_at(entry: &Entry, parent: &DirFd, name: &[u8]) -> Result<(), EntryError> {
-    parent.chown(name, entry.uid, entry.gid)?;
-    for (key, value) in entry.xattrs.iter().filter(|(key, _)| is_allowed_xattr(key)) {
-        ignore_unsupported_xattr(parent.set_xattr_of(name, key, value), key)?;
-    }
-    parent.set_times(name, &times(entry.mtime))?;
-    Ok(())
-}
-
-/// Sets owner, mode and xattrs, in that order, because chown clears setuid bits and file capabilities.
-fn set_metadata(file: impl std::os::fd::AsFd, entry: &Entry) -> Result<(), EntryError> {
-    let (uid, gid) = (rustix::fs::Uid::from_raw(entry.uid), rustix::fs::Gid::from_raw(entry.gid));
-    rustix::fs::fchown(&file, Some(uid), Some(gid))?;
-    rustix::fs::fchmod(&file, Mode::from_raw_mode(entry.mode))?;
-    for (key, value) in entry.xattrs.iter().filter(|(key, _)| is_allowed_xattr(key)) {
-        ignore_unsupported_xattr(rustix::fs::fsetxattr(&file, key.as_slice(), value, XattrFlags::empty()), key)?;
-    }
-    Ok(())
-}
-
-/// Returns false for overlayfs control attributes, which an image must not be able to set.
-pub(super) fn is_allowed_xattr(key: &[u8]) -> bool {
-    !key.starts_with(b"trusted.overlay.") && !key.starts_with(b"user.overlay.")
-}
-
-/// Ignores errors from filesystems without xattr support, except for file capabilities, whose loss makes programs fail
-/// in obscure ways.
-pub(super) fn ignore_unsupported_xattr(outcome: Result<(), Errno>, key: &[u8]) -> Result<(), Errno> {
-    match outcome {
-        Err(Errno::OPNOTSUPP) if key != b"security.capability" => Ok(()),
-        // `user.` attributes are allowed only on regular files and directories.
-        Err(Errno::PERM) if key.starts_with(b"user.") => Ok(()),
-        outcome => outcome,
-    }
-}
-
-pub(super) fn times((seconds, nanoseconds): (i64, u32)) -> Timestamps {
-    let time = Timespec { tv_sec: seconds, tv_nsec: nanoseconds.into() };
-    Timestamps { last_access: time, last_modification: time }
 }
 
 /// Reader that hashes the bytes passing through it.
@@ -431,7 +309,4 @@ impl<R: Read> Read for Hashing<R> {
     }
 }
 
-const WHITEOUT: &[u8] = b".wh.";
 const WHITEOUT_META: &[u8] = b".wh..wh.";
-const OPAQUE_MARK: &[u8] = b".wh..wh..opq";
-const COPY_BUFFER: usize = 256 << 10;

@@ -7,16 +7,16 @@
 
 use std::path::{Path, PathBuf};
 
-use rustix::{
-    fs::{Mode, Timespec, Timestamps, XattrFlags},
-    io::Errno,
-};
+use rustix::io::Errno;
 
-use super::{
-    apply::{ignore_unsupported_xattr, is_allowed_xattr},
-    safe_path::DirFd,
+use crate::{
+    archive::{
+        create::{set_metadata, times},
+        directory::DirFd,
+        walk::describe,
+    },
+    error::ImageError,
 };
-use crate::error::ImageError;
 
 /// Copies metadata to the implicit directories under `target` from the layers in `below`, which are ordered top first.
 pub(crate) fn inherit_metadata(
@@ -66,35 +66,7 @@ fn search(layer: &DirFd, parts: &[Vec<u8>]) -> Result<Search, Errno> {
 }
 
 fn copy_metadata(from: &DirFd, to: &DirFd) -> Result<(), Errno> {
-    let stat = rustix::fs::fstat(from)?;
-    rustix::fs::fchown(to, Some(rustix::fs::Uid::from_raw(stat.st_uid)), Some(rustix::fs::Gid::from_raw(stat.st_gid)))?;
-    rustix::fs::fchmod(to, Mode::from_raw_mode(stat.st_mode))?;
-    for key in attribute_names(from)? {
-        if is_allowed_xattr(&key) {
-            let value = attribute(from, &key)?;
-            ignore_unsupported_xattr(rustix::fs::fsetxattr(to, key.as_slice(), &value, XattrFlags::empty()), &key)?;
-        }
-    }
-    let time = Timespec { tv_sec: stat.st_mtime, tv_nsec: stat.st_mtime_nsec.try_into().unwrap_or(0) };
-    rustix::fs::futimens(to, &Timestamps { last_access: time, last_modification: time })
+    let entry = describe(from, &rustix::fs::fstat(from)?, Vec::new())?;
+    set_metadata(to, &entry)?;
+    rustix::fs::futimens(to, &times(entry.mtime))
 }
-
-fn attribute_names(directory: &DirFd) -> Result<Vec<Vec<u8>>, Errno> {
-    let mut list = vec![0; XATTR_BYTES_MAX];
-    match rustix::fs::flistxattr(directory, &mut list[..]) {
-        Ok(length) => list.truncate(length),
-        Err(Errno::OPNOTSUPP) => list.clear(),
-        Err(error) => return Err(error),
-    }
-    Ok(list.split(|&b| b == 0).filter(|name| !name.is_empty()).map(<[u8]>::to_vec).collect())
-}
-
-fn attribute(directory: &DirFd, key: &[u8]) -> Result<Vec<u8>, Errno> {
-    let mut value = vec![0; XATTR_BYTES_MAX];
-    let length = rustix::fs::fgetxattr(directory, key, &mut value[..])?;
-    value.truncate(length);
-    Ok(value)
-}
-
-/// The kernel's size limit for an xattr name list and for one value.
-const XATTR_BYTES_MAX: usize = 64 << 10;

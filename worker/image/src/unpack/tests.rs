@@ -6,8 +6,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{decoder, inherit_metadata, unpack};
+use super::{inherit_metadata, unpack};
 use crate::{
+    archive::decoder,
     digest::{Algorithm, Digest},
     error::ImageError,
     fixture::{LayerBuilder, Meta, gzip},

@@ -8,58 +8,15 @@ use std::{
     ops::Range,
 };
 
+use super::{
+    entry::{Entry, EntryKind, display_path},
+    error::TarError,
+};
 use crate::limits;
-
-/// Tar entry type.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum EntryKind {
-    File,
-    HardLink,
-    Symlink,
-    CharDevice,
-    BlockDevice,
-    Directory,
-    Fifo,
-}
-
-/// A tar entry. Read its data from the reader before requesting the next entry.
-#[derive(Debug, Clone)]
-pub(crate) struct Entry {
-    pub(crate) kind: EntryKind,
-    pub(crate) path: Vec<u8>,
-    /// Target of a hard link or symbolic link.
-    pub(crate) link: Vec<u8>,
-    /// Permissions with setuid, setgid and sticky.
-    pub(crate) mode: u32,
-    pub(crate) uid: u32,
-    pub(crate) gid: u32,
-    pub(crate) size: u64,
-    /// Seconds and nanoseconds since 1970.
-    pub(crate) mtime: (i64, u32),
-    /// Major and minor number.
-    pub(crate) device: (u32, u32),
-    pub(crate) xattrs: Vec<(Vec<u8>, Vec<u8>)>,
-}
-
-impl Entry {
-    /// Returns the path for use in messages.
-    pub(crate) fn display_path(&self) -> String {
-        display_path(&self.path)
-    }
-}
-
-/// Error from reading a tar stream.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum TarError {
-    #[error("failed to read the stream")]
-    Read(#[from] io::Error),
-    #[error("entry {entry:?}: {reason}")]
-    Malformed { entry: String, reason: String },
-}
 
 /// Reads entries from a stream; [`Read`] gives the current entry's data.
 #[derive(Debug)]
-pub(crate) struct TarReader<R> {
+pub struct TarReader<R> {
     source: R,
     /// Bytes of the current entry's data that were not read yet.
     data: u64,
@@ -82,17 +39,17 @@ struct Extension {
 }
 
 impl<R: Read> TarReader<R> {
-    pub(crate) fn new(source: R) -> Self {
+    pub fn new(source: R) -> Self {
         Self { source, data: 0, padding: 0, position: 0 }
     }
 
     /// Returns the offset in the source. Before any of an entry's data is read, this is where the data starts.
-    pub(crate) fn position(&self) -> u64 {
+    pub fn position(&self) -> u64 {
         self.position
     }
 
     /// The next entry; `None` at the end.
-    pub(crate) fn next(&mut self) -> Result<Option<Entry>, TarError> {
+    pub fn next_entry(&mut self) -> Result<Option<Entry>, TarError> {
         let mut extension = Extension::default();
         loop {
             self.skip()?;
@@ -119,7 +76,7 @@ impl<R: Read> TarReader<R> {
     }
 
     /// Reads whatever follows the last entry, so that the source's digest covers all of it.
-    pub(crate) fn drain(mut self) -> Result<R, TarError> {
+    pub fn drain(mut self) -> Result<R, TarError> {
         self.skip()?;
         io::copy(&mut self.source, &mut io::sink())?;
         Ok(self.source)
@@ -202,7 +159,7 @@ impl Extension {
             let (key, value) = (&record[..equals], &record[equals + 1..]);
             bytes = &bytes[length..];
             if key.starts_with(b"GNU.sparse.") {
-                return Err(malformed(b"", "sparse files are not supported; build the layer without --sparse"));
+                return Err(malformed(b"", "sparse files are not supported; create the archive without --sparse"));
             }
             match key {
                 b"path" => self.path = Some(value.to_vec()),
@@ -275,7 +232,7 @@ fn kind_of(type_flag: u8, path: &[u8]) -> Result<EntryKind, TarError> {
         b'4' => EntryKind::BlockDevice,
         b'5' => EntryKind::Directory,
         b'6' => EntryKind::Fifo,
-        b'S' => return Err(malformed(path, "sparse files are not supported; build the layer without --sparse")),
+        b'S' => return Err(malformed(path, "sparse files are not supported; create the archive without --sparse")),
         other => return Err(malformed(path, &format!("unknown type {:?}", char::from(other)))),
     })
 }
@@ -337,12 +294,7 @@ fn truncated() -> TarError {
     TarError::Read(io::Error::new(io::ErrorKind::UnexpectedEof, TRUNCATED))
 }
 
-/// Converts a path to text for messages, truncated to 200 characters.
-pub(super) fn display_path(path: &[u8]) -> String {
-    String::from_utf8_lossy(path).chars().take(200).collect()
-}
-
-const BLOCK: usize = 512;
+pub(super) const BLOCK: usize = 512;
 const TYPE_AT: usize = 156;
 const MODE_AT: Range<usize> = 100..108;
 const UID_AT: Range<usize> = 108..116;
@@ -361,7 +313,7 @@ mod tests {
     fn entries(bytes: &[u8]) -> Result<Vec<(Entry, Vec<u8>)>, TarError> {
         let mut reader = TarReader::new(bytes);
         let mut found = Vec::new();
-        while let Some(entry) = reader.next()? {
+        while let Some(entry) = reader.next_entry()? {
             let mut data = Vec::new();
             reader.read_to_end(&mut data)?;
             found.push((entry, data));

@@ -1,0 +1,98 @@
+//! Lists how an overlay differs from its lower layers, for `docker diff`. Only the upper directory is walked.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::{Path, PathBuf},
+};
+
+use super::{
+    entry::{Entry, EntryKind},
+    error::ArchiveError,
+    layer::{LayerEntry, walk_layer},
+    root::Root,
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Change {
+    Modified,
+    Added,
+    Deleted,
+}
+
+/// Returns the changes by absolute path. As in Docker, a change modifies all parent directories, the content of a
+/// deleted directory is not listed, and files are compared by their metadata.
+pub fn changes(upper: &Path, merged: &Root, lower: &Root) -> Result<BTreeMap<PathBuf, Change>, ArchiveError> {
+    let mut comparison = Comparison { merged, lower, changes: BTreeMap::new(), new_directory: None };
+    comparison.add_deleted(Path::new("/")).map_err(|error| ArchiveError::file(b"/", error))?;
+    walk_layer(upper, Some(merged), |entry| match entry {
+        LayerEntry::Present(found) => {
+            comparison.compare(&found.entry).map_err(|error| ArchiveError::file(&found.entry.path, error))
+        }
+        LayerEntry::Whiteout(_) => Ok(()),
+    })?;
+    Ok(comparison.changes)
+}
+
+struct Comparison<'a> {
+    merged: &'a Root,
+    lower: &'a Root,
+    changes: BTreeMap<PathBuf, Change>,
+    /// The last path that is not a directory in both trees. Everything below it is new.
+    new_directory: Option<PathBuf>,
+}
+
+impl Comparison<'_> {
+    fn compare(&mut self, new: &Entry) -> io::Result<()> {
+        let path = Path::new("/").join(new.as_path());
+        if self.new_directory.as_ref().is_some_and(|directory| path.starts_with(directory)) {
+            self.add(&path, Change::Added);
+            return Ok(());
+        }
+        let old = match self.lower.lstat(&path) {
+            // A socket, which is not part of the image.
+            Err(error) if error.raw_os_error() == Some(libc::ENXIO) => None,
+            old => if_exists(old)?,
+        };
+        match &old {
+            None => self.add(&path, Change::Added),
+            Some(old) if differs(old, new) => self.add(&path, Change::Modified),
+            Some(_) => {}
+        }
+        if new.kind == EntryKind::Directory && old.is_some_and(|old| old.kind == EntryKind::Directory) {
+            return self.add_deleted(&path);
+        }
+        self.new_directory = Some(path);
+        Ok(())
+    }
+
+    /// Compares names instead of reading whiteouts, because an opaque directory deletes files without them.
+    fn add_deleted(&mut self, directory: &Path) -> io::Result<()> {
+        let Some(present) = if_exists(self.merged.list(directory))? else { return Ok(()) };
+        let present = BTreeSet::from_iter(present);
+        for name in self.lower.list(directory)?.iter().filter(|name| !present.contains(*name)) {
+            self.add(&directory.join(name), Change::Deleted);
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, path: &Path, change: Change) {
+        self.changes.insert(path.to_owned(), change);
+        for parent in path.ancestors().skip(1).filter(|parent| *parent != Path::new("/")) {
+            self.changes.entry(parent.to_owned()).or_insert(Change::Modified);
+        }
+    }
+}
+
+fn differs(old: &Entry, new: &Entry) -> bool {
+    // Copying a file up changes the time of its directory.
+    let mtime = if new.kind == EntryKind::Directory { new.mtime } else { old.mtime };
+    *new != Entry { path: new.path.clone(), mtime, ..old.clone() }
+}
+
+fn if_exists<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
+    match outcome {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
