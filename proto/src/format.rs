@@ -8,7 +8,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// The newest format version that this build reads and writes. It reads every earlier version too.
-pub const FORMAT_VERSION: u32 = 3;
+pub const FORMAT_VERSION: u32 = 4;
 
 /// A format version that a node supports, or that some data requires of its readers.
 ///
@@ -23,6 +23,9 @@ impl FormatVersion {
     /// The first version whose probes tell a stopped daemon from a lost host, whose workers accept a diff that omits
     /// unchanged ports, and whose specs have tmpfs owners and an AppArmor setting.
     pub const V3: Self = Self(3);
+    /// The first version whose tasks can have devices, privileged mode, named generic resources and bridge networks
+    /// without a configuration network.
+    pub const V4: Self = Self(4);
     /// The version of this build.
     pub const CURRENT: Self = Self(FORMAT_VERSION);
 

@@ -16,6 +16,7 @@ mod dry_run;
 mod endpoint_options;
 mod explanation;
 mod generic_resource;
+mod given_parts;
 mod id;
 mod lease;
 mod log;
@@ -59,6 +60,7 @@ pub use dry_run::{
 pub use endpoint_options::{EndpointOptionError, EndpointOptions, InterfaceSysctl};
 pub use explanation::{NodeFilterResult, NodeRejection, PlacementFilter, ServiceExplanation, Stage, TaskExplanation};
 pub use generic_resource::{GenericAmount, GenericResources};
+pub use given_parts::GivenParts;
 pub use id::{
     AttachmentId, ClusterId, ContainerKey, Id, IdError, NetworkId, NodeId, SecretOrConfigId, ServiceId, TaskId,
     VolumeId,

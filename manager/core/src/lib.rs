@@ -49,4 +49,4 @@ pub use output::{
     Persist, Snapshot, SnapshotRecord,
 };
 pub use recovery::{Recovery, RecoveryError, RecoveryNode, RestoreNode, recover, restore_backup};
-pub use versions::version_skew;
+pub use versions::{check_request_version, needs_version_check, version_skew};

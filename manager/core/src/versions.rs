@@ -3,6 +3,7 @@
 //! [`required`] declares the version that each request, write and assignment needs. It is enforced in these places:
 //!
 //! - The leader rejects a request, and as a last resort withholds a Raft entry, unless every manager supports its version.
+//! - The manager that receives a request checks the same, because an older leader would not.
 //! - The first entry that needs a newer version raises the cluster's `format_version`. From then on an older node cannot
 //!   join the managers or be promoted.
 //! - The scheduler does not place a task on an older node, and the dispatcher does not send it newer assignments.
@@ -10,7 +11,7 @@
 pub(crate) mod required;
 
 use shoal_proto::format::FormatVersion;
-use shoal_proto::model::{ControlError, ControlErrorKind, Node, NodeView};
+use shoal_proto::model::{ControlError, ControlErrorKind, ControlRequest, Node, NodeView};
 
 use crate::limits::OUTDATED_NODES_NAMED;
 use crate::reconcile::constraint::display_name;
@@ -31,8 +32,30 @@ pub(crate) fn check_managers(
     if required <= in_use {
         return Ok(());
     }
-    let outdated = tables.managers().filter(|node| node.description.format_version < required);
-    let names: Vec<String> = outdated.map(|node| display_name(node)).collect();
+    check_supported(tables.managers().map(AsRef::as_ref), required)
+}
+
+/// Returns whether a leader of an earlier release could mishandle the request, so that the manager that receives it must
+/// call [`check_request_version`] first.
+#[must_use]
+pub fn needs_version_check(request: &ControlRequest) -> bool {
+    required::for_request(request) > FormatVersion::V1
+}
+
+/// Checks that every manager among `nodes` supports what the request uses.
+///
+/// # Errors
+/// Fails with the names of the managers that do not.
+pub fn check_request_version(nodes: &[NodeView], request: &ControlRequest) -> Result<(), ControlError> {
+    let managers = nodes.iter().map(|view| &view.node).filter(|node| node.manager.is_some());
+    // A manager that is still joining has not reported its version. The leader checked it at the join.
+    let known = managers.filter(|node| !node.description.hostname.is_empty());
+    check_supported(known, required::for_request(request))
+}
+
+fn check_supported<'a>(managers: impl Iterator<Item = &'a Node>, required: FormatVersion) -> Result<(), ControlError> {
+    let outdated = managers.filter(|node| node.description.format_version < required);
+    let names: Vec<String> = outdated.map(display_name).collect();
     if names.is_empty() {
         return Ok(());
     }

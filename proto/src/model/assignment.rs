@@ -9,9 +9,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AttachmentId, Cidr, EndpointDigest, Listening, LocalNetwork, NetworkId, NodeId, PeerTable, PerHost, PortConfig,
-    SecretOrConfigId, SecretOrConfigKind, SensitiveBytes, ServiceId, StandaloneAttachment, Task, TaskId, TaskStatus,
-    TemplateDriver, TunnelKey, VolumeAssignment, VolumeId,
+    AttachmentId, Cidr, EndpointDigest, Listening, LocalNetwork, NetworkId, NetworkSpec, NodeId, PeerTable, PerHost,
+    PortConfig, SecretOrConfigId, SecretOrConfigKind, SensitiveBytes, ServiceId, StandaloneAttachment, Task, TaskId,
+    TaskStatus, TemplateDriver, TunnelKey, VolumeAssignment, VolumeId,
 };
 
 /// Sequence number of the assignment sets within one session, starting at 1.
@@ -74,6 +74,9 @@ pub struct HostAttachment {
     pub config: PerHost,
     /// The network has no external connectivity.
     pub internal: bool,
+    /// The network's addresses and options, if `config` names no config-only network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spec: Option<Box<NetworkSpec>>,
 }
 
 /// A secret or config referenced by one of the worker's tasks. A value from a secret driver is sent under the ID from

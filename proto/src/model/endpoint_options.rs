@@ -43,7 +43,7 @@ impl EndpointOptions {
     /// Parses the driver options.
     ///
     /// # Errors
-    /// Fails if an option is unknown or its value is invalid. The error names the option.
+    /// Fails if one of Docker's options is unknown or its value is invalid. The error names the option.
     pub fn parse(options: &Labels) -> Result<Self, EndpointOptionError> {
         let mut parsed = Self::default();
         for (key, value) in options {
@@ -59,12 +59,19 @@ impl EndpointOptions {
                         invalid("use a comma-separated list of net.ipv4.conf.IFNAME.KEY=VALUE; ipv4 may also be ipv6 or mpls, and conf may be neigh")
                     })?;
                 }
+                _ if Self::is_foreign(key) => {}
                 _ => {
                     return Err(invalid("only com.docker.network.endpoint.ifname and .sysctls are supported"));
                 }
             }
         }
         Ok(parsed)
+    }
+
+    /// Returns whether an option is meant for some other network driver. As in Docker, it is stored and has no effect.
+    #[must_use]
+    pub fn is_foreign(key: &str) -> bool {
+        !key.starts_with("com.docker.network.")
     }
 }
 
@@ -107,6 +114,7 @@ mod tests {
     #[test]
     fn parses_interface_name_and_sysctls() {
         assert_eq!(parse(IFNAME_OPTION, "lan0").unwrap().name.as_deref(), Some("lan0"));
+        assert_eq!(parse("com.example.odd", "1"), Ok(EndpointOptions::default()));
         let two =
             parse(SYSCTLS_OPTION, "net.ipv4.conf.IFNAME.log_martians=1,net.ipv6.neigh.ifname.gc_stale_time=9").unwrap();
         let rendered: Vec<String> =
@@ -125,7 +133,7 @@ mod tests {
             (SYSCTLS_OPTION, "net.ipv4.conf.IFNAME.../../x=1"),
             (SYSCTLS_OPTION, "kernel.conf.x.IFNAME.y=1"),
             (SYSCTLS_OPTION, ""),
-            ("com.example.odd", "1"),
+            ("com.docker.network.endpoint.odd", "1"),
         ] {
             let message = parse(key, value).unwrap_err();
             assert!(message.contains(&format!("{key}={value}")), "{message}");

@@ -90,6 +90,12 @@ pub struct NetworkSpec {
 }
 
 impl NetworkSpec {
+    /// Returns whether each node creates its instance of this network from this spec, without a config-only network.
+    #[must_use]
+    pub fn configures_each_host(&self) -> bool {
+        self.per_host.as_ref().is_some_and(|per_host| per_host.configuration.is_empty())
+    }
+
     /// Returns Docker's name for the network's driver.
     #[must_use]
     pub fn driver_name(&self) -> &'static str {
@@ -106,7 +112,8 @@ impl NetworkSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PerHost {
     pub driver: LocalDriver,
-    /// Name of the node's config-only network that provides the addresses and options.
+    /// Name of the node's config-only network that provides the addresses and options. If it is empty, the network's
+    /// own spec provides them, and each node chooses any subnet that the spec lacks.
     pub configuration: String,
 }
 

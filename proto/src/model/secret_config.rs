@@ -92,15 +92,21 @@ pub struct FileTarget {
 }
 
 impl SecretOrConfigRef {
-    /// Returns the file's path in the container, or `None` if the target is not a file.
+    /// Returns the file's path in the container, or `None` if the target is not a file. `.` and `..` are resolved without
+    /// following links, and cannot lead above the container's root.
     #[must_use]
     pub fn path(&self) -> Option<String> {
         let SecretOrConfigTarget::File(file) = &self.target else { return None };
-        Some(match self.kind {
-            _ if file.name.starts_with('/') => file.name.clone(),
-            SecretOrConfigKind::Secret => format!("/run/secrets/{}", file.name),
-            SecretOrConfigKind::Config => format!("/{}", file.name),
-        })
+        let is_in_secrets = self.kind == SecretOrConfigKind::Secret && !file.name.starts_with('/');
+        let mut segments = if is_in_secrets { vec!["run", "secrets"] } else { Vec::new() };
+        for segment in file.name.split('/') {
+            match segment {
+                "" | "." => {}
+                ".." => segments.truncate(segments.len().saturating_sub(1)),
+                name => segments.push(name),
+            }
+        }
+        Some(format!("/{}", segments.join("/")))
     }
 }
 
@@ -223,6 +229,8 @@ mod tests {
         assert_eq!(path(SecretOrConfigKind::Secret, "db"), "/run/secrets/db");
         assert_eq!(path(SecretOrConfigKind::Secret, "/etc/db"), "/etc/db");
         assert_eq!(path(SecretOrConfigKind::Config, "etc/web.conf"), "/etc/web.conf");
+        assert_eq!(path(SecretOrConfigKind::Secret, "../keys/./db"), "/run/keys/db");
+        assert_eq!(path(SecretOrConfigKind::Secret, "../../../../etc//db"), "/etc/db");
         let runtime =
             SecretOrConfigRef { target: SecretOrConfigTarget::Runtime, ..reference(SecretOrConfigKind::Config, "x") };
         assert_eq!(runtime.path(), None);

@@ -3,13 +3,15 @@
 //! Fields and defaults match swarm mode. The manager core validates specs at admission; these types only make invalid
 //! states unrepresentable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cidr, ContainerSpec, CronState, Labels, Meta, NetworkId, Platform, ServiceId, Timestamp, Version};
+use super::{
+    Cidr, ContainerSpec, CronState, GivenParts, Labels, Meta, NetworkId, Platform, ServiceId, Timestamp, Version,
+};
 
 /// A service in the state store.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -63,6 +65,8 @@ pub struct ServiceSpec {
     pub update: UpdateConfig,
     pub rollback: UpdateConfig,
     pub endpoint: EndpointSpec,
+    #[serde(skip_serializing_if = "GivenParts::is_unknown")]
+    pub given_parts: GivenParts,
 }
 
 /// How many tasks a service has, and whether they run to completion.
@@ -144,10 +148,24 @@ pub struct Resources {
     /// Generic resource reservations, by kind.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub generic: BTreeMap<String, u64>,
+    /// Specific units of generic resources, by kind. They are reserved in addition to `generic`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub named_generic: BTreeMap<String, BTreeSet<String>>,
     /// Swap in addition to the memory limit. -1 means no limit.
     pub swap_bytes: Option<i64>,
     /// 0 to 100. -1 selects the kernel's default.
     pub memory_swappiness: Option<i64>,
+}
+
+impl Resources {
+    /// Returns the number of reserved units of each kind of generic resource, including the named ones.
+    pub fn generic_counts(&self) -> impl Iterator<Item = (&String, u64)> {
+        let named = |kind: &String| self.named_generic.get(kind).map_or(0, |names| names.len() as u64);
+        let only_named = self.named_generic.keys().filter(|kind| !self.generic.contains_key(*kind));
+        let counted = self.generic.iter().map(|(kind, count)| (kind, *count));
+        let all = counted.chain(only_named.map(|kind| (kind, 0)));
+        all.map(move |(kind, count)| (kind, count.saturating_add(named(kind))))
+    }
 }
 
 /// Upper bounds; zero means none.

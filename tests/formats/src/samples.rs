@@ -56,10 +56,11 @@ fn literals(type_name: &str) -> Option<Vec<Value>> {
                     "writable_below": true, "recursive": false, "propagation": propagation})
             };
             let tmpfs = json!({"type": "tmpfs", "target": "/target", "size": 1, "mode": 1, "options": ["exec"]});
+            let overlay = json!({"type": "overlay", "target": "/target", "lower": ["/layer"], "subpath": "file", "writable": true});
             ["private", "rprivate", "slave", "rslave", "shared", "rshared"]
                 .map(bind)
                 .into_iter()
-                .chain([tmpfs])
+                .chain([tmpfs, overlay])
                 .collect()
         }
         _ => return None,

@@ -1,8 +1,8 @@
 //! Validation of network creation and removal.
 
 use shoal_proto::model::{
-    AddressFamilies, Cidr, ControlError, ControlErrorKind, Network, NetworkDriver, NetworkSpec, NodeState, PerHost,
-    ServiceSpec, TaskState,
+    AddressFamilies, Cidr, ControlError, ControlErrorKind, LocalDriver, Network, NetworkDriver, NetworkSpec, NodeState,
+    PerHost, ServiceSpec, TaskState,
 };
 
 use super::Problems;
@@ -184,23 +184,24 @@ fn check_name(name: &str, problems: &mut Problems) {
     });
 }
 
-/// Validates a network whose addresses and options come from a config-only network on each host.
+/// Validates a network of which each host has its own instance. Only a bridge can do without a config-only network,
+/// because its addresses are private to its host.
 fn check_per_host(spec: &NetworkSpec, per_host: &PerHost, problems: &mut Problems) {
     let driver = per_host.driver.name();
-    problems.add_if(per_host.configuration.is_empty(), || {
+    problems.add_if(spec.configures_each_host() && per_host.driver != LocalDriver::Bridge, || {
         format!(
             "a swarm network with driver {driver} needs per-host addresses: run `network create --config-only` on every node, and pass that network to --config-from"
         )
     });
     let has_own_config =
         !spec.ipam.is_empty() || !spec.driver_options.is_empty() || spec.families != AddressFamilies::Ipv4;
-    problems.add_if(has_own_config, || {
+    problems.add_if(has_own_config && !spec.configures_each_host(), || {
         "user specified configurations are not supported if the network depends on a configuration network: set subnets and options on the configuration network"
             .to_owned()
     });
     problems.add_if(spec.attachable || spec.ingress, || {
         format!(
-            "a swarm network with driver {driver} supports only services: remove --attachable and --ingress; for standalone containers, create a local network from the same configuration"
+            "a swarm network with driver {driver} supports only services: remove --attachable and --ingress; for standalone containers, create a local network"
         )
     });
 }

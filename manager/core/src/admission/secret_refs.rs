@@ -63,10 +63,10 @@ fn check_target(reference: &SecretOrConfigRef, problems: &mut Problems) {
         });
         return;
     };
-    let escapes = file.name.split('/').any(|segment| segment == "..");
-    problems.add_if(file.name.is_empty() || file.name.ends_with('/') || file.name.contains('\0') || escapes, || {
+    let is_directory = matches!(file.name.rsplit('/').next(), Some("" | "." | ".."));
+    problems.add_if(is_directory || file.name.contains('\0'), || {
         format!(
-            "malformed {kind} reference '{name}': File.Name '{}' must be the path of a file without '..'",
+            "malformed {kind} reference '{name}': File.Name '{}' must be the path of a file",
             file.name.escape_debug()
         )
     });
@@ -79,7 +79,7 @@ fn check_target(reference: &SecretOrConfigRef, problems: &mut Problems) {
 fn check_target_conflicts(container: &ContainerSpec, problems: &mut Problems) {
     let mut taken: BTreeMap<String, &SecretOrConfigRef> = BTreeMap::new();
     for reference in &container.secrets_and_configs {
-        let Some(path) = reference.path().map(|path| normalize_path(&path)) else { continue };
+        let Some(path) = reference.path() else { continue };
         let (kind, name) = (reference.kind, &reference.name);
         if let Some(other) = taken.get(&path) {
             problems.add(format!(

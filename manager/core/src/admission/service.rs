@@ -6,6 +6,7 @@ use shoal_proto::model::{
     AT_MOST_ONE, ControlError, ControlErrorKind, EndpointOptions, NetworkDriver, PublishMode, Service, ServiceId,
     ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
 };
+use shoal_syntax::host_access::{DEVICES, PRIVILEGED, SHM_SIZE};
 
 use super::Problems;
 use super::control_characters::check_control_characters;
@@ -35,6 +36,7 @@ pub(crate) fn check_service(
     check_schedule(spec, &mut problems);
     check_at_most_one(spec, &mut problems);
     check_boolean_labels(spec, &mut problems);
+    check_misplaced_labels(spec, existing, &mut problems);
     check_reschedule_after(spec, &mut problems);
     watch_interval(spec).err().into_iter().for_each(|problem| problems.add(problem));
     check_update("update", &spec.update, &mut problems);
@@ -111,6 +113,16 @@ fn check_boolean_labels(spec: &ServiceSpec, problems: &mut Problems) {
         if let Some(value) = spec.labels.get(label) {
             problems.add_if(!is_boolean(value), || invalid_boolean_message(label, value));
         }
+    }
+}
+
+/// Rejects container labels that were newly set on the service, where they would have no effect.
+fn check_misplaced_labels(spec: &ServiceSpec, existing: Option<&Service>, problems: &mut Problems) {
+    for label in [PRIVILEGED, DEVICES, SHM_SIZE] {
+        let is_stored = existing.is_some_and(|existing| existing.spec.labels.contains_key(label));
+        problems.add_if(spec.labels.contains_key(label) && !is_stored, || {
+            format!("label {label} applies only to containers: set it with --container-label, or outside deploy in a stack file")
+        });
     }
 }
 

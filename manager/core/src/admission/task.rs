@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use shoal_proto::model::{ContainerSpec, HealthCheck, LogConfig, MountKind, Resources, TaskSpec};
+use shoal_syntax::host_access::HostAccess;
 use shoal_syntax::reference::is_reference;
 
 use super::Problems;
@@ -53,6 +54,9 @@ fn check_container(container: &ContainerSpec, problems: &mut Problems) {
                 format!("ContainerSpec: bind mount source '{source}' must be an absolute path on the node")
             });
         }
+    }
+    if let Err(error) = HostAccess::from_labels(&container.labels) {
+        problems.add(error.to_string());
     }
     for ulimit in &container.ulimits {
         let (soft, hard) = (ulimit.soft, ulimit.hard);
@@ -106,10 +110,15 @@ fn check_resources(resources: &Resources, problems: &mut Problems) {
     }
     problems
         .add_if(limits.pids < 0, || format!("invalid pids limit {}: 0 means none, it can't be negative", limits.pids));
-    for kind in resources.generic.keys() {
+    for (kind, _) in resources.generic_counts() {
         let is_word = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_');
         problems.add_if(kind.is_empty() || !kind.bytes().all(is_word), || {
             format!("invalid generic resource '{kind}': use letters, digits, '.', '-' and '_', such as gpu")
+        });
+    }
+    for (kind, names) in &resources.named_generic {
+        problems.add_if(names.contains(""), || {
+            format!("invalid generic resource '{kind}': a NamedResourceSpec needs a Value, such as GPU-1a")
         });
     }
     let swap = resources.swap_bytes;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    ControlError, ControlErrorKind, ControlReply, ControlRequest, Node, NodeId, NodeView, Reachability, Service,
-    ServiceId, ServiceMode, ServiceStatus, ServiceView, Task, TaskFilter, TaskState, Timestamp,
+    ControlError, ControlErrorKind, ControlReply, ControlRequest, Node, NodeId, NodeState, NodeView, Reachability,
+    Service, ServiceId, ServiceMode, ServiceStatus, ServiceView, Task, TaskFilter, TaskState, TaskStatus, Timestamp,
 };
 
 use super::{find_network, find_node, find_secret_or_config, find_service, find_task, find_task_in_slot, secrets};
@@ -92,7 +92,7 @@ impl Reader<'_> {
             }
             ControlRequest::ListTasks { filter } => ControlReply::Tasks(self.tasks(filter)?),
             ControlRequest::GetTask { reference } => {
-                ControlReply::Task(Box::new((**find_task(tables, reference)?).clone()))
+                ControlReply::Task(Box::new(Task::clone(&as_shown(tables, find_task(tables, reference)?))))
             }
             ControlRequest::ExplainTask { reference } => ControlReply::TaskExplained(Box::new(explain::task(
                 tables,
@@ -150,7 +150,7 @@ impl Reader<'_> {
         let nodes = filter.nodes.iter().map(|it| find_node(tables, it).map(|node| node.id));
         let nodes: BTreeSet<NodeId> = nodes.collect::<Result<_, _>>()?;
         let is_up_to_date = |task: &Task| tables.service(task.service).map(|service| is_current(tables, service, task));
-        let matches_filter = |task: &&Arc<Task>| {
+        let matches_filter = |task: &Arc<Task>| {
             (services.is_empty() || services.contains(&task.service))
                 && (nodes.is_empty() || task.node.is_some_and(|node| nodes.contains(&node)))
                 && (filter.desired.is_empty() || filter.desired.contains(&task.desired))
@@ -163,8 +163,23 @@ impl Reader<'_> {
         } else {
             Box::new(services.iter().flat_map(|service| tables.service_tasks(*service)))
         };
-        Ok(all.filter(matches_filter).cloned().collect())
+        Ok(all.map(|task| as_shown(tables, task)).filter(matches_filter).collect())
     }
+}
+
+/// Returns a task as clients see it. A global service keeps its running task on a down node in case the node returns, but
+/// clients must not count that task as running.
+fn as_shown(tables: &Tables, task: &Arc<Task>) -> Arc<Task> {
+    let is_kept = task.slot == 0 && (task.desired, task.status.state) == (TaskState::Running, TaskState::Running);
+    let node = task.node.filter(|_| is_kept).and_then(|node| tables.node(node));
+    let Some(node) = node.filter(|node| node.status.state == NodeState::Down) else { return Arc::clone(task) };
+    let status = TaskStatus {
+        state: TaskState::Orphaned,
+        message: "its node is down; the task is kept if the node returns".to_owned(),
+        timestamp: node.status.since,
+        ..task.status.clone()
+    };
+    Arc::new(Task { desired: TaskState::Shutdown, status, ..Task::clone(task) })
 }
 
 /// Counts a service's tasks.

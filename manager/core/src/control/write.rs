@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use shoal_proto::model::{
     Cluster, ClusterSpec, ContainerSpec, ControlError, ControlErrorKind, ControlReply, ControlRequest, CronState,
-    Endpoint, Meta, Network, NetworkId, NetworkSpec, NodeId, NodeSpec, Role, Rollback, Rotation, Service, ServiceId,
-    ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
+    Endpoint, Meta, Network, NetworkId, NetworkSpec, Node, NodeId, NodeSpec, Role, Rollback, Rotation, Service,
+    ServiceId, ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
 };
 
 use super::objects::{check_version, unused_id};
@@ -19,6 +19,7 @@ use crate::cron::SCHEDULE;
 use crate::random::Random;
 use crate::reconcile::allocator::port_allocation_error;
 use crate::reconcile::membership::MembersView;
+use crate::reconcile::update::IN_PROGRESS;
 use crate::store::{PendingState, Tables};
 use crate::versions::{check_managers, check_new_manager, in_use, required};
 
@@ -29,7 +30,22 @@ pub(crate) fn write(
     members: &MembersView,
     request: ControlRequest,
 ) -> Result<ControlReply, ControlError> {
-    check_managers(pending_state.tables(), in_use(pending_state.tables()), required::for_request(&request))?;
+    let (in_use, required) = (in_use(pending_state.tables()), required::for_request(&request));
+    check_managers(pending_state.tables(), in_use, required)?;
+    let reply = apply(pending_state, random, members, request)?;
+    // Keep older nodes from becoming managers, even if they could decode what the request wrote.
+    if required > in_use {
+        pending_state.change_cluster(|cluster| cluster.format_version = required);
+    }
+    Ok(reply)
+}
+
+fn apply(
+    pending_state: &mut PendingState,
+    random: &mut Random,
+    members: &MembersView,
+    request: ControlRequest,
+) -> Result<ControlReply, ControlError> {
     match request {
         ControlRequest::UpdateCluster { version, spec, rotation } => {
             update_cluster(pending_state, version, *spec, rotation)
@@ -131,11 +147,16 @@ fn update_node(
     spec: NodeSpec,
 ) -> Result<ControlReply, ControlError> {
     let node = pending_state.tables().node(id).ok_or_else(|| not_found("node", id))?;
+    let version_check = check_version(pending_state, ObjectKey::Node(id), version);
     if node.spec == spec {
+        // As for a service, this succeeds regardless of the version, and raises a current one.
+        if version_check.is_ok() {
+            let node = Node::clone(node);
+            pending_state.rewrite_node(node);
+        }
         return Ok(ControlReply::Done);
     }
-    check_version(pending_state, ObjectKey::Node(id), version)
-        .map_err(|error| with_fields(error, &conflict_diff::node_conflict(&node.spec, &spec)))?;
+    version_check.map_err(|error| with_fields(error, &conflict_diff::node_conflict(&node.spec, &spec)))?;
     check_node_update(node, &spec, members)?;
     if (node.spec.role, spec.role) == (Role::Worker, Role::Manager) {
         check_new_manager(pending_state.tables(), node, node.description.format_version)?;
@@ -210,10 +231,14 @@ fn update_service(
     preserve_list_order(&mut resolved.task.container, &service.spec.task.container);
     let version_check = check_version(pending_state, ObjectKey::Service(id), version);
     if service.spec == resolved && matches!(rollback, Rollback::No) {
-        // A no-op update succeeds regardless of the version. With a current version it also acknowledges a paused
-        // update or a completed rollback, which clears the update status.
-        if version_check.is_ok() && needs_acknowledgement(&service) {
-            pending_state.change_service(id, |service| service.update_status = None);
+        // An unchanged spec succeeds regardless of the version, and keeps the rollback target. With a current version it
+        // raises the version, as in Docker, and acknowledges a paused update or a completed rollback.
+        if version_check.is_ok() {
+            if needs_acknowledgement(&service) {
+                service.update_status = None;
+            }
+            service.spec.given_parts = resolved.given_parts;
+            pending_state.rewrite_service(service);
         }
         return Ok(ControlReply::Done);
     }
@@ -248,6 +273,9 @@ fn update_service(
     }
     if service.spec.mode.is_job() {
         rerun_job(&mut service, &before, new_version);
+    } else if endpoint_changed {
+        // Docker replaces the tasks for this change, so clients wait for the update to complete.
+        service.update_status = Some(UpdateStatus::new(UpdateState::Updating, IN_PROGRESS, pending_state.now()));
     }
     pending_state.put_service(service);
     Ok(ControlReply::Done)

@@ -30,8 +30,8 @@ impl ControlPlane {
 
     fn create_swarm(&mut self, swarm: NewSwarm) -> Result<(), ControlError> {
         if self.tables.cluster().is_some() || self.raft.next_index() > 1 {
-            let text =
-                "This node is already part of a swarm: leave it first (swarm leave) if it should belong to another one";
+            let text = "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join \
+                        another one.";
             return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
         }
         crate::admission::check_cluster(&swarm.spec)?;

@@ -62,6 +62,7 @@ fn per_host<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = Host
             name: spec.name.clone(),
             config: spec.per_host.clone()?,
             internal: spec.internal,
+            spec: spec.configures_each_host().then(|| Box::new(spec.clone())),
         })
     })
 }

@@ -10,6 +10,7 @@ use shoal_proto::model::{
 };
 
 use super::{LeaderState, sanitize};
+use crate::reconcile::constraint_enforcer::EVICTED;
 use crate::reconcile::liveness::heartbeat_timeout;
 use crate::{CloseReason, Output, SessionId};
 
@@ -165,6 +166,10 @@ impl LeaderState {
         sanitize::bound_status(&mut report.status, task);
         if task.status.state == TaskState::Running && is_starting(report.status.state) {
             report.status = restarting(report.status);
+        }
+        // The worker does not know why it was asked to stop the task.
+        if task.status.error == EVICTED {
+            EVICTED.clone_into(&mut report.status.error);
         }
         // A worker may report only its own tasks, and the observed state never goes backwards.
         if task.node != Some(node) || !is_status_update(task, &report.status) {

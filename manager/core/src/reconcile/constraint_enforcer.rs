@@ -1,12 +1,19 @@
 //! Evicts tasks from a node that no longer satisfies their constraints or reservations, because its labels changed or
 //! its resources shrank.
+//!
+//! A task that gets a replacement is asked to stop, so that the replacement can wait for its exit. Other tasks are marked
+//! as rejected at once.
 
-use shoal_proto::model::{Availability, GenericResources, Node, ResourceReservations, Task, TaskState};
+use shoal_proto::model::{Availability, GenericResources, Node, ResourceReservations, Service, Task, TaskState};
 
 use super::constraint::satisfies_all;
 use super::plan::{Plan, Step};
 use super::predicates::is_live;
-use crate::store::Tables;
+use super::restart_policy::may_restart;
+use crate::store::{Slot, Tables};
+
+/// The error of an evicted task.
+pub const EVICTED: &str = "assigned node no longer meets constraints";
 
 /// Plans the evictions from one node.
 #[must_use]
@@ -35,12 +42,27 @@ pub fn decide(tables: &Tables, node: &Node) -> Plan {
         } else if is_live(task) && task.is_at_most_one() {
             // Only the worker's report or the expiry of the lease proves that an at-most-one task has stopped.
             plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+        } else if service.is_some_and(|service| needs_replacement(tables, service, task)) {
+            plan.push(Step::SetError { task: task.id, error: EVICTED.to_owned() });
+            plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+            let (slot, run) = (Slot::of(task), task.job_iteration);
+            plan.push(Step::Create { service: task.service, slot, run, desired: TaskState::Ready });
         } else if is_live(task) {
-            let message = "assigned node no longer meets constraints";
-            plan.push(Step::SetObserved { task: task.id, state: TaskState::Rejected, message });
+            plan.push(Step::SetObserved { task: task.id, state: TaskState::Rejected, message: EVICTED });
         }
     }
     plan
+}
+
+/// Returns whether the task has started, serves its slot alone, and may be replaced on another node.
+fn needs_replacement(tables: &Tables, service: &Service, task: &Task) -> bool {
+    let mut tasks = tables.slot_tasks((service.id, Slot::of(task)));
+    tasks.retain(|other| other.job_iteration == task.job_iteration);
+    let is_alone = tasks.iter().filter(|other| is_live(other)).map(|other| other.id).eq([task.id]);
+    is_alone
+        && task.status.state >= TaskState::Starting
+        && !service.spec.mode.is_global()
+        && may_restart(service, &tasks, task)
 }
 
 fn is_bound(task: &Task) -> bool {

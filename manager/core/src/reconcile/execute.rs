@@ -86,7 +86,8 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
 /// Returns the task's share of the node's generic resources. The scheduler has already checked that there is enough.
 fn generic_share(pending: &PendingState, task: TaskId, node: NodeId) -> GenericResources {
     let tables = pending.tables();
-    let wanted = tables.task(task).map(|task| &task.spec.resources.generic).filter(|wanted| !wanted.is_empty());
+    let wanted = tables.task(task).map(|task| &task.spec.resources);
+    let wanted = wanted.filter(|wanted| wanted.generic_counts().next().is_some());
     let share = wanted.and_then(|wanted| tables.load(node).pick_generic(tables.node(node)?, wanted));
     share.unwrap_or_default()
 }

@@ -3,6 +3,7 @@
 //!
 //! A job has one execution at a time, started by its creation and by each update. A scheduled job has one execution per
 //! run, and runs may overlap. Each execution fills its slots independently and ignores the tasks of the others.
+//! No task is created while a task of an execution that has been superseded is still stopping.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use shoal_proto::model::{
 };
 
 use super::plan::{Plan, Step};
-use super::predicates::{is_eligible, is_live, is_stuck};
+use super::predicates::{is_eligible, is_live, is_stopped, is_stuck};
 use crate::limits::PLAN_STEPS;
 use crate::store::{Slot, Tables};
 
@@ -20,7 +21,7 @@ use crate::store::{Slot, Tables};
 #[must_use]
 pub fn decide_replicated(tables: &Tables, service: &Service, max_concurrent: u64, total: u64) -> Plan {
     let mut plan = clean_up_old_runs(tables, service);
-    if is_stuck(tables, service) {
+    if is_stuck(tables, service) || awaits_old_run(tables, service) {
         return plan;
     }
     for run in service.active_iterations() {
@@ -39,6 +40,7 @@ pub fn decide_replicated(tables: &Tables, service: &Service, max_concurrent: u64
 #[must_use]
 pub fn decide_global(tables: &Tables, service: &Service) -> Plan {
     let mut plan = clean_up_old_runs(tables, service);
+    let may_create = !awaits_old_run(tables, service);
     for run in service.active_iterations() {
         for node in tables.nodes() {
             let slot = Slot::Node(node.id);
@@ -48,7 +50,11 @@ pub fn decide_global(tables: &Tables, service: &Service) -> Plan {
                 live.for_each(|task| plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown }));
                 continue;
             }
-            if needs_job_task(service, node) && node.status.state == NodeState::Ready && current.is_empty() {
+            if may_create
+                && needs_job_task(service, node)
+                && node.status.state == NodeState::Ready
+                && current.is_empty()
+            {
                 plan.push(Step::Create { service: service.id, slot, run: Some(run), desired: TaskState::Complete });
             }
         }
@@ -132,6 +138,12 @@ fn clean_up_old_runs(tables: &Tables, service: &Service) -> Plan {
         }
     }
     plan
+}
+
+/// Returns whether a task that belongs to no active execution may still be running.
+fn awaits_old_run(tables: &Tables, service: &Service) -> bool {
+    let is_active = |task: &Task| service.active_iterations().any(|run| task.job_iteration == Some(run));
+    tables.service_tasks(service.id).any(|task| !is_stopped(tables, task) && !is_active(task))
 }
 
 /// Returns whether the node gets a task of a global job once it is ready.

@@ -4,24 +4,26 @@
 //! the parallelism until its new task has run and the update delay has passed. The first tasks are canaries: they keep
 //! counting until one of them has passed the monitor period.
 
+mod status;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    FailureAction, Node, NodeId, NodeState, Service, Task, TaskId, TaskSpec, TaskState, Timestamp, UpdateConfig,
-    UpdateOrder, UpdateState, UpdateStatus,
+    FailureAction, NodeId, Service, Task, TaskId, TaskSpec, TaskState, Timestamp, UpdateConfig, UpdateOrder,
+    UpdateState,
 };
 
 use super::plan::{Plan, Step};
 use super::predicates::{
-    accepts_tasks, exited_on_its_own, initial_desired_state, is_current, is_current_by, is_live, is_stopping,
-    node_names, same_spec,
+    accepts_tasks, exited_on_its_own, initial_desired_state, is_current, is_current_by, is_live, is_stopping, same_spec,
 };
 use super::restart_policy::is_finished;
 use super::scheduler::exclusive_conflict;
 use super::unreachable::is_presumed_running;
-use crate::limits::{CONVERGENCE_MAX, CONVERGENCE_POLL, ORPHAN_AFTER};
 use crate::store::{Slot, Tables};
+pub(crate) use status::IN_PROGRESS;
+use status::StatusWriter;
 
 /// Returns the nodes whose data path may not yet route the service's connections as the store specifies.
 pub type Lagging<'a> = &'a dyn Fn() -> Vec<NodeId>;
@@ -47,8 +49,8 @@ pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Tim
             return Plan::default();
         }
         let mut plan = Plan::default();
-        plan.push(update.progress(UpdateState::Updating, "update in progress", now));
         update.started = now;
+        plan.push(update.status().set(UpdateState::Updating, IN_PROGRESS));
         update.roll(&mut plan);
         return plan;
     }
@@ -58,11 +60,12 @@ pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Tim
     }
     let mut plan = Plan::default();
     update.roll(&mut plan);
-    if update.slots.iter().all(|slot| slot.is_done(&update)) {
+    let is_done = update.is_done();
+    if is_done {
         update.complete(rolling_back, &mut plan);
     }
     if plan.steps.is_empty() {
-        update.record_obstacle(&mut plan);
+        update.status().record_obstacle(if is_done { "" } else { update.obstacle() }, &mut plan);
     }
     plan
 }
@@ -224,7 +227,7 @@ impl Update<'_> {
     fn roll(&self, plan: &mut Plan) {
         let conflicts: Vec<String> = self.slots.iter().filter_map(|slot| self.stop_old_tasks(slot, plan)).collect();
         if let Some(conflict) = conflicts.first() {
-            self.record_conflict(conflict, plan);
+            self.status().record_conflict(conflict, plan);
         }
         let in_progress = self.slots.iter().filter(|slot| slot.is_in_progress(self)).count();
         let limit = match usize::try_from(self.config.parallelism) {
@@ -269,13 +272,17 @@ impl Update<'_> {
         };
         let is_unschedulable =
             |slot: &&SlotView<'_>| slot.is_in_progress(self) && slot.current.iter().any(|it| fits_nowhere(it));
-        let had_no_node = |slot: &&SlotView<'_>| unplaced_before(self.service, self.started, &slot.tasks).is_some();
         match self.slots.iter().filter(is_unschedulable).count() {
             unschedulable @ 1.. if self.slots.iter().flat_map(|slot| &slot.old).any(frees_capacity) => {
-                unschedulable.min(self.slots.iter().filter(had_no_node).count())
+                unschedulable.min(self.unplaced_slots())
             }
             _ => 0,
         }
+    }
+
+    /// Counts the slots that had no node before the update.
+    fn unplaced_slots(&self) -> usize {
+        self.slots.iter().filter(|slot| unplaced_before(self.service, self.started, &slot.tasks).is_some()).count()
     }
 
     /// Returns when each canary's monitor period ends. There are no canaries once a new task has passed that period,
@@ -350,27 +357,27 @@ impl Update<'_> {
         slot.old.iter().filter(|_| fits_nowhere(new)).find_map(|old| exclusive_conflict(self.tables, new, old))
     }
 
-    /// Records in the update status why old tasks stop first despite a start-first order.
-    fn record_conflict(&self, conflict: &str, plan: &mut Plan) {
-        let known = self.service.update_status.as_ref().filter(|status| status.stopped_first.is_empty());
-        let Some(status) = known.cloned() else { return };
-        let message = with_conflict(status.message.clone(), conflict);
-        let status = UpdateStatus { message, stopped_first: conflict.to_owned(), ..status };
-        plan.push(Step::SetUpdateStatus { service: self.service.id, status });
+    /// Returns whether nothing is left to do. Replicas that had no node before the update are not waited for, provided that
+    /// the new spec runs in some other slot.
+    fn is_done(&self) -> bool {
+        let open: Vec<_> = self.slots.iter().filter(|slot| !slot.is_done(self)).collect();
+        let is_unschedulable =
+            |slot: &&SlotView<'_>| !slot.is_dirty() && slot.current.iter().any(|task| fits_nowhere(task));
+        open.is_empty()
+            || (open.iter().all(is_unschedulable)
+                && open.len() <= self.unplaced_slots()
+                && self.slots.iter().any(SlotView::has_running_new_task))
     }
 
-    /// Records in the update status why a new task cannot be scheduled, for as long as that lasts.
-    fn record_obstacle(&self, plan: &mut Plan) {
-        let Some(status) = &self.service.update_status else { return };
+    /// Returns why a new task cannot be scheduled, or an empty string if all can.
+    fn obstacle(&self) -> &str {
         let mut new = self.slots.iter().filter(|slot| !slot.is_done(self)).flat_map(|slot| &slot.current);
         let blocked = new.find(|task| task.status.state < TaskState::Assigned && !task.status.error.is_empty());
-        let obstacle = blocked.map(|task| task.status.error.clone()).unwrap_or_default();
-        if obstacle != status.pending_reason {
-            plan.push(Step::SetUpdateStatus {
-                service: self.service.id,
-                status: UpdateStatus { pending_reason: obstacle, ..status.clone() },
-            });
-        }
+        blocked.map_or("", |task| task.status.error.as_str())
+    }
+
+    fn status(&self) -> StatusWriter<'_> {
+        StatusWriter { tables: self.tables, service: self.service, started: self.started, now: self.now }
     }
 
     /// Applies the failure action. Returns `None` if the failure ratio is within the limit.
@@ -392,25 +399,19 @@ impl Update<'_> {
         let mut plan = Plan::default();
         match (rolling_back, self.config.failure_action) {
             (false, FailureAction::Rollback) if self.service.previous_spec.is_some() => {
-                let status = self.status(UpdateState::RollbackStarted, format!("{ROLLED_BACK} {cause}"), self.now);
-                plan.push(Step::RollBack { service: self.service.id, status });
+                plan.push(self.status().roll_back(&cause))
             }
             (false, FailureAction::Rollback) => return None,
-            (false, _) => {
-                plan.push(self.progress(UpdateState::Paused, format!("update paused {cause}"), self.started));
-            }
+            (false, _) => plan.push(self.status().set(UpdateState::Paused, format!("update paused {cause}"))),
             (true, FailureAction::Rollback) => {
-                let text = format!("rollback paused {cause}");
-                plan.push(self.progress(UpdateState::RollbackPaused, text, self.started));
+                plan.push(self.status().set(UpdateState::RollbackPaused, format!("rollback paused {cause}")));
             }
-            (true, _) => {
-                plan.push(self.progress(UpdateState::RollbackPaused, format!("update paused {cause}"), self.started));
-            }
+            (true, _) => plan.push(self.status().set(UpdateState::RollbackPaused, format!("update paused {cause}"))),
         }
         Some(plan)
     }
 
-    /// Marks the update as completed once the monitor period has passed and every node's data path has converged.
+    /// Completes the update once the monitor period has passed.
     fn complete(&self, rolling_back: bool, plan: &mut Plan) {
         let last = self.slots.iter().filter_map(|slot| slot.ran_or_exited_at(self)).max().unwrap_or(self.started);
         let monitor_period = if self.config.delay >= self.config.monitor {
@@ -422,77 +423,10 @@ impl Update<'_> {
             plan.wake_at(last + monitor_period);
             return;
         }
-        let (state, waiting, text) = if rolling_back {
-            (UpdateState::RollbackCompleted, UpdateState::RollbackStarted, "rollback completed")
-        } else {
-            (UpdateState::Completed, UpdateState::Updating, "update completed")
-        };
-        let lagging = (self.lagging)();
-        let mut text = self.with_cause(text);
-        if !lagging.is_empty() {
-            let names = node_names(self.tables, &lagging);
-            if self.now < last + monitor_period + CONVERGENCE_MAX {
-                let text = self.with_cause(&format!("waiting for {names} to confirm the new service routing"));
-                let status = self.status(waiting, text, self.started);
-                if self.service.update_status.as_ref() != Some(&status) {
-                    plan.push(Step::SetUpdateStatus { service: self.service.id, status });
-                }
-                plan.wake_at(self.now + CONVERGENCE_POLL);
-                return;
-            }
-            text = format!("{text}, but {names} did not confirm the new service routing");
-        }
-        let unreachable = self.unreachable_nodes();
-        if !unreachable.is_empty() {
-            let names = node_names(self.tables, &unreachable);
-            text = format!("{text}; unreachable nodes may still route connections to stopped tasks: {names}");
-        }
-        let mut status = self.status(state, text, self.started);
-        status.completed_at = Some(self.now);
-        plan.push(Step::SetUpdateStatus { service: self.service.id, status });
-    }
-
-    /// Appends the cause of a rollback, so that the final status still shows it.
-    fn with_cause(&self, text: &str) -> String {
-        let message = self.service.update_status.as_ref().map_or("", |status| status.message.as_str());
-        match message.find(ROLLED_BACK).and_then(|at| message[at..].split(';').next()) {
-            Some(cause) => format!("{text}: {cause}"),
-            None => text.to_owned(),
-        }
-    }
-
-    /// Returns the unreachable nodes that may still forward the service's published ports with stale rules.
-    fn unreachable_nodes(&self) -> Vec<NodeId> {
-        let is_unreachable = |node: &&Arc<Node>| {
-            matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
-                && self.now.since(node.status.since) < ORPHAN_AFTER
-        };
-        let is_published = !self.service.spec.endpoint.ports.is_empty();
-        self.tables.nodes().filter(|node| is_published && is_unreachable(node)).map(|node| node.id).collect()
-    }
-
-    fn progress(&self, state: UpdateState, message: impl Into<String>, started_at: Timestamp) -> Step {
-        Step::SetUpdateStatus { service: self.service.id, status: self.status(state, message, started_at) }
-    }
-
-    fn status(&self, state: UpdateState, message: impl Into<String>, started_at: Timestamp) -> UpdateStatus {
-        let known = self.service.update_status.as_ref();
-        let stopped_first = known.map(|status| status.stopped_first.clone()).unwrap_or_default();
-        let message = with_conflict(message.into(), &stopped_first);
-        let abandoned_image = known.map(|status| status.abandoned_image.clone()).unwrap_or_default();
-        UpdateStatus { stopped_first, abandoned_image, ..UpdateStatus::new(state, message, started_at) }
+        self.status().complete(rolling_back, &(self.lagging)(), last + monitor_period, plan);
     }
 }
 
 fn fits_nowhere(task: &Task) -> bool {
     task.status.state == TaskState::Pending && !task.status.error.is_empty()
-}
-
-const ROLLED_BACK: &str = "update rolled back";
-
-fn with_conflict(message: String, conflict: &str) -> String {
-    if conflict.is_empty() {
-        return message;
-    }
-    format!("{message}; old tasks were stopped before new ones started because of a conflict: {conflict}")
 }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use shoal_proto::model::{GenericAmount, GenericResources, Node, PortProtocol, ResourceReservations, Task, TaskState};
+use shoal_proto::model::{
+    GenericAmount, GenericResources, Node, PortProtocol, ResourceReservations, Resources, Task, TaskState,
+};
 
 /// The resources that the tasks on one node use.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -54,15 +56,20 @@ impl NodeLoad {
         self.bridged += u64::from(is_bridged(task));
         self.reserved.nano_cpus += reservations.nano_cpus;
         self.reserved.memory_bytes += reservations.memory_bytes;
-        for (kind, amount) in &task.generic {
+        self.add_generic(&task.generic);
+        for port in task.host_ports.iter().filter(|port| port.published_port != 0) {
+            *self.host_ports.entry((port.protocol, port.published_port)).or_default() += 1;
+        }
+    }
+
+    /// Marks generic resources as allocated.
+    pub(crate) fn add_generic(&mut self, generic: &GenericResources) {
+        for (kind, amount) in generic {
             let usage = self.generic.entry(kind.clone()).or_default();
             usage.count += amount.count();
             if let GenericAmount::Names(names) = amount {
                 names.iter().for_each(|name| *usage.names.entry(name.clone()).or_default() += 1);
             }
-        }
-        for port in task.host_ports.iter().filter(|port| port.published_port != 0) {
-            *self.host_ports.entry((port.protocol, port.published_port)).or_default() += 1;
         }
     }
 
@@ -97,11 +104,12 @@ impl NodeLoad {
         }
     }
 
-    /// Picks the requested generic resources from those that are free on the node. Returns `None` if there are too few.
+    /// Picks the requested generic resources from those that are free on the node. Returns `None` if there are too few,
+    /// or a named unit is not free.
     #[must_use]
-    pub fn pick_generic(&self, node: &Node, wanted: &BTreeMap<String, u64>) -> Option<GenericResources> {
+    pub fn pick_generic(&self, node: &Node, wanted: &Resources) -> Option<GenericResources> {
         let nothing = GenericUsage::default();
-        let pick = |(kind, count): (&String, &u64)| {
+        let pick = |(kind, count): (&String, u64)| {
             let usage = self.generic.get(kind).unwrap_or(&nothing);
             let free = match node.description.generic.get(kind)? {
                 GenericAmount::Count(all) => GenericAmount::Count(all.saturating_sub(usage.count)),
@@ -109,9 +117,17 @@ impl NodeLoad {
                     GenericAmount::Names(all.iter().filter(|name| !usage.names.contains_key(*name)).cloned().collect())
                 }
             };
-            Some((kind.clone(), free.first_n(*count)?))
+            let picked = match (wanted.named_generic.get(kind), &free) {
+                (None, _) => free.first_n(count)?,
+                (Some(named), GenericAmount::Names(free)) if named.is_subset(free) => {
+                    let units = named.iter().chain(free.difference(named)).take(usize::try_from(count).ok()?);
+                    Some(GenericAmount::Names(units.cloned().collect())).filter(|picked| picked.count() == count)?
+                }
+                (Some(_), _) => return None,
+            };
+            Some((kind.clone(), picked))
         };
-        wanted.iter().filter(|(_, count)| **count > 0).map(pick).collect()
+        wanted.generic_counts().filter(|(_, count)| *count > 0).map(pick).collect()
     }
 
     /// Returns whether no resources are in use.
@@ -141,9 +157,25 @@ mod tests {
         let mut node = new_node(NodeId::from_random(1), Role::Worker, Default::default(), Timestamp(0));
         node.description =
             NodeDescription { generic: [("gpu".to_owned(), gpus(&["a", "b"]))].into(), ..node.description };
-        let share = |load: &NodeLoad| load.pick_generic(&node, &[("gpu".to_owned(), 1)].into());
+        let one = Resources { generic: [("gpu".to_owned(), 1)].into(), ..Resources::default() };
+        let share = |load: &NodeLoad| load.pick_generic(&node, &one);
         assert_eq!(share(&load), Some([("gpu".to_owned(), gpus(&["b"]))].into()));
         load.subtract(&task());
         assert!(load.generic.is_empty());
+    }
+
+    #[test]
+    fn named_units_are_picked_in_addition_to_the_count() {
+        let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
+        let gpus = |units: &[&str]| GenericResources::from([("gpu".to_owned(), GenericAmount::Names(names(units)))]);
+        let mut node = new_node(NodeId::from_random(1), Role::Worker, Default::default(), Timestamp(0));
+        node.description.generic = gpus(&["a", "b", "c"]);
+        let pick = |count: u64, named: &str| {
+            let (generic, named_generic) =
+                ([("gpu".to_owned(), count)].into(), [("gpu".to_owned(), names(&[named]))].into());
+            NodeLoad::default().pick_generic(&node, &Resources { generic, named_generic, ..Resources::default() })
+        };
+        assert_eq!((pick(0, "c"), pick(1, "c")), (Some(gpus(&["c"])), Some(gpus(&["a", "c"]))));
+        assert_eq!((pick(3, "c"), pick(0, "d")), (None, None));
     }
 }

@@ -122,6 +122,12 @@ impl PendingState {
         if self.tables.node(id).is_some_and(|old| is_same(old, &mut node, old.meta, |node| &mut node.meta)) {
             return;
         }
+        self.rewrite_node(node);
+    }
+
+    /// Writes a node even if it is unchanged, which raises its version.
+    pub(crate) fn rewrite_node(&mut self, node: Node) {
+        let id = node.id;
         let after = Some(self.stamp().apply(Arc::new(node), |object| &mut object.meta));
         let before = self.tables.set_node(id, after.clone());
         self.record_original(ObjectKey::Node(id), Stored::Node(before.clone()));
@@ -171,6 +177,12 @@ impl PendingState {
         if self.tables.service(id).is_some_and(|old| is_same(old, &mut service, old.meta, |it| &mut it.meta)) {
             return;
         }
+        self.rewrite_service(service);
+    }
+
+    /// Writes a service even if it is unchanged, which raises its version.
+    pub(crate) fn rewrite_service(&mut self, service: Service) {
+        let id = service.id;
         self.weight += most_ports(&service) / PORTS_PER_WEIGHT;
         let after = Some(self.stamp().apply(Arc::new(service), |object| &mut object.meta));
         let before = self.tables.set_service(id, after.clone());

@@ -7,16 +7,19 @@
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AssignmentDiff, ClusterSpec, ContainerSpec, ControlRequest, MountKind, NetworkSpec, NodeSpec, Privileges,
-    SecretOrConfigSpec, ServiceMode, ServiceSpec, TaskSpec, TmpfsOptions, VolumeSpec,
+    AssignmentDiff, ClusterSpec, ContainerSpec, ControlRequest, EndpointOptions, MountKind, NetworkSpec, NodeSpec,
+    Privileges, Resources, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode, ServiceSpec,
+    TaskSpec, TmpfsOptions, VolumeSpec,
 };
+use shoal_syntax::host_access::HostAccess;
 
 use crate::ObjectKey;
 use crate::admission::is_encrypted_by_yaml_boolean;
-use crate::store::Write;
+use crate::store::{Tables, Write};
 
 const V1: FormatVersion = FormatVersion::V1;
 const V3: FormatVersion = FormatVersion::V3;
+const V4: FormatVersion = FormatVersion::V4;
 
 /// The version that the managers need for the writes that a request causes.
 pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
@@ -24,7 +27,10 @@ pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
     match request {
         Request::UpdateCluster { spec, .. } => for_cluster(spec),
         Request::UpdateNode { spec, .. } => for_node(spec),
-        Request::CreateService { spec } | Request::UpdateService { spec, .. } => for_service(spec),
+        Request::CreateService { spec } | Request::UpdateService { spec, .. } => {
+            // An older leader would schedule the tasks on nodes that ignore the labels.
+            for_service(spec).max(for_labels(&spec.task.container))
+        }
         Request::CreateNetwork { spec } => for_network(spec),
         Request::CreateSecretOrConfig { spec, .. } | Request::UpdateSecretOrConfig { spec, .. } => {
             for_secret_or_config(spec)
@@ -96,9 +102,41 @@ pub(crate) fn withhold_unreadable(diff: &mut AssignmentDiff, supported: FormatVe
 
 /// The version that a worker needs to run a task.
 pub(crate) fn for_task(spec: &TaskSpec) -> FormatVersion {
-    let TaskSpec { container, resources: _, restart: _, placement: _, networks: _, log_driver: _, force_update: _ } =
-        spec;
-    for_container(container)
+    for_task_fields(spec).max(for_labels(&spec.container))
+}
+
+/// The version that a worker needs to run a task and to create its networks.
+pub(crate) fn for_placement(tables: &Tables, spec: &TaskSpec) -> FormatVersion {
+    let mut networks = spec.networks.iter().filter_map(|attachment| tables.resolve_network(&attachment.target));
+    for_task(spec).max(if networks.any(|network| network.spec.configures_each_host()) { V4 } else { V1 })
+}
+
+fn for_task_fields(spec: &TaskSpec) -> FormatVersion {
+    let TaskSpec { container, resources, restart: _, placement: _, networks, log_driver: _, force_update: _ } = spec;
+    // An older worker would reject the task.
+    let mut options = networks.iter().flat_map(|attachment| attachment.driver_options.keys());
+    let for_options = if options.any(|key| EndpointOptions::is_foreign(key)) { V4 } else { V1 };
+    for_container(container).max(for_resources(resources)).max(for_options)
+}
+
+/// Labels are not part of [`for_write`]: an older release may have stored them, and the leader must be able to write such
+/// a service while older managers remain.
+fn for_labels(spec: &ContainerSpec) -> FormatVersion {
+    if HostAccess::is_requested(&spec.labels) { V4 } else { V1 }
+}
+
+fn for_resources(resources: &Resources) -> FormatVersion {
+    let Resources { named_generic, limits: _, reservations: _, generic: _, swap_bytes: _, memory_swappiness: _ } =
+        resources;
+    if named_generic.is_empty() { V1 } else { V4 }
+}
+
+/// An older worker would not resolve `..` in the target.
+fn for_reference(reference: &SecretOrConfigRef) -> FormatVersion {
+    match &reference.target {
+        SecretOrConfigTarget::File(file) if file.name.split('/').any(|segment| segment == "..") => V4,
+        SecretOrConfigTarget::File(_) | SecretOrConfigTarget::Runtime => V1,
+    }
 }
 
 #[rustfmt::skip]
@@ -107,9 +145,10 @@ fn for_container(spec: &ContainerSpec) -> FormatVersion {
         mounts, image: _, labels: _, command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _,
         privileges, init: _, stop_signal: _, tty: _, open_stdin: _, read_only: _, stop_grace_period: _,
         health_check: _, hosts: _, dns: _, sysctls: _, capability_add: _, capability_drop: _, ulimits: _,
-        oom_score_adj: _, pull_credentials: _, secrets_and_configs: _,
+        oom_score_adj: _, pull_credentials: _, secrets_and_configs,
     } = spec;
-    mounts.iter().map(|mount| for_mount(&mount.kind)).fold(for_privileges(privileges), Ord::max)
+    let mounts = mounts.iter().map(|mount| for_mount(&mount.kind));
+    mounts.chain(secrets_and_configs.iter().map(for_reference)).fold(for_privileges(privileges), Ord::max)
 }
 
 fn for_privileges(privileges: &Privileges) -> FormatVersion {
@@ -128,14 +167,15 @@ fn for_mount(kind: &MountKind) -> FormatVersion {
 }
 
 fn for_service(spec: &ServiceSpec) -> FormatVersion {
-    let ServiceSpec { task, mode, name: _, labels: _, update: _, rollback: _, endpoint: _ } = spec;
+    // An older manager drops `given_parts`, which changes only how the API shows the spec.
+    let ServiceSpec { task, mode, name: _, labels: _, update: _, rollback: _, endpoint: _, given_parts: _ } = spec;
     let for_mode = match mode {
         ServiceMode::Replicated { .. }
         | ServiceMode::Global
         | ServiceMode::ReplicatedJob { .. }
         | ServiceMode::GlobalJob => V1,
     };
-    for_task(task).max(for_mode)
+    for_task_fields(task).max(for_mode)
 }
 
 #[rustfmt::skip]
@@ -158,6 +198,9 @@ fn for_network(spec: &NetworkSpec) -> FormatVersion {
         name: _, labels: _, driver: _, driver_options: _, ingress: _, attachable: _, internal: _, ipam: _, reserved: _,
         families: _, per_host: _,
     } = spec;
+    if spec.configures_each_host() {
+        return V4;
+    }
     // An older manager would treat the network as unencrypted.
     if is_encrypted_by_yaml_boolean(spec) { V3 } else { V1 }
 }

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use shoal_manager_core::{Input, RequestId};
 use shoal_proto::model::{
-    AT_MOST_ONE, ControlErrorKind, ControlReply, ControlRequest, Mount, MountKind, PortConfig, Rollback, ServiceMode,
-    ServiceSpec, Task, TaskFilter, TaskState, TaskStatus, UpdateOrder, UpdateState, VolumeOptions,
+    AT_MOST_ONE, ControlErrorKind, ControlReply, ControlRequest, GivenParts, Mount, MountKind, NodeState, PortConfig,
+    Rollback, ServiceMode, ServiceSpec, Task, TaskFilter, TaskState, TaskStatus, UpdateOrder, UpdateState,
+    VolumeOptions,
 };
 
-use super::host::{Host, get, web};
+use super::host::{Host, get, node, web};
 
 fn host_with_running(spec: ServiceSpec) -> Host {
     let mut host = Host::swarm();
@@ -91,14 +92,16 @@ fn at_most_one_task_waits_for_task_of_removed_service_with_same_name() {
 }
 
 #[test]
-fn unchanged_spec_is_a_no_op_and_stale_update_lists_changed_fields() {
+fn unchanged_spec_only_raises_the_version_and_stale_update_lists_changed_fields() {
     let mut host = host_with_running(web(2));
     let seen = get(&mut host).service.meta.version;
-    let index = host.plane.tables().index();
-    let same = update(&mut host, web(2), seen);
+    let given = GivenParts(Some(["UpdateConfig".to_owned()].into()));
+    let same = update(&mut host, ServiceSpec { given_parts: given.clone(), ..web(2) }, seen);
     host.request(same).unwrap();
-    assert_eq!(host.plane.tables().index(), index, "nothing is written");
-    assert_eq!(get(&mut host).service.previous_spec, None, "there is still nothing to roll back to");
+    let service = get(&mut host).service;
+    assert!(service.meta.version > seen);
+    assert_eq!((service.spec.given_parts.0, service.update_status), (given.0, None));
+    assert_eq!(service.previous_spec, None, "there is still nothing to roll back to");
 
     let mut other = web(2);
     other.task.container.image = "reg.example/web:2".to_owned();
@@ -112,6 +115,60 @@ fn unchanged_spec_is_a_no_op_and_stale_update_lists_changed_fields() {
     assert!(error.message.starts_with("update out of sequence") && error.message.ends_with(fields), "{error:?}");
     let again = update(&mut host, other, seen);
     host.request(again).unwrap();
+}
+
+#[test]
+fn unchanged_node_spec_raises_the_version() {
+    let mut host = Host::swarm();
+    let mut label = || {
+        host.label("a", "b");
+        host.plane.tables().node(node()).unwrap().meta.version
+    };
+    assert!(label() < label());
+}
+
+#[test]
+fn adding_a_port_completes_an_update_without_replacing_tasks() {
+    let mut host = host_with_running(web(2));
+    let port = PortConfig { published_port: 9090, ..web(0).endpoint.ports.remove(0) };
+    change(&mut host, |spec| spec.endpoint.ports.push(port));
+    let state = |host: &mut Host| get(host).service.update_status.map(|status| status.state);
+    assert_eq!(state(&mut host), Some(UpdateState::Updating));
+    host.advance(Duration::from_secs(6));
+    assert_eq!(state(&mut host), Some(UpdateState::Completed));
+    assert_eq!((host.plane.tables().task_count(), host.running()), (2, 2));
+}
+
+#[test]
+fn evicted_task_keeps_the_reason_after_it_stops() {
+    let (mut host, mut spec) = (Host::swarm(), web(1));
+    host.label("room", "yes");
+    spec.task.placement.constraints.push("node.labels.room==yes".to_owned());
+    host.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    host.report(TaskState::Running);
+    host.label("room", "no");
+    assert_eq!((host.plane.tables().task_count(), host.running()), (2, 1), "it runs until its worker stops it");
+    host.report(TaskState::Running);
+    let evicted = host.plane.tables().tasks().find(|task| task.status.state == TaskState::Shutdown).unwrap();
+    assert_eq!(evicted.status.error, "assigned node no longer meets constraints");
+}
+
+#[test]
+fn global_task_of_a_down_node_is_not_shown_as_running() {
+    let host = host_with_running(ServiceSpec { mode: ServiceMode::Global, ..web(1) });
+    let mut host = host
+        .restart_with(|pending_state| pending_state.change_node(node(), |node| node.status.state = NodeState::Down));
+    let shown = |host: &mut Host, desired: TaskState| {
+        let filter = TaskFilter { desired: vec![desired], ..TaskFilter::default() };
+        let Ok(ControlReply::Tasks(tasks)) = host.request(ControlRequest::ListTasks { filter }) else {
+            panic!("expected a task list")
+        };
+        tasks.iter().map(|task| task.status.state).collect::<Vec<_>>()
+    };
+    assert_eq!(shown(&mut host, TaskState::Running), []);
+    assert_eq!(shown(&mut host, TaskState::Shutdown), [TaskState::Orphaned]);
+    host.open();
+    assert_eq!(shown(&mut host, TaskState::Running), [TaskState::Running]);
 }
 
 #[test]

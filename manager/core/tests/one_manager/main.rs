@@ -8,6 +8,7 @@ mod control_characters;
 mod cycles;
 mod dry_run;
 mod host;
+mod host_access;
 mod limits;
 mod networks;
 mod node_grace;

@@ -160,7 +160,8 @@ fn node_local_networks_use_per_host_configuration() {
     host.request(ControlRequest::CreateService { spec: Box::new(both) }).unwrap();
     let sent = |name: &str| host.assignments.tasks.values().find(|sent| sent.task.service_name == name).unwrap();
     let (alone, with_overlay) = (sent("web"), sent("both"));
-    let attachment = HostAttachment { network: lan, name: "lan".to_owned(), config: per_host("c"), internal: false };
+    let attachment =
+        HostAttachment { network: lan, name: "lan".to_owned(), config: per_host("c"), internal: false, spec: None };
     assert_eq!((&alone.per_host, &with_overlay.per_host), (&vec![attachment.clone()], &vec![attachment]));
     assert_eq!((alone.local_network, alone.task.attachments.len()), (LocalNetwork::None, 0));
     assert_eq!((with_overlay.local_network, with_overlay.task.attachments.len()), (LocalNetwork::Bridge, 1));
@@ -168,9 +169,9 @@ fn node_local_networks_use_per_host_configuration() {
     let used = host.request(ControlRequest::RemoveNetwork { reference: "lan".to_owned() }).unwrap_err().message;
     assert!(used.contains("network lan is in use by service"), "{used}");
     spec.name = "odd".to_owned();
-    spec.task.networks[0].driver_options = [("com.example.odd".to_owned(), "1".to_owned())].into();
+    spec.task.networks[0].driver_options = [("com.docker.network.odd".to_owned(), "1".to_owned())].into();
     let odd = host.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap_err().message;
-    assert!(odd.contains("com.example.odd=1"), "{odd}");
+    assert!(odd.contains("com.docker.network.odd=1"), "{odd}");
 }
 
 #[test]

@@ -302,10 +302,10 @@ fn invalid_references_are_all_reported_together() {
     let key = create(&mut host, SecretOrConfigKind::Secret, spec("key", b"one")).unwrap();
     let conf = create(&mut host, SecretOrConfigKind::Config, spec("conf", b"two")).unwrap();
     let mut requested = service_with(&[
-        reference(SecretOrConfigKind::Secret, key, "key", "/etc/both"),
+        reference(SecretOrConfigKind::Secret, key, "key", "../../etc/both"),
         reference(SecretOrConfigKind::Config, conf, "conf", "etc//both"),
         reference(SecretOrConfigKind::Secret, conf, "conf", "c"),
-        reference(SecretOrConfigKind::Config, conf, "renamed", "../up"),
+        reference(SecretOrConfigKind::Config, conf, "renamed", "up/.."),
         SecretOrConfigRef {
             target: SecretOrConfigTarget::Runtime,
             ..reference(SecretOrConfigKind::Secret, key, "key", "")
@@ -329,7 +329,7 @@ fn invalid_references_are_all_reported_together() {
         "config not found: renamed",
         "secret and config references 'key' and 'conf' have a conflicting target: '/etc/both'",
         "and a mount have a conflicting target: '/run/secrets/c'",
-        "File.Name '../up' must be the path of a file",
+        "File.Name 'up/..' must be the path of a file",
         "a secret needs a File target",
         "File.Mode 4755 has bits beyond permissions",
         "ContainerSpec.Hostname '{{.Task.Number}}': unknown field .Task.Number; the available fields are .Service.ID",

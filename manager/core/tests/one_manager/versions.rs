@@ -7,12 +7,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use shoal_manager_core::store::{Command, PendingState, StoreSnapshot};
-use shoal_manager_core::{Input, RequestId, SessionId, version_skew};
+use shoal_manager_core::{Input, RequestId, SessionId, check_request_version, needs_version_check, version_skew};
 use shoal_proto::codec;
 use shoal_proto::format::{FORMAT_VERSION, FormatVersion};
 use shoal_proto::model::{
-    Availability, ControlErrorKind, ControlReply, ControlRequest, Id, Mount, MountKind, NetworkSpec, NodeDescription,
-    NodeId, NodeSpec, NodeState, Role, TaskExplanation, TmpfsOptions,
+    Availability, ControlErrorKind, ControlReply, ControlRequest, Id, LocalDriver, Mount, MountKind,
+    NetworkAttachmentSpec, NetworkDriver, NetworkSpec, NodeDescription, NodeId, NodeSpec, NodeState, PerHost, Role,
+    ServiceSpec, TaskExplanation, TmpfsOptions,
 };
 
 use super::host::{Host, description, node, web};
@@ -86,7 +87,6 @@ fn nothing_newer_is_written_until_every_manager_is_upgraded() {
 
 #[test]
 fn fields_of_version_3_are_refused_until_the_managers_support_them() {
-    assert_eq!(FormatVersion::CURRENT, FormatVersion::V3);
     let (mut unconfined, mut owned) = (web(1), web(1));
     unconfined.task.container.privileges.apparmor_unconfined = true;
     let options = TmpfsOptions { uid: Some(1000), ..TmpfsOptions::default() };
@@ -107,6 +107,71 @@ fn fields_of_version_3_are_refused_until_the_managers_support_them() {
         host.request(request).unwrap();
         assert_eq!(version_in_use(&host), FormatVersion::V3);
     }
+}
+
+fn with_container_label(key: &str, value: &str) -> ServiceSpec {
+    let mut spec = web(1);
+    spec.task.container.labels.insert(key.to_owned(), value.to_owned());
+    spec
+}
+
+fn create_bridge() -> ControlRequest {
+    let per_host = Some(PerHost { driver: LocalDriver::Bridge, configuration: String::new() });
+    let spec =
+        NetworkSpec { name: "local".to_owned(), driver: NetworkDriver::Bridge, per_host, ..NetworkSpec::default() };
+    ControlRequest::CreateNetwork { spec: Box::new(spec) }
+}
+
+#[test]
+fn features_of_version_4_are_refused_until_the_managers_support_them() {
+    assert_eq!(FormatVersion::CURRENT, FormatVersion::V4);
+    let mut named = web(1);
+    named.task.resources.named_generic.insert("gpu".to_owned(), ["a".to_owned()].into());
+    let labels = [("shoal.privileged", "true"), ("shoal.devices", "/dev/fuse"), ("shoal.shm-size", "1g")];
+    let specs = labels.map(|(key, value)| with_container_label(key, value)).into_iter().chain([named]);
+    for request in specs.map(|spec| ControlRequest::CreateService { spec: Box::new(spec) }).chain([create_bridge()]) {
+        let mut host = Host::swarm();
+        host.open_with(described("one", FormatVersion::V3));
+        let error = host.request(request.clone()).unwrap_err();
+        assert_eq!(error.message, "this change requires format version 4 on every manager: upgrade or demote one");
+        let Ok(ControlReply::Nodes(nodes)) = host.request(ControlRequest::ListNodes) else { panic!("expected nodes") };
+        assert!(needs_version_check(&request) && !needs_version_check(&create_web()));
+        assert_eq!(check_request_version(&nodes, &request).unwrap_err().message, error.message);
+        host.open_with(described("one", FormatVersion::V4));
+        host.request(request).unwrap();
+        assert_eq!(version_in_use(&host), FormatVersion::V4);
+    }
+}
+
+#[test]
+fn tasks_of_version_4_are_not_placed_on_older_workers() {
+    let mut on_bridge = web(1);
+    let (target, aliases, driver_options) = ("local".to_owned(), Vec::new(), Default::default());
+    on_bridge.task.networks.push(NetworkAttachmentSpec { target, aliases, driver_options });
+    for mut spec in [with_container_label("shoal.privileged", "true"), on_bridge] {
+        let mut host = Host::swarm();
+        host.open_with(described("one", FormatVersion::V4));
+        let worker = connect_second(&mut host, Role::Worker, FormatVersion::V3);
+        host.request(create_bridge()).unwrap();
+        spec.task.placement.constraints.push("node.role==worker".to_owned());
+        host.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+        let task = |host: &Host| host.plane.tables().tasks().next().unwrap().clone();
+        assert!(task(&host).status.error.contains("format version 4 is not supported"), "{:?}", task(&host));
+        connect_second(&mut host, Role::Worker, FormatVersion::V4);
+        host.advance(Duration::from_millis(100));
+        assert_eq!(task(&host).node, Some(worker));
+    }
+}
+
+#[test]
+fn labels_that_an_older_release_stored_do_not_block_the_leader() {
+    let mut host = Host::swarm();
+    host.request(create_web()).unwrap();
+    let service = host.plane.tables().services().next().unwrap().id;
+    let mut pending_state = PendingState::new(host.plane.tables().clone(), 100, host.now);
+    pending_state.change_service(service, |service| service.spec = with_container_label("shoal.privileged", "true"));
+    pending_state.prepare().unwrap();
+    assert_eq!(pending_state.tables().cluster().unwrap().format_version, FormatVersion::V1);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use shoal_manager_core::Difference;
 use shoal_manager_core::limits::{STOP_GRACE, STOP_WAIT_MARGIN};
+use shoal_manager_core::reconcile::constraint_enforcer::EVICTED;
 use shoal_manager_core::reconcile::scheduler::REBALANCE;
 use shoal_manager_core::store::{Slot, SlotKey, is_active, occupies};
 use shoal_proto::model::{
@@ -329,11 +330,11 @@ impl<'a> TransitionCheck<'a> {
         self.slots().filter(is_blocked).count().min(self.slots().filter(had_no_node).count()) as u64
     }
 
-    /// Returns whether an update replaced the task. Replacing one that exited or lost its node is a restart, and one
-    /// that was not running costs no availability.
+    /// Returns whether an update replaced the task. Replacing one that exited, was evicted or lost its node is a
+    /// restart, and one that was not running costs no availability.
     fn is_replaced_by_update(&self, task: &Task, next: &Task) -> bool {
         let is_taken = task.desired <= TaskState::Complete || self.has_transition(task, Transition::Stops);
-        let ran = task.status.state == TaskState::Running;
+        let ran = task.status.state == TaskState::Running && task.status.error != EVICTED;
         ran && task.spec != next.spec && is_taken && self.has_stable_node(task)
     }
 
@@ -368,6 +369,7 @@ impl<'a> TransitionCheck<'a> {
         let (config, _) = update_of(self.service)?;
         let known = self.service.update_status.as_ref()?;
         let is_replaced = self.task.status.state == TaskState::Running
+            && self.task.status.error != EVICTED
             && self.task.spec.container.image != self.service.spec.task.container.image
             && self.has_stable_node(self.task);
         let is_ordered = config.order == UpdateOrder::StartFirst && known.stopped_first.is_empty();

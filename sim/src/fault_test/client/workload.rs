@@ -142,6 +142,7 @@ pub(super) fn service(rng: &mut SimRng, name: String, (client, theme): (usize, T
         update: update(rng, tight),
         rollback: update(rng, tight),
         endpoint: EndpointSpec { ports, mode: endpoint_mode },
+        ..ServiceSpec::default()
     }
 }
 

@@ -64,9 +64,9 @@ impl<'a> Candidate<'a> {
         let load = self.load.to_mut();
         load.reserved.nano_cpus += reservations.nano_cpus;
         load.reserved.memory_bytes += reservations.memory_bytes;
-        for (kind, count) in &task.spec.resources.generic {
-            load.generic.entry(kind.clone()).or_default().count += count;
-        }
+        // The executor picks the same units when it assigns the task.
+        let generic = load.pick_generic(self.node, &task.spec.resources).unwrap_or_default();
+        load.add_generic(&generic);
         load.active += 1;
         load.bridged += u64::from(is_bridged(task));
         for port in task.host_ports.iter().filter(|port| port.published_port != 0) {

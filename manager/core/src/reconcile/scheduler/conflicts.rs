@@ -25,6 +25,9 @@ pub(crate) fn exclusive_conflict(tables: &Tables, task: &Task, holder: &Task) ->
         FilterReason::Generic { kind, needed, free, .. } => {
             free + holder.generic.get(kind).map_or(0, GenericAmount::count) >= needed
         }
+        FilterReason::NamedGeneric { kind, name, .. } => {
+            matches!(holder.generic.get(kind), Some(GenericAmount::Names(names)) if names.contains(name))
+        }
         FilterReason::Volume(obstacle) => {
             obstacle.cause == ObstacleCause::InUse && tables.task_volumes(holder).next().is_some()
         }

@@ -51,10 +51,23 @@ fn resources<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason
     if wanted.memory_bytes > 0 && wanted.memory_bytes > free {
         return Some(FilterReason::Memory { needed: wanted.memory_bytes, free, all: all.memory_bytes });
     }
-    task.spec.resources.generic.iter().find_map(|(kind, needed)| {
-        let all = node.node.description.generic.get(kind).map_or(0, GenericAmount::count);
+    generic_resources(task, node)
+}
+
+fn generic_resources<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
+    let (wanted, declared) = (&task.spec.resources, &node.node.description.generic);
+    for (kind, names) in &wanted.named_generic {
+        for name in names {
+            let exists = matches!(declared.get(kind), Some(GenericAmount::Names(all)) if all.contains(name));
+            if !exists || node.load.generic.get(kind).is_some_and(|usage| usage.names.contains_key(name)) {
+                return Some(FilterReason::NamedGeneric { kind, name, exists });
+            }
+        }
+    }
+    wanted.generic_counts().find_map(|(kind, needed)| {
+        let all = declared.get(kind).map_or(0, GenericAmount::count);
         let free = all.saturating_sub(node.load.generic.get(kind).map_or(0, |usage| usage.count));
-        (*needed > free).then_some(FilterReason::Generic { kind, needed: *needed, free, all })
+        (needed > free).then_some(FilterReason::Generic { kind, needed, free, all })
     })
 }
 
@@ -103,7 +116,7 @@ fn platform<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<
 }
 
 fn format_version<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
-    let required = required::for_task(&task.spec);
+    let required = required::for_placement(node.tables, &task.spec);
     (node.node.description.format_version < required).then_some(FilterReason::Outdated { required })
 }
 

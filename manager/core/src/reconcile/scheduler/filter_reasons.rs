@@ -41,6 +41,12 @@ pub(super) enum FilterReason<'a> {
         free: u64,
         all: u64,
     },
+    /// A unit that the task reserves by name is in use or, unless `exists`, is not on this node.
+    NamedGeneric {
+        kind: &'a str,
+        name: &'a str,
+        exists: bool,
+    },
     /// The node runs as many tasks as fit on a Linux bridge.
     BridgeFull {
         limit: u32,
@@ -88,9 +94,11 @@ impl FilterReason<'_> {
     pub(super) fn filter(&self) -> PlacementFilter {
         match self {
             Self::Down | Self::Unreachable | Self::DaemonAway | Self::Paused | Self::Drained => PlacementFilter::Ready,
-            Self::Cpus { .. } | Self::Memory { .. } | Self::Generic { .. } | Self::BridgeFull { .. } => {
-                PlacementFilter::Resources
-            }
+            Self::Cpus { .. }
+            | Self::Memory { .. }
+            | Self::Generic { .. }
+            | Self::NamedGeneric { .. }
+            | Self::BridgeFull { .. } => PlacementFilter::Resources,
             Self::VolumeDriver(_) | Self::NetworkDriver(_) | Self::LogDriver(_) => PlacementFilter::Plugin,
             Self::Volume(_) => PlacementFilter::Volumes,
             Self::Constraint { .. } => PlacementFilter::Constraint,
@@ -112,6 +120,8 @@ impl FilterReason<'_> {
             Self::Cpus { needed, .. } => format!("less than {} CPUs free", Cpus(*needed)),
             Self::Memory { needed, .. } => format!("less than {} MiB of memory free", needed >> 20),
             Self::Generic { kind, needed, .. } => format!("less than {needed} {kind} free"),
+            Self::NamedGeneric { kind, name, exists: true } => format!("{kind} {name} is taken"),
+            Self::NamedGeneric { kind, name, exists: false } => format!("no {kind} {name}"),
             Self::VolumeDriver(driver) => format!("no volume driver {driver}"),
             Self::Volume(obstacle) => obstacle.detail(),
             Self::NetworkDriver(driver) => format!("no network driver {driver}"),
@@ -140,6 +150,7 @@ impl FilterReason<'_> {
             Self::Generic { kind, needed, free, all } => {
                 (format!("{needed} {kind}"), format!("{free} of {all} {kind}"))
             }
+            Self::NamedGeneric { kind, name, .. } => (format!("{kind} {name}"), self.detail()),
             Self::BridgeFull { limit } => ("1 bridge port".to_owned(), format!("0 of {limit} bridge ports")),
             Self::VolumeDriver(driver) => (format!("volume driver {driver}"), drivers(node, "Volume")),
             Self::Volume(obstacle) => (format!("volume {}", obstacle.source), obstacle.detail()),
@@ -179,12 +190,14 @@ impl FilterReason<'_> {
             }
             Self::Cpus { needed, all, .. } | Self::Memory { needed, all, .. } => (Effort::Spec, needed - all),
             Self::Generic { needed, all, .. } if needed <= all => (Effort::FreeCapacity, 0),
+            Self::NamedGeneric { exists: true, .. } => (Effort::FreeCapacity, 0),
             Self::Generic { all, .. } if *all > 0 => (Effort::Spec, 0),
             Self::Constraint { .. } | Self::MaxReplicas { .. } | Self::HostPort { .. } => (Effort::Spec, 0),
             Self::BridgeFull { .. } => (Effort::FreeCapacity, 1),
             Self::Unreachable | Self::DaemonAway | Self::Down => (Effort::Repair, 0),
             Self::Volume(obstacle) if obstacle.cause > ObstacleCause::OutsideTopology => (Effort::FreeCapacity, 0),
             Self::Generic { .. }
+            | Self::NamedGeneric { .. }
             | Self::Volume(_)
             | Self::NetworkDriver(_)
             | Self::VolumeDriver(_)
@@ -211,6 +224,10 @@ impl FilterReason<'_> {
                 format!("start shoald with --node-generic-resource {kind}=... on a host that has {kind}")
             }
             Self::Generic { kind, all, .. } => format!("reserve at most the {all} {kind} that {name} has"),
+            Self::NamedGeneric { kind, name: unit, exists: true } => format!("free {kind} {unit} on {name}"),
+            Self::NamedGeneric { kind, name: unit, exists: false } => {
+                format!("start shoald with --node-generic-resource {kind}={unit} on the host that has it")
+            }
             Self::MaxReplicas { limit, .. } => format!("allow more than {limit} replicas per node, or add a node"),
             Self::HostPort { port, .. } => {
                 format!("publish a port other than {port}, or use ingress mode, or add a node")

@@ -2,7 +2,7 @@
 //!
 //! The number of the service's tasks already on a node is not included; the scheduling pass checks that separately.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{MountKind, Placement, Platform, PortConfig, ResourceReservations, Task, TaskId};
@@ -16,6 +16,7 @@ pub(super) struct Requirements<'a> {
     /// Nano-CPUs and bytes of memory.
     resources: (i64, i64),
     generic: &'a BTreeMap<String, u64>,
+    named_generic: &'a BTreeMap<String, BTreeSet<String>>,
     constraints: &'a [String],
     platforms: &'a [Platform],
     host_ports: &'a [PortConfig],
@@ -40,6 +41,7 @@ impl<'a> Requirements<'a> {
         Self {
             resources: (nano_cpus, memory_bytes),
             generic: &task.spec.resources.generic,
+            named_generic: &task.spec.resources.named_generic,
             constraints,
             platforms,
             host_ports: &task.host_ports,

@@ -1,0 +1,118 @@
+//! Writes a service's update status: its state, and a message that keeps the causes of what happened earlier.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{Node, NodeId, NodeState, Service, Timestamp, UpdateState, UpdateStatus};
+
+use crate::limits::{CONVERGENCE_MAX, CONVERGENCE_POLL, ORPHAN_AFTER};
+use crate::reconcile::plan::{Plan, Step};
+use crate::reconcile::predicates::node_names;
+use crate::store::Tables;
+
+/// The message of an update that has just started.
+pub(crate) const IN_PROGRESS: &str = "update in progress";
+
+const ROLLED_BACK: &str = "update rolled back";
+
+/// Plans the changes to the status of one update.
+pub(super) struct StatusWriter<'a> {
+    pub(super) tables: &'a Tables,
+    pub(super) service: &'a Service,
+    /// When the update started.
+    pub(super) started: Timestamp,
+    pub(super) now: Timestamp,
+}
+
+impl StatusWriter<'_> {
+    pub(super) fn set(&self, state: UpdateState, message: impl Into<String>) -> Step {
+        self.store(self.status(state, message))
+    }
+
+    pub(super) fn roll_back(&self, cause: &str) -> Step {
+        let status = self.status(UpdateState::RollbackStarted, format!("{ROLLED_BACK} {cause}"));
+        Step::RollBack { service: self.service.id, status: UpdateStatus { started_at: self.now, ..status } }
+    }
+
+    /// Records why old tasks stop first despite a start-first order.
+    pub(super) fn record_conflict(&self, conflict: &str, plan: &mut Plan) {
+        let known = self.service.update_status.as_ref().filter(|status| status.stopped_first.is_empty());
+        let Some(status) = known.cloned() else { return };
+        let message = with_conflict(status.message.clone(), conflict);
+        plan.push(self.store(UpdateStatus { message, stopped_first: conflict.to_owned(), ..status }));
+    }
+
+    /// Records why a new task cannot be scheduled. An empty `obstacle` clears the reason.
+    pub(super) fn record_obstacle(&self, obstacle: &str, plan: &mut Plan) {
+        if let Some(status) = self.service.update_status.as_ref().filter(|status| status.pending_reason != obstacle) {
+            plan.push(self.store(UpdateStatus { pending_reason: obstacle.to_owned(), ..status.clone() }));
+        }
+    }
+
+    /// Marks the update as completed once every node's data path has converged. `lagging` are the nodes that have not;
+    /// they get a limited time after `monitored_until`.
+    pub(super) fn complete(&self, rolling_back: bool, lagging: &[NodeId], monitored_until: Timestamp, plan: &mut Plan) {
+        let (state, waiting, text) = if rolling_back {
+            (UpdateState::RollbackCompleted, UpdateState::RollbackStarted, "rollback completed")
+        } else {
+            (UpdateState::Completed, UpdateState::Updating, "update completed")
+        };
+        let mut text = self.with_cause(text);
+        if !lagging.is_empty() {
+            let names = node_names(self.tables, lagging);
+            if self.now < monitored_until + CONVERGENCE_MAX {
+                let text = self.with_cause(&format!("waiting for {names} to confirm the new service routing"));
+                let status = self.status(waiting, text);
+                if self.service.update_status.as_ref() != Some(&status) {
+                    plan.push(self.store(status));
+                }
+                plan.wake_at(self.now + CONVERGENCE_POLL);
+                return;
+            }
+            text = format!("{text}, but {names} did not confirm the new service routing");
+        }
+        let unreachable = self.unreachable_nodes();
+        if !unreachable.is_empty() {
+            let names = node_names(self.tables, &unreachable);
+            text = format!("{text}; unreachable nodes may still route connections to stopped tasks: {names}");
+        }
+        plan.push(self.store(UpdateStatus { completed_at: Some(self.now), ..self.status(state, text) }));
+    }
+
+    /// Appends the cause of a rollback, so that the final status still shows it.
+    fn with_cause(&self, text: &str) -> String {
+        let message = self.service.update_status.as_ref().map_or("", |status| status.message.as_str());
+        match message.find(ROLLED_BACK).and_then(|at| message[at..].split(';').next()) {
+            Some(cause) => format!("{text}: {cause}"),
+            None => text.to_owned(),
+        }
+    }
+
+    /// Returns the unreachable nodes that may still forward the service's published ports with stale rules.
+    fn unreachable_nodes(&self) -> Vec<NodeId> {
+        let is_unreachable = |node: &&Arc<Node>| {
+            matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
+                && self.now.since(node.status.since) < ORPHAN_AFTER
+        };
+        let is_published = !self.service.spec.endpoint.ports.is_empty();
+        self.tables.nodes().filter(|node| is_published && is_unreachable(node)).map(|node| node.id).collect()
+    }
+
+    fn status(&self, state: UpdateState, message: impl Into<String>) -> UpdateStatus {
+        let known = self.service.update_status.as_ref();
+        let stopped_first = known.map(|status| status.stopped_first.clone()).unwrap_or_default();
+        let message = with_conflict(message.into(), &stopped_first);
+        let abandoned_image = known.map(|status| status.abandoned_image.clone()).unwrap_or_default();
+        UpdateStatus { stopped_first, abandoned_image, ..UpdateStatus::new(state, message, self.started) }
+    }
+
+    fn store(&self, status: UpdateStatus) -> Step {
+        Step::SetUpdateStatus { service: self.service.id, status }
+    }
+}
+
+fn with_conflict(message: String, conflict: &str) -> String {
+    if conflict.is_empty() {
+        return message;
+    }
+    format!("{message}; old tasks were stopped before new ones started because of a conflict: {conflict}")
+}
