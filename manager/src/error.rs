@@ -13,12 +13,13 @@ use crate::wal::LogError;
 /// An error that prevented a manager from starting or continuing.
 #[derive(Debug, thiserror::Error)]
 pub enum ManagerError {
-    #[error("failed to listen on {address}: choose another --listen-addr, or stop the process that uses it")]
-    Listen {
-        address: SocketAddr,
-        #[source]
-        source: io::Error,
-    },
+    /// The message starts with Docker's, including its lower-case description of the cause.
+    #[error(
+        "manager stopped: failed to listen on remote API address: listen tcp {address}: bind: {}; choose another \
+         --listen-addr, or stop the process that uses it",
+        cause.to_string().to_lowercase()
+    )]
+    Listen { address: SocketAddr, cause: io::Error },
     #[error("failed to access the Raft log")]
     Log(#[from] LogError),
     /// The log contains data that this version cannot decode.

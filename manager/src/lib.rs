@@ -43,7 +43,10 @@ pub use handle::{LocalStatus, ManagerHandle, MemberStatus};
 pub use log_broker::{LogLine, LogLines, LogStream};
 pub use manager::{Manager, ManagerExit};
 pub use member_file::MemberFileError;
-pub use shoal_manager_core::{Change, ChangeSet, Difference, Leadership, Member, version_skew, watch_interval};
+pub use shoal_manager_core::{
+    Change, ChangeSet, Difference, Leadership, Member, check_request_version, needs_version_check, version_skew,
+    watch_interval,
+};
 
 #[cfg(test)]
 mod formats;

@@ -25,7 +25,7 @@ use crate::handle::ManagerHandle;
 use crate::limits::REQUEST_TIMEOUT;
 use crate::member_file::{MemberFile, MemberFileError};
 use crate::wal::FileLog;
-use join::request_join;
+use join::{request_join, request_removal};
 use launch::{Parts, launch};
 
 /// A running manager. Dropping it stops it immediately.
@@ -109,6 +109,19 @@ impl Manager {
         launch(&config, Parts { log, restored, member, server, address, stop })
     }
 
+    /// Removes this node from the swarm after its first [`Manager::join`] failed, so that the record that came with its
+    /// certificate is not left behind. A failure is only logged.
+    pub async fn withdraw(config: &ManagerConfig, remotes: &[String]) {
+        for remote in remotes {
+            match request_removal(config, remote).await {
+                Ok(()) => return,
+                Err(error) => {
+                    tracing::warn!(remote, error = error.message(), "failed to remove this node after its failed join")
+                }
+            }
+        }
+    }
+
     /// Starts the manager from the state in its data directory.
     pub async fn start(config: ManagerConfig) -> Result<Self, ManagerError> {
         let member = own_member(&config)?;
@@ -188,7 +201,7 @@ fn open_empty_log(config: &ManagerConfig) -> Result<(FileLog, Restored), Manager
 }
 
 async fn bind_server(config: &ManagerConfig) -> Result<(GrpcServer, SocketAddr, CancellationToken), ManagerError> {
-    let listen = |source| ManagerError::Listen { address: config.listen, source };
+    let listen = |cause| ManagerError::Listen { address: config.listen, cause };
     let listener = TcpListener::bind(config.listen).await.map_err(listen)?;
     let address = listener.local_addr().map_err(listen)?;
     let stop = CancellationToken::new();

@@ -26,9 +26,14 @@ pub struct JoinToken {
 #[derive(Clone, Copy)]
 pub struct TokenSecret(pub u128);
 
-/// A token is malformed or belongs to a different swarm.
+/// A token is missing, is malformed or belongs to a different swarm.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
+    #[error(
+        "A valid join token is necessary to join this cluster: pass the one that 'swarm join-token' prints on a manager \
+         with --token"
+    )]
+    Missing,
     #[error(
         "invalid join token: expected SWMTKN-1-<50 characters>-<25 characters>, using 0-9 and a-z; \
          copy the whole token that 'swarm join-token' prints"
@@ -84,6 +89,9 @@ impl FromStr for JoinToken {
     type Err = TokenError;
 
     fn from_str(text: &str) -> Result<Self, TokenError> {
+        if text.trim().is_empty() {
+            return Err(TokenError::Missing);
+        }
         let rest = text.trim().strip_prefix(PREFIX).ok_or(TokenError::Malformed)?;
         let (digest, secret) = rest.split_once('-').ok_or(TokenError::Malformed)?;
         let base36 = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase());
@@ -145,7 +153,8 @@ mod tests {
     #[test]
     fn rejects_malformed_tokens() {
         let good = JoinToken::new("root", TokenSecret(5)).to_text().0;
-        for bad in ["", "SWMTKN-1-", "SWMTKN-2-x-y", &good[1..], &good[..good.len() - 1], &good.to_uppercase()] {
+        assert_eq!(" ".parse::<JoinToken>(), Err(TokenError::Missing));
+        for bad in ["SWMTKN-1-", "SWMTKN-2-x-y", &good[1..], &good[..good.len() - 1], &good.to_uppercase()] {
             assert_eq!(bad.parse::<JoinToken>(), Err(TokenError::Malformed), "{bad}");
         }
     }

@@ -141,7 +141,7 @@ fn role_of_token(presented: &str, cluster: &Cluster) -> Result<Role, Status> {
         (true, _) => Ok(Role::Manager),
         (false, true) => Ok(Role::Worker),
         (false, false) => Err(Status::permission_denied(
-            "a valid join token is necessary to join this swarm: this token is for another swarm or was rotated; \
+            "A valid join token is necessary to join this cluster: this token is for another swarm or was rotated; \
              print the current one with 'swarm join-token worker' on a manager",
         )),
     }

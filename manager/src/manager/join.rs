@@ -1,13 +1,16 @@
-//! Requests admission to a swarm's Raft group.
+//! Requests admission to a swarm's Raft group, or the removal of a node that was not admitted.
 
 use std::sync::Arc;
 use std::time::Instant;
 
+use shoal_proto::codec::{decode, encode};
 use shoal_proto::format::FORMAT_VERSION;
-use shoal_proto::grpc::JoinRequest;
+use shoal_proto::grpc::control_client::ControlClient;
+use shoal_proto::grpc::control_response::Outcome;
 use shoal_proto::grpc::raft_client::RaftClient;
-use shoal_proto::model::{ControlError, ControlErrorKind};
-use tokio::time::sleep;
+use shoal_proto::grpc::{ControlCall, JoinRequest};
+use shoal_proto::model::{ControlError, ControlErrorKind, ControlRequest};
+use tokio::time::{sleep, timeout};
 use tonic::{Code, Request, Status};
 
 use crate::config::ManagerConfig;
@@ -62,4 +65,22 @@ async fn try_to_join(
     });
     request.set_timeout(REQUEST_TIMEOUT);
     Ok(RaftClient::new(channel).join(request).await?.into_inner().raft_id)
+}
+
+/// Asks the manager at `remote` to remove this node. The leader refuses if the node has become a Raft member.
+pub(super) async fn request_removal(config: &ManagerConfig, remote: &str) -> Result<(), Status> {
+    let removal = ControlRequest::RemoveNode { reference: config.node.to_string(), force: false };
+    let request = encode(&removal).map_err(|error| Status::internal(error.to_string()))?.into();
+    let call = async {
+        let channel = ManagerConnector::new(&config.tls.client).connect(remote).await;
+        let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
+        ControlClient::new(channel).call(ControlCall { request, forwarded: false }).await
+    };
+    let response = timeout(REQUEST_TIMEOUT, call).await.map_err(|_| Status::deadline_exceeded("timed out"))??;
+    match response.into_inner().outcome {
+        Some(Outcome::Refusal(bytes)) => Err(Status::failed_precondition(
+            decode::<ControlError>(&bytes).map(|error| error.message).unwrap_or_default(),
+        )),
+        _ => Ok(()),
+    }
 }

@@ -49,15 +49,23 @@ impl SwarmVerifier {
         Self { roots: Box::new(roots), clock: clock.clone(), expired, provider }
     }
 
-    /// Checks expiry and returns the time at which to validate the chain: the certificate's `not_after`.
-    fn validation_time(&self, certificate: &CertificateDer<'_>) -> Result<UnixTime, rustls::Error> {
+    /// Checks expiry and returns the time at which to validate the chain: the last moment at which the certificate and its
+    /// cross-signed root are both valid. An intermediate that has already expired is ignored here, and fails any chain
+    /// that needs it.
+    fn validation_time(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+    ) -> Result<UnixTime, rustls::Error> {
         let validity = Validity::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
         let at = |nanos: i64| UnixTime::since_unix_epoch(Duration::from_nanos(nanos.try_into().unwrap_or_default()));
         let (not_after, time) = (at(validity.not_after.0), at(self.clock.now().0));
         if self.expired == ExpiredPolicy::Reject && time > not_after {
             return Err(CertificateError::ExpiredContext { time, not_after }.into());
         }
-        Ok(not_after)
+        let earliest = time.min(not_after).max(at(validity.not_before.0));
+        let ends = intermediates.iter().filter_map(|der| Validity::from_der(der).ok()).map(|it| at(it.not_after.0));
+        Ok(ends.filter(|end| *end >= earliest).fold(not_after, Ord::min))
     }
 
     fn algorithms(&self) -> &WebPkiSupportedAlgorithms {
@@ -86,7 +94,13 @@ impl ServerCertVerifier for SwarmVerifier {
     ) -> Result<ServerCertVerified, rustls::Error> {
         let (roots, provider) = (Arc::new((self.roots)()?), Arc::clone(&self.provider));
         let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider).build().map_err(builder_error)?;
-        verifier.verify_server_cert(end_entity, intermediates, name, ocsp, self.validation_time(end_entity)?)
+        verifier.verify_server_cert(
+            end_entity,
+            intermediates,
+            name,
+            ocsp,
+            self.validation_time(end_entity, intermediates)?,
+        )
     }
 
     fn verify_tls12_signature(
@@ -130,7 +144,7 @@ impl ClientCertVerifier for SwarmVerifier {
     ) -> Result<ClientCertVerified, rustls::Error> {
         let (roots, provider) = (Arc::new((self.roots)()?), Arc::clone(&self.provider));
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider).build().map_err(builder_error)?;
-        verifier.verify_client_cert(end_entity, intermediates, self.validation_time(end_entity)?)
+        verifier.verify_client_cert(end_entity, intermediates, self.validation_time(end_entity, intermediates)?)
     }
 
     fn verify_tls12_signature(
@@ -159,11 +173,11 @@ impl ClientCertVerifier for SwarmVerifier {
 #[cfg(test)]
 mod tests {
     use rustls_pki_types::pem::PemObject;
-    use shoal_proto::model::{ClusterId, Id, NodeId, Role, Timestamp};
+    use shoal_proto::model::{ClusterId, Id, NodeId, Role, RootCa, Timestamp};
 
     use super::super::wall_clock;
     use super::*;
-    use crate::ca::{IssueParams, KeyAndRequest, RootSigner};
+    use crate::ca::{IssueParams, KeyAndRequest, RootSigner, RotationTarget, rotate};
 
     const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -207,6 +221,26 @@ mod tests {
         assert!(accepts(days_ago(2), &clock, ExpiredPolicy::Allow));
         clock.set(days_ago(2));
         assert!(accepts(days_ago(2), &clock, ExpiredPolicy::Reject), "this host's clock is ahead");
+    }
+
+    #[test]
+    fn a_certificate_may_outlive_its_cross_signed_root() {
+        let accepts = |rotated: Timestamp, expiry: Duration| {
+            let old = RootSigner::generate(rotated).unwrap().to_stored();
+            let rotating = RootCa { next_root: rotate(&old, RotationTarget::New, rotated).unwrap().to, ..old.clone() };
+            let (node, cluster) = (NodeId::from_random(1), ClusterId::from_random(2));
+            let issuance = IssueParams { node, role: Role::Worker, cluster, expiry };
+            let request = KeyAndRequest::generate().unwrap().request_pem;
+            let pem = RootSigner::from_stored(&rotating).unwrap().sign(&request, &issuance, rotated).unwrap();
+            let chain: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).map(Result::unwrap).collect();
+            let mut roots = RootCertStore::empty();
+            roots.add(CertificateDer::from_pem_slice(old.certificate_pem.as_bytes()).unwrap()).unwrap();
+            let verifier = SwarmVerifier::new(move || Ok(roots.clone()), &SwarmClock::default(), ExpiredPolicy::Reject);
+            verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).is_ok()
+        };
+        let century = DAY * 36_500;
+        assert!(accepts(days_ago(1), century));
+        assert!(!accepts(days_ago(21 * 365), century), "the cross-signed root has expired");
     }
 
     #[test]

@@ -24,7 +24,7 @@ async fn invalid_token_is_rejected_with_a_fix() {
     let foreign = JoinToken::new(swarm.authority.root.certificate_pem(), TokenSecret(1)).to_text();
     let error = swarm.admit(&host.address, &foreign).await.unwrap_err();
     assert_eq!(error.code(), Code::PermissionDenied);
-    assert!(error.message().contains("a valid join token is necessary"), "{error}");
+    assert!(error.message().contains("A valid join token is necessary"), "{error}");
     let error = swarm.admit(&host.address, &Sensitive("nonsense".to_owned())).await.unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument);
     let error = swarm.issue(&host.address, "nonsense", &swarm.tokens.worker.0).await.unwrap_err();
