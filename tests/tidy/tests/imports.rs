@@ -30,6 +30,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "shoal-image",
             "shoal-network",
             "shoal-volume",
+            "shoal-syntax",
         ],
     ),
     ("runtime", &[]),

@@ -7,8 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use shoal_engine::events::{LocalEvent, LocalEventKind, LocalEvents, now};
-use shoal_image::{ImageStore, Progress, PullOptions, PullOrigin, PullTotals, Reference, RegistryAuth};
+use shoal_image::{ImageError, ImageStore, Progress, PullOptions, PullOrigin, PullTotals, Reference, RegistryAuth};
 use shoal_network::probe::Prober;
 use shoal_network::{
     Attachment, AttachmentNetwork, ContainerInterface, Endpoint, EndpointRequest, HostPort, InterfaceOptions,
@@ -32,7 +31,6 @@ pub(crate) struct StoreImages {
     pub(crate) store: ImageStore,
     /// Use a local image without contacting the registry.
     pub(crate) prefer_offline: bool,
-    pub(crate) events: LocalEvents,
     /// Wakes the image collector after a download.
     pub(crate) downloaded: Arc<Notify>,
 }
@@ -61,7 +59,6 @@ impl Images for StoreImages {
         match pulled {
             Ok(pulled) => {
                 if !pulled.up_to_date {
-                    self.events.publish(pull_event(&pulled.name));
                     self.downloaded.notify_one();
                 }
                 Ok(pulled.id.to_string())
@@ -72,11 +69,15 @@ impl Images for StoreImages {
                     tracing::warn!(image, %reason, "failed to pull the image; using the local copy");
                     Ok(id)
                 }
-                None if error.is_unreachable() => Err(temporary(&error)),
-                None => Err(fatal(&error)),
+                None => Err(pull_failure(&error)),
             },
         }
     }
+}
+
+/// A name that does not resolve is usually a mistake, and retrying would only delay the report.
+fn pull_failure(error: &ImageError) -> Failure {
+    if error.is_unreachable() && !error.is_unresolvable() { temporary(error) } else { fatal(error) }
 }
 
 /// Reports a pull's progress periodically until it ends.
@@ -91,16 +92,6 @@ async fn report_progress(mut updates: mpsc::Receiver<Progress>, report: &(dyn Fn
             },
             _ = due.tick() => report(totals.sample(PULL_REPORT_INTERVAL).to_string()),
         }
-    }
-}
-
-fn pull_event(name: &str) -> LocalEvent {
-    LocalEvent {
-        time: now(),
-        kind: LocalEventKind::Image,
-        action: "pull".to_owned(),
-        id: name.to_owned(),
-        attributes: BTreeMap::from([("name".to_owned(), name.to_owned())]),
     }
 }
 
@@ -283,5 +274,23 @@ fn failure(error: NetworkError) -> Failure {
     match error {
         NetworkError::Invalid { .. } => fatal(&error),
         _ => temporary(&error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_worker_core::FailureKind;
+
+    use super::*;
+
+    #[test]
+    fn a_pull_is_not_retried_if_the_name_of_the_registry_does_not_resolve() {
+        let kind = |cause: &str| {
+            let (registry, url) = ("registry.example".to_owned(), "https://registry.example/v2/".to_owned());
+            let source = Arc::new(std::io::Error::other(cause));
+            pull_failure(&ImageError::Unreachable { registry, url, hint: "", source }).kind
+        };
+        assert_eq!(kind("dns error: failed to lookup address information"), FailureKind::Fatal);
+        assert_eq!(kind("tcp connect error: Connection refused"), FailureKind::Temporary);
     }
 }

@@ -52,7 +52,8 @@ impl Containers for Engine {
     }
 
     async fn create(&self, request: CreateRequest) -> Result<(), Failure> {
-        Self::create(self, container_spec(request)).await.map(drop).map_err(failure)
+        let spec = container_spec(request).map_err(|error| fatal(&error))?;
+        Self::create(self, spec).await.map(drop).map_err(failure)
     }
 
     async fn start(&self, container: &str) -> Result<Started, Failure> {

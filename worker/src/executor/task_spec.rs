@@ -3,8 +3,9 @@
 //! The core has already expanded the task's templates and resolved its secrets and configs. The action runner has
 //! replaced its cluster volumes with bind mounts.
 
-use shoal_engine::{ContainerError, ContainerSpec, MemoryFile, Sandbox};
+use shoal_engine::{ContainerError, ContainerSpec, DeviceMapping, DeviceRequest, MemoryFile, Sandbox};
 use shoal_proto::model::{self, ContainerKey, Id, LogDriver, Task, TaskId};
+use shoal_syntax::host_access::{Device, HostAccess, LabelError};
 use shoal_worker_core::ContainerFile;
 
 use super::traits::CreateRequest;
@@ -21,7 +22,8 @@ pub(crate) fn task_of(key: ContainerKey) -> TaskId {
     TaskId::from_random(key.bits())
 }
 
-pub(super) fn container_spec(request: CreateRequest) -> ContainerSpec {
+/// Fails if a container label is malformed, which an earlier release may have accepted.
+pub(super) fn container_spec(request: CreateRequest) -> Result<ContainerSpec, LabelError> {
     let CreateRequest { task, image, endpoint, files, cluster_volumes } = request;
     let network_mode = match endpoint {
         None => "host",
@@ -53,14 +55,36 @@ pub(super) fn container_spec(request: CreateRequest) -> ContainerSpec {
         leased: task.is_at_most_one(),
         ..common_fields(task.spec.container.clone())
     };
+    grant_host_access(&mut spec)?;
     spec.labels.extend(swarm_labels(&task));
-    spec
+    Ok(spec)
+}
+
+/// Applies the service's container labels. The engine adds the image's labels later, so those grant nothing.
+fn grant_host_access(spec: &mut ContainerSpec) -> Result<(), LabelError> {
+    let HostAccess { privileged, devices, shm_size } = HostAccess::from_labels(&spec.labels)?;
+    (spec.privileged, spec.shm_size) = (privileged, shm_size);
+    for device in devices {
+        match device {
+            Device::Path { host, container, permissions } => {
+                spec.devices.push(DeviceMapping { host_path: host, container_path: container, permissions });
+            }
+            Device::Cdi(name) => {
+                let (driver, device_ids) = ("cdi".to_owned(), vec![name]);
+                spec.device_requests.push(DeviceRequest { driver, device_ids, ..DeviceRequest::default() });
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns the errors that would keep a service's tasks from starting on any host and with any image.
 #[must_use]
 pub fn process_problems(spec: &model::ContainerSpec) -> Vec<ContainerError> {
-    shoal_engine::process_problems(&common_fields(spec.clone()))
+    let mut spec = common_fields(spec.clone());
+    // The managers report malformed labels.
+    let _malformed = grant_host_access(&mut spec);
+    shoal_engine::process_problems(&spec)
 }
 
 /// Converts the fields that both specs have.
@@ -125,6 +149,23 @@ mod tests {
         };
         let problems = process_problems(&spec);
         assert!(problems.is_empty(), "{problems:?}");
+    }
+
+    #[test]
+    fn labels_grant_privileges_devices_and_shared_memory() {
+        let granted = |labels: &[(&str, &str)]| {
+            let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+            let mut spec = ContainerSpec { labels, ..ContainerSpec::default() };
+            grant_host_access(&mut spec).map(|()| spec)
+        };
+        let devices = ("shoal.devices", "/dev/a:/dev/b:r,example.com/gpu=0");
+        let spec = granted(&[("shoal.privileged", "true"), ("shoal.shm-size", "1k"), devices]).unwrap();
+        let mapping =
+            DeviceMapping { host_path: "/dev/a".into(), container_path: "/dev/b".into(), permissions: "r".into() };
+        assert_eq!((spec.privileged, spec.shm_size, spec.devices), (true, Some(1024), vec![mapping]));
+        assert_eq!(spec.device_requests[0].device_ids, ["example.com/gpu=0"]);
+        assert_eq!(granted(&[]), Ok(ContainerSpec::default()));
+        assert!(granted(&[("shoal.privileged", "yes")]).is_err());
     }
 
     #[test]
