@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::collections::BTreeMap;
 
 use shoal_api::{ApiError, ErrorKind};
-use shoal_manager::{LogLines, ManagerHandle};
+use shoal_manager::{LogLines, ManagerHandle, check_request_version, needs_version_check};
 use shoal_proto::model::{
     Cluster, ControlError, ControlErrorKind, ControlReply, ControlRequest, CsiVolume, Forecast, HostVerification,
     LogOptions, LogTarget, Network, NetworkId, NodeView, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind,
@@ -32,6 +32,16 @@ impl ControlClient {
     }
 
     async fn call(&self, request: ControlRequest) -> Result<ControlReply, ApiError> {
+        if needs_version_check(&request) {
+            match self.send(ControlRequest::ListNodes).await? {
+                ControlReply::Nodes(nodes) => check_request_version(&nodes, &request).map_err(to_api_error)?,
+                other => return Err(unexpected(&other)),
+            }
+        }
+        self.send(request).await
+    }
+
+    async fn send(&self, request: ControlRequest) -> Result<ControlReply, ApiError> {
         self.manager.call(request).await.map(|(reply, _index)| reply).map_err(to_api_error)
     }
 

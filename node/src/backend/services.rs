@@ -1,6 +1,6 @@
 //! API backend for services and their tasks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
 use base64::Engine;
@@ -13,13 +13,13 @@ use shoal_api::{
     ServiceUpdateQuery,
 };
 use shoal_proto::model::{
-    self, ControlRequest, PullCredentials, Rollback, Sensitive, ServiceMode, ServiceView, TaskFilter, TaskState,
-    Version,
+    self, ControlRequest, Network, NetworkId, PullCredentials, Rollback, Sensitive, ServiceMode, ServiceView,
+    TaskFilter, TaskState, Version,
 };
 
 use super::Daemon;
 use super::control::{ControlClient, bad_request};
-use crate::convert;
+use crate::convert::{self, Defaults};
 
 #[async_trait]
 impl ServiceBackend for Daemon {
@@ -27,7 +27,7 @@ impl ServiceBackend for Daemon {
         let control = self.control()?;
         let (services, networks) = (control.services().await?, control.networks().await?);
         let matching = services.into_iter().filter(|view| matches(view, &query.filters));
-        Ok(matching.map(|view| convert::service(view, query.status, &networks)).collect())
+        Ok(matching.map(|view| self.api_service(view, query.status, Defaults::Omit, &networks)).collect())
     }
 
     async fn create_service(
@@ -58,11 +58,8 @@ impl ServiceBackend for Daemon {
 
     async fn inspect_service(&self, id: &str, insert_defaults: bool) -> Result<Service, ApiError> {
         let control = self.control()?;
-        let mut service = convert::service(control.service(id).await?, false, &control.networks().await?);
-        if insert_defaults {
-            convert::insert_defaults(&mut service);
-        }
-        Ok(service)
+        let defaults = if insert_defaults { Defaults::Insert } else { Defaults::Omit };
+        Ok(self.api_service(control.service(id).await?, false, defaults, &control.networks().await?))
     }
 
     async fn update_service(
@@ -154,6 +151,20 @@ impl ServiceBackend for Daemon {
 }
 
 impl Daemon {
+    fn api_service(
+        &self,
+        view: ServiceView,
+        with_status: bool,
+        defaults: Defaults,
+        networks: &BTreeMap<NetworkId, Network>,
+    ) -> Service {
+        let mut service = convert::service(view, with_status, defaults, networks);
+        if let Ok(address) = self.swarm.view().address.parse() {
+            convert::add_mesh_address(&mut service, networks, address);
+        }
+        service
+    }
+
     /// Converts a client's spec. If that fails, the error also includes the managers' validation errors.
     async fn convert_service_spec(&self, spec: ServiceSpec) -> Result<model::ServiceSpec, ApiError> {
         match convert::service_spec(spec.clone()) {

@@ -32,7 +32,13 @@ impl SwarmBackend for Daemon {
 
     async fn init_swarm(&self, mut request: InitRequest) -> Result<String, ApiError> {
         let forced = request.force_new_cluster && self.swarm.view().membership != Membership::Inactive;
-        if convert::rotation_target(&request.spec.ca_config, 0).map_err(bad_request)?.is_some() {
+        // `shoal swarm recover` sends no listen address, in order to keep the node's own.
+        if !request.force_new_cluster {
+            require_listen_address(&request.listen_addr)?;
+        }
+        // `ForceRotate` is only stored, because the root certificate is new anyway.
+        let ca_config = &request.spec.ca_config;
+        if convert::rotation_target(ca_config, ca_config.force_rotate).map_err(bad_request)?.is_some() {
             let text =
                 "a new swarm generates its own root certificate: replace it afterwards with 'docker swarm ca --rotate'";
             return Err(ApiError::invalid_parameter(text));
@@ -63,6 +69,7 @@ impl SwarmBackend for Daemon {
     }
 
     async fn join_swarm(&self, request: JoinRequest) -> Result<(), ApiError> {
+        require_listen_address(&request.listen_addr)?;
         let parameters = JoinParameters {
             addresses: AddressFlags {
                 listen: request.listen_addr,
@@ -175,13 +182,23 @@ impl Daemon {
     /// Applies the settings given with `--force-new-cluster` to the recovered swarm.
     async fn amend_settings(&self, mut spec: SwarmSpec) -> Result<(), ApiError> {
         let current = self.control()?.cluster().await?;
-        spec.ca_config.force_rotate = current.spec.ca.force_rotate;
+        if spec.ca_config.force_rotate == 0 {
+            spec.ca_config.force_rotate = current.spec.ca.force_rotate;
+        }
         if convert::cluster_spec(spec.clone(), &current.spec).map_err(bad_request)? == current.spec {
             return Ok(());
         }
         let query = SwarmUpdateQuery { version: current.meta.version.0, rotate: Default::default() };
         self.change_settings(query, spec, &current.spec).await
     }
+}
+
+fn require_listen_address(address: &str) -> Result<(), ApiError> {
+    if address.is_empty() {
+        let text = "invalid ListenAddr \"\": invalid empty address: use 0.0.0.0:2377 to listen on all addresses";
+        return Err(ApiError::invalid_parameter(text));
+    }
+    Ok(())
 }
 
 fn matches(view: &NodeView, filters: &Filters) -> bool {

@@ -13,7 +13,10 @@ use super::validation::{ValidationError, duration, meta, nanoseconds};
 /// Fails if a field is invalid.
 pub fn cluster_spec(spec: types::SwarmSpec, base: &ClusterSpec) -> Result<ClusterSpec, ValidationError> {
     if !matches!(spec.name.as_str(), "" | "default") {
-        return Err(ValidationError::new("Spec.Name", &spec.name, "the swarm's name must be default"));
+        return Err(ValidationError::text(format!(
+            "swarm spec must be named \"default\": Spec.Name is {:?}",
+            spec.name
+        )));
     }
     let or = |value: u64, default: u64| if value == 0 { default } else { value };
     let tick = |field: &str, value: i64, default: u64| match u64::try_from(value) {

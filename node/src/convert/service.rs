@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::collections::{HashMap, VecDeque};
 use std::mem::discriminant;
 use std::net::IpAddr;
-use std::time::Duration;
 
 use shoal_api::{fields, types};
 use shoal_proto::model::{
@@ -13,6 +12,8 @@ use shoal_proto::model::{
     UpdateStatus, VirtualIp,
 };
 
+pub use super::given_parts::Defaults;
+use super::given_parts::{given_parts, restore_parts};
 use super::task_spec::{api_task_spec, network_attachment, task_spec};
 use super::validation::{ErrorCollector, ValidationError, duration, meta, nanoseconds, port, timestamp, version};
 
@@ -27,13 +28,14 @@ pub fn service_spec(spec: types::ServiceSpec) -> Result<ServiceSpec, ValidationE
 
 /// Like [`service_spec`], but substitutes defaults for invalid fields, so that the rest can still be validated.
 #[must_use]
-pub fn service_spec_lenient(spec: types::ServiceSpec) -> (ServiceSpec, Option<ValidationError>) {
+pub fn service_spec_lenient(mut spec: types::ServiceSpec) -> (ServiceSpec, Option<ValidationError>) {
     let mut errors = ErrorCollector::default();
     // `types::ServiceSpec` has every field of the schema. Checking here also covers `plan` and `simulate`.
     match serde_json::to_value(&spec) {
         Ok(document) => fields::refusals(fields::SERVICE_SPEC, &document).iter().for_each(|field| errors.add(field)),
         Err(error) => errors.add(&error),
     }
+    let given_parts = given_parts(&mut spec);
     let mut task = task_spec(spec.task_template, &mut errors);
     let mode = errors.take(mode(spec.mode));
     if mode.is_job() && spec.update_config.is_some() {
@@ -55,6 +57,7 @@ pub fn service_spec_lenient(spec: types::ServiceSpec) -> (ServiceSpec, Option<Va
         update: errors.take(update_config("UpdateConfig", spec.update_config)),
         rollback: errors.take(update_config("RollbackConfig", spec.rollback_config)),
         endpoint: endpoint_spec(spec.endpoint_spec.unwrap_or_default(), &mut errors),
+        given_parts,
     };
     (converted, errors.into_result(()).err())
 }
@@ -169,7 +172,12 @@ fn port_config(config: types::PortConfig) -> Result<PortConfig, ValidationError>
 /// Converts a service to its API form. `with_status` includes the task counts. `networks` provides the subnets for its
 /// IPv6 virtual IPs.
 #[must_use]
-pub fn service(view: ServiceView, with_status: bool, networks: &BTreeMap<NetworkId, Network>) -> types::Service {
+pub fn service(
+    view: ServiceView,
+    with_status: bool,
+    defaults: Defaults,
+    networks: &BTreeMap<NetworkId, Network>,
+) -> types::Service {
     let service = view.service;
     let api_meta = meta(service.meta);
     let status = types::ServiceStatus {
@@ -189,30 +197,31 @@ pub fn service(view: ServiceView, with_status: bool, networks: &BTreeMap<Network
         updated_at: api_meta.updated_at,
         job_status: service.job_iteration.map(job_status),
         update_status: view.schedule.map(|schedule| api_cron_status(&service, schedule)).or(update_status),
-        spec: api_service_spec(service.spec),
-        previous_spec: service.previous_spec.map(|spec| Box::new(api_service_spec(*spec))),
+        spec: api_service_spec(service.spec, defaults),
+        previous_spec: service.previous_spec.map(|spec| Box::new(api_service_spec(*spec, defaults))),
         endpoint: api_endpoint(service.endpoint, networks),
         service_status: with_status.then_some(status),
     }
 }
 
-/// Fills in defaults that the client left unset, where a single value can express them: the initial restart delay and
-/// the stop grace period.
-pub fn insert_defaults(service: &mut types::Service) {
-    let previous = service.previous_spec.as_deref_mut();
-    for spec in std::iter::once(&mut service.spec).chain(previous) {
-        if let Some(policy) = &mut spec.task_template.restart_policy {
-            policy.delay.get_or_insert(nanoseconds(RESTART_DELAY));
-        }
-        if let Some(container) = &mut spec.task_template.container_spec {
-            container.stop_grace_period.get_or_insert(nanoseconds(STOP_GRACE));
-        }
+/// Gives a service that has ingress ports but no virtual IP an entry on the ingress network. Service discovery, such as
+/// that of Prometheus, connects to each virtual IP at the published port. Shoal has no virtual IPs on that network, but
+/// the routing mesh answers at any node's `address`.
+pub fn add_mesh_address(service: &mut types::Service, networks: &BTreeMap<NetworkId, Network>, address: IpAddr) {
+    let endpoint = &mut service.endpoint;
+    let is_published = endpoint.ports.iter().any(|port| port.publish_mode == types::PublishMode::Ingress);
+    if is_published
+        && endpoint.virtual_ips.is_empty()
+        && let Some(ingress) = networks.values().find(|network| network.spec.ingress)
+    {
+        let addr = Cidr { address, prefix: if address.is_ipv4() { 32 } else { 128 } }.to_string();
+        endpoint.virtual_ips.push(types::EndpointVirtualIp { network_id: ingress.id.to_string(), addr });
     }
 }
 
-fn api_service_spec(spec: ServiceSpec) -> types::ServiceSpec {
+fn api_service_spec(spec: ServiceSpec, defaults: Defaults) -> types::ServiceSpec {
     let is_job = spec.mode.is_job();
-    types::ServiceSpec {
+    let mut converted = types::ServiceSpec {
         name: spec.name,
         labels: spec.labels.into_iter().collect(),
         task_template: api_task_spec(spec.task),
@@ -221,7 +230,9 @@ fn api_service_spec(spec: ServiceSpec) -> types::ServiceSpec {
         rollback_config: (!is_job).then(|| api_update_config(&spec.rollback)),
         networks: Vec::new(),
         endpoint_spec: Some(api_endpoint_spec(spec.endpoint)),
-    }
+    };
+    restore_parts(&mut converted, &spec.given_parts, defaults);
+    converted
 }
 
 fn api_mode(mode: &ServiceMode) -> types::ServiceMode {
@@ -336,115 +347,5 @@ fn api_update_status(status: UpdateStatus) -> types::UpdateStatus {
     }
 }
 
-/// The managers' default initial restart delay.
-const RESTART_DELAY: Duration = Duration::from_secs(5);
-
-/// The workers' default stop grace period.
-const STOP_GRACE: Duration = Duration::from_secs(10);
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use shoal_proto::model::{Id, Meta, ServiceId, ServiceStatus, Version};
-
-    fn view(spec: ServiceSpec) -> ServiceView {
-        let service = Service {
-            id: ServiceId::from_random(7),
-            meta: Meta::default(),
-            spec,
-            spec_version: Version(3),
-            previous_spec: None,
-            previous_spec_version: None,
-            endpoint: Endpoint::default(),
-            update_status: None,
-            cron_state: None,
-            job_iteration: None,
-        };
-        ServiceView { service, status: ServiceStatus::default(), schedule: None }
-    }
-
-    /// A spec that sets every field that Shoal supports.
-    const FULL: &str = r#"{
-        "Name": "web", "Labels": {"a": "b"},
-        "TaskTemplate": {
-            "ContainerSpec": {
-                "Image": "registry:5000/web:1@sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855",
-                "Labels": {"c": "d"}, "Command": ["/bin/x"], "Args": ["-v"], "Hostname": "h", "Env": ["A=b"], "Dir": "/d",
-                "User": "1:2", "Groups": ["3"], "Privileges": {"NoNewPrivileges": true, "Seccomp": {"Mode": "unconfined"}},
-                "Init": true, "StopSignal": "SIGINT", "TTY": true, "OpenStdin": true, "ReadOnly": true,
-                "Mounts": [
-                    {"Type": "bind", "Source": "/s", "Target": "/t", "ReadOnly": true, "Consistency": "cached", "BindOptions": {"Propagation": "rslave"}},
-                    {"Type": "volume", "Source": "v", "Target": "/v", "VolumeOptions": {"NoCopy": true, "Labels": {"e": "f"}}},
-                    {"Type": "tmpfs", "Target": "/m", "TmpfsOptions": {"SizeBytes": 4096, "Mode": 448}}
-                ],
-                "StopGracePeriod": 3000000000,
-                "Healthcheck": {"Test": ["CMD", "true"], "Interval": 1000000000, "Retries": 2},
-                "Hosts": ["10.0.0.1 db"], "DNSConfig": {"Nameservers": ["10.0.0.2"], "Search": ["x"], "Options": ["ndots:1"]},
-                "Isolation": "default", "Sysctls": {"net.core.somaxconn": "1"}, "CapabilityAdd": ["CAP_NET_ADMIN"],
-                "CapabilityDrop": ["CAP_CHOWN"], "Ulimits": [{"Name": "nofile", "Soft": 1, "Hard": 2}], "OomScoreAdj": 5
-            },
-            "Resources": {"Limits": {"NanoCPUs": 500000000, "MemoryBytes": 67108864, "Pids": 10},
-                          "Reservations": {"NanoCPUs": 1000000, "MemoryBytes": 4194304}, "SwapBytes": 0},
-            "RestartPolicy": {"Condition": "on-failure", "Delay": 1000000000, "MaxAttempts": 3, "Window": 2000000000},
-            "Placement": {"Constraints": ["node.role==worker"], "Preferences": [{"Spread": {"SpreadDescriptor": "node.labels.z"}}],
-                          "MaxReplicas": 2, "Platforms": [{"Architecture": "amd64", "OS": "linux"}]},
-            "Networks": [{"Target": "host"}], "LogDriver": {"Name": "json-file", "Options": {"max-size": "1m"}},
-            "ForceUpdate": 4, "Runtime": "container"
-        },
-        "Mode": {"Replicated": {"Replicas": 3}},
-        "UpdateConfig": {"Parallelism": 2, "Delay": 1000000000, "FailureAction": "rollback", "Monitor": 6000000000,
-                         "MaxFailureRatio": 0.5, "Order": "start-first"},
-        "RollbackConfig": {"Parallelism": 1, "FailureAction": "continue", "Monitor": 5000000000, "MaxFailureRatio": 0.0, "Order": "stop-first"},
-        "EndpointSpec": {"Mode": "vip", "Ports": [{"Name": "n", "Protocol": "udp", "TargetPort": 53, "PublishedPort": 53, "PublishMode": "host"}]}
-    }"#;
-
-    #[test]
-    fn spec_round_trips() {
-        let sent: types::ServiceSpec = types::decode(FULL.as_bytes()).unwrap();
-        let inspected = service(view(service_spec(sent.clone()).unwrap()), false, &BTreeMap::new()).spec;
-        assert_eq!(inspected, sent);
-    }
-
-    #[test]
-    fn defaults_match_swarm_mode() {
-        let spec: types::ServiceSpec =
-            types::decode(br#"{"Name":"x","TaskTemplate":{"ContainerSpec":{"Image":"y"}}}"#).unwrap();
-        let spec = service_spec(spec).unwrap();
-        assert_eq!(spec.mode, ServiceMode::Replicated { replicas: 1 });
-        assert_eq!(spec.update.monitor.as_secs(), 5);
-        assert_eq!(spec.task.restart.delay, None);
-    }
-
-    #[test]
-    fn unset_delay_stays_unset_unless_defaults_are_requested() {
-        let body =
-            br#"{"Name":"x","TaskTemplate":{"ContainerSpec":{"Image":"y"},"RestartPolicy":{"Condition":"any"}}}"#;
-        let mut inspected = service(view(service_spec(types::decode(body).unwrap()).unwrap()), false, &BTreeMap::new());
-        let delay = |inspected: &types::Service| inspected.spec.task_template.restart_policy.as_ref().unwrap().delay;
-        assert_eq!(delay(&inspected), None);
-        assert_eq!(service_spec(inspected.spec.clone()).unwrap().task.restart.delay, None);
-        insert_defaults(&mut inspected);
-        assert_eq!(delay(&inspected), Some(5_000_000_000));
-    }
-
-    #[test]
-    fn errors_name_field_and_value() {
-        let cases = [
-            (r#"{"Mode":{"Global":{},"Replicated":{}}}"#, "Mode"),
-            (r#"{"UpdateConfig":{"Delay":-1}}"#, "UpdateConfig.Delay"),
-            (r#"{"EndpointSpec":{"Ports":[{"TargetPort":70000}]}}"#, "70000"),
-            (r#"{"TaskTemplate":{"PluginSpec":{"Name":"p"}}}"#, "PluginSpec"),
-            (r#"{"TaskTemplate":{"ContainerSpec":{"Secrets":[{"SecretName":"s"}]}}}"#, "Secrets"),
-            (r#"{"TaskTemplate":{"ContainerSpec":{"Mounts":[{"Type":"npipe","Target":"/x"}]}}}"#, "npipe"),
-            (r#"{"TaskTemplate":{"ContainerSpec":{"Mounts":[{"Target":"/x","Consistency":"odd"}]}}}"#, "odd"),
-            (
-                r#"{"TaskTemplate":{"Resources":{"Reservations":{"GenericResources":[{"NamedResourceSpec":{"Kind":"gpu","Value":"a"}}]}}}}"#,
-                "NamedResourceSpec",
-            ),
-        ];
-        for (body, expected) in cases {
-            let message = service_spec(types::decode(body.as_bytes()).unwrap()).unwrap_err().to_string();
-            assert!(message.contains(expected), "{body}: {message}");
-        }
-    }
-}
+mod tests;

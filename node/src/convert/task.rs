@@ -17,9 +17,11 @@ pub fn task(task: Task, networks: &BTreeMap<NetworkId, Network>) -> types::Task 
     let api_meta = meta(task.meta);
     let attachments = task.attachments.iter().filter_map(|attachment| {
         let network = networks.get(&attachment.network)?;
+        // The ingress network is always dual-stack. Service discovery would list a task once for each of its addresses.
+        let shown = if network.spec.ingress { 1 } else { usize::MAX };
         Some(types::NetworkAttachment {
             network: attached_network(network),
-            addresses: network.addresses(attachment.address).map(|address| address.to_string()).collect(),
+            addresses: network.addresses(attachment.address).take(shown).map(|address| address.to_string()).collect(),
         })
     });
     types::Task {

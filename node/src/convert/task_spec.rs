@@ -8,7 +8,7 @@ use shoal_proto::model::{
 };
 
 use super::container::{api_container_spec, container_spec};
-use super::generic_resource::{discrete, reserved_generic};
+use super::generic_resource::{api_reserved_generic, reserved_generic};
 use super::validation::{ErrorCollector, ValidationError, duration, nanoseconds};
 
 /// Converts a client's task template, adding any problems to `errors`.
@@ -33,9 +33,9 @@ fn resources(resources: types::ResourceRequirements) -> Result<Resources, Valida
             nano_cpus: reservations.nano_cpus,
             memory_bytes: reservations.memory_bytes,
         },
-        generic: reserved_generic(reservations.generic_resources)?,
         swap_bytes: resources.swap_bytes,
         memory_swappiness: resources.memory_swappiness,
+        ..reserved_generic(reservations.generic_resources)?
     })
 }
 
@@ -104,7 +104,7 @@ fn api_resources(resources: &Resources) -> types::ResourceRequirements {
     let reserved = types::Resources {
         nano_cpus: reservations.nano_cpus,
         memory_bytes: reservations.memory_bytes,
-        generic_resources: resources.generic.iter().map(|(kind, count)| discrete(kind, *count)).collect(),
+        generic_resources: api_reserved_generic(resources),
     };
     types::ResourceRequirements {
         limits: (limits != ResourceLimits::default()).then_some(limit),

@@ -18,6 +18,11 @@ impl ValidationError {
         Self(vec![format!("invalid value '{}' for {field}: {}", value.to_string(), remedy.into())])
     }
 
+    /// Creates an error from a complete message, for the cases in which Docker has its own text.
+    pub(super) fn text(message: impl Into<String>) -> Self {
+        Self(vec![message.into()])
+    }
+
     /// Creates an error for a feature that Shoal does not support.
     pub(super) fn unsupported(field: &str, value: impl ToString) -> Self {
         Self::new(field, value, "this release of Shoal does not support it; leave it out")

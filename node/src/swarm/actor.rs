@@ -13,15 +13,13 @@ use shoal_worker::{SwarmSession, WorkerEvent, WorkerHandle};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use super::address::{AddressError, AddressFlags, host_addresses, source_address_for};
+use super::address::{AddressFlags, host_addresses};
 use super::dial::Connector;
 use super::handle::Request;
-use super::join;
-use super::member::{ManagerEvent, Member, StartMode};
+use super::member::{ManagerEvent, Member};
 use super::state::{StateFile, SwarmState};
 use super::watch::AddressWatch;
-use super::{InitParameters, JoinParameters, LOCKED, Membership, SwarmError, SwarmHandle, SwarmView};
-use crate::identity::{EnrollError, Enrolled, Keystore, enroll};
+use super::{LOCKED, Membership, SwarmError, SwarmHandle, SwarmView};
 use crate::limits::{LEAVE_TIMEOUT, RENEW_RETRY, RENEWAL_CHECK_INTERVAL, SWARM_REQUESTS};
 
 /// The membership actor.
@@ -49,7 +47,7 @@ pub struct SwarmNode {
     pub(super) discovery_task: JoinSet<Vec<SocketAddr>>,
     /// Random value that picks the renewal time within its window. Generated once, so that the time does not change
     /// with each check.
-    renewal_jitter: u64,
+    pub(super) renewal_jitter: u64,
 }
 
 /// Configuration of the membership actor.
@@ -207,61 +205,8 @@ impl SwarmNode {
         }
     }
 
-    async fn init(&mut self, parameters: InitParameters) -> Result<NodeId, SwarmError> {
-        self.ensure_not_in_swarm()?;
-        let mut state = self.new_state(&parameters.addresses)?;
-        state.managers = vec![state.advertise.to_string()];
-        let (enrolled, init) = join::bootstrap(parameters, &state, self.current_description()).await?;
-        let node = enrolled.credentials.holder.node;
-        self.become_member(enrolled, state, StartMode::Bootstrap(Box::new(init))).await?;
-        Ok(node)
-    }
-
-    async fn join(&mut self, parameters: JoinParameters) -> Result<(), SwarmError> {
-        self.ensure_not_in_swarm()?;
-        let mut state = match self.new_state(&parameters.addresses) {
-            Err(several @ SwarmError::Address(AddressError::Several(_))) => {
-                let advertise = source_address_for(&parameters.remotes).await.ok_or(several)?.to_string();
-                self.new_state(&AddressFlags { advertise, ..parameters.addresses })?
-            }
-            state => state?,
-        };
-        let mut outcome = Err(SwarmError::NoRemote);
-        for remote in &parameters.remotes {
-            match enroll(remote, &parameters.token, parameters.availability).await {
-                Ok(enrolled) => {
-                    outcome = Ok(enrolled);
-                    break;
-                }
-                Err(error @ (EnrollError::Unreachable { .. } | EnrollError::TimedOut(_))) => {
-                    outcome = Err(error.into())
-                }
-                Err(refused) => return Err(refused.into()),
-            }
-        }
-        state.managers = parameters.remotes;
-        self.become_member(outcome?, state, StartMode::Join).await
-    }
-
-    /// Stores the certificates, starts the manager, and writes the state file last. A crash before that leaves the node
-    /// outside any swarm.
-    pub(super) async fn become_member(
-        &mut self,
-        enrolled: Enrolled,
-        state: SwarmState,
-        start: StartMode,
-    ) -> Result<(), SwarmError> {
-        self.state_file.remove()?;
-        let keystore = Keystore::create(&self.directory, &enrolled)?;
-        let mut member = Member::new(&self.directory, keystore, enrolled.credentials, state)?;
-        member.identity.clock().set(enrolled.time);
-        if member.role() == Role::Manager
-            && let Err(error) = member.start_manager(start).await
-        {
-            self.state_file.remove()?;
-            return Err(error);
-        }
-        self.state_file.store(&member.state)?;
+    /// Makes this node a member, and connects its worker.
+    pub(super) async fn adopt_member(&mut self, member: Member) -> Result<(), SwarmError> {
         self.error.clear();
         self.registered = false;
         self.member = Some(member);
@@ -351,60 +296,6 @@ impl SwarmNode {
             tracing::warn!(error = &error as &dyn std::error::Error, "failed to store the managers' addresses");
         }
         self.contact_known_managers();
-    }
-
-    /// Renews the certificate, then starts or stops the manager to match the certificate's role.
-    pub(super) async fn renew(&mut self) {
-        let Some(member) = &mut self.member else { return };
-        let before = member.role();
-        let certificate = member.identity.current().certificate_pem.clone();
-        let outcome = match member.renew().await {
-            Ok(Role::Manager) if member.manager.is_none() => member.start_manager(StartMode::Join).await,
-            Ok(Role::Worker) if before == Role::Manager => {
-                member.retire_manager().await;
-                self.manager_failure.clear();
-                Ok(())
-            }
-            Ok(_) => Ok(()),
-            Err(error) => Err(error),
-        };
-        if let Err(error) = &outcome {
-            tracing::warn!(error = error as &dyn std::error::Error, "failed to renew the certificate");
-        }
-        let after = member.role();
-        if before != after {
-            tracing::info!(?before, ?after, "this node's role changed");
-        }
-        if member.identity.current().certificate_pem != certificate
-            && let Err(error) = self.connect_worker().await
-        {
-            tracing::error!(
-                error = &error as &dyn std::error::Error,
-                "failed to reconnect the worker with the new certificate"
-            );
-        }
-    }
-
-    /// Returns whether the certificate needs renewal, or a manager should be running and is not.
-    fn needs_renewal(&self) -> bool {
-        let Some(member) = &self.member else { return false };
-        let lacks_manager = member.role() == Role::Manager && member.manager.is_none();
-        lacks_manager || member.renewal_pending || member.is_outdated() || self.until_renewal_due(member).is_zero()
-    }
-
-    /// Returns the time until the certificate is due for renewal, by this host's clock.
-    fn until_renewal_due(&self, member: &Member) -> Duration {
-        member.identity.current().validity.renew_at(self.renewal_jitter).since(join::now())
-    }
-
-    /// Returns the time until the next renewal check. It is capped, because the clock may be changed during a long
-    /// sleep.
-    fn until_renewal_check(&self) -> Duration {
-        match &self.member {
-            None => RENEWAL_CHECK_INTERVAL,
-            Some(_) if self.needs_renewal() => RENEW_RETRY,
-            Some(member) => self.until_renewal_due(member).clamp(RENEW_RETRY, RENEWAL_CHECK_INTERVAL),
-        }
     }
 
     async fn stop(&mut self) {

@@ -10,40 +10,45 @@ use shoal_network::tag_of_link;
 /// The default port of the manager listener.
 pub const DEFAULT_PORT: u16 = 2377;
 
+const ADVERTISE: &str = "--advertise-addr";
+const DATA_PATH: &str = "--data-path-addr";
+
 /// An address flag is invalid, or no address can be chosen.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// The value is neither an IP address nor an interface of this host.
-    #[error(
-        "invalid {flag} '{value}': expected an IP address or the name of an interface of this host, with an optional :PORT"
-    )]
+    #[error("{}: {flag} '{value}' is neither an address nor an interface of this host", requirement(flag))]
     Unknown { flag: &'static str, value: String },
-    /// The interface has several usable addresses, or none.
+    #[error("interface {interface} has no usable IPv4 or IPv6 address: give {flag} an IP address instead")]
+    InterfaceWithoutAddress { flag: &'static str, interface: String },
     #[error(
-        "could not use the interface '{interface}' for {flag}: it has {count} usable addresses; specify an IP address instead"
+        "interface {interface} has more than one IPv{} address ({first} and {second}): give {flag} one of them",
+        if first.is_ipv4() { 4 } else { 6 }
     )]
-    Interface {
-        flag: &'static str,
-        interface: String,
-        /// The number of usable addresses.
-        count: usize,
-    },
+    AmbiguousInterface { flag: &'static str, interface: String, first: IpAddr, second: IpAddr },
     /// The unspecified address cannot be advertised.
-    #[error(
-        "advertise address must be a non-zero IP address or network interface (with optional port number): other nodes cannot connect to '{0}'"
-    )]
+    #[error("{rule}: other nodes cannot connect to '{0}'", rule = requirement(ADVERTISE))]
     Unspecified(String),
     /// The unspecified address cannot receive overlay traffic.
-    #[error("data path address must be a non-zero IP address or network interface: other nodes cannot send to '{0}'")]
+    #[error("{rule}: other nodes cannot send to '{0}'", rule = requirement(DATA_PATH))]
     UnspecifiedDataPath(String),
     /// No address was given, and the host has several.
     #[error(
-        "could not choose an IP address to advertise since this system has multiple addresses ({0}); specify one with --advertise-addr"
+        "could not choose an IP address to advertise since this system has multiple addresses on {0}; specify one with --advertise-addr"
     )]
     Several(String),
     /// No address was given, and the host has none.
     #[error("could not find the system's IP address; specify one with --advertise-addr")]
     None,
+}
+
+/// Returns Docker's description of the valid values of an address flag.
+fn requirement(flag: &str) -> &'static str {
+    match flag {
+        ADVERTISE => "advertise address must be a non-zero IP address or network interface (with optional port number)",
+        DATA_PATH => "data path address must be a non-zero IP address or network interface (without a port number)",
+        _ => "listen address must be an IP address or network interface (with optional port number)",
+    }
 }
 
 /// The raw values of the address flags. An empty string means unset.
@@ -130,7 +135,7 @@ pub fn advertise(
 ) -> Result<SocketAddr, AddressError> {
     let given = if value.is_empty() { default.unwrap_or_default() } else { value };
     if !given.is_empty() {
-        let address = resolve("--advertise-addr", given, listen.port(), host)?;
+        let address = resolve(ADVERTISE, given, listen.port(), host)?;
         return if address.ip().is_unspecified() {
             Err(AddressError::Unspecified(given.to_owned()))
         } else {
@@ -176,7 +181,7 @@ pub fn data_path(value: &str, advertise: SocketAddr, host: &[InterfaceAddress]) 
     if value.is_empty() {
         return Ok(advertise.ip());
     }
-    let address = resolve("--data-path-addr", value, 0, host)?.ip();
+    let address = resolve(DATA_PATH, value, 0, host)?.ip();
     if address.is_unspecified() { Err(AddressError::UnspecifiedDataPath(value.to_owned())) } else { Ok(address) }
 }
 
@@ -205,9 +210,13 @@ fn only_address(host: &[InterfaceAddress]) -> Result<IpAddr, AddressError> {
     match candidates.as_slice() {
         [] => Err(AddressError::None),
         [one] => Ok(one.address),
+        [first, others @ ..] if others.iter().all(|other| other.interface == first.interface) => {
+            let list: Vec<String> = candidates.iter().map(|one| one.address.to_string()).collect();
+            Err(AddressError::Several(format!("interface {} ({})", first.interface, list.join(" and "))))
+        }
         several => {
             let list: Vec<String> = several.iter().map(|one| format!("{} on {}", one.address, one.interface)).collect();
-            Err(AddressError::Several(list.join(", ")))
+            Err(AddressError::Several(format!("different interfaces ({})", list.join(" and "))))
         }
     }
 }
@@ -242,9 +251,11 @@ fn resolve(flag: &'static str, value: &str, port: u16, host: &[InterfaceAddress]
     if candidates.is_empty() {
         candidates.extend(of_interface().map(|one| one.address).filter(|address| is_routable_ipv6(*address)));
     }
-    match candidates.as_slice() {
-        [one] => Ok(SocketAddr::new(*one, port)),
-        other => Err(AddressError::Interface { flag, interface: interface.to_owned(), count: other.len() }),
+    let interface = interface.to_owned();
+    match candidates[..] {
+        [] => Err(AddressError::InterfaceWithoutAddress { flag, interface }),
+        [one] => Ok(SocketAddr::new(one, port)),
+        [first, second, ..] => Err(AddressError::AmbiguousInterface { flag, interface, first, second }),
     }
 }
 
@@ -310,9 +321,29 @@ mod tests {
         let host = host(&[("eth0", "10.1.0.1"), ("eth1", "10.2.0.1")]);
         let listen = listen("", &host).unwrap();
         let message = advertise("", None, listen, &host).unwrap_err().to_string();
-        assert!(message.contains("10.1.0.1 on eth0") && message.contains("--advertise-addr"), "{message}");
+        assert!(message.contains("on different interfaces (10.1.0.1 on eth0 and 10.2.0.1 on eth1)"), "{message}");
         assert_eq!(advertise("", Some("eth1"), listen, &host).unwrap().to_string(), "10.2.0.1:2377");
         assert_eq!(advertise("eth0:4000", None, listen, &host).unwrap().to_string(), "10.1.0.1:4000");
+    }
+
+    #[test]
+    fn errors_start_with_the_text_of_docker() {
+        let host = host(&[("eth0", "10.1.0.1"), ("eth0", "10.1.0.2"), ("eth1", "fe80::1")]);
+        let any = listen("", &host).unwrap();
+        for (error, expected) in [
+            (listen("wlan9", &host).err(), "listen address must be an IP address or network interface"),
+            (advertise("wlan9", None, any, &host).err(), "advertise address must be a non-zero IP address"),
+            (data_path("0.0.0.0", any, &host).err(), "data path address must be a non-zero IP address"),
+            (listen("eth0", &host).err(), "interface eth0 has more than one IPv4 address (10.1.0.1 and 10.1.0.2)"),
+            (listen("eth1", &host).err(), "interface eth1 has no usable IPv4 or IPv6 address"),
+            (
+                advertise("", None, any, &host).err(),
+                "could not choose an IP address to advertise since this system has multiple addresses on interface eth0 (",
+            ),
+        ] {
+            let message = error.unwrap().to_string();
+            assert!(message.starts_with(expected), "{message}");
+        }
     }
 
     #[test]

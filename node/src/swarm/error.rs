@@ -4,6 +4,7 @@ use shoal_manager::ManagerError;
 use shoal_manager::ca::CaError;
 use shoal_manager::keys::KeyError;
 use shoal_manager::signing::SigningError;
+use shoal_proto::model::Cidr;
 
 use super::address::AddressError;
 use super::state::StateError;
@@ -13,12 +14,14 @@ use crate::identity::{EnrollError, FilesError, TlsError};
 #[derive(Debug, thiserror::Error)]
 pub enum SwarmError {
     /// This node is already in a swarm.
-    #[error("This node is already part of a swarm: leave it first (swarm leave) if it should belong to another one")]
+    #[error(
+        "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join another one."
+    )]
     Member,
     #[error("This node is not part of a swarm")]
     NotMember,
     /// This node is not a manager.
-    #[error("This node is not a swarm manager: only managers have the swarm's state; run the recovery on a manager")]
+    #[error("{NOT_MANAGER}")]
     NotManager,
     /// Recovery was requested, but the swarm has a leader.
     #[error(
@@ -34,6 +37,14 @@ pub enum SwarmError {
         /// What is expected.
         remedy: &'static str,
     },
+    #[error("subnet size is out of range: {0}: set --default-addr-pool-mask-length to at most 29")]
+    SubnetSize(u32),
+    #[error(
+        "invalid CIDR: \"{pool}\". Subnet size is too small for pool: {size}: set --default-addr-pool-mask-length to at least the pool's prefix length"
+    )]
+    SubnetLargerThanPool { pool: Cidr, size: u32 },
+    #[error("Datapath port number is not in valid range (1024-49151) : {0}: choose another --data-path-port")]
+    DataPathPort(u32),
     #[error(transparent)]
     Address(#[from] AddressError),
     /// None of the given managers issued a certificate.
@@ -42,6 +53,8 @@ pub enum SwarmError {
     /// No manager address was given.
     #[error("at least 1 RemoteAddr is required to join")]
     NoRemote,
+    #[error("invalid remoteAddr \"\": invalid empty address: specify a manager as HOST:PORT")]
+    EmptyRemote,
     /// The node has its certificate, but no manager has accepted its session yet.
     #[error(
         "Timeout was reached before node joined. The attempt to join the swarm will continue in the background. Use the \"docker info\" command to see the current swarm status of your node."
@@ -86,7 +99,14 @@ impl SwarmError {
     #[must_use]
     pub fn is_invalid_request(&self) -> bool {
         match self {
-            Self::Parameter { .. } | Self::Address(_) | Self::NoRemote | Self::Signing(_) => true,
+            Self::Parameter { .. }
+            | Self::SubnetSize(_)
+            | Self::SubnetLargerThanPool { .. }
+            | Self::DataPathPort(_)
+            | Self::Address(_)
+            | Self::NoRemote
+            | Self::EmptyRemote
+            | Self::Signing(_) => true,
             Self::Enroll(error) => {
                 matches!(error, EnrollError::Token(_) | EnrollError::Address(_) | EnrollError::Rejected(_))
             }
@@ -97,3 +117,6 @@ impl SwarmError {
 
 /// Docker's message, which users and tools recognize.
 pub const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"docker swarm unlock\" to unlock it.";
+
+/// Docker's message for a worker that is asked to do a manager's work.
+const NOT_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.";

@@ -53,12 +53,16 @@ pub(super) enum Request {
 }
 
 impl SwarmHandle {
-    /// Creates a swarm with this node as its first manager.
+    /// Creates a swarm with this node as its first manager, and waits until the node's own session has completed its
+    /// record.
     ///
     /// # Errors
     /// On failure, the node is in no swarm.
     pub async fn init(&self, parameters: InitParameters) -> Result<NodeId, SwarmError> {
-        self.call(|reply| Request::Init(Box::new(parameters), reply)).await?
+        let node = self.call(|reply| Request::Init(Box::new(parameters), reply)).await??;
+        // The swarm exists even if this times out.
+        self.wait_until_registered().await;
+        Ok(node)
     }
 
     /// Makes this node the swarm's only manager after the others were lost (`--force-new-cluster`). Addresses that are
@@ -85,13 +89,15 @@ impl SwarmHandle {
     /// no swarm.
     pub async fn join(&self, parameters: JoinParameters) -> Result<(), SwarmError> {
         self.call(|reply| Request::Join(Box::new(parameters), reply)).await??;
+        if self.wait_until_registered().await { Ok(()) } else { Err(SwarmError::JoinTimeout) }
+    }
+
+    /// Waits until a manager has accepted this node's session. Returns false after a timeout.
+    async fn wait_until_registered(&self) -> bool {
         let mut view = self.view.clone();
         // Also stop waiting if the node leaves in the meantime.
         let registered = view.wait_for(|view| view.registered || view.membership != Membership::Active);
-        match tokio::time::timeout(SWARM_LOAD_TIMEOUT, registered).await {
-            Ok(_) => Ok(()),
-            Err(_) => Err(SwarmError::JoinTimeout),
-        }
+        tokio::time::timeout(SWARM_LOAD_TIMEOUT, registered).await.is_ok()
     }
 
     /// Leaves the swarm, whatever the node's role. Stops its tasks and deletes its swarm state.

@@ -76,21 +76,18 @@ fn default_address_pool(pools: &[String]) -> Result<Vec<Cidr>, SwarmError> {
 
 fn subnet_size(size: u32, pools: &[Cidr]) -> Result<u8, SwarmError> {
     let size = if size == 0 { 24 } else { size };
-    let longest = pools.iter().map(|pool| u32::from(pool.prefix)).max().unwrap_or(0);
-    let fits = (longest..=29).contains(&size);
-    u8::try_from(size).ok().filter(|_| fits).ok_or_else(|| SwarmError::Parameter {
-        field: "--default-addr-pool-mask-length",
-        value: size.to_string(),
-        remedy: "expected a prefix length from the longest pool prefix to 29",
-    })
+    let prefix = u8::try_from(size).ok().filter(|prefix| *prefix <= 29).ok_or(SwarmError::SubnetSize(size))?;
+    match pools.iter().find(|pool| pool.prefix > prefix) {
+        Some(pool) => Err(SwarmError::SubnetLargerThanPool { pool: *pool, size }),
+        None => Ok(prefix),
+    }
 }
 
 fn data_path_port(port: u32, manager_port: u16) -> Result<u16, SwarmError> {
     let port = if port == 0 { 4789 } else { port };
     let invalid = |remedy| SwarmError::Parameter { field: "--data-path-port", value: port.to_string(), remedy };
     let fits = (1024..=49151).contains(&port);
-    let port = u16::try_from(port).ok().filter(|_| fits);
-    let port = port.ok_or_else(|| invalid("expected a port from 1024 to 49151"))?;
+    let port = u16::try_from(port).ok().filter(|_| fits).ok_or(SwarmError::DataPathPort(port))?;
     if [manager_port, DEFAULT_PORT].iter().any(|taken| [port, port + 1].contains(taken)) {
         return Err(invalid(
             "this port, or the next one (used by encrypted networks), is needed for manager discovery; choose another",
@@ -135,9 +132,10 @@ mod tests {
     #[test]
     fn errors_name_the_flag() {
         let invalid = |change: fn(&mut InitParameters)| bootstrap_with(change).unwrap_err().to_string();
-        assert!(invalid(|p| p.data_path_port = 80).contains("--data-path-port"));
+        assert!(invalid(|p| p.data_path_port = 80).starts_with("Datapath port number is not in valid range"));
         assert!(invalid(|p| p.data_path_port = 2376).contains("encrypted networks"));
-        assert!(invalid(|p| p.subnet_size = 30).contains("'30' for --default-addr-pool-mask-length"));
+        assert!(invalid(|p| p.subnet_size = 30).starts_with("subnet size is out of range: 30"));
+        assert!(invalid(|p| p.subnet_size = 7).starts_with(r#"invalid CIDR: "10.0.0.0/8". Subnet size is too small"#));
         assert!(invalid(|p| p.default_address_pool = vec!["10.0.0/8".into()]).contains("--default-addr-pool"));
         let overlapping =
             |p: &mut InitParameters| p.default_address_pool = vec!["10.0.0.0/8".into(), "10.1.0.0/16".into()];

@@ -138,6 +138,13 @@ impl Member {
         Ok(())
     }
 
+    /// Asks the managers to forget this node, because it failed to join them.
+    pub(super) async fn withdraw(&self) {
+        if let Ok(config) = self.manager_config() {
+            Manager::withdraw(&config, &self.state.managers).await;
+        }
+    }
+
     fn manager_config(&self) -> Result<ManagerConfig, SwarmError> {
         let holder = self.identity.current().holder;
         Ok(ManagerConfig {

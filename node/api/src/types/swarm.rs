@@ -142,6 +142,7 @@ pub struct EncryptionConfig {
 #[serde(rename_all = "PascalCase", default)]
 pub struct InitRequest {
     /// `ADDRESS[:PORT]` or `INTERFACE[:PORT]`.
+    #[serde(default = "default_listen_addr")]
     pub listen_addr: String,
     pub advertise_addr: String,
     pub data_path_addr: String,
@@ -158,6 +159,7 @@ pub struct InitRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct JoinRequest {
+    #[serde(default = "default_listen_addr")]
     pub listen_addr: String,
     pub advertise_addr: String,
     pub data_path_addr: String,
@@ -165,6 +167,11 @@ pub struct JoinRequest {
     pub remote_addrs: Vec<String>,
     pub join_token: String,
     pub availability: NodeAvailability,
+}
+
+/// A request may leave out the listen address, but may not send an empty one.
+fn default_listen_addr() -> String {
+    "0.0.0.0:2377".to_owned()
 }
 
 /// The body of `POST /swarm/unlock`, and the response to `GET /swarm/unlockkey`.
